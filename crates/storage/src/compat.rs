@@ -2,8 +2,8 @@
 
 use crate::{
     LogConfig, LogDevice, LogError, LogFailure, Reserve, TxnLog,
-    disk::{Durability, EndedWrite, Flusher, LogDirectory, LogWrite, SegmentFile, writes_through},
-    window::Half,
+    device::disk::{Durability, EndedWrite, Flusher, LogDirectory, LogWrite, SegmentFile, writes_through},
+    log::window::Half,
 };
 use std::{
     fs::File,

@@ -5,62 +5,32 @@
 #![doc(hidden)]
 #![deny(unsafe_code)]
 
-pub mod backup_file;
+mod backup;
 mod compat;
-pub mod compression;
-pub mod cut_off;
 pub mod data_dirs;
 pub mod device;
-pub mod disk;
-pub mod diverged;
-pub mod epochs;
-pub mod failure;
-pub mod gauges;
-pub mod helper_files;
-pub mod history;
-pub mod lock;
-mod log_batches;
-mod log_config;
-mod log_cursor;
-mod log_index;
-pub mod log_repair;
-pub mod log_scan;
-#[allow(unsafe_code)]
-pub mod map;
-pub mod member_lines;
-pub mod member_state;
-pub mod misnamed;
-pub mod origin;
-mod paced_removal;
-pub mod preparer;
-pub mod proven;
-pub mod purge;
+mod log;
+mod markers;
 mod read_ahead;
-pub mod rebuild;
-pub mod records;
 pub mod recovery;
-pub mod replay;
-pub mod restore;
-#[allow(unsafe_code)]
-#[doc(hidden)]
-pub mod ring;
-pub mod segment;
+mod retention;
 #[doc(hidden)]
 pub mod session_log;
-mod small_file;
 pub mod snapshot;
-pub mod snapshot_scan;
-pub mod tail;
-pub mod txnlog;
-pub mod upkeep;
-mod watched;
-pub mod window;
-mod writer;
 
 pub use compat::ReleasedRing;
 pub use data_dirs::DataDirs;
 pub use device::{DueWrite, LogDevice};
-pub use failure::{LogError, LogFailure};
-pub use gauges::LogGauges;
-pub use log_config::LogConfig;
-pub use txnlog::{Flushed, Overlap, Reserve, TxnLog};
+pub use log::failure::{LogError, LogFailure};
+pub use log::gauges::LogGauges;
+pub use log::log_config::LogConfig;
+pub use log::txnlog::{Flushed, Overlap, Reserve, TxnLog};
+
+// Other crates use these modules without their folders.
+pub use backup::{backup_file, restore};
+pub use device::{disk, map, ring};
+pub use log::{failure, gauges, history, log_scan, preparer, records, segment, tail, txnlog, window};
+pub use markers::{diverged, epochs, helper_files, lock, member_lines, member_state, origin, proven};
+pub use recovery::{cut_off, log_repair, misnamed, rebuild, replay, upkeep};
+pub use retention::purge;
+pub use snapshot::{compression, snapshot_scan};

@@ -1,0 +1,561 @@
+//! The format of a backup: one file with a snapshot and the committed transactions after it.
+//!
+//! ```text
+//! header, 36 bytes: "zkfast backup\n", short version, long length, long time, int CRC-32 of these
+//! frame*: byte kind, int bytes of the payload, int CRC-32 of the payload,
+//!         int CRC-32 of the frame's offset and these three, payload (raw snappy)
+//!
+//! D        a description in JSON, once
+//! (S+ B T*)+   a span: pieces of a snapshot file, what state it is (`BackupBase`), log records
+//! ```
+//!
+//! The header holds the number of valid bytes, and is rewritten only after those bytes are durable. It lies in one sector. So a
+//! file that is shorter was cut; length 0 is a backup that never finished; and bytes beyond the length are an append that was under
+//! way, which readers ignore. A second span begins where no server had the transactions that continue the first.
+
+use crate::{
+    data_dirs::sync_names,
+    log::{
+        records::{self, Record},
+        segment::{checksum, push_record},
+    },
+    snapshot::{
+        InvalidSnapshot,
+        compression::Compression,
+        snapshot_scan::{self, SnapshotFacts},
+    },
+};
+use bytes::{Buf, BufMut};
+use std::{
+    fs::{self, File, TryLockError},
+    io::{self, Read},
+    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+};
+use zkfast_wire::{TxnHeader, Zxid};
+
+/// The first bytes of each backup.
+pub(crate) const MAGIC: &[u8; 14] = b"zkfast backup\n";
+const VERSION: u16 = 1;
+const HEADER_BYTES: usize = MAGIC.len() + 2 + 8 + 8 + 4;
+const FRAME_HEADER_BYTES: usize = 1 + 4 + 4 + 4;
+
+/// A frame ends after the record or piece that makes it this long.
+const FRAME_BYTES: usize = 1 << 20;
+
+const DESCRIPTION: u8 = b'D';
+const SNAPSHOT_PIECE: u8 = b'S';
+const BASE: u8 = b'B';
+const TRANSACTIONS: u8 = b'T';
+
+/// Why a backup cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+#[error("{} {fault}", path.display())]
+pub struct BackupError {
+    pub path: PathBuf,
+    pub fault: BackupFault,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum BackupFault {
+    #[error("is not a zkfast backup")]
+    Foreign,
+    #[error("is compressed with gzip: unpack it first")]
+    Gzipped,
+    #[error("is a backup of format {0}, and this zkfast reads format {VERSION}: use a newer one")]
+    Version(u16),
+    #[error("is an interrupted backup: it was never finished")]
+    Interrupted,
+    #[error("is a truncated backup: it has {found} of its {expected} bytes")]
+    Truncated { found: u64, expected: u64 },
+    #[error("is a damaged backup: {what} at byte {offset}")]
+    Damaged { offset: u64, what: &'static str },
+    #[error("is being written by another zkfast backup")]
+    Busy,
+    #[error("was deleted or overwritten while it was being written. The backup has ended: start a new one")]
+    Lost,
+    #[error("cannot be read: {0}")]
+    Read(io::Error),
+    #[error("cannot be written: {0}")]
+    Write(io::Error),
+}
+
+impl BackupFault {
+    fn of(self, path: &Path) -> BackupError {
+        BackupError { path: path.to_owned(), fault: self }
+    }
+}
+
+/// The state that a span begins with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BackupBase {
+    /// The snapshot has every transaction through this one.
+    pub zxid: Zxid,
+    /// The first state that can be restored. Later than `zxid` for a snapshot of Apache's that has parts of later transactions.
+    pub exact_from: Zxid,
+    /// When the server had that state, milliseconds since 1970.
+    pub time_ms: i64,
+    pub znodes: u64,
+}
+
+/// A snapshot and the transactions that follow it without a hole.
+#[derive(Clone, Copy, Debug)]
+pub struct BackupSpan {
+    offset: u64,
+    pub base: BackupBase,
+    pub transactions: u64,
+    pub last: Zxid,
+    /// Adler-32 of the last transaction, if there is any.
+    pub last_checksum: Option<u32>,
+    /// Until when the span is known to be complete.
+    pub end_ms: i64,
+}
+
+/// An index of the intact part of a backup.
+#[derive(Debug, Default)]
+pub struct BackupIndex {
+    pub description: String,
+    pub spans: Vec<BackupSpan>,
+    /// The error that ended the reading early. Without it there is at least one span.
+    pub damage: Option<BackupError>,
+}
+
+/// An item returned by a [`BackupReader`].
+pub enum BackupItem<'a> {
+    Description(&'a [u8]),
+    SnapshotPiece(&'a [u8]),
+    /// The snapshot is complete. The span before was current until `previous_end_ms`.
+    Base {
+        base: BackupBase,
+        previous_end_ms: i64,
+    },
+    Transaction(Record<'a>),
+}
+
+fn header(length: u64, time_ms: i64) -> Vec<u8> {
+    let mut bytes = MAGIC.to_vec();
+    bytes.put_u16(VERSION);
+    bytes.put_u64(length);
+    bytes.put_i64(time_ms);
+    bytes.put_u32(crc32fast::hash(&bytes));
+    bytes
+}
+
+/// With the offset in it, a frame that is in the wrong place fails its check.
+fn frame_checksum(offset: u64, fields: &[u8]) -> u32 {
+    crc32fast::hash(&[&offset.to_be_bytes(), fields].concat())
+}
+
+/// Reads a backup, also one that is being appended to.
+pub struct BackupReader {
+    path: PathBuf,
+    file: File,
+    /// The number of committed bytes.
+    length: u64,
+    time_ms: i64,
+    /// Of the next frame.
+    offset: u64,
+    kind: u8,
+    payload: Vec<u8>,
+    /// Of the next record in the payload.
+    at: usize,
+}
+
+impl BackupReader {
+    pub fn open(path: &Path) -> Result<Self, BackupError> {
+        let file = File::open(path).map_err(|error| BackupFault::Read(error).of(path))?;
+        // A read may meet the writer in the middle of the header.
+        let (length, time_ms) =
+            read_header(&file).or_else(|_| read_header(&file)).map_err(|fault| fault.of(path))?;
+        let (path, offset) = (path.to_owned(), HEADER_BYTES as u64);
+        Ok(Self { path, file, length, time_ms, offset, kind: 0, payload: Vec::new(), at: 0 })
+    }
+
+    /// Bytes of the backup.
+    pub fn length(&self) -> u64 {
+        self.length
+    }
+
+    /// Bytes up to the next frame.
+    pub fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Goes on with the snapshot of `span`.
+    pub fn seek(&mut self, span: &BackupSpan) {
+        (self.offset, self.kind) = (span.offset, 0);
+    }
+
+    fn damaged(&self, what: &'static str) -> BackupError {
+        BackupFault::Damaged { offset: self.offset, what }.of(&self.path)
+    }
+
+    pub fn next_item(&mut self) -> Result<Option<BackupItem<'_>>, BackupError> {
+        if self.kind != TRANSACTIONS || self.at == self.payload.len() {
+            if self.offset == self.length {
+                return Ok(None);
+            }
+            self.read_frame()?;
+        }
+        let mut payload = &self.payload[..];
+        Ok(Some(match self.kind {
+            DESCRIPTION => BackupItem::Description(payload),
+            SNAPSHOT_PIECE => BackupItem::SnapshotPiece(payload),
+            BASE if payload.len() == 5 * 8 => {
+                let (zxid, exact_from) = (Zxid(payload.get_i64()), Zxid(payload.get_i64()));
+                let base =
+                    BackupBase { zxid, exact_from, time_ms: payload.get_i64(), znodes: payload.get_u64() };
+                BackupItem::Base { base, previous_end_ms: payload.get_i64() }
+            }
+            TRANSACTIONS => {
+                let record =
+                    records::read(payload, self.at).map_err(|_| self.damaged("a bad record ends"))?;
+                self.at = record.end;
+                BackupItem::Transaction(record)
+            }
+            _ => return Err(self.damaged("an unknown frame ends")),
+        }))
+    }
+
+    fn read_frame(&mut self) -> Result<(), BackupError> {
+        let mut head = [0; FRAME_HEADER_BYTES];
+        self.read_at(&mut head, self.offset)?;
+        let mut fields = &head[..];
+        let (kind, bytes, sum) = (fields.get_u8(), fields.get_u32(), fields.get_u32());
+        let end = self.offset + FRAME_HEADER_BYTES as u64 + u64::from(bytes);
+        if fields.get_u32() != frame_checksum(self.offset, &head[..FRAME_HEADER_BYTES - 4])
+            || end > self.length
+        {
+            return Err(self.damaged("a frame with a wrong checksum begins"));
+        }
+        // Checksums do not prove a length: it is checked against the file before anything is allocated for it.
+        if let Some(found) = self.file.metadata().ok().map(|facts| facts.len()).filter(|found| *found < end) {
+            return Err(BackupFault::Truncated { found, expected: self.length }.of(&self.path));
+        }
+        let mut packed = vec![0; bytes as usize];
+        self.read_at(&mut packed, self.offset + FRAME_HEADER_BYTES as u64)?;
+        if crc32fast::hash(&packed) != sum {
+            return Err(self.damaged("a frame with a wrong checksum begins"));
+        }
+        // Snappy compresses by a factor of 21 at most.
+        if !snap::raw::decompress_len(&packed).is_ok_and(|plain| plain <= 24 * packed.len()) {
+            return Err(self.damaged("a frame that claims an impossible length begins"));
+        }
+        let unpacked = snap::raw::Decoder::new().decompress_vec(&packed);
+        let payload = unpacked.map_err(|_| self.damaged("a frame that cannot be unpacked begins"))?;
+        (self.offset, self.kind, self.payload, self.at) = (end, kind, payload, 0);
+        Ok(())
+    }
+
+    fn read_at(&self, out: &mut [u8], offset: u64) -> Result<(), BackupError> {
+        self.file.read_exact_at(out, offset).map_err(|error| {
+            let fault = match (error.kind(), self.file.metadata()) {
+                (io::ErrorKind::UnexpectedEof, Ok(facts)) => {
+                    BackupFault::Truncated { found: facts.len(), expected: self.length }
+                }
+                _ => BackupFault::Read(error),
+            };
+            fault.of(&self.path)
+        })
+    }
+
+    /// Reads and verifies all of a backup that was just opened. `on_offset` is told how far it is.
+    pub fn index(&mut self, on_offset: impl Fn(u64)) -> BackupIndex {
+        let mut index = BackupIndex::default();
+        index.damage = self.fill(&mut index, on_offset).err();
+        if let (None, Some(span)) = (&index.damage, index.spans.last_mut()) {
+            span.end_ms = span.end_ms.max(self.time_ms);
+        }
+        index
+    }
+
+    fn fill(&mut self, index: &mut BackupIndex, on_offset: impl Fn(u64)) -> Result<(), BackupError> {
+        // Where the snapshot begins that is being read.
+        let mut snapshot = None;
+        loop {
+            let offset = self.offset;
+            match (self.next_item()?, snapshot, index.spans.last_mut()) {
+                (None, None, Some(_)) => return Ok(()),
+                (Some(BackupItem::Description(text)), None, None) => {
+                    index.description = String::from_utf8_lossy(text).into_owned();
+                }
+                (Some(BackupItem::SnapshotPiece(_)), ..) => snapshot = snapshot.or(Some(offset)),
+                (Some(BackupItem::Base { base, previous_end_ms }), Some(offset), before) => {
+                    if let Some(before) = before {
+                        before.end_ms = before.end_ms.max(previous_end_ms);
+                    }
+                    let (last, end_ms) = (base.zxid, base.time_ms);
+                    index.spans.push(BackupSpan {
+                        offset,
+                        base,
+                        transactions: 0,
+                        last,
+                        last_checksum: None,
+                        end_ms,
+                    });
+                    snapshot = None;
+                }
+                (Some(BackupItem::Transaction(record)), None, Some(span)) if record.zxid > span.last => {
+                    span.transactions += 1;
+                    (span.last, span.last_checksum) = (record.zxid, Some(checksum(record.transaction)));
+                    span.end_ms = span.end_ms.max(TxnHeader::time_of(record.transaction).unwrap_or(0));
+                }
+                _ => return Err(self.damaged("its parts are out of order")),
+            }
+            if self.offset != offset {
+                on_offset(self.offset);
+            }
+        }
+    }
+}
+
+/// The length and the time that the header has.
+fn read_header(file: &File) -> Result<(u64, i64), BackupFault> {
+    let mut bytes = [0; HEADER_BYTES];
+    let read = file.read_at(&mut bytes, 0).map_err(BackupFault::Read)?;
+    if Compression::Gzip.looks_valid(&bytes) {
+        return Err(BackupFault::Gzipped);
+    }
+    if read < HEADER_BYTES {
+        let is_begun = MAGIC.starts_with(&bytes[..read.min(MAGIC.len())]);
+        return Err(if is_begun { BackupFault::Interrupted } else { BackupFault::Foreign });
+    }
+    let mut fields = bytes.strip_prefix(MAGIC).ok_or(BackupFault::Foreign)?;
+    let (version, length, time_ms) = (fields.get_u16(), fields.get_u64(), fields.get_i64());
+    if fields.get_u32() != crc32fast::hash(&bytes[..HEADER_BYTES - 4]) {
+        return Err(BackupFault::Damaged { offset: 0, what: "a header with a wrong checksum begins" });
+    }
+    match (version, length) {
+        (VERSION, 0) => Err(BackupFault::Interrupted),
+        (VERSION, _) => Ok((length, time_ms)),
+        _ => Err(BackupFault::Version(version)),
+    }
+}
+
+/// Writes a backup. Readers ignore new data until [`commit`](Self::commit).
+pub struct BackupWriter {
+    path: PathBuf,
+    file: File,
+    is_unnamed: bool,
+    /// The number of committed bytes, and the time in the header.
+    committed: (u64, i64),
+    /// The header that was written last.
+    header: Vec<u8>,
+    /// Bytes that are written.
+    length: u64,
+    /// The payload of the next frame.
+    kind: u8,
+    payload: Vec<u8>,
+}
+
+impl BackupWriter {
+    /// Begins a backup at `path`, in place of whatever an interrupted one left there. Only its owner may read it.
+    pub fn create(path: &Path, description: &str) -> Result<Self, BackupError> {
+        // A leftover is never reused, because it would keep its owner, its mode, its links and its readers.
+        if let Ok(leftover) = fs::symlink_metadata(path) {
+            // Fails if another backup is still writing the file.
+            let _lock = leftover.is_file().then(|| Self::lock(path, false)).transpose()?;
+            fs::remove_file(path).map_err(|error| BackupFault::Write(error).of(path))?;
+        }
+        Self::lock(path, true)?.start(description)
+    }
+
+    /// Begins a backup in an empty file that has no name. Errors call it `label`.
+    #[doc(hidden)]
+    pub fn create_unnamed(file: File, label: &Path, description: &str) -> Result<Self, BackupError> {
+        Self { is_unnamed: true, ..Self::of(file, label) }.start(description)
+    }
+
+    fn of(file: File, path: &Path) -> Self {
+        let (path, header, length) = (path.to_owned(), header(0, 0), HEADER_BYTES as u64);
+        Self {
+            path,
+            file,
+            is_unnamed: false,
+            committed: (0, 0),
+            header,
+            length,
+            kind: 0,
+            payload: Vec::new(),
+        }
+    }
+
+    fn start(mut self, description: &str) -> Result<Self, BackupError> {
+        self.file.write_all_at(&self.header, 0).map_err(|error| self.failed(error))?;
+        self.put(DESCRIPTION, description.as_bytes())?;
+        self.write_frame().map_err(|error| self.failed(error))?;
+        self.committed.0 = self.length;
+        Ok(self)
+    }
+
+    /// Goes on with the backup at `path`, after it was verified. Returns its last span, too.
+    pub fn resume(path: &Path, on_offset: impl Fn(u64)) -> Result<(Self, BackupSpan), BackupError> {
+        let mut this = Self::lock(path, false)?;
+        let mut reader = BackupReader::open(path)?;
+        let mut index = reader.index(on_offset);
+        index.damage.map_or(Ok(()), Err)?;
+        this.committed = (reader.length, reader.time_ms);
+        this.header = header(reader.length, reader.time_ms);
+        this.roll_back()?;
+        Ok((this, index.spans.pop().expect("a whole backup has a span")))
+    }
+
+    fn lock(path: &Path, is_new: bool) -> Result<Self, BackupError> {
+        let opened = File::options().read(true).write(true).create_new(is_new).mode(0o600).open(path);
+        let file = opened.map_err(|error| BackupFault::Write(error).of(path))?;
+        // If the file system does not support locks, continue without one.
+        if let Err(TryLockError::WouldBlock) = file.try_lock() {
+            return Err(BackupFault::Busy.of(path));
+        }
+        Ok(Self::of(file, path))
+    }
+
+    /// Keeps writers away from the file at `path`, if there is one, while the result lives. For a file that is to be replaced: its
+    /// writer would go on without a name.
+    pub fn exclude_writers(path: &Path) -> Result<Option<File>, BackupError> {
+        match File::open(path) {
+            Ok(file) if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) => {
+                Err(BackupFault::Busy.of(path))
+            }
+            opened => Ok(opened.ok()),
+        }
+    }
+
+    /// Whether somebody has deleted, emptied or overwritten the file. One that was only renamed is still a backup.
+    fn is_lost(&self) -> io::Result<bool> {
+        let own = self.file.metadata()?;
+        // Some file systems count no links.
+        let is_named = || fs::metadata(&self.path).is_ok_and(|named| named.ino() == own.ino());
+        if (own.nlink() == 0 && !self.is_unnamed && !is_named()) || own.len() < self.length {
+            return Ok(true);
+        }
+        let mut found = [0; HEADER_BYTES];
+        self.file.read_exact_at(&mut found, 0)?;
+        Ok(found[..] != self.header)
+    }
+
+    fn failed(&self, error: io::Error) -> BackupError {
+        BackupFault::Write(error).of(&self.path)
+    }
+
+    /// The number of committed bytes.
+    pub fn length(&self) -> u64 {
+        self.committed.0
+    }
+
+    /// Copies the plain bytes of a snapshot, and verifies them on the way. [`put_base`](Self::put_base) completes it.
+    ///
+    /// # Errors
+    /// The outer one is of the backup, the inner one of the snapshot.
+    pub fn put_snapshot(
+        &mut self,
+        plain: impl Read,
+    ) -> Result<Result<SnapshotFacts, InvalidSnapshot>, BackupError> {
+        let mut tee = Tee { input: plain, out: self, failure: None };
+        let facts = snapshot_scan::check(&mut tee);
+        tee.failure.map_or(Ok(facts), Err)
+    }
+
+    pub fn put_base(&mut self, base: BackupBase) -> Result<(), BackupError> {
+        let fields = [base.zxid.0, base.exact_from.0, base.time_ms, base.znodes as i64, self.committed.1];
+        self.put(BASE, &fields.map(i64::to_be_bytes).concat())
+    }
+
+    pub fn put_transaction(&mut self, transaction: &[u8]) -> Result<(), BackupError> {
+        self.begin(TRANSACTIONS)?;
+        push_record(&mut self.payload, transaction);
+        Ok(())
+    }
+
+    fn put(&mut self, kind: u8, bytes: &[u8]) -> Result<(), BackupError> {
+        self.begin(kind)?;
+        self.payload.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Makes the open frame one of `kind` that has space left.
+    fn begin(&mut self, kind: u8) -> Result<(), BackupError> {
+        if kind != self.kind || self.payload.len() >= FRAME_BYTES {
+            self.write_frame().map_err(|error| self.failed(error))?;
+        }
+        self.kind = kind;
+        Ok(())
+    }
+
+    fn write_frame(&mut self) -> io::Result<()> {
+        if self.payload.is_empty() {
+            return Ok(());
+        }
+        let packed = snap::raw::Encoder::new().compress_vec(&self.payload).map_err(io::Error::other)?;
+        let mut frame = vec![self.kind];
+        frame.put_u32(u32::try_from(packed.len()).map_err(io::Error::other)?);
+        frame.put_u32(crc32fast::hash(&packed));
+        frame.put_u32(frame_checksum(self.length, &frame));
+        frame.extend_from_slice(&packed);
+        self.file.write_all_at(&frame, self.length)?;
+        self.length += frame.len() as u64;
+        self.payload.clear();
+        Ok(())
+    }
+
+    /// Durably commits all data written so far. If `current_ms` is given, the backup holds every transaction committed by that
+    /// time.
+    pub fn commit(&mut self, current_ms: Option<i64>) -> Result<(), BackupError> {
+        if self.is_lost().map_err(|error| self.failed(error))? {
+            return Err(BackupFault::Lost.of(&self.path));
+        }
+        let time_ms = current_ms.unwrap_or(self.committed.1);
+        let mut commit = || {
+            self.write_frame()?;
+            // A later time alone is not worth a sync.
+            let has_grown = self.length != self.committed.0;
+            let sync = || if has_grown { self.file.sync_data() } else { Ok(()) };
+            sync()?;
+            self.header = header(self.length, time_ms);
+            self.file.write_all_at(&self.header, 0)?;
+            sync()
+        };
+        commit().map_err(|error| self.failed(error))?;
+        self.committed = (self.length, time_ms);
+        Ok(())
+    }
+
+    /// Drops all that was put since the last commit, or since the description.
+    pub fn roll_back(&mut self) -> Result<(), BackupError> {
+        self.payload.clear();
+        self.length = self.committed.0;
+        self.file.set_len(self.length).map_err(|error| self.failed(error))
+    }
+
+    /// Gives the file its final name, durably.
+    pub fn rename(&mut self, path: &Path) -> Result<(), BackupError> {
+        let renamed = fs::rename(&self.path, path)
+            .and_then(|()| sync_names(&std::path::absolute(path)?.with_file_name("")));
+        renamed.map_err(|error| self.failed(error))?;
+        self.path = path.to_owned();
+        Ok(())
+    }
+
+    /// Removes the file of a backup that failed.
+    pub fn discard(self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// Puts what is read from it into a backup.
+struct Tee<'a, R> {
+    input: R,
+    out: &'a mut BackupWriter,
+    failure: Option<BackupError>,
+}
+
+impl<R: Read> Read for Tee<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.input.read(buffer)?;
+        if let Err(error) = self.out.put(SNAPSHOT_PIECE, &buffer[..read]) {
+            self.failure = Some(error);
+            return Err(io::ErrorKind::Other.into());
+        }
+        Ok(read)
+    }
+}

@@ -1,0 +1,230 @@
+//! Makes a data directory of a tree.
+//!
+//! The new files are written into `version-2/restoring`, and moved up after the old ones were moved aside. A server does not start
+//! while that folder is there (`misnamed`), so an interrupted restore never passes for an empty or an older state. `version-2`
+//! itself stays: it may be a mount point or a link.
+
+use crate::{
+    data_dirs::{DataDirs, RESTORING, create_aside, give_to_owner_of, sync_names},
+    markers::{
+        epochs::{self, EpochFile},
+        lock::{DirectoryLock, LOCK_NAME},
+        member_lines, origin, proven,
+    },
+    snapshot::{self, SnapshotOptions},
+};
+use bytes::Bytes;
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+use zkfast_tree::Tree;
+use zkfast_wire::{Ensemble, Epoch, OpCode, ServerId, SessionId, Txn, TxnHeader, Zxid};
+
+/// Begins the names of the folders with what a restore has replaced.
+const REPLACED: &str = "before-restore";
+
+/// Whether a reconfig has made these members, so that configuration files may be older.
+pub fn is_reconfigured(members: &Ensemble) -> bool {
+    Zxid(members.version).counter() != 0
+}
+
+/// Moves a restored tree on to `first` and closes all its sessions, so that no lock that came back with it has a holder.
+///
+/// The outcome depends on the arguments alone: each server of an ensemble may do this by itself.
+///
+/// # Errors
+/// The epoch of `first` has fewer zxids left than there are sessions.
+pub fn end_sessions(tree: &mut Tree, first: Zxid) -> Result<(), String> {
+    tree.set_last_applied(first);
+    // In the tree, the members of a reconfig would also bind a server of another ensemble.
+    if tree.members().is_some_and(|members| is_reconfigured(&members)) {
+        tree.set_config("", Zxid::ZERO, 0);
+    }
+    let mut sessions: Vec<SessionId> = tree.sessions().iter().map(|(session, _)| session).collect();
+    sessions.sort_unstable();
+    for session in sessions {
+        let zxid = tree.last_applied().next().ok_or("too many sessions")?;
+        // Its time leaves no trace in the tree.
+        let header = TxnHeader { session, cxid: 0, zxid, time_ms: 0, kind: OpCode::CloseSession };
+        let mut record = Vec::new();
+        Txn::CloseSession { paths: None }.encode_record(&header, &mut record);
+        tree.apply(&Bytes::from(record)).map_err(|error| error.to_string())?;
+    }
+    tree.remove_dead_ephemerals().map(drop).map_err(|error| error.to_string())
+}
+
+/// The directories of one server, locked.
+pub struct RestoreTarget {
+    dirs: DataDirs,
+    /// Of the directory that was there before: new files belong to its owner.
+    owner: fs::Metadata,
+    _locks: Vec<DirectoryLock>,
+}
+
+impl RestoreTarget {
+    /// Makes the directories where they are missing, and keeps servers out.
+    pub fn open(dirs: DataDirs) -> io::Result<Self> {
+        let absolute = [std::path::absolute(&dirs.snapshots)?, std::path::absolute(&dirs.logs)?];
+        let missing = absolute.iter().flat_map(|path| path.ancestors().take_while(|path| !path.exists()));
+        let missing: Vec<&Path> = missing.collect();
+        let owner = absolute[0]
+            .ancestors()
+            .find_map(|path| fs::metadata(path).ok())
+            .ok_or(io::ErrorKind::NotFound)?;
+        absolute.iter().try_for_each(fs::create_dir_all)?;
+        for path in missing {
+            give_to_owner_of(&owner, path)?;
+            sync_names(&path.with_file_name(""))?;
+        }
+        let mut this = Self { dirs, owner, _locks: Vec::new() };
+        let locks =
+            this.dirs.distinct().map(|directory| DirectoryLock::take(directory).map_err(io::Error::other));
+        this._locks = locks.collect::<io::Result<_>>()?;
+        Ok(this)
+    }
+
+    /// All that a restore would move aside.
+    pub fn contents(&self) -> io::Result<Vec<PathBuf>> {
+        let mut paths = Vec::new();
+        for directory in self.dirs.distinct() {
+            paths.extend(contents(directory)?);
+        }
+        paths.sort();
+        Ok(paths)
+    }
+
+    /// The highest epoch that clients of these directories may have seen, also before earlier restores.
+    pub fn highest_epoch(&self) -> io::Result<Epoch> {
+        let mut highest = Epoch(0);
+        for directory in self.dirs.distinct() {
+            let aside = fs::read_dir(directory)?
+                .flatten()
+                .filter(|entry| entry.file_name().to_string_lossy().starts_with(REPLACED));
+            for folder in
+                aside.map(|entry| entry.path()).chain([directory.to_owned()]).filter(|path| path.is_dir())
+            {
+                let files = DataDirs { snapshots: folder.clone(), logs: folder.clone() };
+                let named = files.snapshots()?.into_iter().chain(files.logs()?).map(|file| file.zxid.epoch());
+                // A damaged epoch file may be the reason for the restore.
+                let promised = [EpochFile::Accepted, EpochFile::Current]
+                    .map(|file| epochs::read(&folder, file).ok().flatten());
+                highest = named.chain(promised.into_iter().flatten()).fold(highest, Epoch::max);
+            }
+        }
+        Ok(highest)
+    }
+
+    /// The members of the last reconfig that this server has stored, if it last ran with `reconfigEnabled`.
+    pub fn members(&self) -> Option<Ensemble> {
+        member_lines::read_start(&self.dirs.snapshots)?;
+        member_lines::read(&self.dirs.snapshots).filter(is_reconfigured)
+    }
+
+    /// Writes the new files beside the old ones; `members` are the backup's. After a failure the directories are as they were.
+    pub fn stage(
+        &self,
+        tree: &mut Tree,
+        members: Option<&Ensemble>,
+        options: SnapshotOptions,
+    ) -> io::Result<()> {
+        let folder = self.dirs.snapshots.join(RESTORING);
+        // Left by an interrupted restore, it must stay: the old files may be half moved.
+        let was_there = folder.exists();
+        let mut write = || {
+            fs::create_dir_all(&folder)?;
+            sync_names(&self.dirs.snapshots)?;
+            contents(&folder)?.iter().try_for_each(fs::remove_file)?;
+            let (staged, last) =
+                (DataDirs { snapshots: folder.clone(), logs: folder.clone() }, tree.last_applied());
+            snapshot::write(tree.snapshot(), &staged, options).map_err(|error| error.source)?;
+            for file in [EpochFile::Accepted, EpochFile::Current] {
+                epochs::write(&folder, file, last.epoch()).map_err(io::Error::other)?;
+            }
+            if let Some(members) = members {
+                member_lines::write_restored(&folder, members)?;
+            }
+            proven::write(&folder, last)
+        };
+        write().inspect_err(|_| {
+            if !was_there {
+                let _ = fs::remove_dir_all(&folder);
+            }
+        })
+    }
+
+    /// Puts the staged files in place. Returns the folders with what was there before.
+    ///
+    /// With `keeps_members` the files of the [members](Self::members) stay in place, so that an interrupted restore cannot lose them.
+    pub fn commit(&self, id: Option<ServerId>, keeps_members: bool) -> io::Result<Vec<PathBuf>> {
+        let mut folders = Vec::new();
+        for directory in self.dirs.distinct() {
+            let old = contents(directory)?;
+            if !old.is_empty() {
+                let folder = create_aside(directory, REPLACED)?;
+                for path in old {
+                    let name = path.file_name().unwrap_or_default();
+                    let aside = folder.join(name);
+                    if keeps_members && (name == member_lines::NAME || name == member_lines::START_NAME) {
+                        // They are replaced by a rename, never rewritten. Not every file system has links.
+                        fs::hard_link(&path, &aside).or_else(|_| fs::copy(&path, &aside).map(drop))?;
+                    } else {
+                        fs::rename(&path, aside)?;
+                    }
+                }
+                give_to_owner_of(&self.owner, &folder)?;
+                sync_names(&folder)?;
+                folders.push(folder);
+            }
+            // All that is here from now on is zkfast's own, so it is purged by default.
+            origin::write(directory)?;
+        }
+        let staged = self.dirs.snapshots.join(RESTORING);
+        for path in contents(&staged)? {
+            fs::rename(&path, self.dirs.snapshots.join(path.file_name().unwrap_or_default()))?;
+        }
+        let mut made = self.contents()?;
+        if let Some(id) = id {
+            let path = self.dirs.snapshots.with_file_name("myid");
+            fs::write(&path, format!("{id}\n"))?;
+            fs::File::open(&path)?.sync_all()?;
+            sync_names(&std::path::absolute(&path)?.with_file_name(""))?;
+            made.push(path);
+        }
+        made.iter().try_for_each(|path| give_to_owner_of(&self.owner, path))?;
+        sync_names(&self.dirs.snapshots)?;
+        fs::remove_dir(staged)?;
+        sync_names(&self.dirs.snapshots)?;
+        Ok(folders)
+    }
+}
+
+/// The entries of a directory, except its lock and the folders of restores and of the file system.
+fn contents(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if ![LOCK_NAME, RESTORING, "lost+found"].contains(&&*name) && !name.starts_with(REPLACED) {
+            paths.push(entry.path());
+        }
+    }
+    Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: the members of the ensemble that made a backup take over the one that is restored from it.
+    #[test]
+    fn a_restore_forgets_the_members_that_a_reconfig_has_made() {
+        for (version, is_kept) in [(0x1_0000_0000, true), (0x1_0000_0007, false)] {
+            let mut tree = Tree::new(Default::default());
+            tree.set_last_applied(Zxid(0x1_0000_0009));
+            tree.set_config(&format!("server.1=a:1:2:participant\nversion={version:x}"), Zxid(version), 0);
+            end_sessions(&mut tree, Zxid(0x2_0000_0000)).unwrap();
+            assert_eq!(tree.members().is_some(), is_kept, "version {version:x}");
+        }
+    }
+}

@@ -1,0 +1,406 @@
+//! The disk operations that the log needs, and their implementation for a real disk.
+//!
+//! The two traits are the lowest level of the segment writer; the code above them does not depend on whether a disk
+//! is real. The crash tests put a simulated one here, which loses unsynced data. With the real one both are compiled
+//! away.
+
+use crate::{
+    data_dirs,
+    log::{
+        failure::{LogError, LogFailure},
+        segment::{BLOCK_BYTES, LOG_HEADER},
+        window::Half,
+    },
+    markers::lock::is_at,
+};
+use memmap2::MmapMut;
+use rustix::fs::{FallocateFlags, IFlags, RenameFlags};
+use std::{
+    fs::{File, OpenOptions},
+    io,
+    ops::Range,
+    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// One write of the log. Its memory belongs to the thread that has this.
+#[derive(Debug)]
+pub struct LogWrite<F = Arc<SegmentFile>> {
+    /// Counts the writes of a log. One that is made again keeps its number.
+    pub number: u64,
+    /// The segment.
+    pub file: F,
+    /// Where in it, bytes; whole blocks.
+    pub offset: u64,
+    /// The bytes, from its start.
+    pub half: Half,
+    /// How many of them; whole blocks.
+    pub length: usize,
+    /// No other write is in flight, and none is started before this one is over.
+    pub is_alone: bool,
+}
+
+impl<F> LogWrite<F> {
+    /// The bytes to write.
+    pub fn bytes(&self) -> &[u8] {
+        &self.half.memory()[..self.length]
+    }
+}
+
+/// A write that is over, and how many of its bytes were written.
+pub type EndedWrite<F = Arc<SegmentFile>> = (LogWrite<F>, io::Result<usize>);
+
+/// Makes the log's writes, one at a time. Lives on the pipeline core.
+pub trait Flusher: Send {
+    /// An open segment.
+    type File: Clone + Send + std::fmt::Debug;
+
+    /// Starts a write, durable when it has finished (unless the file was opened without sync).
+    fn start(&mut self, write: LogWrite<Self::File>) -> Result<(), LogFailure>;
+
+    /// One of the writes that have finished. Makes no system call.
+    fn finished(&mut self) -> Result<Option<EndedWrite<Self::File>>, LogFailure>;
+
+    /// Adds 1 to the eventfd that wakes when a write has finished, at once if one has.
+    fn wake_when_finished(&mut self);
+
+    /// Waits until all writes have finished.
+    fn wait(&mut self) -> Result<(), LogFailure>;
+
+    /// The time by which writes are tried again.
+    fn now(&self) -> std::time::Instant {
+        std::time::Instant::now()
+    }
+}
+
+/// Makes, names and trims segments in one directory. Lives on the helper thread.
+pub trait Directory: Send + 'static {
+    /// An open segment.
+    type File: Clone + Send + 'static;
+
+    /// Makes a new, empty file.
+    fn create(&mut self, name: &str) -> io::Result<Self::File>;
+    /// Makes sure that the first `bytes` bytes of the file have space on the disk; they read as zeros.
+    fn reserve(&mut self, file: &Self::File, bytes: u64) -> io::Result<()>;
+    /// Bytes that the file system has left for this process; quotas are not seen.
+    fn free_bytes(&self) -> io::Result<u64>;
+    /// Whether what was reserved can be written again and again without further space.
+    fn overwrites_in_place(&self) -> bool;
+    /// Whether the first write of a place takes one more block and no more flushes than a later one.
+    fn first_write_is_cheap(&self) -> bool {
+        false
+    }
+    /// Writes the file header, durably.
+    fn write_header(&mut self, file: &Self::File) -> io::Result<()>;
+    /// Writes zeros; not durable before `sync`. Whole blocks, at most [`ZERO_CHUNK_BYTES`].
+    fn write_zeros(&mut self, file: &Self::File, offset: u64, bytes: u64) -> io::Result<()>;
+    /// Copies a range of whole blocks, as far as `source` has them; not durable before `sync`.
+    #[doc(hidden)]
+    fn copy(&mut self, _source: &Self::File, _target: &Self::File, _range: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Makes data and size of the file durable.
+    fn sync(&mut self, file: &Self::File) -> io::Result<()>;
+    /// Cuts the file to `bytes` bytes.
+    fn trim(&mut self, file: &Self::File, bytes: u64) -> io::Result<()>;
+    /// Gives a file its name. Fails if the name is taken.
+    fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
+    /// Makes the names in the directory durable.
+    fn sync_names(&mut self) -> io::Result<()>;
+    /// Removes a file.
+    fn remove(&mut self, name: &str) -> io::Result<()>;
+}
+
+/// Name of a segment that has none yet. Neither `log.` nor `snapshot.`: other readers of the directory pass it over.
+pub const PREPARED_PREFIX: &str = "prepared-";
+
+/// Whether a segment with reserved space lies unused in `directory`: a log that is opened there gets that space.
+pub fn has_prepared(directory: &Path) -> bool {
+    std::fs::read_dir(directory).into_iter().flatten().flatten().any(|entry| {
+        let mut header = [0; LOG_HEADER.len()];
+        entry.file_name().to_string_lossy().starts_with(PREPARED_PREFIX)
+            && File::open(entry.path()).and_then(|file| file.read_exact_at(&mut header, 0)).is_ok()
+            && header == LOG_HEADER
+    })
+}
+
+/// Zeros are written this many bytes at a time, so that a flush never queues behind more than a fraction of a
+/// millisecond of them.
+pub const ZERO_CHUNK_BYTES: u64 = 256 * 1024;
+
+/// An open log segment: the same file twice, since O_DSYNC is a property of the opening and zeros need none.
+#[derive(Debug)]
+pub struct SegmentFile {
+    /// For batches: O_DIRECT where the file system has it, and O_DSYNC with [`Durability::Dsync`].
+    pub batches: File,
+    /// The way a batch is made durable.
+    pub durability: Durability,
+    /// For zeros, copying, trimming and sync.
+    zeros: File,
+}
+
+/// The way a batch is made durable.
+///
+/// O_DSYNC is one request to a device that writes through its cache on demand (FUA) or has none to write back. To any
+/// other the kernel has to send a flush when the write is done, and does so from a worker that is bound to the CPU of
+/// the interrupt; if that is the pipeline's and busy, the flush waits for the end of a time slice: 4 ms measured
+/// (docs/internals/design-decisions.md, "Log writes"). There a linked fsync takes its place, which runs on whichever CPU is free.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Durability {
+    /// `forceSync=no`: batches are not synced.
+    None,
+    /// The file is opened with O_DSYNC.
+    Dsync,
+    /// An fsync is linked to each write.
+    Fsync,
+}
+
+/// The sysfs path of the block device under `directory`.
+fn block_device(directory: &Path) -> Option<String> {
+    let device = directory.metadata().ok()?.dev();
+    Some(format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device)))
+}
+
+/// Whether `directory` is known to be on ext4 without a journal.
+fn lacks_journal(directory: &Path) -> bool {
+    let task = || {
+        let device = std::fs::read_link(block_device(directory)?).ok()?;
+        std::fs::read_to_string(Path::new("/sys/fs/ext4").join(device.file_name()?).join("journal_task")).ok()
+    };
+    task().is_some_and(|task| task.trim() == "<none>")
+}
+
+/// Whether the device under `directory` makes a write durable in one request: it has FUA, or no cache to write back.
+pub(crate) fn writes_through(directory: &Path) -> bool {
+    let Some(block) = block_device(directory) else { return false };
+    // A partition has no queue of its own; its disk, one level up, has.
+    let read = |name: &str| {
+        let own = std::fs::read_to_string(format!("{block}/queue/{name}"));
+        own.or_else(|_| std::fs::read_to_string(format!("{block}/../queue/{name}"))).unwrap_or_default()
+    };
+    read("fua").trim() == "1" || read("write_cache").trim() == "write through"
+}
+
+/// File systems that write each block to a new place (`f_type` of statfs(2)): btrfs, bcachefs, ZFS and NILFS. Space that was
+/// reserved there is space for the first write alone.
+const COPY_ON_WRITE: [u32; 4] = [0x9123_683e, 0xca45_1a4e, 0x2fc1_2fc1, 0x3434];
+
+/// The real directory of logs.
+#[derive(Debug)]
+pub struct LogDirectory {
+    path: PathBuf,
+    names: File,
+    durability: Durability,
+    direct: bool,
+    /// The file system writes each block to a new place, unless it is asked not to.
+    copies_on_write: bool,
+    /// Copy-on-write also applies to the log's files.
+    copies_logs: bool,
+    /// The inode is written along with the data, and one flush of the disk cache covers both.
+    first_write_is_cheap: bool,
+    zero_chunk: MmapMut,
+}
+
+impl LogDirectory {
+    /// Opens `path`, which must exist, and removes what an earlier log had prepared there.
+    pub fn open(path: &Path, durability: Durability) -> Result<Self, LogError> {
+        let io_error = |action| move |source| LogError::Io { action, path: path.to_owned(), source };
+        let names = File::open(path).map_err(io_error("open the log directory"))?;
+        let zero_chunk = MmapMut::map_anon(ZERO_CHUNK_BYTES as usize).map_err(io_error("map memory"))?;
+        let kind = rustix::fs::fstatfs(&names).map_or(0, |found| found.f_type as u32);
+        let mut directory = Self {
+            path: path.to_owned(),
+            names,
+            durability,
+            direct: true,
+            copies_on_write: COPY_ON_WRITE.contains(&kind),
+            copies_logs: false,
+            first_write_is_cheap: lacks_journal(path) && !writes_through(path),
+            zero_chunk,
+        };
+        // Remove these first: on a full disk they occupy the only available space.
+        directory.remove_prepared_segments().map_err(io_error("remove a prepared segment"))?;
+        directory.direct = directory.probe_direct().map_err(io_error("create a file"))?;
+        Ok(directory)
+    }
+
+    /// Whether batches bypass the page cache here.
+    pub fn is_direct(&self) -> bool {
+        self.direct
+    }
+
+    /// Whether this file system takes O_DIRECT: tmpfs before Linux 6.6 and some overlays refuse it at open, others
+    /// only at the first write.
+    fn probe_direct(&mut self) -> io::Result<bool> {
+        let name = "probe-direct";
+        let _ = self.remove(name);
+        let outcome = self.create(name).and_then(|file| self.write_header(&file));
+        let _ = self.remove(name);
+        match outcome {
+            Ok(()) => Ok(true),
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Disables copy-on-write for a new file (`chattr +C`), which btrfs allows while the file is empty. This disables btrfs
+    /// checksums too, but the log has its own. After a snapshot of the volume, btrfs still copies each shared block once.
+    fn ask_for_place(&mut self, file: &File) {
+        let asked = rustix::fs::ioctl_getflags(file)
+            .and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
+        self.copies_logs = asked.is_err();
+    }
+
+    /// Opens the directory again if another program has deleted or moved it.
+    fn follow_path(&mut self) -> io::Result<()> {
+        if !is_at(&self.names, &self.path) {
+            data_dirs::create_if_missing(&self.path)?;
+            self.names = File::open(&self.path)?;
+        }
+        Ok(())
+    }
+
+    fn flags(&self, synchronous: bool) -> i32 {
+        // Use libc's flags: rustix's DSYNC is O_SYNC, which also syncs the file's timestamps with each write.
+        let direct = if self.direct { libc::O_DIRECT } else { 0 };
+        let sync = if synchronous { libc::O_DSYNC } else { 0 };
+        direct | sync
+    }
+
+    /// Bytes of the newest log file, 0 if there is none.
+    pub fn last_log_bytes(&self) -> io::Result<u64> {
+        match data_dirs::logs_in(&self.path)?.last() {
+            Some(log) => Ok(std::fs::metadata(&log.path)?.len()),
+            None => Ok(0),
+        }
+    }
+
+    /// Removes every prepared file that an earlier process left; they were never named, so nothing in them was
+    /// reported durable.
+    pub(crate) fn remove_prepared_segments(&mut self) -> io::Result<()> {
+        for entry in std::fs::read_dir(&self.path)? {
+            let name = entry?.file_name();
+            if let Some(name) = name.to_str().filter(|name| name.starts_with(PREPARED_PREFIX)) {
+                self.remove(name)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Directory for LogDirectory {
+    type File = Arc<SegmentFile>;
+
+    fn create(&mut self, name: &str) -> io::Result<Self::File> {
+        self.follow_path()?;
+        let path = self.path.join(name);
+        let batches = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o644)
+            .custom_flags(self.flags(self.durability == Durability::Dsync))
+            .open(&path)?;
+        // For `lock::await_last_writes`. If the file system does not support locks, continue without one.
+        let _ = batches.try_lock();
+        let zeros =
+            match OpenOptions::new().read(true).write(true).custom_flags(self.flags(false)).open(&path) {
+                // Deleted already. It is replaced when it is to be named.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => batches.try_clone()?,
+                opened => opened?,
+            };
+        if self.copies_on_write {
+            self.ask_for_place(&zeros);
+        }
+        Ok(Arc::new(SegmentFile { batches, durability: self.durability, zeros }))
+    }
+
+    fn reserve(&mut self, file: &Self::File, bytes: u64) -> io::Result<()> {
+        match rustix::fs::fallocate(&file.zeros, FallocateFlags::empty(), 0, bytes) {
+            Ok(()) => Ok(()),
+            // NFS, FUSE and others have no fallocate: the zeros themselves reserve the space.
+            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
+                for offset in (0..bytes).step_by(ZERO_CHUNK_BYTES as usize) {
+                    self.write_zeros(file, offset, ZERO_CHUNK_BYTES.min(bytes - offset))?;
+                }
+                Ok(())
+            }
+            Err(errno) => Err(errno.into()),
+        }
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        let found = rustix::fs::fstatvfs(&self.names)?;
+        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+    }
+
+    fn overwrites_in_place(&self) -> bool {
+        !self.copies_logs
+    }
+
+    fn first_write_is_cheap(&self) -> bool {
+        self.first_write_is_cheap
+    }
+
+    fn write_header(&mut self, file: &Self::File) -> io::Result<()> {
+        // The chunk is borrowed for one block of header and is all zeros again before anybody else sees it.
+        self.zero_chunk[..LOG_HEADER.len()].copy_from_slice(&LOG_HEADER);
+        let written = file.zeros.write_all_at(&self.zero_chunk[..BLOCK_BYTES], 0);
+        self.zero_chunk[..LOG_HEADER.len()].fill(0);
+        written?;
+        self.sync(file)
+    }
+
+    fn write_zeros(&mut self, file: &Self::File, offset: u64, bytes: u64) -> io::Result<()> {
+        assert!(offset.is_multiple_of(BLOCK_BYTES as u64) && bytes.is_multiple_of(BLOCK_BYTES as u64));
+        file.zeros.write_all_at(&self.zero_chunk[..bytes as usize], offset)
+    }
+
+    fn copy(&mut self, source: &Self::File, target: &Self::File, mut range: Range<u64>) -> io::Result<()> {
+        // Aligned, as O_DIRECT requires.
+        let mut buffer = MmapMut::map_anon(ZERO_CHUNK_BYTES as usize)?;
+        range.end = range.end.min(source.zeros.metadata()?.len());
+        for offset in range.clone().step_by(buffer.len()) {
+            let chunk = &mut buffer[..ZERO_CHUNK_BYTES.min(range.end - offset) as usize];
+            source.zeros.read_exact_at(chunk, offset)?;
+            target.zeros.write_all_at(chunk, offset)?;
+        }
+        Ok(())
+    }
+
+    fn sync(&mut self, file: &Self::File) -> io::Result<()> {
+        if self.durability != Durability::None { file.zeros.sync_data() } else { Ok(()) }
+    }
+
+    fn trim(&mut self, file: &Self::File, bytes: u64) -> io::Result<()> {
+        file.zeros.set_len(bytes)?;
+        self.sync(file)
+    }
+
+    fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
+        let (from, to) = (self.path.join(from), self.path.join(to));
+        match rustix::fs::renameat_with(rustix::fs::CWD, &from, rustix::fs::CWD, &to, RenameFlags::NOREPLACE)
+        {
+            // File systems without the flag (NFS and others): look first. Nobody else writes here, the lock sees to it.
+            Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => {
+                if to.try_exists()? {
+                    return Err(io::ErrorKind::AlreadyExists.into());
+                }
+                std::fs::rename(from, to)
+            }
+            outcome => Ok(outcome?),
+        }
+    }
+
+    fn sync_names(&mut self) -> io::Result<()> {
+        if self.durability != Durability::None { self.names.sync_all() } else { Ok(()) }
+    }
+
+    fn remove(&mut self, name: &str) -> io::Result<()> {
+        match std::fs::remove_file(self.path.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            outcome => outcome,
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! The real disk under the log: the write method. Chosen when the log is opened.
+//!
+//! | device | pipeline | who writes |
+//! |---|---|---|
+//! | writes through, or has FUA | any | the ring, with O_DSYNC |
+//! | any other, or `forceSync=no` | has its own thread | threads; short writes the pipeline itself, while the disk is fast |
+//! | any other, or `forceSync=no` | shares it with clients | the ring, with a linked fsync |
+//!
+//! Threads perform the writes if io_uring is unavailable, or if a seccomp filter forbids it. Configuration keys can
+//! force either method. The measurements are in docs/internals/design-decisions.md, "Log writes".
+
+pub mod disk;
+#[allow(unsafe_code)]
+pub mod map;
+#[allow(unsafe_code)]
+#[doc(hidden)]
+pub mod ring;
+pub(crate) mod writer;
+
+use crate::log::{
+    failure::{LogError, LogFailure},
+    log_config::LogConfig,
+    window::Half,
+};
+use disk::{Durability, EndedWrite, Flusher, LogWrite, SegmentFile, writes_through};
+use ring::{Ring, RingCall, duplicate};
+use std::{
+    fmt, io,
+    os::fd::{OwnedFd, RawFd},
+    sync::Arc,
+};
+use writer::{ShortWrite, Writer};
+use zkfast_config::log_writes::LogWay;
+
+/// Up to so many bytes, some 80 records of 200 bytes, a pipeline with its own thread makes a write itself rather than wake a log
+/// thread. A longer one comes with many requests behind it: then there is work to do meanwhile.
+pub const IN_PLACE_BYTES_MAX: usize = 16 * 1024;
+
+/// Performs the writes of a log. Its `Display` output describes the write method.
+pub struct LogDevice {
+    engine: Engine,
+    /// The engine has a write that was not taken back.
+    is_busy: bool,
+    /// Always empty under a log. A caller of an earlier release may start a second write, which waits for the first.
+    displaced: Vec<EndedWrite>,
+    /// See [`LogConfig::writes_in_place`].
+    is_in_place: bool,
+    /// Why io_uring is unavailable, although it would suit this disk.
+    refusal: Option<io::Error>,
+    pub(crate) wake: Arc<OwnedFd>,
+    pub(crate) durability: Durability,
+}
+
+enum Engine {
+    Ring(Ring),
+    Threads(Writer),
+}
+
+/// A system call that the log leaves to the pipeline's thread, which makes it where nobody waits for that thread.
+#[must_use = "the log waits for it"]
+pub struct DueWrite(Due);
+
+enum Due {
+    Call(RingCall),
+    Write(ShortWrite),
+}
+
+impl DueWrite {
+    /// Takes a tenth of a millisecond, or as long as the disk hangs. The log may be used by another thread meanwhile.
+    pub fn make(self) {
+        match self.0 {
+            Due::Call(call) => call.make(),
+            Due::Write(write) => write.make(),
+        }
+    }
+}
+
+/// The table above.
+fn choose(config: &LogConfig, writes_through: bool) -> LogWay {
+    let suits_ring = writes_through && config.force_sync || !config.writes_in_place;
+    config.writes.way.unwrap_or(if suits_ring { LogWay::Ring } else { LogWay::Threads })
+}
+
+impl LogDevice {
+    /// Sets up what suits the disk of the log. `wake` is an eventfd; it is duplicated.
+    ///
+    /// # Errors
+    /// [`LogError`]: no thread, no file descriptor, or no ring where one is forced.
+    pub fn open(config: &LogConfig, wake: RawFd, halves: &mut [Half; 2]) -> Result<Self, LogError> {
+        let wake = duplicate(wake)?;
+        let writes_through = writes_through(&config.log_dir);
+        let way = choose(config, writes_through);
+        let (engine, refusal) = match (way == LogWay::Ring).then(|| Ring::new(Arc::clone(&wake), halves)) {
+            Some(Ok(ring)) => (Engine::Ring(ring), None),
+            Some(Err(source)) if config.writes.way.is_some() => return Err(LogError::Ring { source }),
+            refused => {
+                let writer =
+                    Writer::start(Arc::clone(&wake)).map_err(|source| LogError::Helper { source })?;
+                (Engine::Threads(writer), refused.and_then(Result::err))
+            }
+        };
+        let durability = match engine {
+            _ if !config.force_sync => Durability::None,
+            Engine::Ring(_) if !writes_through => Durability::Fsync,
+            // No worker of the kernel's takes part in these.
+            Engine::Ring(_) | Engine::Threads(_) => Durability::Dsync,
+        };
+        Ok(Self {
+            engine,
+            is_busy: false,
+            displaced: Vec::new(),
+            is_in_place: config.writes_in_place,
+            refusal,
+            wake,
+            durability,
+        })
+    }
+
+    pub fn take_due(&mut self) -> Option<DueWrite> {
+        match &mut self.engine {
+            Engine::Ring(ring) => ring.take_due().map(Due::Call).map(DueWrite),
+            Engine::Threads(writer) => writer.take_due().map(Due::Write).map(DueWrite),
+        }
+    }
+
+    /// Makes the call that is due, unless that is left to the pipeline's thread.
+    fn call(&mut self) {
+        if !self.is_in_place
+            && let Some(due) = self.take_due()
+        {
+            due.make();
+        }
+    }
+}
+
+impl fmt::Display for LogDevice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.engine, &self.refusal) {
+            (Engine::Ring(_), _) => write!(f, "io_uring")?,
+            (Engine::Threads(_), None) => write!(f, "threads")?,
+            (Engine::Threads(_), Some(why)) => write!(f, "threads (no io_uring: {})", why.kind())?,
+        }
+        write!(f, " with 1 write in flight")
+    }
+}
+
+impl fmt::Debug for LogDevice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl Flusher for LogDevice {
+    type File = Arc<SegmentFile>;
+
+    fn start(&mut self, write: LogWrite) -> Result<(), LogFailure> {
+        if self.is_busy {
+            let ended = self.wait().and_then(|()| self.finished())?;
+            self.displaced.extend(ended);
+        }
+        let is_in_place = self.is_in_place && write.is_alone && write.length <= IN_PLACE_BYTES_MAX;
+        match &mut self.engine {
+            Engine::Ring(ring) => ring.queue(write)?,
+            Engine::Threads(writer) if is_in_place && writer.is_fast() => writer.leave(write),
+            Engine::Threads(writer) => writer.ask(write),
+        }
+        self.is_busy = true;
+        self.call();
+        Ok(())
+    }
+
+    fn finished(&mut self) -> Result<Option<EndedWrite>, LogFailure> {
+        // Resubmit a write that the kernel did not accept earlier.
+        self.call();
+        let ended = match &mut self.engine {
+            Engine::Ring(ring) => ring.take()?,
+            Engine::Threads(writer) => writer.take(),
+        };
+        self.is_busy &= ended.is_none();
+        Ok(ended.or_else(|| self.displaced.pop()))
+    }
+
+    fn wake_when_finished(&mut self) {
+        match &mut self.engine {
+            _ if !self.displaced.is_empty() => _ = rustix::io::write(&*self.wake, &1_u64.to_ne_bytes()),
+            Engine::Ring(ring) => ring.wake_when_finished(),
+            Engine::Threads(writer) => writer.wake_when_finished(),
+        }
+    }
+
+    fn wait(&mut self) -> Result<(), LogFailure> {
+        match &mut self.engine {
+            _ if !self.is_busy => {}
+            Engine::Ring(ring) => ring.wait()?,
+            Engine::Threads(writer) => writer.wait(),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a caller of an earlier release starts several writes, and one is lost.
+    #[test]
+    fn a_second_write_waits_for_the_first() {
+        use crate::device::disk::{Directory, LogDirectory};
+        use std::os::fd::AsRawFd;
+        let half = || Half::new(4096).unwrap();
+        let wake = rustix::event::eventfd(0, rustix::event::EventfdFlags::empty()).unwrap();
+        for writes_in_place in [false, true] {
+            let home = tempfile::tempdir().unwrap();
+            let file = LogDirectory::open(home.path(), Durability::Fsync).unwrap().create("a").unwrap();
+            let config = LogConfig { writes_in_place, ..LogConfig::new(home.path()) };
+            let mut device = LogDevice::open(&config, wake.as_raw_fd(), &mut [half(), half()]).unwrap();
+            for number in 0..3 {
+                let (file, offset) = (Arc::clone(&file), number * 4096);
+                device
+                    .start(LogWrite { number, file, offset, half: half(), length: 4096, is_alone: false })
+                    .unwrap();
+            }
+            device.wait().unwrap();
+            let ended = std::iter::from_fn(|| device.finished().unwrap());
+            assert_eq!(Vec::from_iter(ended.map(|(_, written)| written.unwrap())), [4096; 3]);
+        }
+    }
+
+    /// Danger: the chosen write method is slow on this disk.
+    #[test]
+    fn write_method_suits_the_disk() {
+        let check = |writes_through, writes_in_place, expected| {
+            let config = LogConfig { writes_in_place, ..LogConfig::new("") };
+            assert_eq!(choose(&config, writes_through), expected);
+        };
+        check(true, true, LogWay::Ring);
+        check(false, true, LogWay::Threads);
+        check(false, false, LogWay::Ring);
+    }
+}

@@ -1,0 +1,288 @@
+//! io_uring for the log: the write in flight, which wakes the thread that sleeps when it ends.
+//!
+//! Lives on the pipeline core. Named module for `unsafe`: the kernel reads memory that Rust must not free or change
+//! meanwhile. The promise rests on ownership: a [`Half`] that is being written belongs to the ring, is given back only
+//! with its completion, and dropping the ring waits for it.
+//!
+//! Plain ring flags on purpose: with COOP_TASKRUN or DEFER_TASKRUN a completion shows up only after a system call,
+//! and this ring is polled from user space while the pipeline is busy.
+
+use super::{
+    disk::{Durability, EndedWrite, LogWrite},
+    writer::write_from,
+};
+use crate::log::{
+    failure::{LogError, LogFailure},
+    window::Half,
+};
+use io_uring::{IoUring, opcode, squeue, types};
+use std::{
+    io,
+    os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+/// A write and its fsync.
+const ENTRIES: u32 = 2;
+
+/// The user data of the fsync.
+const SYNC: u64 = 1;
+
+/// The log's own ring.
+pub(crate) struct Ring {
+    kernel: Arc<Kernel>,
+    wake: Arc<OwnedFd>,
+    in_flight: Option<InFlightWrite>,
+}
+
+/// The state that a [`RingCall`] shares with the ring. Only the ring touches the queues.
+struct Kernel {
+    ring: IoUring,
+    /// A [`RingCall`] is under way. It holds the kernel's lock of the ring, so a second one would hang with it.
+    is_called: AtomicBool,
+    failure: OnceLock<LogFailure>,
+}
+
+impl Kernel {
+    /// Hands over what is queued, and waits for so many completions.
+    fn enter(&self, completions: usize) {
+        let Err(error) = self.ring.submit_and_wait(completions) else { return };
+        // After these errors, unsubmitted entries stay queued and are submitted by the next call.
+        if !matches!(error.raw_os_error(), Some(libc::EINTR | libc::EAGAIN | libc::EBUSY)) {
+            self.failure.get_or_init(|| ring_failure("submit", error));
+        }
+    }
+
+    fn fail_if_failed(&self) -> Result<(), LogFailure> {
+        self.failure.get().cloned().map_or(Ok(()), Err)
+    }
+}
+
+/// The system call that starts the queued write. It does not wait for it, but may block in a file system that is frozen.
+pub(crate) struct RingCall(Arc<Kernel>);
+
+impl RingCall {
+    pub(crate) fn make(self) {
+        self.0.enter(0);
+        self.0.is_called.store(false, Ordering::Release);
+    }
+}
+
+/// A write in flight.
+struct InFlightWrite {
+    write: LogWrite,
+    /// Result of the write: bytes, or an error number below 0.
+    written: Option<i32>,
+    /// Result of the fsync linked to it; 0 from the start if there is none.
+    synced: Option<i32>,
+}
+
+impl InFlightWrite {
+    fn is_over(&self) -> bool {
+        self.written.is_some() && self.synced.is_some()
+    }
+
+    /// A failed or short write cancels the fsync, and it is the write that tells why.
+    fn end(self) -> EndedWrite {
+        let (written, synced) = (self.written.expect("it is over"), self.synced.expect("it is over"));
+        let was_not_made = |result: i32| matches!(-result, libc::ECANCELED | libc::EAGAIN | libc::EINTR);
+        let outcome = match usize::try_from(written) {
+            // The kernel had no worker for it, at a limit on threads for example. That says nothing of the disk.
+            Err(_) if was_not_made(written) => write_from(&self.write, 0),
+            Err(_) => Err(io::Error::from_raw_os_error(-written)),
+            // Write the remainder to get the error code. Blocking this thread is acceptable: short writes occur only on a full
+            // or broken disk.
+            Ok(done) if done < self.write.length => write_from(&self.write, done),
+            Ok(done) if was_not_made(synced) => self.write.file.batches.sync_data().map(|()| done),
+            Ok(_) if synced < 0 => Err(io::Error::from_raw_os_error(-synced)),
+            Ok(done) => Ok(done),
+        };
+        (self.write, outcome)
+    }
+}
+
+impl Ring {
+    /// Sets up the ring and registers the halves' memory. Each completion adds to `wake`, an eventfd.
+    ///
+    /// Where the memory cannot be registered (RLIMIT_MEMLOCK), plain writes are used: a little slower, as right.
+    pub(crate) fn new(wake: Arc<OwnedFd>, halves: &mut [Half; 2]) -> io::Result<Self> {
+        check_seccomp()?;
+        let ring = IoUring::new(ENTRIES)?;
+        // This feature was added together with plain writes, in Linux 5.6.
+        if !ring.params().is_feature_rw_cur_pos() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        ring.submitter().register_eventfd(wake.as_raw_fd())?;
+        // A sandbox may forbid this call alone.
+        ring.submit()?;
+        let vectors = halves.each_ref().map(|half| libc::iovec {
+            iov_base: half.memory().as_ptr().cast_mut().cast(),
+            iov_len: half.memory().len(),
+        });
+        // SAFETY: the kernel pins these pages, so they stay valid even if a half is dropped; they are addressed only
+        // through the index stored in the half that owns the memory, while the ring owns that half.
+        if unsafe { ring.submitter().register_buffers(&vectors) }.is_ok() {
+            for (half, index) in halves.iter_mut().zip(0..) {
+                half.set_registered(index);
+            }
+        }
+        let kernel = Arc::new(Kernel { ring, is_called: AtomicBool::new(false), failure: OnceLock::new() });
+        Ok(Self { kernel, wake, in_flight: None })
+    }
+
+    fn queued(&mut self) -> squeue::SubmissionQueue<'_> {
+        // SAFETY: no other view of this queue exists: it is made here alone, and borrows the ring exclusively.
+        unsafe { self.kernel.ring.submission_shared() }
+    }
+
+    /// Queues a write for the next [`RingCall`].
+    pub(crate) fn queue(&mut self, write: LogWrite) -> Result<(), LogFailure> {
+        let bytes = u32::try_from(write.length)
+            .map_err(|_| ring_failure("write more than 4 GiB at once", io::ErrorKind::FileTooLarge.into()))?;
+        let (file, memory) = (types::Fd(write.file.batches.as_raw_fd()), write.bytes().as_ptr());
+        let entry = match write.half.registered() {
+            Some(index) => opcode::WriteFixed::new(file, memory, bytes, index).offset(write.offset).build(),
+            None => opcode::Write::new(file, memory, bytes).offset(write.offset).build(),
+        };
+        let is_linked = write.file.durability == Durability::Fsync;
+        let entries: &[squeue::Entry] = if is_linked {
+            let sync = opcode::Fsync::new(file).flags(types::FsyncFlags::DATASYNC).build();
+            &[entry.flags(squeue::Flags::IO_LINK), sync.user_data(SYNC)]
+        } else {
+            &[entry]
+        };
+        assert!(self.in_flight.is_none(), "the kernel may be reading the last write");
+        self.in_flight = Some(InFlightWrite { write, written: None, synced: (!is_linked).then_some(0) });
+        // SAFETY: the entries name a half and a file that `in_flight` owns until their completions were seen; `Drop` waits for them.
+        let pushed = unsafe { self.queued().push_multiple(entries) };
+        assert!(pushed.is_ok(), "all that may be in flight fits into {ENTRIES} entries");
+        Ok(())
+    }
+
+    /// The call that starts what is queued, if there is anything; the caller must make it.
+    pub(crate) fn take_due(&mut self) -> Option<RingCall> {
+        let is_due = !self.queued().is_empty() && !self.kernel.is_called.swap(true, Ordering::Acquire);
+        is_due.then(|| RingCall(Arc::clone(&self.kernel)))
+    }
+
+    /// Takes what the completion queue holds.
+    fn reap(&mut self) {
+        // SAFETY: no other view of this queue exists: it is made here alone, while the ring is borrowed exclusively.
+        for completion in unsafe { self.kernel.ring.completion_shared() } {
+            let flight = self.in_flight.as_mut().expect("a completion belongs to a write in flight");
+            let result =
+                if completion.user_data() == SYNC { &mut flight.synced } else { &mut flight.written };
+            assert!(result.replace(completion.result()).is_none());
+        }
+    }
+
+    /// A write that is over.
+    pub(crate) fn take(&mut self) -> Result<Option<EndedWrite>, LogFailure> {
+        self.kernel.fail_if_failed()?;
+        self.reap();
+        Ok(self.in_flight.take_if(|flight| flight.is_over()).map(InFlightWrite::end))
+    }
+
+    /// Wakes for a write that is over already: its own wake-up may have been used up by a look at the sockets.
+    pub(crate) fn wake_when_finished(&mut self) {
+        self.reap();
+        if self.in_flight.as_ref().is_some_and(InFlightWrite::is_over) {
+            // If the eventfd counter is saturated, the write fails but the waiting thread still wakes.
+            let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
+        }
+    }
+
+    /// Waits until the write is over.
+    pub(crate) fn wait(&mut self) -> Result<(), LogFailure> {
+        loop {
+            self.reap();
+            if self.in_flight.as_ref().is_none_or(InFlightWrite::is_over) {
+                return Ok(());
+            }
+            self.kernel.enter(1);
+            self.kernel.fail_if_failed()?;
+        }
+    }
+}
+
+impl Drop for Ring {
+    fn drop(&mut self) {
+        if self.wait().is_err() {
+            // The kernel may still be reading: leak the memory rather than let something else be written from it.
+            std::mem::forget(self.in_flight.take());
+        }
+    }
+}
+
+/// Checks that this process survives io_uring's system calls. A seccomp filter may kill the caller, so a child process tries them.
+///
+/// # Errors
+/// EPERM if it would not, or if that cannot be determined.
+#[doc(hidden)]
+pub fn check_seccomp() -> io::Result<()> {
+    static IS_SAFE: OnceLock<bool> = OnceLock::new();
+    let is_filtered =
+        || std::fs::read_to_string("/proc/self/status").is_ok_and(|status| status.contains("Seccomp:\t2"));
+    let is_safe = *IS_SAFE.get_or_init(|| !is_filtered() || child_survives_calls());
+    if is_safe { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EPERM)) }
+}
+
+fn child_survives_calls() -> bool {
+    let mut status = -1;
+    // SAFETY: the child only makes system calls, so it needs no lock of another thread. The kernel rejects their arguments.
+    unsafe {
+        let child = libc::fork();
+        if child == 0 {
+            libc::prctl(libc::PR_SET_DUMPABLE, 0usize);
+            for call in [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register] {
+                libc::syscall(call, -1isize, 0usize, 0usize, 0usize, 0usize, 0usize);
+            }
+            libc::_exit(0);
+        }
+        child > 0 && libc::waitpid(child, &mut status, 0) == child && status == 0
+    }
+}
+
+/// The log's own descriptor of the eventfd that wakes.
+pub(crate) fn duplicate(wake: RawFd) -> Result<Arc<OwnedFd>, LogError> {
+    // SAFETY: the caller owns `wake` and keeps it open during this call; it is duplicated before we return.
+    let wake = unsafe { BorrowedFd::borrow_raw(wake) }.try_clone_to_owned();
+    Ok(Arc::new(wake.map_err(|source| LogError::Wake { source })?))
+}
+
+fn ring_failure(action: &'static str, source: io::Error) -> LogFailure {
+    LogFailure::Ring { action, source: Arc::new(source) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::device::disk::{Directory, LogDirectory};
+
+    /// Danger: a limit on threads ends the server; or an error of the disk is tried again, and seems to be gone.
+    #[test]
+    fn unstarted_write_is_retried_and_failed_write_is_not() {
+        let check = |written, synced, expected, file_bytes| {
+            let home = tempfile::tempdir().unwrap();
+            let file = LogDirectory::open(home.path(), Durability::Fsync).unwrap().create("a").unwrap();
+            let write = LogWrite {
+                number: 0,
+                file,
+                offset: 0,
+                half: Half::new(4096).unwrap(),
+                length: 4096,
+                is_alone: true,
+            };
+            let (write, outcome) =
+                InFlightWrite { write, written: Some(written), synced: Some(synced) }.end();
+            assert_eq!((outcome.ok(), write.file.batches.metadata().unwrap().len()), (expected, file_bytes));
+        };
+        check(-libc::ECANCELED, -libc::ECANCELED, Some(4096), 4096);
+        check(4096, -libc::ECANCELED, Some(4096), 0);
+        check(-libc::EIO, -libc::ECANCELED, None, 0);
+        check(4096, -libc::EIO, None, 0);
+    }
+}

@@ -1,0 +1,301 @@
+//! The log thread: it makes one write at a time and waits for it, so that the pipeline goes on meanwhile.
+//!
+//! Why not the ring: on a disk with a write-back cache a synchronous write cannot be made without blocking, so the ring hands
+//! it to a worker of the kernel's all the same, which may be bound to a busy CPU (see [`super::disk::Durability`]). This thread
+//! runs wherever there is room. Why not always: to wake a thread and be woken by it costs some 10 us of CPU, so short
+//! writes, which belong to few requests, are left to the pipeline's own thread ([`Writer::take_due`]) while the disk is fast.
+//!
+//! No wake-up is lost: the pipeline (1) raises `wake_wanted`, (2) fences, (3) reads `finished`; the writer (a) raises
+//! `finished`, (b) fences, (c) reads `wake_wanted`. The thread that comes second sees the other's flag.
+
+use super::disk::{Durability, EndedWrite, LogWrite};
+use crate::log::segment::BLOCK_BYTES;
+use std::{
+    io,
+    os::{fd::OwnedFd, unix::fs::FileExt},
+    sync::{
+        Arc, Condvar, Mutex, MutexGuard,
+        atomic::{AtomicBool, AtomicU16, Ordering, fence},
+    },
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+
+/// The pipeline must not wait longer for a write: its followers may commit without this disk.
+const FAST_WRITE: Duration = Duration::from_millis(2);
+
+/// A write for the thread that asked for it.
+#[derive(Debug)]
+pub(crate) struct ShortWrite(LogWrite, Arc<Shared>);
+
+impl ShortWrite {
+    /// Writes, and waits until it is durable.
+    pub(crate) fn make(self) {
+        self.1.make(self.0);
+    }
+}
+
+/// Passes the write between the pipeline and the log thread.
+#[derive(Debug, Default)]
+struct Handoff {
+    asked: Option<LogWrite>,
+    ended: Option<EndedWrite>,
+    /// Somebody is in [`Writer::wait`].
+    is_awaited: bool,
+    stops: bool,
+}
+
+#[derive(Debug)]
+struct Shared {
+    handoff: Mutex<Handoff>,
+    asked: Condvar,
+    ended: Condvar,
+    /// The write is over.
+    finished: AtomicBool,
+    /// One bit for each of the last 16 writes, set if it was slow.
+    slow_writes: AtomicU16,
+    wake_wanted: AtomicBool,
+    wake: Arc<OwnedFd>,
+}
+
+impl Shared {
+    fn handoff(&self) -> MutexGuard<'_, Handoff> {
+        self.handoff.lock().expect("no thread panics with this lock")
+    }
+
+    /// The next write to be made; `None` when there are no more.
+    fn next(&self) -> Option<LogWrite> {
+        let handoff =
+            self.asked.wait_while(self.handoff(), |handoff| handoff.asked.is_none() && !handoff.stops);
+        handoff.expect("no thread panics with this lock").asked.take()
+    }
+
+    /// Makes a write and hands it back.
+    fn make(&self, write: LogWrite) {
+        let begun = Instant::now();
+        let outcome = write_from(&write, 0);
+        let earlier = self.slow_writes.load(Ordering::Relaxed) << 1;
+        self.slow_writes.store(earlier | u16::from(begun.elapsed() > FAST_WRITE), Ordering::Relaxed);
+        {
+            let mut handoff = self.handoff();
+            handoff.ended = Some((write, outcome));
+            self.finished.store(true, Ordering::Release);
+            if handoff.is_awaited {
+                self.ended.notify_one();
+            }
+        }
+        fence(Ordering::SeqCst);
+        self.send_wake();
+    }
+
+    fn send_wake(&self) {
+        if self.wake_wanted.swap(false, Ordering::Relaxed) {
+            // If the eventfd counter is saturated, the write fails but the pipeline still wakes.
+            let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
+        }
+    }
+}
+
+/// The pipeline's side of the thread.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+    /// A short write that has not been started yet.
+    due: Option<LogWrite>,
+}
+
+impl Writer {
+    /// Starts the thread. `wake` is an eventfd to be raised, see [`Writer::wake_when_finished`].
+    pub(crate) fn start(wake: Arc<OwnedFd>) -> io::Result<Self> {
+        let shared = Arc::new(Shared {
+            handoff: Mutex::default(),
+            asked: Condvar::new(),
+            ended: Condvar::new(),
+            finished: AtomicBool::new(false),
+            slow_writes: AtomicU16::new(0),
+            wake_wanted: AtomicBool::new(false),
+            wake,
+        });
+        let of_thread = Arc::clone(&shared);
+        let run = move || {
+            while let Some(write) = of_thread.next() {
+                of_thread.make(write);
+            }
+        };
+        let thread = std::thread::Builder::new().name("log-writer".to_owned()).spawn(run)?;
+        Ok(Self { shared, thread: Some(thread), due: None })
+    }
+
+    /// Whether the last writes were fast enough for the caller to wait for the next one.
+    pub(crate) fn is_fast(&self) -> bool {
+        self.shared.slow_writes.load(Ordering::Relaxed) == 0
+    }
+
+    /// Hands a write to a thread.
+    pub(crate) fn ask(&mut self, write: LogWrite) {
+        self.shared.handoff().asked = Some(write);
+        self.shared.asked.notify_one();
+    }
+
+    /// Keeps a write for [`take_due`](Self::take_due).
+    pub(crate) fn leave(&mut self, write: LogWrite) {
+        self.due = Some(write);
+    }
+
+    /// The write that was left to the caller, who must make it.
+    pub(crate) fn take_due(&mut self) -> Option<ShortWrite> {
+        Some(ShortWrite(self.due.take()?, Arc::clone(&self.shared)))
+    }
+
+    /// A write that is over. Makes no system call while there is none.
+    pub(crate) fn take(&mut self) -> Option<EndedWrite> {
+        if !self.shared.finished.load(Ordering::Acquire) {
+            return None;
+        }
+        self.shared.finished.store(false, Ordering::Relaxed);
+        self.shared.handoff().ended.take()
+    }
+
+    /// Has the eventfd raised when a write is over, at once if one is. It may also be raised early; so arm again.
+    pub(crate) fn wake_when_finished(&self) {
+        // The caller is about to perform the write itself, so it will not sleep.
+        if self.due.is_some() {
+            return;
+        }
+        self.shared.wake_wanted.store(true, Ordering::Relaxed);
+        fence(Ordering::SeqCst);
+        if self.shared.finished.load(Ordering::Relaxed) {
+            self.shared.send_wake();
+        }
+    }
+
+    /// Waits until the write is over. There must be one.
+    pub(crate) fn wait(&mut self) {
+        if let Some(due) = self.take_due() {
+            due.make();
+        }
+        let waited = self.shared.ended.wait_while(self.shared.handoff(), |handoff| {
+            handoff.is_awaited = handoff.ended.is_none();
+            handoff.is_awaited
+        });
+        drop(waited.expect("no thread panics with this lock"));
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.shared.handoff().stops = true;
+        self.shared.asked.notify_all();
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Continues a write of which `done` bytes are written. Returns the total bytes written.
+///
+/// Nearly always one `pwrite`. A short write is continued because the next call returns the error code, which distinguishes a
+/// full disk from a broken one.
+pub(crate) fn write_from(write: &LogWrite, mut done: usize) -> io::Result<usize> {
+    let file = &write.file.batches;
+    loop {
+        // In whole blocks, as O_DIRECT wants it.
+        done -= done % BLOCK_BYTES;
+        match file.write_at(&write.bytes()[done..], write.offset + done as u64) {
+            Ok(written) if done + written == write.length => {
+                if write.file.durability == Durability::Fsync {
+                    file.sync_data()?;
+                }
+                return Ok(write.length);
+            }
+            Ok(written) if written < BLOCK_BYTES => return Ok(done + written),
+            Ok(written) => done += written,
+            // Nothing was written yet: this is no failure of the disk.
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        device::disk::{Directory, LogDirectory, SegmentFile},
+        log::window::Half,
+    };
+    use std::{
+        os::fd::AsFd,
+        time::{Duration, Instant},
+    };
+
+    fn writer() -> (tempfile::TempDir, Arc<SegmentFile>, Writer, Arc<OwnedFd>) {
+        let directory = tempfile::tempdir().unwrap();
+        let mut logs = LogDirectory::open(directory.path(), Durability::Dsync).unwrap();
+        let file = logs.create("prepared-1").unwrap();
+        let wake = Arc::new(rustix::event::eventfd(0, rustix::event::EventfdFlags::empty()).unwrap());
+        (directory, file, Writer::start(Arc::clone(&wake)).unwrap(), wake)
+    }
+
+    fn sleep(wake: &OwnedFd) {
+        let mut wait = [rustix::event::PollFd::new(wake, rustix::event::PollFlags::IN)];
+        let limit = rustix::event::Timespec { tv_sec: 10, tv_nsec: 0 };
+        assert_eq!(rustix::event::poll(&mut wait, Some(&limit)).unwrap(), 1, "nobody wakes the pipeline");
+        rustix::io::read(wake.as_fd(), &mut [0; 8]).unwrap();
+    }
+
+    fn job(file: &Arc<SegmentFile>, offset: u64) -> LogWrite {
+        LogWrite {
+            number: 0,
+            is_alone: true,
+            file: Arc::clone(file),
+            offset,
+            half: Half::new(8192).unwrap(),
+            length: 8192,
+        }
+    }
+
+    /// Danger: the pipeline sleeps and nobody tells it that its write is done. Armed before and after the end.
+    #[test]
+    fn write_completion_wakes_the_waiter() {
+        let (_directory, file, mut writer, wake) = writer();
+        for round in 0..200 {
+            writer.ask(job(&file, round * 8192));
+            if round % 2 == 0 {
+                writer.wait();
+            }
+            // A wake-up of the round before may come late: a thread that finds nothing arms again.
+            let (job, outcome) = loop {
+                writer.wake_when_finished();
+                sleep(&wake);
+                if let Some(done) = writer.take() {
+                    break done;
+                }
+            };
+            assert_eq!((outcome.unwrap(), job.offset), (8192, round * 8192));
+            assert!(writer.take().is_none());
+        }
+    }
+
+    /// Danger: an error of the disk is taken for a success.
+    #[test]
+    fn failed_write_returns_an_error() {
+        let (_directory, file, mut writer, _wake) = writer();
+        // No file has such an offset.
+        writer.ask(job(&file, 1 << 63));
+        writer.wait();
+        assert_eq!(writer.take().unwrap().1.unwrap_err().raw_os_error(), Some(libc::EINVAL));
+    }
+
+    /// Danger: a server that stops hangs on its helper.
+    #[test]
+    fn the_thread_ends_with_its_owner() {
+        let (_directory, file, mut writer, _wake) = writer();
+        writer.ask(job(&file, 0));
+        writer.wait();
+        let started = Instant::now();
+        drop(writer);
+        assert!(started.elapsed() < Duration::from_secs(5));
+    }
+}

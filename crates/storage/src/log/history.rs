@@ -1,0 +1,242 @@
+//! The log read back while the server runs: for learners that missed a part of it, and at the start, to find how far
+//! back this server can serve its history (rows Q49-Q51).
+//!
+//! Read with plain reads, not through a map: a log may be trimmed, cut or purged meanwhile, which makes a read come
+//! back short and a map a fault. Only durable records may be requested; newer bytes of the same file may still be in
+//! flight. Called on helpers; it blocks.
+
+use super::{
+    log_cursor::{LogCursor, previous_log},
+    records::Ending,
+    segment::{checksum, is_own},
+};
+use crate::{
+    data_dirs::{DataDirs, NamedFile, first_log_after, naming},
+    snapshot::snapshot_scan::is_whole,
+};
+use rustix::fs::Advice;
+use std::{
+    fs::{self, File},
+    io,
+};
+use zkfast_wire::Zxid;
+
+/// Ends the warning about damage before the newest snapshot.
+const NOT_NEEDED: &str = "No data is lost, because a newer snapshot covers it. Check the disk";
+
+/// Why a range of transactions cannot be read from the logs.
+#[derive(Debug, thiserror::Error)]
+pub enum HistoryError {
+    /// Its beginning was purged, or a file was removed meanwhile.
+    #[error("the log does not hold what follows {after}: the next record is {found:?}")]
+    Gone {
+        /// The last record that was found.
+        after: Zxid,
+        /// The zxid found instead of the expected one.
+        found: Option<Zxid>,
+    },
+    /// A file operation failed, or a log is damaged or unreadable (`InvalidData`). The message names the file.
+    #[error("cannot read the logs: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// Reads the records above one zxid, through another one, oldest first.
+#[derive(Debug)]
+pub struct LogReader {
+    files: std::vec::IntoIter<NamedFile>,
+    cursor: Option<LogCursor>,
+    last: Zxid,
+    last_offset: u64,
+    through: Zxid,
+}
+
+impl LogReader {
+    /// A reader of the records above `after`, through `through`, which must be durable.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn new(dirs: &DataDirs, after: Zxid, through: Zxid) -> io::Result<Self> {
+        Ok(Self::of(dirs.logs()?, after, through))
+    }
+
+    fn of(mut logs: Vec<NamedFile>, after: Zxid, through: Zxid) -> Self {
+        logs.drain(..first_log_after(&logs, after));
+        Self { files: logs.into_iter(), cursor: None, last: after, last_offset: 0, through }
+    }
+
+    /// A reader that goes on after the record `after`, with the checksum of that record; `None` if the logs do not hold it.
+    ///
+    /// `hint` is what [`last_offset`](Self::last_offset) gave for it, and spares reading its file from the start.
+    pub fn resume(
+        dirs: &DataDirs,
+        after: Zxid,
+        through: Zxid,
+        hint: Option<u64>,
+    ) -> Result<Option<(Self, u32)>, HistoryError> {
+        let before = Zxid(after.0.saturating_sub(1));
+        for hint in hint.map(Some).into_iter().chain([None]) {
+            let mut reader = Self::new(dirs, before, after)?;
+            if let Some(offset) = hint {
+                let Ok(cursor) = reader.open_next() else { continue };
+                cursor.seek(offset.min(i64::MAX as u64) as usize);
+            }
+            match reader.next_record() {
+                Ok(Some((_, transaction))) => {
+                    let sum = checksum(transaction);
+                    reader.through = through;
+                    return Ok(Some((reader, sum)));
+                }
+                Ok(None) | Err(HistoryError::Gone { .. }) => {}
+                // A wrong hint looks like damage.
+                Err(_) if hint.is_some() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Where in its file the record begins that was handed out last.
+    pub fn last_offset(&self) -> u64 {
+        self.last_offset
+    }
+
+    /// The next record: header, body and perhaps a digest. `None` after the last one.
+    ///
+    /// # Errors
+    /// [`HistoryError`]: what was handed out so far is right, and the rest cannot be told.
+    pub fn next_record(&mut self) -> Result<Option<(Zxid, &[u8])>, HistoryError> {
+        if self.last >= self.through {
+            return Ok(None);
+        }
+        let mut zxid = self.last;
+        while zxid <= self.last {
+            zxid = match self.cursor.as_mut().map_or(Err(Ending::EndOfFile), LogCursor::advance) {
+                Ok(zxid) => zxid,
+                Err(ending) => self.enter_next_file(ending)?,
+            };
+        }
+        if zxid > self.through {
+            return Err(HistoryError::Gone { after: self.last, found: Some(zxid) });
+        }
+        let record = self.cursor.as_ref().expect("it has read a record").record();
+        (self.last, self.last_offset) = (zxid, record.offset as u64);
+        Ok(Some((zxid, record.transaction)))
+    }
+
+    /// Moves to the first record of the next file, after the current file has stopped with `ending`.
+    ///
+    /// A file that does not start with the next zxid must record that none is missing before it. A file of Apache's records nothing,
+    /// and is accepted if it starts a new epoch (`replay`).
+    fn enter_next_file(&mut self, mut ending: Ending) -> Result<Zxid, HistoryError> {
+        let (after, mut ended) = (self.last, Vec::new());
+        let found = loop {
+            ended.extend(self.cursor.take().map(|cursor| (cursor, ending)));
+            match self.open_next().map(LogCursor::advance) {
+                Ok(Ok(zxid)) => break Some(zxid),
+                Ok(Err(next)) => ending = next,
+                Err(HistoryError::Gone { .. }) => break None,
+                Err(error) => return Err(error),
+            }
+        };
+        let mut outcome = Err(HistoryError::Gone { after, found });
+        if let Some((zxid, path)) = found.zip(self.cursor.as_ref().map(LogCursor::path)) {
+            let is_next = zxid.0 <= after.0 + 1;
+            match if is_next { Some(after) } else { previous_log(path).map_err(naming(path))? } {
+                Some(previous) if previous <= after => return Ok(zxid),
+                None if zxid.epoch() != after.epoch() => {
+                    // Apache leaves the torn tail of one of our logs as it is.
+                    ended.retain(|(cursor, _)| !is_own(&cursor.header));
+                    outcome = Ok(zxid);
+                }
+                Some(_) | None => {}
+            }
+        }
+        let damage = ended.into_iter().find_map(|(cursor, ending)| cursor.into_damage(ending));
+        damage.map_or(outcome, |damage| Err(damage.into()))
+    }
+
+    fn open_next(&mut self) -> Result<&mut LogCursor, HistoryError> {
+        let log = self.files.next().ok_or(HistoryError::Gone { after: self.last, found: None })?;
+        // Without this advice the kernel reads megabytes ahead, and a flush of the log waits for that.
+        let cursor =
+            File::open(&log.path).and_then(|file| LogCursor::of(file, &log, Some(self.last), Advice::Random));
+        let cursor = self.cursor.insert(cursor.map_err(naming(&log.path))?);
+        cursor.skip_towards(self.last);
+        Ok(cursor)
+    }
+}
+
+/// Consecutive zxids: the first and the last.
+pub type Run = (Zxid, Zxid);
+
+/// Adds a zxid to runs in rising order.
+pub fn add_to_runs(runs: &mut Vec<Run>, zxid: Zxid) {
+    match runs.last_mut() {
+        Some((_, last)) if last.next() == Some(zxid) => *last = zxid,
+        _ => runs.push((zxid, zxid)),
+    }
+}
+
+/// How far back the history before the snapshot at `newest` can be told: the zxid of an older, valid snapshot, from
+/// which the logs lead to the newer one without a hole, and the zxids between them. `None` if there is no such
+/// snapshot. At most `bytes_max` bytes of log are read.
+///
+/// A server's own snapshots are of states that its log leads to. One whose zxid is not in the log came from a leader,
+/// and what lies before it is another history, or lacks a part of this one (`snapshot::remove_superseded`).
+///
+/// # Errors
+/// A directory cannot be read.
+pub fn before(dirs: &DataDirs, newest: Zxid, bytes_max: u64) -> io::Result<Option<(Zxid, Vec<Run>)>> {
+    let logs = dirs.logs()?;
+    let mut bytes = 0;
+    let beyond_limit = logs[..logs.partition_point(|log| log.zxid <= newest)].iter().rposition(|log| {
+        bytes += fs::metadata(&log.path).map_or(0, |metadata| metadata.len());
+        bytes > bytes_max
+    });
+    let snapshots = dirs.snapshots()?;
+    // A break in the history rules out all snapshots before it, so the logs are not read again for each of them.
+    let mut broken_at = Zxid(i64::MIN);
+    for snapshot in &snapshots {
+        let is_too_old = beyond_limit.is_some_and(|index| first_log_after(&logs, snapshot.zxid) <= index);
+        if is_too_old || !(broken_at..newest).contains(&snapshot.zxid) {
+            continue;
+        }
+        let mut reader = LogReader::of(logs.clone(), snapshot.zxid, newest);
+        let Some(runs) = tell(&mut reader)? else {
+            broken_at = reader.last;
+            continue;
+        };
+        let mut later = snapshots.iter().filter(|later| later.zxid > snapshot.zxid && later.zxid <= newest);
+        if let Some(received) = later.rfind(|later| !holds(&runs, later.zxid)) {
+            broken_at = received.zxid;
+        } else if is_whole(&snapshot.path) {
+            return Ok(Some((snapshot.zxid, runs)));
+        } else {
+            log::warn!("{} is damaged or unreadable. {NOT_NEEDED}", snapshot.path.display());
+        }
+    }
+    Ok(None)
+}
+
+fn holds(runs: &[Run], zxid: Zxid) -> bool {
+    runs.iter().any(|(first, last)| *first <= zxid && zxid <= *last)
+}
+
+/// All zxids of `reader`; `None` if the logs have a hole or damage there.
+fn tell(reader: &mut LogReader) -> io::Result<Option<Vec<Run>>> {
+    let mut runs = Vec::new();
+    loop {
+        match reader.next_record() {
+            Ok(Some((zxid, _))) => add_to_runs(&mut runs, zxid),
+            Ok(None) => return Ok(Some(runs)),
+            Err(HistoryError::Gone { .. }) => return Ok(None),
+            Err(HistoryError::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                return Err(error);
+            }
+            Err(HistoryError::Io(error)) => {
+                log::warn!("{error}. {NOT_NEEDED}");
+                return Ok(None);
+            }
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Reads the records of one log file in bounded memory, for recovery, for learners and for the tools.
+//!
+//! An unreadable block is damage like any other. Damage is skipped where the files prove that it lies among *covered* transactions:
+//! those that the caller does not need, because a snapshot or the learner has them.
+
+use super::{
+    log_index,
+    records::{self, Ending, Record},
+    segment::{BLOCK_BYTES, LOG_HEADER, MARK_BYTES, RECORD_OVERHEAD_BYTES, is_own, is_zero},
+    tail::{self, Verdict},
+};
+use crate::{
+    data_dirs::NamedFile,
+    device::map::{self, FileMap},
+};
+use rustix::fs::Advice;
+use std::{
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+};
+use zkfast_wire::Zxid;
+
+/// Bytes read at a time. A flush of the log waits for the reads before it, so they are short (docs/internals/design-decisions.md,
+/// "Learners that catch up").
+pub(crate) const READ_BYTES: usize = 128 << 10;
+
+/// Checksum and length in front of a transaction.
+pub(crate) const PREFIX_BYTES: usize = RECORD_OVERHEAD_BYTES - 1;
+
+/// Bytes of a record through its zxid, which follows the session and the cxid.
+const HEAD_BYTES: usize = PREFIX_BYTES + 8 + 4 + 8;
+
+/// A position in a log file. Only [`judge`](Self::judge) maps the file; during all other calls the file may be cut.
+#[derive(Debug)]
+pub(crate) struct LogCursor {
+    path: PathBuf,
+    file: File,
+    length: usize,
+    /// Its first `filled` bytes are those at file offset `start`.
+    buffer: Vec<u8>,
+    filled: usize,
+    start: usize,
+    /// Where the current record begins and ends in the buffer.
+    begin: usize,
+    at: usize,
+    covered: Option<Zxid>,
+    /// The zxid of the current record, or the one before the file's name.
+    pub(crate) last: Zxid,
+    pub(crate) header: [u8; LOG_HEADER.len()],
+    /// The offset of the first damage that was skipped.
+    pub(crate) skipped: Option<usize>,
+    /// The error of an unreadable block that was not skipped.
+    pub(crate) read_error: Option<io::Error>,
+}
+
+impl LogCursor {
+    /// Starts before the first record. The caller needs no transaction through `covered`; with `None`, no damage is skipped.
+    pub(crate) fn open(log: &NamedFile, covered: Option<Zxid>) -> io::Result<Self> {
+        Self::of(File::open(&log.path)?, log, covered, Advice::Sequential)
+    }
+
+    /// The same for an open file, with a hint for the kernel's readahead.
+    pub(crate) fn of(file: File, log: &NamedFile, covered: Option<Zxid>, advice: Advice) -> io::Result<Self> {
+        let _ = rustix::fs::fadvise(&file, 0, None, advice);
+        let mut this = Self {
+            path: log.path.clone(),
+            length: file.metadata()?.len() as usize,
+            file,
+            buffer: Vec::new(),
+            filled: 0,
+            start: 0,
+            begin: 0,
+            at: 0,
+            covered,
+            last: Zxid(log.zxid.0.saturating_sub(1)),
+            header: Default::default(),
+            skipped: None,
+            read_error: None,
+        };
+        this.header = this.load(LOG_HEADER.len()).first_chunk().copied().unwrap_or_default();
+        // P5: version and dbid are not verified.
+        if this.header.starts_with(b"ZKLG") {
+            this.at = LOG_HEADER.len();
+        }
+        Ok(this)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// File offset after the current record. It stays 0 in a file without a log's header.
+    pub(crate) fn offset(&self) -> usize {
+        self.start + self.at
+    }
+
+    pub(crate) fn seek(&mut self, offset: usize) {
+        (self.start, self.at, self.filled) = (offset, 0, 0);
+    }
+
+    /// Skips records below `wanted` without reading them, as far as the index allows. Call it before the first record.
+    pub(crate) fn skip_towards(&mut self, wanted: Zxid) {
+        if let (first @ 1.., Some((zxid, offset))) = (self.offset(), log_index::find(&self.path, wanted)) {
+            let before = (self.last, self.read_error.take());
+            self.seek(offset as usize);
+            if self.read_record() == Ok(zxid) {
+                self.at = self.begin;
+            } else {
+                self.seek(first);
+            }
+            (self.last, self.read_error) = before;
+        }
+    }
+
+    /// Moves to the next record and returns its zxid.
+    #[inline]
+    pub(crate) fn advance(&mut self) -> Result<Zxid, Ending> {
+        let read = if self.offset() == 0 { Err(Ending::ZeroLength) } else { self.read_record() };
+        read.or_else(|ending| self.skip_damage().ok_or(ending))
+    }
+
+    /// The record that [`advance`](Self::advance) has just found.
+    #[inline]
+    pub(crate) fn record(&self) -> Record<'_> {
+        let transaction = &self.buffer[self.begin + PREFIX_BYTES..self.at - 1];
+        Record { offset: self.start + self.begin, end: self.offset(), zxid: self.last, transaction }
+    }
+
+    fn read_record(&mut self) -> Result<Zxid, Ending> {
+        let claimed = records::claimed_bytes(self.load(PREFIX_BYTES));
+        // A damaged length may reach beyond the file.
+        let wanted = claimed.filter(|bytes| self.offset() + bytes <= self.length).unwrap_or(0);
+        let Record { zxid, end, .. } = records::read(self.load(wanted), 0)?;
+        (self.last, self.begin, self.at) = (zxid, self.at, self.at + end);
+        Ok(zxid)
+    }
+
+    /// Moves to a later record that only covered transactions can precede, if there is one.
+    #[cold]
+    fn skip_damage(&mut self) -> Option<Zxid> {
+        let covered = self.covered.filter(|covered| self.last < *covered)?;
+        let (damage, wanted) = (self.offset(), self.last.0 + 1..=covered.0.saturating_add(1));
+        while let Some(head) = self.load(HEAD_BYTES).first_chunk::<HEAD_BYTES>() {
+            let zxid = i64::from_be_bytes(*head.last_chunk().expect("8 bytes"));
+            if head.starts_with(&[0; 4]) && wanted.contains(&zxid) && self.read_record().is_ok() {
+                (self.skipped, self.read_error) = (self.skipped.or(Some(damage)), None);
+                return Some(self.last);
+            }
+            let is_padding = self.load(BLOCK_BYTES).get(..BLOCK_BYTES).is_some_and(is_zero);
+            self.at += if is_padding { BLOCK_BYTES - PREFIX_BYTES } else { 1 };
+        }
+        self.seek(damage);
+        None
+    }
+
+    /// The bytes after the current record: at least `wanted`, unless the file ends.
+    fn load(&mut self, wanted: usize) -> &[u8] {
+        while self.filled - self.at < wanted && self.start + self.filled < self.length {
+            self.buffer.copy_within(self.at..self.filled, 0);
+            (self.start, self.filled, self.at) = (self.offset(), self.filled - self.at, 0);
+            self.buffer.resize(self.buffer.len().max(self.filled + READ_BYTES), 0);
+            let offset = self.start + self.filled;
+            let space = &mut self.buffer[self.filled..][..READ_BYTES.min(self.length - offset)];
+            match map::read_at(&self.file, space, offset) {
+                Ok(0) => self.length = offset,
+                Ok(read) => self.filled += read,
+                Err(error) => {
+                    space.fill(map::UNREADABLE);
+                    self.filled += space.len().min(BLOCK_BYTES - offset % BLOCK_BYTES);
+                    self.read_error = Some(error);
+                }
+            }
+        }
+        &self.buffer[self.at..self.filled]
+    }
+
+    /// Whether only zeros follow, apart from the last `ignored` bytes of each block.
+    fn is_rest_zero(&mut self, ignored: usize) -> bool {
+        while self.offset() < self.length {
+            let wanted = BLOCK_BYTES - self.offset() % BLOCK_BYTES;
+            let found = self.load(wanted).len().min(wanted);
+            if !is_zero(&self.load(0)[..found.min(wanted.saturating_sub(ignored))]) {
+                return false;
+            }
+            self.at += found;
+        }
+        true
+    }
+
+    /// After the last record: an error that names the file, unless only padding and marks follow.
+    pub(crate) fn into_damage(mut self, ending: Ending) -> Option<io::Error> {
+        let offset = self.offset();
+        (offset == 0 || !self.is_rest_zero(MARK_BYTES)).then(|| {
+            let reason = self.read_error.map_or(ending.to_string(), |error| error.to_string());
+            let message = format!("{} is damaged at byte {offset} ({reason})", self.path.display());
+            io::Error::new(io::ErrorKind::InvalidData, message)
+        })
+    }
+
+    /// After the last record: classifies the rest of a file that nothing writes, and returns the file's bytes too. Only the last log
+    /// in use may be torn, or one that Apache took over. Damage that is skipped counts as a clean end.
+    pub(crate) fn judge(&mut self, ending: Ending, later: &[NamedFile]) -> io::Result<(Verdict, FileMap)> {
+        let ((bytes, is_readable), end) = (FileMap::with_gaps(&self.file)?, self.offset());
+        if end > bytes.len() {
+            return Err(io::Error::other("it was cut while it was read"));
+        }
+        let verdict = match tail::judge_with_gaps(&bytes, end, ending, self.last, is_readable) {
+            Verdict::Clean if end > 0 => Verdict::Clean,
+            Verdict::Torn if end > 0 && (are_unused(later)? || was_taken_over(&bytes, &later[0])?) => {
+                Verdict::Torn
+            }
+            _ if self.is_rest_covered(&bytes, later) => {
+                self.skipped.get_or_insert(end);
+                Verdict::Clean
+            }
+            _ => Verdict::Damage,
+        };
+        Ok((verdict, bytes))
+    }
+
+    /// Either the next log records where this one ended, or the rest is one record: the last covered one.
+    fn is_rest_covered(&self, bytes: &[u8], later: &[NamedFile]) -> bool {
+        let Some(covered) = self.covered else { return false };
+        match later.first().and_then(|next| previous_log(&next.path).ok()?) {
+            Some(previous) => previous <= covered.max(self.last),
+            None => {
+                self.last.next() == Some(covered) && tail::is_last_record(bytes, self.offset(), self.last)
+            }
+        }
+    }
+}
+
+/// Whether nothing was ever written to any of these logs: each has length 0 (P10), only zeros, or a header and zeros.
+pub(crate) fn are_unused(logs: &[NamedFile]) -> io::Result<bool> {
+    for log in logs {
+        let mut cursor = LogCursor::open(log, None)?;
+        let is_half_header = cursor.length < LOG_HEADER.len() && cursor.load(0).starts_with(b"ZKLG");
+        if !is_half_header && !cursor.is_rest_zero(0) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Whether a server was killed with several writes to this file in flight, and Apache went on in `next`: it leaves a torn tail as it is.
+fn was_taken_over(bytes: &[u8], next: &NamedFile) -> io::Result<bool> {
+    // A finished file ends with a flush mark, or with a record.
+    let is_unfinished = tail::progress(bytes).is_some() || bytes.ends_with(&[0; BLOCK_BYTES]);
+    Ok(is_own(bytes) && is_unfinished && !is_own(&LogCursor::open(next, None)?.header))
+}
+
+/// [`tail::previous`] of a file, which is read from its end until a mark is found: it may have any size.
+pub(crate) fn previous_log(path: &Path) -> io::Result<Option<Zxid>> {
+    let log = NamedFile { zxid: Zxid::ZERO, path: path.to_owned() };
+    let mut cursor = LogCursor::of(File::open(path)?, &log, None, Advice::Random)?;
+    let length = if is_own(&cursor.header) { cursor.length } else { 0 };
+    let previous = (0..length).step_by(READ_BYTES).rev().find_map(|begin| {
+        cursor.seek(begin);
+        tail::previous_of_blocks(cursor.load(READ_BYTES), begin as u64)
+    });
+    cursor.read_error.filter(|_| previous.is_none()).map_or(Ok(previous), Err)
+}

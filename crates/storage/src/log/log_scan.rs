@@ -1,0 +1,267 @@
+//! Reads logs for the tools: in bounded memory, without changing them, and past a damaged file to the next.
+//!
+//! It checks the end of a file and a hole between two files as `replay` does, but reports each fault instead of stopping at the
+//! first. The files may belong to a running server: the end of a log is not checked if its writer has locked it, or appends to it
+//! during the scan.
+
+use super::{
+    log_cursor::{LogCursor, READ_BYTES, are_unused, previous_log},
+    records::{self, Ending, Record},
+    segment::LOG_HEADER,
+    tail::Verdict,
+};
+use crate::data_dirs::{NamedFile, log_zxid};
+use rustix::fs::Advice;
+use std::{
+    fmt,
+    fs::{File, TryLockError},
+    io,
+    path::{Path, PathBuf},
+};
+use zkfast_wire::Zxid;
+
+/// The header of each log that Apache writes.
+const APACHE_HEADER: [u8; LOG_HEADER.len()] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
+
+/// Is told the number of bytes of each read, for a progress bar.
+pub(crate) type OnRead<'a> = &'a dyn Fn(u64);
+
+/// Something that is wrong with a file.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    pub path: PathBuf,
+    /// Data may be lost. Otherwise it is a warning: a server starts, and has all that it acknowledged.
+    pub is_damage: bool,
+    pub offset: Option<u64>,
+    pub message: String,
+}
+
+impl Finding {
+    pub fn damage(path: &Path, message: impl fmt::Display) -> Self {
+        Self { path: path.to_owned(), is_damage: true, offset: None, message: message.to_string() }
+    }
+
+    pub fn warning(path: &Path, message: impl fmt::Display) -> Self {
+        Self { is_damage: false, ..Self::damage(path, message) }
+    }
+
+    pub fn at(self, offset: usize) -> Self {
+        Self { offset: Some(offset as u64), ..self }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.path.display())?;
+        if let Some(offset) = self.offset {
+            write!(f, ", byte {offset}")?;
+        }
+        write!(f, ": {}", self.message)
+    }
+}
+
+/// An item found by a scan, in log order.
+pub enum LogEvent<'a> {
+    /// A record with a good checksum, and its file.
+    Record(Record<'a>, &'a Path),
+    Finding(Finding),
+}
+
+/// Reads `logs`, oldest first. The state at `base` is known from a snapshot, so holes up to there are only warnings.
+///
+/// # Errors
+/// That of `visit`, which ends the scan. A file that cannot be read is a [`Finding`].
+pub fn scan<E>(
+    logs: &[NamedFile],
+    base: Zxid,
+    on_read: OnRead<'_>,
+    visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    scan_skipping(logs, base, None, on_read, visit).map(drop)
+}
+
+/// The same, but skips damage among the transactions through `covered`, as a recovery does. Returns a warning for each such file.
+#[doc(hidden)]
+pub fn scan_skipping<E>(
+    logs: &[NamedFile],
+    base: Zxid,
+    covered: Option<Zxid>,
+    on_read: OnRead<'_>,
+    visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
+) -> Result<Vec<Finding>, E> {
+    scan_with(logs, (base, covered), true, on_read, visit)
+}
+
+/// The same. Without `checks_ends`, a file whose records end in the usual way is not mapped, so it takes no memory. Records that are
+/// lost there show only as a hole before the next file.
+#[doc(hidden)]
+pub fn scan_with<E>(
+    logs: &[NamedFile],
+    (base, covered): (Zxid, Option<Zxid>),
+    checks_ends: bool,
+    on_read: OnRead<'_>,
+    mut visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
+) -> Result<Vec<Finding>, E> {
+    let (mut last, mut skipped) = (None, Vec::new());
+    for (index, log) in logs.iter().enumerate() {
+        let path = &*log.path;
+        let mut read = || -> io::Result<Result<(), E>> {
+            let file = File::open(path)?;
+            // Check the lock before reading: a log that is finished now will not change.
+            let is_being_written = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+            let length = file.metadata()?.len();
+            let mut cursor = LogCursor::of(file, log, covered, Advice::Sequential)?;
+            if cursor.offset() > 0 && ![LOG_HEADER, APACHE_HEADER].contains(&cursor.header) {
+                let message = "has an unknown version or database id. Servers ignore both";
+                if let Err(error) = visit(LogEvent::Finding(Finding::warning(path, message).at(4))) {
+                    return Ok(Err(error));
+                }
+            }
+            let (mut is_first, mut reported) = (true, 0);
+            let ending = loop {
+                let record = match cursor.advance() {
+                    Ok(_) => cursor.record(),
+                    Err(ending) => break ending,
+                };
+                if record.end >= reported + READ_BYTES {
+                    on_read((record.end - std::mem::replace(&mut reported, record.end)) as u64);
+                }
+                let hole =
+                    if std::mem::take(&mut is_first) { hole(path, last, base, record.zxid)? } else { None };
+                last = last.max(Some(record.zxid));
+                let mut events =
+                    hole.map(LogEvent::Finding).into_iter().chain([LogEvent::Record(record, path)]);
+                if let Err(error) = events.try_for_each(&mut visit) {
+                    return Ok(Err(error));
+                }
+            };
+            on_read(length.saturating_sub(reported as u64));
+            let is_usual = cursor.offset() > 0 && matches!(ending, Ending::ZeroLength | Ending::EndOfFile);
+            let finding = match is_being_written || is_usual && !checks_ends {
+                true => cursor.read_error.take().map_or(Ok(header_damage(&cursor)), Err)?,
+                false => check_end(&mut cursor, ending, &logs[index..])?,
+            };
+            let message = "damaged or unreadable, in a part that recovery does not need";
+            skipped.extend(cursor.skipped.map(|offset| Finding::warning(path, message).at(offset)));
+            Ok(finding.map_or(Ok(()), |finding| visit(LogEvent::Finding(finding))))
+        };
+        match read() {
+            Ok(outcome) => outcome?,
+            // Purged since it was listed. If it was needed, the next file shows the hole.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {}
+            Err(error) => {
+                visit(LogEvent::Finding(Finding::damage(path, format!("cannot be read: {error}"))))?
+            }
+        }
+    }
+    Ok(skipped)
+}
+
+/// One log file of any name, for [`scan`].
+pub fn alone(path: &Path) -> NamedFile {
+    let zxid = path.file_name().and_then(|name| log_zxid(name.to_str()?));
+    NamedFile { zxid: zxid.unwrap_or(Zxid(1)), path: path.to_owned() }
+}
+
+/// The gap between `last` and `first`, the first record of the file at `path`.
+fn hole(path: &Path, last: Option<Zxid>, base: Zxid, first: Zxid) -> io::Result<Option<Finding>> {
+    let is_needed = first > base;
+    let Some(reached) = (if is_needed { last.max(Some(base)) } else { last }) else { return Ok(None) };
+    if first.0 <= reached.0.saturating_add(1) {
+        return Ok(None);
+    }
+    Ok(match previous_log(path)? {
+        Some(previous) if previous > reached => {
+            let message = format!(
+                "the transactions after {reached} through {previous} are missing: this log begins with {first}"
+            );
+            Some(if is_needed {
+                Finding::damage(path, message + ". A log is gone, or the end of one")
+            } else {
+                Finding::warning(path, message + ". A later snapshot has their effects")
+            })
+        }
+        None if is_needed && first.epoch() == reached.epoch() => Some(Finding::warning(
+            path,
+            format!(
+                "there is no transaction between {reached} and {first}. Either a log is gone, or an Apache leader used those \
+                 zxids up without logging anything"
+            ),
+        )),
+        Some(_) | None => None,
+    })
+}
+
+fn header_damage(cursor: &LogCursor) -> Option<Finding> {
+    let message = "is not a transaction log: it does not begin with ZKLG";
+    (cursor.offset() == 0).then(|| Finding::damage(cursor.path(), message).at(0))
+}
+
+/// Checks what follows the last good record in the first of `logs`.
+fn check_end(cursor: &mut LogCursor, ending: Ending, logs: &[NamedFile]) -> io::Result<Option<Finding>> {
+    let (path, end, last) = (&logs[0].path, cursor.offset(), cursor.last);
+    if end == 0 && are_unused(logs)? {
+        let message = "is empty, as a crash can leave the newest log. The next start removes it";
+        return Ok(Some(Finding::warning(path, message)));
+    }
+    let (verdict, bytes) = cursor.judge(ending, &logs[1..])?;
+    // Apache does not lock its log. A good record where the scan found none was appended since. This check comes after the
+    // verdict, so that it sees every append that the verdict saw.
+    let has_grown = logs.len() == 1 && records::read(&bytes, end).is_ok() && cursor.read_error.is_none();
+    if verdict == Verdict::Clean || has_grown {
+        return Ok(None);
+    }
+    let finding = if verdict == Verdict::Torn {
+        let message =
+            format!("the write after {last} is incomplete, as a crash leaves it. The next start cuts it off");
+        Finding::warning(path, message)
+    } else if let Some(error) = &cursor.read_error {
+        Finding::damage(path, format!("cannot be read: {error}"))
+    } else {
+        let message = format!("damaged after {last}: {ending}. See zkfast log repair");
+        header_damage(cursor).unwrap_or(Finding::damage(path, message))
+    };
+    Ok(Some(finding.at(end)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::segment::push_record;
+    use std::os::unix::fs::FileExt;
+
+    /// A preallocated Apache log with the transactions 1 to `last`.
+    fn apache_log(last: i64) -> Vec<u8> {
+        let mut bytes = APACHE_HEADER.to_vec();
+        for zxid in 1..=last {
+            push_record(&mut bytes, &[&[1; 12][..], &zxid.to_be_bytes(), &[1; 12]].concat());
+        }
+        bytes.resize(8192, 0);
+        bytes
+    }
+
+    /// Scans a log of one transaction whose content becomes `later` during the scan. Returns the findings.
+    fn findings_when_rewritten(later: &[u8]) -> Vec<Finding> {
+        let (file, mut findings) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
+        file.as_file().write_all_at(&apache_log(1), 0).unwrap();
+        let scanned = scan(&[alone(file.path())], Zxid::ZERO, &|_| {}, |event| {
+            if let LogEvent::Finding(finding) = event {
+                findings.push(finding);
+            }
+            file.as_file().write_all_at(later, 0)
+        });
+        scanned.unwrap();
+        findings
+    }
+
+    /// Danger: the log of a running Apache server is reported as damaged, and an operator repairs it.
+    #[test]
+    fn records_appended_during_a_scan_are_no_damage() {
+        let mut grown = apache_log(3);
+        let findings = findings_when_rewritten(&grown);
+        assert!(findings.is_empty(), "{findings:?}");
+        let second = records::read(&grown, APACHE_HEADER.len()).unwrap().end;
+        grown[second + 20] ^= 1;
+        assert!(matches!(&findings_when_rewritten(&grown)[..], [Finding { is_damage: true, .. }]));
+    }
+}

@@ -1,0 +1,92 @@
+//! `memberState`: why this member's data is not trusted. A directory without the file is intact.
+//!
+//! The file lies beside the epoch files, where Apache's server ignores it. Its first line is a `zkfast_zab::Health`, and
+//! `zkfast members accept-loss` adds a second one, which the server then merges into the first.
+
+use super::{proven, small_file};
+use crate::{
+    DataDirs,
+    data_dirs::sync_names,
+    device::map::FileMap,
+    log::{records, tail},
+};
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    os::unix::fs::MetadataExt,
+    path::Path,
+};
+use zkfast_wire::Zxid;
+
+/// The name of the file.
+pub const NAME: &str = "memberState";
+
+const ACCEPTED: &str = "loss accepted\n";
+
+/// `None` if there is no file. A file that cannot be read has an empty text.
+pub fn read(directory: &Path) -> Option<String> {
+    match fs::read_to_string(directory.join(NAME)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        text => Some(text.unwrap_or_default()),
+    }
+}
+
+/// Makes this line the whole file, or removes the file; durable on return.
+pub fn write(directory: &Path, line: Option<&str>) -> io::Result<()> {
+    match (read(directory), line) {
+        (None, None) => Ok(()),
+        (Some(_), None) => fs::remove_file(directory.join(NAME)).and_then(|()| sync_names(directory)),
+        (Some(stored), Some(_)) if stored.strip_suffix('\n') == line => Ok(()),
+        (_, Some(line)) => {
+            small_file::replace(directory, NAME, &format!("{line}\n")).map_err(|error| error.source)
+        }
+    }
+}
+
+/// Fails with `NotFound` if there is no file.
+pub fn accept_loss(directory: &Path) -> io::Result<()> {
+    let mut file = File::options().append(true).open(directory.join(NAME))?;
+    file.write_all(ACCEPTED.as_bytes()).and_then(|()| file.sync_all())
+}
+
+pub fn is_loss_accepted(directory: &Path) -> bool {
+    read(directory).is_some_and(|text| text.ends_with(ACCEPTED))
+}
+
+/// When `accept-loss` added its line, in milliseconds of the calendar.
+pub fn consent_ms(directory: &Path) -> Option<i64> {
+    is_loss_accepted(directory).then(|| modified_ms(&directory.join(NAME)).unwrap_or(0))
+}
+
+/// When the member last recorded a commit.
+pub fn idle_since_ms(directory: &Path) -> Option<i64> {
+    modified_ms(&directory.join(proven::NAME))
+}
+
+fn modified_ms(path: &Path) -> Option<i64> {
+    path.metadata()
+        .ok()
+        .map(|file| file.mtime().saturating_mul(1000).saturating_add(file.mtime_nsec() / 1_000_000))
+}
+
+/// The newest transaction of which damaged files still show a trace.
+pub fn last_trace(dirs: &DataDirs) -> Zxid {
+    let snapshots = dirs.snapshots().unwrap_or_default().into_iter().map(|file| file.zxid);
+    // A snapshot that is named after the start of an epoch does not show its last transaction.
+    let mut last = snapshots.filter(|zxid| zxid.counter() != 0).max().unwrap_or_default();
+    // The newest log may have no record yet.
+    for (bytes, _) in dirs
+        .logs()
+        .iter()
+        .flatten()
+        .rev()
+        .take(2)
+        .filter_map(|log| FileMap::with_gaps(&File::open(&log.path).ok()?).ok())
+    {
+        let mut from = 0;
+        while let Some((at, end)) = tail::good_record_from(&bytes, from, Zxid::ZERO) {
+            (last, from) = (records::read(&bytes, at).map_or(last, |record| last.max(record.zxid)), end);
+        }
+    }
+    last
+}

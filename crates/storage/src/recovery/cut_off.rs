@@ -1,0 +1,101 @@
+//! `cut-ZXID`: a copy of the data that a member discarded at its leader's request, named after the last
+//! transaction that it had.
+//!
+//! Usually these are a few proposals that were never acknowledged to a client. But where most servers lost their disks it may
+//! be the last copy of acknowledged writes, and a member cannot always detect that (`zab/PROTOCOL.md`,
+//! "What is never discarded"). Nothing reads these folders, and only a nearly full disk has them purged. Their files have Apache's
+//! formats. With `forceSync=no`, such a folder also receives a log that a power cut has left with a hole.
+
+use crate::{
+    DataDirs,
+    data_dirs::{create_anew, naming, sync_names},
+    device::map::FileMap,
+    log::{
+        log_cursor::{LogCursor, are_unused},
+        segment::{LOG_HEADER, log_name},
+        tail,
+    },
+};
+use std::{
+    fs,
+    io::{self, Read, Seek, SeekFrom, Write},
+    path::Path,
+};
+use zkfast_wire::Zxid;
+
+pub(crate) const PREFIX: &str = "cut-";
+
+/// The name of the folder for a history that ended with `last`.
+pub fn folder(last: Zxid) -> String {
+    format!("{PREFIX}{:x}", last.0)
+}
+
+/// Copies all that lies above `kept` of a history that ends with `last`, durably. No log may be open.
+///
+/// # Errors
+/// What the system says.
+pub fn save(dirs: &DataDirs, kept: Zxid, last: Zxid) -> io::Result<()> {
+    let logs = dirs.logs()?;
+    for file in dirs.snapshots()?.iter().chain(&logs).filter(|file| file.zxid > kept) {
+        place(&file.path, last, |target| match fs::hard_link(&file.path, target) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            Err(_) => copy(&file.path, target),
+            Ok(()) => Ok(()),
+        })?;
+    }
+    let Some(log) = logs.iter().rfind(|log| log.zxid <= kept) else { return Ok(()) };
+    let mut cursor = LogCursor::open(log, None).map_err(naming(&log.path))?;
+    // A damaged header must not prevent the copy.
+    cursor.seek(LOG_HEADER.len());
+    cursor.skip_towards(kept);
+    let (mut begin, mut first) = (cursor.offset(), None);
+    while let Ok(zxid) = cursor.advance() {
+        if zxid <= kept {
+            begin = cursor.offset();
+        } else {
+            first.get_or_insert(zxid);
+        }
+    }
+    cursor.read_error.take().map_or(Ok(()), Err).map_err(naming(&log.path))?;
+    let Some(first) = first else { return Ok(()) };
+    place(&dirs.logs.join(log_name(first)), last, |target| {
+        let (mut source, mut file) = (fs::File::open(&log.path)?, create_anew(target)?);
+        file.write_all(&LOG_HEADER)?;
+        source.seek(SeekFrom::Start(begin as u64))?;
+        io::copy(&mut source.take((cursor.offset() - begin) as u64), &mut file)?;
+        file.sync_all()
+    })
+}
+
+/// Whether the damage at `offset` of a log is what a power cut leaves with `forceSync=no`: an unwritten sector in the last log.
+#[doc(hidden)]
+pub fn is_unsynced_tail(dirs: &DataDirs, path: &Path, offset: usize) -> bool {
+    let logs = dirs.logs().unwrap_or_default();
+    let index = logs.iter().position(|log| log.path == path);
+    index.is_some_and(|index| are_unused(&logs[index + 1..]).unwrap_or(false))
+        && FileMap::open(path).is_ok_and(|bytes| {
+            // A flipped bit in a length can make the bad record reach into the zeros after the log.
+            let next = tail::good_record_from(&bytes, offset + 1, Zxid::ZERO);
+            tail::has_lost_sector(&bytes, offset, next.map_or(bytes.len(), |(begin, _)| begin))
+        })
+}
+
+/// Copies a whole log that is about to be cut after `last`, durably.
+pub(crate) fn save_log(path: &Path, last: Zxid) -> io::Result<()> {
+    place(path, last, |target| copy(path, target))
+}
+
+fn copy(source: &Path, target: &Path) -> io::Result<()> {
+    // A leftover may be a hard link to the source.
+    let _ = fs::remove_file(target);
+    fs::copy(source, target).and_then(|_| fs::File::open(target)?.sync_all())
+}
+
+/// Calls `make` to create a file with the same name in the folder beside `path`.
+fn place(path: &Path, last: Zxid, make: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+    let folder = path.with_file_name(folder(last));
+    fs::create_dir_all(&folder)?;
+    make(&folder.join(path.file_name().unwrap_or_default()))?;
+    sync_names(&folder)?;
+    sync_names(&path.with_file_name(""))
+}

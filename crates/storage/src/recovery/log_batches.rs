@@ -1,0 +1,91 @@
+//! Replays the logs into a tree. A second thread reads, verifies and hashes the records.
+
+use super::{
+    replay::{self, Replayed},
+    upkeep::Upkeep,
+};
+use crate::{
+    data_dirs::DataDirs,
+    log::history::{self, Run},
+    read_ahead::{Feed, ReadAhead},
+    recovery::{RecoveryError, reading},
+};
+use std::{io, path::PathBuf, thread::Scope};
+use zkfast_tree::{ApplyError, ReplayBatch, Tree, TreeConfig};
+use zkfast_wire::Zxid;
+
+/// A batch ends after the record that makes it this long: about half a millisecond of work.
+const BATCH_BYTES: usize = 192 << 10;
+
+/// What the logs hold. See the fields of [`Recovered`](crate::recovery::Recovered).
+pub(crate) struct LogsRead {
+    pub(crate) replayed: Replayed,
+    pub(crate) floor: Zxid,
+    pub(crate) history: Vec<Run>,
+}
+
+/// Records of one file.
+#[derive(Default)]
+struct LogBatch {
+    records: ReplayBatch,
+    path: PathBuf,
+    /// The zxid and the offset of each record.
+    places: Vec<(Zxid, u64)>,
+}
+
+impl LogBatch {
+    fn failure(&self, (index, source): (usize, ApplyError)) -> RecoveryError {
+        let (zxid, offset) = self.places[index];
+        RecoveryError::Transaction { path: self.path.clone(), offset, zxid, source }
+    }
+
+    /// Fails if an earlier record could not be applied, which is the error that recovery reports.
+    fn send(&mut self, feed: Feed<'_, Self>) -> Result<(), RecoveryError> {
+        let is_wanted = feed(self, self.records.bytes().max(BATCH_BYTES));
+        self.records.clear(2 * BATCH_BYTES);
+        self.places.clear();
+        if is_wanted { Ok(()) } else { Err(reading(&self.path)(io::ErrorKind::Interrupted.into())) }
+    }
+}
+
+/// Begins to read the transactions after `after`, and up to `told_bytes_max` of the history before them. The returned function
+/// applies those transactions.
+pub(crate) fn start<'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    dirs: &'scope DataDirs,
+    config: &'scope TreeConfig,
+    after: Zxid,
+    told_bytes_max: u64,
+) -> impl FnOnce(&mut Tree) -> Result<LogsRead, RecoveryError> {
+    let read = move |feed: Feed<'_, LogBatch>| {
+        let told = if told_bytes_max > 0 { history::before(dirs, after, told_bytes_max) } else { Ok(None) };
+        let (mut floor, mut history) = told.map_err(reading(&dirs.logs))?.unwrap_or((after, Vec::new()));
+        let mut batch = LogBatch::default();
+        let replayed = replay::replay::<RecoveryError>(dirs, after, |place| {
+            if place.is_behind_hole {
+                // Transactions may be missing before this one, so the earlier history must not be sent to other servers.
+                history.clear();
+                floor = place.zxid;
+            } else {
+                history::add_to_runs(&mut history, place.zxid);
+            }
+            if batch.records.bytes() >= BATCH_BYTES || batch.path.as_os_str() != place.path.as_os_str() {
+                batch.send(feed)?;
+                place.path.clone_into(&mut batch.path);
+            }
+            batch.places.push((place.zxid, place.offset));
+            let pushed = batch.records.push(config, place.transaction);
+            pushed.map_err(|error| batch.failure((batch.places.len() - 1, error.into())))
+        });
+        batch.send(feed)?;
+        Ok(LogsRead { replayed: replayed?, floor, history })
+    };
+    let sizes = dirs.logs().into_iter().flatten().filter_map(|log| Some(log.path.metadata().ok()?.len()));
+    let (batches, mut upkeep) = (ReadAhead::start(scope, sizes.sum(), read), Upkeep::default());
+    move |tree| {
+        batches.for_each(|batch| {
+            upkeep.note(tree, batch.records.bytes());
+            tree.replay(&batch.records).map_err(|failed| batch.failure(failed))
+        })?
+    }
+}

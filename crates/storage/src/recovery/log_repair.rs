@@ -1,0 +1,281 @@
+//! Makes a readable log of a damaged one, and keeps the original.
+//!
+//! [`LogSurvey::of`] finds the good records and the damage between them, and changes nothing. [`LogSurvey::repair`] writes
+//! the new file. A record whose transaction still matches its checksum is repaired without loss; the operator chooses how to
+//! handle the others ([`LossPolicy`]).
+
+use crate::{
+    data_dirs::{NamedFile, create_aside, give_to_owner_of, logs_in, naming, sync_names},
+    device::map::FileMap,
+    log::{
+        log_cursor::{PREFIX_BYTES, previous_log},
+        log_scan::{OnRead, alone},
+        records,
+        segment::{LOG_HEADER, checksum, push_record},
+        tail::{self, Verdict},
+    },
+};
+use std::{
+    fs,
+    io::{self, BufWriter, Write},
+    ops::Range,
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+};
+use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
+
+/// The policy for a log that has lost transactions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LossPolicy {
+    /// History ends before the first lost transaction: a state that the server really had.
+    Cut,
+    /// Each lost transaction becomes one that does nothing, and all others stay.
+    Skip,
+}
+
+/// A stretch of the damaged file.
+enum Stretch {
+    /// Whole records.
+    Good {
+        bytes: Range<usize>,
+        count: u64,
+        last: Zxid,
+    },
+    /// A transaction that matches its checksum, in a damaged frame.
+    Mended {
+        transaction: Range<usize>,
+        zxid: Zxid,
+    },
+    Lost(LostStretch),
+}
+
+/// Bytes in which transactions were lost.
+#[derive(Clone, Debug)]
+pub struct LostStretch {
+    pub offset: usize,
+    /// The transaction before.
+    pub after: Zxid,
+    /// The last one that is lost, if the records that follow tell.
+    pub through: Option<Zxid>,
+    /// The time of the transaction before.
+    time_ms: i64,
+}
+
+/// The damage found in one log.
+pub struct LogSurvey {
+    path: PathBuf,
+    bytes: FileMap,
+    stretches: Vec<Stretch>,
+    /// The logs beside it that continue it.
+    later: Vec<NamedFile>,
+    has_bad_header: bool,
+    /// The log ends with a torn write that was never acknowledged.
+    pub is_torn: bool,
+}
+
+/// The result of a repair.
+pub struct RepairedLog {
+    /// The folder with the original, and with the later logs that were cut off.
+    pub originals: PathBuf,
+    /// Transactions that the new log has of the old one.
+    pub kept: u64,
+    pub last: Option<Zxid>,
+    pub later_logs_moved: usize,
+}
+
+impl LogSurvey {
+    /// Reads the log at `path`, which no server may be using.
+    pub fn of(path: &Path, on_read: OnRead<'_>) -> io::Result<Self> {
+        let path = fs::canonicalize(path)?;
+        let (log, (bytes, is_readable)) = (alone(&path), FileMap::with_gaps(&fs::File::open(&path)?)?);
+        let mut later = logs_in(&path.with_file_name(""))?;
+        // A copy under another name has no successor logs.
+        later.drain(
+            ..later.iter().position(|other| other.path == path).map_or(later.len(), |index| index + 1),
+        );
+        let has_bad_header = !bytes.starts_with(b"ZKLG") || bytes.len() < LOG_HEADER.len();
+        let mut survey = Self { path, bytes, stretches: Vec::new(), later, has_bad_header, is_torn: false };
+        survey.walk(Zxid(log.zxid.0.saturating_sub(1)), is_readable, on_read)?;
+        Ok(survey)
+    }
+
+    fn walk(&mut self, mut last: Zxid, is_readable: bool, on_read: OnRead<'_>) -> io::Result<()> {
+        let bytes = &*self.bytes;
+        let (mut at, mut time_ms) = (LOG_HEADER.len().min(bytes.len()), 0);
+        // A log written by zkfast records the last zxid of the previous log.
+        let end = self.later.first().map(|next| previous_log(&next.path).map_err(naming(&next.path)));
+        let end = end.transpose()?.flatten();
+        loop {
+            let ending = match records::read(bytes, at) {
+                Ok(record) => {
+                    match self.stretches.last_mut() {
+                        Some(Stretch::Good { bytes, count, last }) => {
+                            (bytes.end, *count, *last) = (record.end, *count + 1, record.zxid);
+                        }
+                        _ => self.stretches.push(Stretch::Good {
+                            bytes: at..record.end,
+                            count: 1,
+                            last: record.zxid,
+                        }),
+                    }
+                    on_read((record.end - at) as u64);
+                    (at, last) = (record.end, record.zxid);
+                    time_ms = TxnHeader::time_of(record.transaction).unwrap_or(time_ms);
+                    continue;
+                }
+                Err(ending) => ending,
+            };
+            let claimed_end = records::claimed_bytes(&bytes[at..]).map(|claimed| at + claimed);
+            let verdict = tail::judge_with_gaps(bytes, at, ending, last, is_readable);
+            if verdict == Verdict::Clean {
+                return Ok(());
+            }
+            let next = tail::good_record_from(bytes, at + 1, last).map(|(begin, _)| begin);
+            if let Some((transaction, zxid)) = intact_transaction(bytes, at, [claimed_end, next], last) {
+                (at, last) = (transaction.end + 1, zxid);
+                self.stretches.push(Stretch::Mended { transaction, zxid });
+                continue;
+            }
+            if verdict == Verdict::Torn && self.later.is_empty() || next.is_none() && end == Some(last) {
+                self.is_torn = true;
+                return Ok(());
+            }
+            // The data of a znode may look like a record, so the damaged record's own length goes first, if the very next zxid is there.
+            let is_successor =
+                |at| records::read(bytes, at).is_ok_and(|record| record.zxid.0 == last.0.wrapping_add(2));
+            let next = claimed_end.filter(|end| is_successor(*end)).or(next);
+            let found = next.and_then(|next| records::read(bytes, next).ok());
+            let through =
+                found.map(|record| Zxid(record.zxid.0 - 1)).or(end).filter(|through| *through > last);
+            self.stretches.push(Stretch::Lost(LostStretch { offset: at, after: last, through, time_ms }));
+            let Some(next) = next else { return Ok(()) };
+            at = next;
+        }
+    }
+
+    /// Whether a server reads it as it is.
+    pub fn is_whole(&self) -> bool {
+        !self.has_bad_header && !self.is_torn && self.mended() == 0 && self.lost().next().is_none()
+    }
+
+    /// Whether it has a header or a record, as a log has.
+    pub fn is_log(&self) -> bool {
+        !self.has_bad_header || self.bytes.is_empty() || self.kept(LossPolicy::Skip).0 > 0
+    }
+
+    pub fn lost(&self) -> impl Iterator<Item = &LostStretch> {
+        self.stretches.iter().filter_map(|stretch| match stretch {
+            Stretch::Lost(lost) => Some(lost),
+            Stretch::Good { .. } | Stretch::Mended { .. } => None,
+        })
+    }
+
+    pub fn mended(&self) -> usize {
+        self.stretches.iter().filter(|stretch| matches!(stretch, Stretch::Mended { .. })).count()
+    }
+
+    fn stretches(&self, policy: LossPolicy) -> impl Iterator<Item = &Stretch> {
+        self.stretches
+            .iter()
+            .take_while(move |stretch| policy == LossPolicy::Skip || !matches!(stretch, Stretch::Lost(_)))
+    }
+
+    /// How many transactions of this file stay, and the last of them.
+    pub fn kept(&self, policy: LossPolicy) -> (u64, Option<Zxid>) {
+        self.stretches(policy).fold((0, None), |(sum, before), stretch| match stretch {
+            Stretch::Good { count, last, .. } => (sum + count, Some(*last)),
+            Stretch::Mended { zxid, .. } => (sum + 1, Some(*zxid)),
+            Stretch::Lost(_) => (sum, before),
+        })
+    }
+
+    /// The later logs that must go with a cut: all, unless the snapshot at `snapshot` makes this file unneeded.
+    pub fn cut_logs(&self, snapshot: Zxid) -> &[NamedFile] {
+        let needs_this = self.later.first().is_some_and(|next| next.zxid.0 > snapshot.0.saturating_add(1));
+        if needs_this && self.lost().next().is_some() { &self.later } else { &[] }
+    }
+
+    /// Replaces the log, durably. `snapshot` is the zxid of the newest whole snapshot. Interrupted, it can be run again.
+    pub fn repair(&self, policy: LossPolicy, snapshot: Zxid) -> io::Result<RepairedLog> {
+        let directory = self.path.with_file_name("");
+        let model = fs::metadata(&self.path)?;
+        let originals = create_aside(&directory, "before-repair")?;
+        give_to_owner_of(&model, &originals)?;
+        let aside = |path: &Path| originals.join(path.file_name().unwrap_or_default());
+        let repaired = originals.join("repairing");
+        let written = self.write(policy, &repaired).and_then(|has_records| {
+            fs::set_permissions(&repaired, model.permissions())?;
+            give_to_owner_of(&model, &repaired)?;
+            let original = aside(&self.path);
+            fs::hard_link(&self.path, &original).or_else(|_| fs::copy(&self.path, &original).map(drop))?;
+            fs::File::open(original)?.sync_all()?;
+            sync_names(&originals)?;
+            Ok(has_records)
+        });
+        let has_records = written.inspect_err(|_| drop(fs::remove_dir_all(&originals)))?;
+        let later = if policy == LossPolicy::Cut { self.cut_logs(snapshot) } else { &[] };
+        // Newest first, and before the damage goes: an interruption leaves no hole that a server would overlook.
+        for log in later.iter().rev() {
+            fs::rename(&log.path, aside(&log.path))?;
+        }
+        sync_names(&originals)?;
+        sync_names(&directory)?;
+        if has_records {
+            fs::rename(&repaired, &self.path)?;
+        } else {
+            fs::remove_file(&repaired)?;
+            fs::remove_file(&self.path)?;
+        }
+        sync_names(&directory)?;
+        let (kept, last) = self.kept(policy);
+        Ok(RepairedLog { originals, kept, last, later_logs_moved: later.len() })
+    }
+
+    /// Writes the new file; whether it has any record.
+    fn write(&self, policy: LossPolicy, path: &Path) -> io::Result<bool> {
+        // Private until it gets the mode of the original.
+        let mut out =
+            BufWriter::new(fs::File::options().write(true).create_new(true).mode(0o600).open(path)?);
+        out.write_all(if self.has_bad_header { &LOG_HEADER } else { &self.bytes[..LOG_HEADER.len()] })?;
+        let put = |out: &mut BufWriter<_>, transaction: &[u8]| {
+            let mut record = Vec::new();
+            push_record(&mut record, transaction);
+            out.write_all(&record)
+        };
+        for stretch in self.stretches(policy) {
+            match stretch {
+                Stretch::Good { bytes, .. } => out.write_all(&self.bytes[bytes.clone()])?,
+                Stretch::Mended { transaction, .. } => put(&mut out, &self.bytes[transaction.clone()])?,
+                // Servers take a hole within a file for unused zxids, and one at its end for a lost file. So the last zxid is filled in.
+                Stretch::Lost(LostStretch { through: Some(zxid), time_ms, .. }) => {
+                    let (zxid, time_ms) = (*zxid, *time_ms);
+                    let header =
+                        TxnHeader { session: SessionId(0), cxid: 0, zxid, time_ms, kind: OpCode::Error };
+                    let mut nothing = Vec::new();
+                    Txn::Error(ErrorCode::SYSTEM_ERROR).encode_record(&header, &mut nothing);
+                    put(&mut out, &nothing)?;
+                }
+                Stretch::Lost(_) => {}
+            }
+        }
+        let file = out.into_inner()?;
+        file.sync_all()?;
+        Ok(file.metadata()?.len() > LOG_HEADER.len() as u64)
+    }
+}
+
+/// The transaction of the bad record at `at`, if it matches its checksum when the record ends at one of `ends`.
+fn intact_transaction(
+    bytes: &[u8],
+    at: usize,
+    ends: [Option<usize>; 2],
+    last: Zxid,
+) -> Option<(Range<usize>, Zxid)> {
+    let sum = u32::from_be_bytes(*bytes.get(at + 4..)?.first_chunk()?);
+    ends.into_iter().flatten().find_map(|end| {
+        let range = at + PREFIX_BYTES..end - 1;
+        let transaction = bytes.get(range.clone()).filter(|transaction| checksum(transaction) == sum)?;
+        let (header, ..) = Txn::decode_record(transaction).ok()?;
+        (header.zxid > last && end <= bytes.len()).then_some((range, header.zxid))
+    })
+}

@@ -1,0 +1,368 @@
+//! Recovery: loads the newest valid snapshot and replays every transaction after it (rows P10, P15, P29-P32).
+//!
+//! Runs once, before any client is served. Nothing on the disk changes before snapshot and logs were read and
+//! checked; the repairs that follow (a torn tail is cut, an empty log removed) may be interrupted and done again.
+//!
+//! Promises: a tree that holds every acknowledged transaction, or a refusal that names file, offset and zxid.
+
+pub mod cut_off;
+pub(crate) mod log_batches;
+pub mod log_repair;
+pub mod misnamed;
+pub mod rebuild;
+pub mod replay;
+pub mod upkeep;
+
+use crate::{
+    data_dirs::{DataDirs, NamedFile, naming},
+    log::{history::Run, log_cursor::LogCursor, log_scan},
+    snapshot::{self, InvalidSnapshot, SnapshotError, SnapshotFile, SnapshotOptions},
+};
+use log_batches::LogsRead;
+use replay::{GapCause, Repair, ReplayError, Replayed};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    thread::Scope,
+    time::{Duration, Instant},
+};
+use zkfast_tree::{ApplyError, EphemeralParent, Tree, TreeConfig};
+use zkfast_wire::Zxid;
+
+/// Snapshots tried, newest first (P29).
+pub const SNAPSHOTS_TRIED_MAX: usize = 100;
+
+/// Why the server must not start on these files.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    /// The logs cannot be used as they are.
+    #[error(transparent)]
+    Log(#[from] ReplayError),
+    /// There are snapshots, but none is valid.
+    #[error(
+        "none of {tried} snapshots in {} is valid; the newest, {newest}: {reason}. Restore one from a backup; or, in an \
+         ensemble, check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
+         server's version-2 directory aside and let it copy their state",
+        path.display()
+    )]
+    NoValidSnapshot {
+        /// The snapshot directory.
+        path: PathBuf,
+        /// How many were tried.
+        tried: usize,
+        /// Name of the newest.
+        newest: String,
+        /// The reason why it is invalid.
+        reason: InvalidSnapshot,
+    },
+    /// The newest snapshot is damaged, and the logs do not lead from an older one to its state.
+    #[error(
+        "{} is damaged ({reason}), and the logs after the next older snapshot do not lead to its state: they have \
+         nothing between {before} and {zxid}, so acknowledged transactions would be gone. Restore the file from a backup; or, in an \
+         ensemble, check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
+         server's version-2 directory aside and let it copy their state; or move only \
+         the snapshot away, and lose what it held",
+        path.display()
+    )]
+    SnapshotLost {
+        /// The snapshot.
+        path: PathBuf,
+        /// The reason why it is invalid.
+        reason: InvalidSnapshot,
+        /// Its last transaction, or an earlier one.
+        zxid: Zxid,
+        /// The last transaction before it that is still there.
+        before: Zxid,
+    },
+    /// There are logs but no snapshot at all.
+    #[error(
+        "there are logs in {} but no snapshot: the state they continue is missing. Restore a snapshot from a backup; \
+         or, if this server was upgraded from ZooKeeper 3.4 and never wrote one, start once with \
+         snapshot.trust.empty=true in zoo.cfg",
+        path.display()
+    )]
+    NoSnapshot {
+        /// The log directory.
+        path: PathBuf,
+    },
+    /// A transaction cannot be applied.
+    #[error("transaction {zxid} at byte {offset} of {} cannot be applied: {source}", path.display())]
+    Transaction {
+        /// The log file.
+        path: PathBuf,
+        /// Byte offset of the record.
+        offset: u64,
+        /// The transaction.
+        zxid: Zxid,
+        /// The cause of the error.
+        source: ApplyError,
+    },
+    /// Nodes of a kind that is not enabled.
+    #[error(
+        "the znode {} has children and belongs to 0x{:x}, which is no session here: it was created as a TTL node. Start the \
+         server with extendedTypesEnabled=true in zoo.cfg (or -Dzookeeper.extendedTypesEnabled=true in JVMFLAGS), as it had \
+         when the znode was created",
+        .0.path, .0.owner.0
+    )]
+    TtlNodes(#[from] EphemeralParent),
+    /// The snapshot of the initial tree cannot be written.
+    #[error(
+        "cannot {} {}, the snapshot of the empty state with which the logs begin: {}. Without it the next start could not \
+         tell them from logs whose snapshot was lost. Free space there (it needs less than 1 KiB), or give the directory to the \
+         user that runs the server, and start again",
+        .0.action, .0.path.display(), .0.source
+    )]
+    FirstSnapshot(#[from] SnapshotError),
+    /// A directory cannot be read.
+    #[error("cannot read {}: {source}", path.display())]
+    Io {
+        /// The directory.
+        path: PathBuf,
+        /// The underlying I/O error.
+        source: io::Error,
+    },
+}
+
+/// How to recover.
+#[derive(Clone, Debug, Default)]
+pub struct RecoveryOptions {
+    /// `snapshot.trust.empty`: logs without any snapshot continue an empty tree.
+    pub trusts_empty: bool,
+    /// A disk with neither logs nor snapshots is not taken for the beginning (P4): it gets no snapshot.
+    pub doubts_empty: bool,
+    /// How the first snapshot of an empty disk is written.
+    pub snapshot: SnapshotOptions,
+    /// The maximum bytes of log before the snapshot that are read to find how much history can be sent to learners; 0 on a
+    /// standalone server.
+    pub told_bytes_max: u64,
+}
+
+/// The snapshot that the tree was built from.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UsedSnapshot {
+    /// Last transaction in it.
+    pub zxid: Zxid,
+    /// The file.
+    pub path: PathBuf,
+    /// Plain bytes.
+    pub bytes: u64,
+    /// Time to read, verify and load it.
+    pub elapsed: Duration,
+}
+
+/// A snapshot that was passed over: to be logged as a warning.
+#[derive(Debug)]
+pub struct SkippedSnapshot {
+    /// The file.
+    pub path: PathBuf,
+    /// Its last transaction, or an earlier one, by its name.
+    pub zxid: Zxid,
+    /// The reason why it is invalid.
+    pub reason: InvalidSnapshot,
+}
+
+/// The result of recovery.
+pub struct Recovered {
+    /// The state after the last transaction.
+    pub tree: Tree,
+    /// Last zxid on the disk, committed or not (P31).
+    pub last: Zxid,
+    /// `None` if there was none, because the disk was empty or its logs were trusted to begin with nothing.
+    pub snapshot: Option<UsedSnapshot>,
+    /// The state from which on the logs hold every transaction: that of the snapshot, or of an older one.
+    pub floor: Zxid,
+    /// The transactions after it.
+    pub history: Vec<Run>,
+    /// Snapshots that are not valid.
+    pub skipped: Vec<SkippedSnapshot>,
+    /// The result of replaying the logs, with the repairs that were carried out.
+    pub replayed: Replayed,
+    /// Time of the whole recovery.
+    pub elapsed: Duration,
+}
+
+impl Recovered {
+    /// Whether the disk held nothing.
+    pub fn is_empty(&self) -> bool {
+        self.snapshot.is_none() && self.replayed.records == 0
+    }
+
+    /// The torn tail that was cut, if there was one: file and its good bytes.
+    pub fn cut(&self) -> Option<(&PathBuf, u64)> {
+        self.replayed.repairs.iter().find_map(|repair| match repair {
+            Repair::Cut { path, bytes } => Some((path, *bytes)),
+            Repair::Trim { .. } | Repair::Remove { .. } => None,
+        })
+    }
+}
+
+/// Recovers the state from `dirs`, which must exist and be locked.
+///
+/// Where there is no snapshot, one of the initial tree is written before this returns, so that logs are never without a
+/// snapshot before them: on an empty disk, and with logs that are trusted to begin with an empty tree.
+///
+/// # Errors
+/// [`RecoveryError`]: do not start.
+pub fn recover(
+    dirs: &DataDirs,
+    config: &TreeConfig,
+    options: &RecoveryOptions,
+) -> Result<Recovered, RecoveryError> {
+    let recovered = recover_from_newest(dirs, config, options)?;
+    let (Recovered { snapshot: Some(used), last, .. }, true) = &recovered else { return Ok(recovered.0) };
+    let (zxid, last) = (used.zxid, *last);
+    let Some(older) = rebuild::OlderSnapshots::before(dirs, zxid) else { return Ok(recovered.0) };
+    // The memory limit may not hold two trees.
+    drop(recovered);
+    older.set_wrong_ones_aside(config, last);
+    recover_from_newest(dirs, config, options).map(|(recovered, _)| recovered)
+}
+
+/// [`recover`] for a server with `forceSync=no`, whose log ends at the first sector that a power cut has left unwritten.
+#[doc(hidden)]
+pub fn recover_unsynced(
+    dirs: &DataDirs,
+    config: &TreeConfig,
+    options: &RecoveryOptions,
+) -> Result<Recovered, RecoveryError> {
+    let outcome = recover(dirs, config, options);
+    let (path, end, last) = match &outcome {
+        Err(RecoveryError::Log(ReplayError::Damaged { path, offset, after, .. })) => {
+            (path, *offset as usize, *after)
+        }
+        Err(RecoveryError::Log(ReplayError::NotALog { path, .. })) => {
+            (path, 0, Zxid(log_scan::alone(path).zxid.0 - 1))
+        }
+        Ok(_) | Err(_) => return outcome,
+    };
+    if !cut_off::is_unsynced_tail(dirs, path, end) {
+        return outcome;
+    }
+    cut_off::save_log(path, last).map_err(replay::io_error("keep a copy of", path))?;
+    replay::repair(dirs, &Replayed { repairs: vec![Repair::ending_at(path, end)], ..Replayed::default() })?;
+    log::warn!(
+        "{} has an unwritten block after byte {end}, as a power cut can leave it with forceSync=no. The log is cut after {last}, \
+         and acknowledged writes may be lost. The original is kept in {}. Remove forceSync=no to prevent this",
+        path.display(),
+        dirs.logs.join(cut_off::folder(last)).display()
+    );
+    recover(dirs, config, options)
+}
+
+/// Also returns whether the snapshot contradicts the digests in the log.
+fn recover_from_newest(
+    dirs: &DataDirs,
+    config: &TreeConfig,
+    options: &RecoveryOptions,
+) -> Result<(Recovered, bool), RecoveryError> {
+    let started = Instant::now();
+    snapshot::remove_unfinished(dirs).map_err(reading(&dirs.snapshots))?;
+    let mut skipped = Vec::new();
+    let (mut tree, snapshot, LogsRead { mut replayed, floor, history }) =
+        std::thread::scope(|scope| load_and_replay(scope, dirs, config, options, &mut skipped))?;
+    let after = snapshot.as_ref().map_or(Zxid::ZERO, |used| used.zxid);
+    if let Some((index, before)) = first_lost(&skipped, &replayed) {
+        let SkippedSnapshot { path, zxid, reason } = skipped.swap_remove(index);
+        return Err(RecoveryError::SnapshotLost { path, reason, zxid, before });
+    }
+    replay::repair(dirs, &replayed)?;
+    tree.settle_digest();
+    let is_suspect = config.has_digests && rebuild::contradicts_log(dirs, &tree, after);
+    tree.remove_dead_ephemerals()?;
+    if snapshot.is_none() && (replayed.records > 0 || !options.doubts_empty) {
+        // Snapshot the initial tree even if the logs hold transactions: it is the state that was trusted, it fits on a nearly
+        // full disk, and it survives when a leader truncates the log.
+        let mut beginning = Tree::new(TreeConfig { growth: None, ..config.clone() });
+        snapshot::write(beginning.snapshot(), dirs, options.snapshot)?;
+    }
+    replayed.last = replayed.last.max(after);
+    let last = replayed.last;
+    let elapsed = started.elapsed();
+    Ok((Recovered { tree, last, floor, history, snapshot, skipped, replayed, elapsed }, is_suspect))
+}
+
+/// A snapshot that was passed over and whose state the logs do not lead to, with the last transaction before it.
+///
+/// An unfinished snapshot counts only if the logs go on after it: its server died while it wrote it, maybe as a
+/// learner whose log does not lead there, and had promised nothing on its strength yet.
+fn first_lost(skipped: &[SkippedSnapshot], replayed: &Replayed) -> Option<(usize, Zxid)> {
+    skipped.iter().enumerate().find_map(|(index, skipped)| {
+        let hole = replayed.gaps.iter().find(|gap| {
+            let is_unknown = matches!(gap.cause, GapCause::Unknown { .. });
+            is_unknown && gap.after < skipped.zxid && skipped.zxid < gap.found
+        });
+        let is_behind_all =
+            skipped.zxid > replayed.last && !matches!(skipped.reason, InvalidSnapshot::Unfinished);
+        hole.map(|gap| gap.after).or(is_behind_all.then_some(replayed.last)).map(|before| (index, before))
+    })
+}
+
+pub(crate) fn reading(path: &Path) -> impl FnOnce(io::Error) -> RecoveryError {
+    move |source| RecoveryError::Io { path: path.to_owned(), source }
+}
+
+/// Loads the newest snapshot that parses with a good checksum, and replays the logs after it. Adds newer snapshots to `skipped`.
+fn load_and_replay<'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    dirs: &'scope DataDirs,
+    config: &'scope TreeConfig,
+    options: &RecoveryOptions,
+    skipped: &mut Vec<SkippedSnapshot>,
+) -> Result<(Tree, Option<UsedSnapshot>, LogsRead), RecoveryError> {
+    let snapshots = dirs.snapshots().map_err(reading(&dirs.snapshots))?;
+    for NamedFile { zxid, path } in snapshots.into_iter().rev().take(SNAPSHOTS_TRIED_MAX) {
+        let started = Instant::now();
+        // The logs are read up to the snapshot's zxid while it loads.
+        let loaded = SnapshotFile::open(&path).and_then(|file| {
+            let replay = log_batches::start(scope, dirs, config, zxid, options.told_bytes_max);
+            Ok((file.load(config.clone(), zxid)?, file.len() as u64, replay))
+        });
+        match loaded {
+            Ok((mut tree, bytes, replay)) => {
+                let used = UsedSnapshot { zxid, path, bytes, elapsed: started.elapsed() };
+                return replay(&mut tree).map(|logs| (tree, Some(used), logs));
+            }
+            // Falling back to an older snapshot would not fix this error.
+            Err(InvalidSnapshot::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                return Err(reading(&dirs.snapshots)(naming(&path)(error)));
+            }
+            Err(reason) => skipped.push(SkippedSnapshot { path, zxid, reason }),
+        }
+    }
+    if !skipped.is_empty() {
+        let (tried, newest) = (skipped.len(), skipped.swap_remove(0));
+        return Err(RecoveryError::NoValidSnapshot {
+            path: dirs.snapshots.clone(),
+            tried,
+            newest: newest.path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            reason: newest.reason,
+        });
+    }
+    check_without_snapshot(dirs, options.trusts_empty)?;
+    let mut tree = Tree::new(config.clone());
+    log_batches::start(scope, dirs, config, Zxid::ZERO, 0)(&mut tree).map(|logs| (tree, None, logs))
+}
+
+/// Decides for the server and the tools whether directories without a snapshot continue the empty tree. Changes no file.
+///
+/// # Errors
+/// [`RecoveryError::NoSnapshot`] if they do not, or [`RecoveryError::Io`].
+#[doc(hidden)]
+pub fn check_without_snapshot(dirs: &DataDirs, trusts_empty: bool) -> Result<(), RecoveryError> {
+    if !trusts_empty && has_records(dirs).map_err(reading(&dirs.logs))? {
+        return Err(RecoveryError::NoSnapshot { path: dirs.logs.clone() });
+    }
+    Ok(())
+}
+
+/// Whether any log holds a transaction.
+fn has_records(dirs: &DataDirs) -> io::Result<bool> {
+    for log in dirs.logs()? {
+        // A record after damage counts too.
+        let mut cursor = LogCursor::open(&log, Some(Zxid(i64::MAX))).map_err(naming(&log.path))?;
+        if cursor.advance().is_ok() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

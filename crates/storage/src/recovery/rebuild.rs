@@ -1,0 +1,159 @@
+//! The files' part in repairing a wrong tree: rebuilding it from a snapshot and the logs, and keeping the evidence.
+
+use crate::{
+    data_dirs::{DataDirs, NamedFile, list, naming, sync_names},
+    log::history::LogReader,
+    snapshot::SnapshotFile,
+};
+use bytes::Bytes;
+use std::{fs, io};
+use zkfast_tree::{SnapshotWriter, Tree, TreeConfig};
+use zkfast_wire::{OpCode, Txn, Zxid};
+
+/// Older snapshots that a start tries in place of a wrong one. Each costs a whole recovery.
+const OLDER_TRIED_MAX: usize = 3;
+
+/// Failed transactions in a row that the search for a digest passes.
+const FAILED_SKIPPED_MAX: u32 = 100_000;
+
+/// Prefix of a folder with the files that a repair replaced. The last zxid follows, in hex.
+pub const COPY_PREFIX: &str = "before-repair-";
+
+/// Folders of that kind that are kept.
+const COPIES_MAX: usize = 3;
+
+/// A snapshot and logs that have been verified to lead to one transaction. No file is changed, so the log may be open.
+pub struct Rebuild {
+    snapshot: SnapshotFile,
+    zxid: Zxid,
+    log: LogReader,
+}
+
+impl Rebuild {
+    /// Starts from the newest usable snapshot. `through` must be durable.
+    pub fn from_newest(dirs: &DataDirs, through: Zxid) -> io::Result<Self> {
+        let mut outcome = Err(io::Error::other("there is no snapshot"));
+        for snapshot in dirs.snapshots()?.iter().rev().filter(|snapshot| snapshot.zxid <= through) {
+            outcome = outcome.or_else(|_| Self::from(dirs, snapshot, through));
+        }
+        outcome
+    }
+
+    fn from(dirs: &DataDirs, file: &NamedFile, through: Zxid) -> io::Result<Self> {
+        let snapshot =
+            SnapshotFile::open(&file.path).map_err(io::Error::other).map_err(naming(&file.path))?;
+        let mut log = LogReader::new(dirs, file.zxid, through)?;
+        while log.next_record().map_err(io::Error::other)?.is_some() {}
+        Ok(Self { snapshot, zxid: file.zxid, log: LogReader::new(dirs, file.zxid, through)? })
+    }
+
+    pub fn load(mut self, config: TreeConfig) -> io::Result<Tree> {
+        let mut tree = self.snapshot.load(config, self.zxid).map_err(io::Error::other)?;
+        let mut upkeep = super::upkeep::Upkeep::default();
+        while let Some((_, record)) = self.log.next_record().map_err(io::Error::other)? {
+            upkeep.note(&mut tree, record.len());
+            tree.apply(&Bytes::copy_from_slice(record)).map_err(io::Error::other)?;
+        }
+        tree.settle_digest();
+        tree.remove_dead_ephemerals().map_err(io::Error::other)?;
+        Ok(tree)
+    }
+}
+
+/// Whether no digest in the log has matched `tree` since it was loaded from the snapshot at `loaded`.
+pub fn contradicts_log(dirs: &DataDirs, tree: &Tree, loaded: Zxid) -> bool {
+    if tree.last_applied() > loaded {
+        return tree.digest_comparison().1.is_some_and(|difference| difference.after == loaded);
+    }
+    logged_digest(dirs, loaded).is_some_and(|digest| !tree.has_digest(digest))
+}
+
+/// The digest that the log gives the tree at `zxid`, if any.
+///
+/// A failed transaction changes nothing and has no digest, so an earlier one counts. The search stays within the epoch, because
+/// Apache's logs do not show whether transactions are missing between two epochs.
+fn logged_digest(dirs: &DataDirs, zxid: Zxid) -> Option<i64> {
+    last_digest(dirs, zxid, zxid).or_else(|| {
+        let first = Zxid::new(zxid.epoch(), zxid.counter().saturating_sub(FAILED_SKIPPED_MAX).max(1));
+        last_digest(dirs, first.max(dirs.logs().ok()?.first()?.zxid), zxid)
+    })
+}
+
+/// The digest of the last transaction from `first` through `last` that has not failed.
+fn last_digest(dirs: &DataDirs, first: Zxid, last: Zxid) -> Option<i64> {
+    let (mut log, mut found) = (LogReader::new(dirs, Zxid(first.0.checked_sub(1)?), last).ok()?, None);
+    while let Some((_, record)) = log.next_record().ok()? {
+        let (header, _, digest) = Txn::decode_record(record).ok()?;
+        found = digest.or(found.filter(|_| header.kind == OpCode::Error));
+    }
+    found.filter(|digest| digest.version == SnapshotWriter::DIGEST_VERSION).map(|digest| digest.digest)
+}
+
+/// The snapshots that may replace one that contradicts the log.
+pub(crate) struct OlderSnapshots<'a> {
+    dirs: &'a DataDirs,
+    /// Oldest first. The last one is the suspect.
+    files: Vec<NamedFile>,
+}
+
+impl<'a> OlderSnapshots<'a> {
+    /// `None` if there are none before the snapshot at `suspect`.
+    pub(crate) fn before(dirs: &'a DataDirs, suspect: Zxid) -> Option<Self> {
+        let files: Vec<_> = dirs.snapshots().ok()?.into_iter().filter(|file| file.zxid <= suspect).collect();
+        (files.len() > 1).then_some(Self { dirs, files })
+    }
+
+    /// Looks for a snapshot from which the log replays through `last` with matching digests, and renames all newer ones, so that
+    /// neither a recovery nor a purge counts them. Without such a snapshot nothing changes.
+    pub(crate) fn set_wrong_ones_aside(self, config: &TreeConfig, last: Zxid) {
+        let is_good = |index: &usize| {
+            let file = &self.files[*index];
+            let tree = Rebuild::from(self.dirs, file, last).and_then(|rebuild| rebuild.load(config.clone()));
+            tree.is_ok_and(|tree| {
+                matches!(tree.digest_comparison(), (at, None) if at > file.zxid)
+                    && tree.digest_mismatches().0 == 0
+            })
+        };
+        let Some(good) = (0..self.files.len() - 1).rev().take(OLDER_TRIED_MAX).find(is_good) else { return };
+        for NamedFile { path, .. } in &self.files[good + 1..] {
+            let target =
+                path.with_file_name(format!("damaged-{}", path.file_name().unwrap_or_default().display()));
+            match fs::rename(path, &target).and_then(|()| sync_names(&self.dirs.snapshots)) {
+                Ok(()) => log::warn!(
+                    "{} does not match the digests in the log, and is renamed to {}. Recovering from {}; no data is lost",
+                    path.display(),
+                    target.display(),
+                    self.files[good].path.display()
+                ),
+                Err(error) => log::error!(
+                    "{} does not match the digests in the log, and cannot be renamed: {error}. Move it away and restart the server",
+                    path.display()
+                ),
+            }
+        }
+    }
+}
+
+/// Hard-links all snapshots and logs into a folder beside them, and removes the oldest such folders.
+pub fn keep_copy(dirs: &DataDirs, last: Zxid) -> io::Result<()> {
+    for (directory, files) in [(&dirs.snapshots, dirs.snapshots()?), (&dirs.logs, dirs.logs()?)] {
+        let folder = directory.join(format!("{COPY_PREFIX}{:x}", last.0));
+        fs::create_dir_all(&folder)?;
+        for NamedFile { path, .. } in files {
+            let target = folder.join(path.file_name().unwrap_or_default());
+            // An interrupted repair may have linked it, and a purge may have removed it.
+            if !target.exists() && fs::hard_link(&path, &target).is_err() && path.exists() {
+                fs::copy(&path, &target)?;
+            }
+        }
+        sync_names(&folder)?;
+        let zxid_of = |name: &str| i64::from_str_radix(name.strip_prefix(COPY_PREFIX)?, 16).ok().map(Zxid);
+        for old in
+            list(directory, zxid_of)?.iter().rev().filter(|copy| copy.path != folder).skip(COPIES_MAX - 1)
+        {
+            fs::remove_dir_all(&old.path)?;
+        }
+        sync_names(directory)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,425 @@
+//! Reads the logs back, from the right file to the last record, and returns the repairs needed (rows P9, P10, P15,
+//! P31).
+//!
+//! Reading and repairing are two steps: nothing on the disk changes before everything was read and checked, and each
+//! repair may be interrupted and done again.
+//!
+//! Promises: records come in strictly rising zxid order; none that was logged is missing, from the snapshot on, as far as
+//! the files can tell; only the last log with anything in it may be torn, or one that Apache took over so. Damage among the
+//! transactions that the snapshot covers is logged as a warning.
+//!
+//! A missing zxid is not necessarily lost. Apache's leader consumes a zxid without logging anything when it fails to
+//! prepare a multi (for example, a part without a path), and its own followers and restarts ignore the gap. A loss within
+//! a file is always detected. Between two files, the later one, if zkfast wrote it, records the last transaction before
+//! it (`segment`). If that transaction is present, nothing is lost; otherwise a file is lost and the server must not
+//! start. If the later file has no such record, the gap is reported prominently, and the history before it is not sent to
+//! other servers.
+
+use crate::{
+    data_dirs::{DataDirs, NamedFile, first_log_after, first_log_for, sync_names, with_fix},
+    log::{
+        log_cursor::{LogCursor, are_unused, previous_log},
+        log_index::LogIndexer,
+        records::Ending,
+        segment::{FlushMark, LOG_HEADER},
+        tail::{self, Verdict},
+    },
+};
+use std::{
+    fmt,
+    fs::{self, File, OpenOptions},
+    io,
+    path::{Path, PathBuf},
+};
+use zkfast_wire::Zxid;
+
+/// Why the logs cannot be used as they are.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplayError {
+    /// Acknowledged records may be lost.
+    #[error(
+        "{} is damaged at byte {offset}, after zxid {after} ({ending}): acknowledged transactions may be gone, so it is not cut. \
+         Restore the file from a backup; or, in an ensemble, \
+         check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
+         server's version-2 directory aside and let it copy their state; or let zkfast log repair cut the log there, and lose what follows",
+        path.display()
+    )]
+    Damaged {
+        /// The log file.
+        path: PathBuf,
+        /// Where reading stopped.
+        offset: u64,
+        /// The last good transaction before.
+        after: Zxid,
+        /// The way the records end there.
+        ending: Ending,
+    },
+    /// A log that is not the last one is empty, or a file is no log at all.
+    #[error("{} is not a transaction log ({reason}): restore it from a backup, or remove it if it is not one of this server's", path.display())]
+    NotALog {
+        /// The file.
+        path: PathBuf,
+        /// The cause of the error.
+        reason: &'static str,
+    },
+    /// Transactions are missing between two files, or between the snapshot and the first one.
+    #[error(
+        "transactions are missing: {found} in {} (byte {offset}) was logged after {previous}, but what is there ends with \
+         {after}; a log file is gone, or the end of the one before. Restore it from a backup; or, in an ensemble, \
+         check with `zkfast status` that the other servers have a leader and that your data is there, then move this \
+         server's version-2 directory aside and let it copy their state",
+        path.display()
+    )]
+    Missing {
+        /// The log file.
+        path: PathBuf,
+        /// Where the later record lies.
+        offset: u64,
+        /// The last transaction before the hole.
+        after: Zxid,
+        /// The last transaction that was in the log when the file was begun.
+        previous: Zxid,
+        /// The first one after it.
+        found: Zxid,
+    },
+    /// A file operation failed.
+    #[error("cannot {action} {}: {source}", path.display())]
+    Io {
+        /// The operation that failed.
+        action: &'static str,
+        /// On what.
+        path: PathBuf,
+        /// The underlying I/O error.
+        source: io::Error,
+    },
+}
+
+pub(crate) fn io_error<'a>(
+    action: &'static str,
+    path: &'a Path,
+) -> impl FnOnce(io::Error) -> ReplayError + 'a {
+    move |source| ReplayError::Io { action, path: path.to_owned(), source: with_fix(source) }
+}
+
+/// A repair that the logs need before the next server uses them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Repair {
+    /// Cut a torn tail: nothing after `bytes` was acknowledged.
+    Cut {
+        /// The log file.
+        path: PathBuf,
+        /// Its good bytes.
+        bytes: u64,
+    },
+    /// Finish a whole log that has a progress mark still, which earlier releases take for damage once another log follows.
+    Trim {
+        /// The log file.
+        path: PathBuf,
+        /// Its bytes through its last flush mark, or through its last record if that ends by the progress mark.
+        bytes: u64,
+    },
+    /// Remove a log without a record. Its name is the zxid that the next transaction will get.
+    Remove {
+        /// The log file.
+        path: PathBuf,
+    },
+}
+
+impl Repair {
+    /// Ends a log at `end`, or removes it if no record would remain.
+    pub(crate) fn ending_at(path: &Path, end: usize) -> Self {
+        let path = path.to_owned();
+        if end > LOG_HEADER.len() { Self::Cut { path, bytes: end as u64 } } else { Self::Remove { path } }
+    }
+}
+
+/// Zxids of one epoch without a transaction, between two that have one. Of several that were never logged and whose
+/// later neighbours are in one file, the first is told.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Gap {
+    /// The transaction before.
+    pub after: Zxid,
+    /// The one after it.
+    pub found: Zxid,
+    /// The file of the one after it.
+    pub path: PathBuf,
+    /// How it came about, as far as the files can tell.
+    pub cause: GapCause,
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (path, first, last) = (self.path.display(), Zxid(self.after.0 + 1), Zxid(self.found.0 - 1));
+        let zxids = if first == last {
+            format!("no transaction {first}")
+        } else {
+            format!("none of {first} to {last}")
+        };
+        match &self.cause {
+            GapCause::NeverLogged { count } => write!(
+                f,
+                "{path} has {zxids}: no server ever logged it ({count} such gaps in the file). Apache's leader uses up a zxid \
+                 so when it cannot prepare a multi"
+            ),
+            GapCause::Unknown { before } => {
+                let before = before.as_ref().map_or_else(
+                    || format!("the snapshot at {}", self.after),
+                    |before| format!("{}, which ends with {}", before.display(), self.after),
+                );
+                write!(
+                    f,
+                    "there is {zxids} between {before} and {path}, which begins with {}. Either an Apache leader used up \
+                     those zxids without a transaction, which it does when it cannot prepare a multi; or a log file is \
+                     GONE, and the state that is served now lacks what was in it: compare with the other servers of the \
+                     ensemble, or with a backup",
+                    self.found
+                )
+            }
+        }
+    }
+}
+
+/// How zxids came to have no transaction.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum GapCause {
+    /// Nobody ever logged them: both neighbours are in one file, which has so many gaps, or the later file says so.
+    NeverLogged {
+        /// Gaps in the file.
+        count: u64,
+    },
+    /// They may have been in a file that is gone.
+    Unknown {
+        /// The file before, if any was read.
+        before: Option<PathBuf>,
+    },
+}
+
+/// The result of a replay.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Replayed {
+    /// The last zxid in the logs, or the one to start after.
+    pub last: Zxid,
+    /// Records handed out.
+    pub records: u64,
+    /// Records that were not above the one before, and skipped.
+    pub repeated: u64,
+    /// Zxids without a transaction: to be told in the server's log.
+    pub gaps: Vec<Gap>,
+    /// To be carried out with [`repair`], in this order.
+    pub repairs: Vec<Repair>,
+    /// Files that were read.
+    pub files: Vec<PathBuf>,
+}
+
+/// Hands every record above `after` to `apply`, in order.
+///
+/// # Errors
+/// `E` from [`ReplayError`] or from `apply`, which ends the reading.
+pub fn replay<E: From<ReplayError>>(
+    dirs: &DataDirs,
+    after: Zxid,
+    mut apply: impl FnMut(Place<'_>) -> Result<(), E>,
+) -> Result<Replayed, E> {
+    let logs = dirs.logs().map_err(io_error("list", &dirs.logs))?;
+    let needed = &logs[first_log_after(&logs, after)..];
+    let mut outcome = Replayed { last: after, ..Replayed::default() };
+    // The newest zxid of any record seen, those below the snapshot included.
+    let mut newest = None;
+
+    let mut used = needed.len();
+    while used > 0 && are_unused(&needed[used - 1..used]).map_err(io_error("open", &needed[used - 1].path))? {
+        used -= 1;
+    }
+    for (index, log) in needed[..used].iter().enumerate() {
+        let mut cursor = LogCursor::open(log, Some(after)).map_err(io_error("open", &log.path))?;
+        let mut indexer = LogIndexer::new(log.path.clone());
+        let mut is_first = true;
+        let mut gap_inside = None;
+        let ending = loop {
+            let record = match cursor.advance() {
+                Ok(_) => cursor.record(),
+                Err(ending) => break ending,
+            };
+            // Records within one file are contiguous, so nothing is lost between two of them.
+            let is_first = std::mem::take(&mut is_first);
+            if newest.is_some_and(|newest| record.zxid <= newest) {
+                outcome.repeated += 1;
+                continue;
+            }
+            newest = Some(record.zxid);
+            if cursor.skipped.is_none() {
+                indexer.note(record.zxid, record.offset as u64);
+            }
+            if record.zxid <= after {
+                continue;
+            }
+            let previous = match is_first && record.zxid.0 != outcome.last.0 + 1 {
+                true => previous_log(&log.path).map_err(io_error("read", &log.path))?,
+                false => None,
+            };
+            if let Some(previous) = previous.filter(|previous| *previous > outcome.last) {
+                Err(ReplayError::Missing {
+                    path: log.path.clone(),
+                    offset: record.offset as u64,
+                    after: outcome.last,
+                    previous,
+                    found: record.zxid,
+                })?;
+            }
+            let has_gap = record.zxid.epoch() == outcome.last.epoch() && record.zxid.0 != outcome.last.0 + 1;
+            let is_behind_hole = has_gap && is_first && previous.is_none();
+            if has_gap {
+                let gap = Gap {
+                    after: outcome.last,
+                    found: record.zxid,
+                    path: log.path.clone(),
+                    cause: GapCause::NeverLogged { count: 1 },
+                };
+                if is_behind_hole {
+                    let cause = GapCause::Unknown { before: outcome.files.last().cloned() };
+                    outcome.gaps.push(Gap { cause, ..gap });
+                } else if let Some(Gap { cause: GapCause::NeverLogged { count }, .. }) = &mut gap_inside {
+                    *count += 1;
+                } else {
+                    gap_inside = Some(gap);
+                }
+            }
+            apply(Place {
+                zxid: record.zxid,
+                transaction: record.transaction,
+                path: &log.path,
+                offset: record.offset as u64,
+                is_behind_hole,
+            })?;
+            outcome.last = record.zxid;
+            outcome.records += 1;
+        };
+        outcome.gaps.extend(gap_inside);
+        let end = cursor.offset();
+        let (verdict, bytes) =
+            cursor.judge(ending, &needed[index + 1..used]).map_err(io_error("read", &log.path))?;
+        match verdict {
+            Verdict::Clean if tail::progress(&bytes).is_some() && cursor.skipped.is_none() => {
+                // In the last block the progress mark lies where the flush mark would: that one never arrived.
+                let marked = FlushMark::file_end(end as u64);
+                let bytes = if marked < bytes.len() as u64 { marked } else { end as u64 };
+                outcome.repairs.push(Repair::Trim { path: log.path.clone(), bytes });
+            }
+            Verdict::Clean => {}
+            Verdict::Torn => outcome.repairs.push(Repair::ending_at(&log.path, end)),
+            Verdict::Damage => return Err(damage(cursor, ending, newest, &bytes).into()),
+        }
+        if let Some(offset) = cursor.skipped {
+            log::warn!(
+                "{} is damaged or unreadable at byte {offset}. No data is lost: recovery from the snapshot at {after} does not need \
+                 that part. Check the disk",
+                log.path.display()
+            );
+        }
+        outcome.files.push(log.path.clone());
+    }
+    // Newest first, so that an interruption leaves no hole.
+    let removals = needed[used..].iter().map(|log| Repair::Remove { path: log.path.clone() });
+    outcome.repairs = removals.rev().chain(outcome.repairs).collect();
+    Ok(outcome)
+}
+
+/// The error for the damage at which `cursor` has stopped in the file's `bytes`, after the transaction `last`.
+fn damage(cursor: LogCursor, ending: Ending, last: Option<Zxid>, bytes: &[u8]) -> ReplayError {
+    let (path, offset) = (cursor.path().to_owned(), cursor.offset() as u64);
+    match cursor.read_error {
+        Some(source) => io_error("read", &path)(source),
+        None if bytes.is_empty() => {
+            ReplayError::NotALog { path, reason: "length 0, with newer logs after it" }
+        }
+        None if offset == 0 => ReplayError::NotALog { path, reason: "its first bytes are not ZKLG" },
+        None => ReplayError::Damaged { path, offset, after: last.unwrap_or(cursor.last), ending },
+    }
+}
+
+/// A record and where it was found.
+#[derive(Clone, Copy, Debug)]
+pub struct Place<'a> {
+    /// From its header.
+    pub zxid: Zxid,
+    /// Header, body and perhaps a digest.
+    pub transaction: &'a [u8],
+    /// The log file.
+    pub path: &'a Path,
+    /// Byte offset in it.
+    pub offset: u64,
+    /// Earlier transactions may be gone ([`GapCause::Unknown`]).
+    pub is_behind_hole: bool,
+}
+
+/// Carries out the repairs and makes durable what was read: records that nobody was told of yet are about to be
+/// applied and shown, so they must not vanish with the next power cut. Call it when all maps are gone.
+///
+/// # Errors
+/// [`ReplayError::Io`]. Interrupted at any point, the next recovery finds the same records.
+pub fn repair(dirs: &DataDirs, replayed: &Replayed) -> Result<(), ReplayError> {
+    for repair in &replayed.repairs {
+        match repair {
+            Repair::Cut { path, bytes } | Repair::Trim { path, bytes } => {
+                let file = OpenOptions::new().write(true).open(path).map_err(io_error("open", path))?;
+                file.set_len(*bytes).map_err(io_error("cut", path))?;
+                file.sync_all().map_err(io_error("sync", path))?;
+            }
+            Repair::Remove { path } => {
+                fs::remove_file(path).map_err(io_error("remove", path))?;
+                sync_names(&dirs.logs).map_err(io_error("sync", &dirs.logs))?;
+            }
+        }
+    }
+    for path in &replayed.files {
+        match File::open(path).and_then(|file| file.sync_all()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            outcome => outcome.map_err(io_error("sync", path))?,
+        }
+    }
+    sync_names(&dirs.logs).map_err(io_error("sync", &dirs.logs))
+}
+
+/// Cuts the logs after `keep`, the last transaction to stay (P14), as a leader demands of a follower whose tail was
+/// never committed. Later files go first, newest first, so that an interruption leaves a longer log but never a hole
+/// (ZOOKEEPER-3701: a truncation that fails must be seen to fail). No log may be open.
+///
+/// Returns the last zxid that the logs then hold, if any is left.
+///
+/// # Errors
+/// [`ReplayError`]: nothing is cut unless the file in which `keep` lies can be read up to it, from an indexed record or its start.
+pub fn truncate(dirs: &DataDirs, keep: Zxid) -> Result<Option<Zxid>, ReplayError> {
+    let logs = dirs.logs().map_err(io_error("list", &dirs.logs))?;
+    let Some(first) = logs.first() else { return Ok(None) };
+    if first.zxid > keep {
+        // Everything in the logs is above: all of them go.
+        return remove_logs(dirs, &logs).map(|()| None);
+    }
+    let index = first_log_for(&logs, keep);
+    let (log, later) = (&logs[index], &logs[index + 1..]);
+    let mut cursor = LogCursor::open(log, None).map_err(io_error("open", &log.path))?;
+    cursor.skip_towards(keep);
+    let (mut end, mut last) = (0, None);
+    while last != Some(keep) {
+        match cursor.advance() {
+            Ok(zxid) if zxid <= keep => (end, last) = (cursor.offset(), Some(zxid)),
+            Ok(_) => break,
+            Err(ending) => match cursor.judge(ending, later).map_err(io_error("read", &log.path))? {
+                (Verdict::Clean, _) => break,
+                // Recovery has cut a torn tail of the last log, so one that is there now is damage.
+                (Verdict::Torn, _) if !later.is_empty() => break,
+                (_, bytes) => return Err(damage(cursor, ending, last, &bytes)),
+            },
+        }
+    }
+    remove_logs(dirs, later)?;
+    repair(dirs, &Replayed { repairs: vec![Repair::ending_at(&log.path, end)], ..Replayed::default() })?;
+    Ok(last)
+}
+
+fn remove_logs(dirs: &DataDirs, logs: &[NamedFile]) -> Result<(), ReplayError> {
+    for log in logs.iter().rev() {
+        fs::remove_file(&log.path).map_err(io_error("remove", &log.path))?;
+    }
+    sync_names(&dirs.logs).map_err(io_error("sync", &dirs.logs))
+}

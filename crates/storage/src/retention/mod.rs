@@ -1,0 +1,4 @@
+//! Removes the files that are no longer needed.
+
+pub(crate) mod paced_removal;
+pub mod purge;

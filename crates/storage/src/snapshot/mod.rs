@@ -1,0 +1,704 @@
+//! Snapshot files: written from a snapshot, found again, verified (rows P3, P5, P19-P29).
+//!
+//! Written on a helper thread, beside running traffic: the snapshot is a view pinned at one zxid, so the writer of the
+//! tree never waits for it. The bytes go out in bounded chunks, each made durable before the next, so that they never
+//! pile up in the page cache in front of the log. The file gets its name last, when it is complete and durable: a
+//! file named `snapshot.*` by us is whole (RaftKeeper 240: a half-written one was loaded after a kill).
+//!
+//! ```text
+//! file header, 16 bytes: magic "ZKSN", int version 2, long dbid -1
+//! snapshot: sessions, ACL map, nodes, "/"
+//! seal, 13 bytes: long Adler-32 of everything before, string "/"
+//! and from others perhaps: long zxid, int 2, long digest, seal; long last zxid, seal
+//! ```
+
+pub mod compression;
+pub mod snapshot_scan;
+
+use crate::{
+    data_dirs::{DataDirs, create_anew, sync_names},
+    device::map::FileMap,
+    read_ahead::{Feed, ReadAhead},
+};
+use compression::{Compression, Packer, Unpacker};
+use simd_adler32::Adler32;
+use std::{
+    fs::{self, File},
+    io::{self, Read},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+use zkfast_tree::{NodeBatch, SnapshotDecodeError, SnapshotWriter, Tree, TreeConfig, TreeLoader};
+use zkfast_wire::Zxid;
+
+/// First bytes of each snapshot.
+pub const SNAPSHOT_HEADER: [u8; 16] = *b"ZKSN\x00\x00\x00\x02\xff\xff\xff\xff\xff\xff\xff\xff";
+
+/// Bytes of a seal: checksum, length 1, '/'.
+pub const SEAL_BYTES: usize = 13;
+
+/// Prefix of a file that is being written.
+const WRITING_PREFIX: &str = "writing-";
+
+/// Written bytes that may wait in the page cache. 4 MiB take a disk of 200 MB/s 20 ms.
+const SYNC_BYTES: u64 = 4 << 20;
+
+/// How a snapshot is written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SnapshotOptions {
+    /// `snapshot.compression.method`.
+    pub compression: Compression,
+    /// Leave the disk to the log half of the time, and nothing in the page cache. Not while nobody is served.
+    pub is_paced: bool,
+    /// Append the digest trailer (P25), as Apache's default `digest.enabled=true` wants it.
+    pub has_digest: bool,
+}
+
+/// A snapshot that is complete and durable.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Written {
+    /// Last transaction in it.
+    pub zxid: Zxid,
+    /// Where it is.
+    pub path: PathBuf,
+    /// Plain bytes.
+    pub bytes: u64,
+    /// Time it took.
+    pub elapsed: Duration,
+    /// Always true: a snapshot whose content does not match the running digest (P33) is an error.
+    pub digest_agrees: bool,
+}
+
+/// Why a snapshot could not be written. The log still has everything; the server goes on.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {action} the snapshot {}: {source}; the log keeps growing until one succeeds", path.display())]
+pub struct SnapshotError {
+    /// The operation that failed.
+    pub action: &'static str,
+    /// The file.
+    pub path: PathBuf,
+    /// The underlying I/O error.
+    pub source: io::Error,
+}
+
+/// Writes `snapshot` as `snapshot.<zxid>`. Durable on return. Blocks: call it on a helper thread.
+///
+/// # Errors
+/// [`SnapshotError`]; no file of that name appears then.
+pub fn write(
+    mut snapshot: SnapshotWriter,
+    dirs: &DataDirs,
+    options: SnapshotOptions,
+) -> Result<Written, SnapshotError> {
+    let started = Instant::now();
+    let zxid = snapshot.zxid();
+    let name = format!("snapshot.{:x}{}", zxid.0, options.compression.suffix());
+    let path = dirs.snapshots.join(&name);
+    // Two threads may write the same state at once: the pipeline's, and one that somebody asked for over HTTP.
+    let thread = rustix::thread::gettid().as_raw_nonzero();
+    let writing = dirs.snapshots.join(format!("{WRITING_PREFIX}{name}.{thread}"));
+    let mut action = "write";
+    let mut attempt = || {
+        let bytes = put(&mut snapshot, &writing, zxid, options)?;
+        action = "rename";
+        fs::rename(&writing, &path)?;
+        action = "make durable the name of";
+        sync_names(&dirs.snapshots)?;
+        Ok(bytes)
+    };
+    match attempt() {
+        Ok(bytes) => Ok(Written { zxid, path, bytes, elapsed: started.elapsed(), digest_agrees: true }),
+        Err(source) => {
+            let _ = fs::remove_file(&writing);
+            Err(SnapshotError { action, path, source })
+        }
+    }
+}
+
+fn put(snapshot: &mut SnapshotWriter, path: &Path, zxid: Zxid, options: SnapshotOptions) -> io::Result<u64> {
+    let mut out = Output::create(path, options)?;
+    let mut chunk = Vec::new();
+    loop {
+        let has_more = snapshot.next_chunk(&mut chunk);
+        out.put(&chunk)?;
+        chunk.clear();
+        if !has_more {
+            break;
+        }
+    }
+    verify_content(snapshot)?;
+    out.seal()?;
+    if let Some(digest) = snapshot.digest().filter(|_| options.has_digest) {
+        out.put(&zxid.0.to_be_bytes())?;
+        out.put(&SnapshotWriter::DIGEST_VERSION.to_be_bytes())?;
+        out.put(&digest.to_be_bytes())?;
+        out.seal()?;
+    }
+    let Output { packer, bytes, .. } = out;
+    packer.finish()?.sync_all()?;
+    Ok(bytes)
+}
+
+/// The error of a reader that the server has cancelled.
+#[doc(hidden)]
+pub const CANCELLED: &str = "the server cancelled this read, because the znodes that changed during it took too much memory. \
+                             Try again with fewer writes or a faster connection, or raise the server's memory limit";
+
+/// Call this after the last chunk, and before sealing it. Damaged memory must not reach a file, a backup or another server, and a
+/// cancelled snapshot is incomplete.
+pub fn verify_content(snapshot: &SnapshotWriter) -> io::Result<()> {
+    match snapshot.digest_agrees() {
+        true => Ok(()),
+        false if snapshot.is_cancelled() => Err(io::Error::other(CANCELLED)),
+        false => Err(io::Error::other("the znodes in memory do not match the running digest")),
+    }
+}
+
+struct Output {
+    packer: Packer<File>,
+    sum: Adler32,
+    bytes: u64,
+    unsynced_bytes: u64,
+    is_paced: bool,
+}
+
+impl Output {
+    /// Creates the file and writes the header.
+    fn create(path: &Path, options: SnapshotOptions) -> io::Result<Self> {
+        let packer = Packer::new(options.compression, create_anew(path)?)?;
+        let mut out =
+            Self { packer, sum: Adler32::new(), bytes: 0, unsynced_bytes: 0, is_paced: options.is_paced };
+        out.put(&SNAPSHOT_HEADER)?;
+        Ok(out)
+    }
+
+    fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.sum.write(bytes);
+        self.packer.write_all(bytes)?;
+        self.bytes += bytes.len() as u64;
+        self.unsynced_bytes += bytes.len() as u64;
+        if self.unsynced_bytes >= SYNC_BYTES {
+            self.unsynced_bytes = 0;
+            let started = Instant::now();
+            self.packer.inner().sync_data()?;
+            if self.is_paced {
+                // Dropping the cached pages lets the next writes reuse them. In a virtual machine, fresh pages for a whole
+                // snapshot cost more than all its other work, and they evict other cached data. Only a hint.
+                let _ = rustix::fs::fadvise(self.packer.inner(), 0, None, rustix::fs::Advice::DontNeed);
+                std::thread::sleep(started.elapsed().min(Duration::from_millis(200)));
+            }
+        }
+        Ok(())
+    }
+
+    fn seal(&mut self) -> io::Result<()> {
+        self.put(&seal_of(&self.sum))
+    }
+}
+
+/// The plain snapshot file, without a digest, that has this body.
+#[doc(hidden)]
+pub fn sealed(mut body: Vec<u8>) -> Vec<u8> {
+    body.splice(..0, SNAPSHOT_HEADER);
+    let mut sum = Adler32::new();
+    sum.write(&body);
+    body.extend(seal_of(&sum));
+    body
+}
+
+/// The seal of everything so far (P24).
+pub(crate) fn seal_of(sum: &Adler32) -> [u8; SEAL_BYTES] {
+    let mut seal = [0; SEAL_BYTES];
+    seal[..8].copy_from_slice(&u64::from(sum.finish()).to_be_bytes());
+    seal[8..].copy_from_slice(b"\x00\x00\x00\x01/");
+    seal
+}
+
+/// A snapshot that comes from another server, as the bare snapshot of row Q54: it is written as it comes and gets its name
+/// only when everything that it replaces is gone. Dropped before that, its file is removed.
+pub struct IncomingSnapshot {
+    output: Output,
+    writing: Writing,
+}
+
+/// A foreign snapshot that is complete and durable under its temporary name.
+#[derive(Debug)]
+pub struct StoredSnapshot {
+    writing: Writing,
+    /// Plain bytes of the file.
+    pub bytes: u64,
+}
+
+/// A temporary file, removed on drop unless it was renamed.
+#[derive(Debug)]
+struct Writing {
+    path: PathBuf,
+    zxid: Zxid,
+}
+
+impl Drop for Writing {
+    fn drop(&mut self) {
+        // It may have its final name; and what is left lying is removed at the next start.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+impl IncomingSnapshot {
+    /// Begins a file for a snapshot of the state at `zxid`; `attempt` tells it from other attempts.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn begin(dirs: &DataDirs, zxid: Zxid, attempt: u64) -> io::Result<Self> {
+        let path = dirs.snapshots.join(format!("{WRITING_PREFIX}snapshot.{:x}.{attempt}", zxid.0));
+        let output = Output::create(&path, SnapshotOptions::default())?;
+        Ok(Self { output, writing: Writing { path, zxid } })
+    }
+
+    /// Adds the next bytes of the snapshot.
+    ///
+    /// # Errors
+    /// What the system says; the snapshot is of no use then.
+    pub fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.output.put(bytes)
+    }
+
+    /// Ends the file and makes it durable.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn finish(mut self) -> io::Result<StoredSnapshot> {
+        self.output.seal()?;
+        let bytes = self.output.bytes;
+        self.output.packer.finish()?.sync_all()?;
+        Ok(StoredSnapshot { writing: self.writing, bytes })
+    }
+}
+
+impl StoredSnapshot {
+    /// Reads the snapshot back into a tree, its checksum verified.
+    ///
+    /// # Errors
+    /// [`InvalidSnapshot`].
+    pub fn load(&self, config: TreeConfig) -> Result<Tree, InvalidSnapshot> {
+        self.open()?.load(config, self.writing.zxid)
+    }
+
+    /// The file under its temporary name.
+    #[doc(hidden)]
+    pub fn path(&self) -> &Path {
+        &self.writing.path
+    }
+
+    /// Maps the file, its checksum verified.
+    pub fn open(&self) -> Result<SnapshotFile, InvalidSnapshot> {
+        SnapshotFile::open_as(&self.writing.path, Compression::Plain)
+    }
+
+    /// Gives it its name, durably. The log must have been cut after its zxid before (ZOOKEEPER-2872, 3642).
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn adopt(self, dirs: &DataDirs) -> io::Result<PathBuf> {
+        let path = dirs.snapshots.join(format!("snapshot.{:x}", self.writing.zxid.0));
+        fs::rename(&self.writing.path, &path)?;
+        // A compressed one of the same zxid may be of another history, and recovery would take it first.
+        for other in
+            dirs.snapshots()?.iter().filter(|other| other.zxid == self.writing.zxid && other.path != path)
+        {
+            fs::remove_file(&other.path)?;
+        }
+        sync_names(&dirs.snapshots)?;
+        Ok(path)
+    }
+}
+
+/// Removes every snapshot of a state above `zxid`, valid or not, durably (ZOOKEEPER-1549). Returns how many.
+///
+/// # Errors
+/// What the system says: then some are still there, and the history must not be called cut.
+pub fn remove_above(dirs: &DataDirs, zxid: Zxid) -> io::Result<usize> {
+    let mut removed = 0;
+    for snapshot in dirs.snapshots()?.into_iter().rev().filter(|snapshot| snapshot.zxid > zxid) {
+        fs::remove_file(&snapshot.path)?;
+        removed += 1;
+    }
+    sync_names(&dirs.snapshots)?;
+    Ok(removed)
+}
+
+/// Removes every snapshot and every log but the snapshot at `zxid`, durably: what a snapshot of another server took the
+/// place of is no part of the history that it begins.
+///
+/// The worked failure: 1. A learner with 1:1 to 1:5 takes a snapshot of 3:4 and logs 3:5 after it. 2. It snapshots,
+/// restarts, and reads its logs from its oldest snapshot on, to know what it can tell to others: 1:1 to 1:5, then 3:5,
+/// with no gap within an epoch. 3. It is elected and sends a learner that ends at 1:5 the rest, from 3:5. Four
+/// transactions are lost there for ever (ZOOKEEPER-3642, 4925).
+///
+/// # Errors
+/// What the system says: then some are still there, and the history must not be told.
+pub fn remove_superseded(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
+    supersede(dirs, zxid, |path| fs::remove_file(path))
+}
+
+/// With which the name of a folder of superseded files begins; the snapshot's zxid follows, in hex. Nobody reads in there.
+pub const SUPERSEDED_PREFIX: &str = "superseded-";
+
+/// The same for an operator who counts on old files, as Apache keeps them: they are moved into a folder beside the new ones.
+///
+/// # Errors
+/// As [`remove_superseded`].
+pub fn set_superseded_aside(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
+    supersede(dirs, zxid, |path| {
+        let folder = path.with_file_name(format!("{SUPERSEDED_PREFIX}{:x}", zxid.0));
+        let target = folder.join(path.file_name().unwrap_or_default());
+        match fs::create_dir_all(&folder).and_then(|()| fs::rename(path, target)) {
+            Err(error) if crate::log::preparer::is_full(&error) => {
+                log::warn!(
+                    "{} is removed: the disk has no free space for {}",
+                    path.display(),
+                    folder.display()
+                );
+                fs::remove_file(path)
+            }
+            outcome => outcome,
+        }
+    })
+}
+
+fn supersede(dirs: &DataDirs, zxid: Zxid, take_away: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    let take_away = |path: &Path| match take_away(path) {
+        // A purge may be removing the same.
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !path.exists() => Ok(()),
+        outcome => outcome,
+    };
+    // Remove snapshots first: a log with no snapshot before it is never sent to learners.
+    for snapshot in dirs.snapshots()?.into_iter().filter(|snapshot| snapshot.zxid != zxid) {
+        take_away(&snapshot.path)?;
+    }
+    sync_names(&dirs.snapshots)?;
+    for log in dirs.logs()?.into_iter().rev() {
+        take_away(&log.path)?;
+    }
+    sync_names(&dirs.logs)
+}
+
+/// Removes what a killed process was writing.
+pub fn remove_unfinished(dirs: &DataDirs) -> io::Result<()> {
+    for entry in fs::read_dir(&dirs.snapshots)? {
+        let entry = entry?;
+        let is_ours =
+            |name: &str| name.strip_prefix(WRITING_PREFIX).is_some_and(|rest| rest.starts_with("snapshot."));
+        if entry.file_name().to_str().is_some_and(is_ours) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// A snapshot on its way to the caller that asked for it: its plain bytes, and after them the last zxid (P26), which tells Apache's server and this
+/// one what it is when its name is lost.
+pub struct Export {
+    file: Unpacker<File>,
+    sum: Adler32,
+    zxid: Option<Zxid>,
+    /// All that will come, bytes.
+    pub bytes: u64,
+}
+
+impl Export {
+    /// Of a snapshot that was written here.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn open(written: &Written) -> io::Result<Self> {
+        let file = Compression::of(&written.path).unpacker(File::open(&written.path)?);
+        let bytes = written.bytes + (size_of::<Zxid>() + SEAL_BYTES) as u64;
+        Ok(Self { file, sum: Adler32::new(), zxid: Some(written.zxid), bytes })
+    }
+
+    /// The next bytes; none at the end. Blocks.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn next_chunk(&mut self) -> io::Result<Vec<u8>> {
+        let mut chunk = Vec::with_capacity(EXPORT_BYTES);
+        self.fill(&mut chunk).map(|()| chunk)
+    }
+
+    /// The same into an empty buffer.
+    #[doc(hidden)]
+    pub fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
+        Read::by_ref(&mut self.file).take(EXPORT_BYTES as u64).read_to_end(chunk)?;
+        if !chunk.is_empty() {
+            self.sum.write(chunk);
+        } else if let Some(zxid) = self.zxid.take() {
+            chunk.extend_from_slice(&zxid.0.to_be_bytes());
+            self.sum.write(chunk);
+            chunk.extend_from_slice(&seal_of(&self.sum));
+        }
+        Ok(())
+    }
+}
+
+/// The bytes of a snapshot file, made from a snapshot without touching the disk.
+pub struct SnapshotStream {
+    snapshot: Option<SnapshotWriter>,
+    sum: Option<Adler32>,
+}
+
+impl SnapshotStream {
+    pub fn new(snapshot: SnapshotWriter) -> Self {
+        Self { snapshot: Some(snapshot), sum: None }
+    }
+
+    /// Puts the next bytes into an empty buffer; none at the end. Fails before the seal if the snapshot is damaged or cancelled.
+    pub fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
+        let Some(snapshot) = &mut self.snapshot else { return Ok(()) };
+        if self.sum.is_none() {
+            chunk.extend_from_slice(&SNAPSHOT_HEADER);
+        }
+        let mut has_more = snapshot.next_chunk(chunk);
+        while has_more && chunk.is_empty() {
+            has_more = snapshot.next_chunk(chunk);
+        }
+        let sum = self.sum.get_or_insert_with(Adler32::new);
+        sum.write(chunk);
+        if !has_more {
+            verify_content(snapshot)?;
+            chunk.extend_from_slice(&seal_of(sum));
+            self.snapshot = None;
+        }
+        Ok(())
+    }
+}
+
+/// Bytes of a file that are sent at a time.
+const EXPORT_BYTES: usize = 256 << 10;
+
+/// Why a file is not a snapshot to start from.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidSnapshot {
+    /// It cannot be read or unpacked.
+    #[error("it cannot be read: {0}")]
+    Io(#[from] io::Error),
+    /// It fails the quick test (P27), as a file does that was cut short.
+    #[error("it has no end mark: cut short, or never finished")]
+    Unfinished,
+    /// It does not begin with a snapshot's header.
+    #[error("its first bytes are not ZKSN")]
+    Magic,
+    /// A checksum does not match.
+    #[error("its checksum is {found:#x}, its bytes have {computed:#x}")]
+    Checksum {
+        /// In the file.
+        found: u64,
+        /// Of the bytes.
+        computed: u64,
+    },
+    /// The snapshot does not parse.
+    #[error("{0}")]
+    Image(#[from] SnapshotDecodeError),
+    /// There is something else where the seal belongs.
+    #[error("no checksum after the nodes")]
+    Seal,
+    /// Neither the file name nor a trailer gives the snapshot's zxid.
+    #[error("it does not say of which transaction it is")]
+    Nameless,
+}
+
+/// A whole snapshot file as plain bytes, its checksum verified.
+pub struct SnapshotFile {
+    plain: Plain,
+}
+
+enum Plain {
+    Mapped(FileMap),
+    Unpacked(Vec<u8>),
+}
+
+/// A compressed snapshot with more plain bytes than this is unpacked into a file.
+const UNPACKED_BYTES_MAX: u64 = 8 << 20;
+
+impl Plain {
+    /// A large snapshot goes into a nameless file beside `path`, whose pages the kernel can drop: in memory it would double what
+    /// the tree needs. Where that directory takes no such file, it is unpacked in memory.
+    fn unpack(compression: Compression, packed: &[u8], path: &Path) -> io::Result<Self> {
+        let (mut unpacker, mut head) = (compression.unpacker(packed), Vec::new());
+        if unpacker.by_ref().take(UNPACKED_BYTES_MAX).read_to_end(&mut head)? < UNPACKED_BYTES_MAX as usize {
+            return Ok(Self::Unpacked(head));
+        }
+        let spill = || {
+            let file = tempfile::tempfile_in(path.parent().unwrap_or(Path::new("")))?;
+            let mut file = io::BufWriter::with_capacity(EXPORT_BYTES, file);
+            io::copy(&mut io::Cursor::new(head).chain(unpacker), &mut file)?;
+            FileMap::of(&file.into_inner().map_err(io::IntoInnerError::into_error)?)
+        };
+        spill().map(Self::Mapped).or_else(|_| compression.unpack(packed).map(Self::Unpacked))
+    }
+}
+
+impl SnapshotFile {
+    /// Opens, unpacks and verifies a snapshot.
+    ///
+    /// # Errors
+    /// [`InvalidSnapshot`].
+    pub fn open(path: &Path) -> Result<Self, InvalidSnapshot> {
+        Self::open_as(path, Compression::of(path))
+    }
+
+    /// The same for a file whose name does not say how it is compressed.
+    pub fn open_nameless(path: &Path) -> Result<Self, InvalidSnapshot> {
+        Self::open_as(path, Compression::of_content(&FileMap::open(path)?))
+    }
+
+    fn open_as(path: &Path, compression: Compression) -> Result<Self, InvalidSnapshot> {
+        let file = FileMap::open(path)?;
+        if !compression.looks_valid(&file) {
+            return Err(InvalidSnapshot::Unfinished);
+        }
+        let plain = match compression {
+            Compression::Plain => Plain::Mapped(file),
+            packed => Plain::unpack(packed, &file, path)?,
+        };
+        Self::verified(plain)
+    }
+
+    /// Verifies plain bytes that are in memory.
+    pub fn of_bytes(bytes: Vec<u8>) -> Result<Self, InvalidSnapshot> {
+        Self::verified(Plain::Unpacked(bytes))
+    }
+
+    fn verified(plain: Plain) -> Result<Self, InvalidSnapshot> {
+        let snapshot = Self { plain };
+        let bytes = snapshot.bytes();
+        // P5: version and dbid are not verified.
+        if !bytes.starts_with(b"ZKSN") {
+            return Err(InvalidSnapshot::Magic);
+        }
+        // The last seal covers all bytes before it, the other seals included.
+        let seal_at = bytes.len().checked_sub(SEAL_BYTES).filter(|&at| at >= SNAPSHOT_HEADER.len());
+        check_seal(bytes, seal_at.ok_or(InvalidSnapshot::Unfinished)?)?;
+        Ok(snapshot)
+    }
+
+    fn bytes(&self) -> &[u8] {
+        match &self.plain {
+            Plain::Mapped(map) => map,
+            Plain::Unpacked(bytes) => bytes,
+        }
+    }
+
+    /// The bytes after the header: sessions, ACLs, nodes and seals.
+    pub fn body(&self) -> &[u8] {
+        &self.bytes()[SNAPSHOT_HEADER.len()..]
+    }
+
+    /// Plain bytes.
+    pub fn len(&self) -> usize {
+        self.bytes().len()
+    }
+
+    /// Never: a valid snapshot has a header and a root.
+    pub fn is_empty(&self) -> bool {
+        self.bytes().is_empty()
+    }
+
+    /// Builds the tree. `zxid` comes from the file's name.
+    ///
+    /// # Errors
+    /// [`InvalidSnapshot::Image`], [`InvalidSnapshot::Seal`], [`InvalidSnapshot::Checksum`].
+    pub fn load(&self, config: TreeConfig, zxid: Zxid) -> Result<Tree, InvalidSnapshot> {
+        self.load_as(config, Some(zxid))
+    }
+
+    /// Builds the tree from a file whose name is lost, taking the zxid from its trailers (P25, P26).
+    ///
+    /// # Errors
+    /// As [`load`](Self::load), and [`InvalidSnapshot::Nameless`].
+    pub fn load_nameless(&self, config: TreeConfig) -> Result<Tree, InvalidSnapshot> {
+        self.load_as(config, None)
+    }
+
+    fn load_as(&self, config: TreeConfig, zxid: Option<Zxid>) -> Result<Tree, InvalidSnapshot> {
+        let bytes = self.bytes();
+        let (mut tree, consumed) = load_body(config, self.body())?;
+        let seal_at = SNAPSHOT_HEADER.len() + consumed;
+        // With trailers after it this is an inner seal; without, it was verified already.
+        if seal_at + SEAL_BYTES != bytes.len() && !leads_to_last_seal(&bytes[seal_at..]) {
+            check_seal(bytes, seal_at)?;
+        }
+        let trailers = &bytes[seal_at + SEAL_BYTES..];
+        let (digest, last) = (digest_trailer(trailers), last_zxid_trailer(trailers));
+        let zxid = zxid.or(last).or(digest.map(|(zxid, ..)| zxid)).ok_or(InvalidSnapshot::Nameless)?;
+        tree.set_last_applied(zxid);
+        match digest {
+            Some((zxid, version, digest)) => tree.expect_digest(zxid, version, digest),
+            None => tree.expect_fuzzy(),
+        }
+        Ok(tree)
+    }
+}
+
+/// [`zkfast_tree::snapshot::load`] on two threads.
+fn load_body<'a>(config: TreeConfig, body: &'a [u8]) -> Result<(Tree, usize), SnapshotDecodeError> {
+    let (mut loader, mut nodes) = TreeLoader::begin(config, body)?;
+    let decode = move |feed: Feed<'_, NodeBatch<'a>>| -> Result<_, SnapshotDecodeError> {
+        let mut batch = NodeBatch::default();
+        while nodes.fill(&mut batch)?
+            && let bytes = batch.bytes()
+            && feed(&mut batch, bytes)
+        {}
+        Ok(nodes)
+    };
+    let nodes = std::thread::scope(|scope| {
+        ReadAhead::start(scope, body.len() as u64, decode).for_each(|batch| loader.add(batch))
+    })??;
+    loader.finish(&nodes)
+}
+
+/// Zxid, version and digest.
+const DIGEST_BYTES: usize = 8 + 4 + 8;
+
+/// The digest after the nodes' seal, if there is one (P25): zxid, version, digest. After it comes a seal of its own,
+/// which tells it from the last zxid that may stand there instead (P26). Version 1 had a string, and is not compared.
+pub(crate) fn digest_trailer(bytes: &[u8]) -> Option<(Zxid, i32, i64)> {
+    if !bytes.get(DIGEST_BYTES..DIGEST_BYTES + SEAL_BYTES)?.ends_with(b"\x00\x00\x00\x01/") {
+        return None;
+    }
+    let zxid = i64::from_be_bytes(*bytes.first_chunk()?);
+    let version = i32::from_be_bytes(*bytes[8..].first_chunk()?);
+    Some((Zxid(zxid), version, i64::from_be_bytes(*bytes[12..].first_chunk()?)))
+}
+
+/// The last zxid (P26) among what follows the nodes' seal, if it is there.
+pub(crate) fn last_zxid_trailer(bytes: &[u8]) -> Option<Zxid> {
+    let rest = bytes.get(digest_trailer(bytes).map_or(0, |_| DIGEST_BYTES + SEAL_BYTES)..)?;
+    rest.first_chunk().map(|zxid| Zxid(i64::from_be_bytes(*zxid)))
+}
+
+/// Whether `bytes` begin with a seal whose checksum continues to that of the verified last seal. This saves a pass over the file.
+fn leads_to_last_seal(bytes: &[u8]) -> bool {
+    let Some((sealed @ [_, _, _, _, a, b, c, d, ..], last)) = bytes.split_last_chunk() else { return false };
+    let mut sum = Adler32::from_checksum(u32::from_be_bytes([*a, *b, *c, *d]));
+    let is_seal = sealed.starts_with(&seal_of(&sum));
+    sum.write(sealed);
+    is_seal && seal_of(&sum) == *last
+}
+
+fn check_seal(bytes: &[u8], at: usize) -> Result<(), InvalidSnapshot> {
+    let seal = bytes.get(at..at + SEAL_BYTES).ok_or(InvalidSnapshot::Seal)?;
+    compare_seal(seal, crate::log::segment::checksum(&bytes[..at]))
+}
+
+/// Checks the end mark of a seal, and that it holds the checksum `computed`.
+pub(crate) fn compare_seal(seal: &[u8], computed: u32) -> Result<(), InvalidSnapshot> {
+    if seal[8..] != *b"\x00\x00\x00\x01/" {
+        return Err(InvalidSnapshot::Seal);
+    }
+    let found = u64::from_be_bytes(*seal.first_chunk().expect("13 bytes"));
+    let computed = u64::from(computed);
+    if found != computed {
+        return Err(InvalidSnapshot::Checksum { found, computed });
+    }
+    Ok(())
+}

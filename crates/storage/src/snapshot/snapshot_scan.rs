@@ -1,0 +1,272 @@
+//! Reads a snapshot from front to back without building a tree (rows P19-P26).
+//!
+//! It holds the ACLs and one znode in memory. The checksum is at the end, so the delivered entries are verified only when the
+//! scan returns.
+
+use super::compression::{Compression, Unpacker};
+use crate::snapshot::{
+    InvalidSnapshot, SEAL_BYTES, SNAPSHOT_HEADER, SnapshotFile, compare_seal, digest_trailer,
+    last_zxid_trailer,
+};
+use rustix::fs::{Advice, fadvise};
+use simd_adler32::Adler32;
+use std::{
+    collections::{HashMap, HashSet},
+    fs::File,
+    io::{self, BufRead, BufReader, Read},
+    num::NonZeroU64,
+    path::Path,
+    sync::Arc,
+};
+use zkfast_tree::{TreeCounts, owned::Owner};
+use zkfast_wire::{Acl, DecodeError, Decoder, Id, Perms, SessionId, StatPersisted, Zxid, jute::Reason};
+
+/// The number of the open ACL, which is in no map.
+const OPEN_ACL: i64 = -1;
+
+/// More than the two trailers take.
+const TRAILER_BYTES_MAX: u64 = 1024;
+
+/// One read of [`is_whole_uncached`].
+const PIECE_BYTES: usize = 256 << 10;
+
+/// An entry of a snapshot, in file order: sessions, then znodes, each after its parent.
+pub enum SnapshotEntry<'a> {
+    Session { session: SessionId, timeout_ms: i32 },
+    Node(StoredNode<'a>),
+}
+
+/// A znode as a snapshot has it.
+pub struct StoredNode<'a> {
+    pub path: &'a str,
+    pub data: Option<&'a [u8]>,
+    /// Empty if the snapshot lacks its list (ZOOKEEPER-4846).
+    pub acl: Arc<[Acl<'static>]>,
+    pub stat: StatPersisted,
+}
+
+/// The summary of a fully read snapshot.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SnapshotFacts {
+    /// Plain bytes.
+    pub bytes: u64,
+    pub sessions: u64,
+    pub znodes: u64,
+    /// The newest transaction that left a trace in it. Apache writes snapshots while it applies transactions, so this may be
+    /// later than the zxid in the name.
+    pub newest: Zxid,
+}
+
+/// The plain bytes of a file, which is unpacked by its content.
+pub fn plain<R: Read>(file: R) -> io::Result<Unpacker<BufReader<R>>> {
+    let mut file = BufReader::new(file);
+    Ok(Compression::of_content(file.fill_buf()?).unpacker(file))
+}
+
+/// Whether a file has the checksum of a whole snapshot. A compressed one is not held in memory for that.
+pub fn is_whole(path: &Path) -> bool {
+    match Compression::of(path) {
+        Compression::Plain => SnapshotFile::open(path).is_ok(),
+        packed => File::open(path).is_ok_and(|file| check(packed.unpacker(BufReader::new(file))).is_ok()),
+    }
+}
+
+/// As [`is_whole`], beside a busy log: read-ahead would delay its flushes, and fresh pages for the whole file would cost a third of
+/// a snapshot's CPU time.
+pub(crate) fn is_whole_uncached(path: &Path) -> bool {
+    let is_sealed = || {
+        let mut file = File::open(path).ok()?;
+        let end = file.metadata().ok()?.len().checked_sub(SEAL_BYTES as u64)?;
+        let (mut buffer, mut sum) = (vec![0; PIECE_BYTES], Adler32::new());
+        // Only hints.
+        let _ = fadvise(&file, 0, None, Advice::Random);
+        for offset in (0..end).step_by(PIECE_BYTES) {
+            let piece = &mut buffer[..PIECE_BYTES.min((end - offset) as usize)];
+            file.read_exact(piece).ok().filter(|()| offset > 0 || piece.starts_with(b"ZKSN"))?;
+            sum.write(piece);
+            let _ = fadvise(&file, offset, NonZeroU64::new(PIECE_BYTES as u64), Advice::DontNeed);
+        }
+        let seal = &mut buffer[..SEAL_BYTES];
+        file.read_exact(seal).ok()?;
+        Some(end >= SNAPSHOT_HEADER.len() as u64 && compare_seal(seal, sum.finish()).is_ok())
+    };
+    if Compression::of(path) == Compression::Plain { is_sealed() == Some(true) } else { is_whole(path) }
+}
+
+/// The memory that the tree of a snapshot file would take, as [`zkfast_tree::Tree::memory_bytes`] estimates it. `None` if the file
+/// cannot be read.
+pub fn tree_bytes(path: &Path) -> Option<u64> {
+    let (mut counts, mut acl_bytes, mut seen) = (TreeCounts::default(), 0, HashSet::new());
+    let scanned = scan::<InvalidSnapshot>(plain(File::open(path).ok()?).ok()?, |entry| {
+        if let SnapshotEntry::Node(StoredNode { path, data, acl, stat }) = entry {
+            let owner = Owner::decode(stat.ephemeral_owner, true);
+            let is_owned = u64::from(owner != Owner::Nobody);
+            counts.owned += is_owned;
+            counts.ephemerals += u64::from(matches!(owner, Owner::Session(_)));
+            counts.content_bytes += (1 + is_owned) * path.len() as u64 + data.map_or(0, <[u8]>::len) as u64;
+            // The scan keeps each list until its end, so the address identifies it.
+            if !acl.is_empty() && seen.insert(acl.as_ptr()) {
+                acl_bytes += TreeCounts::acl_bytes(&acl);
+            }
+        }
+        Ok(())
+    });
+    let SnapshotFacts { sessions, znodes, .. } = scanned.ok()?;
+    Some(TreeCounts { sessions, znodes, ..counts }.memory_bytes() + acl_bytes)
+}
+
+/// Verifies the plain bytes of a snapshot.
+pub fn check(plain: impl Read) -> Result<SnapshotFacts, InvalidSnapshot> {
+    scan(plain, |_| Ok(()))
+}
+
+/// Hands each entry in the plain bytes of a snapshot to `visit`, whose error ends the scan.
+pub fn scan<E: From<InvalidSnapshot>>(
+    plain: impl Read,
+    mut visit: impl FnMut(SnapshotEntry<'_>) -> Result<(), E>,
+) -> Result<SnapshotFacts, E> {
+    let mut input =
+        Input { bytes: BufReader::with_capacity(64 << 10, plain), sum: Adler32::new(), offset: 0 };
+    if !input.array::<{ SNAPSHOT_HEADER.len() }>()?.starts_with(b"ZKSN") {
+        return Err(InvalidSnapshot::Magic.into());
+    }
+    let mut facts = SnapshotFacts::default();
+    for _ in 0..input.length("the number of sessions")?.unwrap_or(0) {
+        let session = SessionId(i64::from_be_bytes(input.array()?));
+        visit(SnapshotEntry::Session { session, timeout_ms: i32::from_be_bytes(input.array()?) })?;
+        facts.sessions += 1;
+    }
+    let lists = input.lists()?;
+    let (mut path, mut data) = (Vec::new(), Vec::new());
+    loop {
+        input.buffer("a path", &mut path)?;
+        if path == b"/" {
+            break;
+        }
+        let path = if path.is_empty() { "/".into() } else { String::from_utf8_lossy(&path) };
+        let data = input.buffer("data", &mut data)?;
+        let acl = lists.get(&i64::from_be_bytes(input.array()?)).cloned().unwrap_or_default();
+        let stat = input.array::<{ StatPersisted::ENCODED_BYTES }>()?;
+        let stat = StatPersisted::decode(&mut Decoder::new(&stat)).expect("any 60 bytes are a stat");
+        // The mzxid of /zookeeper/config is a version, not a transaction.
+        if !path.starts_with("/zookeeper/") {
+            facts.newest = facts.newest.max(stat.mzxid).max(stat.pzxid);
+        }
+        facts.znodes += 1;
+        visit(SnapshotEntry::Node(StoredNode { path: &path, data, acl, stat }))?;
+    }
+    let trailers = input.finish()?;
+    let stated = digest_trailer(&trailers).map(|(zxid, ..)| zxid).max(last_zxid_trailer(&trailers));
+    Ok(SnapshotFacts { bytes: input.offset, newest: facts.newest.max(stated.unwrap_or_default()), ..facts })
+}
+
+/// Jute fields from a stream, and their running checksum.
+struct Input<R> {
+    bytes: BufReader<R>,
+    sum: Adler32,
+    offset: u64,
+}
+
+fn unreadable(error: io::Error) -> InvalidSnapshot {
+    if error.kind() == io::ErrorKind::UnexpectedEof { InvalidSnapshot::Unfinished } else { error.into() }
+}
+
+impl<R: Read> Input<R> {
+    fn count(&mut self, bytes: &[u8]) {
+        self.sum.write(bytes);
+        self.offset += bytes.len() as u64;
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], InvalidSnapshot> {
+        let mut bytes = [0; N];
+        self.bytes.read_exact(&mut bytes).map_err(unreadable)?;
+        self.count(&bytes);
+        Ok(bytes)
+    }
+
+    /// `None` for null.
+    fn length(&mut self, expected: &'static str) -> Result<Option<u64>, InvalidSnapshot> {
+        let offset = self.offset as usize;
+        match i32::from_be_bytes(self.array()?) {
+            -1 => Ok(None),
+            length @ 0.. => Ok(Some(length as u64)),
+            length => Err(InvalidSnapshot::Image(
+                DecodeError { expected, offset, reason: Reason::Length(length) }.into(),
+            )),
+        }
+    }
+
+    /// `out` grows with the bytes that are there, not with the length that is claimed.
+    fn buffer<'a>(
+        &mut self,
+        expected: &'static str,
+        out: &'a mut Vec<u8>,
+    ) -> Result<Option<&'a [u8]>, InvalidSnapshot> {
+        out.clear();
+        let Some(length) = self.length(expected)? else { return Ok(None) };
+        if (self.bytes.by_ref().take(length).read_to_end(out).map_err(unreadable)? as u64) < length {
+            return Err(InvalidSnapshot::Unfinished);
+        }
+        self.count(out);
+        Ok(Some(out))
+    }
+
+    fn text(&mut self, expected: &'static str) -> Result<String, InvalidSnapshot> {
+        Ok(String::from_utf8_lossy(self.buffer(expected, &mut Vec::new())?.unwrap_or_default()).into_owned())
+    }
+
+    fn lists(&mut self) -> Result<HashMap<i64, Arc<[Acl<'static>]>>, InvalidSnapshot> {
+        let mut lists = HashMap::from([(OPEN_ACL, Arc::from([Acl::OPEN]))]);
+        for _ in 0..self.length("the number of ACLs")?.unwrap_or(0) {
+            let number = i64::from_be_bytes(self.array()?);
+            let mut entries = Vec::new();
+            for _ in 0..self.length("the length of an ACL")?.unwrap_or(0) {
+                let perms = Perms(i32::from_be_bytes(self.array()?));
+                let id = Id { scheme: self.text("a scheme")?.into(), id: self.text("an id")?.into() };
+                entries.push(Acl { perms, id });
+            }
+            lists.insert(number, entries.into());
+        }
+        Ok(lists)
+    }
+
+    /// Checks the seal after the nodes and the last one, and returns all that follows the first.
+    fn finish(&mut self) -> Result<Vec<u8>, InvalidSnapshot> {
+        let computed = self.sum.finish();
+        compare_seal(&self.array::<SEAL_BYTES>()?, computed)?;
+        let mut trailers = Vec::new();
+        self.bytes.by_ref().take(TRAILER_BYTES_MAX).read_to_end(&mut trailers).map_err(unreadable)?;
+        if !trailers.is_empty() {
+            let (sealed, last) =
+                trailers.split_last_chunk::<SEAL_BYTES>().ok_or(InvalidSnapshot::Unfinished)?;
+            self.count(sealed);
+            compare_seal(last, self.sum.finish())?;
+            self.count(last);
+        }
+        Ok(trailers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a purge counts a damaged snapshot among those that it keeps, or never purges beside a large one.
+    #[test]
+    fn uncached_check_finds_damage_in_any_piece() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let passes = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).unwrap();
+            is_whole_uncached(file.path())
+        };
+        for length in [0, PIECE_BYTES - SNAPSHOT_HEADER.len(), 2 * PIECE_BYTES + 1] {
+            let whole = crate::snapshot::sealed(vec![7; length]);
+            assert!(passes(&whole));
+            for at in [0, whole.len() / 2, whole.len() - SEAL_BYTES - 1, whole.len() - 1] {
+                let mut damaged = whole.clone();
+                damaged[at] ^= 1;
+                assert!(!passes(&damaged) && !passes(&whole[..at]), "{length} {at}");
+            }
+        }
+    }
+}
