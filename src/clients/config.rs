@@ -1,6 +1,6 @@
 //! The part of the configuration that the client cores use.
 
-use super::reporting::session_log::SessionRecorder;
+use super::workers::session_log::SessionRecorder;
 use crate::{
     metrics::{MetricsRegistry, environment},
     runtime::{audit::AuditSender, clock::Clock, stage_times::StageTimes},

@@ -7,22 +7,17 @@
 
 use super::{
     EdgeConfig, EdgeShared,
-    cached_clock::CachedClock,
     commands::four_letter::CommandRunner,
-    context::CoreContext,
-    keeper,
-    limits::{backpressure::Backpressure, ledger::MemoryAccount, throttle},
-    mode::ServingMode,
-    net::socket::PIECE_BYTES,
-    output::reply_writer::ReplyWriter,
+    connection::{Connection, Connections, Phase},
+    flow::throttle,
+    limits::backpressure::Backpressure,
+    output::PIECE_BYTES,
     reporting::request_log::RequestLog,
-    requests::{downlink::Downlink, uplink::Uplink},
-    session::{
-        auth::ClientAuthenticator,
-        connection::{Connection, Connections, Phase},
-        handshake::SessionOpener,
-        liveness::Liveness,
-        sweep,
+    session::{auth::ClientAuthenticator, handshake::SessionOpener, sweep},
+    state::{
+        cached_clock::CachedClock, context::CoreContext, downlink::Downlink, keeper_output,
+        ledger::MemoryAccount, liveness::Liveness, mode::ServingMode, reply_writer::ReplyWriter,
+        uplink::Uplink,
     },
     watches::registry::WatchRegistry,
     workers::Workers,
@@ -144,7 +139,7 @@ impl Core {
         self.context.clock.refresh();
         let now_ms = self.context.clock.now_ms();
         self.context.counters.connections.increment();
-        self.context.memory.note_traffic(super::session::connection::CONNECTION_BYTES);
+        self.context.memory.note_traffic(super::connection::CONNECTION_BYTES);
         self.connections.insert(|id| Connection::accepted(id, peer, now_ms))
     }
 
@@ -250,7 +245,7 @@ impl Core {
         let connection = self.connections.get(id)?;
         Some(match connection.phase {
             Phase::Dead => (&[], Phase::Dead),
-            _ if connection.translator.is_some() => keeper::output::output(&mut self.replies, connection)?,
+            _ if connection.translator.is_some() => keeper_output::output(&mut self.replies, connection)?,
             Phase::Finishing => {
                 let piece = self.replies.front(connection);
                 (piece, if piece.len() < connection.output.len() { Phase::Serving } else { Phase::Finishing })
@@ -275,7 +270,7 @@ impl Core {
             connection.activity.note_io(now_ms);
             let count = match connection.translator {
                 None => count,
-                Some(_) => keeper::output::sent(&mut self.replies, connection, count),
+                Some(_) => keeper_output::sent(&mut self.replies, connection, count),
             };
             self.replies.sent(connection, count);
             // Pings are not read while a client receives long output, so its progress counts as a heartbeat.

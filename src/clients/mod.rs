@@ -1,43 +1,42 @@
 //! The client cores: sockets, request queues, reads and watches.
 //!
 //! [`core::Core`] is the state of one client core. It has no sockets, so tests drive it with bytes. Its methods are in `core`
-//! (the interface), `requests` and `limits/eviction`. The other modules hold its parts. [`ClientCore`] is the epoll loop that moves
+//! (the interface), `requests` and `eviction`. The other modules hold its parts. [`ClientCore`] is the epoll loop that moves
 //! bytes between a core and its sockets. Cores share only the lanes, the counters and [`EdgeShared`].
 //!
 //! By design there are no locks on the request path, no timers per connection, and no dependency on how writes are ordered.
 
-mod cached_clock;
+mod accept;
 mod commands;
 mod config;
-mod context;
+mod connection;
 pub mod core;
-mod keeper;
+mod eviction;
+mod flow;
 mod limits;
-mod mode;
 mod net;
 mod output;
 mod reporting;
 mod requests;
 mod session;
-mod shared;
+mod state;
+#[cfg(test)]
+mod tests;
 mod turn;
 pub mod watches;
 mod workers;
 
-#[cfg(test)]
-mod order_tests;
-
+pub(crate) use accept::ports::MovablePorts;
+pub use accept::{AcceptThread, ClientInbox, ClientPort};
 pub use config::{AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, EdgeConfig, RequestReporting};
+pub use connection::Phase;
 #[doc(hidden)]
-pub use keeper::framing as keeper_framing;
+pub use connection::framing as keeper_framing;
 pub use limits::admission;
-pub use net::accept::{AcceptThread, ClientInbox, ClientPort};
 pub use net::listener::ClientAcceptor;
-pub(crate) use net::ports::MovablePorts;
 #[doc(hidden)]
 pub use reporting::log_throttle::LogThrottle;
 pub use session::auth::digest_identity;
-pub use session::connection::Phase;
-pub use shared::{EdgeShared, Refused};
+pub use state::shared::{EdgeShared, Refused};
 pub use turn::{ClientCore, ClientCoreParts};
-pub(crate) use {reporting::session_log::SessionLog, session::auth::reveals_secret};
+pub(crate) use {session::auth::reveals_secret, workers::session_log::SessionLog};

@@ -12,17 +12,18 @@ mod waiting;
 
 use super::{
     EdgeConfig, EdgeShared,
-    cached_clock::TimeSlice,
+    accept::{Accepted, ClientInbox},
+    connection::Phase,
     core::Core,
-    limits::throttle,
+    flow::throttle,
     net::{
-        accept::{Accepted, ClientInbox},
         busy_poll::BusyPoller,
         linger::{self, Lingering},
         listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
         socket::Socket,
     },
-    session::{auth::certified, connection::Phase},
+    session::auth::certified,
+    state::cached_clock::TimeSlice,
     workers::Workers,
 };
 use crate::{

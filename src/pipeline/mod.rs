@@ -15,6 +15,7 @@
 
 mod context;
 mod disk;
+mod effects;
 mod fatal;
 mod memory;
 mod options;
@@ -24,6 +25,7 @@ mod readiness;
 mod replication;
 mod roles;
 mod sessions;
+mod standby;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -34,12 +36,11 @@ use crate::{
     runtime::{clock::Clock, handover::HandoverRequests, lanes::Doorbell, reloads::Reloads},
 };
 use context::TurnContext;
-pub use disk::snapshots::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy};
-pub use disk::standby::PipelineThread;
-use disk::{file_watch::FileWatch, log_writer::LogWriter};
+use disk::log_writer::LogWriter;
+pub use disk::snapshots::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS};
 pub(crate) use memory::compaction::compact_during_replays;
 use memory::memory_guard::MemoryGuard;
-pub use options::{CoreLanes, LogDisk, MemberOptions, PipelineOptions, StopFlag};
+pub use options::{CoreLanes, LogDisk, MemberOptions, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag};
 use owners::Owners;
 use peers::Peers;
 pub use peers::StartHealth;
@@ -49,9 +50,12 @@ pub(crate) use replication::reconfig::MembershipListener;
 use replication::{Replication, admission::WriteAdmission, handover::Handover, reconfig::Reconfiguration};
 use roles::ServingRole;
 use sessions::{SessionTable, fanout::Fanout, local_sessions::LocalSessions, served_clients::ServedClients};
+pub use standby::PipelineThread;
 use std::{collections::VecDeque, sync::Arc};
-pub use store::reaper::ReapPolicy;
-use store::{ReplicatedStore, extremes::Extremes, integrity::Integrity, reaper::Reaper, state::StateMachine};
+use store::{
+    ReplicatedStore, extremes::Extremes, file_watch::FileWatch, integrity::Integrity, reaper::Reaper,
+    state::StateMachine,
+};
 use turn::Schedule;
 pub use turn::{Bell, SLEEP_MAX, Work};
 use zkfast_config::{MemoryBudget, ensemble::reconfig::ReconfigRules};

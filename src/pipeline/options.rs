@@ -1,6 +1,5 @@
 //! The settings and parts from which a pipeline is built.
 
-use super::{disk::snapshots::SnapshotPolicy, store::reaper::ReapPolicy};
 use crate::{
     metrics::MetricsRegistry,
     peers::{Links, PeerLinks},
@@ -22,7 +21,7 @@ use std::{
 };
 use zkfast_storage::{
     DataDirs, LogConfig, LogDevice, LogError, LogFailure, TxnLog, disk::Flusher, purge::PurgeMark,
-    recovery::RecoveryOptions,
+    recovery::RecoveryOptions, snapshot::SnapshotOptions,
 };
 use zkfast_tree::TreeConfig;
 use zkfast_wire::{ServerId, Zxid};
@@ -151,4 +150,38 @@ impl LogDisk for LogDevice {
     fn reopen(log: &mut TxnLog, config: LogConfig, last: Zxid, wake: RawFd) -> Result<(), LogError> {
         log.reopen(config, last, wake)
     }
+}
+
+/// When a snapshot is due.
+#[derive(Clone, Debug, Default)]
+pub struct SnapshotPolicy {
+    /// `snapCount`: a snapshot after between half and all of this many transactions; at least 2.
+    pub transactions: u64,
+    /// `snapSizeLimitInKb` in bytes: after between half and all of this many bytes of log; 0 is no limit.
+    pub log_bytes: u64,
+    /// Both limits are defaults: it also waits until the log has outgrown the last one.
+    pub awaits_growth: bool,
+    /// How it is written.
+    pub snapshot: SnapshotOptions,
+    /// Bytes of the snapshot with which this run began; 0 if there was none.
+    pub loaded_bytes: u64,
+    /// Its last transaction.
+    pub loaded_zxid: Zxid,
+    /// Transactions of the log that were replayed after it, which the next start would have to replay again.
+    pub replayed: u64,
+    /// If set, old snapshots and logs are purged after each snapshot, and this mark records how far.
+    pub purges: Option<Arc<PurgeMark>>,
+}
+
+/// When nodes are reaped.
+#[derive(Clone, Copy, Debug)]
+pub struct ReapPolicy {
+    /// `znode.container.checkIntervalMs`: from one round to the next, milliseconds, at least 1. A round begins with the
+    /// first turn after its time; an idle pipeline has some twenty turns a second, one a tick with `--cores 1`.
+    pub interval_ms: i64,
+    /// `znode.container.maxPerMinute`: most deletions a minute, at least 1.
+    pub per_minute_max: i64,
+    /// `znode.container.maxNeverUsedIntervalMs`: containers that never had a child go after so many milliseconds; 0
+    /// keeps them.
+    pub never_used_ms: i64,
 }

@@ -1,16 +1,12 @@
 //! Runs four-letter commands on the client port (rows C14, O43, O72-O84, O124). `metrics::four_letter` renders their output.
 
-use super::{
-    listings::{Collection, Listings},
-    operator,
-};
+use super::operator;
 use crate::{
     clients::{
-        context::CoreContext,
-        output::reply_writer::ReplyWriter,
-        requests::uplink::Uplink,
-        session::connection::{Connection, Connections, Phase},
+        connection::{Connection, Connections, Phase},
+        state::{context::CoreContext, reply_writer::ReplyWriter, uplink::Uplink},
         watches::registry::WatchRegistry,
+        workers::listings::{Collection, Listings},
     },
     metrics::{
         four_letter::{self, Act, Needs, Word},

@@ -2,8 +2,8 @@
 
 use crate::{
     clients::{
-        output::reply_writer::ReplyWriter,
-        session::connection::{Connections, Phase},
+        connection::{Connections, Phase},
+        state::reply_writer::ReplyWriter,
         watches::registry::WatchRegistry,
     },
     runtime::session_scan::{ScanPiece, ScannedConnection, ScannedSession},

@@ -1,11 +1,6 @@
-//! Keeps one client from harming the others: the memory ledger, backpressure, request rates and fairness.
+//! The counts and schedules that keep one client from harming the others. `flow` applies them to connections.
 
 pub mod admission;
 pub(super) mod backpressure;
-pub(super) mod demand;
-pub(super) mod eviction;
 pub(super) mod fair_share;
-pub(super) mod ledger;
-pub(super) mod rate_limit;
 pub(super) mod schedule;
-pub(super) mod throttle;

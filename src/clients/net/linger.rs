@@ -8,8 +8,8 @@
 
 use crate::{
     clients::{
+        connection::{Connections, Phase},
         limits::backpressure::Backpressure,
-        session::connection::{Connections, Phase},
     },
     runtime::messages::ConnectionId,
 };

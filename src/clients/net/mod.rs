@@ -1,10 +1,8 @@
 //! Listeners and sockets: accepts connections, and decides when to poll and send.
 
-pub(super) mod accept;
 pub(super) mod busy_poll;
 #[allow(unsafe_code)]
 mod kernel_buffers;
 pub(super) mod linger;
 pub(super) mod listener;
-pub(super) mod ports;
 pub(super) mod socket;

@@ -1,14 +1,12 @@
 //! A client's socket as the epoll loop tracks it, and the memory of its buffers.
 
 use super::kernel_buffers;
+use crate::clients::output::PIECE_BYTES;
 use crate::runtime::messages::ConnectionId;
 use socket2::SockRef;
 use std::{net::IpAddr, time::Duration};
 use zkfast_config::limits;
 use zkfast_tls::{Sent, Stream};
-
-/// Bytes of one write to a socket while it is narrowed. Smaller buffers are part of a connection's fixed cost.
-pub(crate) const PIECE_BYTES: usize = 4 << 10;
 
 /// A client's stream with its place among the others of its core.
 pub(crate) struct Socket {

@@ -16,7 +16,7 @@ pub(crate) type CacheKey<'a> = (&'a str, [Zxid; 2]);
 pub(crate) struct BlockCache {
     entries: VecDeque<(Box<str>, [Zxid; 2], BlockSegment)>,
     /// The limit on entries that no connection is being sent. The ledger counts the other entries.
-    pub(super) idle_bytes_max: usize,
+    pub(crate) idle_bytes_max: usize,
 }
 
 impl BlockCache {

@@ -1,6 +1,9 @@
-//! Replies and events until they are sent, and the blocks in which connections share them.
+//! Buffers for unsent replies and events, and the blocks and child lists that connections share.
 
 pub(super) mod blocks;
 pub(super) mod cache;
+pub(super) mod lists;
 pub(super) mod out_buffer;
-pub(super) mod reply_writer;
+
+/// Bytes of one write to a socket while it is narrowed. Smaller buffers are part of a connection's fixed cost.
+pub(crate) const PIECE_BYTES: usize = 4 << 10;

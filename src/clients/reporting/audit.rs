@@ -4,7 +4,7 @@
 //! may commit after its client has disconnected.
 
 use crate::{
-    clients::session::connection::Connection,
+    clients::connection::Connection,
     runtime::{
         audit::{AuditEvent, AuditResult, AuditSender, Audited, AuditedClient},
         messages::{ConnectionId, ReplyAddress, Step},

@@ -3,6 +3,5 @@
 pub(super) mod audit;
 pub(super) mod log_throttle;
 pub(super) mod request_log;
-pub(super) mod session_log;
 pub(super) mod slow;
 pub(super) mod traffic;

@@ -4,7 +4,7 @@
 
 use super::request_log::RequestLog;
 use crate::{
-    clients::{context::CoreContext, session::connection::Connection},
+    clients::{connection::Connection, state::context::CoreContext},
     metrics::counters::STAGES,
     runtime::{
         messages::Step,

@@ -1,12 +1,14 @@
 //! Converts the pipeline's answers into replies.
 
-use super::outstanding::{AwaitedKind, Outcome, WaitsFor};
 use crate::{
     clients::{
-        context::CoreContext,
-        limits::{backpressure::Backpressure, throttle},
-        output::reply_writer::ReplyWriter,
-        session::connection::Connection,
+        connection::{
+            Connection,
+            outstanding::{AwaitedKind, Outcome, WaitsFor},
+        },
+        flow::throttle,
+        limits::backpressure::Backpressure,
+        state::{context::CoreContext, reply_writer::ReplyWriter},
     },
     runtime::messages::Step,
 };

@@ -1,6 +1,6 @@
 //! Charges the reply of a batch read to the ledger while the reply is built: a multiRead, or one of Keeper's lists.
 
-use crate::clients::{limits::ledger::MemoryAccount, session::connection::Connection};
+use crate::clients::{connection::Connection, state::ledger::MemoryAccount};
 use zkfast_config::limits;
 use zkfast_wire::ErrorCode;
 

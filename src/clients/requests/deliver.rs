@@ -11,20 +11,19 @@
 
 use super::{
     answers::{self, Completion},
-    downlink::BatchRest,
-    outstanding::{Outcome, WaitsFor},
+    keeper,
 };
 use crate::{
     clients::{
-        core::Core,
-        keeper,
-        limits::throttle,
-        mode::ServingMode,
-        reporting::{slow, traffic},
-        session::{
-            connection::{Connection, Phase},
-            sweep::{NO_LEASE, has_lease},
+        connection::{
+            Connection, Phase,
+            outstanding::{Outcome, WaitsFor},
         },
+        core::Core,
+        flow::throttle,
+        reporting::{slow, traffic},
+        session::sweep::{NO_LEASE, has_lease},
+        state::{downlink::BatchRest, mode::ServingMode},
         watches::events::EventFanout,
     },
     runtime::messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step, Submission, says_moved},

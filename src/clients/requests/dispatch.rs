@@ -4,24 +4,24 @@
 //! packet on. Earlier requests keep the identities that they arrived with (C21, G16).
 
 use super::{
-    outstanding::{COST_MAX, Outcome, Waiting, WaitsFor, cost},
-    prefetch,
+    demand, keeper, prefetch,
     reads::{self, LocalReads},
 };
 use crate::{
     clients::{
-        cached_clock::TimeSlice,
+        connection::{
+            Connection, LoginStage, Phase,
+            outstanding::{COST_MAX, Outcome, Waiting, WaitsFor, cost},
+        },
         core::Core,
-        keeper,
-        limits::{demand, rate_limit, throttle},
-        mode::ServingMode,
+        flow::{rate_limit, throttle},
         reporting::{slow, traffic},
         session::{
             auth,
-            connection::{Connection, LoginStage, Phase},
             handshake::{self, Protocol},
-            kerberos::VerifiedToken,
         },
+        state::{cached_clock::TimeSlice, mode::ServingMode},
+        workers::kerberos::VerifiedToken,
     },
     metrics::limited::Limited,
     runtime::messages::{ReplyAddress, Submission, Write},

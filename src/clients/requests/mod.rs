@@ -3,10 +3,8 @@
 pub(super) mod answers;
 pub(super) mod batch;
 mod deliver;
+pub(super) mod demand;
 mod dispatch;
-pub(super) mod downlink;
-pub(super) mod lists;
-pub(super) mod outstanding;
+pub(super) mod keeper;
 pub(super) mod prefetch;
 pub(super) mod reads;
-pub(super) mod uplink;

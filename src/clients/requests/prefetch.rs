@@ -3,7 +3,7 @@
 //! A lookup takes three dependent cache misses even in a small tree, because system calls evict it between turns. Without
 //! prefetching, these misses are 50 % of a read's user time.
 
-use super::outstanding::{Outstanding, WaitsFor};
+use crate::clients::connection::outstanding::{Outstanding, WaitsFor};
 use zkfast_config::limits;
 use zkfast_tree::Reader;
 use zkfast_wire::{Decoder, OpCode, RequestHeader, frame, jute::leading_buffer};

@@ -5,15 +5,14 @@
 
 use super::{
     batch::{NAMES_MAX, ReplyBudget, TOO_LARGE, require_within},
-    lists,
+    demand, keeper,
 };
 use crate::clients::{
     AccessRules,
-    context::CoreContext,
-    keeper,
-    limits::demand,
-    output::reply_writer::ReplyWriter,
-    session::{auth::user_name, connection::Connection},
+    connection::Connection,
+    output::lists,
+    session::auth::user_name,
+    state::{context::CoreContext, reply_writer::ReplyWriter},
     watches::{Modes, registry::WatchRegistry},
 };
 use bytes::BufMut;

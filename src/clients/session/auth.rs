@@ -1,12 +1,12 @@
 //! Derives a client's identities from auth packets and certificates (rows A1-A7, A9, A11, A18, A19, A21, C21).
 
-use super::connection::Connection;
 use crate::clients::{
     AccessRules,
-    context::CoreContext,
-    limits::{backpressure::Backpressure, throttle},
-    output::reply_writer::ReplyWriter,
+    connection::Connection,
+    flow::throttle,
+    limits::backpressure::Backpressure,
     reporting::request_log::RequestLog,
+    state::{context::CoreContext, reply_writer::ReplyWriter},
     workers::Workers,
 };
 use std::borrow::Cow;

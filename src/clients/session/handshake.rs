@@ -1,9 +1,9 @@
 //! Handles the first bytes of a connection: detects the protocol, and opens or resumes a session (rows C2-C14, S10, S14).
 
-use super::connection::{Connection, Connections, Phase};
 use crate::{
     clients::{
-        context::CoreContext, mode::ServingMode, output::reply_writer::ReplyWriter, requests::uplink::Uplink,
+        connection::{Connection, Connections, Phase},
+        state::{context::CoreContext, mode::ServingMode, reply_writer::ReplyWriter, uplink::Uplink},
     },
     runtime::messages::{ConnectionId, Submission},
 };

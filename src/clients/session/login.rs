@@ -3,12 +3,12 @@
 //! DIGEST-MD5 takes microseconds and runs on the core. Kerberos tokens go to a worker thread (`kerberos`). The connection's
 //! input is paused meanwhile, so the request after a login has the new identity.
 
-use super::{
-    auth::ClientAuthenticator,
+use super::auth::ClientAuthenticator;
+use crate::clients::{
     connection::{Connection, LoginStage},
-    kerberos::VerifiedToken,
+    flow::throttle,
+    workers::kerberos::VerifiedToken,
 };
-use crate::clients::limits::throttle;
 use std::borrow::Cow;
 use zkfast_sasl::{LoginStep, Refusal};
 use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, Request, Xid, jute};

@@ -1,12 +1,19 @@
 //! Closes connections that have been idle for too long, whose lease has expired, or that rely on a leader that is gone.
 //! Runs several times per tick.
 
-use super::connection::{Connections, Phase};
 use crate::{
-    clients::{context::CoreContext, keeper, output::reply_writer::ReplyWriter},
+    clients::{
+        connection::{Connections, Phase},
+        state::{context::CoreContext, reply_writer::ReplyWriter},
+    },
     runtime::lease::Lease,
 };
 use zkfast_mutation::Mutation;
+use zkfast_wire::keeper::Features;
+
+/// Why a client is disconnected that relies on writes which this server no longer has.
+pub(crate) const BROKEN_PROMISE: &str =
+    "it was offered ClickHouse Keeper's writes, which the new leader does not have";
 
 /// Why a client is disconnected when the lease is over.
 pub(crate) const NO_LEASE: &str = "the ensemble has not confirmed this server for half of the session's timeout, so the client must find another server";
@@ -29,14 +36,15 @@ pub(crate) fn close_idle(
     for connection in connections.iter() {
         connection.activity.note_io(connection.activity.last_io_ms().max(idle_from_ms));
         let has_lease = connection.phase != Phase::Serving || has_lease(lease, now_ms, connection.timeout_ms);
-        let is_promise_broken =
-            connection.phase == Phase::Serving && keeper::is_promise_broken(context, connection);
+        let is_promise_broken = connection.phase == Phase::Serving
+            && connection.keeper_features().has(Features::WRITES)
+            && !context.registry().keeper().features().has(Features::WRITES);
         if has_lease && !is_promise_broken && now_ms < connection.idle_until_ms(sessionless_ms) {
             continue;
         }
         let why = match connection.phase {
             _ if !has_lease => NO_LEASE,
-            _ if is_promise_broken => keeper::BROKEN_PROMISE,
+            _ if is_promise_broken => BROKEN_PROMISE,
             Phase::Finishing => "it does not take its last answers",
             Phase::Serving => "nothing came or went for longer than its session's timeout",
             _ => {

@@ -2,7 +2,8 @@
 
 use super::registry::WatchRegistry;
 use crate::clients::{
-    context::CoreContext, output::reply_writer::ReplyWriter, session::connection::Connections,
+    connection::Connections,
+    state::{context::CoreContext, reply_writer::ReplyWriter},
 };
 use zkfast_tree::{Change, ChangeKind, Reader};
 use zkfast_wire::{Acl, EventKind, Perms, Zxid};

@@ -12,7 +12,6 @@ mod chunks;
 pub(super) mod events;
 mod modes;
 pub(super) mod registry;
-pub(super) mod withheld;
 
 use chunks::{Chunks, Vacancies};
 use hashbrown::{DefaultHashBuilder, HashMap};

@@ -2,7 +2,7 @@
 
 use super::{Interests, Modes, WatchTable};
 use crate::{
-    clients::{context::CoreContext, reporting::log_throttle::LogThrottle, session::connection::Connection},
+    clients::{connection::Connection, reporting::log_throttle::LogThrottle, state::context::CoreContext},
     metrics::{
         CoreCounters,
         limited::Limited,

@@ -2,6 +2,7 @@
 
 use crate::{
     metrics::PipelineCounters,
+    pipeline::options::SnapshotPolicy,
     runtime::{
         background::{BackgroundTask, BackgroundTasks},
         clock::Clock,
@@ -12,32 +13,11 @@ use zkfast_mutation::Mutation;
 use zkfast_storage::{
     DataDirs,
     preparer::lacks_descriptors,
-    purge::{PurgeMark, Purger},
+    purge::Purger,
     snapshot::{self, SnapshotOptions},
 };
 use zkfast_tree::Tree;
 use zkfast_wire::Zxid;
-
-/// When a snapshot is due.
-#[derive(Clone, Debug, Default)]
-pub struct SnapshotPolicy {
-    /// `snapCount`: a snapshot after between half and all of this many transactions; at least 2.
-    pub transactions: u64,
-    /// `snapSizeLimitInKb` in bytes: after between half and all of this many bytes of log; 0 is no limit.
-    pub log_bytes: u64,
-    /// Both limits are defaults: it also waits until the log has outgrown the last one.
-    pub awaits_growth: bool,
-    /// How it is written.
-    pub snapshot: SnapshotOptions,
-    /// Bytes of the snapshot with which this run began; 0 if there was none.
-    pub loaded_bytes: u64,
-    /// Its last transaction.
-    pub loaded_zxid: Zxid,
-    /// Transactions of the log that were replayed after it, which the next start would have to replay again.
-    pub replayed: u64,
-    /// If set, old snapshots and logs are purged after each snapshot, and this mark records how far.
-    pub purges: Option<Arc<PurgeMark>>,
-}
 
 /// The most transactions that a restart with a small tree replays, unless `snapCount` is set. Two busy CPUs replay about 500,000 sets of
 /// 100 bytes a second.

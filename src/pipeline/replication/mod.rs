@@ -1,7 +1,6 @@
 //! The Zab state machine with its queues: events in, effects out. The effect loop (`effects`) carries the effects out.
 
 pub(super) mod admission;
-mod effects;
 pub(super) mod handover;
 pub(super) mod reconfig;
 

@@ -1,6 +1,7 @@
 //! The replicated store: the tree, the Zab node that orders its transactions, and the checks that a proposal must pass.
 
 pub(super) mod extremes;
+pub(super) mod file_watch;
 pub(super) mod integrity;
 pub(super) mod keeper;
 mod pending;

@@ -4,24 +4,12 @@
 //! requests, it checks a bounded number of candidates in each turn, and deletes at most
 //! `znode.container.maxPerMinute`.
 
+use crate::pipeline::options::ReapPolicy;
 use std::collections::VecDeque;
 use zkfast_tree::Tree;
 
 /// Candidates looked at in one turn: some 100 us on a tree that is not in the caches.
 const LOOKS_PER_TURN: usize = 512;
-
-/// When nodes are reaped.
-#[derive(Clone, Copy, Debug)]
-pub struct ReapPolicy {
-    /// `znode.container.checkIntervalMs`: from one round to the next, milliseconds, at least 1. A round begins with the
-    /// first turn after its time; an idle pipeline has some twenty turns a second, one a tick with `--cores 1`.
-    pub interval_ms: i64,
-    /// `znode.container.maxPerMinute`: most deletions a minute, at least 1.
-    pub per_minute_max: i64,
-    /// `znode.container.maxNeverUsedIntervalMs`: containers that never had a child go after so many milliseconds; 0
-    /// keeps them.
-    pub never_used_ms: i64,
-}
 
 /// Where the round stands.
 #[derive(Debug)]

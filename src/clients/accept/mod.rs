@@ -1,0 +1,451 @@
+//! The accept thread, which distributes new connections among the client cores.
+//!
+//! Each connection goes to the [`ClientInbox`] of the core with the fewest; a TLS connection goes there after its handshake.
+//! SO_REUSEPORT is not used: its hash spreads 70 connections over 7 cores as unevenly as 6 to 16, a stalled core would still
+//! get its share, and a second server could bind the same port.
+//!
+//! With one client core, no TLS and no reconfiguration there is no accept thread. That core accepts connections itself.
+
+pub(super) mod ports;
+
+use super::net::listener::{ACCEPT_PAUSE_MS, AcceptOutcome, ClientAcceptor, NewSocket};
+use crate::{
+    clients::{ClientCore, EdgeConfig, reporting::log_throttle::LogThrottle, session::auth::certified},
+    runtime::{clock::Clock, inquiry::Inquiry, lanes::Doorbell, memory},
+};
+use crossbeam::queue::{ArrayQueue, SegQueue};
+use ports::MovablePorts;
+use rustix::{
+    event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll},
+    io::Errno,
+};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr, TcpListener},
+    os::fd::{AsFd, OwnedFd},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use zkfast_config::limits;
+use zkfast_tls::{Credentials, Greeted, HandshakeError, Handshakes, Opening, Stream, Told};
+use zkfast_wire::Id;
+
+/// How long a core may leave its new connections where they are, milliseconds. Then others get them.
+const STALL_MS: u64 = 1000;
+
+/// Between two checks of what the cores have taken while their inboxes are not empty, and of a full handshake queue.
+const CHECK_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+
+/// A connection that was accepted, and is counted.
+#[derive(Debug)]
+pub(crate) struct Accepted {
+    pub(crate) stream: Stream,
+    pub(crate) peer: SocketAddr,
+    pub(crate) host: IpAddr,
+    /// The identities from its certificate.
+    pub(crate) proved: Vec<Id<'static>>,
+}
+
+/// Where a client core finds its new connections.
+#[derive(Clone, Debug)]
+pub struct ClientInbox(Arc<InboxQueues>);
+
+#[derive(Debug)]
+struct InboxQueues {
+    waiting: ArrayQueue<Accepted>,
+    /// Requests from other threads, such as the AdminServer's.
+    inquiries: ArrayQueue<Inquiry>,
+    /// The core has stopped taking connections. It clears this flag when it runs again.
+    is_stalled: AtomicBool,
+}
+
+/// Inquiries that wait for a core at once.
+const INQUIRIES_MAX: usize = 16;
+
+impl Default for ClientInbox {
+    fn default() -> Self {
+        Self(Arc::new(InboxQueues {
+            waiting: ArrayQueue::new(limits::INBOX_SLOTS),
+            inquiries: ArrayQueue::new(INQUIRIES_MAX),
+            is_stalled: AtomicBool::new(false),
+        }))
+    }
+}
+
+impl ClientInbox {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.waiting.is_empty() && self.0.inquiries.is_empty()
+    }
+
+    /// Asks all cores through this one. False if it takes nothing now. Ring it afterwards.
+    pub fn inquire(&self, inquiry: &Inquiry) -> bool {
+        !self.0.is_stalled.load(Relaxed) && self.0.inquiries.push(inquiry.clone()).is_ok()
+    }
+
+    /// The inquiry that has waited longest.
+    pub(crate) fn take_inquiry(&self) -> Option<Inquiry> {
+        self.0.inquiries.pop()
+    }
+
+    /// The connection that has waited longest.
+    pub(crate) fn take(&self) -> Option<Accepted> {
+        if self.0.is_stalled.load(Relaxed) {
+            self.0.is_stalled.store(false, Relaxed);
+        }
+        self.0.waiting.pop()
+    }
+}
+
+/// The accept thread's end of an inbox.
+#[derive(Debug)]
+struct InboxSender {
+    inbox: ClientInbox,
+    doorbell: Doorbell,
+    given: u64,
+    /// The number taken at the last check, and since when it has not changed, milliseconds of the server's clock.
+    taken: u64,
+    taken_since_ms: u64,
+}
+
+impl InboxSender {
+    fn is_stalled(&self) -> bool {
+        self.inbox.0.is_stalled.load(Relaxed)
+    }
+
+    /// Whether the core has taken nothing for too long.
+    fn stalls(&mut self, now_ms: u64) -> bool {
+        let waiting = self.inbox.0.waiting.len() as u64;
+        let taken = self.given - waiting;
+        if waiting == 0 || taken != self.taken {
+            (self.taken, self.taken_since_ms) = (taken, now_ms);
+            return false;
+        }
+        now_ms.saturating_sub(self.taken_since_ms) >= STALL_MS
+    }
+}
+
+/// A port for clients.
+#[derive(Clone, Debug)]
+pub struct ClientPort {
+    /// Where they connect.
+    pub listener: Arc<TcpListener>,
+    /// How their connections begin if TLS is spoken there, or may be.
+    pub opening: Option<Opening>,
+}
+
+/// Handshakes that are over, by address and host, with their results.
+type FinishedHandshakes = SegQueue<((SocketAddr, IpAddr), Result<Greeted, HandshakeError>)>;
+
+/// Where connections go that begin with TLS, and come back.
+#[derive(Debug)]
+struct PendingHandshakes {
+    handshakes: Handshakes<(SocketAddr, IpAddr)>,
+    over: Arc<FinishedHandshakes>,
+    /// Rung for each.
+    bell: Arc<OwnedFd>,
+}
+
+impl PendingHandshakes {
+    fn open(credentials: Credentials, config: &EdgeConfig) -> io::Result<Self> {
+        let over = Arc::new(FinishedHandshakes::new());
+        let bell = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
+        let on_finished: Told<(SocketAddr, IpAddr)> = {
+            let (over, bell) = (Arc::clone(&over), Arc::clone(&bell));
+            Arc::new(move |sender, result| {
+                over.push((sender, result));
+                // This fails only if the eventfd's counter overflows.
+                let _ = rustix::io::write(&bell, &1u64.to_ne_bytes());
+            })
+        };
+        let handshakes = Handshakes::start(credentials, config.timeouts.tls_detection, &on_finished)?;
+        Ok(Self { handshakes, over, bell })
+    }
+}
+
+/// Accepts connections and hands them out.
+#[derive(Debug)]
+pub struct AcceptThread {
+    ports: Vec<ClientPort>,
+    /// Where `ports` are replaced, if a reconfiguration may move them.
+    movable: Option<Arc<MovablePorts>>,
+    pending: Option<PendingHandshakes>,
+    senders: Vec<InboxSender>,
+    acceptor: ClientAcceptor,
+    failures: LogThrottle,
+}
+
+impl AcceptThread {
+    /// Returns the accept loop to run on its own thread, or `None` if the only core accepts connections itself. `inboxes`
+    /// are in the order of the cores. `credentials` are required if a port uses TLS.
+    ///
+    /// # Errors
+    /// If a listener cannot be made non-blocking, or the system has no thread or file descriptor left.
+    pub fn open(
+        ports: Vec<ClientPort>,
+        credentials: Option<Credentials>,
+        cores: &mut [ClientCore],
+        inboxes: Vec<(ClientInbox, Doorbell)>,
+        acceptor: ClientAcceptor,
+    ) -> io::Result<Option<Self>> {
+        for port in &ports {
+            ports::prepare(&port.listener)?;
+        }
+        if let ([core], [ClientPort { listener, opening: None }]) = (cores, &ports[..]) {
+            return core.listen_on(acceptor, Arc::clone(listener)).map(|()| None);
+        }
+        let pending = credentials
+            .map(|credentials| PendingHandshakes::open(credentials, &acceptor.config))
+            .transpose()?;
+        let sender =
+            |(inbox, doorbell)| InboxSender { inbox, doorbell, given: 0, taken: 0, taken_since_ms: 0 };
+        let senders = inboxes.into_iter().map(sender).collect();
+        Ok(Some(Self { ports, movable: None, pending, senders, acceptor, failures: LogThrottle::default() }))
+    }
+
+    /// Goes on with the listeners of `ports` whenever its own are shut down.
+    pub(crate) fn following(self, ports: Arc<MovablePorts>) -> Self {
+        Self { movable: Some(ports), ..self }
+    }
+
+    /// Accepts connections until the listeners are shut down.
+    ///
+    /// # Panics
+    /// If `poll` fails with an error other than EINTR.
+    pub fn run(mut self) {
+        memory::stay_small();
+        let clock: Clock = self.acceptor.config.clock;
+        while self.is_open() {
+            let has_waiting = self.senders.iter().any(|sender| !sender.inbox.0.waiting.is_empty());
+            let may_handshake = self.pending.as_ref().is_none_or(|pending| pending.handshakes.has_room());
+            let ready =
+                match self.wait((has_waiting || !may_handshake).then_some(&CHECK_INTERVAL), may_handshake) {
+                    Ok(ready) => ready,
+                    Err(Errno::INTR) => Vec::new(),
+                    Err(error) => panic!("the client port cannot be waited for: {error}"),
+                };
+            for port in ready {
+                self.accept(&port, clock.now_ms());
+            }
+            self.take_finished_handshakes(clock.now_ms());
+            self.reassign_stalled(clock.now_ms());
+        }
+    }
+
+    fn is_open(&mut self) -> bool {
+        if ports::are_open(&self.ports) {
+            return true;
+        }
+        let Some(moved) = self.movable.as_ref().and_then(|ports| ports.open()) else { return false };
+        self.ports = moved;
+        true
+    }
+
+    /// Waits for a connection. Returns the ports that have one; those for TLS only if another handshake may begin.
+    fn wait(&self, limit: Option<&Timespec>, may_handshake: bool) -> Result<Vec<ClientPort>, Errno> {
+        let open: Vec<&ClientPort> =
+            self.ports.iter().filter(|port| may_handshake || port.opening.is_none()).collect();
+        let bell = self
+            .pending
+            .as_ref()
+            .map(|pending| PollFd::from_borrowed_fd(pending.bell.as_fd(), PollFlags::IN));
+        let mut polled: Vec<PollFd<'_>> =
+            open.iter().map(|port| PollFd::new(&port.listener, PollFlags::IN)).chain(bell).collect();
+        poll(&mut polled, limit)?;
+        let is_ready = |(polled, _): &(&PollFd<'_>, _)| !polled.revents().is_empty();
+        Ok(polled.iter().zip(open).filter(is_ready).map(|(_, port)| port.clone()).collect())
+    }
+
+    /// Accepts the connections that wait.
+    fn accept(&mut self, port: &ClientPort, now_ms: u64) {
+        for _ in 0..limits::ACCEPTS_PER_TURN {
+            if port.opening.is_some()
+                && !self.pending.as_ref().is_some_and(|pending| pending.handshakes.has_room())
+            {
+                return;
+            }
+            let NewSocket { socket, peer, host } = match self.acceptor.accept(&port.listener, now_ms) {
+                AcceptOutcome::New(new) => new,
+                AcceptOutcome::Gone => continue,
+                AcceptOutcome::Empty => return,
+                AcceptOutcome::Failed => return std::thread::sleep(Duration::from_millis(ACCEPT_PAUSE_MS)),
+            };
+            match (port.opening, &self.pending) {
+                (Some(opening), Some(pending)) => pending.handshakes.give(socket, opening, (peer, host)),
+                _ => {
+                    let (stream, proved) = (Stream::plain(socket), Vec::new());
+                    self.hand_out(Accepted { stream, peer, host, proved }, now_ms);
+                }
+            }
+        }
+    }
+
+    /// Distributes the connections whose TLS handshakes have finished.
+    fn take_finished_handshakes(&mut self, now_ms: u64) {
+        let Some(pending) = &self.pending else { return };
+        self.acceptor.counters.tls_handshakes.set(pending.handshakes.count() as u64);
+        // Before the queue is read: a handshake that ends afterwards rings again.
+        let _ = rustix::io::read(&pending.bell, &mut [0; 8]);
+        let over = Arc::clone(&pending.over);
+        while let Some(((peer, host), result)) = over.pop() {
+            match result {
+                Ok(Greeted { stream, subject }) => {
+                    let proved = subject
+                        .map_or_else(Vec::new, |subject| certified(subject, &self.acceptor.config.access));
+                    if let Some(id) = proved.first() {
+                        log::info!("Authenticated Id '{}' for scheme 'x509' ({peer}).", id.id);
+                    }
+                    self.hand_out(Accepted { stream, peer, host, proved }, now_ms);
+                }
+                Err(error) => {
+                    self.acceptor.shared.remove_connection(host);
+                    self.acceptor.counters.unsuccessful_handshakes.increment();
+                    if let Some(suppressed) = self.failures.allow(now_ms) {
+                        log::warn!(
+                            "Unsuccessful handshake with {peer} ({suppressed} more since the last line): {error}. The connection is closed; check that client's TLS settings."
+                        );
+                    }
+                }
+            }
+        }
+    }
+
+    /// Gives a connection to the core that has the fewest, of those that run.
+    fn hand_out(&mut self, mut accepted: Accepted, mut now_ms: u64) {
+        loop {
+            let core =
+                self.acceptor.shared.assign_core(self.senders.len(), |core| !self.senders[core].is_stalled());
+            let sender = &mut self.senders[core];
+            if sender.inbox.0.waiting.is_empty() {
+                sender.taken_since_ms = now_ms;
+            }
+            match sender.inbox.0.waiting.push(accepted) {
+                Ok(()) => {
+                    sender.given += 1;
+                    sender.doorbell.ring();
+                    return;
+                }
+                Err(back) => accepted = back,
+            }
+            // The inbox is full. Further connections wait in the listen backlog.
+            self.acceptor.shared.release_core(core);
+            std::thread::sleep(Duration::from_millis(ACCEPT_PAUSE_MS));
+            now_ms = self.acceptor.config.clock.now_ms();
+            self.reassign_stalled(now_ms);
+            if !self.is_open() {
+                self.acceptor.shared.remove_connection(accepted.host);
+                return;
+            }
+        }
+    }
+
+    /// Takes connections back from cores that do not run.
+    fn reassign_stalled(&mut self, now_ms: u64) {
+        for core in 0..self.senders.len() {
+            let sender = &mut self.senders[core];
+            if !sender.stalls(now_ms) {
+                continue;
+            }
+            sender.inbox.0.is_stalled.store(true, Relaxed);
+            if self.senders.iter().all(InboxSender::is_stalled) {
+                // No other core could take them.
+                continue;
+            }
+            while let Some(accepted) = self.senders[core].inbox.0.waiting.pop() {
+                self.acceptor.shared.release_core(core);
+                self.hand_out(accepted, now_ms);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        clients::EdgeShared,
+        metrics::MetricsRegistry,
+        runtime::lanes::{BellEnd, doorbell},
+    };
+    use std::{net::TcpStream, path::Path};
+    use zkfast_config::{JavaFlags, ZooCfg};
+
+    struct Fixture {
+        thread: AcceptThread,
+        inboxes: Vec<ClientInbox>,
+        address: SocketAddr,
+        clients: Vec<TcpStream>,
+        _bells: Vec<BellEnd>,
+    }
+
+    impl Fixture {
+        fn new(cores: usize) -> Self {
+            let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
+            let config = EdgeConfig::new(&cfg, cores, false, Clock::start());
+            let registry = Arc::new(MetricsRegistry::new(cores, &cfg, 0));
+            let throttle = cfg.protection.connection_throttle;
+            let shared = EdgeShared::new(Arc::clone(&registry), throttle, Arc::default());
+            let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+            let address = listener.local_addr().expect("its number");
+            let inboxes: Vec<ClientInbox> = (0..cores).map(|_| ClientInbox::default()).collect();
+            let (bells, ends): (Vec<_>, Vec<_>) = (0..cores).map(|_| doorbell().expect("a bell")).unzip();
+            let thread = AcceptThread::open(
+                vec![ClientPort { listener: Arc::new(listener), opening: None }],
+                None,
+                &mut [],
+                inboxes.iter().cloned().zip(bells).collect(),
+                ClientAcceptor::new(config, Arc::new(shared), registry.reception()),
+            );
+            let thread = thread.expect("a listener").expect("several cores");
+            Self { thread, inboxes, address, clients: Vec::new(), _bells: ends }
+        }
+
+        fn connect(&mut self, count: usize) {
+            for _ in 0..count {
+                self.clients.push(TcpStream::connect(self.address).expect("it listens"));
+                let port = self.thread.ports[0].clone();
+                self.thread.accept(&port, 0);
+            }
+        }
+
+        fn waiting(&self) -> Vec<usize> {
+            self.inboxes.iter().map(|inbox| inbox.0.waiting.len()).collect()
+        }
+    }
+
+    /// Danger: one core of seven has a quarter of the clients.
+    #[test]
+    fn connections_are_balanced_across_cores() {
+        let mut fixture = Fixture::new(7);
+        fixture.connect(70);
+        assert_eq!(fixture.waiting(), [10; 7]);
+        // Two clients of one core leave; the next two are its.
+        for _ in 0..2 {
+            let accepted = fixture.inboxes[3].take().expect("one of ten");
+            fixture.thread.acceptor.shared.remove_connection(accepted.host);
+            fixture.thread.acceptor.shared.release_core(3);
+        }
+        fixture.connect(2);
+        assert_eq!(fixture.waiting(), [10; 7]);
+    }
+
+    /// Danger: a core gets no CPU, and every new client that is given to it hangs.
+    #[test]
+    fn connections_of_stalled_core_are_reassigned() {
+        let mut fixture = Fixture::new(2);
+        fixture.connect(4);
+        fixture.thread.reassign_stalled(1);
+        while fixture.inboxes[1].take().is_some() {}
+        fixture.thread.reassign_stalled(STALL_MS - 1);
+        assert_eq!(fixture.waiting(), [2, 0], "it may be busy");
+        fixture.thread.reassign_stalled(STALL_MS);
+        assert_eq!(fixture.waiting(), [0, 2]);
+        fixture.connect(2);
+        assert_eq!(fixture.waiting(), [0, 4], "it still does not run");
+        assert!(fixture.inboxes[0].take().is_none());
+        fixture.connect(4);
+        assert_eq!(fixture.waiting(), [4, 4], "it runs again, and has the fewest");
+    }
+}

@@ -1,0 +1,444 @@
+//! One client's connection, and the table of a core's connections.
+//!
+//! Slots are reused. The generation in a [`ConnectionId`] keeps a late reply from reaching the slot's next connection.
+
+pub(super) mod activity;
+pub mod framing;
+pub(super) mod keeper_client;
+pub(super) mod outstanding;
+pub(super) mod withheld;
+
+use crate::{
+    clients::{
+        limits::{backpressure::Hold, schedule::SchedulePlace},
+        output::out_buffer::OutBuffer,
+    },
+    runtime::messages::{ConnectionId, Touched},
+};
+use activity::ConnectionActivity;
+use framing::Translator;
+use keeper_client::KeeperClient;
+use outstanding::Outstanding;
+use std::{collections::HashMap, net::SocketAddr, sync::Arc};
+use withheld::Withheld;
+use zkfast_sasl::Accepting;
+use zkfast_wire::{Id, SessionId, Zxid};
+
+/// The memory of an idle connection, in this process and in the kernel.
+pub(crate) const CONNECTION_BYTES: usize = 4 << 10;
+pub(crate) const TLS_CONNECTION_BYTES: usize = 12 << 10;
+
+/// The stage of a connection's life.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Phase {
+    /// No complete packet has arrived yet.
+    Fresh,
+    /// The pipeline has been asked for a session; what the client sends meanwhile waits (C13).
+    Opening {
+        /// `readOnly` of the request; the response has it only if the request had (C3).
+        read_only: Option<bool>,
+    },
+    /// The session is established.
+    Serving,
+    /// A four-letter command waits for rows of the other cores.
+    Collecting,
+    /// Nothing more is read; what lies in the out-buffer is sent, then the socket is closed.
+    Finishing,
+    /// To be closed at once.
+    Dead,
+}
+
+/// The stage of a connection's SASL login.
+#[derive(Debug)]
+pub enum LoginStage {
+    /// It has sent no token.
+    Untried,
+    /// Its last token is answered.
+    Begun(Box<Accepting>),
+    /// Another thread verifies a token.
+    Verifying,
+}
+
+/// Statistics of one connection, for `cons`.
+#[derive(Clone, Debug, Default)]
+pub struct ConnectionStats {
+    /// Packets received.
+    pub received: u64,
+    /// Packets sent.
+    pub sent: u64,
+    /// Operation of the last answered request.
+    pub last_op: i32,
+    /// xid of the last request of the client's own: those of pings and the like, below 0, are passed over
+    /// (`ServerCnxn.updateStatsForResponse`).
+    pub last_cxid: i32,
+    /// zxid of the last reply.
+    pub last_zxid: Zxid,
+    /// When the last reply was made, nanoseconds of the server's clock.
+    pub last_response_ns: u64,
+    /// Latency of the last reply, nanoseconds.
+    pub last_latency_ns: u64,
+    /// Shortest, nanoseconds; meaningless while `answered` is 0.
+    pub min_latency_ns: u64,
+    /// Longest, nanoseconds.
+    pub max_latency_ns: u64,
+    /// Sum of all, nanoseconds.
+    pub latency_sum_ns: u64,
+    /// Number of replies with a latency.
+    pub answered: u64,
+}
+
+impl ConnectionStats {
+    /// Statistics of a new connection.
+    pub fn new() -> Self {
+        Self { last_cxid: -1, ..Self::default() }
+    }
+
+    /// Starts again (`crst`). Java then shows -1 for the zxid too.
+    pub fn reset(&mut self) {
+        *self = Self { last_zxid: Zxid(-1), ..Self::new() };
+    }
+
+    /// Notes a reply.
+    pub fn note(&mut self, op: i32, cxid: i32, zxid: Zxid, latency_ns: u64, now_ns: u64) {
+        self.last_op = op;
+        if cxid >= 0 {
+            self.last_cxid = cxid;
+        }
+        self.last_zxid = zxid;
+        self.last_response_ns = now_ns;
+        self.last_latency_ns = latency_ns;
+        self.min_latency_ns =
+            if self.answered == 0 { latency_ns } else { self.min_latency_ns.min(latency_ns) };
+        self.max_latency_ns = self.max_latency_ns.max(latency_ns);
+        self.latency_sum_ns += latency_ns;
+        self.answered += 1;
+    }
+}
+
+/// A connection. It does not know its socket.
+#[derive(Debug)]
+pub struct Connection {
+    /// Its id.
+    pub id: ConnectionId,
+    /// Remote address.
+    pub peer: SocketAddr,
+    /// Whether the connection uses TLS.
+    pub is_secure: bool,
+    /// Its stage.
+    pub phase: Phase,
+    /// Its session, 0 before there is one.
+    pub session: SessionId,
+    /// Negotiated timeout, milliseconds.
+    pub timeout_ms: i32,
+    /// The identities that the client has proved; shared with the writes that are under way (G16).
+    pub identities: Arc<[Id<'static>]>,
+    /// From this time of the core's clock on, a write adds a line to the session log.
+    pub(crate) next_record_ns: u64,
+    /// Changes that it missed while it was away and may not read.
+    pub(crate) withheld: Option<Box<Withheld>>,
+    /// `None` without `maxClientRequestsPerSecond`.
+    pub(crate) pace: Option<Box<SchedulePlace>>,
+    /// Present once it has used one of ClickHouse Keeper's extensions.
+    pub(crate) keeper: Option<Box<KeeperClient>>,
+    /// Its SASL login.
+    pub login: LoginStage,
+    /// Unhandled input: an incomplete frame, or frames that are held back.
+    pub input: Vec<u8>,
+    /// Unsent replies and events.
+    pub output: OutBuffer,
+    /// Present if the client has chosen one of ClickHouse Keeper's framings.
+    pub(crate) translator: Option<Box<Translator>>,
+    /// Unanswered requests.
+    pub outstanding: Outstanding,
+    /// Whether its input is held back (see `throttle`).
+    pub(crate) hold: Hold,
+    /// When it last received and sent.
+    pub(crate) activity: ConnectionActivity,
+    /// For `cons`.
+    pub stats: ConnectionStats,
+}
+
+impl Connection {
+    /// A connection from `peer`, of which nothing is known but its address. `now_ms` is the core's clock.
+    pub fn accepted(id: ConnectionId, peer: SocketAddr, now_ms: u64) -> Self {
+        Self {
+            id,
+            peer,
+            is_secure: false,
+            phase: Phase::Fresh,
+            session: SessionId(0),
+            timeout_ms: 0,
+            identities: Arc::new([Id::of_address(peer.ip())]),
+            next_record_ns: 0,
+            withheld: None,
+            keeper: None,
+            pace: None,
+            login: LoginStage::Untried,
+            input: Vec::new(),
+            output: OutBuffer::default(),
+            translator: None,
+            outstanding: Outstanding::default(),
+            hold: Hold::default(),
+            activity: ConnectionActivity::new(now_ms),
+            stats: ConnectionStats::new(),
+        }
+    }
+
+    /// Adds identities. Requests that wait keep those that they came with (G16).
+    pub fn prove(&mut self, proved: impl IntoIterator<Item = Id<'static>>) {
+        let mut identities = self.identities.to_vec();
+        for id in proved {
+            if !identities.contains(&id) {
+                identities.push(id);
+            }
+        }
+        self.outstanding.keep_identities(&self.identities);
+        self.identities = Arc::from(identities);
+        self.next_record_ns = 0;
+    }
+
+    /// The bytes of its unanswered requests, and of a large request that is partly read.
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.outstanding
+            .iter()
+            .map(|waiting| waiting.body_bytes as usize)
+            .chain(self.hold.large_frame_bytes())
+            .sum()
+    }
+
+    /// The memory of its buffers, identities and withheld changes, bytes. Blocks and requests are counted separately.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        let is_reserved = self.hold.large_frame_bytes().is_some();
+        let input = if is_reserved { 0 } else { self.input.capacity() };
+        let translator =
+            self.translator.as_ref().map_or(0, |translator| translator.buffered_bytes(is_reserved));
+        let identities: usize = self.identities.iter().map(|id| size_of::<Id<'_>>() + id.id.len()).sum();
+        let withheld = self.withheld.as_ref().map_or(0, |withheld| withheld.bytes());
+        input + self.output.tail_bytes() + translator + identities + withheld
+    }
+
+    /// When its last packet came, for the pipeline.
+    pub fn touched(&self) -> Touched {
+        Touched {
+            connection: self.id,
+            session: self.session,
+            timeout_ms: self.timeout_ms,
+            at_ms: self.activity.last_packet_ms(),
+            is_copy: false,
+        }
+    }
+
+    /// Whether anything more shall be read from its socket now.
+    pub fn wants_input(&self) -> bool {
+        matches!(self.phase, Phase::Fresh | Phase::Serving) && !self.hold.is_held()
+    }
+
+    /// Whether the socket shall be closed as soon as the out-buffer is empty, or at once.
+    pub fn is_ending(&self) -> bool {
+        matches!(self.phase, Phase::Finishing | Phase::Dead)
+    }
+
+    /// Whether nothing more is sent.
+    pub fn is_dead(&self) -> bool {
+        self.phase == Phase::Dead
+    }
+
+    /// Closes after the output is sent. The idle timeout restarts at `now_ms`, milliseconds of the server's clock.
+    pub fn finish(&mut self, now_ms: u64) {
+        if self.phase != Phase::Dead {
+            self.phase = Phase::Finishing;
+            self.activity.note_io(now_ms);
+        }
+        self.input = Vec::new();
+    }
+
+    /// When it is to be closed if nothing comes or goes any more, milliseconds of the server's clock; `sessionless_ms`
+    /// is `nio.sessionlessCnxnTimeout`.
+    ///
+    /// - Without a session: that long after it was accepted (S14).
+    /// - With one: its timeout after the last byte, rounded up to whole sessionless timeouts as Apache does (S13). Its
+    ///   session ends when its own time comes.
+    /// - While it finishes: its timeout after the last byte that it took. A four-letter command's answer may be long, and
+    ///   its reader slow.
+    /// - A command that waits for the other cores waits for this server, not for its client.
+    pub fn idle_until_ms(&self, sessionless_ms: u64) -> u64 {
+        let has_session = self.session != SessionId(0);
+        let session_ms = u64::from(self.timeout_ms.unsigned_abs());
+        match self.phase {
+            Phase::Collecting | Phase::Dead => u64::MAX,
+            Phase::Finishing => {
+                self.activity.last_io_ms() + if has_session { session_ms } else { sessionless_ms }
+            }
+            _ if has_session => {
+                (self.activity.last_io_ms() + session_ms + 1).next_multiple_of(sessionless_ms.max(1))
+            }
+            _ => self.activity.accepted_ms() + sessionless_ms,
+        }
+    }
+
+    /// Closes at once.
+    pub fn kill(&mut self) {
+        self.phase = Phase::Dead;
+        self.input = Vec::new();
+    }
+
+    /// Its client and session, for log lines.
+    pub fn name(&self) -> String {
+        match self.session {
+            SessionId(0) => format!("{} (no session)", self.peer),
+            session => format!("{} (session {session})", self.peer),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Slot {
+    generation: u32,
+    connection: Option<Box<Connection>>,
+    is_used: bool,
+}
+
+/// The connections of one core.
+#[derive(Debug)]
+pub struct Connections {
+    core: u16,
+    slots: Vec<Slot>,
+    free: Vec<u32>,
+    by_session: HashMap<SessionId, ConnectionId>,
+}
+
+impl Connections {
+    /// An empty table.
+    pub fn new(core: u16) -> Self {
+        Self { core, slots: Vec::new(), free: Vec::new(), by_session: HashMap::new() }
+    }
+
+    /// The index of their core.
+    pub fn core(&self) -> u16 {
+        self.core
+    }
+
+    /// The session is served over this connection from now on.
+    pub fn bind(&mut self, session: SessionId, id: ConnectionId) {
+        self.by_session.insert(session, id);
+    }
+
+    /// The session has no connection here any more. Returns the one that it had.
+    pub fn unbind(&mut self, session: SessionId) -> Option<ConnectionId> {
+        self.by_session.remove(&session)
+    }
+
+    /// Unbinds the session if it is bound to `id`. Returns whether it was.
+    pub fn unbind_if(&mut self, session: SessionId, id: ConnectionId) -> bool {
+        self.by_session.get(&session) == Some(&id) && self.unbind(session).is_some()
+    }
+
+    /// Unbinds all sessions.
+    pub fn unbind_all(&mut self) {
+        self.by_session.clear();
+    }
+
+    /// Puts a new connection, which `make` makes, into a free slot.
+    pub fn insert(&mut self, make: impl FnOnce(ConnectionId) -> Connection) -> ConnectionId {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(Slot { generation: 0, connection: None, is_used: false });
+            u32::try_from(self.slots.len() - 1).expect("file descriptors are fewer than 2^32")
+        });
+        let entry = &mut self.slots[slot as usize];
+        assert!(!entry.is_used, "a free slot has a connection");
+        let id = ConnectionId { core: self.core, slot, generation: entry.generation };
+        entry.connection = Some(Box::new(make(id)));
+        entry.is_used = true;
+        id
+    }
+
+    /// The connection with this id, unless it has closed.
+    pub fn get(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        assert_eq!(id.core, self.core, "a connection of another core");
+        let entry = self.slots.get_mut(id.slot as usize)?;
+        (entry.generation == id.generation).then_some(entry.connection.as_deref_mut()).flatten()
+    }
+
+    /// The number of slots, used or free.
+    pub(crate) fn slot_count(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// The connection in this slot, if there is one.
+    pub fn at(&mut self, slot: u32) -> Option<&mut Connection> {
+        self.slots.get_mut(slot as usize)?.connection.as_deref_mut()
+    }
+
+    /// Takes a connection out of its slot for a while, so that it can be worked on beside the table. It must come
+    /// back through [`Self::put_back`] before it is looked up again.
+    pub fn borrow(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
+        let entry = self.slots.get_mut(id.slot as usize)?;
+        if entry.generation == id.generation { entry.connection.take() } else { None }
+    }
+
+    /// Ends [`Self::borrow`].
+    pub fn put_back(&mut self, connection: Box<Connection>) {
+        let entry = &mut self.slots[connection.id.slot as usize];
+        assert!(entry.connection.is_none() && entry.generation == connection.id.generation);
+        entry.connection = Some(connection);
+    }
+
+    /// Takes a connection out for good. Its slot stays empty until [`Self::free_slot`].
+    pub fn remove(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
+        let connection = self.borrow(id)?;
+        let entry = &mut self.slots[id.slot as usize];
+        entry.is_used = false;
+        entry.generation = entry.generation.wrapping_add(1);
+        Some(connection)
+    }
+
+    /// The slot of a removed connection may be used again, under another generation.
+    pub fn free_slot(&mut self, slot: u32) {
+        self.free.push(slot);
+    }
+
+    /// All connections.
+    pub fn iter(&mut self) -> impl Iterator<Item = &mut Connection> {
+        self.slots.iter_mut().filter_map(|entry| entry.connection.as_deref_mut())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn connection(id: ConnectionId) -> Connection {
+        Connection::accepted(id, "127.0.0.1:1".parse().unwrap(), 0)
+    }
+
+    /// Danger: an answer for a closed connection reaches the one that got its slot.
+    #[test]
+    fn stale_id_does_not_match_reused_slot() {
+        let mut table = Connections::new(3);
+        let first = table.insert(connection);
+        assert!(table.get(first).is_some());
+        table.remove(first).unwrap();
+        table.free_slot(first.slot);
+        let second = table.insert(connection);
+        assert_eq!(second.slot, first.slot);
+        assert!(table.get(first).is_none());
+        assert!(table.remove(first).is_none());
+        assert!(table.get(second).is_some());
+        assert_eq!(table.iter().count(), 1);
+    }
+
+    /// Danger: an operator who looks for the last request of an idle client sees none, for it pings.
+    #[test]
+    fn ping_does_not_update_last_cxid() {
+        let mut stats = ConnectionStats::new();
+        stats.note(3, 7, Zxid(5), 10, 100);
+        stats.note(11, -2, Zxid(6), 20, 200);
+        assert_eq!((stats.last_op, stats.last_cxid, stats.last_zxid), (11, 7, Zxid(6)));
+    }
+
+    /// A core with 10,000 idle sessions shall need some 2-3 KiB for each, all in.
+    #[test]
+    fn a_connection_is_small() {
+        assert!(size_of::<Connection>() <= 400, "{} bytes", size_of::<Connection>());
+    }
+}

@@ -1,0 +1,113 @@
+//! Queues, submits or answers the requests that use Keeper's extensions.
+
+use super::{counted_as, nodes, reads};
+use crate::clients::{
+    connection::{
+        Connection,
+        outstanding::{Outcome, WaitsFor},
+    },
+    core::Core,
+    requests::answers,
+    session::sweep::BROKEN_PROMISE,
+    state::mode::ServingMode,
+};
+use bytes::Bytes;
+use zkfast_tree::Answer;
+use zkfast_wire::{
+    ErrorCode, OpCode, RequestHeader, Xid,
+    keeper::{Extension, Features, Filter, KeeperRequest, OPERATION_NUMBERS},
+};
+
+impl Core {
+    /// Queues or submits a request that this module [`takes`](super::takes).
+    #[cold]
+    pub(in crate::clients) fn take_keeper(
+        &mut self,
+        connection: &mut Connection,
+        header: RequestHeader,
+        request: Bytes,
+    ) {
+        let (xid, (op, _)) = (header.xid, counted_as(OpCode::KEEPER, &request));
+        let is_alone = OPERATION_NUMBERS.contains(&header.op);
+        let alone = is_alone
+            .then(|| KeeperRequest::decode(&request).map(|request| request.operations()[0].extension));
+        let refusal = |code| WaitsFor::Answered(Outcome::Write(op, Answer::Error(code)));
+        let waits_for = if connection.hold.is_overdue() {
+            self.context.counters.throttled.increment();
+            WaitsFor::Throttled
+        } else if alone == Some(Ok(Extension::FilteredList(Filter::All))) {
+            // The list may be of any length, and shares the cache of getChildren2.
+            return self.take_keeper_read(connection, xid, op, request.slice(size_of::<i32>()..));
+        } else if !op.is_write() {
+            return self.take_keeper_read(connection, xid, OpCode::KEEPER, request);
+        } else if matches!(alone, Some(Err(_))) {
+            refusal(ErrorCode::MARSHALLING_ERROR)
+        } else if self.mode == ServingMode::ReadOnly {
+            refusal(ErrorCode::NOT_READ_ONLY)
+        } else if self.context.registry().keeper().features().has(Features::WRITES) {
+            connection.keeper.get_or_insert_default().writes.push_back(request.clone());
+            return self.submit_write(connection, xid, OpCode::KEEPER, request);
+        } else if connection.keeper_features().has(Features::WRITES) {
+            return answers::close_refused(&self.context, &mut self.backpressure, connection, BROKEN_PROMISE);
+        } else {
+            refusal(ErrorCode::UNIMPLEMENTED)
+        };
+        self.enqueue(connection, xid, 0, waits_for);
+        self.advance(connection);
+    }
+
+    /// Fails a request above `jute.maxbuffer`, but keeps its connection. ClickHouse would retry after a MarshallingError.
+    pub(in crate::clients) fn refuse_long_keeper_request(
+        &mut self,
+        connection: &mut Connection,
+        header: RequestHeader,
+        bytes: usize,
+    ) {
+        self.context.counters.large_requests_rejected.increment();
+        self.request_log.warn_refused(
+            self.context.clock.now_ms(),
+            format_args!(
+                "Refusing a request of {bytes} bytes from {}; it was not executed. The limit is jute.maxbuffer, {} bytes. \
+                 Write fewer rows at once, or raise the limit on all servers.",
+                connection.name(),
+                self.context.config.frame_bytes_limit
+            ),
+        );
+        let op = OpCode::from_i32(header.op).filter(|op| op.is_write() && op.is_multi_part());
+        let refusal = Outcome::Write(op.unwrap_or(OpCode::Multi), Answer::Error(ErrorCode::BAD_ARGUMENTS));
+        self.enqueue(connection, header.xid, 0, WaitsFor::Answered(refusal));
+        self.advance(connection);
+    }
+
+    fn take_keeper_read(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
+        if !self.answer_at_once(connection, op, xid, &body) {
+            self.queue_read(connection, xid, op, body);
+        }
+    }
+
+    /// Answers a read of a virtual node, or one with the code [`OpCode::KEEPER`]. Returns false for any other.
+    #[cold]
+    pub(in crate::clients) fn answer_keeper_read(
+        &mut self,
+        connection: &mut Connection,
+        op: OpCode,
+        xid: Xid,
+        body: &[u8],
+    ) -> bool {
+        if op != OpCode::KEEPER {
+            return nodes::answer(&self.context, &self.reader, &mut self.replies, connection, op, xid, body);
+        }
+        if !reads::answer(&mut self.local_reads(), connection, xid, body) {
+            self.request_log.warn_refused(
+                self.context.clock.now_ms(),
+                format_args!(
+                    "Refusing a Keeper read of {}: its result would exceed the free memory or {} znodes. Read fewer znodes at once \
+                     (in ClickHouse, lower max_block_size), or give the server more memory.",
+                    connection.name(),
+                    reads::NODES_MAX
+                ),
+            );
+        }
+        true
+    }
+}

@@ -1,0 +1,240 @@
+//! Keeper's lists (operations 500, 506 and 507) and its form of multiRead, answered at the core's view.
+//!
+//! A request that exceeds its budget fails as a whole with MarshallingError, as Apache's form of multiRead does here. A list
+//! that was cut short would look complete to the client.
+
+use crate::clients::{
+    connection::Connection,
+    limits::backpressure::Demand,
+    output::lists,
+    requests::{
+        batch::{NAMES_MAX, ReplyBudget, TOO_LARGE, require_within},
+        reads::{ClientView, LocalReads},
+    },
+    watches::Modes,
+};
+use bytes::BufMut;
+use std::collections::VecDeque;
+use zkfast_config::limits;
+use zkfast_tree::{NodeRef, Reader, owned::Owner};
+use zkfast_wire::{
+    ErrorCode, Perms, Request, Stat, Xid, jute,
+    keeper::{Extension, FEWER_PARTS, Filter, KeeperOperation, KeeperRequest, READ_PARTS_MAX},
+    multi, reply,
+    request::{MultiHeader, PathWatch},
+};
+
+/// Znodes that the lists of one request may examine: 10 to 20 ms of a core's time.
+pub(super) const NODES_MAX: usize = READ_PARTS_MAX;
+
+/// A longer reply is measured in advance, because a buffer that grows by doubling takes up to three times the memory.
+const DOUBLED_BYTES_MAX: usize = 1 << 20;
+
+/// One request: the tree as its client may see it, and the budget that is left.
+struct KeeperRead<'a, 'c> {
+    view: &'a ClientView<'a, 'a>,
+    nodes: usize,
+    /// In plain lists, which examine no znode.
+    names: usize,
+    bytes: &'a mut ReplyBudget<'c>,
+}
+
+/// The node that a read names, and the kind of watch that it may set.
+fn target<'r>(operation: &'r KeeperOperation<'_>) -> (&'r PathWatch<'r>, Modes) {
+    match &operation.request {
+        Request::Exists(read) | Request::GetData(read) => (read, Modes::DATA),
+        Request::GetChildren(read) | Request::GetChildren2(read) => (read, Modes::CHILD),
+        _ => unreachable!("writes are submitted, and a multiRead with one is not decoded"),
+    }
+}
+
+/// See [`crate::clients::requests::demand::of_read`].
+pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Demand> {
+    if request.len() >= limits::LARGE_MESSAGE_BYTES {
+        return Some(Demand::Walk);
+    }
+    let bytes = |operation: &KeeperOperation<'_>| {
+        let (read, modes) = target(operation);
+        let node = reader.node(&read.path)?;
+        Some(match operation.extension {
+            // Their size is known only after the work is done.
+            Extension::ListWithData { .. } | Extension::ListRecursive { .. } if node.num_children() > 0 => {
+                limits::LARGE_MESSAGE_BYTES
+            }
+            _ if modes == Modes::CHILD => lists::estimated_bytes(&node),
+            _ => node.data_bytes(),
+        })
+    };
+    let reply_bytes: usize = KeeperRequest::decode(request).ok()?.operations().iter().filter_map(bytes).sum();
+    (reply_bytes >= limits::LARGE_MESSAGE_BYTES).then_some(Demand::Walk)
+}
+
+/// Writes the reply, and sets the watches of the parts that succeeded. Returns false if the request exceeded its budget.
+pub(super) fn answer(
+    reads: &mut LocalReads<'_>,
+    connection: &mut Connection,
+    xid: Xid,
+    request: &[u8],
+) -> bool {
+    let request = match KeeperRequest::decode(request) {
+        Ok(request) => request,
+        Err(error) => {
+            reads.replies.reply_code(connection, reads.reader.view(), xid, ErrorCode::MARSHALLING_ERROR);
+            return error.expected != FEWER_PARTS;
+        }
+    };
+    let mut watched =
+        request.operations().iter().map(|operation| target(operation).0).filter(|read| read.watch);
+    if watched.any(|read| !reads.watches.allows(connection.id, &read.path)) {
+        reads.refuse_watch(connection, xid);
+        return true;
+    }
+    let (mut codes, limits) = (Vec::new(), reads.context.config.multi_read);
+    let outcome = reads.read_batch(connection, xid, |view, bytes, out| {
+        let mut read = KeeperRead { view, nodes: NODES_MAX, names: NAMES_MAX, bytes };
+        if let KeeperRequest::Alone(operation) = &request {
+            codes.push(ErrorCode::OK);
+            return read.put_result(out, operation);
+        }
+        // Any client can select this form of multiRead, so it must not bypass the limits.
+        require_within(limits.operations, request.operations().len())?;
+        let mut has_reserved = false;
+        for (index, operation) in request.operations().iter().enumerate() {
+            if out.len() >= DOUBLED_BYTES_MAX && !std::mem::replace(&mut has_reserved, true) {
+                read.reserve(out, &request.operations()[index..])?;
+            }
+            let (start, header) = (out.len(), MultiHeader { kind: operation.number(), done: false, err: 0 });
+            header.encode(out);
+            let code = read.put_result(out, operation).err().unwrap_or(ErrorCode::OK);
+            if code == TOO_LARGE {
+                return Err(code);
+            }
+            // Unlike Apache's, a failed part has its own operation in the header, and no body.
+            if code != ErrorCode::OK {
+                out.truncate(start);
+                MultiHeader { err: code.0, ..header }.encode(out);
+            }
+            require_within(limits.bytes, out.len())?;
+            codes.push(code);
+        }
+        multi::put_end(out);
+        Ok(())
+    });
+    for (operation, code) in request.operations().iter().zip(codes).filter(|_| outcome == Some(ErrorCode::OK))
+    {
+        let (read, modes) = target(operation);
+        // W5: an absent node is watched too.
+        let awaits_node = code == ErrorCode::NO_NODE && matches!(operation.request, Request::Exists(_));
+        if read.watch && (code == ErrorCode::OK || awaits_node) {
+            reads.add_watch(connection, &read.path, modes);
+        }
+    }
+    outcome != Some(TOO_LARGE)
+}
+
+impl<'a> KeeperRead<'a, '_> {
+    fn take(&mut self, nodes: usize, bytes: usize) -> Result<(), ErrorCode> {
+        self.nodes = self.nodes.checked_sub(nodes).ok_or(TOO_LARGE)?;
+        self.bytes.take(bytes)
+    }
+
+    /// Makes room for the values that `operations` read. Fails before they are copied if they exceed the budget.
+    fn reserve(&mut self, out: &mut Vec<u8>, operations: &[KeeperOperation<'_>]) -> Result<(), ErrorCode> {
+        let gets = operations.iter().filter(|operation| matches!(operation.request, Request::GetData(_)));
+        let nodes = gets.flat_map(|get| self.view.node(&target(get).0.path, Perms::READ));
+        let data_bytes: usize = nodes.map(|node| node.data_bytes()).sum();
+        // The headers and lengths are shorter than a second stat.
+        let bytes = data_bytes + operations.len() * 2 * Stat::ENCODED_BYTES;
+        self.bytes.reserve(bytes)?;
+        out.reserve(bytes);
+        Ok(())
+    }
+
+    fn put_result(&mut self, out: &mut Vec<u8>, operation: &KeeperOperation<'_>) -> Result<(), ErrorCode> {
+        let node = self.view.node(&target(operation).0.path, Perms::READ)?;
+        self.take(0, Stat::ENCODED_BYTES)?;
+        match (operation.extension, &operation.request) {
+            (Extension::ListRecursive { limit }, _) => {
+                let nodes = self.descendants(node, limit as usize)?;
+                reply::put_names(out, nodes.iter().map(NodeRef::path));
+            }
+            (Extension::ListWithData { filter, stats, data }, _) => {
+                let nodes = self.children(node, filter)?;
+                let (with_stat, with_data) = (
+                    &nodes[..if stats { nodes.len() } else { 0 }],
+                    &nodes[..if data { nodes.len() } else { 0 }],
+                );
+                let data_bytes: usize = with_data.iter().map(|child| 4 + child.data_bytes()).sum();
+                self.take(0, with_stat.len() * Stat::ENCODED_BYTES + data_bytes)?;
+                reply::put_names(out, nodes.iter().map(NodeRef::name));
+                out.reserve((with_stat.len() + 2) * Stat::ENCODED_BYTES + data_bytes);
+                node.stat().encode(out);
+                jute::put_count(out, with_stat.len());
+                with_stat.iter().for_each(|child| child.stat().encode(out));
+                jute::put_count(out, with_data.len());
+                with_data.iter().for_each(|child| put_data(out, child));
+            }
+            (Extension::FilteredList(filter), _) if filter != Filter::All => {
+                reply::put_names(out, self.children(node, filter)?.iter().map(NodeRef::name));
+                node.stat().encode(out);
+            }
+            (_, Request::Exists(_)) => node.stat().encode(out),
+            (_, Request::GetData(_)) => {
+                self.take(0, node.data_bytes())?;
+                put_data(out, &node);
+                node.stat().encode(out);
+            }
+            (_, request) => {
+                self.names =
+                    self.names.checked_sub(node.num_children().unsigned_abs() as usize).ok_or(TOO_LARGE)?;
+                self.take(0, node.children().map(|name| 4 + name.len()).sum())?;
+                reply::put_names(out, node.children());
+                if matches!(request, Request::GetChildren2(_)) {
+                    node.stat().encode(out);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The children that pass the filter. The filter and the reply reveal something of each child, so all must be readable.
+    fn children(&mut self, parent: NodeRef<'a>, filter: Filter) -> Result<Vec<NodeRef<'a>>, ErrorCode> {
+        self.take(parent.num_children().unsigned_abs() as usize, 0)?;
+        let mut nodes = Vec::new();
+        for child in parent.child_nodes() {
+            if !self.view.may(&child, Perms::READ) {
+                return Err(ErrorCode::NO_AUTH);
+            }
+            if filter == Filter::All
+                || (filter == Filter::Ephemeral) == matches!(child.owner(), Owner::Session(_))
+            {
+                self.take(0, 4 + child.name().len())?;
+                nodes.push(child);
+            }
+        }
+        Ok(nodes)
+    }
+
+    /// The first `limit` descendants, breadth first, without unreadable subtrees.
+    fn descendants(&mut self, top: NodeRef<'a>, limit: usize) -> Result<Vec<NodeRef<'a>>, ErrorCode> {
+        let (mut nodes, mut parents) = (Vec::new(), VecDeque::from([top]));
+        while let Some(parent) = parents.pop_front() {
+            for child in parent.child_nodes() {
+                if nodes.len() == limit {
+                    return Ok(nodes);
+                }
+                self.take(1, 4 + child.path().len())?;
+                if self.view.may(&child, Perms::READ) {
+                    nodes.push(child);
+                    parents.push_back(child);
+                }
+            }
+        }
+        Ok(nodes)
+    }
+}
+
+/// Keeper has no null data, so that is sent as empty.
+fn put_data(out: &mut impl BufMut, node: &NodeRef<'_>) {
+    jute::put_buffer(out, Some(node.data().unwrap_or_default()));
+}

@@ -1,0 +1,63 @@
+//! Caches the server's clock for a client core. Reading the clock costs 10 % of a short request, so requests share readings.
+
+use crate::runtime::clock::Clock;
+
+/// Short reads that share one reading of the clock. Their latencies are up to 2 us too small.
+const SHORT_READS: u32 = 8;
+
+/// The last reading.
+#[derive(Debug)]
+pub(crate) struct CachedClock {
+    clock: Clock,
+    now_ns: u64,
+    /// Reads that were answered in a row.
+    reads: u32,
+}
+
+impl CachedClock {
+    pub(crate) fn new(clock: Clock) -> Self {
+        Self { clock, now_ns: 0, reads: 0 }
+    }
+
+    /// Reads the clock: at the start of each piece of work.
+    pub(crate) fn refresh(&mut self) {
+        self.now_ns = self.clock.now_ns();
+        self.reads = 0;
+    }
+
+    /// Reads the clock after a read, for its latency and its connection's time slice; after every eighth if they are short.
+    pub(crate) fn refresh_after_read(&mut self, is_short: bool) {
+        if !is_short || self.reads.is_multiple_of(SHORT_READS) {
+            self.now_ns = self.clock.now_ns();
+        }
+        self.reads += 1;
+    }
+
+    pub(crate) fn now_ns(&self) -> u64 {
+        self.now_ns
+    }
+
+    /// Milliseconds, from 1.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.now_ns / 1_000_000 + 1
+    }
+
+    #[cfg(test)]
+    pub(crate) fn advance(&mut self, ns: u64) {
+        self.now_ns += ns;
+    }
+}
+
+/// Limits the time that one stage of a turn spends on all connections together. It begins with the first check.
+#[derive(Default)]
+pub(crate) struct TimeSlice {
+    end_ns: Option<u64>,
+}
+
+impl TimeSlice {
+    const NS: u64 = 10_000_000;
+
+    pub(crate) fn is_over(&mut self, clock: &CachedClock) -> bool {
+        clock.now_ns > *self.end_ns.get_or_insert(clock.now_ns + Self::NS)
+    }
+}

@@ -1,0 +1,55 @@
+//! The configuration, metrics, clock and memory account that all parts of a client core use.
+
+use super::{cached_clock::CachedClock, ledger::MemoryAccount};
+use crate::{
+    clients::{EdgeConfig, EdgeShared, connection::Connection},
+    metrics::{CoreCounters, MetricsRegistry},
+    runtime::lease::Lease,
+};
+use std::sync::Arc;
+use zkfast_wire::{OpCode, Xid, Zxid};
+
+/// Passed by shared reference. Only the core itself refreshes the clock.
+pub(crate) struct CoreContext {
+    pub(crate) config: EdgeConfig,
+    pub(crate) shared: Arc<EdgeShared>,
+    pub(crate) counters: Arc<CoreCounters>,
+    pub(crate) clock: CachedClock,
+    pub(crate) memory: MemoryAccount,
+}
+
+impl CoreContext {
+    /// The metrics of all cores.
+    pub(crate) fn registry(&self) -> &MetricsRegistry {
+        &self.shared.board
+    }
+
+    /// The lease under which this server answers clients.
+    pub(crate) fn lease(&self) -> &Lease {
+        &self.shared.pulse
+    }
+
+    /// Adds the connection to the session log, before a write that follows `view`.
+    #[cold]
+    pub(crate) fn record_writer(&self, connection: &mut Connection, view: Zxid) {
+        connection.next_record_ns = self.config.reporting.sessions.as_ref().map_or(u64::MAX, |log| {
+            self.clock.now_ns()
+                + log.record((connection.session, view, connection.peer, Arc::clone(&connection.identities)))
+        });
+    }
+
+    /// Records an answered request for `cons`. Returns its latency in nanoseconds.
+    #[inline]
+    pub(crate) fn note_answer(
+        &self,
+        connection: &mut Connection,
+        view: Zxid,
+        op: OpCode,
+        xid: Xid,
+        read_at_ns: u64,
+    ) -> u64 {
+        let latency_ns = self.clock.now_ns().saturating_sub(read_at_ns);
+        connection.stats.note(op.to_i32(), xid.0, view, latency_ns, self.clock.now_ns());
+        latency_ns
+    }
+}

@@ -1,0 +1,416 @@
+//! The memory ledger: one sum for the whole server, to which each client core reports its connections' memory (row R9).
+//!
+//! in use = [`BASE_BYTES`] + [`CORE_BYTES`] for each further core + the tree + old versions + the charges of all cores
+//!
+//! | in use | state | effect |
+//! |---|---|---|
+//! | below 80 % of the limit | free | only backpressure within each connection |
+//! | above 80 % | low | large requests and replies wait, and few new connections are accepted |
+//! | above 85 % | exhausted | `eviction` closes the largest holders |
+//!
+//! The remaining 15 % are for replication, fragmentation, and growth between two measurements. Where that is not enough and the
+//! process itself passes 90 %, `eviction` also closes a connection that holds much memory for long.
+
+use crate::{
+    clients::{connection::Connection, output::out_buffer::GATHER_BYTES},
+    metrics::MetricsRegistry,
+    runtime::{clock::Clock, lanes::Doorbell, memory::is_left_to_host},
+};
+use std::{
+    cell::Cell,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
+};
+use zkfast_config::{MemoryBudget, limits};
+
+/// The memory of a server without znodes and clients: code, stacks, lanes, and the log's write buffers.
+const BASE_BYTES: usize = 12 << 20;
+
+/// The memory of each client core after the first: 2 MiB when idle, mostly lanes, and its buffers for reading and sending.
+const CORE_BYTES: usize = 5 << 19;
+
+/// A core reports its charge when that has changed by this much, so short requests access no shared counter.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// The numbers that one core reports, in bytes.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct CoreEntry {
+    charged: AtomicUsize,
+    /// Needed by requests that have waited for too long.
+    overdue: AtomicUsize,
+    /// Held by the core's largest connection at the last review.
+    largest: AtomicUsize,
+    is_review_requested: AtomicBool,
+    bell: OnceLock<Doorbell>,
+}
+
+/// The part of the ledger that all threads share.
+#[derive(Debug)]
+pub(crate) struct Ledger {
+    registry: Arc<MetricsRegistry>,
+    entries: Box<[CoreEntry]>,
+}
+
+/// 5 % of the limit: the distance from low to exhausted.
+fn margin_bytes(budget: MemoryBudget) -> usize {
+    budget.limit_bytes().map_or(usize::MAX / 4, |bytes| bytes as usize) / 20
+}
+
+impl Ledger {
+    pub(crate) fn new(registry: Arc<MetricsRegistry>) -> Self {
+        Self { entries: registry.cores().iter().map(|_| CoreEntry::default()).collect(), registry }
+    }
+
+    /// The bytes that all connections together can hold before memory is low.
+    fn capacity_bytes(&self, budget: MemoryBudget) -> usize {
+        let (memory, margin) = (&self.registry.pipeline().memory, margin_bytes(budget));
+        // Beyond the tree's share the pipeline slows writes or cancels readers. Closing every client would not help.
+        let stored = (memory.tree_bytes.get() + memory.pinned_bytes.get()).min(budget.tree_bytes());
+        // The last entry belongs to the accept thread.
+        let fixed = BASE_BYTES + CORE_BYTES * self.entries.len().saturating_sub(2);
+        (16 * margin).saturating_sub(fixed + stored as usize).max(margin)
+    }
+
+    /// The bytes that are left before memory is low. Negative while it is low.
+    pub(crate) fn free_bytes(&self, budget: MemoryBudget) -> isize {
+        let charged: usize = self.entries.iter().map(|entry| entry.charged.load(SeqCst)).sum();
+        self.capacity_bytes(budget) as isize - charged as isize
+    }
+}
+
+/// The bytes that the waiting requests of one core need.
+#[derive(Clone, Copy, Default)]
+struct Shortfall {
+    all: usize,
+    overdue: usize,
+}
+
+/// One core's access to the ledger. All sizes are bytes.
+pub(crate) struct MemoryAccount {
+    ledger: Arc<Ledger>,
+    core: usize,
+    budget: MemoryBudget,
+    clock: Clock,
+    charged: Cell<usize>,
+    reported: Cell<usize>,
+    /// The ledger's free bytes at the last report, and the overdue bytes of all cores.
+    free: Cell<isize>,
+    overdue: Cell<usize>,
+    shortfall: Cell<Shortfall>,
+    /// Traffic and growth that are allowed before the next review. Any byte that is sent or received may stay in a buffer.
+    credit: Cell<isize>,
+    pause: Cell<usize>,
+    /// The number of this core's connections at the last review.
+    connections: Cell<usize>,
+    narrows_sockets: Cell<bool>,
+    next_warning_ms: Cell<u64>,
+}
+
+impl MemoryAccount {
+    pub(crate) fn new(ledger: Arc<Ledger>, core: u16, budget: MemoryBudget, clock: Clock) -> Self {
+        Self {
+            free: ledger.free_bytes(budget).into(),
+            ledger,
+            core: core.into(),
+            budget,
+            clock,
+            charged: 0.into(),
+            reported: 0.into(),
+            overdue: 0.into(),
+            shortfall: Cell::default(),
+            credit: 0.into(),
+            connections: 0.into(),
+            next_warning_ms: 0.into(),
+            narrows_sockets: false.into(),
+            pause: limits::OUT_BUFFER_BYTES_PAUSE.into(),
+        }
+    }
+
+    pub(crate) fn set_budget(&mut self, budget: MemoryBudget) {
+        self.budget = budget;
+        self.report();
+    }
+
+    fn entry(&self) -> &CoreEntry {
+        &self.ledger.entries[self.core]
+    }
+
+    /// Lets other cores wake this one when it has the largest holder.
+    pub(crate) fn set_bell(&self, bell: Doorbell) {
+        self.entry().bell.get_or_init(|| bell);
+    }
+
+    pub(crate) fn is_low(&self) -> bool {
+        self.free.get() < 0
+    }
+
+    /// Whether the kernel's buffers must stay small. They grow by themselves, so this begins before memory is low.
+    pub(crate) fn narrows_sockets(&self) -> bool {
+        self.narrows_sockets.get()
+    }
+
+    /// Records this core's bytes in sockets and requests. Sockets are narrowed if twice as many more would not fit.
+    pub(crate) fn note_in_transit(&self, bytes: usize) {
+        self.narrows_sockets.set((2 * bytes * self.ledger.entries.len()) as isize > self.free.get());
+    }
+
+    pub(crate) fn note_connections(&self, count: usize) {
+        self.connections.set(count);
+    }
+
+    /// The unsent output at which a connection's requests wait, and up to which it gets its own copy of a value or list. All
+    /// connections may read at once, so this is an equal share of at most 25 % of the free memory.
+    pub(crate) fn pause_bytes(&self) -> usize {
+        self.pause.get()
+    }
+
+    pub(crate) fn margin_bytes(&self) -> usize {
+        margin_bytes(self.budget)
+    }
+
+    pub(crate) fn capacity_bytes(&self) -> usize {
+        self.ledger.capacity_bytes(self.budget)
+    }
+
+    /// The bytes that are left before memory is exhausted. Negative while it is exhausted.
+    pub(crate) fn left_bytes(&self) -> isize {
+        self.free.get() + self.margin_bytes() as isize
+    }
+
+    /// The limit less the measured size of the process. `None` if there is no limit, or the process belongs to another program.
+    fn unused_bytes(&self) -> Option<usize> {
+        let limit = self.budget.limit_bytes().filter(|_| !is_left_to_host())?;
+        Some(limit.saturating_sub(self.ledger.registry.pipeline().memory.used_bytes.get()) as usize)
+    }
+
+    /// While the process is above 90 % of its limit: the most that one connection may keep, which is half of the unused memory.
+    pub(crate) fn lasting_bytes_max(&self) -> Option<usize> {
+        let margin = self.margin_bytes();
+        self.unused_bytes().filter(|unused| *unused < 2 * margin).map(|unused| (unused / 2).max(margin / 4))
+    }
+
+    /// The memory for a listing of watches or ephemerals. A short one always fits.
+    pub(crate) fn listing_bytes_max(&self) -> isize {
+        let margin = self.margin_bytes() as isize;
+        let measured = self.unused_bytes().map_or(isize::MAX, |unused| unused as isize - margin);
+        self.left_bytes().max(margin / 2).min(measured.max(margin / 8))
+    }
+
+    /// Sets the measured size of the process.
+    #[cfg(test)]
+    pub(crate) fn set_used_bytes(&self, bytes: u64) {
+        self.ledger.registry.pipeline().memory.used_bytes.set(bytes);
+    }
+
+    /// Whether memory is exhausted by more than the margin, which is 90 % of the limit.
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        self.left_bytes() < -(self.margin_bytes() as isize)
+    }
+
+    /// The charge for one value, list or listing. An operator must be able to list the znodes that fill the tree, so a reply that
+    /// can never fit is charged less. Only one such reply fits at a time.
+    pub(crate) fn reply_charge(&self, bytes: usize) -> usize {
+        if bytes < GATHER_BYTES { bytes } else { bytes.min(self.capacity_bytes() / 4 * 3) }
+    }
+
+    /// Sets the core's whole charge.
+    #[inline]
+    pub(crate) fn set_charge(&self, bytes: usize) {
+        self.charged.set(bytes);
+        if bytes.abs_diff(self.reported.get()) >= CHUNK_BYTES {
+            self.report();
+        }
+    }
+
+    /// Writes before it reads, so that two cores cannot both take the last free memory.
+    #[cold]
+    pub(crate) fn report(&self) {
+        let charged = self.charged.get();
+        self.entry().charged.store(charged, SeqCst);
+        self.ledger.registry.cores()[self.core].charged_bytes.set(charged as u64);
+        // Other cores can reuse freed memory only after a review has returned it to the kernel.
+        self.note_traffic(charged.abs_diff(self.reported.replace(charged)));
+        self.free.set(self.ledger.free_bytes(self.budget));
+        self.overdue
+            .set(self.ledger.entries.iter().map(|entry| entry.overdue.load(SeqCst)).max().unwrap_or(0));
+        let connections = self.connections.get().max(1) * self.ledger.entries.len();
+        let share = self.free.get().max(0) as usize / 4 / connections;
+        self.pause.set(share.clamp(limits::LARGE_MESSAGE_BYTES, limits::OUT_BUFFER_BYTES_PAUSE));
+        self.credit.set(self.credit.get().min(if self.left_bytes() < 0 { 0 } else { self.full_credit() }));
+    }
+
+    /// All cores together may use 25 % of the memory that is left before they measure again.
+    fn full_credit(&self) -> isize {
+        (self.left_bytes() / 4 / self.ledger.entries.len() as isize).max(limits::SEND_BYTES_PER_TURN as isize)
+    }
+
+    /// Charges `bytes` for the connection's next request or reply. If they do not fit, records that the connection waits.
+    /// A short message never waits.
+    #[cold]
+    pub(crate) fn reserve(&self, connection: &mut Connection, bytes: usize) -> bool {
+        let fits = bytes < limits::LARGE_MESSAGE_BYTES || self.extend(connection, 0, bytes);
+        if !fits {
+            self.note_waiting(connection, bytes);
+        }
+        fits
+    }
+
+    /// As [`Self::reserve`], for a request. The kernel buffers the requests that wait, so many large ones leave room for that.
+    pub(crate) fn reserve_request(&self, connection: &mut Connection, bytes: usize, accepted: usize) -> bool {
+        let spare = accepted.min(2 * self.margin_bytes());
+        if self.free.get() < spare as isize && self.overdue_bytes(connection) == 0 {
+            self.note_waiting(connection, bytes);
+            return false;
+        }
+        self.reserve(connection, bytes)
+    }
+
+    /// Raises the charge for one message from `held` to `bytes`, if that fits. The charge lasts until [`Self::set_charge`].
+    pub(crate) fn extend(&self, connection: &Connection, held: usize, bytes: usize) -> bool {
+        let (before, more) = (self.charged.get(), bytes - held);
+        let floor = self.floor_bytes(connection, bytes);
+        let may_fit = || self.free.get() - more as isize >= floor;
+        // Retries use the report of `begin_retries`.
+        if (more >= CHUNK_BYTES || !may_fit()) && connection.hold.wanted_bytes() == 0 {
+            self.report();
+        }
+        // Other cores would take a charge that cannot fit for exhaustion.
+        if !may_fit() {
+            return false;
+        }
+        self.set_charge(before + more);
+        let fits = self.free.get() >= floor;
+        if !fits {
+            self.set_charge(before);
+        }
+        fits
+    }
+
+    /// The free bytes that a message of `bytes` must leave. A lower floor is a higher priority.
+    fn floor_bytes(&self, connection: &Connection, bytes: usize) -> isize {
+        let margin = self.margin_bytes() as isize;
+        if connection.hold.is_before_write {
+            // The read cannot wait (S18). The next review closes the largest holder, which may be another connection.
+            -2 * margin
+        } else if bytes < GATHER_BYTES && connection.output.is_empty() {
+            // A socket usually takes such a reply at once.
+            -margin / 2
+        } else if self.overdue_bytes(connection) > 0 {
+            0
+        } else {
+            // The requests that already wait come first.
+            self.overdue.get() as isize + margin.min(self.shortfall.get().all as isize)
+        }
+    }
+
+    /// Records that the connection needs `bytes`. The wait counts only once its client has read all earlier output.
+    pub(crate) fn note_waiting(&self, connection: &mut Connection, bytes: usize) {
+        self.warn();
+        let is_blameless = connection.output.is_empty() && connection.timeout_ms > 0;
+        let due_ms = self.clock.now_ms() + u64::from(connection.timeout_ms.unsigned_abs()) / 3;
+        connection.hold.wait_for_memory(bytes, is_blameless.then_some(due_ms));
+        let (Shortfall { all, overdue }, own) = (self.shortfall.get(), self.overdue_bytes(connection));
+        // One sweep frees a margin's worth, or enough for the largest request.
+        let overdue = (overdue + own).min(self.margin_bytes().max(overdue).max(own));
+        self.shortfall.set(Shortfall { all: all + if is_blameless { bytes } else { 0 }, overdue });
+    }
+
+    /// The bytes for which the connection has waited for 1/3 of its session timeout. Clients disconnect after 2/3.
+    pub(crate) fn overdue_bytes(&self, connection: &Connection) -> usize {
+        connection.hold.overdue_bytes(|| self.clock.now_ms())
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.shortfall.get().all > 0
+    }
+
+    /// Call before the held connections are retried. The connections that still wait are recorded again.
+    pub(crate) fn begin_retries(&self) {
+        if self.shortfall.take().all > 0 || self.is_low() {
+            self.report();
+        }
+    }
+
+    /// Call after the held connections were retried.
+    pub(crate) fn end_retries(&self) {
+        let overdue = self.shortfall.get().overdue;
+        if self.entry().overdue.load(SeqCst) != overdue {
+            self.entry().overdue.store(overdue, SeqCst);
+            self.report();
+        }
+    }
+
+    /// Counts bytes that may have changed the size of a buffer that only a review measures.
+    #[inline]
+    pub(crate) fn note_traffic(&self, bytes: usize) {
+        self.credit.set(self.credit.get() - bytes as isize);
+    }
+
+    #[inline]
+    pub(crate) fn is_review_due(&self) -> bool {
+        self.credit.get() <= 0
+    }
+
+    pub(crate) fn request_review(&self) {
+        self.credit.set(0);
+    }
+
+    /// Whether another core needs this one to close a connection. Clears the request.
+    #[inline]
+    pub(crate) fn take_review_request(&self) -> bool {
+        let flag = &self.entry().is_review_requested;
+        flag.load(SeqCst) && flag.swap(false, SeqCst)
+    }
+
+    /// Whether a connection must be closed. Overdue requests count only at a sweep, so that the clients that were served after the
+    /// last sweep have had time to read.
+    pub(crate) fn must_evict(&self, is_sweep: bool) -> bool {
+        let overdue = self.overdue.get() as isize;
+        self.left_bytes() < 0 || is_sweep && overdue > 0 && self.free.get() < overdue
+    }
+
+    /// Whether a holder of `bytes` is about the largest of the server. If not, wakes the core that has the largest.
+    pub(crate) fn is_largest(&self, bytes: usize) -> bool {
+        self.entry().largest.store(bytes, SeqCst);
+        let top =
+            self.ledger.entries.iter().max_by_key(|entry| entry.largest.load(SeqCst)).expect("this core");
+        // That core may not be running.
+        let is_urgent = self.is_overdrawn() && bytes > self.margin_bytes();
+        if is_urgent || bytes >= top.largest.load(SeqCst) / 8 * 7 {
+            return true;
+        }
+        top.is_review_requested.store(true, SeqCst);
+        top.bell.get().inspect(|bell| bell.ring_always());
+        false
+    }
+
+    /// Whether a connection counts as more than all can hold, which only a stalled or closing one can.
+    pub(crate) fn has_stalled_holder(&self) -> bool {
+        self.ledger
+            .entries
+            .iter()
+            .any(|entry| entry.largest.load(SeqCst) > self.capacity_bytes() + self.margin_bytes())
+    }
+
+    /// Ends a review, after which the core's largest connection holds `largest_bytes`.
+    pub(crate) fn end_review(&self, largest_bytes: usize) {
+        self.entry().largest.store(largest_bytes, SeqCst);
+        self.credit.set(self.full_credit());
+        if self.is_low() {
+            self.warn();
+        }
+    }
+
+    fn warn(&self) {
+        if self.clock.now_ms() >= self.next_warning_ms.get() {
+            self.next_warning_ms.set(self.clock.now_ms() + 60_000);
+            log::warn!(
+                "Delaying large requests and replies: the server is short of memory. No data is lost. Look for clients that leak \
+                 watches or read slowly, or raise memoryLimit."
+            );
+        }
+    }
+}

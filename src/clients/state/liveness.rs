@@ -1,0 +1,117 @@
+//! Reports to the pipeline which sessions have sent a packet since the last sweep (row S5).
+
+use crate::{
+    clients::connection::{Connection, Connections},
+    runtime::{
+        lanes::LaneSender,
+        messages::{ConnectionId, Touched},
+    },
+};
+use zkfast_config::limits;
+use zkfast_wire::SessionId;
+
+/// The session touches of one client core that are not sent yet.
+#[derive(Debug)]
+pub(crate) struct Liveness {
+    lane: LaneSender<Vec<Touched>>,
+    touched: Vec<ConnectionId>,
+    /// The touches of those connections in `touched` that have closed since. `Submission::Gone` carries them too, but may wait in
+    /// the other lane while sessions expire.
+    last_touches: Vec<Touched>,
+    /// One of them must not wait for the next sweep.
+    has_late_touch: bool,
+    /// When the last sweep was, milliseconds of the server's clock.
+    swept_at_ms: u64,
+    /// Idle times count from here at the earliest.
+    idle_from_ms: u64,
+}
+
+impl Liveness {
+    pub(crate) fn new(lane: LaneSender<Vec<Touched>>) -> Self {
+        Self {
+            lane,
+            touched: Vec::new(),
+            last_touches: Vec::new(),
+            has_late_touch: false,
+            swept_at_ms: 0,
+            idle_from_ms: 0,
+        }
+    }
+
+    /// The connection's client is alive.
+    pub(crate) fn touch(&mut self, connection: &mut Connection, now_ms: u64) {
+        let before_ms = connection.activity.note_packet(now_ms);
+        if !connection.activity.is_touched() && connection.session != SessionId(0) {
+            connection.activity.set_touched(true);
+            self.touched.push(connection.id);
+            // Clients send three pings per timeout. A late one is reported at once: if this core stalled before the next
+            // sweep, the session could expire while its client still trusts the reply.
+            let silent_ms = now_ms.saturating_sub(before_ms);
+            self.has_late_touch |= silent_ms > u64::from(connection.timeout_ms.unsigned_abs()) * 3 / 8;
+        }
+    }
+
+    /// Keeps the unsent touch of a connection that has closed, and returns it.
+    pub(crate) fn note_closed(&mut self, connection: &Connection) -> Option<Touched> {
+        let touch = connection.activity.is_touched().then(|| connection.touched())?;
+        if !connection.outstanding.ends_session() {
+            self.last_touches.push(Touched { is_copy: true, ..touch });
+        }
+        Some(touch)
+    }
+
+    /// Drops the unsent touch of one connection.
+    pub(crate) fn forget(&mut self, connection: &mut Connection) {
+        connection.activity.set_touched(false);
+        self.touched.retain(|id| *id != connection.id);
+    }
+
+    /// Drops all unsent touches.
+    pub(crate) fn forget_all(&mut self, connections: &mut Connections) {
+        self.last_touches.clear();
+        for id in std::mem::take(&mut self.touched) {
+            if let Some(connection) = connections.get(id) {
+                connection.activity.set_touched(false);
+            }
+        }
+    }
+
+    /// At the end of a turn: sends the touches if one cannot wait. The last slot of the lane is left to the sweep.
+    pub(crate) fn send_late_touches(&mut self, connections: &mut Connections) {
+        if self.has_late_touch && self.lane.room() > 1 {
+            self.send_touches(connections);
+        }
+    }
+
+    /// Sends as many touches as the lane takes.
+    pub(crate) fn send_touches(&mut self, connections: &mut Connections) {
+        while !self.touched.is_empty() && self.lane.room() > 0 {
+            let rest = self.touched.len().saturating_sub(limits::TOUCHES_PER_SUBMISSION);
+            // Their connections are still named in the list, so it is not empty while there are any.
+            let mut touches = std::mem::take(&mut self.last_touches);
+            for id in self.touched.drain(rest..) {
+                let Some(connection) = connections.get(id) else { continue };
+                connection.activity.set_touched(false);
+                // This lane may be quicker than the one with the request. If the session had moved to another server, the
+                // pipeline would close this connection because of the touch, and closeSession would never be answered.
+                if !connection.outstanding.ends_session() {
+                    touches.push(connection.touched());
+                }
+            }
+            self.lane.push(touches).expect("a slot was free, and the lane has one producer");
+        }
+        // No session expires because of a touch that the lane did not take.
+        self.has_late_touch = !self.touched.is_empty();
+        if self.has_late_touch { self.lane.owe() } else { self.lane.pay() }
+    }
+
+    /// Starts a sweep. Returns the time from which idleness counts. That restarts after a pause of this process, because
+    /// input may be waiting unread.
+    pub(crate) fn begin_sweep(&mut self, now_ms: u64) -> u64 {
+        if now_ms.saturating_sub(self.swept_at_ms) > limits::SWEEP_LATE_MS {
+            self.idle_from_ms = now_ms;
+        }
+        self.swept_at_ms = now_ms;
+        self.idle_from_ms
+    }
+}

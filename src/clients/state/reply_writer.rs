@@ -1,0 +1,470 @@
+//! Writes replies and events into connections' output buffers, and tracks the connections that must be flushed.
+
+use super::ledger::MemoryAccount;
+use crate::{
+    clients::{
+        connection::{Connection, Connections},
+        output::{
+            blocks::{BlockSegment, Blocks},
+            cache::BlockCache,
+            lists::{self, Lists},
+            out_buffer::GATHER_BYTES,
+        },
+    },
+    metrics::CoreCounters,
+    runtime::messages::ConnectionId,
+};
+use bytes::BufMut;
+use std::{collections::VecDeque, sync::Arc};
+use zkfast_config::limits;
+use zkfast_tree::{NodeRef, Reader};
+use zkfast_wire::{ErrorCode, Id, ReplyHeader, Stat, Xid, Zxid, frame, jute, reply};
+
+/// Unsent bytes up to which a connection gets its own copy of events.
+const COPIED_EVENT_BYTES: usize = 4 << 10;
+
+/// The same for all copies of one run of events. Their page faults take about 2 ms for each MiB.
+const EVENT_COPIES_BYTES: usize = 4 << 20;
+
+/// The output side of one client core.
+#[derive(Debug)]
+pub(crate) struct ReplyWriter {
+    counters: Arc<CoreCounters>,
+    /// Empty buffers, for connections that have none.
+    spare: Vec<Vec<u8>>,
+    blocks: Blocks,
+    lists: Lists,
+    values: BlockCache,
+    /// Where short segments are put together for a send.
+    scratch: Vec<u8>,
+    /// Connections to flush in this turn.
+    answered: Vec<ConnectionId>,
+    /// Connections that have only events, or the rest of a long output. They may wait for a later turn.
+    notified: VecDeque<ConnectionId>,
+    /// Bytes that were freed since memory was last given back to the kernel.
+    freed_bytes: usize,
+    freed_bytes_max: usize,
+}
+
+impl ReplyWriter {
+    /// `output_bytes` are divided among cached lists, cached values and freed buffers.
+    pub(crate) fn new(counters: Arc<CoreCounters>, output_bytes: usize) -> Self {
+        let cache_bytes = limits::LISTS_BYTES_MAX.min(output_bytes / 3);
+        Self {
+            counters,
+            spare: Vec::new(),
+            blocks: Blocks::default(),
+            lists: Lists::new(cache_bytes),
+            values: BlockCache::new(cache_bytes),
+            scratch: Vec::new(),
+            answered: Vec::new(),
+            notified: VecDeque::new(),
+            freed_bytes: 0,
+            freed_bytes_max: limits::FREED_BYTES_KEPT.min(output_bytes / 3),
+        }
+    }
+
+    /// Changes the limit that [`Self::new`] takes. The caches shrink at the next sweep.
+    pub(crate) fn set_output_bytes(&mut self, output_bytes: usize) {
+        self.freed_bytes_max = limits::FREED_BYTES_KEPT.min(output_bytes / 3);
+        self.values.idle_bytes_max = limits::LISTS_BYTES_MAX.min(output_bytes / 3);
+        self.lists.cache.idle_bytes_max = self.values.idle_bytes_max;
+    }
+
+    /// How much memory the output takes.
+    pub(crate) fn blocks(&self) -> &Blocks {
+        &self.blocks
+    }
+
+    /// Writes one reply. `body` gets the connection's identities.
+    #[inline(always)]
+    pub(crate) fn write(
+        &mut self,
+        connection: &mut Connection,
+        header: ReplyHeader,
+        body: impl FnOnce(&mut Vec<u8>, &[Id<'static>]),
+    ) {
+        connection.output.lend(&mut self.spare);
+        let out = connection.output.tail();
+        let before = out.len();
+        reply::write(out, header, |out| body(out, &connection.identities));
+        let reply_bytes = out.len() - before;
+        self.count_reply(connection, reply_bytes);
+    }
+
+    /// Writes a reply that carries the zxid `view`.
+    #[inline]
+    pub(crate) fn reply(
+        &mut self,
+        connection: &mut Connection,
+        view: Zxid,
+        xid: Xid,
+        err: ErrorCode,
+        body: impl FnOnce(&mut Vec<u8>),
+    ) {
+        self.write(connection, ReplyHeader { xid, zxid: view, err }, |out, _| body(out));
+    }
+
+    /// Writes a reply whose body is already encoded. A long body is not copied.
+    pub(crate) fn write_body(&mut self, connection: &mut Connection, header: ReplyHeader, body: Vec<u8>) {
+        if body.len() < GATHER_BYTES {
+            return self.write(connection, header, |out, _| out.extend_from_slice(&body));
+        }
+        let body = self.blocks.insert_as(body.len(), body);
+        self.write_segment(connection, header, body, None, 0);
+    }
+
+    /// Writes the reply to a getData. Returns false, and writes nothing, if it must wait for memory.
+    #[inline(always)]
+    pub(crate) fn write_data(
+        &mut self,
+        memory: &MemoryAccount,
+        connection: &mut Connection,
+        header: ReplyHeader,
+        node: &NodeRef<'_>,
+    ) -> bool {
+        let data = node.data();
+        if data.is_some_and(|data| data.len() >= limits::LARGE_MESSAGE_BYTES) {
+            return self.write_large_data(memory, connection, header, *node);
+        }
+        self.write(connection, header, |out, _| reply::put_data(out, data, &node.stat()));
+        true
+    }
+
+    #[cold]
+    fn write_large_data(
+        &mut self,
+        memory: &MemoryAccount,
+        connection: &mut Connection,
+        header: ReplyHeader,
+        node: NodeRef<'_>,
+    ) -> bool {
+        let (stat, bytes) = (node.stat(), size_of::<i32>() + node.data_bytes());
+        let (key, charge) = ((node.path(), [stat.czxid, stat.mzxid]), memory.reply_charge(bytes));
+        if let Some(value) = self.values.find(key) {
+            self.write_segment(connection, header, value, Some(stat), memory.pause_bytes());
+        } else if !memory.reserve(connection, charge) {
+            return false;
+        } else if bytes < GATHER_BYTES && connection.output.len() + bytes < memory.pause_bytes() {
+            self.write(connection, header, |out, _| {
+                out.reserve(bytes + Stat::ENCODED_BYTES);
+                reply::put_data(out, node.data(), &stat);
+            });
+        } else {
+            let mut value = Vec::with_capacity(bytes);
+            jute::put_buffer(&mut value, node.data());
+            let value = self.blocks.insert_as(charge, value);
+            self.values.insert(key, value, &mut self.blocks);
+            self.write_segment(connection, header, value, Some(stat), memory.pause_bytes());
+        }
+        true
+    }
+
+    /// Writes a reply without a body.
+    pub(crate) fn reply_code(&mut self, connection: &mut Connection, view: Zxid, xid: Xid, err: ErrorCode) {
+        self.reply(connection, view, xid, err, |_| {});
+    }
+
+    /// Writes a reply that overtakes the outstanding requests. It carries zxid 0 (C16).
+    pub(crate) fn reply_unordered(
+        &mut self,
+        connection: &mut Connection,
+        xid: Xid,
+        err: ErrorCode,
+        body: impl FnOnce(&mut Vec<u8>),
+    ) {
+        self.reply(connection, Zxid::ZERO, xid, err, body);
+    }
+
+    /// As [`Self::write_data`], for a getChildren, or with `stat` a getChildren2. The core's reader must hold [`Self::list_view`]
+    /// afterwards.
+    pub(crate) fn write_children(
+        &mut self,
+        memory: &MemoryAccount,
+        connection: &mut Connection,
+        header: ReplyHeader,
+        node: &NodeRef<'_>,
+        stat: Option<Stat>,
+    ) -> bool {
+        // A retry uses the size that the first attempt measured.
+        let mut bytes = connection.hold.wanted_bytes();
+        if bytes == 0 && !lists::is_long(node) {
+            connection.output.lend(&mut self.spare);
+            let out = connection.output.tail();
+            let before = out.len();
+            reply::write(out, header, |out| {
+                reply::put_names(out, node.children());
+                stat.iter().for_each(|stat| stat.encode(out));
+            });
+            bytes = out.len() - before;
+            if bytes < memory.pause_bytes() {
+                self.count_reply(connection, bytes);
+                return true;
+            }
+            // The estimate was too low, because the first name is short. Measuring first would walk every list twice.
+            *out = out[..before].to_vec();
+        }
+        if let Some(names) = self.lists.find(node) {
+            self.counters.list_cache_hits.increment();
+            self.write_segment(connection, header, names, stat, memory.pause_bytes());
+        } else {
+            let charge = memory.reply_charge(lists::estimated_bytes(node).max(bytes));
+            if !memory.reserve(connection, charge) {
+                return false;
+            }
+            self.counters.list_cache_misses.increment();
+            let names = self.lists.encode(node, header.zxid, charge, &mut self.blocks);
+            self.write_segment(connection, header, names, stat, memory.pause_bytes());
+        }
+        true
+    }
+
+    /// Writes the reply to a getAllChildrenNumber that is counted in pieces, from `first` on. The core's reader must hold
+    /// [`Self::list_view`] afterwards.
+    pub(crate) fn write_long_count(
+        &mut self,
+        connection: &mut Connection,
+        header: ReplyHeader,
+        node: &NodeRef<'_>,
+        first: i32,
+    ) {
+        let placeholder = self.lists.begin_count(node, header.zxid, first, &mut self.blocks);
+        self.write_segment(connection, header, placeholder, None, 0);
+    }
+
+    /// Writes a reply whose body is a segment, followed by `stat`. A short segment is copied, which is faster, if the
+    /// output stays below `copied_bytes_max`.
+    fn write_segment(
+        &mut self,
+        connection: &mut Connection,
+        header: ReplyHeader,
+        names: BlockSegment,
+        stat: Option<Stat>,
+        copied_bytes_max: usize,
+    ) {
+        let other_bytes = ReplyHeader::ENCODED_BYTES + stat.map_or(0, |_| Stat::ENCODED_BYTES);
+        let put_header = |out: &mut Vec<u8>, frame_bytes: usize| {
+            out.put_i32(i32::try_from(frame_bytes).expect("a frame is shorter than 2 GiB"));
+            header.encode(out);
+        };
+        connection.output.lend(&mut self.spare);
+        if let Some(waiters) = self.lists.waiters(names) {
+            let mut bytes = Vec::new();
+            put_header(&mut bytes, other_bytes);
+            let pending = self.blocks.insert_pending(bytes);
+            waiters.push((connection.id, pending.block()));
+            connection.output.push_shared(pending, &mut self.blocks);
+            connection.output.push_shared(names, &mut self.blocks);
+        } else {
+            put_header(connection.output.tail(), other_bytes + names.len());
+            if connection.output.len() + names.len() < GATHER_BYTES.min(copied_bytes_max) {
+                connection.output.tail().extend_from_slice(self.blocks.bytes(names));
+            } else {
+                connection.output.push_shared(names, &mut self.blocks);
+            }
+        }
+        stat.iter().for_each(|stat| stat.encode(connection.output.tail()));
+        self.count_reply(connection, frame::LENGTH_BYTES + other_bytes + names.len());
+    }
+
+    /// The view that the core's reader must hold, while a list is being made in pieces.
+    pub(crate) fn list_view(&self) -> Option<Zxid> {
+        self.lists.needed_view()
+    }
+
+    /// Encodes the next piece of the oldest unfinished list.
+    #[cold]
+    pub(crate) fn continue_list(
+        &mut self,
+        memory: &MemoryAccount,
+        reader: &mut Reader,
+        connections: &mut Connections,
+    ) {
+        let charge = |bytes| memory.reply_charge(bytes);
+        self.lists.build_piece(reader, &mut self.blocks, charge, |(id, header), names, blocks| {
+            if let Some(connection) = connections.get(id).filter(|connection| !connection.is_dead()) {
+                connection.output.complete_list(header, names, blocks);
+                if connection.output.set_dirty() {
+                    self.notified.push_back(id);
+                }
+            }
+        });
+        reader.hold_view(self.list_view());
+    }
+
+    /// Whether the children of `node` are encoded already.
+    pub(crate) fn has_list(&self, node: &NodeRef<'_>) -> bool {
+        self.lists.find(node).is_some()
+    }
+
+    /// Writes the answer to a four-letter command.
+    pub(crate) fn write_text(&mut self, memory: &MemoryAccount, connection: &mut Connection, text: String) {
+        if text.len() < limits::LARGE_MESSAGE_BYTES {
+            connection.output.tail().put_slice(text.as_bytes());
+        } else {
+            let text = self.blocks.insert_as(memory.reply_charge(text.len()), text.into_bytes());
+            connection.output.push_shared(text, &mut self.blocks);
+        }
+        self.counters.packets_sent.increment();
+    }
+
+    /// Writes the same `count` events to several connections, one call each. `shared` begins as `None`; they are stored there
+    /// for the first connection that has too much output for a copy. `watchers` are the slots of all of them.
+    pub(crate) fn write_events(
+        &mut self,
+        connection: &mut Connection,
+        (events, count): (&[u8], u64),
+        watchers: &[u32],
+        shared: &mut Option<BlockSegment>,
+    ) {
+        if connection.output.len() + events.len() <= COPIED_EVENT_BYTES
+            && events.len() * watchers.len() <= EVENT_COPIES_BYTES
+        {
+            connection.output.lend(&mut self.spare);
+            connection.output.tail().put_slice(events);
+        } else {
+            let key = watchers[0] as usize + watchers.len();
+            let events = *shared.get_or_insert_with(|| self.blocks.insert_events(key, events));
+            connection.output.push_shared(events, &mut self.blocks);
+        }
+        connection.output.note_event();
+        connection.stats.sent += count;
+        self.counters.packets_sent.add(count);
+        self.mark_notified(connection);
+    }
+
+    /// Ends [`Connections::borrow`]: accounts for the connection's new output, and schedules its flush or close.
+    #[inline]
+    pub(crate) fn put_back(&mut self, connections: &mut Connections, mut connection: Box<Connection>) {
+        if !connection.output.is_empty() || connection.is_ending() {
+            connection.output.settle(&mut self.blocks);
+            self.mark_dirty(&mut connection);
+        }
+        connection.outstanding.shrink();
+        connections.put_back(connection);
+    }
+
+    /// Closes a connection at the end of this turn without sending its output, and counts it as dropped.
+    pub(crate) fn disconnect(&mut self, connection: &mut Connection) {
+        connection.kill();
+        self.counters.connections_dropped.increment();
+        self.mark_dirty(connection);
+    }
+
+    /// Writes a packet that is no reply, with its frame.
+    pub(crate) fn write_packet(&mut self, connection: &mut Connection, packet: impl FnOnce(&mut Vec<u8>)) {
+        connection.output.lend(&mut self.spare);
+        packet(connection.output.tail());
+        self.count_packet(connection);
+    }
+
+    /// Writes a watch event.
+    pub(crate) fn write_event(&mut self, connection: &mut Connection, event: impl FnOnce(&mut Vec<u8>)) {
+        self.write_packet(connection, event);
+        connection.output.note_event();
+    }
+
+    #[inline(always)]
+    fn count_reply(&self, connection: &mut Connection, bytes: usize) {
+        self.count_packet(connection);
+        self.counters.response_bytes.note(bytes as u64);
+    }
+
+    fn count_packet(&self, connection: &mut Connection) {
+        connection.stats.sent += 1;
+        self.counters.packets_sent.increment();
+    }
+
+    /// The core stops reading this tree, and the history of the next may differ. Connections that wait for a list are closed.
+    pub(crate) fn forget_lists(&mut self, connections: &mut Connections) {
+        self.values.clear(&mut self.blocks);
+        for (id, _) in self.lists.clear(&mut self.blocks) {
+            if let Some(connection) = connections.get(id) {
+                connection.kill();
+                self.mark_dirty(connection);
+            }
+        }
+    }
+
+    /// At each review: frees lists and values that were kept only while they were being sent.
+    pub(crate) fn trim_caches(&mut self) {
+        self.lists.cache.trim(&mut self.blocks);
+        self.values.trim(&mut self.blocks);
+    }
+
+    /// The connection is flushed when this turn ends.
+    pub(crate) fn mark_dirty(&mut self, connection: &mut Connection) {
+        if connection.output.set_dirty() {
+            self.answered.push(connection.id);
+        }
+    }
+
+    /// As [`Self::mark_dirty`], after an event. The flush may wait for a later turn, so that an event with ten thousand watchers
+    /// does not delay all replies.
+    pub(crate) fn mark_notified(&mut self, connection: &mut Connection) {
+        if connection.output.set_dirty() {
+            self.notified.push_back(connection.id);
+        }
+    }
+
+    /// Appends the connections to flush in this turn to `out`. Returns whether some were left for the next turn.
+    pub(crate) fn take_dirty(&mut self, connections: &mut Connections, out: &mut Vec<ConnectionId>) -> bool {
+        let mut take = |id| {
+            let connection = connections.get(id)?;
+            connection.output.clear_dirty();
+            out.push(id);
+            Some(connection.output.len())
+        };
+        for id in self.answered.drain(..) {
+            take(id);
+        }
+        let (mut count, mut bytes) = (0, 0);
+        while count < limits::TOLD_PER_TURN
+            && bytes < limits::BULK_BYTES_PER_TURN
+            && let Some(id) = self.notified.pop_front()
+        {
+            count += 1;
+            bytes += take(id).unwrap_or(0).min(limits::SEND_BYTES_PER_TURN);
+        }
+        !self.notified.is_empty()
+    }
+
+    /// Whether a connection is listed for the next turn.
+    pub(crate) fn has_dirty(&self) -> bool {
+        !self.notified.is_empty()
+    }
+
+    /// The bytes for the connection's next send.
+    pub(crate) fn front<'a>(&'a mut self, connection: &'a Connection) -> &'a [u8] {
+        connection.output.front(&self.blocks, &mut self.scratch)
+    }
+
+    /// The connection's socket took `count` bytes.
+    pub(crate) fn sent(&mut self, connection: &mut Connection, count: usize) {
+        connection.output.advance(count, &mut self.blocks, &mut self.spare);
+        // That may have been one piece of a long output, with space left in the socket.
+        if count >= GATHER_BYTES && !connection.output.is_empty() {
+            self.mark_notified(connection);
+        }
+    }
+
+    /// Drops the connection's unsent output.
+    pub(crate) fn discard(&mut self, connection: &mut Connection) {
+        connection.output.discard(&mut self.blocks);
+    }
+
+    /// Counts memory that this core had allocated for something else, and that is free now.
+    pub(crate) fn note_freed(&mut self, bytes: usize) {
+        self.freed_bytes += bytes;
+    }
+
+    /// Whether enough was freed to give it back to the kernel, which the caller then does.
+    pub(crate) fn has_freed_much(&mut self) -> bool {
+        self.freed_bytes += self.blocks.take_freed_bytes();
+        let is_much = self.freed_bytes > self.freed_bytes_max;
+        if is_much {
+            self.freed_bytes = 0;
+        }
+        is_much
+    }
+}

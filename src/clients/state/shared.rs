@@ -1,0 +1,183 @@
+//! The state shared by all client cores: connection counts (rows R3, R4), server-wide limits, the lease and the metrics.
+
+use super::ledger::Ledger;
+use crate::{
+    clients::{
+        ConnectionLimits,
+        limits::{admission::Admission, schedule::Schedules},
+    },
+    metrics::MetricsRegistry,
+    runtime::{gather::Gather, lease::Lease, reloads::Reloads},
+};
+use std::{
+    collections::HashMap,
+    net::IpAddr,
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+use zkfast_config::protection::ConnectionThrottle;
+
+/// How long a listing holds back the next one at most, milliseconds: it may be stuck on a core that does not run.
+const LISTING_MS_MAX: u64 = 10_000;
+
+/// Connections that are still accepted once memory is low, for probes and operators.
+const SPARE_CONNECTIONS: u32 = 64;
+
+/// Connections that an address may have in any case, so that one client cannot use up the spare ones.
+const SPARE_PER_HOST: u32 = 4;
+
+/// The state shared by the client cores. Ordinary requests do not access it.
+#[derive(Debug)]
+pub struct EdgeShared {
+    /// Metrics of all cores, for four-letter commands.
+    pub board: Arc<MetricsRegistry>,
+    /// Which connections may become sessions now (R7).
+    pub admission: Admission,
+    /// The lease under which this server answers clients.
+    pub pulse: Arc<Lease>,
+    /// For `maxClientRequestsPerSecond`.
+    pub(crate) schedules: Schedules,
+    /// Bytes of large requests in the server (R2); untouched while there are none.
+    large_bytes: AtomicUsize,
+    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) reloads: Reloads,
+    counts: Mutex<ConnectionCounts>,
+    /// The last listing of watches or sessions, and when it began.
+    listing: Mutex<(Weak<Gather>, u64)>,
+}
+
+#[derive(Debug, Default)]
+struct ConnectionCounts {
+    all: u32,
+    /// The lowest value of `all` since a connection was last accepted with memory free.
+    before_shortage: u32,
+    by_host: HashMap<IpAddr, u32>,
+    by_core: Vec<u32>,
+}
+
+/// Why a connection was refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Refused {
+    /// R3.
+    #[error("there are {0} connections from this address already; the limit is maxClientCnxns")]
+    Host(u32),
+    /// R4.
+    #[error("there are {0} connections already; the limit is maxCnxns")]
+    All(u32),
+    /// R6.
+    #[error(
+        "the limit on open files of this process allows only {0} connections; raise it (ulimit -n, or \
+         LimitNOFILE= of its service)"
+    )]
+    Files(u32),
+}
+
+impl EdgeShared {
+    /// Before the first connection.
+    pub fn new(registry: Arc<MetricsRegistry>, throttle: ConnectionThrottle, lease: Arc<Lease>) -> Self {
+        let admission = Admission::new(throttle, u64::from(std::process::id()));
+        Self {
+            ledger: Arc::new(Ledger::new(Arc::clone(&registry))),
+            board: registry,
+            admission,
+            pulse: lease,
+            reloads: Reloads::default(),
+            schedules: Schedules::default(),
+            large_bytes: AtomicUsize::new(0),
+            counts: Mutex::default(),
+            listing: Mutex::default(),
+        }
+    }
+
+    /// Whether the tree and the connections fit into `budget`, so that memory would not be low.
+    pub(crate) fn fits(&self, budget: zkfast_config::MemoryBudget) -> bool {
+        self.board.pipeline().memory.tree_bytes.get() < budget.tree_bytes()
+            && self.ledger.free_bytes(budget) > 0
+    }
+
+    /// Whether `gather` may begin: the server makes one listing of watches or sessions at a time. It ends when it is dropped.
+    pub(crate) fn begin_listing(&self, gather: &Arc<Gather>, now_ms: u64) -> bool {
+        let mut last = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
+        let may_begin = last.0.strong_count() == 0 || now_ms >= last.1 + LISTING_MS_MAX;
+        if may_begin {
+            *last = (Arc::downgrade(gather), now_ms);
+        }
+        may_begin
+    }
+
+    /// Reserves `bytes` for a large request, unless the total would exceed `max` (R2).
+    pub fn take_large(&self, bytes: usize, max: usize) -> bool {
+        let add = |held: usize| held.checked_add(bytes).filter(|held| *held <= max);
+        self.large_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+    }
+
+    /// Releases the bytes of a large request.
+    pub fn give_back_large(&self, bytes: usize) {
+        self.large_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether `host` may connect, given whether memory is low.
+    pub(crate) fn has_memory_for(&self, host: IpAddr, is_low: bool) -> bool {
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.before_shortage = if is_low { counts.before_shortage.min(counts.all) } else { counts.all };
+        counts.all < counts.before_shortage + SPARE_CONNECTIONS
+            || counts.by_host.get(&host).is_none_or(|own| *own < SPARE_PER_HOST)
+    }
+
+    /// Why new connections are refused, apart from the limit for each address.
+    pub(crate) fn obstacle(&self, limits: ConnectionLimits, is_low: bool) -> Option<&'static str> {
+        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        if (1..=counts.all).contains(&limits.total) || counts.all >= limits.by_files {
+            return Some("This server has reached maxCnxns or its limit on open files");
+        }
+        (is_low && counts.all >= counts.before_shortage + SPARE_CONNECTIONS)
+            .then_some("This server is short of memory")
+    }
+
+    /// Counts a connection from `host` in, unless a limit is reached.
+    pub(crate) fn add_connection(&self, host: IpAddr, limits: ConnectionLimits) -> Result<(), Refused> {
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        if limits.total > 0 && counts.all >= limits.total {
+            return Err(Refused::All(counts.all));
+        }
+        if counts.all >= limits.by_files {
+            return Err(Refused::Files(limits.by_files));
+        }
+        let here = counts.by_host.get(&host).copied().unwrap_or(0);
+        if limits.per_host > 0 && here >= limits.per_host {
+            return Err(Refused::Host(here));
+        }
+        counts.all += 1;
+        counts.by_host.insert(host, here + 1);
+        Ok(())
+    }
+
+    /// Assigns a connection to the least loaded core for which `may` is true, or of all cores if there is none.
+    pub(crate) fn assign_core(&self, cores: usize, may: impl Fn(usize) -> bool) -> usize {
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.by_core.resize(cores, 0);
+        let fewest = |core: &usize| (!may(*core), counts.by_core[*core]);
+        let core = (0..cores).min_by_key(fewest).expect("there is one client core at least");
+        counts.by_core[core] += 1;
+        core
+    }
+
+    /// A connection has left its client core.
+    pub(crate) fn release_core(&self, core: usize) {
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.by_core[core] -= 1;
+    }
+
+    /// Stops counting a closed connection.
+    pub(crate) fn remove_connection(&self, host: IpAddr) {
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.all -= 1;
+        let here = counts.by_host.get_mut(&host).expect("each connection was counted");
+        *here -= 1;
+        if *here == 0 {
+            counts.by_host.remove(&host);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The background work of a client core: Kerberos logins, and long output of four-letter commands.
+
+pub(super) mod kerberos;
+pub(super) mod listings;
+pub(super) mod session_log;
+
+use crate::runtime::{background::BackgroundTasks, lanes::Doorbell};
+use kerberos::KerberosWorker;
+use listings::Listings;
+use std::io;
+
+/// Without [`Workers::start`] there are no threads, and the core does everything itself.
+#[derive(Default)]
+pub(super) struct Workers {
+    kerberos: Option<KerberosWorker>,
+    listings: Listings,
+}
+
+impl Workers {
+    /// For client core `index`, which `bell` wakes. Call it before the thread is pinned.
+    pub(super) fn start(
+        index: u16,
+        has_kerberos: bool,
+        tasks: BackgroundTasks,
+        bell: Doorbell,
+    ) -> io::Result<Self> {
+        let kerberos = has_kerberos.then(|| KerberosWorker::start(index, bell.clone())).transpose()?;
+        Ok(Self { kerberos, listings: Listings::with_threads(tasks, bell) })
+    }
+
+    /// `None` unless clients log in with Kerberos.
+    pub(super) fn kerberos(&self) -> Option<&KerberosWorker> {
+        self.kerberos.as_ref()
+    }
+
+    pub(super) fn listings(&self) -> &Listings {
+        &self.listings
+    }
+
+    pub(super) fn listings_mut(&mut self) -> &mut Listings {
+        &mut self.listings
+    }
+}
