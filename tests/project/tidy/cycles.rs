@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 type Module = Vec<String>;
 
 /// The module that a file is; `None` for tests and programs, which nobody imports.
-fn module(path: &str) -> Option<Module> {
+pub fn module(path: &str) -> Option<Module> {
     let folder = &path[..path.find("src/")? + "src/".len()];
-    let is_test = path.contains("/tests/") || path.contains("_tests") || path.ends_with("/main.rs");
+    let is_test = path.contains("/tests/") || path.ends_with("/tests.rs") || path.ends_with("/main.rs");
     let names = path[folder.len()..].strip_suffix(".rs").filter(|_| !is_test)?;
     let names = names.strip_suffix("/mod").unwrap_or(names);
     let names = if names == "lib" { "" } else { names };
@@ -60,7 +60,7 @@ fn paths(code: &str) -> (Vec<Module>, &str) {
 }
 
 /// The modules and items that a file names by a path from its crate, or from a module above or below it.
-fn named(own: &Module, source: &str) -> Vec<Module> {
+pub fn named(own: &Module, source: &str) -> Vec<Module> {
     let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let code = bare(source);
     let mut found = Vec::new();

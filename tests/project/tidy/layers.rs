@@ -2,6 +2,7 @@
 
 use super::{
     bare::bare,
+    cycles,
     rules::{Finding, is_word},
 };
 
@@ -15,6 +16,33 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("admin", &["runtime", "metrics"]),
     ("startup", &["admin", "pipeline", "clients", "peers", "runtime", "metrics"]),
 ];
+
+/// The parts of each event loop, lowest first: state lies below the logic that drives it. A part imports only earlier parts. Types
+/// that are imported from the loop's root are listed too.
+const PARTS: &[(&str, &str)] = &[
+    (
+        "clients",
+        "workers config AccessRules ConnectionLimits EdgeConfig output limits connection state EdgeShared reporting watches flow \
+         session commands core requests eviction net turn ClientCore ClientPort accept",
+    ),
+    (
+        "pipeline",
+        "fatal options context disk memory replication store sessions owners roles peers readiness Pipeline effects turn standby",
+    ),
+];
+
+fn wrong_parts(path: &str, source: &str) -> Vec<Finding> {
+    let Some(own) = cycles::module(path).filter(|own| own.len() > 2 && own[0] == "src/") else {
+        return Vec::new();
+    };
+    let Some((_, parts)) = PARTS.iter().find(|(name, _)| *name == own[1]) else { return Vec::new() };
+    let rank = |name: &str| parts.split(' ').position(|part| part == name);
+    let imports = cycles::named(&own, source).into_iter().filter(|name| name.len() > 2 && name[1] == own[1]);
+    imports
+        .filter(|name| rank(&name[2]).is_none() || rank(&name[2]) > rank(&own[2]))
+        .map(|name| (1, format!("{} is not below {} (PARTS in {})", name[2], own[2], file!())))
+        .collect()
+}
 
 /// Imports against the layers, and uses of the old module names that `compat` exports.
 fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
@@ -69,6 +97,7 @@ fn names_after(code: &str) -> Vec<String> {
 #[test]
 fn imports_follow_the_layers() {
     super::check(super::is_rust, wrong_imports);
+    super::check(super::is_rust, wrong_parts);
 }
 
 #[test]
@@ -77,9 +106,15 @@ fn upward_imports_and_old_paths_are_found() {
         ("src/clients/a.rs", "use crate::{metrics::x, pipeline::{y, z}, peers};", 2),
         ("src/clients/a.rs", "use crate::runtime::lanes; // crate::pipeline", 0),
         ("src/pipeline/a.rs", "crate::storage::TxnLog::open();", 1),
+        ("src/clients/connection/a.rs", "use crate::clients::{output::b, session::c, Unlisted};", 2),
+        ("src/pipeline/disk/a.rs", "use super::{b, super::{context, Pipeline}};", 1),
         ("src/unlisted/a.rs", "use crate::metrics;", 1),
         ("tests/a.rs", "use zkfast::{clients, edge};", 1),
     ] {
-        assert_eq!(wrong_imports(path, source).len(), expected, "{path}: {source}");
+        assert_eq!(
+            wrong_imports(path, source).len() + wrong_parts(path, source).len(),
+            expected,
+            "{path}: {source}"
+        );
     }
 }
