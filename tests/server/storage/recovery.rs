@@ -706,3 +706,37 @@ fn log_reader_names_the_damaged_file() {
         }
     }
 }
+
+/// Danger: files that are large enough for a second thread give another tree, or an error that names another record.
+#[test]
+fn large_files_recover_like_their_transactions_applied_one_by_one() {
+    let (_root, dirs) = empty();
+    let mut tree = Tree::new(config());
+    for zxid in 1..=90_000 {
+        tree.apply(&create(zxid).into()).unwrap();
+        if zxid == 40_000 {
+            assert!(
+                snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default()).unwrap().bytes > 3 << 20
+            );
+        }
+    }
+    write_log(&dirs, 1..=50_000, 0);
+    let path = write_log(&dirs, 50_001..=90_000, 0);
+    let found = opened(&dirs);
+    assert_eq!((found.last, found.replayed.records), (Zxid(90_000), 50_000));
+    assert_eq!([found.tree.digest(), found.tree.recounted_digest()], [tree.digest(); 2]);
+
+    // The reader finds an unknown type, and the tree an impossible zxid.
+    let (mut bytes, at) = (fs::read(&path).unwrap(), LOG_HEADER.len() + 4999 * (create(50_001).len() + 13));
+    for (field, value) in [(28..32, &777_i32.to_be_bytes()[..]), (12..20, &i64::MAX.to_be_bytes())] {
+        let mut record = create(55_000);
+        record[field].copy_from_slice(value);
+        put_record(&mut bytes[at..], &record);
+        fs::write(&path, &bytes).unwrap();
+        let error = refusal(&dirs);
+        assert!(
+            matches!(&error, RecoveryError::Transaction { path: named, offset, .. } if (named, *offset) == (&path, at as u64)),
+            "{error}"
+        );
+    }
+}
