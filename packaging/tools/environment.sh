@@ -24,11 +24,6 @@ cross_cargo() (
     cargo-zigbuild "$2" --locked --target "$triple.$glibc" --target-dir target/cross "${@:3}"
 )
 
-compile_release() {
-    CARGO_PROFILE_DIST_DEBUG=0 CARGO_PROFILE_DIST_STRIP=symbols \
-        cross_cargo "$1" zigbuild --profile dist -p zkfast -p loadgen --bin zkfast --bin loadgen
-}
-
 # Buildah, with a store in $work. It needs no daemon and no registry.
 images() {
     BUILDAH_ISOLATION=chroot buildah --root "$work/images" --runroot "$work/images-run" --storage-driver vfs "$@"
