@@ -2,6 +2,7 @@
 
 use crate::{
     long::LongRun,
+    records,
     table::{Spread, verdict},
 };
 use anyhow::Context;
@@ -22,6 +23,12 @@ const STEPS_MAX: usize = 13;
 /// The share of the offered rate that a server must answer. It allows for a stall of 1 s at the end of 20 s.
 const SUSTAINED: f64 = 0.95;
 
+/// This rate, a step of only the 64 KB curve, nearly saturates a disk. Its p99 varies tenfold, so it gets at least 3 pairs.
+const NOISY_RATE: u64 = 800;
+/// A p99 counts as higher only beyond this factor and this time, because one stall of the disk moves it that far.
+const NOISE_FACTOR: f64 = 2.0;
+const NOISE_MS: f64 = 100.0;
+
 /// For each side, the p99 in milliseconds at each step that it sustains.
 type Curves = [Vec<f64>; 2];
 
@@ -33,12 +40,14 @@ pub fn measure(run: &LongRun<'_>, svg: &Path) -> anyhow::Result<bool> {
     let (mut reached, mut panels) = (true, Vec::new());
     let unwritable = || format!("cannot write {}; name another file with --svg", svg.display());
     for (id, size, data, first) in CURVES.into_iter().filter(|(id, ..)| (run.wanted)(id)) {
+        records::begin(id);
         fs::File::options().create(true).append(true).open(svg).with_context(unwritable)?;
         let closed = format!("{data} --closed --in-flight 4");
         let sides = run.start(&closed)?;
         let warmups = [sides[0].warm(&closed, run.lengths)?, sides[1].warm(&closed, run.lengths)?];
+        records::write(serde_json::json!({ "warmups": warmups.map(|end| end.to_string()) }));
         let (title, [a, b]) = (format!("3 servers, sets of {size}"), run.names);
-        println!("\n| {title}: offered/s | {a} ops/s | p99 ms | {b} ops/s | p99 ms | p99 not higher |");
+        println!("\n| {title}: offered/s | {a} ops/s | p99 ms | {b} ops/s | p99 ms | p99 not far higher |");
         println!("|---|---|---|---|---|---|\n| warm-up | {} | | {} | | |", warmups[0], warmups[1]);
         let curves = climb(first, run.lengths.pairs, |at, rate, pair| {
             let arguments = format!("{data} --writes {rate}/s --in-flight 100");
@@ -46,7 +55,7 @@ pub fn measure(run: &LongRun<'_>, svg: &Path) -> anyhow::Result<bool> {
                 Ok(sample) => (sample.rate, sample.p99_ms),
                 // An overloaded server may close connections.
                 Err(error) => {
-                    eprintln!("versus: {id} at {rate}/s: {error:#}");
+                    records::report(&error.context(format!("at {rate}/s")));
                     (0.0, f64::INFINITY)
                 }
             }
@@ -72,6 +81,7 @@ fn climb(first: u64, pairs: usize, mut load: impl FnMut(usize, u64, usize) -> (f
             break;
         }
         let (offered, mut samples) = (first << step, [Vec::new(), Vec::new()]);
+        let pairs = if offered == NOISY_RATE { pairs.max(3) } else { pairs };
         for pair in 1..=pairs {
             remaining.iter().for_each(|&at| samples[at].push(load(at, offered, pair)));
         }
@@ -84,15 +94,16 @@ fn climb(first: u64, pairs: usize, mut load: impl FnMut(usize, u64, usize) -> (f
             let shown = p99.map_or("not sustained".to_owned(), |p99| p99.show());
             cells[at] = format!("{} | {shown}", show_count(rate as u64));
         }
+        records::write(serde_json::json!({ "offered": offered, "cells": cells }));
         let goal = if step < curves[0].len() { verdict(is_not_higher(&curves, step)) } else { "" };
         println!("| {} | {} | {goal} |", show_count(offered), cells.join(" | "));
     }
     curves
 }
 
-/// Whether the second side sustains a step of the first side, with at most the same p99.
+/// Whether the second side sustains a step of the first side, with at most the same p99, apart from noise.
 fn is_not_higher([first, second]: &Curves, step: usize) -> bool {
-    second.get(step).is_some_and(|p99| *p99 <= first[step])
+    second.get(step).is_some_and(|p99| *p99 <= NOISE_MS.max(NOISE_FACTOR * first[step]))
 }
 
 /// The x coordinate is the step, which makes the rate axis logarithmic.
@@ -130,7 +141,7 @@ mod tests {
 
     #[test]
     fn higher_or_missing_p99_misses_the_goal() {
-        let curves = [vec![5.0; 4], vec![4.0, 5.0, 6.0]];
+        let curves = [vec![5.0, 80.0, 80.0, 80.0], vec![100.0, 160.0, 161.0]];
         assert_eq!([0, 1, 2, 3].map(|step| is_not_higher(&curves, step)), [true, true, false, false]);
     }
 

@@ -1,10 +1,11 @@
 //! What the death of one member does to clients of the others.
 
-use crate::group::Group;
+use crate::{group::Group, rows::show_failures};
 use anyhow::{Context, ensure};
 use loadgen::{
     connection::hosts::Hosts,
     measure::timeline::Second,
+    output::report::Report,
     run::{self, Settings, Watcher},
     units::ByteRange,
     workload::{
@@ -90,7 +91,9 @@ pub fn lose_follower(group: &mut Group, round: usize) -> anyhow::Result<Disturba
     let outcome = run::run(&settings, Arc::new(AtomicBool::new(false)), &mut killer)?;
     ensure!(killer.is_done, "the load ended before the follower was killed");
     let failed: u64 = outcome.timeline.entries().iter().map(|second| second.failed).sum();
-    ensure!(failed == 0, "{failed} writes failed through servers that live");
+    let report = Report::new(&settings, &outcome);
+    let failures = show_failures(&report.failures, &report.losses.reasons);
+    ensure!(failed == 0, "{failed} writes failed through servers that live: {failures}");
     group.revive(victim)?;
     let p99_ms = |from: u64, to: u64| {
         let seconds = outcome.timeline.entries().iter();

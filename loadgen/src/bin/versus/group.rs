@@ -13,7 +13,6 @@ use loadgen::{
 };
 use std::{
     cell::Cell,
-    fmt::Write,
     path::{Path, PathBuf},
     sync::mpsc,
     thread,
@@ -62,13 +61,9 @@ impl Group {
             members.push(Server::start_with(make, directory, port, lines.to_owned())?);
             return Ok(Self::new(make.clone(), hosts, members));
         }
-        let mut server_lines = String::new();
-        for (index, pair) in peer_ports.chunks(2).enumerate() {
-            writeln!(server_lines, "server.{}=127.0.0.1:{}:{}", index + 1, pair[0], pair[1])?;
-        }
         for (index, port) in ports.into_iter().enumerate() {
             let id = u8::try_from(index + 1)?;
-            let member = Some(EnsembleMember { id, server_lines: server_lines.clone() });
+            let member = Some(EnsembleMember { id, peer_ports: peer_ports.as_chunks().0.to_vec() });
             members.push(Server::spawn(
                 make,
                 Place { directory: directory.join(id.to_string()), port, member, lines: lines.to_owned() },
@@ -125,6 +120,11 @@ impl Group {
     /// If a process has ended.
     pub fn resident_mb(&self) -> anyhow::Result<f64> {
         Ok(usage_of_all(&self.pids())?.unwrap_or_default().resident_bytes as f64 / 1e6)
+    }
+
+    /// The paths of the members' logs, for an error message.
+    pub fn logs(&self) -> String {
+        self.members.iter().map(|member| member.log.display().to_string()).collect::<Vec<_>>().join(", ")
     }
 
     /// Process ids.

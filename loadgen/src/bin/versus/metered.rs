@@ -13,12 +13,22 @@ use crate::{
     warmup::{self, WarmupEnd},
 };
 use anyhow::{Context, ensure};
-use loadgen::units::three_digits;
+use loadgen::{
+    connection::reply::RawReply,
+    run::{self, Settings},
+    units::three_digits,
+    workload::{
+        keys::KeySpace,
+        layout::Values,
+        operation::{Mode, put_create},
+    },
+};
 use std::{
     fs, thread,
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
+use zkfast_wire::{OpCode, Xid, Zxid, request::MultiHeader};
 
 /// Servers are idle if they stay below both of the following limits for this long.
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
@@ -33,9 +43,16 @@ const SNAPSHOTS_MIN: f64 = 3.0;
 /// Members that share CPUs need longer to load a large tree and to collect garbage.
 const LIMITS: &str = "initLimit=60\nsyncLimit=15\n";
 
+/// Apache creates znodes several times as fast in multis. These are the bounds of one multi, and the multis in flight.
+const FILL_PARTS_MAX: usize = 100;
+const FILL_BYTES_MAX: usize = 100_000;
+const FILL_IN_FLIGHT: usize = 50;
+
 /// Sums over measurements and over all servers of a side.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteCost {
+    seconds: f64,
+    operations: f64,
     writes: u64,
     cpu_ns: u64,
     disk_bytes: u64,
@@ -54,6 +71,28 @@ impl WriteCost {
     /// CPU microseconds, disk bytes and log bytes.
     pub fn per_write(&self) -> [f64; 3] {
         [self.cpu_ns / 1000, self.disk_bytes, self.log_bytes].map(|sum| sum as f64 / self.writes as f64)
+    }
+
+    /// Operations a second, and CPU microseconds per operation. Unlike a median, they include rare snapshots.
+    pub fn overall(&self) -> [f64; 2] {
+        [self.operations / self.seconds, self.cpu_ns as f64 / 1e3 / self.operations]
+    }
+
+    /// Whether another measurement is needed to include a snapshot per server, and is allowed.
+    pub fn awaits_snapshots(&self, limit: Duration) -> bool {
+        self.snapshots_per_server() < 1.0 && self.seconds < limit.as_secs_f64()
+    }
+
+    /// For the file of `--json`.
+    pub fn to_json(self) -> serde_json::Value {
+        let [rate, cpu_us] = self.overall();
+        serde_json::json!({
+            "rate": rate,
+            "cpu_us": cpu_us,
+            "seconds": self.seconds,
+            "snapshots": self.snapshots_per_server(),
+            "snapshot_ratio": self.snapshot_ratio(),
+        })
     }
 
     /// Snapshot bytes per log byte.
@@ -101,12 +140,10 @@ impl MeteredGroup {
             *heap_mb =
                 Some(1500 + 2 * znodes * (600 + values.least.midpoint(values.most) as u64) / 1_000_000);
         }
-        // The servers inherit the limit.
-        loadgen::measure::process::raise_open_files_limit();
         let group = Group::start_with(&make, directory.path(), count, LIMITS)?;
         let files = FileMeter::start(group.data_directories(), matches!(make, Make::Apache { .. }));
         let side = Self { group, files, is_secure: false, directory };
-        rows::remove_leftovers(&rows::prepare(settings, &side.group, 0, Duration::ZERO, Duration::ZERO)?)?;
+        fill(&settings, &side.group)?;
         side.wait_until_idle()?;
         Ok(side)
     }
@@ -147,6 +184,8 @@ impl MeteredGroup {
         self.wait_until_idle()?;
         let (files, (cpu, disk)) = (self.files.totals()?, self.usage()?);
         rows::remove_leftovers(&settings)?;
+        cost.seconds += length.as_secs_f64();
+        cost.operations += sample.rate * length.as_secs_f64();
         cost.writes += sample.writes;
         cost.cpu_ns += sample.cpu_ns + cpu - cpu_at_end;
         cost.disk_bytes += disk - disk_before;
@@ -183,6 +222,43 @@ impl MeteredGroup {
     }
 }
 
+/// Creates the keys of a load in an empty tree.
+fn fill(settings: &Settings, group: &Group) -> anyhow::Result<()> {
+    let plan = &settings.plan;
+    let keys = KeySpace { root: rows::KEYS.to_owned(), ..plan.keys };
+    let (directories, values) = (keys.directories(), Values::new(plan.values, 0));
+    let directories = directories.into_iter().map(|path| (path, &[][..]));
+    let mut znodes =
+        directories.chain((0..keys.count).map(|key| (keys.path(key), values.of(key)))).peekable();
+    let parts = (FILL_BYTES_MAX / plan.values.most.max(1)).clamp(1, FILL_PARTS_MAX);
+    let mut client = run::connect_any(&group.hosts, settings.timeout_ms)?;
+    while znodes.peek().is_some() {
+        let batch: Vec<_> = znodes.by_ref().take(parts * FILL_IN_FLIGHT).collect();
+        let (multis, mut codes) = (batch.chunks(parts).collect::<Vec<_>>(), Vec::new());
+        client.pipeline(
+            multis.len() as u64,
+            OpCode::Multi,
+            |at, out| put_creates(multis[at as usize], out),
+            |_, code, body| codes.push(RawReply { xid: Xid(0), zxid: Zxid(0), code, body }.multi_code()),
+        )?;
+        for code in codes {
+            let code = code?;
+            ensure!(code.is_ok(), "{} refuses to create the znodes: {code}", group.make.name());
+        }
+    }
+    client.close();
+    group.keys.set(Some((keys.count, plan.values)));
+    Ok(())
+}
+
+fn put_creates(znodes: &[(String, &[u8])], out: &mut Vec<u8>) {
+    for (path, value) in znodes {
+        MultiHeader { kind: OpCode::Create.to_i32(), done: false, err: -1 }.encode(out);
+        put_create(out, |out| out.extend_from_slice(path.as_bytes()), value, Mode::Persistent);
+    }
+    MultiHeader::END.encode(out);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -191,6 +267,8 @@ mod tests {
     #[test]
     fn cost_is_per_write_and_needs_snapshots_on_each_server() {
         let cost = WriteCost {
+            seconds: 4.0,
+            operations: 20.0,
             writes: 10,
             cpu_ns: 50_000,
             disk_bytes: 9000,
@@ -201,5 +279,15 @@ mod tests {
         };
         assert_eq!(cost.show("set", "a"), "| set | a | 5.00 | 900 | 200 | 3.00 | 3.0 |");
         assert!(WriteCost { snapshots: 8, ..cost }.show("set", "a").contains("TOO FEW"));
+        assert_eq!(cost.overall(), [5.0, 2.5]);
+    }
+
+    #[test]
+    fn measurements_continue_until_a_snapshot_per_server_or_the_limit() {
+        let awaits = |(snapshots, limit)| {
+            let cost = WriteCost { seconds: 60.0, snapshots, servers: 3, ..WriteCost::default() };
+            cost.awaits_snapshots(Duration::from_secs(limit))
+        };
+        assert_eq!([(2, 61), (3, 61), (2, 60), (0, 0)].map(awaits), [true, false, false, false]);
     }
 }

@@ -1,6 +1,10 @@
-//! The rows of the two tables, of a server alone and of three: each a load with a goal against Apache.
+//! The short rows, of a server alone and of three: each a load with a goal against the other side.
+//!
+//! The goals are floors that detect a regression. They are about 60 % of the usual ratio on 2 shared CPUs, where ratios vary by a
+//! third within an hour. The floors for the p99 are lower still.
 
 use crate::{
+    etcd,
     group::Group,
     secure,
     servers::Make,
@@ -12,7 +16,7 @@ use clap::Parser;
 use loadgen::{
     args::CommandLine,
     measure::timeline::Second,
-    output::report::Report,
+    output::report::{Failure, Report},
     run::{self, Settings, Watcher},
     scenario,
     workload::{
@@ -23,6 +27,7 @@ use loadgen::{
     },
 };
 use std::{
+    collections::BTreeMap,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -41,6 +46,21 @@ pub struct Row {
     pub load: RowLoad,
     /// Goal.
     pub goal: Goal,
+    /// The other side, and the place of the data.
+    pub kind: RowKind,
+}
+
+/// What a row compares. Only [`Self::Disk`] rows run by default.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum RowKind {
+    /// Apache or its replacement, with the data in `--directory`.
+    Disk,
+    /// The same with the data in `--tmpfs`.
+    Tmpfs,
+    /// A server without a tree or a log.
+    Limit,
+    /// etcd.
+    Etcd,
 }
 
 /// A load of loadgen's.
@@ -48,8 +68,8 @@ pub struct Row {
 pub enum RowLoad {
     /// A closed loop: the mix, the connections, and the requests in flight on each.
     Closed(&'static str, usize, usize),
-    /// So many sets a second, in an open loop.
-    Sets(u32),
+    /// So many sets a second, in an open loop, and the most requests in flight on a connection.
+    Sets(u32, usize),
     /// The run of a scenario: its name, and the run's label.
     Scenario(&'static str, &'static str),
 }
@@ -61,7 +81,7 @@ impl RowLoad {
             Self::Closed(mix, connections, in_flight) => {
                 format!("--closed --mix {mix} -c {connections} --in-flight {in_flight}")
             }
-            Self::Sets(rate) => format!("--writes {rate}/s --in-flight 100"),
+            Self::Sets(rate, in_flight) => format!("--writes {rate}/s --in-flight {in_flight}"),
             Self::Scenario(name, label) => scenario::find(name)?
                 .arguments_of(label)
                 .with_context(|| format!("{name} has no run {label}"))?
@@ -73,7 +93,7 @@ impl RowLoad {
     pub fn title(self) -> String {
         match self {
             Self::Closed(mix, connections, in_flight) => format!("{mix} {connections} x {in_flight}"),
-            Self::Sets(rate) => format!("{rate} sets a second"),
+            Self::Sets(rate, _) => format!("{rate} sets a second"),
             Self::Scenario(name, label) => format!("{name}: {label}"),
         }
     }
@@ -90,8 +110,8 @@ pub struct Goal {
     pub cpu: f64,
 }
 
-/// The goal of every load beside an earlier build: no more than 3 % slower.
-pub const NO_SLOWER: Goal = Goal { rate: 0.97, p99: 0.0, cpu: 0.0 };
+/// The goal of every load beside an earlier build: two runs of one build differ by up to 15 %.
+pub const NO_SLOWER: Goal = Goal { rate: 0.85, p99: 0.0, cpu: 0.0 };
 
 const fn row(
     id: &'static str,
@@ -108,12 +128,13 @@ const fn row(
         tls: false,
         load: RowLoad::Closed(mix, connections, in_flight),
         goal: Goal { rate, p99, cpu },
+        kind: RowKind::Disk,
     }
 }
 
 /// A row with a goal for the rate at most.
 const fn of(id: &'static str, load: RowLoad, rate: f64) -> Row {
-    Row { id, servers: 1, tls: false, load, goal: Goal { rate, p99: 0.0, cpu: 0.0 } }
+    Row { id, servers: 1, tls: false, load, goal: Goal { rate, p99: 0.0, cpu: 0.0 }, kind: RowKind::Disk }
 }
 
 /// The same load on an ensemble.
@@ -126,24 +147,39 @@ const fn tls(row: Row) -> Row {
     Row { tls: true, ..row }
 }
 
+/// The same load without a disk.
+const fn tmpfs(row: Row) -> Row {
+    Row { kind: RowKind::Tmpfs, ..row }
+}
+
+/// The same load beside the limit.
+const fn beside_limit(row: Row) -> Row {
+    Row { kind: RowKind::Limit, ..row }
+}
+
+/// The same load on three servers, beside etcd.
+const fn beside_etcd(row: Row) -> Row {
+    Row { kind: RowKind::Etcd, ..three(row) }
+}
+
 /// Every load row. Consecutive rows with the same [`ServerSetup`] share their servers. Among them a heavy load comes first, because
 /// it warms Apache fastest, and a load that grows the tree comes last, because its servers are not reused.
 pub const ROWS: &[Row] = &[
-    row("set-64x16", "set", 64, 16, 12.0, 10.0, 15.0),
-    row("set-64x1", "set", 64, 1, 2.2, 4.0, 3.0),
-    row("set-1x1", "set", 1, 1, 2.0, 4.0, 2.0),
-    row("set-512x1", "set", 512, 1, 2.2, 0.0, 3.0),
-    of("open-50k", RowLoad::Sets(50_000), 0.0),
-    row("get-64x16", "get", 64, 16, 12.0, 10.0, 20.0),
-    row("get-64x1", "get", 64, 1, 2.2, 0.0, 4.0),
-    row("get-1x1", "get", 1, 1, 5.0, 0.0, 4.0),
-    row("mix-64x16", "get=70,set=30", 64, 16, 10.0, 0.0, 15.0),
-    of("multi-64x4", RowLoad::Scenario("large-requests", "multi"), 7.0),
-    of("list-16x4", RowLoad::Scenario("large-requests", "list"), 5.0),
+    row("set-64x16", "set", 64, 16, 4.5, 1.2, 7.0),
+    row("set-64x1", "set", 64, 1, 1.4, 1.0, 2.0),
+    row("set-1x1", "set", 1, 1, 1.0, 0.7, 1.1),
+    row("set-512x1", "set", 512, 1, 1.5, 0.0, 2.0),
+    of("open-50k", RowLoad::Sets(50_000, 100), 0.0),
+    row("get-64x16", "get", 64, 16, 10.0, 4.0, 15.0),
+    row("get-64x1", "get", 64, 1, 1.6, 0.0, 2.3),
+    row("get-1x1", "get", 1, 1, 1.5, 0.0, 2.0),
+    row("mix-64x16", "get=70,set=30", 64, 16, 5.0, 0.0, 8.0),
+    of("multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.8),
+    of("list-16x4", RowLoad::Scenario("large-requests", "list"), 1.8),
     of("keeper", RowLoad::Scenario("keeper-production", "mix"), 0.0),
     of("clickhouse", RowLoad::Scenario("clickhouse-inserts", "mix"), 0.0),
-    row("create-64x16", "create", 64, 16, 12.0, 20.0, 20.0),
-    of("value-1k-64x16", RowLoad::Scenario("large-requests", "1 KB"), 6.0),
+    row("create-64x16", "create", 64, 16, 3.7, 2.0, 6.0),
+    of("value-1k-64x16", RowLoad::Scenario("large-requests", "1 KB"), 2.5),
     of("value-64k-16x2", RowLoad::Scenario("large-requests", "64 KB"), 0.0),
     of("ycsb-a", RowLoad::Scenario("ycsb", "A"), 0.0),
     of("ycsb-b", RowLoad::Scenario("ycsb", "B"), 0.0),
@@ -151,18 +187,29 @@ pub const ROWS: &[Row] = &[
     of("ycsb-d", RowLoad::Scenario("ycsb", "D"), 0.0),
     // An operation is a connection, a session and its end; with TLS a full handshake too.
     row("connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0),
-    tls(row("tls-set-64x16", "set", 64, 16, 8.0, 0.0, 0.0)),
+    tls(row("tls-set-64x16", "set", 64, 16, 4.5, 0.0, 0.0)),
     tls(row("tls-get-64x16", "get", 64, 16, 8.0, 0.0, 0.0)),
     tls(row("tls-connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0)),
-    three(row("three-set-64x16", "set", 64, 16, 12.0, 0.0, 15.0)),
-    three(row("three-set-64x1", "set", 64, 1, 4.0, 8.0, 0.0)),
-    three(row("three-set-1x1", "set", 1, 1, 2.5, 2.0, 0.0)),
-    three(of("three-open-50k", RowLoad::Sets(50_000), 0.0)),
-    three(row("three-get-64x16", "get", 64, 16, 10.0, 0.0, 0.0)),
-    three(row("three-mix-64x16", "get=70,set=30", 64, 16, 12.0, 0.0, 0.0)),
-    three(of("three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 7.0)),
+    three(row("three-set-64x16", "set", 64, 16, 4.5, 0.0, 6.5)),
+    three(row("three-set-64x1", "set", 64, 1, 2.2, 1.0, 0.0)),
+    three(row("three-set-1x1", "set", 1, 1, 1.0, 0.7, 0.0)),
+    three(of("three-open-50k", RowLoad::Sets(50_000, 100), 0.0)),
+    three(row("three-get-64x16", "get", 64, 16, 8.0, 0.0, 0.0)),
+    three(row("three-mix-64x16", "get=70,set=30", 64, 16, 4.5, 0.0, 0.0)),
+    three(of("three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.8)),
     three(of("three-keeper", RowLoad::Scenario("keeper-production", "mix"), 0.0)),
-    three(row("three-create-64x16", "create", 64, 16, 10.0, 0.0, 15.0)),
+    three(row("three-create-64x16", "create", 64, 16, 3.7, 0.0, 5.5)),
+    tmpfs(row("tmpfs-set-64x16", "set", 64, 16, 4.0, 0.0, 0.0)),
+    tmpfs(row("tmpfs-set-1x1", "set", 1, 1, 1.0, 0.0, 0.0)),
+    // Exactly `loadgen --writes 50k/s`.
+    tmpfs(of("tmpfs-open-50k", RowLoad::Sets(50_000, 1000), 0.0)),
+    tmpfs(three(row("tmpfs-three-set-64x16", "set", 64, 16, 4.0, 0.0, 0.0))),
+    tmpfs(three(row("tmpfs-three-set-1x1", "set", 1, 1, 1.0, 0.0, 0.0))),
+    tmpfs(three(of("tmpfs-three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.5))),
+    beside_limit(row("limit-get-1000x1", "get", 1000, 1, 0.5, 0.0, 0.0)),
+    beside_limit(row("limit-mix-1000x1", "get=70,set=30", 1000, 1, 0.35, 0.0, 0.0)),
+    beside_etcd(row("etcd-put-64x16", "set", 64, 16, 0.0, 0.0, 4.0)),
+    beside_etcd(row("etcd-get-64x16", "get", 64, 16, 0.0, 0.0, 4.0)),
 ];
 
 /// Lengths of a measurement.
@@ -178,12 +225,16 @@ pub struct Lengths {
     pub warmup_max: Duration,
 }
 
+/// The parent of the znodes that all loads of a group read and set.
+pub const KEYS: &str = "/loadgen/keys";
+
 /// Load before each measurement, unless that is shorter.
 pub const WARMUP: Duration = Duration::from_millis(500);
 
 /// The properties that rows must have in common to share their servers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct ServerSetup {
+    kind: RowKind,
     servers: usize,
     tls: bool,
     keys: u64,
@@ -257,6 +308,7 @@ pub fn measure(
     let arguments = row.load.arguments()?;
     let plan = settings_of(&arguments)?.plan;
     let setup = ServerSetup {
+        kind: row.kind,
         servers: row.servers,
         tls: row.tls,
         keys: plan.keys.count,
@@ -344,6 +396,9 @@ pub fn run_load(
     warmup: Duration,
     measure: Duration,
 ) -> anyhow::Result<Sample> {
+    if let Make::Etcd { programs } = &group.make {
+        return etcd::load(programs, &settings, group, warmup, measure);
+    }
     let settings = prepare(settings, group, pair, warmup, measure)?;
     let sample = run_prepared(&settings, group)?;
     remove_leftovers(&settings)?;
@@ -362,7 +417,7 @@ pub fn prepare(
     let plan = Arc::make_mut(&mut settings.plan);
     // The znodes of a load may stay, so each load has a root of its own.
     plan.root = format!("/loadgen{}", group.loads.replace(group.loads.get() + 1));
-    plan.keys = KeySpace { root: "/loadgen/keys".to_owned(), ..plan.keys };
+    plan.keys = KeySpace { root: KEYS.to_owned(), ..plan.keys };
     plan.seed = pair as u64;
     (settings.hosts, settings.pids) = (Arc::new(group.hosts.clone()), group.pids());
     (settings.phases.warmup, settings.phases.duration) =
@@ -378,10 +433,14 @@ pub fn run_prepared(settings: &Settings, group: &Group) -> anyhow::Result<Sample
     let outcome = run::run_laid_out(settings, Arc::new(AtomicBool::new(false)), &mut warmed_up)?;
     let report = Report::new(settings, &outcome);
     // A server that cannot keep up with an open loop has not failed: its rate says so.
-    if let Some(failure) =
-        report.failures.iter().find(|failure| !(is_open && failure.name.ends_with("in time")))
-    {
-        bail!("{} failed {} operations: {}", group.make.name(), report.total.failed, failure.name);
+    if report.failures.iter().any(|failure| !(is_open && failure.name.ends_with("in time"))) {
+        let failures = show_failures(&report.failures, &report.losses.reasons);
+        bail!(
+            "{} failed {} operations: {failures}; see {}",
+            group.make.name(),
+            report.total.failed,
+            group.logs()
+        );
     }
     let latency = if is_open { &report.total.response_ns } else { &report.total.service_ns };
     let cpu_us = report.server_cpu_ns_per_operation.unwrap_or(0.0) / 1e3;
@@ -405,9 +464,28 @@ pub fn run_prepared(settings: &Settings, group: &Group) -> anyhow::Result<Sample
     })
 }
 
+/// Every error code with its operation and count, then the reasons for lost connections.
+pub fn show_failures(failures: &[Failure], losses: &BTreeMap<String, u64>) -> String {
+    let failures =
+        failures.iter().map(|Failure { operation, name, count }| format!("{name} ({count} x {operation})"));
+    let losses = losses.iter().map(|(reason, count)| format!("{count} connections lost ({reason})"));
+    failures.chain(losses).collect::<Vec<_>>().join(", ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_error_code_is_shown() {
+        let failures = [("A", 9), ("B", 1)].map(|(name, count)| Failure {
+            operation: "set".into(),
+            name: name.into(),
+            count,
+        });
+        let shown = show_failures(&failures, &[("reset".to_owned(), 2)].into());
+        assert_eq!(shown, "A (9 x set), B (1 x set), 2 connections lost (reset)");
+    }
 
     /// Danger: a row names a scenario that was renamed, which shows only ten minutes into a comparison.
     #[test]

@@ -1,9 +1,10 @@
 //! Starting and stopping the servers that are compared, each on its own port and directory.
 
+use crate::{etcd, records};
 use anyhow::{Context, bail};
 use loadgen::connection::{client::Client, hosts::Hosts};
 use std::{
-    fs::{self, File},
+    fs,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     thread,
@@ -43,6 +44,16 @@ pub enum Make {
         /// `--cores`.
         cores: usize,
     },
+    /// This program as a server without a tree or a log.
+    Limit {
+        /// zkfast's `--cores`.
+        cores: usize,
+    },
+    /// etcd.
+    Etcd {
+        /// The directory of the server and its load generator.
+        programs: PathBuf,
+    },
 }
 
 impl Make {
@@ -51,6 +62,8 @@ impl Make {
         match self {
             Self::Apache { .. } => "Apache",
             Self::Zkfast { .. } => "zkfast",
+            Self::Limit { .. } => "limit",
+            Self::Etcd { .. } => "etcd",
         }
     }
 
@@ -69,26 +82,15 @@ impl Make {
             Self::Zkfast { binary, .. } if !binary.exists() => {
                 bail!("{} is not there; run: cargo build --release", binary.display())
             }
+            Self::Etcd { programs } if !etcd::PROGRAMS.iter().all(|name| programs.join(name).exists()) => {
+                bail!("{} lacks etcd or etcd-load; run: benches/etcd/build", programs.display())
+            }
             _ => Ok(()),
         }
     }
 
     fn command(&self, place: &Place) -> anyhow::Result<Command> {
-        let Place { directory, port, member, lines } = place;
-        let data = directory.join("data");
-        fs::create_dir_all(&data)?;
-        let mut text = format!(
-            "tickTime=2000\ndataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nmaxClientCnxns=0\n\
-             admin.enableServer=false\n4lw.commands.whitelist=*\n",
-            data.display()
-        );
-        if let Some(member) = member {
-            fs::write(data.join("myid"), format!("{}\n", member.id))?;
-            text += "initLimit=10\nsyncLimit=5\n";
-            text += &member.server_lines;
-        }
-        let config = directory.join("zoo.cfg");
-        fs::write(&config, text + lines)?;
+        let member = &place.member;
         match self {
             Self::Apache { jars, heap_mb } => {
                 let class_path = match jars {
@@ -104,7 +106,7 @@ impl Make {
                     .arg("-cp")
                     .arg(class_path)
                     .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
-                    .arg(config);
+                    .arg(place.configure()?);
                 Ok(command)
             }
             Self::Zkfast { binary, cores } => {
@@ -113,9 +115,15 @@ impl Make {
                 if member.is_some() {
                     command.arg("--overprovisioned");
                 }
-                command.arg(config);
+                command.arg(place.configure()?);
                 Ok(command)
             }
+            Self::Limit { cores } => {
+                let mut command = Command::new(std::env::current_exe()?);
+                command.args(["--serve-limit", &place.port.to_string(), "--cores", &cores.to_string()]);
+                Ok(command)
+            }
+            Self::Etcd { programs } => etcd::command(programs, place),
         }
     }
 }
@@ -129,7 +137,7 @@ fn has_zookeeper_jar(directory: &Path) -> bool {
 /// Where a server runs.
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// Of its configuration, data and log.
+    /// Of its configuration and data.
     pub directory: PathBuf,
     /// For clients.
     pub port: u16,
@@ -144,8 +152,8 @@ pub struct Place {
 pub struct EnsembleMember {
     /// `myid`.
     pub id: u8,
-    /// The lines `server.N=...` of all members.
-    pub server_lines: String,
+    /// The quorum port and the election port of each member.
+    pub peer_ports: Vec<[u16; 2]>,
 }
 
 /// A running server. Dropping it kills it.
@@ -157,6 +165,8 @@ pub struct Server {
     pub hosts: Hosts,
     /// From the start of the process to the first answered handshake.
     pub start_time: Duration,
+    /// Its output.
+    pub log: PathBuf,
     place: Place,
     began: Instant,
     child: Child,
@@ -188,18 +198,18 @@ impl Server {
     /// If there is no such program, or its directory cannot be written to.
     pub fn spawn(make: &Make, place: Place) -> anyhow::Result<Self> {
         fs::create_dir_all(&place.directory)?;
-        let log = place.log();
+        let log = records::log_of(make.name(), place.port);
         let began = Instant::now();
         let child = make
             .command(&place)?
             .current_dir(&place.directory)
             .stdin(Stdio::null())
-            .stdout(File::create(&log)?)
-            .stderr(File::options().append(true).open(&log)?)
+            .stdout(records::append_to(&log)?)
+            .stderr(records::append_to(&log)?)
             .spawn()
             .with_context(|| format!("cannot start {}", make.name()))?;
         let hosts = Hosts::parse(&format!("127.0.0.1:{}", place.port))?;
-        Ok(Self { make: make.clone(), hosts, start_time: Duration::ZERO, place, began, child })
+        Ok(Self { make: make.clone(), hosts, start_time: Duration::ZERO, log, place, began, child })
     }
 
     /// Waits until it opens sessions.
@@ -210,19 +220,19 @@ impl Server {
         let waiting = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait()? {
-                bail!("{} ended with {status}: {}", self.make.name(), tail(&self.place.log()));
+                bail!("{} ended with {status}: {}", self.make.name(), tail(&self.log));
             }
-            if let Ok(client) = Client::connect_within(&self.hosts.list[0], 30_000, ANSWER_TIMEOUT) {
+            if matches!(self.make, Make::Etcd { .. }) {
+                if etcd::is_healthy(self.place.port).unwrap_or(false) {
+                    return Ok(());
+                }
+            } else if let Ok(client) = Client::connect_within(&self.hosts.list[0], 30_000, ANSWER_TIMEOUT) {
                 self.start_time = self.began.elapsed();
                 client.close();
                 return Ok(());
             }
             if waiting.elapsed() > START_TIMEOUT {
-                bail!(
-                    "{} does not serve after {START_TIMEOUT:?}: {}",
-                    self.make.name(),
-                    tail(&self.place.log())
-                );
+                bail!("{} does not serve after {START_TIMEOUT:?}: {}", self.make.name(), tail(&self.log));
             }
             thread::sleep(Duration::from_millis(2));
         }
@@ -312,8 +322,26 @@ impl Drop for Server {
 }
 
 impl Place {
-    fn log(&self) -> PathBuf {
-        self.directory.join("log")
+    /// Writes `zoo.cfg` and `myid`, and returns the path of the former.
+    fn configure(&self) -> anyhow::Result<PathBuf> {
+        let Place { directory, port, member, lines } = self;
+        let data = directory.join("data");
+        fs::create_dir_all(&data)?;
+        let mut text = format!(
+            "tickTime=2000\ndataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nmaxClientCnxns=0\n\
+             admin.enableServer=false\n4lw.commands.whitelist=*\n",
+            data.display()
+        );
+        if let Some(member) = member {
+            fs::write(data.join("myid"), format!("{}\n", member.id))?;
+            text += "initLimit=10\nsyncLimit=5\n";
+            for (id, [quorum, election]) in (1..).zip(&member.peer_ports) {
+                text += &format!("server.{id}=127.0.0.1:{quorum}:{election}\n");
+            }
+        }
+        let config = directory.join("zoo.cfg");
+        fs::write(&config, text + lines)?;
+        Ok(config)
     }
 }
 

@@ -1,11 +1,14 @@
 //! Medians, ratios and the Markdown tables.
 
-use crate::rows::{Compared, Goal, Row, RowLoad};
+use crate::{
+    records,
+    rows::{Compared, Goal, Row, RowKind, RowLoad},
+};
 use loadgen::units::{show_count, three_digits};
 use std::fmt::Write;
 
 /// One measurement of one server.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct Sample {
     /// Operations a second.
     pub rate: f64,
@@ -80,7 +83,15 @@ pub fn verdict(holds: bool) -> &'static str {
 pub fn title(row: &Row) -> String {
     let servers = if row.servers == 1 { String::new() } else { format!("{} servers, ", row.servers) };
     let tls = if row.tls { "TLS, " } else { "" };
-    format!("{servers}{tls}{}", row.load.title())
+    let tmpfs = if row.kind == RowKind::Tmpfs { "tmpfs, " } else { "" };
+    format!("{tmpfs}{servers}{tls}{}", row.load.title())
+}
+
+/// Writes the measurements of a load to the file of `--json`.
+pub fn record(names: [&str; 2], Compared { samples, warmups }: &Compared<Sample>) {
+    records::write(
+        serde_json::json!({ "names": names, "samples": samples, "warmups": warmups.map(|end| end.to_string()) }),
+    );
 }
 
 /// The lines of one row: each server's medians, then the ratios and the goal.
@@ -124,9 +135,14 @@ pub fn show_row(title: &str, row: &Row, names: [&str; 2], compared: &Compared<Sa
     let Goal { rate: rate_goal, p99: p99_goal, cpu: cpu_goal } = row.goal;
     let mut reached = true;
     let mut verdict = Vec::new();
-    for (what, spread, goal) in
-        [("ops/s x", rate, rate_goal), ("p99 /", p99, p99_goal), ("CPU /", cpu, cpu_goal)]
-    {
+    let mut ratios = [("ops/s x", rate, rate_goal), ("p99 /", p99, p99_goal), ("CPU /", cpu, cpu_goal)];
+    match row.kind {
+        RowKind::Limit => verdict.push(format!("{:.0} % of the limit", 100.0 * rate.median)),
+        // etcd's client takes more of the shared CPUs than loadgen, so the servers' CPU time is the fairer figure.
+        RowKind::Etcd => ratios.rotate_right(1),
+        RowKind::Disk | RowKind::Tmpfs => {}
+    }
+    for (what, spread, goal) in ratios {
         if goal > 0.0 {
             let holds = spread.median >= goal;
             reached &= holds;
@@ -139,8 +155,8 @@ pub fn show_row(title: &str, row: &Row, names: [&str; 2], compared: &Compared<Sa
             verdict.push(format!("{what} {}", spread.show()));
         }
     }
-    if let RowLoad::Sets(due) = row.load {
-        let holds = Spread::of(samples[1].iter().map(|s| s.rate)).median >= 0.98 * f64::from(due);
+    if let RowLoad::Sets(due, _) = row.load {
+        let holds = Spread::of(samples[1].iter().map(|s| s.rate)).median >= 0.95 * f64::from(due);
         reached &= holds;
         verdict.push(format!("{} keeps up: {}", names[1], if holds { "pass" } else { "**FAIL**" }));
     }
@@ -151,6 +167,20 @@ pub fn show_row(title: &str, row: &Row, names: [&str; 2], compared: &Compared<Sa
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn limit_rows_lead_with_the_share_and_etcd_rows_with_cpu_time() {
+        let samples = [(200.0, 9.0), (170.0, 1.0)]
+            .map(|(rate, cpu_us)| vec![Sample { rate, cpu_us, ..Sample::default() }]);
+        let compared =
+            Compared { samples, warmups: [crate::warmup::WarmupEnd::Flat(std::time::Duration::ZERO); 2] };
+        for (kind, expected) in
+            [(RowKind::Limit, "| ratio | 85 % of the limit"), (RowKind::Etcd, "| ratio | CPU / 9.00")]
+        {
+            let (lines, _) = show_row("", &Row { kind, ..crate::rows::ROWS[0] }, ["a", "b"], &compared);
+            assert!(lines.contains(expected), "{lines}");
+        }
+    }
 
     #[test]
     fn median_is_the_middle_value() {

@@ -75,7 +75,7 @@ pub fn warm_both(
 
 /// Warms one side, which must be running.
 pub fn warm(group: &Group, arguments: &str, mut lengths: Lengths) -> anyhow::Result<WarmupEnd> {
-    if matches!(group.make, Make::Zkfast { .. }) {
+    if !matches!(group.make, Make::Apache { .. }) {
         // The minimum is for the plateaus of a JIT compiler.
         lengths.warmup_min = Duration::ZERO;
     }

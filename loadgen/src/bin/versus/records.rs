@@ -1,0 +1,93 @@
+//! What a run leaves besides its tables: the servers' logs, and the measurements as JSON.
+//!
+//! The logs are outside the data directories, which are deleted before the outcome of a row is known.
+
+use anyhow::Context;
+use serde_json::Value;
+use std::{
+    fs::{self, File},
+    io::Write,
+    path::{Path, PathBuf},
+    sync::Mutex,
+};
+
+struct RunRecords {
+    logs: PathBuf,
+    keeps_logs: bool,
+    json: Option<File>,
+    row: String,
+}
+
+static RECORDS: Mutex<Option<RunRecords>> = Mutex::new(None);
+
+fn with<T>(act: impl FnOnce(&mut RunRecords) -> T) -> Option<T> {
+    RECORDS.lock().expect("not poisoned").as_mut().map(act)
+}
+
+/// Starts the records. Without `logs`, the logs go to a new directory in `parent`.
+///
+/// # Errors
+/// If the directory or the file cannot be created.
+pub fn open(parent: &Path, logs: Option<&Path>, json: Option<&Path>) -> anyhow::Result<()> {
+    let (json, keeps_logs) = (json.map(append_to).transpose()?, logs.is_some());
+    let logs = match logs {
+        Some(logs) => logs.to_owned(),
+        None => tempfile::Builder::new().prefix("versus-logs-").tempdir_in(parent)?.keep(),
+    };
+    fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
+    *RECORDS.lock().expect("not poisoned") = Some(RunRecords { logs, keeps_logs, json, row: String::new() });
+    Ok(())
+}
+
+/// Opens or creates a file for appending.
+pub fn append_to(path: &Path) -> anyhow::Result<File> {
+    File::options()
+        .create(true)
+        .append(true)
+        .open(path)
+        .with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Names the row to which the following servers, measurements and errors belong.
+pub fn begin(row: &str) {
+    with(|records| row.clone_into(&mut records.row));
+}
+
+/// The log of a server that the current row starts.
+pub fn log_of(server: &str, port: u16) -> PathBuf {
+    with(|records| records.logs.join(format!("{}.{server}.{port}.log", records.row)))
+        .expect("the records are open")
+}
+
+/// Appends an object to the file of `--json`, with the row's id.
+pub fn write(mut object: Value) {
+    with(|records| {
+        object["row"] = records.row.as_str().into();
+        if let Some(Err(error)) =
+            records.json.as_mut().map(|file| file.write_all(format!("{object}\n").as_bytes()))
+        {
+            eprintln!("versus: cannot write the file of --json: {error}");
+        }
+    });
+}
+
+/// Prints an error after which the run continues, and keeps the logs.
+pub fn report(error: &anyhow::Error) {
+    write(serde_json::json!({ "error": format!("{error:#}") }));
+    with(|records| {
+        eprintln!("versus: {}: {error:#}", records.row);
+        records.keeps_logs = true;
+    });
+}
+
+/// Deletes the logs of a run without any failure, or else prints where they are.
+pub fn close(has_passed: bool) {
+    with(|records| {
+        if has_passed && !records.keeps_logs {
+            // Leftover logs do not change the result.
+            let _ = fs::remove_dir_all(&records.logs);
+        } else {
+            eprintln!("The servers' logs are in {}", records.logs.display());
+        }
+    });
+}
