@@ -1,9 +1,9 @@
 //! ClickHouse Keeper's operations in an ensemble: through learners, across leader changes, and beside Apache's servers.
 
-use crate::{LONG_SESSION_MS, leader_changes::await_that, mixed::make_lead};
+use crate::{LONG_SESSION_MS, mixed::make_lead};
 use std::{cell::RefCell, collections::BTreeMap, net::Ipv4Addr};
 use support::{
-    Client, Kind, client,
+    Client, Kind, await_that, client,
     cluster::{Cluster, Shape},
     dice::Dice,
     keeper::{alone, call, ensure, features, results, submit, tour_writes},

@@ -17,9 +17,8 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-pub use support::await_that;
 use support::{
-    Client, DEADLINE, Handshake, Incoming, Kind, client,
+    Client, DEADLINE, Handshake, Incoming, Kind, await_that, client,
     cluster::{Cluster, Shape},
     proxy::Way,
     script,

@@ -3,7 +3,7 @@
 use crate::{
     LONG_SESSION_MS, SHORT_SESSION, SHORT_SESSION_MS, UNREACHED_TICKS,
     history::Syncs,
-    leader_changes::{await_that, hand_over, unnoticed},
+    leader_changes::{hand_over, unnoticed},
     load::{Load, Plan},
     reconfig, secured,
 };
@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, Kind, client,
+    Client, Kind, await_that, client,
     cluster::{Cluster, Shape},
     proxy::Way,
     server,

@@ -4,7 +4,6 @@ use crate::{
     LONG_SESSION_MS,
     catch_up::same_state,
     history::Syncs,
-    leader_changes::await_that,
     load::{Load, Plan},
 };
 use std::{
@@ -12,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    DEADLINE, Kind,
+    DEADLINE, Kind, await_that,
     cluster::{Cluster, Shape},
     script, server,
 };

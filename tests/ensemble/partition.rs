@@ -3,13 +3,12 @@
 use crate::{
     LONG_SESSION_MS,
     history::Syncs,
-    leader_changes::await_that,
     load::{self, Load, Plan},
     rounds,
 };
 use std::time::{Duration, Instant};
 use support::{
-    Dice, Kind, client,
+    Dice, Kind, await_that, client,
     cluster::{Cluster, SHORT_SYNC_LIMIT_TICKS, Shape, TICK_MS},
     proxy::Way,
 };

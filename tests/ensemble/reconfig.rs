@@ -3,7 +3,7 @@
 use crate::{
     LONG_SESSION_MS,
     history::Syncs,
-    leader_changes::{await_that, unnoticed},
+    leader_changes::unnoticed,
     load::{Load, Plan},
     rounds, summary,
 };
@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Kind, client,
+    Client, DEADLINE, Kind, await_that, client,
     cluster::{Cluster, Shape},
     session::{Failure, Session},
 };

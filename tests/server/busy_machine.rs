@@ -1,8 +1,7 @@
 //! Helpers that make a test's result independent of the machine and its load.
 
 use std::fs;
-pub use support::await_that;
-use support::{Server, Settings, skip};
+use support::{Server, Settings, await_that, skip};
 
 /// A session timeout that outlasts any test. The tests' client sends no pings while it is idle.
 pub const LONG_SESSION_MS: i32 = 600_000;

@@ -8,6 +8,7 @@
 pub mod authority;
 pub mod client;
 pub mod cluster;
+mod container;
 pub mod damage;
 pub mod dice;
 pub mod kdc;
@@ -30,6 +31,7 @@ pub mod tunnel;
 use std::{path::Path, sync::LazyLock};
 
 pub use client::{Client, Handshake, Incoming, Refusal};
+pub use container::Container;
 pub use dice::Dice;
 pub use server::{Kind, Server, Settings};
 

@@ -4,7 +4,7 @@
 //! somebody else is given what the session held.
 
 use super::{hang, load, pinging::Pinging};
-use crate::{LONG_SESSION_MS, SHORT_SESSION_MS, leader_changes::await_that};
+use crate::{LONG_SESSION_MS, SHORT_SESSION_MS};
 use std::{
     io::{BufRead, BufReader, Write},
     net::SocketAddr,
@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Kind, Server, Settings, client,
+    Client, DEADLINE, Kind, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
     script, server,
     session::{Failure, Session},

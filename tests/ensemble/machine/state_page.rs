@@ -1,9 +1,9 @@
 //! SIGQUIT, with which support scripts ask for a thread dump when a server seems to hang: it lives on, and tells what it does.
 
 use super::hang;
-use crate::{LONG_SESSION_MS, leader_changes::await_that};
+use crate::LONG_SESSION_MS;
 use std::time::{Duration, Instant};
-use support::{DEADLINE, Kind, Server, Settings, client};
+use support::{DEADLINE, Kind, Server, Settings, await_that, client};
 use zkfast_wire::{Acl, OpCode};
 
 /// The page that this server prints next.

@@ -1,8 +1,7 @@
 //! Backups of a full tree, and tools that read more than they should: neither may exceed a memory limit or stop the writes.
 
 use super::{
-    MIB, TIMEOUT_LINE, TIMEOUT_MS, await_that, compaction::fill_queue, container::Container, elections,
-    is_full, metric, pipeline, probe::Probe,
+    MIB, TIMEOUT_LINE, TIMEOUT_MS, compaction::fill_queue, elections, is_full, metric, pipeline, probe::Probe,
 };
 use std::{
     fs,
@@ -12,7 +11,7 @@ use std::{
     process::Command,
 };
 use support::{
-    DEADLINE, Kind, Server, Settings, client,
+    Container, DEADLINE, Kind, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
     script,
     server::{config_path, free_port},

@@ -1,10 +1,7 @@
 //! Deletes and changing sizes fragment the memory of a server. It must keep accepting writes within its limit.
 
-use super::{
-    MIB, QUOTA_EXCEEDED, TIMEOUT_LINE, TIMEOUT_MS, container::Container, is_full, metric, pipeline,
-    probe::Probe,
-};
-use support::{Client, Dice, Kind, Server, Settings, client};
+use super::{MIB, QUOTA_EXCEEDED, TIMEOUT_LINE, TIMEOUT_MS, is_full, metric, pipeline, probe::Probe};
+use support::{Client, Container, Dice, Kind, Server, Settings, client};
 use zkfast_wire::{Acl, OpCode};
 
 fn multis(parts: Vec<(OpCode, Vec<u8>)>, size: usize) -> impl Iterator<Item = (OpCode, Vec<u8>)> {

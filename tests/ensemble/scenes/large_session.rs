@@ -1,14 +1,12 @@
 //! A session with very many ephemerals expires: within the memory limit, also when the log is replayed, and in one transaction.
 
 use super::{
-    Cost, MIB, TIMEOUT_LINE, TIMEOUT_MS, await_that,
-    container::Container,
-    grows_linearly, is_full, metric, pipeline,
+    Cost, MIB, TIMEOUT_LINE, TIMEOUT_MS, grows_linearly, is_full, metric, pipeline,
     probe::{Probe, anonymous_bytes},
 };
 use std::time::Duration;
 use support::{
-    Client, Handshake, Kind, Refusal, Server, Settings, client,
+    Client, Container, Handshake, Kind, Refusal, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::{Acl, OpCode};

@@ -1,14 +1,12 @@
 //! Clients grow the tree past the memory limit. Growth is refused, all else goes on, no server is killed, and deleting recovers.
 
 use super::{
-    MIB, QUOTA_EXCEEDED, TIMEOUT_LINE, TIMEOUT_MS, await_that,
-    container::Container,
-    is_full, metric, pipeline,
+    MIB, QUOTA_EXCEEDED, TIMEOUT_LINE, TIMEOUT_MS, is_full, metric, pipeline,
     probe::{Probe, anonymous_bytes},
 };
 use std::time::Instant;
 use support::{
-    Client, Kind, Server, Settings, client,
+    Client, Container, Kind, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::{Acl, OpCode};

@@ -6,14 +6,12 @@
 mod backups;
 mod bulk_writes;
 mod compaction;
-mod container;
 mod large_session;
 mod memory_limit;
 mod probe;
 mod slow_snapshot;
 mod soak;
 
-use crate::leader_changes::await_that;
 use std::time::Duration;
 use support::{Client, Server, cluster::Cluster, is_full_size as is_full};
 use zkfast_wire::OpCode;

@@ -1,10 +1,10 @@
 //! A member receives a snapshot over a slow link while its leader takes snapshots and purges. It must join at the first attempt.
 
-use super::{Cost, TIMEOUT_MS, await_that, grows_linearly, pipeline, probe::Probe};
+use super::{Cost, TIMEOUT_MS, grows_linearly, pipeline, probe::Probe};
 use crate::UNREACHED_TICKS;
 use std::time::Instant;
 use support::{
-    Kind, client,
+    Kind, await_that, client,
     cluster::{Cluster, Shape},
     proxy::Way,
 };

@@ -4,10 +4,9 @@
 //! A second soak keeps one server's tree full while everything else competes for its memory. Both are short without the variable.
 
 use super::{
-    MIB, TIMEOUT_LINE, TIMEOUT_MS, await_that,
+    MIB, TIMEOUT_LINE, TIMEOUT_MS,
     backups::{admin_lines, zkfast},
     compaction::{fill_queue, thin_out},
-    container::Container,
     elections, memory_limit, metric, pipeline,
     probe::{Probe, anonymous_bytes},
 };
@@ -20,9 +19,9 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Dice, Kind, Server, Settings,
+    Client, Container, DEADLINE, Dice, Kind, Server, Settings,
     authority::{self, Authority},
-    client,
+    await_that, client,
     cluster::{Cluster, Shape},
     server::{ask_for_cores, free_port},
 };

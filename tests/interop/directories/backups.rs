@@ -1,11 +1,11 @@
 //! `zkfast backup` and `zkfast restore` with one server.
 
-use super::tool::{Follower, await_that, flip, golden, names, serve, zkfast, zxid};
+use super::tool::{Follower, flip, golden, names, serve, zkfast, zxid};
 use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 use support::{
     Client, Kind, Refusal, Server, Settings,
     authority::{self, Authority},
-    client, script, server, tree,
+    await_that, client, script, server, tree,
 };
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 

@@ -1,6 +1,6 @@
 //! A backup that follows an ensemble, and a new ensemble as it was a second before a mistake.
 
-use super::tool::{Follower, admin_lines, admin_url, await_that, zkfast};
+use super::tool::{Follower, admin_lines, admin_url, zkfast};
 use std::{
     fs,
     net::SocketAddr,
@@ -11,7 +11,7 @@ use std::{
     },
 };
 use support::{
-    Client, Handshake, Kind, Refusal, client,
+    Client, Handshake, Kind, Refusal, await_that, client,
     cluster::{Cluster, Shape},
     proxy::Way,
     script, tree,

@@ -6,8 +6,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command},
 };
-pub use support::await_that;
-use support::{DEADLINE, Kind, Server, Settings, script, server};
+use support::{DEADLINE, Kind, Server, Settings, await_that, script, server};
 
 /// How a run ended.
 #[derive(Debug)]

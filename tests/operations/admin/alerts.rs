@@ -4,7 +4,7 @@
 //! rules keep their real `for` durations and no test waits for them. A new rule needs a row in [`SCENARIOS`].
 
 use super::{
-    LINES, admin_address, ask, await_that,
+    LINES, admin_address, ask,
     details::repeat,
     get,
     monitoring::{ENSEMBLES, file, names, test_queries},
@@ -19,7 +19,7 @@ use std::{
 use support::{
     Client, Handshake, Kind, Server, Settings,
     authority::{self, Authority},
-    client,
+    await_that, client,
     cluster::{Cluster, Shape},
     small_disk::{Medium, SmallDisk},
 };

@@ -1,6 +1,6 @@
 //! `snapshot` and `restore`: a state leaves one server and is that of another.
 
-use super::{LINES, admin_address, ask, await_that};
+use super::{LINES, admin_address, ask};
 use std::{
     fs,
     io::{Read, Write},
@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Kind, Server, Settings, client,
+    Client, DEADLINE, Kind, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
     tree,
 };

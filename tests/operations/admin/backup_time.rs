@@ -1,12 +1,12 @@
 //! `last_backup_timestamp_seconds` shows only backups that were stored.
 
-use super::{await_that, incident::zkfast, start};
+use super::{incident::zkfast, start};
 use std::{
     io::{self, Write},
     net::TcpStream,
     process::Command,
 };
-use support::Server;
+use support::{Server, await_that};
 
 /// Makes writes to files fail beyond 16 KiB, as on a full volume.
 const SMALL_FILES: &str = "trap '' XFSZ; ulimit -f 16";

@@ -1,6 +1,5 @@
 //! Debian's chromium without a screen, driven through the DevTools protocol: JSON, each message ended by a zero byte.
 
-use super::await_that;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use std::{
@@ -8,7 +7,7 @@ use std::{
     os::{fd::OwnedFd, unix::net::UnixStream},
     process::Child,
 };
-use support::DEADLINE;
+use support::{DEADLINE, await_that};
 
 /// A browser with one page. An error in a script of the page, or an alert, fails the test.
 pub struct Browser {

@@ -1,10 +1,10 @@
 //! The console: what it is told, and the page in a real browser.
 
-use super::{LINES, admin_address, ask, await_that, browser::Browser, details::repeat, start};
+use super::{LINES, admin_address, ask, browser::Browser, details::repeat, start};
 use serde_json::{Value, json};
 use std::{net::SocketAddr, process::Command};
 use support::{
-    Client, Kind, client,
+    Client, Kind, await_that, client,
     cluster::{Cluster, Shape},
     script,
 };

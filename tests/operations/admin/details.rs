@@ -4,7 +4,7 @@ use super::{LINES, admin_address, ask, command, start};
 use serde_json::Value;
 use std::time::Duration;
 use support::{
-    Client, Kind, client,
+    Client, Kind, await_that, client,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::OpCode;
@@ -104,7 +104,7 @@ fn write_latency_is_reported_per_stage() {
     let mut client = cluster.server(leader).client(10_000);
     freeze(true);
     repeat(&mut client, OpCode::SetData, &set, 512, || {
-        super::await_that("the leader has them on disk", || told(leader, "sum_flush_transactions") > 512);
+        await_that("the leader has them on disk", || told(leader, "sum_flush_transactions") > 512);
         // It sleeps, for this is how long the others are gone.
         std::thread::sleep(Duration::from_millis(200));
         freeze(false);

@@ -1,8 +1,8 @@
 //! `op_count_*` and `ttl_node_*`, compared with Apache's for the same requests.
 
-use super::{LINES, admin_address, await_that, command, get};
+use super::{LINES, admin_address, command, get};
 use std::collections::BTreeMap;
-use support::{Kind, Server, Settings, client};
+use support::{Kind, Server, Settings, await_that, client};
 use zkfast_wire::{Acl, OpCode};
 
 fn counts(server: &Server) -> BTreeMap<String, u64> {

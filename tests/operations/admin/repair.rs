@@ -1,6 +1,6 @@
 //! A server with wrong data must not spread it, and must repair itself without losing a write (P34).
 
-use super::{LINES, admin_address, alerts::take_snapshot, ask, await_that, get, start};
+use super::{LINES, admin_address, alerts::take_snapshot, ask, get, start};
 use std::{
     fs,
     net::SocketAddr,
@@ -14,7 +14,7 @@ use std::{
     thread::JoinHandle,
 };
 use support::{
-    Client, Handshake, Kind, Server, client,
+    Client, Handshake, Kind, Server, await_that, client,
     cluster::{Cluster, Shape},
     naive_log::{self, adler32},
 };

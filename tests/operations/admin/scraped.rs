@@ -4,7 +4,7 @@
 //! every number has moved, and a rule waits a second for a minute.
 
 use super::{
-    LINES, admin_address, ask, await_that,
+    LINES, admin_address, ask,
     details::repeat,
     monitoring::{dashboard, file, names, select},
 };
@@ -18,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    DEADLINE, Kind, client,
+    DEADLINE, Kind, await_that, client,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::OpCode;

@@ -1,7 +1,7 @@
 //! The operator's means against a noisy client: `zkfast sessions`, the console's button, `shed_connections`, and the count of
 //! quota errors.
 
-use super::{LINES, ask, await_that, browser::Browser, get, start};
+use super::{LINES, ask, browser::Browser, get, start};
 use serde_json::{Value, json};
 use std::{
     net::SocketAddr,
@@ -11,7 +11,7 @@ use std::{
     time::Instant,
 };
 use support::{
-    Client, DEADLINE, Kind, Refusal, Server, client,
+    Client, DEADLINE, Kind, Refusal, Server, await_that, client,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::{Acl, Id, OpCode, Perms};

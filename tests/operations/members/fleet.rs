@@ -8,9 +8,7 @@ use std::{
     process::{Child, Command},
     time::{Duration, Instant},
 };
-use support::{Client, DEADLINE, Kind, Settings, script, server};
-
-use crate::setup::site::Ran;
+use support::{Client, DEADLINE, Kind, Ran, Settings, script, server};
 
 /// The super user of [`RECONFIG`].
 pub const SUPER: &str = "super:test";

@@ -1,8 +1,9 @@
 //! Commands that were written for the official image, run on the files that the Dockerfile copies.
 
 use super::{container::image_variables, packaging};
-use crate::setup::site::{OPERATOR, Ran, Site};
+use crate::setup::site::{OPERATOR, Site};
 use std::{fs, os::unix::fs::symlink};
+use support::Ran;
 
 /// The image's files below a directory of one host.
 struct Image {

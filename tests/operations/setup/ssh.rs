@@ -1,13 +1,13 @@
 //! `zkfast ensemble --hosts`, against three hosts with sshd, an unprivileged user and throw-away keys.
 
-use super::site::{OPERATOR, Ran, Site};
+use super::site::{OPERATOR, Site};
 use std::{
     fs,
     os::unix::fs::PermissionsExt,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
-use support::{DEADLINE, network::address, session::Session};
+use support::{DEADLINE, Ran, network::address, session::Session};
 
 /// The user's shell. It greets, as many do, and lets a test put something between sshd and the command.
 const LOGIN: &str = "#!/bin/sh\necho Welcome\nif [ -e .hook ]; then . ./.hook; fi\nexec /bin/sh -c \"$2\"\n";

@@ -14,7 +14,7 @@ mod waiting;
 
 pub use tenants::leak;
 
-use crate::busy_machine::{await_that, metric, small_pages};
+use crate::busy_machine::{metric, small_pages};
 use bytes::BufMut;
 use std::{
     io::{Read, Write},
@@ -23,7 +23,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use support::{Client, Dice, Handshake, Kind, Server, Settings, client};
+use support::{Client, Dice, Handshake, Kind, Server, Settings, await_that, client};
 use zkfast_wire::{Acl, OpCode};
 
 /// `jute.maxbuffer` (R1).

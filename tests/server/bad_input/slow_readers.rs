@@ -1,13 +1,13 @@
 //! Clients that ask faster than they read: they are held back, cost a bounded amount of memory, and miss nothing.
 
 use super::{beside_a_good_client, progress};
-use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions, small_pages};
+use crate::busy_machine::{LONG_SESSION_MS, long_sessions, small_pages};
 use std::{
     io::Read,
     thread,
     time::{Duration, Instant},
 };
-use support::{Kind, Server, Settings, client};
+use support::{Kind, Server, Settings, await_that, client};
 use zkfast_wire::{Acl, OpCode};
 
 const VALUE_BYTES: usize = 500_000;

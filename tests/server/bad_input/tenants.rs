@@ -1,14 +1,16 @@
 //! Limits stop the client that causes the trouble, and no other. `ZKFAST_SCENES=full` gives the loads their full size.
 
 use super::{beside_a_good_client, progress};
-use crate::busy_machine::{anonymous_peak_kib, await_that, metric};
-use crate::memory::SHORTAGE;
+use crate::{
+    busy_machine::{anonymous_peak_kib, metric},
+    memory::SHORTAGE,
+};
 use std::{
     fs,
     time::{Duration, Instant},
 };
 use support::{
-    Client, Incoming, Kind, Server, Settings, client,
+    Client, Incoming, Kind, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
 };
 use tempfile::TempDir;

@@ -5,7 +5,7 @@
 //! was reserved for the log is worth nothing there. Each disk is a file that only the test and its server see; that needs root,
 //! and is skipped with a word why without it, or where the kernel does not know the file system.
 
-use crate::busy_machine::{LONG_SESSION_MS, await_that, long_sessions, metric};
+use crate::busy_machine::{LONG_SESSION_MS, long_sessions, metric};
 use std::{
     fs,
     sync::atomic::{AtomicBool, Ordering},
@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Incoming, Kind, Server, Settings, client,
+    Client, DEADLINE, Incoming, Kind, Server, Settings, await_that, client,
     small_disk::{Medium, SmallDisk},
 };
 use zkfast_wire::{Acl, ErrorCode, OpCode};

@@ -1,14 +1,12 @@
 //! No client waits for, is refused by or is disconnected because of another client's memory while the server has room.
 
-#[path = "../../ensemble/scenes/container.rs"]
-mod container;
 mod crowds;
 mod random_clients;
 mod replies;
 
-use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, await_that, long_sessions, metric, peak_kib};
+use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, long_sessions, metric, peak_kib};
 use std::{io::Read, thread, time::Duration};
-use support::{Client, Kind, Server, Settings, client, tunnel};
+use support::{Client, Kind, Server, Settings, await_that, client, tunnel};
 use tempfile::TempDir;
 use zkfast_wire::{Acl, ErrorCode, OpCode, Perms};
 

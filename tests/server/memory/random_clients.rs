@@ -3,13 +3,11 @@
 //! `ZKFAST_SEED` selects the mix. With `ZKFAST_SCENES=full`, each test plays five seeds with each number of cores.
 
 use super::{
-    MIB, SHORTAGE, assert_nobody_was_hurt,
-    container::Container,
-    create_many, pipeline,
+    MIB, SHORTAGE, assert_nobody_was_hurt, create_many, pipeline,
     replies::{self, Read},
     tunnel::Tunnel,
 };
-use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, await_that, long_sessions, metric};
+use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, long_sessions, metric};
 use std::{
     io::Write,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -17,9 +15,9 @@ use std::{
     time::Duration,
 };
 use support::{
-    Client, Dice, Kind, Server, Settings,
+    Client, Container, Dice, Kind, Server, Settings,
     authority::{self, Authority},
-    client,
+    await_that, client,
 };
 use zkfast_wire::{ErrorCode, OpCode};
 

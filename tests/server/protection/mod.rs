@@ -1,10 +1,9 @@
 //! What keeps clients out or holds them back: enforced authentication, digest algorithms, limits of requests and
 //! connections (rows A2, A4, A6, A13, A17, A18, A21, R2, R4, R7, R8).
 
-use crate::busy_machine::await_that;
 use socket2::{Domain, Socket, Type};
 use std::{net::SocketAddr, time::Instant};
-use support::{Client, DEADLINE, Handshake, Incoming, Kind, Refusal, Server, Settings, client};
+use support::{Client, DEADLINE, Handshake, Incoming, Kind, Refusal, Server, Settings, await_that, client};
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 
 /// Event types.

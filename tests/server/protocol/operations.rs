@@ -1,10 +1,9 @@
 //! Operations that succeed: the shapes of their answers and what they change.
 
 use super::start;
-use crate::busy_machine::await_that;
 use bytes::BufMut;
+use support::{Incoming, Kind, Server, Settings, await_that, client};
 
-use support::{Incoming, Kind, Server, Settings, client};
 use zkfast_wire::{Acl, Decoder, OpCode, Stat, Xid, jute};
 
 fn created_stat(body: &[u8]) -> (String, Stat) {

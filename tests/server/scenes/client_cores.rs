@@ -1,6 +1,6 @@
 //! Scenes on the client cores: long outputs, long inputs and long listings, beside a probe client.
 
-use crate::busy_machine::{LONG_SESSION_MS, await_that, peak_kib};
+use crate::busy_machine::{LONG_SESSION_MS, peak_kib};
 use bytes::BufMut;
 use std::{
     fs,
@@ -10,7 +10,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use support::{Client, DEADLINE, Incoming, Kind, Server, Settings, client, is_full_size, skip};
+use support::{Client, DEADLINE, Incoming, Kind, Server, Settings, await_that, client, is_full_size, skip};
 use zkfast_wire::{Acl, OpCode, jute};
 
 const MIB: usize = 1 << 20;

@@ -1,8 +1,8 @@
 //! The same commands through Apache's zkCli and through `zkfast cli`, one shell after the other on the same server.
 
-use super::{Bench, Ran};
+use super::Bench;
 use std::{os::unix::fs::symlink, process::Command};
-use support::{Kind, Settings, script};
+use support::{Kind, Ran, Settings, script};
 
 /// Both shells print dates in this zone.
 const ZONE: &str = "Asia/Tokyo";

@@ -1,12 +1,12 @@
 //! What the shell has beyond zkCli 3.8, and where it differs on purpose.
 
-use super::{Bench, Ran, Running};
+use super::{Bench, Running};
 use serde_json::json;
 use std::{
     io::{BufRead, BufReader},
     process::{Command, Stdio},
 };
-use support::client::create;
+use support::{Ran, client::create};
 use zkfast_wire::{Acl, OpCode};
 
 const TREE: &str = "create /t abc\ncreate /t/a 12345\ncreate /t/a/x.lock needle\ncreate /t/a/y\ncreate /t/b\ncreate /t/b/z.lock hay\n";

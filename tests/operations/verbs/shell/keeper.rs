@@ -1,8 +1,8 @@
 //! The shell's use of ClickHouse Keeper's operations on subtrees, and data that comes from Keeper.
 
-use super::{Bench, Ran, Running, restore::tool};
+use super::{Bench, Running, restore::tool};
 use std::process::Command;
-use support::{Kind, Server, Settings, script};
+use support::{Kind, Ran, Server, Settings, script};
 use zkfast_wire::ErrorCode;
 
 const LEAVES: usize = 200;

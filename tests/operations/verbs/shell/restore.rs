@@ -1,6 +1,6 @@
 //! The shell's `restore`, and sequence counters after it and after `import`.
 
-use super::{Bench, Ran, Running};
+use super::{Bench, Running};
 use serde_json::{Value, json};
 use std::{
     env,
@@ -11,7 +11,7 @@ use std::{
     thread,
     time::Duration,
 };
-use support::{DEADLINE, Kind, Settings, client};
+use support::{DEADLINE, Kind, Ran, Settings, client};
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 
 const LOGIN: &str = "addauth digest carol:pw\n";

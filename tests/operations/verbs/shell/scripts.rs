@@ -1,7 +1,8 @@
 //! The shell in scripts: binary values, errors, transactions, and input that Apache's zkCli.sh accepts.
 
-use super::{Bench, Ran};
+use super::Bench;
 use std::{fs, os::unix::fs::symlink, process::Command};
+use support::Ran;
 
 /// Runs a line of bash, in which `cli` and `zkCli` are the shell under its two names, connected to the server.
 pub(super) fn bash(bench: &Bench, line: &str) -> Ran {

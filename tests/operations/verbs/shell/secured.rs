@@ -1,8 +1,8 @@
 //! The shell with TLS and SASL, set up as for zkCli.
 
-use super::{Bench, Ran};
+use super::Bench;
 use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
-use support::{Kind, Server, Settings, kdc::Kdc, script, server::free_port};
+use support::{Kind, Ran, Server, Settings, kdc::Kdc, script, server::free_port};
 
 /// A server whose JAAS file is `jaas`, with further lines and flags.
 fn server(home: &Path, jaas: &str, mut lines: Vec<String>, mut java_flags: Vec<String>) -> Server {

@@ -1,8 +1,8 @@
 //! The shell's session: idle, across a restart, expired, under a chroot, and with servers that are none.
 
-use super::{Bench, Ran, Running};
+use super::{Bench, Running};
 use std::{io::Write, net::TcpListener, process::Command, thread};
-use support::{Kind, Server, Settings, server::free_port};
+use support::{Kind, Ran, Server, Settings, server::free_port};
 
 fn cli(words: &[&str]) -> Command {
     let mut command = Command::new(support::program());

@@ -1,8 +1,8 @@
 //! `export` and `import`, checked with the tests' own client.
 
-use super::{Bench, Ran};
+use super::Bench;
 use std::{fs, os::unix::fs::PermissionsExt, process::Command};
-use support::{Client, Kind, Settings, client, script};
+use support::{Client, Kind, Ran, Settings, client, script};
 use zkfast_wire::{Acl, Decoder, Id, OpCode, Perms};
 
 const LOGIN: &str = "addauth digest carol:pw\n";

@@ -1,7 +1,7 @@
 //! `zkfast history` and `restore --undo`: an undo reverses the named changes and nothing else.
 
 use super::{
-    Bench, Ran,
+    Bench,
     restore::{as_carol, tool},
     scripts::bash,
 };
@@ -12,7 +12,7 @@ use std::{
     net::{Shutdown, TcpListener, TcpStream},
     thread,
 };
-use support::{Client, Kind, Settings, await_that, client, dice::Dice, tree};
+use support::{Client, Kind, Ran, Settings, await_that, client, dice::Dice, tree};
 use zkfast_wire::{Acl, ErrorCode, Id, OpCode, Perms};
 
 fn bench(flags: &[&str]) -> Bench {

@@ -1,6 +1,5 @@
 //! A memory limit for one server: a cgroup of the test's own where one can be made, else the key.
 
-use super::MIB;
 use std::{
     fs,
     os::unix::process::CommandExt,
@@ -18,9 +17,9 @@ pub struct Container {
 
 impl Container {
     pub fn new(limit_mib: u64) -> Self {
-        let limit_bytes = limit_mib * MIB;
+        let limit_bytes = limit_mib << 20;
         let group = make_group(limit_bytes).inspect_err(|why| {
-            support::skip::because(format!(
+            crate::skip::because(format!(
                 "no memory cgroup can be made ({why}): judging by memoryLimit and the peak size"
             ));
         });
