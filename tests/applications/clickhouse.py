@@ -5,7 +5,8 @@ from pathlib import Path
 
 from harness.application import INSTALLED, Application, install_python
 from harness.ensemble import IDS
-from harness.processes import REPOSITORY, TOOLS, Process
+from harness.processes import Process
+from launcher import REPOSITORY, TOOLS
 
 OLDER = {"clickhouse-25.8": "chdb==4.0.1", "clickhouse-26.3": "chdb-core==26.3.0"}
 CREATE = "CREATE TABLE IF NOT EXISTS items (key String, item UInt64) ENGINE = KeeperMap('/items') PRIMARY KEY key"

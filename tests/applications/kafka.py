@@ -2,7 +2,8 @@
 
 from harness.application import JavaApplication
 from harness.ensemble import JAAS_FLAG, SECURE_HOSTS
-from harness.processes import Process, await_port, until, write_properties
+from harness.processes import Process, await_port, until
+from launcher import write_properties
 
 
 class Kafka(JavaApplication):

@@ -6,8 +6,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from pathlib import Path
 
+from launcher import REPOSITORY, TOOLS
+
 from .ensemble import HOSTS
-from .processes import JAVA, REPOSITORY, TOOLS, Process, run
+from .processes import JAVA, Process, run
 
 INSTALLED = TOOLS / "applications"
 SOURCES = REPOSITORY / "tests/applications"

@@ -2,11 +2,12 @@
 
 import os
 import signal
-import socket
 import time
 from pathlib import Path
 
-from .processes import JAVA, REPOSITORY, TOOLS, Process, run, until, write_properties
+from launcher import REPOSITORY, apache, configure, four_letter, zkfast
+
+from .processes import JAVA, Process, run, until
 
 IDS = (1, 2, 3)
 HOSTS = ",".join(f"127.0.0.1:218{id}" for id in IDS)
@@ -17,16 +18,12 @@ LOGIN = "org.apache.zookeeper.server.auth.DigestLoginModule required"
 
 # The test runs in another directory.
 PROGRAM = os.environ["ZKFAST_PROGRAM"] = os.path.abspath(os.environ.get("ZKFAST_PROGRAM", REPOSITORY / "target/debug/zkfast"))
-COMMANDS = {
-    "zkfast": ["env", f"JVMFLAGS={JAAS_FLAG}", PROGRAM, "--cores", "2", "--overprovisioned"],
-    "apache": [*JAVA, JAAS_FLAG, "-cp", f"{TOOLS}/apache/lib/*", "org.apache.zookeeper.server.quorum.QuorumPeerMain"],
-}
+COMMANDS = {"zkfast": ["env", f"JVMFLAGS={JAAS_FLAG}", *zkfast(PROGRAM)], "apache": apache(*JAVA, JAAS_FLAG)}
 
 
 def metric(id: int, name: str) -> str | None:
-    with socket.create_connection(("127.0.0.1", 2180 + id), timeout=10) as connection:
-        connection.sendall(b"mntr")
-        return next((line.split()[1] for line in connection.makefile().readlines() if line.startswith(f"zk_{name}\t")), None)
+    lines = four_letter("127.0.0.1", 2180 + id, "mntr", 10).splitlines()
+    return next((line.split()[1] for line in lines if line.startswith(f"zk_{name}\t")), None)
 
 
 def leader(without: int = 0) -> int:
@@ -58,9 +55,7 @@ class Ensemble:
         write_credentials()
         for id in IDS:
             Path(f"zk{id}").mkdir()
-            Path(f"zk{id}/myid").write_text(str(id))
-            write_properties(f"zoo{id}.cfg", {
-                "tickTime": 2000, "initLimit": 10, "syncLimit": 5, "dataDir": Path(f"zk{id}").resolve(),
+            configure(Path(f"zk{id}").resolve(), id, [f"127.0.0.1:288{peer}:388{peer}" for peer in IDS], {
                 "clientPort": 2180 + id, "secureClientPort": 2280 + id,
                 "admin.enableServer": "false", "4lw.commands.whitelist": "*",
                 "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
@@ -68,13 +63,12 @@ class Ensemble:
                 # Apache refuses passwords in FIPS mode.
                 "fips-mode": "false",
                 "authProvider.sasl": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
-                **{f"server.{peer}": f"127.0.0.1:288{peer}:388{peer}" for peer in IDS},
             })
             self.launch(id, self.kind)
         leader()
 
     def launch(self, id: int, kind: str) -> None:
-        self.servers[id] = Process(f"zk{id}", *COMMANDS[kind], f"./zoo{id}.cfg")
+        self.servers[id] = Process(f"zk{id}", *COMMANDS[kind], f"zk{id}/zoo.cfg")
 
     def kill_leader(self) -> None:
         old = leader()

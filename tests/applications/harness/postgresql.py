@@ -3,7 +3,9 @@
 import platform
 from pathlib import Path
 
-from .processes import TOOLS, run
+from launcher import TOOLS
+
+from .processes import run
 
 UNPACKED = TOOLS / "root"
 

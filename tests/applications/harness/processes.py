@@ -1,7 +1,6 @@
 """Starts programs in the test's directory, each with a log file, and waits for conditions."""
 
 import json
-import os
 import select
 import socket
 import subprocess
@@ -13,13 +12,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 
-REPOSITORY = Path(__file__).resolve().parents[3]
-TOOLS = REPOSITORY / "target/tools"
 DEADLINE_SECONDS = 300
 JAVA = ["java", "-Xmx768m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-Djava.io.tmpdir=."]
 T = TypeVar("T")
-
-os.environ["PATH"] = f"{TOOLS}/bin:{os.environ['PATH']}:/usr/sbin"
 
 
 def run(*words: str | Path) -> str:
@@ -59,11 +54,6 @@ def http(port: int, path: str, body: object = None) -> Any:
             return json.load(reply)
     except urllib.error.HTTPError as error:
         raise RuntimeError(f"{path}: {error.read()[:1000]!r}") from error
-
-
-def write_properties(path: str, properties: dict[str, object]) -> str:
-    Path(path).write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
-    return path
 
 
 class Process:
