@@ -14,11 +14,7 @@ use zkfast_wire::{Acl, OpCode, Txn, TxnHeader, Zxid, txn::SetDataTxn};
 fn digests_of_an_apache_with_an_ascii_charset_match() {
     // `LC_ALL=C` has this effect before Java 18. The flag has it in every version.
     let ascii = ["env", "JAVA_TOOL_OPTIONS=-Dfile.encoding=US-ASCII"].map(String::from).to_vec();
-    let shape = Shape {
-        launchers: vec![vec![], vec![], ascii],
-        lines: vec!["snapCount=20".to_owned()],
-        ..Shape::default()
-    };
+    let shape = Shape { launchers: vec![vec![], vec![], ascii], ..Shape::with(&["snapCount=20"]) };
     let mut cluster = Cluster::start_led_by_last(&[Kind::Zkfast, Kind::Zkfast, Kind::Apache], shape);
     let mut client = cluster.server(2).client(LONG_SESSION_MS);
     let mut path = String::new();

@@ -10,9 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Kind,
+    Client, Kind, await_ok,
     client::{self, Incoming},
     cluster::{Cluster, Shape},
+    variable,
 };
 use zkfast_wire::{Acl, OpCode};
 
@@ -27,14 +28,6 @@ const UNDER_WAY: usize = 256;
 /// alone would measure its own backlog wherever a write takes longer than a millisecond.
 const STEADY: u32 = 8;
 const PACE: Duration = Duration::from_millis(8);
-
-/// How many transactions the follower misses.
-fn missed() -> usize {
-    match std::env::var("ZKFAST_CATCH_UP") {
-        Ok(text) => text.parse().expect("ZKFAST_CATCH_UP is a number"),
-        Err(_) => 12_000,
-    }
-}
 
 /// What the transactions are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -132,12 +125,11 @@ enum Way {
 }
 
 fn catch_up(work: Work, lines: &[&str], expected: Way) {
-    let shape = Shape { lines: lines.iter().map(|line| (*line).to_owned()).collect(), ..Shape::default() };
-    let mut cluster = Cluster::start(&[Kind::under_test(); 3], shape);
+    let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::with(lines));
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let address = cluster.address(leader);
     cluster.kill(follower);
-    let missed = missed();
+    let missed = variable("ZKFAST_CATCH_UP").unwrap_or(12_000);
     let begun = Instant::now();
     write_bulk(address, work, missed);
     println!(
@@ -153,8 +145,7 @@ fn catch_up(work: Work, lines: &[&str], expected: Way) {
         // It sleeps for a stretch of quiet, to compare with.
         std::thread::sleep(Duration::from_millis(if missed > 100_000 { 3000 } else { 500 }));
         let launched = Instant::now();
-        cluster.launch(follower);
-        cluster.await_all();
+        cluster.join(follower);
         let caught_up = Instant::now();
         is_over.store(true, Ordering::Relaxed);
         let latencies: Vec<_> =
@@ -179,8 +170,7 @@ fn catch_up(work: Work, lines: &[&str], expected: Way) {
 
 /// Danger: what came through a catch-up or a change of leaders differs from what the leader has.
 pub fn same_state(cluster: &Cluster) {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
+    await_ok("the servers agree", || {
         let states: Vec<_> = (0..cluster.size())
             .map(|index| {
                 let server = cluster.server(index);
@@ -189,13 +179,8 @@ pub fn same_state(cluster: &Cluster) {
                 (zxid, server.monitor("zk_znode_count"), server.monitor("zk_approximate_data_size"))
             })
             .collect();
-        if states.iter().all(|state| *state == states[0]) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "the servers differ: {states:?}");
-        // Polled: the last commits are on their way.
-        std::thread::sleep(Duration::from_millis(5));
-    }
+        if states.iter().all(|state| *state == states[0]) { Ok(()) } else { Err(states) }
+    });
     if Kind::under_test() == Kind::Zkfast {
         for index in 0..cluster.size() {
             let count = cluster.server(index).monitor("zk_digest_mismatches_count");

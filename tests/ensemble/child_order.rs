@@ -11,7 +11,7 @@ use zkfast_wire::{Acl, Decoder, OpCode};
 #[test]
 fn children_are_listed_oldest_first_on_every_member() {
     for leader in [Kind::Zkfast, Kind::Apache] {
-        let shape = Shape { lines: vec!["forceSnapshotSync=true".to_owned()], ..Shape::default() };
+        let shape = Shape::with(&["forceSnapshotSync=true"]);
         let mut cluster = Cluster::start_led_by_last(&[Kind::Zkfast, Kind::Zkfast, leader], shape);
         let mut writer = cluster.server(2).client(LONG_SESSION_MS);
         for path in ["/p", "/p/again", "/p/foo", "/p/bar"] {
@@ -22,8 +22,7 @@ fn children_are_listed_oldest_first_on_every_member() {
         writer.delete("/p/again", -1).expect("a znode");
         cluster.kill(0);
         writer.create("/p/again", b"", 0).expect("a znode");
-        cluster.launch(0);
-        cluster.await_all();
+        cluster.join(0);
         for index in [0, 1] {
             let mut reader = cluster.server(index).client(LONG_SESSION_MS);
             let body = reader.call(OpCode::GetChildren, &client::path_watch("/p", false)).expect("a list");

@@ -7,7 +7,7 @@
 use crate::LONG_SESSION_MS;
 use std::{fs, panic::catch_unwind, path::PathBuf};
 use support::{
-    Kind, await_that, client,
+    Kind, await_that,
     cluster::{Cluster, Shape},
     damage::{Damage, failing_disk},
     small_disk::SmallDisk,
@@ -15,7 +15,6 @@ use support::{
 };
 use zkfast_storage::{DataDirs, records::Records, recovery::recover, snapshot};
 use zkfast_tree::TreeConfig;
-use zkfast_wire::OpCode;
 use zkfast_zab::{Condition, Health};
 
 /// The member that misses most writes. Of the other two, member 2 leads.
@@ -204,7 +203,7 @@ impl DamagedEnsemble {
     fn assert_equal_data(&self) {
         let trees = [0, 1, 2].map(|index| {
             let mut client = self.cluster.server(index).client(LONG_SESSION_MS);
-            client.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
+            client.sync("/");
             tree::read(&mut client, "/data")
         });
         for path in &self.acknowledged {

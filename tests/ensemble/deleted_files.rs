@@ -36,8 +36,7 @@ fn members_recreate_their_files_and_survive_a_kill() {
     }
     assert_eq!(contents(), before);
     (0..3).for_each(|index| cluster.kill(index));
-    (0..3).for_each(|index| cluster.launch(index));
-    cluster.await_all();
+    cluster.join_all(0..3);
     for index in 0..3 {
         let (data, _) = cluster.server(index).client(LONG_SESSION_MS).get("/kept", false).expect("the node");
         assert_eq!(data.as_deref(), Some(&b"value"[..]));

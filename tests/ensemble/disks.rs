@@ -3,13 +3,13 @@
 
 use crate::{LONG_SESSION_MS, UNREACHED_TICKS, catch_up::same_state};
 use std::{
-    process::{Child, Stdio},
+    process::Stdio,
     time::{Duration, Instant},
 };
 use support::{
-    DEADLINE, Kind,
+    DEADLINE, Kind, Process, await_that,
     cluster::{Cluster, Shape},
-    server,
+    process,
     session::{Failure, Session},
     small_disk::{Medium, SmallDisk},
 };
@@ -82,8 +82,7 @@ fn zookeeper_2247_a_leader_whose_disk_is_full_hands_over() {
     launch_on(&mut cluster, 2, &disk);
     cluster.launch(0);
     cluster.await_modes("a leader with a small disk", |modes| modes[2].as_deref() == Some("leader"));
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join(1);
     let mut writer = Writer::new(&cluster, &[0, 1]);
     writer.write().expect("there is room");
     disk.fill("filler", DISK_MEBIBYTES as usize * (1 << 20));
@@ -118,9 +117,7 @@ fn a_follower_on_a_full_disk_follows_on_and_writes_when_there_is_room() {
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape);
     let Some(disk) = SmallDisk::mount(cluster.home(0), Medium::Tmpfs, DISK_MEBIBYTES, "rw") else { return };
     launch_on(&mut cluster, 0, &disk);
-    cluster.launch(1);
-    cluster.launch(2);
-    cluster.await_all();
+    cluster.join_all([1, 2]);
     assert_ne!(cluster.leader(), 0, "one with a larger number leads");
     let mut client = cluster.server(0).client(LONG_SESSION_MS);
     disk.fill("filler", DISK_MEBIBYTES as usize * (1 << 20));
@@ -133,12 +130,7 @@ fn a_follower_on_a_full_disk_follows_on_and_writes_when_there_is_room() {
     same_state(&cluster);
     assert_eq!(cluster.server(0).monitor("zk_log_space_low").as_deref(), Some("1"));
     std::fs::remove_file(disk.file("filler")).expect("room again");
-    let deadline = Instant::now() + DEADLINE;
-    while cluster.server(0).monitor("zk_log_space_low").as_deref() != Some("0") {
-        assert!(Instant::now() < deadline, "there is room, and it is not used");
-        // Polled: the server looks for room twice a second.
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    await_that("the room is used", || cluster.server(0).monitor("zk_log_space_low").as_deref() == Some("0"));
     client.exists("/node-1", false).expect("the same session");
     cluster.kill(0);
     launch_on(&mut cluster, 0, &disk);
@@ -195,41 +187,29 @@ fn where_all_disks_are_full_somebody_leads_and_reads_go_on() {
 }
 
 /// Makes every write of a process to its files take long, until it is dropped.
-struct Hang(Child);
+struct Hang(Process);
 
 impl Hang {
     fn of(pid: u32) -> Option<Self> {
         let delays = "inject=pwrite64,pwritev,pwritev2,fdatasync:delay_enter=20000000";
+        let calls = "trace=pwrite64,pwritev,pwritev2,fdatasync";
         let spawned = support::tools::command("strace")
-            .args([
-                "-qq",
-                "-f",
-                "-p",
-                &pid.to_string(),
-                "-e",
-                "trace=pwrite64,pwritev,pwritev2,fdatasync",
-                "-e",
-                delays,
-            ])
+            .args(["-qq", "-f", "-p", &pid.to_string(), "-e", calls, "-e", delays])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            .spawn();
+            .spawn()
+            .map(Process);
         let mut tracer =
             spawned.inspect_err(|error| support::skip::because(format!("strace: {error}"))).ok()?;
         let traced = |pid: u32| {
             let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
             !status.contains("TracerPid:\t0\n")
         };
-        let deadline = Instant::now() + DEADLINE;
-        while !traced(pid) {
-            if tracer.try_wait().expect("the state of a child").is_some() {
-                support::skip::because("this machine does not let strace look at another process");
-                return None;
-            }
-            assert!(Instant::now() < deadline, "strace does not attach");
-            // Polled: the kernel tells nobody who traces whom.
-            std::thread::sleep(Duration::from_millis(5));
+        await_that("strace attaches", || traced(pid) || tracer.status().is_some());
+        if !traced(pid) {
+            support::skip::because("this machine does not let strace look at another process");
+            return None;
         }
         Some(Self(tracer))
     }
@@ -238,11 +218,8 @@ impl Hang {
 impl Drop for Hang {
     fn drop(&mut self) {
         // It lets go of the process.
-        server::terminate(&self.0);
-        if server::wait(&mut self.0, Duration::from_secs(2)).is_none() {
-            let _ = self.0.kill();
-            let _ = self.0.wait();
-        }
+        self.0.signal("TERM");
+        process::wait(&mut self.0.0, Duration::from_secs(2));
     }
 }
 

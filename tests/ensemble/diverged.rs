@@ -38,8 +38,7 @@ fn restored_from_a_backup(shape: Shape) -> Cluster {
         fs::remove_dir_all(data(&cluster, index)).expect("a directory");
         copy_files(&cluster.home(index).join("backup"), &data(&cluster, index));
     }
-    (0..2).for_each(|index| cluster.launch(index));
-    cluster.await_all();
+    cluster.join_all(0..2);
     cluster
 }
 
@@ -49,10 +48,7 @@ fn churn(cluster: &Cluster) {
     let create = client::create("/app/item", None, &[zkfast_wire::Acl::OPEN], 0);
     let delete = client::path_version("/app/item", -1);
     for _ in 0..12 {
-        let pair = |_| [client.submit(OpCode::Create, &create), client.submit(OpCode::Delete, &delete)];
-        let xids: Vec<i32> = (0..500).flat_map(pair).collect();
-        client.flush().expect("an open connection");
-        xids.into_iter().for_each(|xid| drop(client.reply(xid).expect("a write")));
+        client.call_all([(OpCode::Create, &create), (OpCode::Delete, &delete)].repeat(500));
     }
     client.close();
 }
@@ -79,8 +75,7 @@ fn check_recovery(mut cluster: Cluster) {
         cluster.launch(index);
     }
     cluster.server(0).await_log(&["Waiting for server 2"]);
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join(1);
     same_state(&cluster);
     assert_eq!(
         cluster.server(1).client(LONG_SESSION_MS).children("/app", false).expect("a list").0.len(),
@@ -107,8 +102,7 @@ fn a_divergence_is_remembered() {
             }
         }
     }
-    (0..2).for_each(|index| cluster.launch(index));
-    cluster.await_all();
+    cluster.join_all(0..2);
     check_stays_out(&mut cluster);
     check_recovery(cluster);
 }
@@ -116,16 +110,14 @@ fn a_divergence_is_remembered() {
 /// Danger: the member comes back so late that a snapshot is the first thing that it is offered.
 #[test]
 fn a_divergence_is_found_before_a_snapshot() {
-    let lines = vec!["forceSnapshotSync=true".to_owned()];
-    let mut cluster = restored_from_a_backup(Shape { lines, ..Shape::default() });
+    let mut cluster = restored_from_a_backup(Shape::with(&["forceSnapshotSync=true"]));
     churn(&cluster);
     check_stays_out(&mut cluster);
     let log = cluster.log_text(2);
     assert!(log.contains("which side is right") && log.contains(&format!("{} znodes", NEWER + 6)), "{log}");
     // The documented steps for giving its data up.
     fs::rename(cluster.data_dir(2).join("version-2"), cluster.home(2).join("aside")).expect("a move");
-    cluster.launch(2);
-    cluster.await_all();
+    cluster.join(2);
     same_state(&cluster);
 }
 
@@ -157,8 +149,7 @@ fn a_standalone_server_without_data_joins() {
                 }
             });
         }
-        (0..2).for_each(|index| cluster.launch(index));
-        cluster.await_all();
+        cluster.join_all(0..2);
         cluster.server(cluster.leader()).client(LONG_SESSION_MS).create("/real", b"", 0).expect("a node");
         cluster.launch(2);
         cluster.await_modes("decision", |modes| modes[2].is_some() || cluster.log_text(2).contains(REFUSAL));

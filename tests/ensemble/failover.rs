@@ -28,8 +28,7 @@ fn kill_9_of_the_leader_loses_nothing() {
         // Counted from the kill; but what the dying leader may have acknowledged still is no write that a survivor took.
         let dead = load.now();
         times.push(dead - moment + load.await_write_after(dead));
-        cluster.launch(leader);
-        cluster.await_all();
+        cluster.join(leader);
     }
     let report = load.finish(&cluster, Syncs::AreFresh);
     println!("kill -9 of the leader until a write is accepted again: {}", summary(&times));
@@ -53,8 +52,7 @@ fn kill_9_of_a_follower_does_not_stop_writes() {
         cluster.kill(follower);
         load.await_writes(100);
         assert_eq!((cluster.leader(), elections(&cluster)), (leader, before), "one of three may die");
-        cluster.launch(follower);
-        cluster.await_all();
+        cluster.join(follower);
     }
     let report = load.finish(&cluster, Syncs::AreFresh);
     let gap = report.history.longest_gap();

@@ -8,7 +8,6 @@ use crate::{
     silent_leader::{assert_leader_stays, in_network, others, write_until},
 };
 use std::{
-    io::{Read, Write},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     thread,
     time::{Duration, Instant},
@@ -16,6 +15,7 @@ use std::{
 use support::{
     DEADLINE, Kind, Server, Settings, await_that, client,
     cluster::{Cluster, SHIPPED_LEADER_TIMEOUT_MS, SHORT_LEADER_TIMEOUT_MS, Shape},
+    http,
     proxy::Way,
     server::free_port,
 };
@@ -33,20 +33,10 @@ fn shape(lines: &[String]) -> Shape {
     }
 }
 
-fn admin_lines(port: u16) -> Vec<String> {
-    ["enableServer=true", "serverAddress=127.0.0.1", &format!("serverPort={port}")]
-        .map(|line| format!("admin.{line}"))
-        .into()
-}
-
 fn await_readiness(port: u16, status: u16, body: &str) {
     await_that(&format!("/readyz returns {status} {body}"), || {
-        let (mut stream, mut reply) = (client::dial(([127, 0, 0, 1], port).into()), String::new());
-        stream
-            .write_all(b"GET /readyz HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n")
-            .expect("a request");
-        stream.read_to_string(&mut reply).expect("a reply");
-        reply.starts_with(&format!("HTTP/1.1 {status}")) && reply.contains(body)
+        let reply = http::get(([127, 0, 0, 1], port).into(), "test", "/readyz");
+        reply.status == status && reply.text().contains(body)
     });
 }
 
@@ -254,7 +244,7 @@ fn election_succeeds_after_a_firewall_has_dropped_its_connections() {
 
 #[test]
 fn isolated_server_fails_readiness_and_releases_its_clients() {
-    in_network(shape(&admin_lines(8080)), |network, cluster| {
+    in_network(shape(&[http::admin_lines(8080)]), |network, cluster| {
         for choose in [Cluster::leader, Cluster::follower] {
             let index = choose(cluster);
             network.hosts[index].enter();
@@ -276,7 +266,7 @@ fn isolated_server_fails_readiness_and_releases_its_clients() {
 fn readiness_names_what_prevents_a_new_session() {
     let (home, port) = (support::directory(), free_port());
     let Some(disk) = hang::disk(home.path(), 200) else { return };
-    let lines = [admin_lines(port), vec!["maxCnxns=3".to_owned()]].concat();
+    let lines = vec![http::admin_lines(port), "maxCnxns=3".to_owned()];
     let settings =
         Settings { cores: 2, tick_ms: 6000, lines, launcher: disk.launcher(), ..Settings::default() };
     let server = Server::start(Kind::Zkfast, home.path(), &settings);

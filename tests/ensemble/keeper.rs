@@ -19,7 +19,7 @@ const OURS: Kind = Kind::Zkfast;
 
 fn connect(cluster: &Cluster, index: usize) -> Client {
     let mut client = Client::connect(cluster.address(index), LONG_SESSION_MS);
-    client.call(OpCode::Sync, &client::path_alone("/")).expect("a sync");
+    client.sync("/");
     client
 }
 
@@ -221,8 +221,7 @@ fn apache_follows_keeper_writes_and_opens_their_log() {
     // Apache has nothing but zkfast's files here, and leads a zkfast follower.
     (0..3).for_each(|index| cluster.kill(index));
     cluster.become_kind(2, Kind::Apache);
-    [2, 1].into_iter().for_each(|index| cluster.launch(index));
-    cluster.await_all();
+    cluster.join_all([2, 1]);
     assert_eq!(state(&cluster, 2), expected);
     assert_eq!(cluster.server(2).monitor("zk_digest_mismatches_count").as_deref(), Some("0"));
     let has_writes = features(&mut connect(&cluster, 1)).has(Features::WRITES);

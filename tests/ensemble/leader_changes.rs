@@ -10,16 +10,14 @@ use crate::{
 };
 use std::{
     fs,
-    io::{Read, Write},
-    net::TcpStream,
-    process::Command,
     sync::atomic::{AtomicBool, AtomicI32, Ordering},
     thread,
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Handshake, Incoming, Kind, await_that, client,
+    Client, DEADLINE, Handshake, Incoming, Kind, SetOnDrop, await_that, client,
     cluster::{Cluster, Shape},
+    http,
     proxy::Way,
     script,
 };
@@ -28,21 +26,8 @@ use zkfast_wire::{Acl, OpCode};
 const EPHEMERAL: i32 = 1;
 const NODE_CREATED: i32 = 1;
 
-fn with_lines(lines: &[&str]) -> Shape {
-    Shape { lines: lines.iter().map(|line| (*line).to_owned()).collect(), ..Shape::default() }
-}
-
 fn others(cluster: &Cluster, than: usize) -> Vec<usize> {
     (0..cluster.size()).filter(|index| *index != than).collect()
-}
-
-/// Raises a flag when it is dropped, so that threads end after a failure too.
-struct Raise<'a>(&'a AtomicBool);
-
-impl Drop for Raise<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// Runs `change` while clients of these servers pipeline verified writes, syncs and reads, each with a watch and an ephemeral.
@@ -62,7 +47,7 @@ pub fn unnoticed(
         }
     };
     thread::scope(|scope| {
-        let stop = Raise(&is_over);
+        let stop = SetOnDrop(&is_over);
         let writers: Vec<_> = (servers.iter().zip(&sets))
             .map(|(index, count)| {
                 let (mut client, path) =
@@ -113,8 +98,7 @@ fn the_clients_of_other_servers_notice_neither_a_stop_nor_a_kill() {
                 end(cluster, leader)
             }));
             assert_eq!(handovers(&cluster) > before, how == "stop");
-            cluster.launch(leader);
-            cluster.await_all();
+            cluster.join(leader);
         }
         println!("{how} of the leader, longest pause of a client: {}", summary(&pauses));
     }
@@ -176,7 +160,7 @@ fn roll(old: &str) {
 /// Danger: the key does nothing.
 #[test]
 fn without_keep_client_connections_a_leader_change_disconnects() {
-    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], with_lines(&["keepClientConnections=false"]));
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::with(&["keepClientConnections=false"]));
     let mut client = cluster.server(cluster.follower()).client(LONG_SESSION_MS);
     cluster.kill(cluster.leader());
     cluster.await_all();
@@ -267,7 +251,7 @@ fn a_deposed_leader_answers_no_sync() {
         let shape = Shape {
             proxied: true,
             sync_limit_ticks: Some(UNREACHED_TICKS),
-            ..with_lines(&[line, "fastleader.minNotificationInterval=20"])
+            ..Shape::with(&[line, "fastleader.minNotificationInterval=20"])
         };
         let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
         cluster.server(0).client(LONG_SESSION_MS).create("/value", b"", 0).expect("a node");
@@ -276,19 +260,10 @@ fn a_deposed_leader_answers_no_sync() {
     }
 }
 
-/// HOST:PORT of a server's AdminServer.
-fn admin_address(cluster: &Cluster, index: usize) -> String {
-    cluster.server(index).await_log(&["AdminServer: http"]);
-    let log = cluster.log_text(index);
-    let (_, rest) = log.rsplit_once("AdminServer: http://").expect("awaited");
-    rest.split_once('/').expect("a URL").0.to_owned()
-}
-
 /// `zkfast handover`: whether it succeeded, and what it printed.
 pub fn hand_over(servers: &str, digest: &str) -> (bool, String) {
-    let mut command = Command::new(support::program());
-    let output = script::run(command.args(["handover", "--server", servers]).env("ZKFAST_DIGEST", digest));
-    (output.status.success(), script::text(&output.stdout) + &script::text(&output.stderr))
+    let ran = script::run(support::zkfast(&["handover", "--server", servers]).env("ZKFAST_DIGEST", digest));
+    (ran.code == 0, ran.text())
 }
 
 /// Danger: a handover on request disconnects the leader's own clients, moves nothing, leaves no leader, or is open to a link or
@@ -296,8 +271,8 @@ pub fn hand_over(servers: &str, digest: &str) -> (bool, String) {
 #[test]
 fn a_handover_on_request_disconnects_nobody() {
     let lines = ["admin.enableServer=true", "admin.serverPort=0"];
-    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], with_lines(&lines));
-    let addresses: Vec<_> = (0..3).map(|index| admin_address(&cluster, index)).collect();
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::with(&lines));
+    let addresses: Vec<_> = (0..3).map(|index| cluster.server(index).admin_address().to_string()).collect();
     let all = addresses.join(",");
     for round in 0..rounds(2) {
         let old = cluster.leader();
@@ -314,13 +289,10 @@ fn a_handover_on_request_disconnects_nobody() {
     };
     is_refused(&addresses[follower], "", &format!("server {} does", leader + 1));
 
-    let (mut stream, mut answer) = (TcpStream::connect(&addresses[leader]).expect("a port"), String::new());
-    write!(stream, "GET /commands/handover HTTP/1.0\r\nAuthorization: ip\r\n\r\n").expect("a connection");
-    stream.read_to_string(&mut answer).expect("an answer");
-    assert!(answer.contains(" 405 "), "{answer}");
+    let link = "GET /commands/handover HTTP/1.0\r\nAuthorization: ip\r\n\r\n";
+    assert_eq!(http::exchange(cluster.server(leader).admin_address(), link, b"").status, 405);
 
-    let mut owner = cluster.server(leader).client(LONG_SESSION_MS);
-    assert_eq!(owner.auth("digest", b"admin:secret"), 0);
+    let mut owner = cluster.server(leader).client_as("admin:secret", LONG_SESSION_MS);
     let only_owner = Acl { id: zkfast_wire::Id { scheme: "auth".into(), id: "".into() }, ..Acl::OPEN };
     owner.call(OpCode::SetAcl, &client::set_acl("/", &[only_owner], -1)).expect("a list");
     is_refused(&addresses[leader], "admin:wrong", "all permissions on /");

@@ -27,7 +27,7 @@ fn take_lock(cluster: &Cluster, index: usize) -> Client {
     holder
 }
 
-fn is_ping_answered(client: &mut Client) -> bool {
+pub fn is_ping_answered(client: &mut Client) -> bool {
     client.submit_as(Xid::PING, OpCode::Ping.to_i32(), &[]);
     client.flush().is_ok() && matches!(client.try_next(), Ok(Some(Incoming::Reply { .. })))
 }

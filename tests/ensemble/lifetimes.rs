@@ -1,9 +1,8 @@
 //! Sessions whose clients die: somebody expires them, whatever happens to the servers meanwhile.
 
 use crate::{LONG_SESSION_MS, SHORT_SESSION_MS};
-use std::time::{Duration, Instant};
 use support::{
-    DEADLINE, Incoming, Kind,
+    Incoming, Kind, await_that,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::ErrorCode;
@@ -21,12 +20,7 @@ fn dead_clients_sessions_expire_across_leader_changes() {
     };
     assert!(sessions.iter().all(is_there), "a follower tells of the ensemble's sessions");
     silent.clear();
-    let deadline = Instant::now() + DEADLINE;
-    while sessions.iter().any(is_there) {
-        assert!(Instant::now() < deadline, "sessions that never said a word do not end");
-        // Polled: nobody is told of the end of a session without a connection.
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    await_that("the silent sessions end", || !sessions.iter().any(is_there));
 
     let old = cluster.leader();
     for (index, path) in [(old, "/of-the-leader"), (follower, "/of-a-follower")] {

@@ -122,8 +122,7 @@ fn connecting_to_unreachable_election_peer_times_out() {
     cluster.launch(0);
     cluster.server(0).await_log(&["server 3", "nothing answered within 300 ms"]);
     // The others are none the worse for it.
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join(1);
 }
 
 /// Q5, Q34, Q58. Danger: a leader that is gone without a word is followed on, and clients are served what is old.
@@ -158,9 +157,7 @@ fn a_leader_that_falls_silent_is_left_after_sync_limit() {
 fn a_learner_that_is_stuck_is_closed_and_the_others_go_on() {
     let ensemble = |short: &str| {
         let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape(short));
-        cluster.launch(0);
-        cluster.launch(1);
-        cluster.await_all();
+        cluster.join_all([0, 1]);
         cluster
     };
     let pings = |packet: Packet| matches!(packet, Packet::Ping { .. }).then_some(packet);
@@ -225,8 +222,7 @@ fn large_packet_from_unserved_learner_is_rejected() {
         is_closed_at_a_long_packet(&mut link);
     }
 
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join(1);
     let port = cluster.quorum_port(cluster.leader());
     let mut link = Link::dial(port);
     link.observe(1000);
@@ -248,9 +244,7 @@ fn large_packet_from_unserved_learner_is_rejected() {
 #[test]
 fn zookeeper_3531_stalled_snapshot_transfer_does_not_block_others() {
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape("none"));
-    cluster.launch(0);
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join_all([0, 1]);
     let mut writer = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     // Far more than the sockets between hold.
     for number in 0..24 {

@@ -21,12 +21,11 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Dice, Kind,
-    cluster::{Cluster, pause_polling},
+    Client, DEADLINE, Dice, Kind, await_ok,
+    cluster::Cluster,
     session::{Failure, Session},
     tree,
 };
-use zkfast_wire::OpCode;
 
 /// What the clients do.
 #[derive(Clone, Debug)]
@@ -190,14 +189,7 @@ impl Load {
     }
 
     fn await_enough<T>(&self, what: &str, look: impl Fn() -> Option<T>) -> T {
-        let begun = Instant::now();
-        loop {
-            if let Some(result) = look() {
-                return result;
-            }
-            assert!(begun.elapsed() < DEADLINE, "no {what} within {DEADLINE:?}, seed {}", self.seed);
-            pause_polling(begun);
-        }
+        await_ok(&format!("there are {what}"), || look().ok_or_else(|| format!("seed {}", self.seed)))
     }
 
     /// Ends of the acknowledged writes that began after `moment`. Entries are in order of their ends, but for the time
@@ -297,7 +289,7 @@ pub fn gap_line(cluster: &Cluster, index: usize) -> Option<String> {
 /// The tree of one server, once it has everything that was committed before.
 pub fn whole_tree(cluster: &Cluster, index: usize) -> tree::Tree {
     let mut client = Client::connect(cluster.address(index), LONG_SESSION_MS);
-    client.call(OpCode::Sync, &support::client::path_alone("/")).expect("sync");
+    client.sync("/");
     let mut tree = tree::read(&mut client, "/");
     client.close();
     // Kept by each server for itself in Apache, and no part of the replicated state.

@@ -1,17 +1,15 @@
 //! Sessions that one server alone knows, and how they become the ensemble's (row S15).
 
 use crate::{LONG_SESSION_MS, SHORT_SESSION_MS};
-use std::time::{Duration, Instant};
 use support::{
-    DEADLINE, Kind,
+    Kind, await_that,
     client::{Handshake, Refusal},
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::SessionId;
 
 fn cluster(lines: &[&str]) -> Cluster {
-    let lines = lines.iter().map(|line| (*line).to_owned()).collect();
-    Cluster::start(&[Kind::under_test(); 3], Shape { lines, ..Shape::default() })
+    Cluster::start(&[Kind::under_test(); 3], Shape::with(lines))
 }
 
 /// Whether the ensemble has the session, as the leader's `dump` tells it.
@@ -63,7 +61,7 @@ fn a_local_session_becomes_global_with_its_first_ephemeral() {
         moved.create(&format!("/second-{index}"), b"", 1).expect("another ephemeral");
         moved.close();
         let mut reader = cluster.server(index).client(LONG_SESSION_MS);
-        reader.call(zkfast_wire::OpCode::Sync, &support::client::path_alone("/")).expect("sync");
+        reader.sync("/");
         assert_eq!(reader.exists(&ephemeral, false).err(), Some(-101), "gone with its session");
         let before = zxid(&cluster);
         reader.close();
@@ -90,12 +88,8 @@ fn without_upgrading_a_local_session_makes_no_ephemerals() {
         assert_eq!(came_back(&cluster, other, &ticket), Refusal::Expired);
         // Nor does its own after a while without a word.
         drop(local);
-        let deadline = Instant::now() + DEADLINE;
-        while cluster.server(index).monitor("zk_local_sessions").as_deref() != Some("0") {
-            assert!(Instant::now() < deadline, "the session does not expire");
-            // Polled: nobody is told of the end of a session without a connection.
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let count = || cluster.server(index).monitor("zk_local_sessions");
+        await_that("the session expires", || count().as_deref() == Some("0"));
         assert_eq!(came_back(&cluster, index, &ticket), Refusal::Expired);
     }
 }

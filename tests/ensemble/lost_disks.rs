@@ -4,10 +4,8 @@ use crate::{LONG_SESSION_MS, catch_up::same_state};
 use std::fs;
 use support::{
     Kind,
-    client::path_alone,
     cluster::{Cluster, Shape},
 };
-use zkfast_wire::OpCode;
 
 const KEPT: usize = 20;
 
@@ -16,8 +14,7 @@ fn with_data() -> Cluster {
     let mut cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
     for _ in 0..2 {
         (0..3).for_each(|index| cluster.stop(index));
-        (0..3).for_each(|index| cluster.launch(index));
-        cluster.await_all();
+        cluster.join_all(0..3);
     }
     let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     for number in 0..KEPT {
@@ -36,7 +33,7 @@ fn lose_disk(cluster: &Cluster, index: usize) {
 /// How many nodes this server has whose names begin so.
 fn count(cluster: &Cluster, index: usize, prefix: &str) -> usize {
     let mut client = cluster.server(index).client(LONG_SESSION_MS);
-    client.call(OpCode::Sync, &path_alone("/")).expect("sync");
+    client.sync("/");
     let (children, _) = client.children("/", false).expect("the root");
     client.close();
     children.iter().filter(|name| name.starts_with(prefix)).count()
@@ -63,8 +60,7 @@ fn choose_third(cluster: &mut Cluster) {
     cluster.await_modes("contact", |modes| {
         modes[0].is_some() || cluster.log_text(0).contains("Waiting for server 2")
     });
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join(1);
 }
 
 /// Danger: two of three servers lose their disks and elect one another; the third, which has everything, comes last, and is

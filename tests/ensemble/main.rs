@@ -57,7 +57,7 @@ mod traced;
 mod wiped;
 
 use std::time::Duration;
-use support::cluster::LONG_SESSION_MS;
+use support::{cluster::LONG_SESSION_MS, variable};
 
 /// The timeout of a session whose expiry a test waits for. Its lease, which is half as long, outlasts a stall of 2 s.
 const SHORT_SESSION_MS: i32 = 5000;
@@ -68,10 +68,7 @@ const UNREACHED_TICKS: u32 = 300;
 
 /// How often a test repeats its fault: `few`, unless the environment asks for more.
 fn rounds(few: usize) -> usize {
-    match std::env::var("ZKFAST_ENSEMBLE_ROUNDS") {
-        Ok(text) => text.parse().expect("ZKFAST_ENSEMBLE_ROUNDS is a number"),
-        Err(_) => few,
-    }
+    variable("ZKFAST_ENSEMBLE_ROUNDS").unwrap_or(few)
 }
 
 /// Median and maximum, for the figures that a test prints.

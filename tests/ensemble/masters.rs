@@ -56,16 +56,11 @@ fn behind_one_master(kinds: &[Kind; 5], shape: Shape) -> Cluster {
     // Only the follower has the port.
     cluster.launch(1);
     cluster.set_lines(lines);
-    cluster.launch(0);
-    cluster.await_all();
+    cluster.join(0);
     assert_eq!(cluster.leader(), 1);
     [3, 4].into_iter().for_each(|observer| cluster.launch(observer));
     await_master(&cluster, 0);
     cluster
-}
-
-fn sync(client: &mut Client) {
-    client.call(OpCode::Sync, &client::path_alone("/")).expect("a sync");
 }
 
 /// Danger: an observer loses, repeats or reorders what its clients ask when its master dies, or the leader; or it stays away.
@@ -80,8 +75,7 @@ fn observers_go_on_when_their_master_or_the_leader_is_killed() {
     await_master(&cluster, 3 - leader - master);
     await_that("the leader has no observer", || number(&cluster, leader, "zk_learners") == Some(1));
     load.await_writes(100);
-    cluster.launch(master);
-    cluster.await_all();
+    cluster.join(master);
     cluster.kill(leader);
     cluster.await_all();
     await_master(&cluster, 3 - leader - cluster.leader());
@@ -90,8 +84,7 @@ fn observers_go_on_when_their_master_or_the_leader_is_killed() {
     // A snapshot from a master.
     cluster.kill(4);
     std::fs::remove_dir_all(cluster.data_dir(4)).expect("its data");
-    cluster.launch(4);
-    cluster.await_all();
+    cluster.join(4);
     load.await_writes(100);
     assert_eq!(load.finish(&cluster, Syncs::AreFresh).expired, 0);
 }
@@ -117,14 +110,13 @@ fn pairing(master: Kind, leader: Kind) {
         client.set("/idle-0", b"", -1).expect("it has not moved");
     }
     for (index, mut client) in idle.into_iter().enumerate() {
-        sync(&mut client);
+        client.sync("/");
         client.exists(&format!("/idle-{index}"), false).expect("the session lives");
         client.close();
     }
     cluster.kill(3);
     load.await_writes(100);
-    cluster.launch(3);
-    cluster.await_all();
+    cluster.join(3);
     load.await_writes(100);
     assert_eq!(load.end(&cluster, Syncs::AreFresh).expired, 0);
 }
@@ -164,7 +156,7 @@ fn a_write_on_the_old_connection_does_not_land_behind_one_master() {
             let mut first = cluster.server(old).client(LONG_SESSION_MS);
             if !can_refuse {
                 // Without move records only their request numbers tell the two writes apart.
-                sync(&mut first);
+                first.sync("/");
             }
             let mut second = cluster.resume(new, &first.ticket()).expect("the same session");
             second.set("/value", b"new", -1).expect("it writes here now");
@@ -172,10 +164,10 @@ fn a_write_on_the_old_connection_does_not_land_behind_one_master() {
             // A master closes its own connection at once.
             let answer = first.flush().and_then(|()| first.try_next());
             assert!(!matches!(answer, Ok(Some(_))), "{old} to {new}: {answer:?}");
-            sync(&mut second);
+            second.sync("/");
             assert_eq!(second.get("/value", false).expect("the node").0.as_deref(), Some(&b"new"[..]));
             if can_refuse {
-                sync(&mut bystander);
+                bystander.sync("/");
             }
         }
     }
@@ -185,12 +177,11 @@ fn a_write_on_the_old_connection_does_not_land_behind_one_master() {
 #[test]
 fn connections_outlive_the_leader_unless_their_sessions_have_moved() {
     let mut cluster = behind_one_master(&[OURS; 5], Shape::default());
-    cluster.launch(2);
-    cluster.await_all();
+    cluster.join(2);
     let mut left = cluster.server(3).client(LONG_SESSION_MS);
     let mut moved = cluster.resume(4, &left.ticket()).expect("the same session");
     let mut stayed = cluster.server(3).client(LONG_SESSION_MS);
-    sync(&mut stayed);
+    stayed.sync("/");
     cluster.kill(1);
     cluster.leader();
     stayed.create("/stayed", b"", 0).expect("the same connection");
@@ -270,8 +261,7 @@ fn observers_return_to_a_master_after_a_slow_leader_change() {
     // Proxied servers share one address, so only one voter has the port.
     cluster.set_lines(vec![format!("observerMasterPort={}", server::free_port())]);
     for index in [0, 3, 4] {
-        cluster.launch(index);
-        cluster.await_all();
+        cluster.join(index);
     }
     // The last session gives server 2 the whole history, so it is elected.
     let clients = [3, 4, 1].map(|index| cluster.server(index).client(LONG_SESSION_MS));
@@ -321,7 +311,7 @@ fn a_frozen_observer_is_closed_and_comes_back() {
     cluster.server(3).freeze(false);
     await_master(&cluster, 0);
     let mut reader = cluster.server(3).client(LONG_SESSION_MS);
-    sync(&mut reader);
+    reader.sync("/");
     assert_eq!(reader.exists("/large", false).expect("the node").version, 40);
 }
 
@@ -348,8 +338,7 @@ fn on_one_host_the_leader_leaves_the_port_to_a_follower() {
     // The server that will lead binds the port first.
     cluster.launch(1);
     await_that("the port is bound", || cluster.log_text(1).contains("for observers"));
-    cluster.launch(0);
-    cluster.await_all();
+    cluster.join(0);
     assert_eq!(cluster.leader(), 1);
     let has_port = |line: &str| line.contains("listening on") && line.contains("for observers");
     await_that("the follower has the port", || cluster.log_text(0).lines().any(has_port));

@@ -11,9 +11,9 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    DEADLINE, Kind, await_that,
+    Kind, await_that,
     cluster::{Cluster, Shape},
-    script, server,
+    http, script, server,
 };
 use zkfast_wire::{OpCode, Request, request::ReconfigRequest};
 
@@ -26,8 +26,7 @@ fn an_older_version_of_the_same_members_leads_and_follows() {
     cluster.launch(2);
     cluster.launch(0);
     assert_eq!(cluster.leader(), 2, "the one with plain lines");
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join(1);
     for index in 0..3 {
         let mut client = cluster.server(index).client(LONG_SESSION_MS);
         client.create(&format!("/{index}"), b"", 0).expect("a node");
@@ -37,8 +36,7 @@ fn an_older_version_of_the_same_members_leads_and_follows() {
     let leader = cluster.leader();
     cluster.stop(leader);
     cluster.leader();
-    cluster.launch(leader);
-    cluster.await_all();
+    cluster.join(leader);
 }
 
 /// Danger: three become four, server by server. Those with the new lines feel bound by what their leader still epochs with, and
@@ -52,12 +50,10 @@ fn lines_can_be_changed_server_by_server() {
     assert_eq!(cluster.leader(), 2);
     cluster.launch(1);
     cluster.name_all();
-    cluster.launch(3);
-    cluster.await_all();
+    cluster.join(3);
     for index in 0..3 {
         cluster.stop(index);
-        cluster.launch(index);
-        cluster.await_all();
+        cluster.join(index);
     }
 }
 
@@ -98,12 +94,7 @@ fn two_of_three_are_no_quorum_of_five() {
     // The new servers do not run; the old leader is out of sight.
     cluster.server(2).freeze(true);
     let modes = || [0, 1].map(|index| cluster.mode(index));
-    let deadline = Instant::now() + DEADLINE;
-    while modes() != [None, None] {
-        assert!(Instant::now() < deadline, "they follow a leader that says nothing: {:?}", modes());
-        // Polled: servers tell nobody when their role changes.
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    await_that("they leave the silent leader", || modes() == [None, None]);
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_secs(4) {
         assert_eq!(modes(), [None, None], "two of five");
@@ -126,12 +117,11 @@ fn replace_pod(cluster: &mut Cluster, index: usize, count: usize) {
         cluster.stop(index);
     }
     let port = server::free_port();
-    let admin = ["enableServer=true", "serverAddress=127.0.0.1", &format!("serverPort={port}")];
-    cluster.set_lines(admin.map(|line| format!("admin.{line}")).to_vec());
+    cluster.set_lines(vec![http::admin_lines(port)]);
     cluster.launch_knowing(index, &Vec::from_iter(0..count));
     let url = format!("http://127.0.0.1:{port}/readyz");
     await_that(&format!("server {} of {count} is ready", index + 1), || {
-        script::run(Command::new("curl").args(["--noproxy", "*", "-fsS", &url])).status.success()
+        script::run(Command::new("curl").args(["--noproxy", "*", "-fsS", &url])).code == 0
     });
 }
 
@@ -167,7 +157,7 @@ fn rolling_updates_grow_to_five_and_shrink_to_three() {
 /// votes, and an Apache member without the key restarts its election on each of them.
 #[test]
 fn apache_without_reconfig_joins_while_the_key_is_being_enabled() {
-    let shape = Shape { lines: vec!["reconfigEnabled=true".to_owned()], ..Shape::default() };
+    let shape = Shape::with(&["reconfigEnabled=true"]);
     let mut cluster = Cluster::new(&[Kind::Apache, Kind::Zkfast, Kind::Zkfast], shape);
     cluster.launch(2);
     cluster.set_lines(Vec::new());

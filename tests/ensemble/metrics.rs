@@ -3,10 +3,10 @@
 use crate::LONG_SESSION_MS;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+    time::Duration,
 };
 use support::{
-    Client, DEADLINE, Kind, client,
+    Client, Kind, await_ok, client,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::{Acl, OpCode};
@@ -205,12 +205,10 @@ fn stalled_follower_shows_in_the_metrics() {
         cluster.server(index).monitor(&format!("zk_{name}")).and_then(|text| text.parse::<u64>().ok())
     };
     let at_least = |index: usize, name: &str, least: u64| {
-        let deadline = Instant::now() + DEADLINE;
-        while value(index, name).is_none_or(|value| value < least) {
-            assert!(Instant::now() < deadline, "{name} of {} is {:?}", index + 1, value(index, name));
-            // Polled: some figures are shown anew once a tick.
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        await_ok(&format!("{name} of {} is {least}", index + 1), || {
+            let found = value(index, name);
+            found.filter(|value| *value >= least).ok_or(found)
+        });
     };
     for name in [
         "proposal_latency",
@@ -271,14 +269,6 @@ fn learner_counts_change_without_waiting_for_a_tick() {
 
 /// Many writes at a time, each awaited at the end.
 fn write(client: &mut Client, first: usize, count: usize) {
-    let sent: Vec<i32> = (first..first + count)
-        .map(|number| {
-            let body = client::create(&format!("/{number}"), Some(b""), &[Acl::OPEN], 0);
-            client.submit(OpCode::Create, &body)
-        })
-        .collect();
-    client.flush().expect("a connection");
-    for xid in sent {
-        client.reply(xid).expect("a write");
-    }
+    let create = |number| client::create(&format!("/{number}"), Some(b""), &[Acl::OPEN], 0);
+    client.call_all((first..first + count).map(|number| (OpCode::Create, create(number))));
 }

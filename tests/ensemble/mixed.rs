@@ -51,8 +51,7 @@ pub fn make_lead(cluster: &mut Cluster, wanted: impl Fn(&Cluster, usize) -> bool
         }
         cluster.stop(leader);
         cluster.leader();
-        cluster.launch(leader);
-        cluster.await_all();
+        cluster.join(leader);
     }
     panic!("20 elections, and never the wanted leader");
 }
@@ -87,8 +86,7 @@ fn learners_come_back(cluster: &mut Cluster, load: &Load, leading: Kind, sync: S
         for &missed in counts {
             cluster.kill(follower);
             load.await_writes(missed);
-            cluster.launch(follower);
-            cluster.await_all();
+            cluster.join(follower);
             if cluster.kind(follower) == Kind::Apache {
                 cluster.server(follower).await_log(&[sync.words()]);
             }
@@ -179,8 +177,7 @@ fn migrated() -> Report {
             // The other two servers accept writes without this one.
             load.await_writes(20);
             cluster.become_kind(index, kind);
-            cluster.launch(index);
-            cluster.await_all();
+            cluster.join(index);
         }
         load.await_writes(50);
         println!("{name}: {:.1} s", (load.now() - begun).as_secs_f64());
@@ -208,8 +205,7 @@ fn took_turns(kinds: &[Kind; 3]) -> Report {
         let leader = cluster.leader();
         cluster.stop(leader);
         cluster.leader();
-        cluster.launch(leader);
-        cluster.await_all();
+        cluster.join(leader);
     }
     load.end(&cluster, Syncs::AreFresh)
 }

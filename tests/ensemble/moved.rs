@@ -43,7 +43,7 @@ fn a_write_on_the_old_connection_of_a_session_ends_that_connection() {
             second.close();
         }
     }
-    reader.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
+    reader.sync("/");
     assert_eq!(reader.exists("/new", false).map(|_| ()), Err(ErrorCode::NO_NODE.0));
     assert_eq!(reader.get("/there", false).expect("the node").0.as_deref(), Some(&b"still"[..]));
     reader.exists("/there/child", false).expect("nothing was deleted");
@@ -71,7 +71,7 @@ fn the_end_of_a_session_on_its_old_connection_is_answered() {
                 None,
                 "{old} to {new}: the session is over on its new connection as well"
             );
-            reader.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
+            reader.sync("/");
             assert_eq!(reader.exists(&path, false).map(|_| ()), Err(ErrorCode::NO_NODE.0), "{old} to {new}");
         }
     }
@@ -164,7 +164,7 @@ fn a_session_moves_with_its_password_alone() {
         }
         owner.set(&path, b"still", -1).expect("its connection is as it was");
         let mut moved = cluster.resume(new, &ticket).expect("the session");
-        moved.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
+        moved.sync("/");
         if old == new {
             // C12.
             assert_eq!(owner.next(), None, "on {old}");

@@ -11,7 +11,7 @@ use support::{
     DEADLINE, Kind,
     cluster::{Cluster, Shape},
     network::{Namespace, Network, address},
-    server::four_letter_within,
+    server,
 };
 
 /// What the server says that it is to those on its own host.
@@ -20,10 +20,9 @@ fn mode_at_home(network: &Network, cluster: &Cluster, index: usize) -> Option<St
     std::thread::scope(|scope| {
         let asked = scope.spawn(|| {
             network.hosts[index].enter();
-            four_letter_within(address, "srvr", DEADLINE)
+            server::mode(address, DEADLINE)
         });
-        let answer = asked.join().expect("the asking thread")?;
-        answer.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
+        asked.join().expect("the asking thread")
     })
 }
 

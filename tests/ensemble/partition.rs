@@ -135,8 +135,7 @@ fn uncommitted_proposals_of_dead_leader_are_truncated() {
 /// answers with a snapshot.
 pub fn cut_off(kinds: &[Kind; 3]) {
     // Enough transactions in memory that their number is no reason for a snapshot.
-    let lines = vec!["commitLogCount=100000".into()];
-    let shape = Shape { proxied: true, lines, ..Shape::default() };
+    let shape = Shape { proxied: true, ..Shape::with(&["commitLogCount=100000"]) };
     let mut cluster = Cluster::start_led_by_last(kinds, shape);
     for (path, others_write) in [("/never-committed", false), ("/never-committed-either", true)] {
         some_writes(&cluster);
@@ -157,8 +156,7 @@ pub fn cut_off(kinds: &[Kind; 3]) {
         if others_write {
             some_writes(&cluster);
         }
-        cluster.launch(old);
-        cluster.await_all();
+        cluster.join(old);
         if cluster.kind(old) == Kind::Apache && !others_write {
             cluster.server(old).await_log(&["Truncating log to get in sync with the leader"]);
         }
@@ -176,7 +174,7 @@ fn some_writes(cluster: &Cluster) {
 }
 
 /// Waits until a log file of this server has these bytes.
-fn await_logged(cluster: &Cluster, index: usize, bytes: &[u8]) {
+pub fn await_logged(cluster: &Cluster, index: usize, bytes: &[u8]) {
     let dir = cluster.data_dir(index).join("version-2");
     await_that("the proposal is logged", || {
         let files = std::fs::read_dir(&dir).expect("version-2").flatten().map(|file| file.path());

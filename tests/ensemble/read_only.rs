@@ -17,11 +17,7 @@ fn reader() -> Handshake {
 
 /// One server of three is left, and a node `/kept`.
 fn left_alone(lines: &[&str]) -> (Cluster, usize, Handshake) {
-    let shape = Shape {
-        lines: lines.iter().map(|line| (*line).to_owned()).collect(),
-        java_flags: vec![READ_ONLY.to_owned()],
-        ..Shape::default()
-    };
+    let shape = Shape { java_flags: vec![READ_ONLY.to_owned()], ..Shape::with(lines) };
     let mut cluster = Cluster::start(&[Kind::under_test(); 3], shape);
     let left = cluster.follower();
     let mut writer = cluster.server(left).client(LONG_SESSION_MS);
@@ -70,10 +66,7 @@ fn a_server_without_a_leader_serves_reads_and_nothing_else() {
     closed.close();
 
     // S17: the quorum comes back, and with it the clients that write.
-    for other in (0..3).filter(|index| *index != left) {
-        cluster.launch(other);
-    }
-    cluster.await_all();
+    cluster.join_all((0..3).filter(|index| *index != left));
     assert_eq!(client.next(), None, "who only reads is sent away, to find a server that takes writes");
     assert_eq!(server::four_letter(address, "isro").as_deref(), Some("rw"));
     let mut writer = cluster.server(left).client(LONG_SESSION_MS);

@@ -263,8 +263,7 @@ fn codes_replies_and_files_are_apaches() {
     assert!(beside("dynamic.100000000").exists() && !beside("dynamic.next").exists());
 
     // Three of four are needed, so the first of these is not committed while one is frozen.
-    let mut admin = cluster.server(leader).client(LONG_SESSION_MS);
-    assert_eq!(admin.auth("digest", b"super:test"), 0);
+    let mut admin = cluster.server(leader).client_as("super:test", LONG_SESSION_MS);
     cluster.server(follower).freeze(true);
     let xids = [(); 2].map(|()| admin.submit(OpCode::Reconfig, &body("", "4", "", -1)));
     admin.flush().expect("an open connection");
@@ -454,7 +453,7 @@ fn a_server_that_is_killed_while_it_is_added_again_starts() {
 /// Danger: empty servers that start while the only member is paused form a second ensemble.
 #[test]
 fn empty_joiners_wait_for_a_paused_member() {
-    for shape in [shape(), Shape { lines: vec!["standaloneEnabled=false".to_owned()], ..Shape::default() }] {
+    for shape in [shape(), Shape::with(&["standaloneEnabled=false"])] {
         let mut cluster = start(&[Kind::Zkfast; 3], 1, shape);
         cluster.server(0).client(LONG_SESSION_MS).create("/before", b"", 0).expect("a node");
         cluster.server(0).freeze(true);

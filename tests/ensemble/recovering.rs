@@ -1,24 +1,18 @@
 //! A member that may have forgotten or changed something does not count until a leader has refilled it.
 
 use crate::LONG_SESSION_MS;
-use std::{collections::BTreeSet, fs, path::Path, process::Command};
+use std::{collections::BTreeSet, fs, path::Path};
 use support::{
-    Kind, await_that,
-    client::path_alone,
+    Kind, Ran, await_that,
     cluster::{Cluster, Shape},
-    naive_log,
+    naive_log, script,
 };
 use zkfast_storage::DataDirs;
-use zkfast_wire::OpCode;
 
 const WAITS: &str = "No leader can be elected";
 
 fn shape(lines: &[&str]) -> Shape {
-    Shape {
-        lists_client_ports: true,
-        lines: lines.iter().map(|line| (*line).into()).collect(),
-        ..Shape::default()
-    }
+    Shape { lists_client_ports: true, ..Shape::with(lines) }
 }
 
 fn dirs(cluster: &Cluster, index: usize) -> DataDirs {
@@ -47,7 +41,7 @@ fn check_all_have(cluster: &Cluster, count: usize) {
     cluster.await_all();
     for index in (0..cluster.size()).filter(|index| cluster.is_running(*index)) {
         let mut client = cluster.server(index).client(LONG_SESSION_MS);
-        client.call(OpCode::Sync, &path_alone("/")).expect("a sync");
+        client.sync("/");
         assert_eq!(client.children("/", false).expect("a list").0.len() - 1, count, "server {}", index + 1);
         client.close();
         assert!(!dirs(cluster, index).snapshots.join("memberState").exists());
@@ -63,13 +57,8 @@ fn check_waits(cluster: &Cluster, index: usize, words: &str) {
     cluster.server(index).await_log(&[WAITS, words, "zkfast members accept-loss"]);
 }
 
-fn run(cluster: &Cluster, index: usize, arguments: &[&str]) -> (bool, String) {
-    let output = Command::new(support::program())
-        .args(arguments)
-        .arg(cluster.zoo_cfg(index))
-        .output()
-        .expect("the tool");
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
+fn run(cluster: &Cluster, index: usize, arguments: &[&str]) -> Ran {
+    script::run(support::zkfast(arguments).arg(cluster.zoo_cfg(index)))
 }
 
 fn flip_bit(path: &Path, offset: usize) {
@@ -110,8 +99,7 @@ fn with_lagging_first(first: Kind, lines: &[&str]) -> Cluster {
     let mut cluster = Cluster::start(&[first, Kind::Zkfast, Kind::Zkfast], shape(lines));
     write(&cluster, 10);
     (0..2).for_each(|index| cluster.stop(index));
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join(1);
     write(&cluster, 25);
     (1..3).for_each(|index| cluster.stop(index));
     cluster
@@ -127,7 +115,7 @@ fn damaged_member_and_lagging_member_wait_for_the_third() {
         fault(&cluster, 1);
         (0..2).for_each(|index| cluster.launch(index));
         (0..2).for_each(|index| check_waits(&cluster, index, "Waiting for server 3"));
-        let (_, status) = run(&cluster, 0, &["status", "--cluster"]);
+        let status = run(&cluster, 0, &["status", "--cluster"]).text();
         assert!(
             status.contains("Waiting for server 3") && status.contains("accept-loss` on server 2"),
             "{status}"
@@ -149,9 +137,9 @@ fn accept_loss_ends_the_wait() {
         fault(&cluster, 1);
         (0..2).for_each(|index| cluster.launch(index));
         check_waits(&cluster, 1, "Start server 3. To continue without those writes");
-        let (is_done, text) = run(&cluster, 0, &["members", "accept-loss"]);
-        assert!(!is_done && text.contains("is not recovering"), "{text}");
-        assert!(run(&cluster, 1, &["members", "accept-loss"]).0);
+        let ran = run(&cluster, 0, &["members", "accept-loss"]);
+        assert!(ran.code != 0 && ran.text().contains("is not recovering"), "{ran:?}");
+        run(&cluster, 1, &["members", "accept-loss"]).ok();
         check_all_have(&cluster, 10);
         cluster.kill(1);
         cluster.launch(1);
@@ -169,7 +157,7 @@ fn wait_warns_if_consent_would_leave_an_empty_tree() {
     damage_newest_log(&cluster, 1);
     (0..2).for_each(|index| cluster.launch(index));
     (0..2).for_each(|index| check_waits(&cluster, index, "To continue with an EMPTY tree"));
-    assert!(run(&cluster, 0, &["members", "accept-loss"]).0);
+    run(&cluster, 0, &["members", "accept-loss"]).ok();
     check_all_have(&cluster, 0);
 }
 
@@ -190,12 +178,12 @@ fn one_accept_loss_ends_the_wait_after_a_scripted_restore() {
             }
             fs::write(dirs.snapshots.join(snapshot.file_name().expect("a name")), &bytes).expect("room");
         }
-        assert!(is_running || run(&cluster, 0, &["members", "accept-loss"]).0);
+        assert!(is_running || run(&cluster, 0, &["members", "accept-loss"]).code == 0);
         (0..2).for_each(|index| cluster.launch(index));
         if is_running {
             cluster.launch(2);
             check_waits(&cluster, 0, "No intact server has all writes");
-            assert!(run(&cluster, 0, &["members", "accept-loss"]).0);
+            run(&cluster, 0, &["members", "accept-loss"]).ok();
         }
         check_all_have(&cluster, 0);
         assert!(current_epoch(&cluster, 1) > 1000);
@@ -206,9 +194,8 @@ fn one_accept_loss_ends_the_wait_after_a_scripted_restore() {
 #[test]
 fn accept_loss_does_not_cover_later_writes() {
     let mut cluster = with_lagging_first(Kind::Zkfast, &[]);
-    assert!(run(&cluster, 0, &["members", "accept-loss"]).0);
-    (1..3).for_each(|index| cluster.launch(index));
-    cluster.await_all();
+    run(&cluster, 0, &["members", "accept-loss"]).ok();
+    cluster.join_all(1..3);
     write(&cluster, 5);
     (1..3).for_each(|index| cluster.stop(index));
     (1..3).for_each(|index| lose_newest_log(&cluster, index));
@@ -226,7 +213,7 @@ fn current_epoch(cluster: &Cluster, index: usize) -> i64 {
 fn consent_on_a_wiped_server_moves_apaches_epoch_ahead() {
     let mut cluster = with_lagging_first(Kind::Apache, &[]);
     wipe(&cluster, 1);
-    assert!(run(&cluster, 1, &["members", "accept-loss"]).0);
+    run(&cluster, 1, &["members", "accept-loss"]).ok();
     (0..2).for_each(|index| cluster.launch(index));
     check_all_have(&cluster, 10);
     assert!(current_epoch(&cluster, 0) > 1000);
@@ -325,13 +312,11 @@ fn history_with_the_same_zxids_is_not_continued() {
         cluster.launch_knowing(0, &[0]);
         write(&cluster, 20);
         cluster.stop(0);
-        (1..3).for_each(|index| cluster.launch(index));
-        cluster.await_all();
+        cluster.join_all(1..3);
         write(&cluster, count);
         if is_restarted {
             (1..3).for_each(|index| cluster.kill(index));
-            (1..3).for_each(|index| cluster.launch(index));
-            cluster.await_all();
+            cluster.join_all(1..3);
         }
         cluster.launch(0);
         await_that("the member refuses", || {
@@ -353,8 +338,7 @@ fn history_with_the_same_zxids_is_not_continued() {
 fn rolling_restart_without_disks_keeps_the_data() {
     for first in [Kind::Zkfast, Kind::Apache] {
         let mut cluster = Cluster::new(&[first, Kind::Zkfast, Kind::Zkfast], shape(&[]));
-        (0..2).for_each(|index| cluster.launch(index));
-        cluster.await_all();
+        cluster.join_all(0..2);
         write(&cluster, 10);
         cluster.launch(2);
         for index in [2, 1, 0, 1] {

@@ -77,8 +77,7 @@ pub fn keep_busy(mut client: Client, path: &str, mut wants_more: impl FnMut(i32)
 /// twice or overtaken, or a watch or an ephemeral does not outlive it.
 #[test]
 fn clients_keep_their_connections_over_the_end_of_an_epoch() {
-    let lines = vec![HUNDRED_LEFT.to_owned()];
-    let shape = Shape { lines, observers: 1, ..Shape::default() };
+    let shape = Shape { observers: 1, ..Shape::with(&[HUNDRED_LEFT]) };
     let cluster = Cluster::start(&[Kind::Zkfast; 4], shape);
     const VERSIONS: i32 = 150;
     let mut watchers: Vec<_> = (0..cluster.size())

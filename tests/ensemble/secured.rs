@@ -5,12 +5,13 @@ use crate::{
     load::{Load, Plan},
     mixed::make_lead,
 };
-use std::{fs, path::Path, process::Stdio};
+use std::{fs, path::Path};
 use support::{
     Kind,
     authority::{Authority, SERVER},
     cluster::{Cluster, Shape},
     kdc::Kdc,
+    script,
 };
 
 pub const PASSWORDS: &str = r#"
@@ -107,15 +108,10 @@ fn strangers_are_refused_and_the_log_says_why() {
     cluster.launch(0);
     cluster.server(0).await_log(&["listening on", "for learners"]);
     let port = format!("127.0.0.1:{}", cluster.quorum_port(0));
-    support::tools::command("openssl")
-        .args(["s_client", "-quiet", "-connect", &port])
-        .stdin(Stdio::null())
-        .output()
-        .expect("OpenSSL");
+    script::run(support::tools::command("openssl").args(["s_client", "-quiet", "-connect", &port]));
     cluster.server(0).await_log(&["refused 127.0.0.1", "shows no certificate"]);
 
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join(1);
     shape.lines.push("quorum.auth.learner.saslLoginContext=Elsewhere".to_owned());
     cluster.set_lines(shape.lines);
     let modes = [cluster.mode(0), cluster.mode(1), None];
@@ -138,8 +134,7 @@ fn an_ensemble_is_secured_server_by_server() {
         for index in (0..3).filter(|index| *index != leader).chain([leader]) {
             cluster.stop(index);
             load.await_writes(20);
-            cluster.launch(index);
-            cluster.await_all();
+            cluster.join(index);
             cluster.server(index).await_log(&["between servers: ", words]);
             load.await_writes(20);
         }

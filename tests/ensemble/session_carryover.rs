@@ -10,11 +10,7 @@ const LONG_MS: i32 = 300_000;
 const EPHEMERAL: i32 = 1;
 
 fn shape() -> Shape {
-    Shape {
-        lines: vec![format!("maxSessionTimeout={LONG_MS}")],
-        sync_limit_ticks: Some(60),
-        ..Shape::default()
-    }
+    Shape { sync_limit_ticks: Some(60), ..Shape::with(&[&format!("maxSessionTimeout={LONG_MS}")]) }
 }
 
 fn resume_with_long_timeout(cluster: &Cluster, index: usize) -> Client {

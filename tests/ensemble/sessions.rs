@@ -1,25 +1,19 @@
 //! Sessions over the servers of an ensemble: who keeps them alive, and who ends them.
 
 use crate::{LONG_SESSION_MS, SHORT_SESSION};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use support::{
-    Client, DEADLINE, Kind, client,
+    Client, Kind, await_that,
     cluster::{Cluster, Shape},
 };
-use zkfast_wire::OpCode;
 
 /// Waits until this node is gone, as this client sees it.
 fn await_gone(client: &mut Client, path: &str) {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        client.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
-        if client.exists(path, false).is_err() {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{path} outlives its session");
-        // Polled: a watch would come by another way.
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    // A watch would come by another way.
+    await_that(&format!("{path} ends with its session"), || {
+        client.sync("/");
+        client.exists(path, false).is_err()
+    });
 }
 
 /// S9, S11. Danger: a learner ends sessions by itself; or keeps to itself that their clients are alive, and the leader,

@@ -7,16 +7,11 @@ use crate::{
     load::{Load, Plan},
     metrics,
 };
-use std::{
-    net::{Ipv6Addr, TcpListener},
-    time::{Duration, Instant},
-};
+use std::net::{Ipv6Addr, TcpListener};
 use support::{
-    Client, DEADLINE, Kind,
-    client::path_alone,
+    Client, Kind, await_that,
     cluster::{Cluster, Shape},
 };
-use zkfast_wire::OpCode;
 
 /// Q4, Q37, Q73. Danger: an observer's acknowledgement counts, or it misses what followers get.
 #[test]
@@ -34,8 +29,7 @@ fn observers_replicate_but_do_not_vote() {
         load.await_writes(50);
         cluster.kill(observer);
         load.await_writes(100);
-        cluster.launch(observer);
-        cluster.await_all();
+        cluster.join(observer);
         load.await_writes(50);
         load.finish(&cluster, Syncs::AreFresh);
         let leader = cluster.leader();
@@ -49,13 +43,8 @@ fn observers_replicate_but_do_not_vote() {
                 ("zk_synced_observers", "1"),
                 ("zk_pending_syncs", "0"),
             ];
-            let deadline = Instant::now() + DEADLINE;
             for (key, value) in expected {
-                while monitor(key).as_deref() != Some(value) {
-                    assert!(Instant::now() < deadline, "{key} is {:?}, not {value}", monitor(key));
-                    // Polled: the figures are shown anew once a tick.
-                    std::thread::sleep(Duration::from_millis(20));
-                }
+                await_that(&format!("{key} is {value}"), || monitor(key).as_deref() == Some(value));
             }
         }
         names.look_at(&cluster);
@@ -99,10 +88,7 @@ fn groups_and_weights_decide() {
     client.set("/weighed", b"two", -1).expect("two servers are a quorum");
     drop(client);
     // Four of five by heads, but not the weight of the second group.
-    for index in [1, 2, 4] {
-        cluster.launch(index);
-    }
-    cluster.await_all();
+    cluster.join_all([1, 2, 4]);
     cluster.kill(3);
     cluster.await_modes("end of service", |modes| modes.iter().all(Option::is_none));
 }
@@ -114,10 +100,9 @@ fn works(kinds: &[Kind; 3], shape: Shape) -> Cluster {
     client.create("/there", b"", 0).expect("a write");
     cluster.kill(leader);
     cluster.leader();
-    cluster.launch(leader);
-    cluster.await_all();
+    cluster.join(leader);
     let mut client = cluster.server(leader).client(LONG_SESSION_MS);
-    client.call(OpCode::Sync, &path_alone("/")).expect("sync");
+    client.sync("/");
     client.exists("/there", false).expect("the write");
     cluster
 }

@@ -15,8 +15,9 @@ use support::{
     cluster::{Cluster, SHORT_LEADER_TIMEOUT_MS, Shape},
     network::{Namespace, Network, address},
     proxy::Way,
+    variable,
 };
-use zkfast_wire::{Acl, OpCode, Xid};
+use zkfast_wire::{Acl, OpCode};
 
 const DEFAULT_LEADER_TIMEOUT_MS: u32 = 1000;
 const EPHEMERAL: i32 = 1;
@@ -90,8 +91,7 @@ fn hold(mut holder: Client) -> Instant {
     let mut answered = begun;
     while begun.elapsed() < DEADLINE {
         let sent = Instant::now();
-        holder.submit_as(Xid::PING, OpCode::Ping.to_i32(), &[]);
-        if holder.flush().is_err() || !matches!(holder.try_next(), Ok(Some(Incoming::Reply { .. }))) {
+        if !crate::leases::is_ping_answered(&mut holder) {
             break;
         }
         answered = sent;
@@ -123,7 +123,7 @@ fn fail_over(network: &Network, cluster: &Cluster, fault: Fault) -> Duration {
     let mut rival = cluster.server(others(old)[0]).client(LONG_SESSION_MS);
     rival.create("/value", b"old", EPHEMERAL).expect("a znode");
     holder.create("/lock", b"", EPHEMERAL).expect("the lock");
-    rival.call(OpCode::Sync, &client::path_alone("/")).expect("a sync");
+    rival.sync("/");
     rival.exists("/lock", true).expect("the lock is taken");
     let (is_over, begun) = (AtomicBool::new(false), Instant::now());
     thread::scope(|scope| {
@@ -186,8 +186,7 @@ fn leader_timeout_0_on_one_server_leaves_sync_limit_in_force() {
     let mut cluster = Cluster::new(&[Kind::Zkfast; 4], Shape { observers: 1, ..shape(true) });
     (0..3).for_each(|index| cluster.launch(index));
     cluster.set_lines([shape(true).lines, vec!["leaderTimeout=0".to_owned()]].concat());
-    cluster.launch(3);
-    cluster.await_all();
+    cluster.join(3);
     // The observer's write follows its handshake on the link, and the followers' writes follow the next heartbeat.
     for index in [3, 3, 0, 1, 2] {
         cluster.server(index).client(LONG_SESSION_MS).close();
@@ -205,9 +204,7 @@ fn leader_timeout_0_on_one_server_leaves_sync_limit_in_force() {
 // No needless election
 
 fn strain_seconds() -> Option<u64> {
-    std::env::var("ZKFAST_STRAIN_SECONDS")
-        .ok()
-        .map(|text| text.parse().expect("ZKFAST_STRAIN_SECONDS is a number"))
+    variable("ZKFAST_STRAIN_SECONDS")
 }
 
 /// No server but `excused` may look for a leader during the scene, which is given the leader.

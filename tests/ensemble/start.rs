@@ -3,7 +3,7 @@
 use crate::{LONG_SESSION_MS, reconfig};
 use std::{fs, net::TcpListener};
 use support::{
-    Kind, Settings,
+    Kind, Ran, Settings,
     cluster::{Cluster, Shape},
     script, server,
 };
@@ -25,9 +25,9 @@ fn misconfigured_member_fails_with_a_reason() {
             Some(text) => fs::write(&file, text).expect("myid"),
             None => assert!(!file.exists(), "the first case has no myid"),
         }
-        let output = script::run(&mut server::command(Kind::Zkfast, &config, &settings));
-        let text = script::text(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "{words:?}: {text}");
+        let Ran { code: found, err: text, .. } =
+            script::run(&mut server::command(Kind::Zkfast, &config, &settings));
+        assert_eq!(found, code, "{words:?}: {text}");
         for word in words {
             assert!(text.contains(word), "{word:?} is not in: {text}");
         }
@@ -60,8 +60,7 @@ fn members_serve_in_spite_of_harmless_mistakes() {
         "autopurge.purgeInterval=12h".to_owned(),
     ];
     cluster.set_lines(lines);
-    (0..3).for_each(|index| cluster.launch(index));
-    cluster.await_all();
+    cluster.join_all(0..3);
     cluster.server(0).await_log(&["server.1 and server.4 have the same address"]);
     cluster.server(0).client(LONG_SESSION_MS).create("/a", b"", 0).expect("three of four voters serve");
     cluster.kill(2);
@@ -96,9 +95,7 @@ fn a_name_that_does_not_resolve_is_no_reason_to_stop() {
     // The third server's line is replaced by a name that no resolver knows (RFC 6761).
     let mut cluster =
         Cluster::new(&[kind; 3], Shape { stranger: Some("nobody.invalid"), ..Shape::default() });
-    cluster.launch(0);
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join_all([0, 1]);
     cluster.server(1).client(LONG_SESSION_MS).close();
 }
 
@@ -107,10 +104,8 @@ fn a_name_that_does_not_resolve_is_no_reason_to_stop() {
 fn a_server_without_its_quorum_port_is_not_elected() {
     let lines = vec!["electionPortBindRetry=0".to_owned()];
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape { lines, ..Shape::default() });
-    (0..2).for_each(|index| cluster.launch(index));
-    cluster.await_all();
-    cluster.launch(2);
-    cluster.await_all();
+    cluster.join_all(0..2);
+    cluster.join(2);
     cluster.kill(2);
     let mut client = cluster.server(0).client(LONG_SESSION_MS);
     client.create("/history", b"", 0).expect("a quorum is there");

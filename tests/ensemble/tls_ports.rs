@@ -89,8 +89,8 @@ impl TlsEnsemble {
 
     /// Runs a command of zkfast against the last server.
     fn command(&self, words: &[&str]) -> String {
-        let mut command = Command::new(support::program());
-        command.args(["--ca", "ca.pem", "--cert", "client.pem", "--server", &self.secure[2].to_string()]);
+        let mut command = support::zkfast(&["--ca", "ca.pem", "--cert", "client.pem", "--server"]);
+        command.arg(self.secure[2].to_string());
         script::transcript(command.args(words).current_dir(self.files.path()))
     }
 
@@ -103,10 +103,10 @@ impl TlsEnsemble {
         let mut curl = support::tools::command("curl");
         curl.args(["--fail", "--noproxy", "*", "--cacert", "ca.pem"]).current_dir(self.files.path());
         curl.arg(format!("https://127.0.0.1:{}/commands/ruok", self.admin[index]));
-        await_that("the AdminServer replies", || script::run(&mut curl).status.success());
+        await_that("the AdminServer replies", || script::run(&mut curl).code == 0);
         let mut status = Command::new(support::program());
         status.arg("status").arg(self.cluster.zoo_cfg(index));
-        await_that("status finds the server", || script::run(&mut status).status.success());
+        await_that("status finds the server", || script::run(&mut status).code == 0);
     }
 }
 
@@ -169,7 +169,7 @@ fn reconfig_keeps_tls_ports_and_closes_a_removed_plain_port() {
     let old = std::mem::replace(&mut ensemble.secure[0], free_address());
     ensemble.command(&["members", "add", &ensemble.line(0, "")]);
     await_that("the TLS port has moved", || TcpStream::connect(old).is_err());
-    let mut status = Command::new(support::program());
-    status.args(["status", "--cluster"]).arg(ensemble.cluster.zoo_cfg(2));
-    await_that("all members serve at their ports", || script::run(&mut status).status.success());
+    let mut status = support::zkfast(&["status", "--cluster"]);
+    status.arg(ensemble.cluster.zoo_cfg(2));
+    await_that("all members serve at their ports", || script::run(&mut status).code == 0);
 }

@@ -10,7 +10,7 @@ use support::{
     Kind, client,
     cluster::{Cluster, Shape},
     proxy::Way,
-    trace::{self, Call},
+    trace::{self, Call, is_log},
 };
 use zkfast_wire::OpCode;
 
@@ -95,19 +95,7 @@ fn deposed_leader_persists_truncation_and_epoch_before_ack() {
         client.submit(OpCode::SetData, &client::set("/kept", Some(b"stray"), -1));
     }
     client.flush().expect("a connection");
-    let log_has = |words: &[u8]| {
-        let files = fs::read_dir(cluster.data_dir(old).join("version-2")).expect("a directory");
-        files
-            .map(|entry| entry.expect("an entry").path())
-            .filter(|path| is_log(path))
-            .any(|path| fs::read(path).expect("a log").windows(words.len()).any(|window| window == words))
-    };
-    let deadline = std::time::Instant::now() + support::DEADLINE;
-    while !log_has(b"stray") {
-        assert!(std::time::Instant::now() < deadline, "the leader logs what it proposes");
-        // Polled: nobody is told when a record is in a file.
-        std::thread::sleep(std::time::Duration::from_millis(2));
-    }
+    crate::partition::await_logged(&cluster, old, b"stray");
     cluster.kill(old);
     // What was on its way is lost.
     cluster.break_links(old);
@@ -138,8 +126,4 @@ fn deposed_leader_persists_truncation_and_epoch_before_ack() {
         cuts.iter().any(|cut| in_time(&cut)),
         "the stray tail is cut, for good, before the epoch: {cuts:?}"
     );
-}
-
-fn is_log(path: &Path) -> bool {
-    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log."))
 }

@@ -7,7 +7,6 @@ use support::{
     cluster::{Cluster, Shape},
     proxy::Way,
 };
-use zkfast_wire::OpCode;
 
 /// Danger: a server that has lost its directory has the highest number and an empty history, leads because of the one or
 /// has others cut theirs off because of the other.
@@ -25,8 +24,7 @@ fn wiped_server_neither_leads_nor_truncates_others() {
     }
     std::fs::remove_dir_all(cluster.data_dir(2))
         .expect("the directory of the server with the highest number");
-    [2, 0, 1].into_iter().for_each(|index| cluster.launch(index));
-    cluster.await_all();
+    cluster.join_all([2, 0, 1]);
     assert_ne!(cluster.leader(), 2, "an empty history leads nobody");
     for index in 0..3 {
         let mut client = cluster.server(index).client(LONG_SESSION_MS);
@@ -142,20 +140,16 @@ fn empty_servers_do_not_elect_unless_vouched_for() {
     std::fs::write(cluster.data_dir(0).join("initialize"), "").expect("a file");
     cluster.stop(1);
     wipe(&cluster, 1);
-    cluster.launch(0);
-    cluster.launch(2);
-    cluster.await_all();
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join_all([0, 2]);
+    cluster.join(1);
     for index in 0..3 {
         let mut client = cluster.server(index).client(LONG_SESSION_MS);
-        client.call(OpCode::Sync, &support::client::path_alone("/")).expect("sync");
+        client.sync("/");
         client.get("/kept", false).expect("what the third server held");
         client.close();
     }
     // What the empty one was given is whole on its disk: a log without a snapshot before it would be none to start from.
     cluster.kill(1);
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join(1);
     cluster.server(1).client(LONG_SESSION_MS).get("/kept", false).expect("what it was given");
 }

@@ -5,32 +5,20 @@ use std::{
     net::{TcpListener, TcpStream},
     path::{Path, PathBuf},
     process::Command,
-    time::{Duration, Instant},
 };
 use support::{
-    DEADLINE,
     authority::{Authority, SERVER},
+    await_ok,
     server::{four_letter, free_port},
 };
 use zkfast::EmbeddedServer;
 use zkfast_client::{Client, ClientOptions, CreateMode};
 use zkfast_wire::Acl;
 
-/// Polls until `attempt` succeeds.
-fn eventually<T, E: std::fmt::Debug>(mut attempt: impl FnMut() -> Result<T, E>) -> T {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(error) => assert!(Instant::now() < deadline, "{error:?}"),
-        }
-        // Polled: nothing signals the change.
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 fn connect(server: &EmbeddedServer) -> Client {
-    eventually(|| Client::connect(server.address().to_string().parse().unwrap(), ClientOptions::default()))
+    await_ok("the server is ready", || {
+        Client::connect(server.address().to_string().parse().unwrap(), ClientOptions::default())
+    })
 }
 
 fn create(server: &EmbeddedServer, path: &str) {
@@ -38,7 +26,7 @@ fn create(server: &EmbeddedServer, path: &str) {
 }
 
 fn exists(server: &EmbeddedServer, path: &str) -> bool {
-    eventually(|| connect(server).exists(path, false)).is_some()
+    await_ok("the server is ready", || connect(server).exists(path, false)).is_some()
 }
 
 /// Writes the files of three members with these quorum ports.
@@ -102,7 +90,8 @@ fn taken_quorum_port_does_not_end_the_process() {
 fn only_a_configured_memory_limit_applies() {
     for (keys, bytes) in [(&[][..], 0), (&[("memoryLimit", "256m")], 256 << 20)] {
         let server = EmbeddedServer::temporary_with(keys).unwrap();
-        let metrics = eventually(|| four_letter(server.address(), "mntr").ok_or("no response"));
+        let metrics =
+            await_ok("the server is ready", || four_letter(server.address(), "mntr").ok_or("no response"));
         assert!(metrics.contains(&format!("zk_memory_limit_bytes\t{bytes}\n")), "{metrics}");
     }
 }
@@ -183,7 +172,7 @@ fn restore_and_ensemble_leave_the_process_unchanged() {
     let before = process_state();
     restore_over_http(home.path(), admin_port);
     restart_each_member(files);
-    eventually(|| {
+    await_ok("the server is ready", || {
         let after = process_state();
         if after == before { Ok(()) } else { Err((&before, after)) }
     });

@@ -8,7 +8,7 @@ use zkfast_wire::Acl;
 #[test]
 fn ttl_nodes_survive_starts_without_extended_types() {
     let home = support::directory();
-    let enabled = Settings { lines: vec!["extendedTypesEnabled=true".to_owned()], ..Settings::default() };
+    let enabled = Settings::with(&["extendedTypesEnabled=true"]);
     let connect = |server: &Server| {
         Client::connect(server.address.to_string().parse().unwrap(), ClientOptions::default()).unwrap()
     };

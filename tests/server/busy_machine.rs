@@ -16,23 +16,17 @@ pub fn long_sessions(mut settings: Settings) -> Settings {
 ///
 /// With huge pages, each thread grows in steps of 2 MiB, at times that the kernel chooses.
 pub fn small_pages() -> Settings {
-    long_sessions(Settings { lines: vec!["memoryLimit=1000m".into()], ..Settings::default() })
+    long_sessions(Settings::with(&["memoryLimit=1000m"]))
 }
 
 /// The peak of the server's resident memory, in KiB.
 pub fn peak_kib(server: &Server) -> u64 {
-    status_kib(server, "VmHWM:")
+    server.status_kib("VmHWM:")
 }
 
 /// The same without the pages of its program, which the kernel can reclaim. This is what a memory limit bounds.
 pub fn anonymous_peak_kib(server: &Server) -> u64 {
-    peak_kib(server) - status_kib(server, "RssFile:")
-}
-
-fn status_kib(server: &Server, key: &str) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("a running server");
-    let kib = status.lines().find_map(|line| line.strip_prefix(key)?.trim().strip_suffix(" kB"));
-    kib.expect("a size").parse().expect("a number")
+    peak_kib(server) - server.status_kib("RssFile:")
 }
 
 /// A number from `mntr`, or 0 if `mntr` does not list it yet.

@@ -341,6 +341,19 @@ impl Client {
         self.reply(wanted)
     }
 
+    /// Sends all requests at once, and then waits for their replies, which must be successes.
+    pub fn call_all(&mut self, requests: impl IntoIterator<Item = (OpCode, impl AsRef<[u8]>)>) {
+        let xids: Vec<i32> = requests.into_iter().map(|(op, body)| self.submit(op, body.as_ref())).collect();
+        self.flush().expect("an open connection");
+        xids.into_iter().for_each(|xid| drop(self.reply(xid).expect("a pipelined request")));
+    }
+
+    /// A sync, which must succeed.
+    #[track_caller]
+    pub fn sync(&mut self, path: &str) {
+        self.call(OpCode::Sync, &path_alone(path)).expect("a sync");
+    }
+
     /// Waits for the reply to `wanted`, which must be the next reply.
     pub fn reply(&mut self, wanted: i32) -> Result<Vec<u8>, i32> {
         loop {

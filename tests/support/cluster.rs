@@ -89,6 +89,11 @@ pub struct Shape {
 }
 
 impl Shape {
+    /// The defaults, with these further lines of every zoo.cfg.
+    pub fn with(lines: &[&str]) -> Self {
+        Self { lines: Settings::with(lines).lines, ..Self::default() }
+    }
+
     /// The timeouts that users run. A stall may cause an election, so the test must not depend on which server leads.
     #[must_use]
     pub fn with_shipped_timeouts(mut self) -> Self {
@@ -190,10 +195,7 @@ impl Cluster {
     /// An ensemble that serves: one leads, all others follow.
     pub fn start(kinds: &[Kind], shape: Shape) -> Self {
         let mut cluster = Self::new(kinds, shape);
-        for index in 0..cluster.members.len() {
-            cluster.launch(index);
-        }
-        cluster.await_all();
+        cluster.join_all(0..kinds.len());
         cluster
     }
 
@@ -204,8 +206,7 @@ impl Cluster {
         cluster.launch(2);
         cluster.launch(1);
         assert_eq!(cluster.leader(), 2);
-        cluster.launch(0);
-        cluster.await_all();
+        cluster.join(0);
         cluster
     }
 
@@ -254,6 +255,17 @@ impl Cluster {
         self.shape.lines = lines;
     }
 
+    /// Starts a server, and waits until all running servers serve.
+    pub fn join(&mut self, index: usize) {
+        self.join_all([index]);
+    }
+
+    /// The same for several servers, which start together.
+    pub fn join_all(&mut self, indexes: impl IntoIterator<Item = usize>) {
+        indexes.into_iter().for_each(|index| self.launch(index));
+        self.await_all();
+    }
+
     /// Starts a server that does not run, and does not wait for it.
     pub fn launch(&mut self, index: usize) {
         self.launch_knowing(index, &Vec::from_iter(0..self.members.len() - usize::from(self.shape.unnamed)));
@@ -300,9 +312,7 @@ impl Cluster {
         let java_flags = self.shape.java_flags.clone();
         let own = self.shape.launchers.get(index).into_iter().flatten();
         let launcher = self.launcher.iter().chain(own).cloned().collect();
-        let settings = Settings { tick_ms: TICK_MS, java_flags, launcher, ..settings };
-        std::fs::create_dir_all(member.home.join("data")).expect("a data directory");
-        std::fs::write(member.home.join("data/myid"), format!("{}\n", index + 1)).expect("myid");
+        let settings = Settings { tick_ms: TICK_MS, java_flags, launcher, id: Some(index + 1), ..settings };
         let mut server = Server::launch(member.kind, &member.home, member.client_port, &settings);
         server.address = address;
         member.server = Some(server);
@@ -425,8 +435,7 @@ impl Cluster {
 
     /// The mode of a server that is not frozen, for assertions: unlike [`Self::modes`], this waits for a slow reply.
     pub fn mode(&self, index: usize) -> Option<String> {
-        let reply = self.server(index).four_letter("srvr")?;
-        reply.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
+        server::mode(self.server(index).address, DEADLINE)
     }
 
     /// The mode of every server, for polling. `None` if the server is not serving, or is slow to reply.

@@ -12,7 +12,7 @@ impl Dice {
 
     /// The seed of this run, for the failure message: 1, or `ZKFAST_SEED`, which `tests/run --long` sets to a random number.
     pub fn seed() -> u64 {
-        std::env::var("ZKFAST_SEED").map_or(1, |text| text.parse().expect("ZKFAST_SEED is a number"))
+        crate::variable("ZKFAST_SEED").unwrap_or(1)
     }
 
     /// 64 bits.

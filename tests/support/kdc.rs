@@ -1,20 +1,19 @@
 //! A realm of Kerberos for one test: MIT's KDC (Debian's `krb5-kdc`) on loopback, with all its files in a directory of its own.
 
-use super::{DEADLINE, script, server::free_port, tools};
+use super::{Process, await_ok, script, server::free_port, tools};
 use std::{
     fs,
     net::TcpStream,
     path::PathBuf,
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    process::{Command, Stdio},
 };
 use tempfile::TempDir;
 
 pub const REALM: &str = "ZK.TEST";
 
 pub struct Kdc {
+    process: Option<Process>,
     home: TempDir,
-    process: Option<Child>,
 }
 
 impl Kdc {
@@ -39,13 +38,9 @@ impl Kdc {
             script::transcript(kdc.tool("kadmin.local").args(["addprinc", "-nokey", principal]));
             kdc.renew_key(principal);
         }
-        kdc.process = Some(kdc.tool("krb5kdc").arg("-n").stderr(Stdio::null()).spawn().expect("krb5kdc"));
-        let until = Instant::now() + DEADLINE;
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(Instant::now() < until, "no KDC: {:?}", fs::read_to_string(format!("{home}/log")));
-            // Polls the port: it tells nobody.
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        kdc.process = Some(Process::spawn(kdc.tool("krb5kdc").arg("-n").stderr(Stdio::null())));
+        let log = |_| fs::read_to_string(format!("{home}/log"));
+        await_ok("the KDC listens", || TcpStream::connect(("127.0.0.1", port)).map_err(log));
         kdc
     }
 
@@ -83,14 +78,5 @@ impl Kdc {
         let mut command = tools::command(name);
         command.env("KRB5_CONFIG", self.config()).env("KRB5_KDC_PROFILE", self.config());
         command
-    }
-}
-
-impl Drop for Kdc {
-    fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
     }
 }

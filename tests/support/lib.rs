@@ -9,13 +9,16 @@ pub mod authority;
 pub mod client;
 pub mod cluster;
 mod container;
+pub mod daemon;
 pub mod damage;
 pub mod dice;
+pub mod http;
 pub mod kdc;
 pub mod keeper;
 pub mod keeper_framing;
 pub mod naive_log;
 pub mod network;
+pub mod process;
 pub mod proxy;
 pub mod script;
 pub mod server;
@@ -28,24 +31,70 @@ pub mod trace;
 pub mod tree;
 pub mod tunnel;
 
-use std::{path::Path, sync::LazyLock};
+use std::{
+    fmt::Debug,
+    path::Path,
+    process::Command,
+    str::FromStr,
+    sync::{
+        LazyLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
 
 pub use client::{Client, Handshake, Incoming, Refusal};
 pub use container::Container;
+pub use daemon::Daemon;
 pub use dice::Dice;
+pub use process::{Piped, Process};
+pub use script::Ran;
 pub use server::{Kind, Server, Settings};
 
 /// How long an event that must come may take before the test says that it did not come. Never how long a test takes.
-pub const DEADLINE: std::time::Duration = std::time::Duration::from_secs(30);
+pub const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Polls a condition that no event announces, such as a metric or a file. Panics after [`DEADLINE`].
 #[track_caller]
 pub fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = std::time::Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < DEADLINE, "timed out waiting until {what}");
+    await_ok(what, || if is_so() { Ok(()) } else { Err(false) });
+}
+
+/// The same for an attempt that returns a value. A timeout shows the last error.
+#[track_caller]
+pub fn await_ok<T, E: Debug>(what: &str, attempt: impl FnMut() -> Result<T, E>) -> T {
+    await_within(DEADLINE, what, attempt)
+}
+
+/// The same with another time limit.
+#[track_caller]
+pub fn await_within<T, E: Debug>(
+    limit: Duration,
+    what: &str,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> T {
+    let begun = Instant::now();
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(error) => assert!(begun.elapsed() < limit, "timed out waiting until {what}: {error:?}"),
+        }
         cluster::pause_polling(begun);
     }
+}
+
+/// Sets a flag when it is dropped, so that threads end after a failure too.
+pub struct SetOnDrop<'a>(pub &'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The number in an environment variable, if it is set.
+pub fn variable<T: FromStr>(name: &str) -> Option<T> {
+    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is not a number")))
 }
 
 /// A fresh directory for one test, removed at its end.
@@ -74,4 +123,11 @@ pub fn program() -> &'static str {
         path.to_str().expect("a UTF-8 path").to_owned()
     });
     &PROGRAM
+}
+
+/// The command that runs [`program`] with these first arguments.
+pub fn zkfast(words: &[&str]) -> Command {
+    let mut command = Command::new(program());
+    command.args(words);
+    command
 }

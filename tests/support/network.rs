@@ -1,39 +1,19 @@
 //! Hosts as namespaces of the test's own, alone or three at one bridge. They need root or a user namespace.
 
-use crate::script;
-use std::{
-    env,
-    fs::File,
-    io::{BufRead, BufReader},
-    net::Ipv4Addr,
-    os::unix::process::CommandExt,
-    path::Path,
-    process::{Child, Command, Stdio},
-};
+use crate::{Process, process, script};
+use std::{env, fs::File, net::Ipv4Addr, os::unix::process::CommandExt, path::Path, process::Command};
 
 /// A network namespace, for as long as the process that holds it lives. What [`Namespace::command`] starts also has mounts and
 /// processes of its own, and ends with it.
-pub struct Namespace(Child);
+pub struct Namespace(Process);
 
 impl Namespace {
     /// # Errors
     /// Why this machine does not let the test have one.
     pub fn new() -> Result<Self, String> {
         let script = "ip link set lo up && echo up && exec cat";
-        let spawned = crate::tools::command("unshare")
-            .args(["--net", "--pid", "--mount-proc", "--fork", "--kill-child", "/bin/sh", "-c", script])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn();
-        let mut holder = spawned.map_err(|error| format!("unshare: {error}"))?;
-        let mut line = String::new();
-        let _ = BufReader::new(holder.stdout.as_mut().expect("piped")).read_line(&mut line);
-        if line == "up\n" {
-            return Ok(Self(holder));
-        }
-        let output = holder.wait_with_output().expect("the end of a process");
-        Err(script::text(&output.stderr))
+        let words = ["--net", "--pid", "--mount-proc", "--fork", "--kill-child", "/bin/sh", "-c", script];
+        process::hold(crate::tools::command("unshare").args(words), "up").map(|holder| Self(Process(holder)))
     }
 
     /// The words that start a command in it.
@@ -57,9 +37,7 @@ impl Namespace {
     }
 
     fn run(&self, program: &str, words: &str) -> Result<(), String> {
-        let launcher = self.launcher();
-        let output = crate::tools::command(&launcher[0])
-            .args(&launcher[1..])
+        let output = script::command(&self.launcher())
             .arg(program)
             .args(words.split(' '))
             .output()
@@ -76,13 +54,6 @@ impl Namespace {
         let file = File::open(format!("/proc/{}/ns/net", self.0.id())).expect("a namespace");
         let kind = rustix::thread::LinkNameSpaceType::Network;
         rustix::thread::move_into_link_name_space(std::os::fd::AsFd::as_fd(&file), Some(kind)).expect("root");
-    }
-}
-
-impl Drop for Namespace {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

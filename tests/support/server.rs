@@ -3,7 +3,7 @@
 //! Both kinds read the same zoo.cfg. Readiness is an answer to `srvr` with a mode in it, since that is the one sign
 //! that both give; the end is the end of the process.
 
-use super::{Client, DEADLINE, sleepers, tools};
+use super::{Client, DEADLINE, Process, process, sleepers, tools, variable};
 use socket2::{Domain, Socket, Type};
 use std::{
     cell::Cell,
@@ -13,7 +13,7 @@ use std::{
     io::{Read, Write},
     net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream},
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{Command, ExitStatus, Stdio},
     sync::{
         Mutex, PoisonError,
         atomic::{AtomicU16, Ordering},
@@ -62,6 +62,8 @@ pub struct Settings {
     pub launcher: Vec<String>,
     /// The zoo.cfg of the last start is used as the server has left it.
     pub keeps_config: bool,
+    /// Written to `myid` at each start.
+    pub id: Option<usize>,
 }
 
 impl Default for Settings {
@@ -76,7 +78,24 @@ impl Default for Settings {
             open_files_limit: None,
             launcher: Vec::new(),
             keeps_config: false,
+            id: None,
         }
+    }
+}
+
+impl Settings {
+    /// The defaults, with these further lines of zoo.cfg.
+    pub fn with(lines: &[&str]) -> Self {
+        Self { lines: lines.iter().map(|line| (*line).to_owned()).collect(), ..Self::default() }
+    }
+
+    /// Turns SASL on, with these sections in `home/jaas.conf`.
+    pub fn with_sasl(home: &Path, jaas: impl AsRef<[u8]>, lines: &[&str]) -> Self {
+        let file = home.join("jaas.conf");
+        fs::write(&file, jaas).expect("a file");
+        let provider = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+        let java_flags = vec![format!("-Djava.security.auth.login.config={}", file.display())];
+        Self { java_flags, ..Self::with(&[&[provider], lines].concat()) }
     }
 }
 
@@ -105,7 +124,7 @@ pub fn ask_for_cores(cores: u32) {
 
 /// What `ZKFAST_TEST_CORES` asks for.
 pub fn cores_of_the_run() -> Option<u32> {
-    std::env::var("ZKFAST_TEST_CORES").ok().map(|text| text.parse().expect("ZKFAST_TEST_CORES is a number"))
+    variable("ZKFAST_TEST_CORES")
 }
 
 fn any_cores() -> u32 {
@@ -131,7 +150,8 @@ pub struct Server {
     log: PathBuf,
     /// Where its words begin in that file, behind those of who listened there before, in bytes.
     log_begin: usize,
-    child: Child,
+    process: Process,
+    own_home: Option<tempfile::TempDir>,
 }
 
 static PORT_NEXT: AtomicU16 = AtomicU16::new(0);
@@ -231,10 +251,22 @@ pub fn command(kind: Kind, config: &Path, settings: &Settings) -> Command {
 }
 
 impl Server {
+    /// Starts a server in a new directory, which is removed with the server, and waits until it serves.
+    pub fn fresh(kind: Kind, settings: &Settings) -> Self {
+        let home = crate::directory();
+        let mut server = Self::start(kind, home.path(), settings);
+        server.own_home = Some(home);
+        server
+    }
+
+    /// The same for the kind under test, with these further lines of zoo.cfg.
+    pub fn under_test(lines: &[&str]) -> Self {
+        Self::fresh(Kind::under_test(), &Settings::with(lines))
+    }
+
     /// Starts a server on `home/data` and waits until it serves.
     pub fn start(kind: Kind, home: &Path, settings: &Settings) -> Self {
-        let server = Self::spawn(kind, home, free_port(), settings);
-        server.ready()
+        Self::start_at(kind, home, free_port(), settings)
     }
 
     /// Starts a server on a port that the test chose, and waits until it serves.
@@ -272,16 +304,21 @@ impl Server {
     fn spawn(kind: Kind, home: &Path, port: u16, settings: &Settings) -> Self {
         let config =
             if settings.keeps_config { config_path(home, port) } else { write_config(home, port, settings) };
-        let log = log_path(home, port);
-        let output = fs::OpenOptions::new().create(true).append(true).open(&log).expect("the server's log");
-        let log_begin = output.metadata().expect("the length of the log").len() as usize;
+        if let Some(id) = settings.id {
+            fs::create_dir_all(home.join("data")).expect("a data directory");
+            fs::write(home.join("data/myid"), format!("{id}\n")).expect("myid");
+        }
+        Self::launch_from(kind, &config, log_path(home, port), port, settings)
+    }
+
+    /// Starts a server on an existing zoo.cfg with the client port `port`, and does not wait.
+    pub fn launch_from(kind: Kind, config: &Path, log: PathBuf, port: u16, settings: &Settings) -> Self {
+        let log_begin = log.metadata().map_or(0, |file| file.len() as usize);
         let cores = if settings.cores == ANY_CORES { any_cores() } else { settings.cores };
-        let child = command(kind, &config, &Settings { cores, ..settings.clone() })
-            .stdout(output.try_clone().expect("a second handle"))
-            .stderr(output)
-            .spawn()
-            .unwrap_or_else(|error| panic!("cannot start a {kind:?} server: {error}"));
-        Self { kind, address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), cores, log, log_begin, child }
+        let process =
+            Process::logged(&mut command(kind, config, &Settings { cores, ..settings.clone() }), &log);
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        Self { kind, address, cores, log, log_begin, process, own_home: None }
     }
 
     fn ready(self) -> Self {
@@ -294,20 +331,13 @@ impl Server {
     fn ready_or_ended(mut self) -> Result<Self, (ExitStatus, String)> {
         let deadline = Instant::now() + DEADLINE;
         loop {
-            // Apache leaves some connections that come while it starts without an answer: ask again soon.
-            let answer = four_letter_within(self.address, "srvr", Duration::from_millis(500));
-            if answer.is_some_and(|text| text.contains("\nMode: ")) {
+            if self.mode().is_some() {
                 return Ok(self);
             }
-            if let Some(status) = self.child.try_wait().expect("the state of a child") {
+            if let Some(status) = self.process.status() {
                 return Err((status, self.log_text()));
             }
-            assert!(
-                Instant::now() < deadline,
-                "the {:?} server does not serve\n{}",
-                self.kind,
-                self.log_text()
-            );
+            assert!(Instant::now() < deadline, "the {:?} server does not serve", self.kind);
             // Polled: the kernel tells nobody that a port opened.
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -316,6 +346,13 @@ impl Server {
     /// A new session of `timeout_ms` with this server.
     pub fn client(&self, timeout_ms: i32) -> Client {
         Client::connect(self.address, timeout_ms)
+    }
+
+    /// The same, logged in with `user:password`.
+    pub fn client_as(&self, login: &str, timeout_ms: i32) -> Client {
+        let mut client = self.client(timeout_ms);
+        assert_eq!(client.auth("digest", login.as_bytes()), 0);
+        client
     }
 
     /// The answer to a four-letter word, sent as `nc` sends it: the sending side is closed first (O124).
@@ -331,37 +368,32 @@ impl Server {
 
     /// kill -9, and the end of the process.
     pub fn kill(mut self) {
-        self.child.kill().expect("kill -9");
-        self.child.wait().expect("the end of a killed server");
+        self.process.kill();
     }
 
     /// SIGTERM, and the exit status.
     pub fn stop(mut self) -> ExitStatus {
-        terminate(&self.child);
-        wait(&mut self.child, DEADLINE).unwrap_or_else(|| {
-            panic!("the {:?} server ignores SIGTERM for {DEADLINE:?}\n{}", self.kind, self.log_text())
-        })
+        self.process.stop()
     }
 
     /// The exit status of a server that should end by itself.
     pub fn ended(&mut self) -> ExitStatus {
-        wait(&mut self.child, DEADLINE).unwrap_or_else(|| panic!("the {:?} server goes on", self.kind))
+        self.process.ended()
     }
 
     /// Whether the process still runs.
     pub fn is_running(&mut self) -> bool {
-        self.child.try_wait().expect("the state of a child").is_none()
+        self.process.status().is_none()
     }
 
     /// What it says that it is (`Mode:` of `srvr`): `None` while it serves nobody.
     pub fn mode(&self) -> Option<String> {
-        let answer = four_letter_within(self.address, "srvr", Duration::from_millis(500))?;
-        answer.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
+        mode(self.address, MODE_POLL_LIMIT)
     }
 
     /// Stops the process where it is (SIGSTOP), or lets it go on (SIGCONT).
     pub fn freeze(&self, is_frozen: bool) {
-        send(&self.child, if is_frozen { "STOP" } else { "CONT" });
+        self.process.signal(if is_frozen { "STOP" } else { "CONT" });
         // The signal is only on its way: until one thread has had a CPU to take it, the others go on.
         let deadline = Instant::now() + DEADLINE;
         while is_frozen && self.has_live_thread() {
@@ -377,27 +409,44 @@ impl Server {
         stats.any(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['R', 'S'])))
     }
 
-    /// Asks what it does (SIGQUIT), as for Java's thread dump.
-    pub fn ask_for_state(&self) {
-        send(&self.child, "QUIT");
-    }
-
     /// Sends a signal by its name, such as `HUP`.
     pub fn signal(&self, name: &str) {
-        send(&self.child, name);
+        self.process.signal(name);
     }
 
     /// Process id.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
     /// Resident memory in KiB.
     pub fn resident_kib(&self) -> u64 {
-        let status =
-            fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("a running server");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("VmRSS");
-        line.trim().trim_end_matches(" kB").parse().expect("KiB")
+        self.status_kib("VmRSS:")
+    }
+
+    /// A size in `/proc/PID/status`.
+    pub fn status_kib(&self, key: &str) -> u64 {
+        process::status_kib(self.pid(), key).expect("a running server")
+    }
+
+    /// User and system time of all threads.
+    pub fn cpu_time(&self) -> Duration {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("a running server");
+        // utime and stime, in hundredths of a second (proc(5)).
+        let times = stat.rsplit_once(") ").expect("a name").1.split(' ').skip(11).take(2);
+        Duration::from_millis(times.map(|ticks| 10 * ticks.parse::<u64>().expect("ticks")).sum())
+    }
+
+    /// Waits until zkfast logs the URL of its AdminServer, and returns it without a path.
+    pub fn admin_url(&self) -> String {
+        self.await_log(&["AdminServer: http"]);
+        let log = self.log_text();
+        let (_, rest) = log.rsplit_once("AdminServer: http").expect("awaited");
+        format!("http{}", Vec::from_iter(rest.split('/').take(3)).join("/"))
+    }
+
+    pub fn admin_address(&self) -> SocketAddr {
+        self.admin_url().split_once("//").and_then(|(_, address)| address.parse().ok()).expect("an address")
     }
 
     /// Waits for a line of this life that has all of these words: lines are written behind the answers.
@@ -421,10 +470,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         sleepers::remove(self.address);
-        if self.child.try_wait().is_ok_and(|status| status.is_none()) {
-            let _ = self.child.kill();
-            let _ = self.child.wait();
-        }
+        self.process.kill();
         if std::thread::panicking() {
             // Without the frames of Java's stack traces, which would leave room for little else.
             let text: String =
@@ -468,27 +514,11 @@ pub fn four_letter_within(address: SocketAddr, word: &str, limit: Duration) -> O
     Some(text)
 }
 
-/// SIGTERM to a child that has not been waited for, so that its pid is still its own.
-pub fn terminate(child: &Child) {
-    send(child, "TERM");
-}
+/// The limit of [`mode`] for polling. Apache never replies on some connections that arrive while it starts.
+pub const MODE_POLL_LIMIT: Duration = Duration::from_millis(500);
 
-fn send(child: &Child, signal: &str) {
-    let status = Command::new("/bin/sh").args(["-c", &format!("kill -{signal} {}", child.id())]).status();
-    assert!(status.is_ok_and(|status| status.success()), "SIG{signal} to {}", child.id());
-}
-
-/// Waits for the end of a child, at most `limit`.
-pub fn wait(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
-    let deadline = Instant::now() + limit;
-    loop {
-        if let Some(status) = child.try_wait().expect("the state of a child") {
-            return Some(status);
-        }
-        if Instant::now() > deadline {
-            return None;
-        }
-        // Polled: std has no wait with a limit, and a helper thread per wait would outlive the test.
-        std::thread::sleep(Duration::from_millis(2));
-    }
+/// The `Mode:` of `srvr`. `None` if the server is not serving, or does not reply within `limit`.
+pub fn mode(address: SocketAddr, limit: Duration) -> Option<String> {
+    let reply = four_letter_within(address, "srvr", limit)?;
+    reply.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
 }

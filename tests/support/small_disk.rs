@@ -1,11 +1,10 @@
 //! A small disk that only one test and its servers see: a file system of its own in a mount namespace of its own.
 
-use super::script;
+use crate::{Process, process};
 use std::{
     fs,
-    io::{BufRead, BufReader, Write},
+    io::Write,
     path::{Path, PathBuf},
-    process::{Child, Stdio},
 };
 
 /// What the disk is.
@@ -36,7 +35,7 @@ impl Medium {
 
 /// A mounted disk. Dropping it ends the process that holds the mount, and the mount with it.
 pub struct SmallDisk {
-    holder: Child,
+    holder: Process,
     /// Where it is mounted, for whoever was started with [`SmallDisk::launcher`].
     path: PathBuf,
     has_own_user: bool,
@@ -63,23 +62,12 @@ impl SmallDisk {
         let mut why = String::new();
         for (flags, has_own_user) in ways {
             let script = format!("{mount} && echo mounted && exec cat");
-            let spawned = crate::tools::command("unshare")
-                .args([flags, "/bin/sh", "-c", &script])
-                .arg(&path)
-                .arg(&image)
-                .stdin(Stdio::piped())
-                .stdout(Stdio::piped())
-                .stderr(Stdio::piped())
-                .spawn();
-            let Ok(mut holder) = spawned else { continue };
-            let mut line = String::new();
-            let stdout = holder.stdout.as_mut().expect("piped");
-            let _ = BufReader::new(stdout).read_line(&mut line);
-            if line == "mounted\n" {
-                return Some(Self { holder, path, has_own_user: *has_own_user });
+            let mut unshare = crate::tools::command("unshare");
+            unshare.args([flags, "/bin/sh", "-c", &script]).args([&path, &image]);
+            match process::hold(&mut unshare, "mounted").map(Process) {
+                Ok(holder) => return Some(Self { holder, path, has_own_user: *has_own_user }),
+                Err(error) => why += &error,
             }
-            let output = holder.wait_with_output().expect("the end of a process");
-            why += &script::text(&output.stderr);
         }
         crate::skip::because(format!("this machine does not let the test mount {medium:?}: {why}"));
         None
@@ -112,12 +100,5 @@ impl SmallDisk {
             }
         }
         let _ = file.sync_all();
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
     }
 }

@@ -1,11 +1,10 @@
 //! What a server asked of the kernel, as strace tells it, and in which order.
 
-use super::DEADLINE;
+use crate::await_ok;
 use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    time::{Duration, Instant},
 };
 
 /// Calls that open files, change them or their names, make them durable, or send to a peer.
@@ -93,19 +92,13 @@ pub fn launcher(trace: &Path) -> Vec<String> {
 
 /// The calls of a server that has ended, those that failed left out.
 pub fn read(path: &Path) -> Vec<Call> {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
+    await_ok("strace ends", || {
         let text = fs::read_to_string(path).expect("a trace");
         // The process that was started first ends last.
         let first = text.split_whitespace().next().unwrap_or_default();
         let is_end = |line: &str| line.starts_with(first) && line.contains(" +++ ");
-        if text.ends_with('\n') && text.lines().any(is_end) {
-            return parse(&text);
-        }
-        assert!(Instant::now() < deadline, "strace does not end");
-        // Polled: strace tells nobody when its file is complete.
-        std::thread::sleep(Duration::from_millis(5));
-    }
+        (text.ends_with('\n') && text.lines().any(is_end)).then(|| parse(&text)).ok_or(path)
+    })
 }
 
 fn parse(text: &str) -> Vec<Call> {
@@ -142,4 +135,8 @@ fn calls_that_overlap_are_put_together() {
     assert_eq!(calls.len(), 2, "{calls:?}");
     assert!(calls[0].sends());
     assert!(calls[1].syncs(Path::new("/d/log.1")) && (calls[1].begin, calls[1].end) == (0, 2));
+}
+
+pub fn is_log(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log."))
 }

@@ -5,14 +5,13 @@
 
 use std::{
     fs,
-    io::{BufRead, BufReader},
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Child, Stdio},
+    process::Child,
     sync::atomic::{AtomicU32, Ordering},
 };
 use support::{
-    DEADLINE, script, server,
+    DEADLINE, process,
     small_disk::{Medium, SmallDisk},
 };
 
@@ -22,23 +21,9 @@ pub struct Hang(Child);
 impl Hang {
     /// `script` makes something stand still, says "hangs", waits for the end of its input, and lets it go on.
     fn by(script: &str, words: &[&str]) -> Result<Self, String> {
-        let mut shell = support::tools::command("/bin/sh")
-            .args(["-c", &format!("trap '' HUP INT PIPE TERM; {script}")])
-            .args(words)
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("a shell");
-        let mut line = String::new();
-        let stdout = shell.stdout.as_mut().expect("piped");
-        let _ = BufReader::new(stdout).read_line(&mut line);
-        if line == "hangs\n" {
-            return Ok(Self(shell));
-        }
-        let output = shell.wait_with_output().expect("the end of a shell");
-        Err(script::text(&output.stderr))
+        let mut shell = support::tools::command("/bin/sh");
+        shell.args(["-c", &format!("trap '' HUP INT PIPE TERM; {script}")]).args(words).process_group(0);
+        process::hold(&mut shell, "hangs").map(Self)
     }
 }
 
@@ -46,7 +31,7 @@ impl Drop for Hang {
     fn drop(&mut self) {
         drop(self.0.stdin.take());
         // What hung may be busy at first; whoever is killed here would leave it as it is.
-        let status = server::wait(&mut self.0, DEADLINE);
+        let status = process::wait(&mut self.0, DEADLINE);
         if !std::thread::panicking() {
             assert!(status.is_some_and(|status| status.success()), "it hangs on: {status:?}");
         }

@@ -6,17 +6,16 @@
 use super::{hang, load, pinging::Pinging};
 use crate::{LONG_SESSION_MS, SHORT_SESSION_MS};
 use std::{
-    io::{BufRead, BufReader, Write},
     net::SocketAddr,
-    process::{Command, Stdio},
+    process::Command,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Kind, Server, Settings, await_that, client,
+    Client, DEADLINE, Kind, Piped, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
-    script, server,
+    script,
     session::{Failure, Session},
     small_disk::SmallDisk,
 };
@@ -55,8 +54,7 @@ pub fn ensemble(leads: bool, tick_ms: u32, sync_limit_ticks: u32) -> Option<(Clu
     if leads {
         launch_own(&mut cluster);
     }
-    cluster.launch(first);
-    cluster.await_all();
+    cluster.join(first);
     if leads {
         cluster.launch(1);
     } else {
@@ -85,19 +83,15 @@ pub fn one_lock_while(
     command
         .arg(script::test_file("ensemble/machine/kazoo_locks.py"))
         .args([cluster.address(own).to_string(), cluster.address(other).to_string()]);
-    let mut clients =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Python with kazoo");
-    let mut words = BufReader::new(clients.stdout.take().expect("piped")).lines();
-    assert_eq!(words.next().and_then(Result::ok).as_deref(), Some("held"));
+    let mut clients = Piped::start(&mut command);
+    assert_eq!(clients.line(), "held");
     let hang = hang();
-    // Kept until the clients are through: its end is what ends them if this test fails.
-    let mut stdin = clients.stdin.take().expect("piped");
-    stdin.write_all(b"hangs\n").expect("the clients listen");
-    let outcome = words.next().and_then(Result::ok).unwrap_or_default();
+    clients.send("hangs");
+    let outcome = clients.line();
     println!("{outcome}");
-    let status = server::wait(&mut clients, DEADLINE);
+    let status = clients.process.ended();
     drop(hang);
-    assert!(status.is_some_and(|status| status.success()), "{what} hangs: {outcome}");
+    assert!(status.success(), "{what} hangs: {outcome}");
     // A leader of Apache's whose disk hangs leads on, and nobody's writes are answered: that is safe.
     let is_free = !outcome.contains("never");
     assert!(is_free || Kind::under_test() == Kind::Apache, "{what} hangs: {outcome}");
@@ -126,9 +120,7 @@ fn a_member_whose_disk_hangs_is_not_elected() {
         Shape { lines, sync_limit_ticks: Some(5), ..Shape::default() },
     );
     let Some(disk) = hang::disk(cluster.home(2), DISK_MEBIBYTES) else { return };
-    cluster.launch(0);
-    cluster.launch(1);
-    cluster.await_all();
+    cluster.join_all([0, 1]);
     cluster.launch_behind(2, disk.launcher(), &disk.file("myid"));
     cluster.await_all();
     let leader = cluster.leader();
@@ -301,9 +293,8 @@ fn a_snapshot_on_a_disk_that_hangs_costs_little_memory() {
     let Some(disk) = hang::disk(home.path(), DISK_MEBIBYTES) else { return };
     let settings = Settings {
         snap_count: 2_000,
-        lines: vec![format!("dataLogDir={}", home.path().join("log").display())],
         launcher: disk.launcher(),
-        ..Settings::default()
+        ..Settings::with(&[&format!("dataLogDir={}", home.path().join("log").display())])
     };
     std::fs::create_dir(home.path().join("log")).expect("a directory");
     let server = Server::start(Kind::under_test(), home.path(), &settings);

@@ -172,14 +172,14 @@ fn stalled_follower_client_core_stays_consistent_in_bounded_memory() {
     const GROWTH_MEBIBYTES: u64 = 250;
     /// By the server's own count. Its budget is 64 MiB.
     const KEPT_MEBIBYTES_MAX: u64 = 250;
-    let cluster = ensemble(Shape { lines: vec!["memoryLimit=1g".to_owned()], ..Shape::default() });
+    let cluster = ensemble(Shape::with(&["memoryLimit=1g"]));
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let mut writer = cluster.server(leader).client(LONG_SESSION_MS);
     writer.create("/told", b"old", 0).expect("a node");
     // Some of them are on the core that will stand still. Their sessions outlive that.
     let mut clients: Vec<Client> = (0..8).map(|_| cluster.server(follower).client(LONG_SESSION_MS)).collect();
     for client in &mut clients {
-        client.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
+        client.sync("/");
         client.get("/told", true).expect("the node");
     }
     // What a follower keeps of its history is full then.

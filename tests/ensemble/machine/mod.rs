@@ -14,10 +14,9 @@ mod pinging;
 mod resumed;
 mod state_page;
 
+use support::variable;
+
 /// How often a test repeats its fault: `few`, unless the environment asks for more.
 fn rounds(few: usize) -> usize {
-    match std::env::var("ZKFAST_MACHINE_ROUNDS") {
-        Ok(text) => text.parse().expect("ZKFAST_MACHINE_ROUNDS is a number"),
-        Err(_) => few,
-    }
+    variable("ZKFAST_MACHINE_ROUNDS").unwrap_or(few)
 }

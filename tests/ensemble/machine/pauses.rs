@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 use support::{
-    Client, Kind, await_that, client,
+    Client, Kind, SetOnDrop, await_that, client,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::OpCode;
@@ -37,15 +37,6 @@ fn write_in_order(mut client: Client, path: &str, progress: &AtomicU32, is_over:
     }
 }
 
-/// Ends the writers, also after a panic.
-struct Finish<'a>(&'a AtomicBool);
-
-impl Drop for Finish<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Relaxed);
-    }
-}
-
 /// Pauses the whole process and then each event loop of the server that `choose` returns, while a client of each server writes.
 fn pause_each_part(choose: fn(&Cluster) -> usize) {
     support::server::ask_for_cores(2);
@@ -61,7 +52,7 @@ fn pause_each_part(choose: fn(&Cluster) -> usize) {
         }
     };
     thread::scope(|scope| {
-        let _finish = Finish(is_over);
+        let _finish = SetOnDrop(is_over);
         for (index, progress) in progress.iter().enumerate() {
             let client = cluster.server(index).client(SESSION_MS);
             scope.spawn(move || write_in_order(client, &format!("/client-of-{index}"), progress, is_over));

@@ -105,9 +105,8 @@ fn play(address: SocketAddr, story: &str) -> Vec<String> {
 fn older_write_is_never_applied_after_an_acknowledged_one() {
     let mut failures = Vec::new();
     for cores in [3, 4, 7] {
-        let home = support::directory();
         let settings = Settings { cores, ..Settings::default() };
-        let server = Server::start(Kind::under_test(), home.path(), &settings);
+        let server = Server::fresh(Kind::under_test(), &settings);
         failures.extend(play(server.address, &format!("{cores} cores")));
     }
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));

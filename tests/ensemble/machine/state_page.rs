@@ -2,28 +2,22 @@
 
 use super::hang;
 use crate::LONG_SESSION_MS;
-use std::time::{Duration, Instant};
-use support::{DEADLINE, Kind, Server, Settings, await_that, client};
+use std::time::Duration;
+use support::{Kind, Server, Settings, await_ok, await_that, client};
 use zkfast_wire::{Acl, OpCode};
 
 /// The page that this server prints next.
 fn page(server: &Server) -> String {
     const END: &str = "threads (name, state, place in the kernel, CPU time):";
     let before = server.log_text().len();
-    server.ask_for_state();
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let text = server.log_text();
-        let new = &text[before..];
+    server.signal("QUIT");
+    let page = await_ok("the page is logged", || {
+        let new = server.log_text().split_off(before);
         // The page is written at once, so its last line is there with its last words.
-        if new.contains(END) && new.trim_end().ends_with(" s") {
-            println!("{new}");
-            return new.to_owned();
-        }
-        assert!(Instant::now() < deadline, "no page on what the server does:\n{text}");
-        // Polled: the server tells nobody when a line is in the file.
-        std::thread::sleep(Duration::from_millis(5));
-    }
+        if new.contains(END) && new.trim_end().ends_with(" s") { Ok(new) } else { Err(new) }
+    });
+    println!("{page}");
+    page
 }
 
 /// The first page that contains all of `expected`. A page shows one instant, and even an idle core wakes for its timers.
@@ -37,15 +31,14 @@ fn await_page(server: &Server, expected: &[&str]) -> String {
 }
 
 fn settings(cores: u32) -> Settings {
-    Settings { cores, lines: vec![format!("maxSessionTimeout={LONG_SESSION_MS}")], ..Settings::default() }
+    Settings { cores, ..Settings::with(&[&format!("maxSessionTimeout={LONG_SESSION_MS}")]) }
 }
 
 /// Danger: whoever asks a slow server for its threads ends it.
 #[test]
 fn state_dump_does_not_stop_the_server() {
     for cores in [1, 3] {
-        let home = support::directory();
-        let mut server = Server::start(Kind::Zkfast, home.path(), &settings(cores));
+        let mut server = Server::fresh(Kind::Zkfast, &settings(cores));
         let mut client = server.client(LONG_SESSION_MS);
         client.create("/a", b"", 0).expect("a node");
         for _ in 0..2 {

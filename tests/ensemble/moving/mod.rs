@@ -23,12 +23,11 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, Dice, Kind, Server, Settings, client,
+    Client, Dice, Kind, Server, Settings,
     cluster::{Cluster, Shape},
-    server,
+    server, variable,
 };
 use worker::{Shared, Worker};
-use zkfast_wire::OpCode;
 
 const CLIENTS: usize = 8;
 /// Of each client in one round.
@@ -41,8 +40,7 @@ fn cores(dice: &mut Dice) -> u32 {
 
 /// Rounds with a seed each until the time is up; one at least.
 fn repeat(round: impl Fn(u64)) {
-    let text = std::env::var("ZKFAST_MOVING_SECONDS").unwrap_or_else(|_| "0".to_owned());
-    let time = Duration::from_secs(text.parse().expect("ZKFAST_MOVING_SECONDS is a number"));
+    let time = Duration::from_secs(variable("ZKFAST_MOVING_SECONDS").unwrap_or(0));
     let begun = Instant::now();
     let first = Dice::seed();
     for seed in first.. {
@@ -59,10 +57,9 @@ fn repeat(round: impl Fn(u64)) {
 fn sessions_that_move_between_the_cores_of_one_server_keep_their_order() {
     repeat(|seed| {
         let mut dice = Dice::new(seed);
-        let home = support::directory();
         let lines = vec![format!("maxSessionTimeout={LONG_SESSION_MS}")];
         let settings = Settings { cores: cores(&mut dice), lines, ..Settings::default() };
-        let server = Server::start(Kind::under_test(), home.path(), &settings);
+        let server = Server::fresh(Kind::under_test(), &settings);
         play(seed, &[server.address]);
     });
 }
@@ -115,7 +112,7 @@ fn play(seed: u64, addresses: &[SocketAddr]) {
     let mut checkers: Vec<Client> =
         addresses.iter().map(|address| Client::connect(*address, LONG_SESSION_MS)).collect();
     for checker in &mut checkers {
-        checker.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
+        checker.sync("/");
         worker::check_counter(checker, &workers);
         worker::check_sequence(checker, &workers);
         let (left, _) = checker.children(locks::PARENT, false).expect("the parent");
@@ -125,7 +122,7 @@ fn play(seed: u64, addresses: &[SocketAddr]) {
         worker.leave();
     }
     for checker in &mut checkers {
-        checker.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
+        checker.sync("/");
         let (left, _) = checker.children(worker::HOMES, false).expect("the parent");
         assert!(left.is_empty(), "ephemerals of closed sessions: {left:?}");
     }

@@ -5,7 +5,7 @@ use std::{
     net::{Shutdown, SocketAddr},
     time::Instant,
 };
-use support::{Client, DEADLINE, Dice, Handshake, Incoming, Refusal, client};
+use support::{Client, DEADLINE, Dice, Handshake, Incoming, Refusal};
 use zkfast_wire::OpCode;
 
 /// Old connections that are left open; an older one is closed at last.
@@ -64,7 +64,7 @@ impl Roamer {
         }
         if self.at != from {
             // Another server may not have seen yet what was done at the last one.
-            self.client.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
+            self.client.sync("/");
         }
     }
 

@@ -7,9 +7,8 @@ use socket2::{Domain, Socket, Type};
 use std::{
     io::{self, Read, Write},
     net::{Ipv4Addr, SocketAddr, TcpStream},
-    time::{Duration, Instant},
 };
-use support::{DEADLINE, client};
+use support::{DEADLINE, await_within, client};
 use zkfast_tree::{SnapshotDecodeError, TreeConfig, snapshot};
 use zkfast_wire::{Acl, OpCode};
 
@@ -46,20 +45,8 @@ fn delete(path: &str) -> (OpCode, Vec<u8>) {
 }
 
 /// Repeats `attempt` until it succeeds.
-fn retry<T, E: std::fmt::Debug>(what: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
-    let deadline = Instant::now() + 3 * DEADLINE;
-    loop {
-        match attempt() {
-            Ok(result) => return result,
-            Err(error) => assert!(Instant::now() < deadline, "timeout waiting for {what}: {error:?}"),
-        }
-        // Polled: servers do not announce that they are available again.
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
-fn admin_lines(port: u16) -> String {
-    format!("admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}")
+fn retry<T, E: std::fmt::Debug>(what: &str, attempt: impl FnMut() -> Result<T, E>) -> T {
+    await_within(3 * DEADLINE, what, attempt)
 }
 
 /// Sends a request to an AdminServer. Returns the connection at the start of the body if the status is 200.

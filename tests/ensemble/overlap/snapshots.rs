@@ -1,17 +1,13 @@
 //! A second snapshot starts and ends during a slow backup, while clients create and delete subtrees.
 
-use super::{
-    BACKUP, LARGE_BYTES, LARGE_COUNT, admin_lines, check_value, create, delete, finish_backup, request, retry,
-};
-use support::{Client, Kind, Server, Settings, client, server::free_port, tree};
+use super::{BACKUP, LARGE_BYTES, LARGE_COUNT, check_value, create, delete, finish_backup, request, retry};
+use support::{Client, Kind, Server, Settings, client, http, server::free_port, tree};
 use zkfast_wire::OpCode;
 
 const SUBTREES: usize = 300;
 
 fn write(client: &mut Client, count: usize, request: impl Fn(usize) -> (OpCode, Vec<u8>)) {
-    let xids: Vec<_> = (0..count).map(request).map(|(op, body)| client.submit(op, &body)).collect();
-    client.flush().expect("an open connection");
-    xids.into_iter().for_each(|xid| drop(client.reply(xid).expect("a write")));
+    client.call_all((0..count).map(request));
 }
 
 /// Writes drive the server's garbage collection.
@@ -25,8 +21,7 @@ fn collect_garbage(client: &mut Client) {
 #[test]
 fn overlapping_snapshots_leave_other_znodes_intact() {
     let (home, port) = (support::directory(), free_port());
-    let settings =
-        Settings { cores: 1, tick_ms: 3000, lines: vec![admin_lines(port)], ..Settings::default() };
+    let settings = Settings { cores: 1, tick_ms: 3000, ..Settings::with(&[&http::admin_lines(port)]) };
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     let client = &mut server.client(60_000);
     write(client, LARGE_COUNT, |number| create(&format!("/large{number}"), LARGE_BYTES));

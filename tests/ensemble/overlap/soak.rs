@@ -5,8 +5,7 @@
 //! `ZKFAST_OVERLAP_MEMORY_MIB` raises the memory limit for a server built with a sanitizer (docs/internals/testing.md).
 
 use super::{
-    BACKUP, LARGE_BYTES, LARGE_COUNT, admin_lines, check_value, create, delete, finish_backup, request,
-    retry, value,
+    BACKUP, LARGE_BYTES, LARGE_COUNT, check_value, create, delete, finish_backup, request, retry, value,
 };
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::{
@@ -24,6 +23,7 @@ use support::{
     authority::{Authority, SERVER},
     client,
     cluster::{Cluster, Shape},
+    http,
     server::free_port,
     tree,
 };
@@ -182,7 +182,7 @@ impl Soak {
         let mut cluster = Cluster::new(&[Kind::Zkfast; MEMBERS], shape);
         let admin_ports = [(); MEMBERS].map(|()| free_port());
         for (index, port) in admin_ports.into_iter().enumerate() {
-            cluster.set_lines([&lines[..], &[admin_lines(port)]].concat());
+            cluster.set_lines([&lines[..], &[http::admin_lines(port)]].concat());
             cluster.launch(index);
         }
         cluster.await_all();
@@ -295,7 +295,7 @@ impl Soak {
     fn check_trees(&self, writers: &[Writer]) {
         let read = |index: usize| {
             let mut client = self.cluster.server(index).client(60_000);
-            client.call(OpCode::Sync, &client::path_alone("/")).expect("a sync");
+            client.sync("/");
             let mut nodes = tree::read(&mut client, "/");
             // Each member sets the times of this znode itself.
             nodes.get_mut("/zookeeper/config").expect("a configuration").stat.mtime_ms = 0;

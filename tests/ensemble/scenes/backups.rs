@@ -11,35 +11,22 @@ use std::{
     process::Command,
 };
 use support::{
-    Container, DEADLINE, Kind, Server, Settings, await_that, client,
+    Container, DEADLINE, Kind, Ran, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
+    http::admin_lines,
     script,
     server::{config_path, free_port},
 };
 use zkfast_wire::OpCode;
 
-pub fn admin_lines(port: u16) -> String {
-    format!("admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}")
-}
-
 /// Runs `zkfast` in 1.5 GB of address space. Returns its exit code and all that it printed.
-pub fn zkfast(home: &Path, words: &str) -> (Option<i32>, String) {
+pub fn zkfast(home: &Path, words: &str) -> Ran {
     let mut command = Command::new("prlimit");
     command
         .args(["--as=1500000000", "--core=0", support::program()])
         .args(words.split(' '))
         .current_dir(home);
-    let output = script::run(&mut command);
-    (output.status.code(), script::text(&output.stdout) + &script::text(&output.stderr))
-}
-
-#[track_caller]
-fn expect((code, text): (Option<i32>, String), expected: i32, words: &str) {
-    assert!(
-        code == Some(expected) && text.contains(words),
-        "{code:?}: {}",
-        &text[..text.floor_char_boundary(3000)]
-    );
+    script::run(&mut command)
 }
 
 /// Danger: the buffers of a backup pile up, and the kernel kills an idle server. `check` takes a compressed snapshot for a small tree.
@@ -54,7 +41,7 @@ fn backup_of_a_full_server_stays_within_the_limit() {
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     fill_queue(&mut server.client(TIMEOUT_MS), "/full", 900_000);
     let probe = Probe::start(&server);
-    expect(zkfast(home.path(), &format!("backup all --server http://127.0.0.1:{port}")), 0, "Wrote");
+    zkfast(home.path(), &format!("backup all --server http://127.0.0.1:{port}")).expect(0, &["Wrote"]);
     let seen = probe.finish();
     println!("the backup took {} MiB", seen.grown_bytes() / MIB);
     assert!(
@@ -67,7 +54,7 @@ fn backup_of_a_full_server_stays_within_the_limit() {
     let tree_mib = metric(&server, "zk_memory_tree_bytes") / MIB;
     assert!(server.stop().success());
     fs::write(&config, fs::read_to_string(&config).expect("a file") + "\nmemoryLimit=64m\n").expect("a file");
-    let (_, report) = zkfast(home.path(), &format!("check {}", config.display()));
+    let report = zkfast(home.path(), &format!("check {}", config.display())).text();
     assert!(
         report.contains(&format!("the tree of the newest snapshot takes {tree_mib}.")),
         "{tree_mib} MiB: {report}"
@@ -108,13 +95,13 @@ fn slow_backup_of_a_follower_is_cancelled() {
         cluster.server(follower).await_log(&["cancelling a backup"]);
         let mut answer = server.try_clone().expect("a socket");
         scope.spawn(move || std::io::copy(&mut answer, &mut tool));
-        expect(backup.join().expect("no panic"), 1, "cancelled");
+        backup.join().expect("no panic").expect(1, &["cancelled"]);
         let _ = server.shutdown(std::net::Shutdown::Both);
     });
     assert!(!home.path().join("all").exists() && !cluster.log_text(follower).contains("writes are slowed"));
     assert_eq!(elections(&cluster), before);
     await_that("a prompt backup succeeds", || {
-        zkfast(home.path(), &format!("backup all --server http://127.0.0.1:{}", ports[follower])).0 == Some(0)
+        zkfast(home.path(), &format!("backup all --server http://127.0.0.1:{}", ports[follower])).code == 0
     });
 }
 
@@ -134,15 +121,15 @@ fn tools_name_impossible_sizes() {
     let claims_4_gb = b"\xff\xff\xff\xff\x0f\0x";
     for (length, words) in [(7, "claims an impossible length"), (u32::MAX, "truncated")] {
         fs::write(home.path().join("forged"), forged_backup(claims_4_gb, length)).expect("a file");
-        expect(zkfast(home.path(), "verify forged"), 1, words);
-        expect(zkfast(home.path(), "restore forged --data-dir restored"), 1, words);
+        zkfast(home.path(), "verify forged").expect(1, &[words]);
+        zkfast(home.path(), "restore forged --data-dir restored").expect(1, &[words]);
     }
     let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
     let cli = |words: &str| zkfast(home.path(), &format!("cli -server {} {words}", server.address));
-    expect(cli("export /zookeeper/quota small"), 0, "");
+    cli("export /zookeeper/quota small").expect(0, &[]);
     let small = fs::read_to_string(home.path().join("small")).expect("an export");
     let (header, numbers) = (small.lines().next().expect("a header"), "0,".repeat(40_000_000));
     fs::write(home.path().join("large"), format!("{header}\n{{\"path\":\"/\",\"acl\":[{numbers}0]}}\n"))
         .expect("a file");
-    expect(cli("import /new large"), 1, "line 2: the line has more than 250000 JSON values");
+    cli("import /new large").expect(1, &["line 2: the line has more than 250000 JSON values"]);
 }

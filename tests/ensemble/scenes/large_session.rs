@@ -106,8 +106,7 @@ fn apache_replicates_and_replays_close_of_large_session() {
     let mut cluster = Cluster::new(&[Kind::Zkfast, Kind::Zkfast, Kind::Apache], shape);
     (0..2).for_each(|index| cluster.launch(index));
     let leader = cluster.leader();
-    cluster.launch(2);
-    cluster.await_all();
+    cluster.join(2);
     let mut bystander = cluster.server(leader).client(TIMEOUT_MS);
     let mut owner = owner(cluster.server(1 - leader), 5000);
     // Ordered while the end is prepared, or right after it.
@@ -120,8 +119,7 @@ fn apache_replicates_and_replays_close_of_large_session() {
     for is_restarted in [false, true] {
         if is_restarted {
             cluster.kill(2);
-            cluster.launch(2);
-            cluster.await_all();
+            cluster.join(2);
         }
         for server in (0..3).map(|index| cluster.server(index)) {
             let mut client = server.client(TIMEOUT_MS);

@@ -126,13 +126,11 @@ fn the_smallest_voter_limits_the_ensemble() {
     let container = Container::new(if is_full() { 256 } else { 64 });
     let mut launchers = vec![Vec::new(); small];
     launchers.push(container.launcher());
-    let lines = [TIMEOUT_LINE, "forceSnapshotSync=true"].map(String::from).to_vec();
-    let shape = Shape { lines, launchers, ..Shape::default() };
+    let shape = Shape { launchers, ..Shape::with(&[TIMEOUT_LINE, "forceSnapshotSync=true"]) };
     let mut cluster = Cluster::new(&vec![Kind::Zkfast; small + 1], shape);
     (0..2).for_each(|index| cluster.launch(index));
     let leader = cluster.leader();
-    cluster.launch(small);
-    cluster.await_all();
+    cluster.join(small);
     let tree_limit = |index| metric(cluster.server(index), "zk_memory_tree_limit_bytes") / MIB;
     await_that("the leader knows the limit", || tree_limit(leader) == tree_limit(small));
 
@@ -146,8 +144,7 @@ fn the_smallest_voter_limits_the_ensemble() {
 
     cluster.kill(small);
     assert_eq!(client.create("/new", b"", 0).err(), Some(QUOTA_EXCEEDED), "it must fit when it is back");
-    cluster.launch(small);
-    cluster.await_all();
+    cluster.join(small);
     cluster.server(small).await_log(&["freeing this server's tree before the snapshot is loaded"]);
     empty(&mut cluster.server(small).client(TIMEOUT_MS));
 }
@@ -158,8 +155,7 @@ fn observer_that_cannot_hold_the_tree_stops_and_returns() {
     const OBSERVER: usize = 3;
     let container = Container::new(64);
     let launchers = vec![Vec::new(), Vec::new(), Vec::new(), container.launcher()];
-    let lines = [TIMEOUT_LINE, "forceSync=no"].map(String::from).to_vec();
-    let shape = Shape { lines, launchers, observers: 1, ..Shape::default() };
+    let shape = Shape { launchers, observers: 1, ..Shape::with(&[TIMEOUT_LINE, "forceSync=no"]) };
     let cluster = Cluster::start(&[Kind::Zkfast; 4], shape);
     let (observer, mut client) =
         (cluster.server(OBSERVER), cluster.server(cluster.leader()).client(TIMEOUT_MS));

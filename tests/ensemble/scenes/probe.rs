@@ -7,15 +7,11 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant},
 };
-use support::Server;
+use support::{Server, process};
 
 /// The memory of a process without mapped files, bytes.
 pub fn anonymous_bytes(pid: u32) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let kib = status
-        .lines()
-        .find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse().ok());
-    1024 * kib.unwrap_or(0_u64)
+    1024 * process::status_kib(pid, "RssAnon:").unwrap_or(0)
 }
 
 #[derive(Clone, Copy, Default)]

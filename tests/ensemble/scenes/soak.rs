@@ -5,7 +5,7 @@
 
 use super::{
     MIB, TIMEOUT_LINE, TIMEOUT_MS,
-    backups::{admin_lines, zkfast},
+    backups::zkfast,
     compaction::{fill_queue, thin_out},
     elections, memory_limit, metric, pipeline,
     probe::{Probe, anonymous_bytes},
@@ -19,11 +19,13 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, Container, DEADLINE, Dice, Kind, Server, Settings,
+    Client, Container, DEADLINE, Dice, Kind, Ran, Server, Settings,
     authority::{self, Authority},
     await_that, client,
     cluster::{Cluster, Shape},
+    http,
     server::{ask_for_cores, free_port},
+    variable,
 };
 use zkfast_client::ClientOptions;
 use zkfast_wire::{Acl, OpCode, Perms};
@@ -37,8 +39,7 @@ const KEYS: usize = 2000;
 const LARGE_KEYS: usize = 20;
 
 fn soak_seconds() -> Option<u64> {
-    let text = std::env::var("ZKFAST_SOAK_SECONDS").ok()?;
-    Some(text.parse().expect("ZKFAST_SOAK_SECONDS is a number"))
+    variable("ZKFAST_SOAK_SECONDS")
 }
 
 /// Calls `step` at this interval until `end`, and at least once.
@@ -168,10 +169,9 @@ fn memory_stays_flat_and_recovers_from_the_limit() {
     ask_for_cores(4);
     let containers = [(); 3].map(|()| Container::new(LIMIT_MIB));
     let shape = Shape {
-        lines: [TIMEOUT_LINE, "extendedTypesEnabled=true", "snapCount=20000"].map(String::from).to_vec(),
         java_flags: vec!["-Dznode.container.checkIntervalMs=1000".to_owned()],
         launchers: containers.iter().map(Container::launcher).collect(),
-        ..Shape::default()
+        ..Shape::with(&[TIMEOUT_LINE, "extendedTypesEnabled=true", "snapCount=20000"])
     };
     let cluster = Cluster::start(&[Kind::Zkfast; 3], shape.with_shipped_timeouts());
     let (addresses, before, seed) = (cluster.addresses(), elections(&cluster), Dice::seed());
@@ -327,7 +327,7 @@ fn full_tree_survives_churn_watches_tls_backups_and_listings() {
     authority.issue("server", "/CN=localhost", authority::SERVER);
     let lines = vec![
         TIMEOUT_LINE.to_owned(),
-        admin_lines(admin_port),
+        http::admin_lines(admin_port),
         format!("secureClientPort={secure_port}\nsecureClientPortAddress=127.0.0.1\nssl.clientAuth=none"),
         format!("ssl.keyStore.location={}", authority.path("server.pem").display()),
     ];
@@ -344,9 +344,9 @@ fn full_tree_survives_churn_watches_tls_backups_and_listings() {
     let (mut backups, mut cancelled) = (0, 0);
     let mut back_up =
         || match zkfast(home.path(), &format!("backup all --force --server http://127.0.0.1:{admin_port}")) {
-            (Some(0), _) => backups += 1,
-            (_, text) if text.contains("cancelled") => cancelled += 1,
-            (code, text) => panic!("{code:?}: {text}"),
+            Ran { code: 0, .. } => backups += 1,
+            ran if ran.text().contains("cancelled") => cancelled += 1,
+            ran => panic!("{ran:?}"),
         };
     let (rounds, reads) = std::thread::scope(|scope| {
         let rounds = scope.spawn(|| churn(&mut client, Dice::new(seed), (first, count), end));
@@ -368,7 +368,5 @@ fn full_tree_survives_churn_watches_tls_backups_and_listings() {
     assert!(seen.peak_bytes < LIMIT_MIB * MIB && seen.refusals == 0 && reads > 0);
     assert_eq!(metric(&server, "zk_memory_low"), 1);
     // It verifies the digest of a tree that has been compacted many times.
-    let (code, text) =
-        zkfast(home.path(), &format!("backup all --force --server http://127.0.0.1:{admin_port}"));
-    assert_eq!(code, Some(0), "{text}");
+    zkfast(home.path(), &format!("backup all --force --server http://127.0.0.1:{admin_port}")).ok();
 }

@@ -132,9 +132,8 @@ fn try_row(kind: Kind, files: &Path, common: &str, [own, refused, admitted]: Row
     let peer = "clientPort=$second clientPortAddress=127.0.0.1 admin.enableServer=false tickTime=500 ssl.quorum.hostnameVerification=false";
     fs::write(files.join("peer.cfg"), lines(format!("{MEMBERS} {peer} "))).expect("a file");
     let (home, port) = (support::directory(), ports[0].1);
-    fs::create_dir(home.path().join("data")).expect("a directory");
-    fs::write(home.path().join("data/myid"), "1").expect("a file");
     let settings = Settings {
+        id: Some(1),
         lines: vec![lines(format!("{common} {own}"))],
         java_flags: vec!["-Djava.security.auth.login.config=jaas".to_owned()],
         launcher: vec!["env".to_owned(), "-C".to_owned(), files.display().to_string()],
@@ -156,9 +155,8 @@ fn try_row(kind: Kind, files: &Path, common: &str, [own, refused, admitted]: Row
             .env("log", support::server::log_path(home.path(), port))
             .env("is_apache", (kind == Kind::Apache).to_string());
         let output = script::run(shell.envs([("program", support::program()), ("expects", expects)]));
-        let is_right =
-            matches!((expects, output.status.code()), ("admission", Some(0)) | ("refusal", Some(1..126)));
-        let printed = script::text(&[output.stdout, output.stderr].concat());
+        let is_right = matches!((expects, output.code), ("admission", 0) | ("refusal", 1..126));
+        let printed = output.text();
         (!is_right).then(|| format!("{kind:?} with '{own}': no {expects} of '{text}':\n{printed}"))
     };
     [(refused, "refusal"), (admitted, "admission")].into_iter().filter_map(probe).collect()

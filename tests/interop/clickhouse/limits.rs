@@ -6,12 +6,9 @@ use super::{
     process::{ClickHouse, Config},
 };
 use support::{Kind, Server, Settings};
-use tempfile::TempDir;
 
-fn start(cores: u32, lines: &[&str]) -> (Server, TempDir) {
-    let (home, lines) = (support::directory(), lines.iter().map(|line| (*line).to_owned()).collect());
-    let settings = Settings { cores, lines, tick_ms: 2000, ..Settings::default() };
-    (Server::start(Kind::under_test(), home.path(), &settings), home)
+fn start(cores: u32, lines: &[&str]) -> Server {
+    Server::fresh(Kind::under_test(), &Settings { cores, tick_ms: 2000, ..Settings::with(lines) })
 }
 
 fn connect(server: &Server) -> ClickHouse {
@@ -24,7 +21,7 @@ fn connect(server: &Server) -> ClickHouse {
 /// Inserts `rows` values, at most 500 kB at a time, and reads them in one block.
 fn scan_in_one_block(rows: usize, value_bytes: usize) {
     // Many cores make each core's share of the memory small.
-    let (server, _home) = start(8, &["memoryLimit=512m"]);
+    let server = start(8, &["memoryLimit=512m"]);
     let (mut clickhouse, step) = (connect(&server), 500_000 / value_bytes.max(100));
     for first in (0..rows).step_by(step) {
         clickhouse.query(&format!(
@@ -49,7 +46,7 @@ fn scan_of_large_rows_succeeds() {
 #[test]
 fn full_tree_fails_only_the_insert() {
     for line in ["keeperExtensions=true", "keeperExtensions=false"] {
-        let (server, _home) = start(2, &["memoryLimit=64m", line]);
+        let server = start(2, &["memoryLimit=64m", line]);
         let (mut clickhouse, mut client) = (connect(&server), server.client(40_000));
         let filler: Vec<_> =
             (0..100).map_while(|_| client.create("/filler-", &vec![7; 1_000_000], 2).ok()).collect();
@@ -66,7 +63,7 @@ fn full_tree_fails_only_the_insert() {
 #[test]
 fn copied_feature_flags_are_not_believed() {
     for line in ["keeperExtensions=true", "keeperExtensions=false"] {
-        let (server, _home) = start(2, &[line]);
+        let server = start(2, &[line]);
         let mut client = server.client(40_000);
         for (path, data) in
             [("/keeper", &b""[..]), ("/keeper/api_version", b"2"), ("/keeper/feature_flags", b"\xff\x70")]

@@ -62,8 +62,7 @@ fn rolling_migration_keeps_rows_and_enables_transactions() {
             cluster.stop(index);
             await_rows(&results);
             cluster.become_kind(index, Kind::Zkfast);
-            cluster.launch(index);
-            cluster.await_all();
+            cluster.join(index);
             // ClickHouse may be connected to another server, so this one's offer is checked directly.
             let has_writes = features(&mut cluster.server(index).client(10_000)).has(Features::WRITES);
             assert_eq!(has_writes, cluster.kind(cluster.leader()) == Kind::Zkfast);

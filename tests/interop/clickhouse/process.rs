@@ -1,12 +1,7 @@
 //! A ClickHouse process that executes the test's SQL.
 
-use std::{
-    io::{BufRead, BufReader, Write},
-    net::SocketAddr,
-    process::{Child, Command, Stdio},
-    sync::mpsc::{self, Receiver},
-};
-use support::{DEADLINE, script};
+use std::{net::SocketAddr, process::Command};
+use support::{DEADLINE, Piped, script};
 use tempfile::TempDir;
 
 /// The configuration of a ClickHouse, beyond what all tests need.
@@ -23,8 +18,7 @@ pub struct Config<'a> {
 pub const TRANSACTIONS: &str = "<allow_experimental_transactions>1</allow_experimental_transactions>";
 
 pub struct ClickHouse {
-    child: Child,
-    answers: Receiver<String>,
+    python: Piped,
     _home: TempDir,
 }
 
@@ -41,23 +35,16 @@ impl ClickHouse {
         );
         std::fs::write(home.path().join("config.xml"), config).expect("a file");
         support::tools::require_python_package("chdb_core");
-        let mut child = Command::new(script::python())
-            .arg(script::test_file("interop/clickhouse/run_sql.py"))
-            .args(["data", "config.xml"].map(|name| home.path().join(name)))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("Python starts");
-        let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-        let (sender, answers) = mpsc::channel();
-        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Self { child, answers, _home: home }
+        let mut python = Command::new(script::python());
+        python.arg(script::test_file("interop/clickhouse/run_sql.py"));
+        python.args(["data", "config.xml"].map(|name| home.path().join(name)));
+        Self { python: Piped::start(&mut python), _home: home }
     }
 
     /// The rows as tab-separated text, or ClickHouse's error message.
     pub fn try_query(&mut self, sql: &str) -> Result<String, String> {
-        writeln!(self.child.stdin.as_mut().expect("a pipe"), "{sql}").expect("ClickHouse runs");
-        let line = self.answers.recv_timeout(2 * DEADLINE).unwrap_or_else(|error| {
+        self.python.send(sql);
+        let line = self.python.lines.recv_timeout(2 * DEADLINE).unwrap_or_else(|error| {
             panic!("no answer to {sql}: {error}. `tests/run --install` installs chdb-core.")
         });
         let answer: serde_json::Value = serde_json::from_str(&line).expect("JSON");
@@ -73,12 +60,5 @@ impl ClickHouse {
     #[track_caller]
     pub fn query(&mut self, sql: &str) -> String {
         self.try_query(sql).unwrap_or_else(|error| panic!("{sql}: {error}"))
-    }
-}
-
-impl Drop for ClickHouse {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -35,6 +35,7 @@ mod stream;
 use duel::{Difference, Duel};
 use operation::Operation;
 use stream::{Action, Avoid, Step, Stream};
+use support::variable;
 
 /// Seed of the first stream of a run that asks for none.
 const FIRST_SEED: u64 = 1;
@@ -50,7 +51,7 @@ const REPORTS_MAX: usize = 8;
 const SHRINK_TRIES: usize = 150;
 
 fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} is a number")))
+    variable(name).unwrap_or(default)
 }
 
 /// Danger: an application that worked with Apache's server behaves otherwise with zkfast. Every operation that clients

@@ -3,7 +3,7 @@
 use super::tool::{Follower, flip, golden, names, serve, zkfast, zxid};
 use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 use support::{
-    Client, Kind, Refusal, Server, Settings,
+    Client, Kind, Process, Refusal, Server, Settings,
     authority::{self, Authority},
     await_that, client, script, server, tree,
 };
@@ -126,11 +126,11 @@ fn an_interrupted_or_damaged_backup_is_refused_by_name() {
     // Killed while it waits for its first snapshot. The backup that it was to replace stays.
     server.freeze(true);
     let mut child =
-        super::tool::command(home, &format!("backup backup --force --server {url}")).spawn().expect("zkfast");
+        Process::spawn(&mut super::tool::command(home, &format!("backup backup --force --server {url}")));
     await_that("it has begun", || {
         fs::metadata(home.join("backup.partial")).is_ok_and(|file| file.len() > 36)
     });
-    child.kill().and_then(|()| child.wait()).expect("its end");
+    child.kill();
     server.freeze(false);
     refuse(&fs::read(home.join("backup.partial")).expect("a file"), "interrupted");
     assert!(fs::read(home.join("backup")).expect("a file") == whole);

@@ -22,9 +22,7 @@ fn settings() -> Settings {
 
 /// A session of somebody who may read everything.
 fn reader(server: &Server) -> Client {
-    let mut client = server.client(10_000);
-    assert_eq!(client.auth("digest", b"reader:secret"), 0);
-    client
+    server.client_as("reader:secret", 10_000)
 }
 
 /// Writes a bit of everything below `root`, and leaves two ephemerals of `client` there.
@@ -124,8 +122,7 @@ fn hand_over(chain: &[Kind], orderly: bool) {
             assert_eq!(stat.ephemeral_owner, client.session, "{story}");
             client.set(&format!("/turn-{index}/mine"), story.as_bytes(), -1).expect("it can write");
         }
-        let mut client = server.client(10_000);
-        assert_eq!(client.auth("digest", b"reader:secret"), 0);
+        let mut client = server.client_as("reader:secret", 10_000);
         write_everything(&mut client, &server, &format!("/turn-{turn}"));
         held.push(client);
         before = Some(tree::read(&mut reader, "/"));

@@ -1,6 +1,6 @@
 //! A backup that follows an ensemble, and a new ensemble as it was a second before a mistake.
 
-use super::tool::{Follower, admin_lines, admin_url, zkfast};
+use super::tool::{Follower, admin_lines, zkfast};
 use std::{
     fs,
     net::SocketAddr,
@@ -11,7 +11,7 @@ use std::{
     },
 };
 use support::{
-    Client, Handshake, Kind, Refusal, await_that, client,
+    Client, Handshake, Kind, Refusal, SetOnDrop, await_that, client,
     cluster::{Cluster, Shape},
     proxy::Way,
     script, tree,
@@ -42,15 +42,6 @@ fn write_until(
     }
 }
 
-/// Stops the writers when a test fails, too.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Danger: the backup takes proposals from a leader's log that the next leader drops; loses transactions when it changes servers; or
 /// is restored to another moment than was asked for.
 #[test]
@@ -66,7 +57,7 @@ fn an_ensemble_is_restored_to_the_second_before_a_mistake() {
     for path in ["/load", "/app", "/app/a", "/app/b", "/clock"] {
         holder.create(path, b"precious", 0).expect("a znode");
     }
-    let urls: Vec<String> = (0..3).map(|step| admin_url(cluster.server((old + step) % 3))).collect();
+    let urls: Vec<String> = (0..3).map(|step| cluster.server((old + step) % 3).admin_url()).collect();
     let (stop, acknowledged) = (AtomicBool::new(false), Mutex::new(Vec::new()));
     let await_writes = || {
         let count = || acknowledged.lock().expect("no panic").len();
@@ -75,7 +66,7 @@ fn an_ensemble_is_restored_to_the_second_before_a_mistake() {
     };
 
     let (follower, mut operator, until_ms, in_time) = std::thread::scope(|scope| {
-        let _stop = Stop(&stop);
+        let _stop = SetOnDrop(&stop);
         for writer in 0..3 {
             let (stop, addresses, acknowledged) = (&stop, &addresses, &acknowledged);
             scope.spawn(move || write_until(stop, addresses, writer, acknowledged));
@@ -111,7 +102,7 @@ fn an_ensemble_is_restored_to_the_second_before_a_mistake() {
         await_writes();
         (follower, operator, mistake_ms - 1000, in_time)
     });
-    operator.call(OpCode::Sync, &client::path_alone("/")).expect("sync");
+    operator.sync("/");
     let mut expected = tree::read(&mut operator, "/load");
     assert!(acknowledged.into_inner().expect("no panic").iter().all(|path| expected.contains_key(path)));
     let all = expected.len();
@@ -120,7 +111,7 @@ fn an_ensemble_is_restored_to_the_second_before_a_mistake() {
     let log = follower.stop();
     assert!(log.matches("following http").count() > 1 && !log.contains("snapshot"), "{log}");
     zkfast(home, "verify backup").expect(0, &["result: ok"]);
-    let deletions = zkfast(home, "log dump backup --path /app --output json").expect(0, &[]).lines();
+    let deletions = zkfast(home, "log dump backup --path /app --output json").json_lines();
     assert_eq!(deletions.iter().map(|line| line["op"].as_str()).collect::<Vec<_>>(), [Some("delete"); 3]);
     assert_eq!(zkfast(home, "log dump backup --path /stray").expect(0, &[]).out, "");
     drop(cluster);
@@ -167,7 +158,7 @@ fn a_member_without_a_leader_gives_no_backup() {
         Cluster::new(&[Kind::Zkfast; 3], Shape { lines: admin_lines(&[]), java_flags, ..Shape::default() });
     cluster.launch(0);
     cluster.await_modes("read-only", |modes| modes[0].as_deref() == Some("read-only"));
-    let url = admin_url(cluster.server(0));
+    let url = cluster.server(0).admin_url();
     for (path, status) in
         [("commands/snapshot", "200"), ("backup/snapshot", "503"), ("backup/log?after=0", "503")]
     {

@@ -4,47 +4,9 @@ use serde_json::Value;
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
-    process::{Child, Command},
+    process::Command,
 };
-use support::{DEADLINE, Kind, Server, Settings, await_that, script, server};
-
-/// How a run ended.
-#[derive(Debug)]
-pub struct Ran {
-    pub code: i32,
-    pub out: String,
-    pub err: String,
-}
-
-impl Ran {
-    /// Asserts the exit code, and that each of `words` was printed.
-    #[track_caller]
-    pub fn expect(self, code: i32, words: &[&str]) -> Self {
-        let has = |word: &&str| self.out.contains(word) || self.err.contains(word);
-        let end = self.out.floor_char_boundary(3000);
-        assert!(
-            self.code == code && words.iter().all(has),
-            "not {code} with {words:?}: {}\n{}\n{}",
-            self.code,
-            &self.out[..end],
-            self.err
-        );
-        self
-    }
-
-    /// The objects on its lines.
-    pub fn lines(&self) -> Vec<Value> {
-        self.out
-            .lines()
-            .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))
-            .collect()
-    }
-
-    /// Its only object.
-    pub fn json(&self) -> Value {
-        serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {self:?}"))
-    }
-}
+use support::{Kind, Process, Ran, Server, Settings, await_that, script};
 
 /// `zkfast WORDS` in the directory `home`.
 pub fn command(home: &Path, words: &str) -> Command {
@@ -54,13 +16,7 @@ pub fn command(home: &Path, words: &str) -> Command {
 }
 
 pub fn zkfast(home: &Path, words: &str) -> Ran {
-    let output = script::run(&mut command(home, words));
-    let (out, err) = (script::text(&output.stdout), script::text(&output.stderr));
-    Ran {
-        code: output.status.code().unwrap_or_else(|| panic!("zkfast {words}: {}\n{err}", output.status)),
-        out,
-        err,
-    }
+    Ran::of(&mut command(home, words), "")
 }
 
 /// Copies a directory of `tests/golden` into `home` as `data`, and returns the znodes that its server showed.
@@ -103,40 +59,28 @@ pub fn zxid(value: &Value) -> i64 {
 
 /// The lines that give a server an AdminServer on a port of the system's choice.
 pub fn admin_lines(more: &[&str]) -> Vec<String> {
-    ["admin.enableServer=true", "admin.serverPort=0"]
-        .iter()
-        .chain(more)
-        .map(|line| (*line).to_owned())
-        .collect()
-}
-
-/// The URL of a server's AdminServer.
-pub fn admin_url(server: &Server) -> String {
-    server.await_log(&["AdminServer: http"]);
-    let log = server.log_text();
-    let (_, rest) = log.rsplit_once("AdminServer: ").expect("awaited");
-    rest.split_once("/commands").expect("a URL").0.to_owned()
+    Settings::with(&[&["admin.enableServer=true", "admin.serverPort=0"], more].concat()).lines
 }
 
 /// A server alone on `home/data`, and the URL of its AdminServer.
 pub fn serve(home: &Path, more: &[&str]) -> (Server, String) {
     let server =
         Server::start(Kind::Zkfast, home, &Settings { lines: admin_lines(more), ..Settings::default() });
-    let url = admin_url(&server);
+    let url = server.admin_url();
     (server, url)
 }
 
 /// A running `zkfast backup backup --follow`. Dropped, it is killed.
 pub struct Follower {
-    child: Child,
+    child: Process,
     home: PathBuf,
 }
 
 impl Follower {
     pub fn start(home: &Path, servers: &str) -> Self {
-        let log = File::create(home.join("follow.log")).expect("a file");
+        File::create(home.join("follow.log")).expect("a file");
         let mut command = command(home, &format!("backup backup --follow --server {servers}"));
-        let child = command.stdout(log.try_clone().expect("a handle")).stderr(log).spawn().expect("zkfast");
+        let child = Process::logged(&mut command, &home.join("follow.log"));
         let this = Self { child, home: home.to_owned() };
         await_that("the backup follows", || this.log().contains("following http"));
         this
@@ -157,23 +101,19 @@ impl Follower {
 
     /// Waits until it fails by itself, and returns what it said.
     pub fn await_failure(mut self) -> String {
-        assert_eq!(server::wait(&mut self.child, DEADLINE).and_then(|status| status.code()), Some(1));
+        assert_eq!(self.child.ended().code(), Some(1));
         self.log()
     }
 
     /// SIGTERM, which it must take well.
     pub fn stop(mut self) -> String {
-        server::terminate(&self.child);
-        let status = server::wait(&mut self.child, DEADLINE);
-        assert!(status.is_some_and(|status| status.success()), "{status:?}\n{}", self.log());
+        assert_eq!(self.child.stop().code(), Some(0));
         self.log()
     }
 }
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
         if std::thread::panicking() {
             eprintln!("the backup said:\n{}", self.log());
         }

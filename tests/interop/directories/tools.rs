@@ -8,7 +8,7 @@ use std::{
     path::Path,
     process::Stdio,
 };
-use support::{Kind, Server, Settings, script};
+use support::{Kind, Server, Settings, process, script, variable};
 use zkfast_storage::{
     records::Records,
     segment::{LOG_HEADER, RECORD_OVERHEAD_BYTES, put_record},
@@ -45,7 +45,7 @@ fn every_golden_directory_dumps_verifies_and_is_restored() {
         let (home, expected) = (home.path(), golden(&name, home.path()));
         let report = zkfast(home, "verify data --output json").expect(0, &[]).json();
         assert_eq!((&report["result"], &report["znodes"]), (&json!("ok"), &json!(expected.len())), "{name}");
-        let transactions = zkfast(home, "log dump data --output json").expect(0, &[]).lines();
+        let transactions = zkfast(home, "log dump data --output json").json_lines();
         assert_eq!(report["transactions"], transactions.len(), "{name}");
         assert_eq!(transactions.last().expect("some")["zxid"], report["last"], "{name}");
         assert_eq!(
@@ -60,7 +60,7 @@ fn every_golden_directory_dumps_verifies_and_is_restored() {
         // The last state, which only snapshot and logs together have.
         zkfast(home, "backup backup --from data --whole-log --history").expect(0, &[]);
         zkfast(home, "restore backup --data-dir new").expect(0, &[]);
-        let nodes = zkfast(home, "snapshot dump new --data --output json").expect(0, &[]).lines();
+        let nodes = zkfast(home, "snapshot dump new --data --output json").json_lines();
         let lasting = expected.iter().filter(|(_, node)| node["ephemeralOwner"] == 0);
         assert_eq!(nodes.len(), lasting.count(), "{name}: neither sessions nor ephemerals are left");
         for node in nodes
@@ -157,7 +157,8 @@ fn snapshots_are_compared_and_summed_up() {
     );
     let changes =
         zkfast(home, &format!("snapshot diff {old} data --stat --path /ab --output json")).expect(1, &[]);
-    assert_eq!(changes.lines(), [json!({"change": "changed", "path": "/ab", "differs": ["stat"]})]);
+    assert_eq!(changes.json(), json!({"change": "changed", "path": "/ab", "differs": ["stat"]}));
+    assert_eq!(changes.out.lines().count(), 1);
     assert_eq!(zkfast(home, "snapshot diff data data").expect(0, &[]).out, "");
     let summary =
         zkfast(home, "snapshot summary data --path /a --depth 1 --output json").expect(0, &[]).json();
@@ -282,18 +283,15 @@ fn peak_kib(home: &Path, words: &str, lines: usize) -> u64 {
     let mut out = BufReader::new(child.stdout.take().expect("a pipe")).lines();
     // What is left is more than the pipe holds, so the process is still there.
     assert_eq!(out.by_ref().take(lines - 5000).count(), lines - 5000);
-    let status = fs::read_to_string(format!("/proc/{}/status", child.id())).expect("its status");
+    let peak = process::status_kib(child.id(), "VmHWM:");
     assert!(out.count() >= 5000 && child.wait().expect("its end").success());
-    let peak =
-        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok());
     peak.expect("a peak")
 }
 
 /// Danger: the tools hold or map a whole file, and fail on the directory of a large server.
 #[test]
 fn dumps_take_memory_that_does_not_grow_with_the_files() {
-    let znodes: usize =
-        std::env::var("ZKFAST_DUMPED_ZNODES").map_or(100_000, |text| text.parse().expect("a number"));
+    let znodes: usize = variable("ZKFAST_DUMPED_ZNODES").unwrap_or(100_000);
     let home = support::directory();
     let home = home.path();
     Server::start(Kind::Zkfast, home, &Settings::default()).kill();

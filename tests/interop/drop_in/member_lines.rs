@@ -2,7 +2,7 @@
 //! configurations there are, and `ZKFAST_SEED` which.
 
 use std::{fs, path::Path};
-use support::{dice::Dice, script};
+use support::{dice::Dice, script, variable};
 use zkfast_config::{JavaFlags, ZooCfg, ensemble::reconfig::ReconfigRules};
 use zkfast_wire::{Ensemble, request::ReconfigRequest};
 
@@ -142,7 +142,7 @@ fn is_ambiguous(lines: &str) -> bool {
 /// fail for good.
 #[test]
 fn we_read_what_apache_reads_and_apache_reads_what_we_commit() {
-    let count = std::env::var("ZKFAST_MEMBER_LINES").map_or(3000, |text| text.parse().expect("a number"));
+    let count = variable("ZKFAST_MEMBER_LINES").unwrap_or(3000);
     let (seed, home) = (Dice::seed(), support::directory());
     let mut generator = Generator(Dice::new(seed));
     let written: Vec<String> = (0..count).map(|_| generator.configuration()).collect();

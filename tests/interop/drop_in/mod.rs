@@ -17,10 +17,8 @@ fn compare(name: &str, drive: impl Fn(&Server) -> String + Sync) {
     // The Java script asks for TTL nodes where there are none, the shells where there are.
     let extended_types = matches!(name, "zkCli" | "cli_mt");
     let transcript = |kind: Kind| {
-        let home = support::directory();
         let lines = extended_types.then(|| "extendedTypesEnabled=true".to_owned()).into_iter().collect();
-        let server =
-            Server::start(kind, home.path(), &Settings { tick_ms: 1000, lines, ..Settings::default() });
+        let server = Server::fresh(kind, &Settings { tick_ms: 1000, lines, ..Settings::default() });
         drive(&server)
     };
     let (expected, seen) = std::thread::scope(|scope| {

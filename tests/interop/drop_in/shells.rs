@@ -3,11 +3,11 @@
 use std::{
     collections::HashMap,
     io::{Read, Write},
-    process::{Command, Stdio},
+    process::Stdio,
     sync::mpsc,
     time::Instant,
 };
-use support::{DEADLINE, script};
+use support::{DEADLINE, Process, process, script};
 
 const ZK_CLI_COMMANDS: &str = "\
 create /cli hello
@@ -66,10 +66,8 @@ quit
 /// since the server is new.
 pub fn zk_cli(address: &str) -> String {
     let words = script::java_words(&["org.apache.zookeeper.ZooKeeperMain", "-server", address]);
-    let mut command = Command::new(&words[0]);
-    command.args(&words[1..]);
-    let output = script::run_with_input(&mut command, ZK_CLI_COMMANDS);
-    let mut text = script::text(&output.stdout);
+    let output = script::run_with_input(&mut script::command(&words), ZK_CLI_COMMANDS);
+    let mut text = output.out;
     // Errors are printed on stderr, among the client's log lines.
     let log = |line: &&str| {
         !line.starts_with('[')
@@ -77,7 +75,7 @@ pub fn zk_cli(address: &str) -> String {
             && !line.contains("SLF4J")
             && !line.contains("Exception:")
     };
-    let errors: Vec<String> = script::text(&output.stderr).lines().filter(log).map(String::from).collect();
+    let errors: Vec<String> = output.err.lines().filter(log).map(String::from).collect();
     text.push_str("--- stderr\n");
     text.push_str(&errors.join("\n"));
     let mut owners = HashMap::new();
@@ -157,15 +155,11 @@ const CLI_MT_COMMANDS: &[&str] = &[
 /// Its calls answer on another thread. After each command a question about a node named for that command is asked:
 /// answers come in the order of the requests, so once that answer is printed the command's own is too.
 pub fn cli_mt(address: &str) -> String {
-    let mut child = support::tools::command("cli_mt")
-        .args(["-h", address])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap_or_else(|error| panic!("cli_mt: {error}: run tests/run --install"));
-    let mut stdin = child.stdin.take().expect("a pipe");
-    let mut stderr = child.stderr.take().expect("a pipe");
+    let mut command = support::tools::command("cli_mt");
+    let mut child =
+        Process::spawn(process::with_pipes(&mut command).args(["-h", address]).stdout(Stdio::null()));
+    let mut stdin = child.0.stdin.take().expect("a pipe");
+    let mut stderr = child.0.stderr.take().expect("a pipe");
     let (sender, receiver) = mpsc::channel();
     let reader = std::thread::spawn(move || {
         let mut chunk = [0; 4096];
@@ -221,7 +215,7 @@ pub fn cli_mt(address: &str) -> String {
     }
     writeln!(stdin, "quit").expect("cli_mt reads");
     drop(stdin);
-    let status = support::server::wait(&mut child, DEADLINE).expect("cli_mt quits");
+    let status = child.ended();
     reader.join().expect("the reader of its stderr");
     lines.push(format!("status {status}"));
     lines.join("\n")

@@ -1,6 +1,6 @@
 //! The checks that Apache 3.9.7 and 3.10 added. Each test runs against Apache first, as the control.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 use support::{Client, Kind, Server, Settings, client, keeper, naive_log, script};
 use zkfast_wire::{Acl, ErrorCode, OpCode, Request, keeper::KeeperRequest, request::PathWatch};
 
@@ -216,7 +216,7 @@ fn stored_invalid_quota_loads_and_is_repairable() {
             Kind::Zkfast => vec![support::program().to_owned(), "cli".to_owned()],
         };
         let words = ["-server", &server.address.to_string(), "setquota", "-n", "10000", "/a"];
-        script::transcript(Command::new(&shell[0]).args(&shell[1..]).args(words));
+        script::transcript(script::command(&shell).args(words));
         assert_eq!(client.get(LIMITS, false).expect("limits").0, Some(b"count=10000,bytes=7".to_vec()));
         for path in MISPLACED {
             assert_eq!(client.set(path, b"count=2", -1).err(), Some(BAD_ARGUMENTS), "{kind:?}");

@@ -1,10 +1,7 @@
 //! The examples run as a newcomer runs them: one command each, against a server that serves.
 
-use std::{
-    io::{BufRead, BufReader},
-    process::{Command, Stdio},
-};
-use support::{Kind, Server, Settings, script, server};
+use std::process::{Command, Stdio};
+use support::{Kind, Piped, Server, Settings, script, server};
 
 fn example(name: &str, hosts: &str) -> Command {
     let file = format!("{}/examples/{name}", env!("CARGO_MANIFEST_DIR"));
@@ -15,8 +12,7 @@ fn example(name: &str, hosts: &str) -> Command {
 
 /// What an example prints against a fresh server.
 fn run(name: &str) -> String {
-    let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
+    let server = Server::under_test(&[]);
     script::transcript(&mut example(name, &server.address.to_string()))
 }
 
@@ -52,22 +48,8 @@ fn a_client_passes_over_dead_servers_and_keeps_its_session_over_a_restart() {
     let settings = Settings::default();
     let first = Server::start(Kind::under_test(), home.path(), &settings);
     let hosts = format!("127.0.0.1:{},{}", server::free_port(), first.address);
-    let mut child = example("failover.py", &hosts)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("Python runs");
-    let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-    let mut told = Vec::new();
-    let mut until = |wanted: &str| {
-        for line in lines.by_ref() {
-            told.push(line.expect("text"));
-            if told.last().is_some_and(|line| line == wanted) {
-                return;
-            }
-        }
-        panic!("{wanted:?} is not told: {told:?}");
-    };
+    let mut client = Piped::start(example("failover.py", &hosts).stderr(Stdio::null()));
+    let until = |wanted: &str| assert!(client.lines.iter().any(|line| line == wanted), "no line {wanted:?}");
     until("write 3 is safe");
     let port = first.address.port();
     first.kill();
@@ -76,7 +58,6 @@ fn a_client_passes_over_dead_servers_and_keeps_its_session_over_a_restart() {
     until("connected");
     until("write 19 is safe");
     until("the session is the same");
-    let status = server::wait(&mut child, support::DEADLINE).expect("the example ends");
-    assert!(status.success(), "{status}");
+    assert_eq!(client.exit_code(), Some(0));
     drop(second);
 }

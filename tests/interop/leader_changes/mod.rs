@@ -1,42 +1,19 @@
 //! Client libraries over leader changes: kazoo, the Java client, Curator's `LeaderLatch`, and the Go client.
 
-use std::{
-    io::{BufRead, BufReader, Write},
-    process::{Child, ChildStdout, Command, Stdio},
-};
+use std::process::Command;
 use support::{
-    Kind,
+    Kind, Piped,
     cluster::{Cluster, Shape},
-    script,
+    script, variable,
 };
 
-/// A program that writes all the time. For each line of input it waits for further writes, then prints how many troubles it has
+/// A writer writes all the time. For each line of input it waits for further writes, then prints how many troubles it has
 /// seen, and the longest pause of a write since the last line in milliseconds.
-struct Writer {
-    child: Child,
-    output: BufReader<ChildStdout>,
-}
-
-impl Writer {
-    fn start(command: &mut Command) -> Self {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("a client");
-        Self { output: BufReader::new(child.stdout.take().expect("a pipe")), child }
-    }
-
-    fn report(&mut self) -> (u64, u64) {
-        writeln!(self.child.stdin.as_ref().expect("a pipe")).expect("the client runs");
-        let mut line = String::new();
-        self.output.read_line(&mut line).expect("text");
-        let (troubles, pause_ms) = line.trim().split_once(' ').expect("the client writes on");
-        (troubles.parse().expect("a number"), pause_ms.parse().expect("a number"))
-    }
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+fn report(writer: &mut Piped) -> (u64, u64) {
+    writer.send("");
+    let line = writer.line();
+    let (troubles, pause_ms) = line.trim().split_once(' ').expect("the client writes on");
+    (troubles.parse().expect("a number"), pause_ms.parse().expect("a number"))
 }
 
 /// The clients' server is the first one: a follower without weight, which is never elected.
@@ -49,29 +26,28 @@ fn start_cluster() -> Cluster {
 /// With `ZKFAST_UNDER_TEST=apache` it only measures.
 #[test]
 fn libraries_notice_no_leader_change() {
-    let rounds = std::env::var("ZKFAST_ENSEMBLE_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
+    let rounds = variable("ZKFAST_ENSEMBLE_ROUNDS").unwrap_or(1);
     let classes = support::directory();
     script::compile(&script::test_file("interop/leader_changes/LatchHolder.java"), classes.path());
     let mut cluster = start_cluster();
     let address = cluster.address(0).to_string();
     let kazoo = script::test_file("interop/leader_changes/kazoo_writer.py");
     let mut writers = [
-        ("Java", Writer::start(script::java("LatchHolder", classes.path()).arg(&address))),
-        ("kazoo", Writer::start(Command::new(script::python()).arg(kazoo).arg(&address))),
+        ("Java", Piped::start(script::java("LatchHolder", classes.path()).arg(&address))),
+        ("kazoo", Piped::start(Command::new(script::python()).arg(kazoo).arg(&address))),
     ];
     for (how, end) in [("stop", Cluster::stop as fn(&mut Cluster, usize)), ("kill -9", Cluster::kill)] {
         let mut pauses_ms = [Vec::new(), Vec::new()];
         for _ in 0..rounds {
-            writers.iter_mut().for_each(|(_, writer)| _ = writer.report());
+            writers.iter_mut().for_each(|(_, writer)| _ = report(writer));
             let leader = cluster.leader();
             end(&mut cluster, leader);
             for ((name, writer), pauses_ms) in writers.iter_mut().zip(&mut pauses_ms) {
-                let (troubles, pause_ms) = writer.report();
+                let (troubles, pause_ms) = report(writer);
                 assert!(troubles == 0 || Kind::under_test() == Kind::Apache, "{name} has noticed a {how}");
                 pauses_ms.push(pause_ms);
             }
-            cluster.launch(leader);
-            cluster.await_all();
+            cluster.join(leader);
         }
         for ((name, _), mut pauses_ms) in writers.iter().zip(pauses_ms) {
             pauses_ms.sort_unstable();
@@ -88,15 +64,14 @@ fn libraries_notice_no_leader_change() {
 fn go_client_notices_no_leader_change() {
     let program = support::tools::require("go-writer");
     let mut cluster = start_cluster();
-    let mut writer = Writer::start(Command::new(program).arg(cluster.address(0).to_string()));
+    let mut writer = Piped::start(Command::new(program).arg(cluster.address(0).to_string()));
     for end in [Cluster::stop, Cluster::kill, Cluster::stop, Cluster::kill] {
-        writer.report();
+        report(&mut writer);
         let leader = cluster.leader();
         end(&mut cluster, leader);
-        let (errors, pause_ms) = writer.report();
+        let (errors, pause_ms) = report(&mut writer);
         assert_eq!(errors, 0, "the Go client has noticed a leader change");
         println!("the Go client paused for {pause_ms} ms");
-        cluster.launch(leader);
-        cluster.await_all();
+        cluster.join(leader);
     }
 }

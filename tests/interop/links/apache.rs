@@ -3,131 +3,51 @@
 
 use super::{
     fixture::{address, options},
-    member::{Member, Report},
+    member::Member,
 };
-use std::{
-    fs,
-    net::{Ipv4Addr, SocketAddr, TcpStream},
-    process::Child,
-    time::{Duration, Instant},
-};
+use std::{fs, time::Duration};
 use support::{
-    Client, DEADLINE, Kind, Settings,
-    server::{self, four_letter},
+    Client, DEADLINE, Kind, Server, await_within,
+    cluster::{Cluster, Shape, TICK_MS},
 };
-use zkfast::peers::PeerAddresses;
 use zkfast_wire::{Ensemble, OpCode, ServerId};
 use zkfast_zab::{Config, Role};
 
-const TICK_MS: u32 = 400;
-
-/// A server of Apache's; killed when dropped.
-struct Apache {
-    id: i64,
-    client: SocketAddr,
-    child: Child,
-    log: std::path::PathBuf,
+/// Starts Apache's server. Its sessions are limited to the default of 20 ticks.
+fn apache(cluster: &mut Cluster, index: usize, more: &[&str]) {
+    cluster.set_lines(
+        Shape::with(&[&["initLimit=20", "syncLimit=10", "maxSessionTimeout=8000"], more].concat()).lines,
+    );
+    cluster.launch(index);
 }
 
-impl Apache {
-    fn mode(&self) -> Option<String> {
-        // Where nobody listens yet there is nothing to wait for.
-        TcpStream::connect(self.client).ok()?;
-        let text = four_letter(self.client, "srvr")?;
-        Some(text.lines().find_map(|line| line.strip_prefix("Mode: "))?.to_owned())
-    }
-}
-
-impl Drop for Apache {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            let text = fs::read_to_string(&self.log).unwrap_or_default();
-            let lines: Vec<&str> = text.lines().collect();
-            eprintln!(
-                "--- Apache server {} ---\n{}",
-                self.id,
-                lines[lines.len().saturating_sub(60)..].join("\n")
-            );
-        }
-    }
-}
-
-/// An ensemble on loopback; the test says who is whose.
-struct Cluster {
-    home: tempfile::TempDir,
-    addresses: PeerAddresses,
-    observer: Option<i64>,
-}
-
-impl Cluster {
-    fn new(count: i64, observer: Option<i64>) -> Self {
-        let addresses = (1..=count).map(|id| (ServerId(id), vec![address("127.0.0.1")])).collect();
-        Self { home: support::directory(), addresses, observer }
-    }
-
-    fn lines(&self) -> Vec<String> {
-        let line = |(id, addresses): (&ServerId, &Vec<zkfast_config::ensemble::PeerAddress>)| {
-            let (address, role) = (&addresses[0], if self.observer == Some(id.0) { ":observer" } else { "" });
-            format!("server.{id}={}:{}:{}{role}", address.host, address.quorum_port, address.election_port)
-        };
-        self.addresses.iter().map(line).collect()
-    }
-
-    fn apache(&self, id: i64, more: &[&str]) -> Apache {
-        let home = self.home.path().join(id.to_string());
-        let port = server::free_port();
-        let mut lines = self.lines();
-        lines.extend(["initLimit=20".to_owned(), "syncLimit=10".to_owned()]);
-        lines.extend(more.iter().map(|line| (*line).to_owned()));
-        let settings = Settings { tick_ms: TICK_MS, lines, ..Settings::default() };
-        fs::create_dir_all(&home).expect("a home");
-        let config = server::write_config(&home, port, &settings);
-        fs::write(home.join("data/myid"), format!("{id}\n")).expect("myid");
-        let log = home.join("apache.log");
-        let output = fs::OpenOptions::new().create(true).append(true).open(&log).expect("a log");
-        let child = server::command(Kind::Apache, &config, &settings)
-            .stdout(output.try_clone().expect("a second handle"))
-            .stderr(output)
-            .spawn()
-            .expect("java");
-        Apache { id, client: (Ipv4Addr::LOCALHOST, port).into(), child, log }
-    }
-
-    /// This project's server.
-    fn member(&self, id: i64, force_snapshot: bool) -> Member {
-        let mut links = options(&self.addresses, id);
-        links.image_silence_limit = Duration::from_secs(8);
-        let text = self.lines().join("\n");
-        let ensemble = Ensemble::parse(&text).expect("good lines");
-        let mut config = Config::new(ServerId(id), ensemble);
-        config.keys.tick_ms = TICK_MS.into();
-        config.keys.init_limit_ticks = 20;
-        config.keys.connect_limit_ticks = 20;
-        config.keys.sync_limit_ticks = 10;
-        config.keys.force_snapshot = force_snapshot;
-        Member::start(links, config)
-    }
+/// Starts this project's server within the test's process, on the ports of server `id`.
+fn member(cluster: &Cluster, id: i64, force_snapshot: bool) -> Member {
+    let peer = |index| {
+        let mut peer = address("127.0.0.1");
+        (peer.quorum_port, peer.election_port) = (cluster.quorum_port(index), cluster.election_port(index));
+        (ServerId(index as i64 + 1), vec![peer])
+    };
+    let mut links = options(&(0..cluster.size()).map(peer).collect(), id);
+    links.image_silence_limit = Duration::from_secs(8);
+    let lines = Vec::from_iter((0..cluster.size()).map(|index| cluster.server_line(index, index)));
+    let mut config = Config::new(ServerId(id), Ensemble::parse(&lines.join("\n")).expect("good lines"));
+    config.keys.tick_ms = TICK_MS.into();
+    config.keys.init_limit_ticks = 20;
+    config.keys.connect_limit_ticks = 20;
+    config.keys.sync_limit_ticks = 10;
+    config.keys.force_snapshot = force_snapshot;
+    Member::start(links, config)
 }
 
 fn await_that(what: &str, members: &[&Member], mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + 2 * DEADLINE;
-    while !done() {
-        let reports: Vec<Report> = members.iter().map(|member| member.report()).collect();
-        assert!(Instant::now() < deadline, "{what} did not come about: {reports:?}");
-        // Polled: another process tells nobody when it changes its role.
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
-fn is(apache: &Apache, mode: &str) -> bool {
-    apache.mode().as_deref() == Some(mode)
+    let reports = || Vec::from_iter(members.iter().map(|member| member.report()));
+    await_within(2 * DEADLINE, what, || done().then_some(()).ok_or_else(reports));
 }
 
 /// Names below the root that a client of this server reads, once it has caught up.
-fn read_names(apache: &Apache, expected: &[&str]) {
-    let mut client = Client::connect(apache.client, 20_000);
+fn read_names(apache: &Server, expected: &[&str]) {
+    let mut client = apache.client(20_000);
     await_that("a write read elsewhere", &[], || {
         let (names, _) = client.children("/", false).expect("the root");
         expected.iter().all(|name| names.iter().any(|other| other == name))
@@ -140,8 +60,8 @@ fn has_names(member: &Member, expected: &[&str]) -> bool {
 }
 
 /// Has a leader of Apache's use up a zxid; it leaves who asks without an answer, so a session of its own does.
-fn use_up_zxid(leader: &Apache, client: &mut Client) {
-    let mut stuck = Client::connect(leader.client, 20_000);
+fn use_up_zxid(leader: &Server, client: &mut Client) {
+    let mut stuck = leader.client(20_000);
     let (_, mut last) = client.create("/n-", b"", 2).expect("created");
     stuck.submit(OpCode::Multi, &support::client::multi_without_path());
     stuck.flush().expect("an open connection");
@@ -156,47 +76,48 @@ fn use_up_zxid(leader: &Apache, client: &mut Client) {
 /// Q72, Q73. Danger: an Apache leader does not take us for a follower, or counts an ACK of ours that it should not.
 #[test]
 fn as_follower_and_observer_of_apache() {
-    let cluster = Cluster::new(4, Some(4));
+    let mut cluster = Cluster::new(&[Kind::Apache; 4], Shape { observers: 1, ..Shape::default() });
     // The observer has the largest id and dials all; the follower has the smallest and is dialled back.
-    let (second, third) = (cluster.apache(2, &[]), cluster.apache(3, &["forceSnapshotSync=true"]));
-    let follower = cluster.member(1, false);
-    let observer = cluster.member(4, false);
+    apache(&mut cluster, 1, &[]);
+    apache(&mut cluster, 2, &["forceSnapshotSync=true"]);
+    let follower = member(&cluster, 1, false);
+    let observer = member(&cluster, 4, false);
     await_that("an established leader", &[&follower, &observer], || {
-        let modes = [second.mode(), third.mode()];
+        let modes = [cluster.mode(1), cluster.mode(2)];
         modes.iter().all(Option::is_some) && modes.iter().any(|mode| mode.as_deref() == Some("leader"))
     });
-    let (leader, other) = if is(&third, "leader") { (third, second) } else { (second, third) };
-    let mut client = Client::connect(leader.client, 20_000);
+    let (leader, other) = if cluster.mode(2).as_deref() == Some("leader") { (2, 1) } else { (1, 2) };
+    let mut client = cluster.server(leader).client(20_000);
     client.create("/a", b"1", 0).expect("created");
     let follows = |member: &Member, observes: bool| match member.report().role {
-        Some(Role::Following { leader: id, active: true }) => !observes && id.0 == leader.id,
-        Some(Role::Observing { leader: id, active: true }) => observes && id.0 == leader.id,
+        Some(Role::Following { leader: id, active: true }) => !observes && id.0 == leader as i64 + 1,
+        Some(Role::Observing { leader: id, active: true }) => observes && id.0 == leader as i64 + 1,
         _ => false,
     };
     await_that("a follower and an observer of ours", &[&follower, &observer], || {
         follows(&follower, false) && follows(&observer, true)
     });
     // A zxid is left out: we go on as Apache's followers do (Q50).
-    use_up_zxid(&leader, &mut client);
+    use_up_zxid(cluster.server(leader), &mut client);
     client.create("/b", &vec![b'x'; 200_000], 0).expect("created");
     let seen = |names: &[&str]| has_names(&follower, names) && has_names(&observer, names);
     await_that("the writes", &[&follower, &observer], || seen(&["a", "b"]));
     assert!(follower.report().acked > 0 && observer.report().acked == 0);
 
     // Without the other Apache a quorum is the leader and us: our ACK commits.
-    drop(other);
+    cluster.kill(other);
     client.create("/c", b"3", 0).expect("created with our vote");
     await_that("the write that we committed", &[&follower, &observer], || seen(&["a", "b", "c"]));
 
     // A server that restarts finds the leader that is there, and is sent its history or a snapshot.
     drop(observer);
-    let observer = cluster.member(4, false);
+    let observer = member(&cluster, 4, false);
     await_that("an observer that came late", &[&follower, &observer], || {
         follows(&observer, true) && has_names(&observer, &["a", "b", "c"])
     });
     let report = observer.report();
     assert_eq!(report.images + report.diffs, 1, "{report:?}");
-    if leader.id == 3 {
+    if leader == 2 {
         assert_eq!(report.images, 1, "forceSnapshotSync: {report:?}");
     }
 }
@@ -205,16 +126,17 @@ fn as_follower_and_observer_of_apache() {
 #[test]
 fn as_leader_of_apache() {
     for force_snapshot in [false, true] {
-        let cluster = Cluster::new(3, None);
-        let leader = cluster.member(3, force_snapshot);
+        let mut cluster = Cluster::new(&[Kind::Apache; 3], Shape::default());
+        let follows = |cluster: &Cluster, index| cluster.mode(index).as_deref() == Some("follower");
+        let leader = member(&cluster, 3, force_snapshot);
         // One after the other: two that hear of one another first elect one of them.
-        let first = cluster.apache(1, &[]);
-        await_that("an Apache follower", &[&leader], || is(&first, "follower"));
-        let second = cluster.apache(2, &[]);
-        await_that("two Apache followers", &[&leader], || is(&first, "follower") && is(&second, "follower"));
+        apache(&mut cluster, 0, &[]);
+        await_that("an Apache follower", &[&leader], || follows(&cluster, 0));
+        apache(&mut cluster, 1, &[]);
+        await_that("two Apache followers", &[&leader], || follows(&cluster, 0) && follows(&cluster, 1));
         let expected = Some(Role::Leading { established: true, synced_followers: 2 });
         await_that("both up to date", &[&leader], || leader.report().role == expected);
-        let mut client = Client::connect(first.client, 20_000);
+        let mut client = cluster.server(0).client(20_000);
         for name in ["/a", "/b"] {
             client.create(name, &vec![b'x'; 100_000], 0).expect("created by way of us");
         }
@@ -223,20 +145,18 @@ fn as_leader_of_apache() {
             Some(-110),
             "our error transactions are Apache's answers"
         );
-        read_names(&second, &["a", "b"]);
+        read_names(cluster.server(1), &["a", "b"]);
 
         // One dies and comes back with what it has; one comes back with nothing.
-        let back = if force_snapshot {
-            drop(second);
-            fs::remove_dir_all(cluster.home.path().join("2")).expect("an empty disk");
-            cluster.apache(2, &[])
+        cluster.kill(1);
+        if force_snapshot {
+            fs::remove_dir_all(cluster.home(1)).expect("an empty disk");
         } else {
-            drop(second);
             client.create("/c", b"", 0).expect("created without it");
-            cluster.apache(2, &[])
-        };
-        await_that("a follower that came back", &[&leader], || is(&back, "follower"));
-        read_names(&back, if force_snapshot { &["a", "b"] } else { &["a", "b", "c"] });
+        }
+        apache(&mut cluster, 1, &[]);
+        await_that("a follower that came back", &[&leader], || follows(&cluster, 1));
+        read_names(cluster.server(1), if force_snapshot { &["a", "b"] } else { &["a", "b", "c"] });
         let report = leader.report();
         assert_eq!(report.images_sent, if force_snapshot { 3 } else { 0 }, "{report:?}");
         assert!(!report.troubles.iter().any(|words| words.contains("phase")), "{report:?}");

@@ -13,8 +13,7 @@ use support::{Kind, Server, Settings, client, script};
 use zkfast_wire::OpCode;
 
 fn with_kazoo(story: &str) {
-    let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
+    let server = Server::under_test(&[]);
     play(&server, story);
 }
 
@@ -39,11 +38,7 @@ fn write_much(server: &Server, path: &str, is_over: &AtomicBool) {
     client.create(path, b"", 0).expect("a node");
     let body = client::set(path, Some(&[b'v'; 100]), -1);
     while !is_over.load(Ordering::Relaxed) {
-        let sent: Vec<i32> = (0..4_000).map(|_| client.submit(OpCode::SetData, &body)).collect();
-        client.flush().expect("an open connection");
-        for xid in sent {
-            client.reply(xid).expect("a set");
-        }
+        client.call_all(std::iter::repeat_n((OpCode::SetData, &body), 4_000));
     }
 }
 
@@ -51,10 +46,9 @@ fn write_much(server: &Server, path: &str, is_over: &AtomicBool) {
 /// another one; then the first one comes, nobody knows of it, and the lock is stuck for as long as the session lives.
 #[test]
 fn kazoos_lock_is_not_stuck_behind_its_own_lost_request() {
-    let home = support::directory();
     // Client cores between which the session may go.
     let settings = Settings { cores: 4, ..Settings::default() };
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let server = Server::fresh(Kind::under_test(), &settings);
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         for index in 0..8 {
@@ -102,8 +96,7 @@ fn kazoos_tree_caches_come_to_the_same_tree() {
 fn curators_recipes_keep_their_promises() {
     let classes = support::directory();
     script::compile(&script::test_file("interop/recipes/CuratorRecipes.java"), classes.path());
-    let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
+    let server = Server::under_test(&[]);
     let mut command = script::java("CuratorRecipes", classes.path());
     assert_eq!(script::transcript(command.arg(server.address.to_string())), "ok\n");
 }

@@ -1,8 +1,7 @@
 //! Kerberos as sites have set it up: rules for names, host aliases, and files that are missing or read-only.
 
-use super::settings;
 use std::{fs, process::Command};
-use support::{Kind, Server, Settings, kdc::Kdc, script, server::free_port};
+use support::{Kind, Ran, Server, Settings, kdc::Kdc, script, server::free_port};
 use zkfast_sasl::Naming;
 
 /// O63. Danger: a rule that Apache reads turns all logins off, or gives somebody another name than Apache does.
@@ -30,8 +29,7 @@ fn rules_are_java_s_regular_expressions() {
     let home = support::directory();
     script::compile(&script::test_file("interop/sasl/Rules.java"), home.path());
     let input: String = cases.iter().map(|(rule, name)| format!("{rule}\t{name}\n")).collect();
-    let mut java = script::java("Rules", home.path());
-    let expected = script::transcript_of(script::run_with_input(&mut java, &input), &java);
+    let expected = Ran::of(&mut script::java("Rules", home.path()), &input).ok();
     assert_eq!(expected.lines().count(), cases.len());
     let wrong = cases.iter().zip(expected.lines()).filter_map(|((rule, name), expected)| {
         let found = Naming::new(rule).map(|mut naming| {
@@ -59,14 +57,9 @@ fn hosts_of_server_lines_are_canonicalized() {
         "quorum.auth.kerberos.servicePrincipal=member/_HOST",
         "kerberos.canonicalizeHostNames=true",
     ];
-    let homes = [1, 2].map(|id| {
-        let home = support::directory();
-        fs::create_dir(home.path().join("data")).expect("a directory");
-        fs::write(home.path().join("data/myid"), id.to_string()).expect("a file");
-        home
-    });
-    let servers = homes.each_ref().map(|home| {
-        let mut settings = settings(home.path(), &jaas, &lines);
+    let homes = [1, 2].map(|id| (id, support::directory()));
+    let servers = homes.each_ref().map(|(id, home)| {
+        let mut settings = Settings { id: Some(*id), ..Settings::with_sasl(home.path(), &jaas, &lines) };
         settings.java_flags.push(kdc.java_flag());
         Server::launch(Kind::Zkfast, home.path(), free_port(), &settings)
     });
@@ -80,7 +73,8 @@ fn hosts_of_server_lines_are_canonicalized() {
 fn a_missing_krb5_conf_is_reported() {
     let (home, kdc) = (support::directory(), Kdc::start(&["zookeeper/localhost"]));
     let with = |lines: &[&str]| {
-        let mut settings = settings(home.path(), kdc.section("Server", "zookeeper/localhost"), lines);
+        let mut settings =
+            Settings::with_sasl(home.path(), kdc.section("Server", "zookeeper/localhost"), lines);
         settings.java_flags.push("-Djava.security.krb5.conf=/nowhere/krb5.conf".to_owned());
         Server::start(Kind::Zkfast, home.path(), &settings)
     };
@@ -99,7 +93,7 @@ fn logins_work_without_a_writable_directory_for_the_replay_cache() {
     let start = |config: &str, variable: &str| {
         let file = home.path().join("krb5.conf");
         fs::write(&file, config).expect("a file");
-        let settings = settings(home.path(), kdc.section("Server", "zookeeper/localhost"), &[]);
+        let settings = Settings::with_sasl(home.path(), kdc.section("Server", "zookeeper/localhost"), &[]);
         let java_flags =
             [settings.java_flags, vec![format!("-Djava.security.krb5.conf={}", file.display())]].concat();
         let launcher = vec!["env".to_owned(), variable.to_owned()];

@@ -1,9 +1,9 @@
 //! Apache's Java client, Curator and kazoo, unchanged: over TLS with a certificate, and a login inside it. Their settings are the
 //! lines that `zkfast secure` prints.
 
-use super::{USERS, secure::Advice, settings};
+use super::{USERS, secure::Advice};
 use std::{fs, path::Path};
-use support::{Kind, Server, kdc::Kdc, script, server::free_port};
+use support::{Kind, Server, Settings, kdc::Kdc, script, server::free_port};
 
 /// A server that asks for a certificate and a login.
 fn secured(home: &Path, jaas: &str, lines: &[&str], kdc: Option<&Kdc>) -> (Server, Advice) {
@@ -12,7 +12,7 @@ fn secured(home: &Path, jaas: &str, lines: &[&str], kdc: Option<&Kdc>) -> (Serve
         free_port()
     );
     let advice = Advice::of(home, &plain);
-    let mut settings = settings(home, jaas, lines);
+    let mut settings = Settings::with_sasl(home, jaas, lines);
     settings.lines.extend(advice.lines("server"));
     settings.lines.push("sessionRequireClientSASLAuth=true".to_owned());
     settings.lines.push("serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory".to_owned());
@@ -68,6 +68,6 @@ fn libraries_log_in_by_kerberos() {
         command
     };
     assert_eq!(script::transcript(&mut kazoo("zookeeper")), expected);
-    assert!(!script::run(&mut kazoo("hbase")).status.success());
+    assert!(script::run(&mut kazoo("hbase")).code != 0);
     server.await_log(&["failed to SASL authenticate"]);
 }

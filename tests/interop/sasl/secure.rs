@@ -46,14 +46,13 @@ fn generated_config_secures_every_port_of_an_ensemble() {
     let advice = Advice::of(&home, &format!("dataDir=data\n{}", plain.join("\n")));
     let servers = [1, 2, 3].map(|id| {
         let own = directory.path().join(id.to_string());
-        fs::create_dir_all(own.join("data")).expect("a directory");
-        fs::write(own.join("data/myid"), id.to_string()).expect("a file");
         let here = vec![
             format!("secureClientPortAddress=127.0.0.{id}"),
             format!("admin.enableServer={}\nadmin.needClientAuth=true", id == 1),
         ];
         let lines = [plain.clone(), here, advice.lines(&format!("server-{id}"))].concat();
-        Server::launch(Kind::Zkfast, &own, free_port(), &Settings { lines, ..Settings::default() })
+        let settings = Settings { lines, id: Some(id), ..Settings::default() };
+        Server::launch(Kind::Zkfast, &own, free_port(), &settings)
     });
     servers[0].await_log(&["clients: TLS, certificate required, this machine only"]);
     servers[0].await_log(&["AdminServer: https"]);
@@ -74,8 +73,8 @@ fn second_run_creates_only_missing_files() {
     fs::remove_file(file("server.pem")).expect("a certificate");
     let refusal = |words: &[&str]| {
         let output = script::run(&mut secure(home.path(), words));
-        assert!(!output.status.success());
-        script::text(&output.stderr)
+        assert!(output.code != 0);
+        output.err
     };
     assert!(refusal(&["--name", "zk:2281"]).contains("cannot name \"zk:2281\""));
     for name in ["../kafka", "server-1", "ca"] {
@@ -86,7 +85,7 @@ fn second_run_creates_only_missing_files() {
     let holds = |words: &str| {
         let mut command = Command::new("openssl");
         command.args(["verify", "-x509_strict", "-CAfile"]).args(words.split(' ')).current_dir(file(""));
-        script::run(&mut command).status.success()
+        script::run(&mut command).code == 0
     };
     assert!(holds("ca.pem -purpose sslserver -verify_hostname zk.example.org server.pem"));
     assert!(holds("trusted.pem -purpose sslclient kafka.pem"));
@@ -113,14 +112,14 @@ fn certificates_name_what_peers_check_and_get_more_names_later() {
         .expect("a file");
     fs::write(home.path().join("hosts"), "127.0.0.1 localhost\n10.0.0.2 machine.test alias.test\n")
         .expect("a file");
-    if !script::run(Command::new("unshare").args(["-rmn", "true"])).status.success() {
+    if script::run(Command::new("unshare").args(["-rmn", "true"])).code != 0 {
         return support::skip::because("no namespace with a resolver of its own can be made");
     }
     let run = |words: &[&str]| {
         let script = "mount --bind hosts /etc/hosts && exec \"$0\" secure ./zoo.cfg \"$@\"";
         let mut command = Command::new("unshare");
         command.args(["-rmn", "sh", "-c", script, support::program()]).args(words);
-        script::text(&script::run(command.current_dir(home.path())).stderr)
+        script::run(command.current_dir(home.path())).err
     };
     let (said, text) = (run(&[]), certificate_text(&file("server-2.pem")));
     assert!(text.contains("DNS:alias.test, DNS:machine.test, IP Address:10.0.0.2"), "{said}{text}");
@@ -158,7 +157,7 @@ fn status_takes_its_certificate_from_client_jvmflags() {
     let status = |flags: &str| {
         let mut command = Command::new(support::program());
         let output = script::run(command.arg("status").arg(&config).env("CLIENT_JVMFLAGS", flags));
-        (output.status.success(), script::text(&[output.stdout, output.stderr].concat()))
+        (output.code == 0, output.text())
     };
     let flags = format!(
         "-Dzookeeper.ssl.keyStore.location={tls}/client.pem -Dzookeeper.ssl.trustStore.location={tls}/ca.pem"

@@ -1,6 +1,6 @@
 //! JAAS files and keytabs as people have them, and what a server says of them when it starts.
 
-use super::{USERS, passwords::log_in, settings};
+use super::{USERS, passwords::log_in};
 use support::{Kind, Server, Settings, client, kdc::Kdc};
 use zkfast_wire::OpCode;
 
@@ -15,7 +15,7 @@ fn a_file_from_windows_with_a_property_in_it_is_read() {
         .replace("Server", "Own")
         .replace("bob-secret", "${bobs}");
     let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let mut settings = settings(home.path(), bytes, &["sasl.serverconfig=Own", REQUIRED]);
+    let mut settings = Settings::with_sasl(home.path(), bytes, &["sasl.serverconfig=Own", REQUIRED]);
     settings.java_flags.push("-Dbobs=from-a-flag".to_owned());
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     assert_eq!(log_in(&mut server.client(30_000), "bob", "from-a-flag"), Ok(true));
@@ -36,7 +36,7 @@ fn an_unfit_file_stops_the_start_only_where_logins_are_required() {
     ] {
         let home = support::directory();
         let with = |lines: &[&str]| {
-            let mut settings = settings(home.path(), &jaas, lines);
+            let mut settings = Settings::with_sasl(home.path(), &jaas, lines);
             settings.java_flags.push(kdc.java_flag());
             Server::start_or_refuse(Kind::Zkfast, home.path(), &settings)
         };
@@ -56,7 +56,7 @@ fn requests_wait_for_ticket_validation_and_invalid_ticket_fails() {
     let jaas = kdc.section("Server", "zookeeper/localhost");
     for cores in [1, 3] {
         let mut settings =
-            Settings { cores, ..settings(home.path(), &jaas, &["allowSaslFailedClients=true"]) };
+            Settings { cores, ..Settings::with_sasl(home.path(), &jaas, &["allowSaslFailedClients=true"]) };
         settings.java_flags.push(kdc.java_flag());
         let server = Server::start(Kind::Zkfast, home.path(), &settings);
         let beginning = b"\x60\x0f\x06\x09\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01\x00\x6e\x00";
@@ -79,7 +79,8 @@ fn java_s_own_properties_are_known_and_unused_sections_do_not_count() {
     let user = support::script::transcript(std::process::Command::new("id").arg("-un"));
     let jaas = USERS.replace("bob-secret", "${user.name}${path.separator}${os.name}${java.io.tmpdir}")
         + "Client { a.B required cache=\"${java.vm.name}\" keyTab=\"${kafka.logs.dir}\"; };";
-    let server = Server::start(Kind::Zkfast, home.path(), &settings(home.path(), &jaas, &[REQUIRED]));
+    let server =
+        Server::start(Kind::Zkfast, home.path(), &Settings::with_sasl(home.path(), &jaas, &[REQUIRED]));
     assert_eq!(log_in(&mut server.client(30_000), "bob", &format!("{}:Linux/tmp", user.trim())), Ok(true));
     server.stop();
     // Neither an empty password nor the text itself may count.
@@ -87,7 +88,7 @@ fn java_s_own_properties_are_known_and_unused_sections_do_not_count() {
     let server = Server::start(
         Kind::Zkfast,
         home.path(),
-        &Settings { lines: Vec::new(), ..settings(home.path(), jaas, &[]) },
+        &Settings { lines: Vec::new(), ..Settings::with_sasl(home.path(), jaas, &[]) },
     );
     server.await_log(&["No client can log in by SASL", "jaas.conf:4: expected a property"]);
 }
@@ -105,8 +106,8 @@ fn settings_that_change_who_gets_in_are_never_silent() {
         "jdk.net.hosts.file=/etc/own-hosts",
     ];
     let java_flags = flags.map(|flag| format!("-D{flag}")).into();
-    let server =
-        Server::start(Kind::Zkfast, home.path(), &Settings { java_flags, ..settings(home.path(), "", &[]) });
+    let settings = Settings { java_flags, ..Settings::with_sasl(home.path(), "", &[]) };
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
     server.await_log(&["WARN", "SASLAuthenticationProvider", "-Djava.security.auth.login.config"]);
     flags.iter().for_each(|flag| server.await_log(&[flag, "has no effect"]));
 }

@@ -1,12 +1,12 @@
 //! What those who have not logged in can do to a server that requires it.
 
-use super::{USERS, settings};
+use super::USERS;
 use std::process::Command;
-use support::{Kind, Server, script, server::free_port};
+use support::{Kind, Server, Settings, script, server::free_port};
 
 fn closed(home: &tempfile::TempDir, more: &[&str]) -> Server {
     let lines = [&["sessionRequireClientSASLAuth=true"], more].concat();
-    Server::start(Kind::Zkfast, home.path(), &settings(home.path(), USERS, &lines))
+    Server::start(Kind::Zkfast, home.path(), &Settings::with_sasl(home.path(), USERS, &lines))
 }
 
 /// Danger: auth packets, which need no login, fill the memory or the log.

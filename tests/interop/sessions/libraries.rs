@@ -2,11 +2,8 @@
 //! themselves and go on with their session.
 
 use super::settings;
-use std::{
-    io::{BufRead, BufReader, Write},
-    process::{Command, Stdio},
-};
-use support::{Kind, Server, script, server};
+use std::process::{Command, Stdio};
+use support::{Kind, Piped, Server, script};
 
 /// Starts the client program, restarts the server below it, and reads the program's verdict.
 ///
@@ -16,24 +13,14 @@ fn over_a_restart(mut command: Command) {
     let home = support::directory();
     let first = Server::start(Kind::under_test(), home.path(), &settings());
     let port = first.address.port();
-    let mut child = command
-        .arg(first.address.to_string())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap_or_else(|error| panic!("cannot run {command:?}: {error}"));
-    let mut stdin = child.stdin.take().expect("a pipe");
-    let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-    let mut line = || lines.next().expect("another line").expect("text");
-    assert_eq!(line(), "ready");
+    let mut client = Piped::start(command.arg(first.address.to_string()).stderr(Stdio::null()));
+    assert_eq!(client.line(), "ready");
     first.kill();
     let second = Server::start_at(Kind::under_test(), home.path(), port, &settings());
-    writeln!(stdin, "restarted").expect("the program reads");
-    assert_eq!(line(), "same session, same ephemeral");
-    writeln!(stdin, "end").expect("the program reads");
-    let status = server::wait(&mut child, support::DEADLINE).expect("the program ends");
-    assert!(status.success(), "{status}");
+    client.send("restarted");
+    assert_eq!(client.line(), "same session, same ephemeral");
+    client.send("end");
+    assert_eq!(client.exit_code(), Some(0));
     drop(second);
 }
 

@@ -16,17 +16,12 @@ fn settings() -> Settings {
     Settings { tick_ms: TICK_MS, ..Settings::default() }
 }
 
-fn server(home: &tempfile::TempDir) -> Server {
-    Server::start(Kind::under_test(), home.path(), &settings())
-}
-
 /// Danger: the server is not where its configuration says (C1), the negotiated timeout is not what it allows (C5, S3),
 /// or old clients without the last byte
 /// get an answer of a length that they cannot read (C3, C4, C11).
 #[test]
 fn a_handshake_negotiates_the_timeout_and_the_length_of_its_answer() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::fresh(Kind::under_test(), &settings());
     for (wanted, granted) in
         [(0, 1_000), (-5, 1_000), (1_500, 1_500), (1_000_000, 10_000), (i32::MAX, 10_000)]
     {
@@ -58,8 +53,7 @@ fn a_handshake_negotiates_the_timeout_and_the_length_of_its_answer() {
 /// Danger: requests sent right behind the handshake, as the Java client does, are lost or overtake it (C13).
 #[test]
 fn requests_pipelined_after_handshake_are_served_in_order() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::fresh(Kind::under_test(), &settings());
     let mut client = Client::over(client::dial(server.address));
     client.submit_raw(&Handshake::new(5_000).frame());
     let mut auth = Vec::new();
@@ -88,8 +82,7 @@ fn requests_pipelined_after_handshake_are_served_in_order() {
 /// Danger: a client moves to a server that knows less than it has seen, and time runs backwards for it (C6).
 #[test]
 fn client_with_newer_zxid_is_closed_without_a_reply() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::fresh(Kind::under_test(), &settings());
     let client = server.client(10_000);
     for session in [SessionId(0), client.session] {
         let ahead = Handshake { last_zxid: Zxid(1 << 40), session, ..client.ticket() };
@@ -100,8 +93,7 @@ fn client_with_newer_zxid_is_closed_without_a_reply() {
 /// Danger: two connections of one session both believe to own it (C12).
 #[test]
 fn a_second_connection_of_a_session_ends_the_first() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::fresh(Kind::under_test(), &settings());
     let mut first = server.client(10_000);
     first.create("/held", b"", EPHEMERAL).expect("an ephemeral");
     for _ in 0..20 {
@@ -118,8 +110,7 @@ fn a_second_connection_of_a_session_ends_the_first() {
 /// ephemerals are lost (C10, S27; G4, ClickHouse 44571 and 116690).
 #[test]
 fn wrong_passwords_and_unknown_sessions_are_refused() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::fresh(Kind::under_test(), &settings());
     let mut client = server.client(10_000);
     client.create("/mine", b"", EPHEMERAL).expect("an ephemeral");
     let ticket = client.ticket();
@@ -141,8 +132,7 @@ fn wrong_passwords_and_unknown_sessions_are_refused() {
 /// told of it finds the old lock.
 #[test]
 fn ephemerals_are_gone_when_closing_is_answered() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::fresh(Kind::under_test(), &settings());
     let mut other = server.client(10_000);
     for _ in 0..50 {
         let mut client = server.client(10_000);
@@ -163,9 +153,8 @@ fn ephemerals_are_gone_when_closing_is_answered() {
 #[test]
 fn a_silent_session_expires_on_time_and_a_pinging_one_does_not() {
     const TIMEOUT_MS: u64 = 6_000;
-    let home = support::directory();
     let lines = vec!["maxSessionTimeout=60000".to_owned()];
-    let server = Server::start(Kind::under_test(), home.path(), &Settings { lines, ..settings() });
+    let server = Server::fresh(Kind::under_test(), &Settings { lines, ..settings() });
     let mut observer = server.client(60_000);
     let mut alive = server.client(5000);
     alive.create("/alive", b"", EPHEMERAL).expect("an ephemeral");
@@ -207,7 +196,7 @@ fn a_silent_session_expires_on_time_and_a_pinging_one_does_not() {
 fn sessions_survive_an_orderly_stop_and_a_kill() {
     for orderly in [true, false] {
         let home = support::directory();
-        let first = server(&home);
+        let first = Server::start(Kind::under_test(), home.path(), &settings());
         let mut kept = first.client(10_000);
         let (_, created) = {
             let (path, stat) = kept.create("/kept", b"k", EPHEMERAL).expect("an ephemeral");
@@ -229,7 +218,7 @@ fn sessions_survive_an_orderly_stop_and_a_kill() {
             first.kill();
         }
         let restarted = Instant::now();
-        let second = server(&home);
+        let second = Server::start(Kind::under_test(), home.path(), &settings());
         let mut kept = kept.again(second.address).expect("the session survives");
         assert_eq!(kept.get("/kept", false), Ok((Some(b"k".to_vec()), created)));
         assert_eq!(Client::handshake(second.address, &closed_ticket).map(|_| ()), Err(Refusal::Expired));

@@ -7,13 +7,12 @@ use std::{
     fs,
     io::{ErrorKind, Read, Write},
     net::{SocketAddr, TcpStream},
-    process::Stdio,
     sync::Arc,
 };
 use support::{
-    Client, DEADLINE,
+    Client, Process,
     authority::{CLIENT, run},
-    client, script, server,
+    client, process, script, server,
 };
 
 /// What `openssl s_client` says when it asks `ruok`, with further words of its command line.
@@ -21,8 +20,7 @@ fn s_client(secured: &Secured, address: SocketAddr, words: &str) -> String {
     let mut command = support::tools::command("openssl");
     command.args(["s_client", "-ign_eof", "-connect", &address.to_string(), "-CAfile", "ca.pem"]);
     command.args(words.split_whitespace()).current_dir(secured.home.path());
-    let output = script::run_with_input(&mut command, "ruok");
-    script::text(&output.stdout) + &script::text(&output.stderr)
+    script::run_with_input(&mut command, "ruok").text()
 }
 
 /// A24, O64. Danger: a server speaks a version or a suite that its operator has forbidden, or none that the clients have.
@@ -167,11 +165,10 @@ fn a_client_may_ask_for_new_keys() {
     let secured = Secured::start(&["ssl.clientAuth=none"]);
     let mut command = support::tools::command("openssl");
     command.args(["s_client", "-connect", &secured.address.to_string()]);
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("openssl");
-    let mut stdin = child.stdin.take().expect("a pipe");
+    let mut child = Process::spawn(process::with_pipes(&mut command));
+    let mut stdin = child.0.stdin.take().expect("a pipe");
     let (mut stdout, mut stderr) =
-        (child.stdout.take().expect("a pipe"), child.stderr.take().expect("a pipe"));
+        (child.0.stdout.take().expect("a pipe"), child.0.stderr.take().expect("a pipe"));
     await_text(&mut stdout, "Verify return code");
     // It takes a letter for a command if nothing else comes with it.
     stdin.write_all(b"K\n").expect("an open pipe");
@@ -179,7 +176,7 @@ fn a_client_may_ask_for_new_keys() {
     stdin.write_all(b"ruok\n").expect("an open pipe");
     await_text(&mut stdout, "imok");
     drop(stdin);
-    assert!(server::wait(&mut child, DEADLINE).is_some(), "openssl ends");
+    child.ended();
 }
 
 /// Reads until `wanted` has come.

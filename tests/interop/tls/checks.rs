@@ -7,11 +7,11 @@ use std::{
     io::{Read, Write},
     net::TcpStream,
     sync::Arc,
-    time::Instant,
 };
 use support::{
     DEADLINE, Kind, Server, Settings,
     authority::{Authority, CLIENT, run},
+    await_that,
     server::free_port,
 };
 
@@ -60,22 +60,17 @@ fn certificate_needs_a_current_crl() {
     let newer = fs::read(authority.path("ca.crl")).expect("a list");
     fs::write(authority.path("both"), [list, newer].concat()).expect("a file");
     publish("both");
-    let until = Instant::now() + DEADLINE;
-    while is_served(port, &alice) {
-        assert!(Instant::now() < until, "the second list does not count");
-    }
+    await_that("the second list counts", || !is_served(port, &alice));
     assert!(!is_served(port, &bob));
 
     for (by, dates, words) in [
         ("ca", "-crl_lastupdate 20200101000000Z -crl_nextupdate 20200102000000Z", "out of date"),
         ("issuer", "-crldays 1", "no list of ssl.crl.location"),
     ] {
-        let (before, until) = (server.log_text().len(), Instant::now() + DEADLINE);
+        let before = server.log_text().len();
         authority.revoke(by, &[], dates);
         publish(&format!("{by}.crl"));
-        while is_served(port, &alice) || !server.log_text()[before..].contains(words) {
-            assert!(Instant::now() < until, "never {words}");
-        }
+        await_that(words, || !is_served(port, &alice) && server.log_text()[before..].contains(words));
     }
 }
 

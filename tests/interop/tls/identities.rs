@@ -169,6 +169,5 @@ fn is_served(secured: &Secured, authority: &authority::Authority, name: &str) ->
     let mut words = command.split(' ');
     let mut command = std::process::Command::new(words.next().expect("a program"));
     command.args(words).current_dir(authority.path(""));
-    let output = script::run_with_input(&mut command, "ruok");
-    script::text(&output.stdout).contains("imok")
+    script::run_with_input(&mut command, "ruok").out.contains("imok")
 }

@@ -3,6 +3,7 @@
 use super::Secured;
 use std::{fs, path::Path, process::Command};
 use support::{
+    Ran,
     authority::{Authority, CLIENT, SERVER, run},
     script, server,
 };
@@ -37,16 +38,9 @@ fn status_works_with_a_tls_only_server() {
         "admin.enableServer=false".to_owned(),
     ];
     fs::write(path("zoo.cfg"), lines.join("\n")).expect("a configuration");
-    let zkfast = |verb: &str| {
-        let mut command = Command::new(support::program());
-        let output = script::run(command.args([verb, &path("zoo.cfg")]));
-        (output.status.success(), script::text(&output.stdout) + &script::text(&output.stderr))
-    };
-    assert!(!zkfast("status").0, "nobody runs");
-    let (is_started, text) = zkfast("start");
-    let (is_up, status) = zkfast("status");
-    let (is_stopped, _) = zkfast("stop");
-    assert!(is_started && is_up && is_stopped, "{text}\n{status}");
+    let zkfast = |verb: &str| script::run(&mut support::zkfast(&[verb, &path("zoo.cfg")]));
+    assert_ne!(zkfast("status").code, 0, "nobody runs");
+    let [_, status, _] = ["start", "status", "stop"].map(zkfast).map(Ran::ok);
     let expected = format!(
         "Client port found: {port}. Client address: 127.0.0.1. Client SSL: true.\nMode: standalone\n"
     );

@@ -16,7 +16,6 @@ use rustls::{
     version::{TLS12, TLS13},
 };
 use std::{
-    fs,
     io::{self, Read, Write},
     net::{Shutdown, SocketAddr, TcpStream},
     sync::{Arc, Mutex},
@@ -24,11 +23,12 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    DEADLINE, Kind, Server, Settings,
+    Kind, Server, Settings,
     authority::{Authority, SERVER},
-    client,
+    await_that, client,
     dice::Dice,
     server::free_port,
+    variable,
 };
 use zkfast_wire::{ServerId, vote::Greeting};
 
@@ -345,7 +345,7 @@ fn flight(connection: &mut ClientConnection) -> Vec<Vec<u8>> {
 /// Danger: whoever reaches a port that speaks TLS ends the server, or leaves connections or memory behind in it.
 #[test]
 fn no_records_harm_any_port_of_a_leader() {
-    let seconds = std::env::var("ZKFAST_TLS_FUZZ_SECONDS").ok().map(|text| text.parse().expect("seconds"));
+    let seconds = variable("ZKFAST_TLS_FUZZ_SECONDS");
     let seed = Dice::seed();
     println!("ZKFAST_SEED={seed}");
     let homes = [support::directory(), support::directory()];
@@ -367,16 +367,11 @@ fn no_records_harm_any_port_of_a_leader() {
             lines.push(format!("{prefix}.keyStore.location={}", authority.path("server.pem").display()));
             lines.push(format!("{prefix}.trustStore.location={}", authority.path("ca.pem").display()));
         }
-        let data = homes[index].path().join("data");
-        fs::create_dir_all(&data).and_then(|()| fs::write(data.join("myid"), (index + 1).to_string())).expect("myid");
-        Server::launch(Kind::Zkfast, homes[index].path(), unified, &Settings { lines, ..Settings::default() })
+        let settings = Settings { lines, id: Some(index + 1), ..Settings::default() };
+        Server::launch(Kind::Zkfast, homes[index].path(), unified, &settings)
     });
-    let (leader, deadline) = (&servers[1], Instant::now() + DEADLINE);
-    while leader.mode().as_deref() != Some("leader") {
-        assert!(Instant::now() < deadline, "there is no leader");
-        // Polled: nobody is told of an election.
-        thread::sleep(PAUSE);
-    }
+    let leader = &servers[1];
+    await_that("there is a leader", || leader.mode().as_deref() == Some("leader"));
     let session = client::Handshake::new(1_000).frame();
     let mut greeting = Vec::new();
     Greeting { server: Some(ServerId(9)), addresses: Vec::new() }.encode(&mut greeting);

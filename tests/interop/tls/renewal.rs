@@ -11,9 +11,8 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    DEADLINE,
     authority::{Authority, CLIENT, SERVER, run},
-    client,
+    await_that, client,
 };
 use zkfast_wire::OpCode;
 
@@ -112,11 +111,6 @@ fn a_gauge_has_the_days_of_each_certificate_in_use() {
     secured.authority.join("next");
     fs::rename(secured.authority.path("next.pem"), secured.authority.path("server.pem"))
         .expect("the new one");
-    let until = Instant::now() + DEADLINE;
-    while days("CN_zoo_1").is_none() {
-        assert!(Instant::now() < until, "the gauge keeps the old certificate");
-        // Polled: the server updates it every two seconds.
-        thread::sleep(Duration::from_millis(50));
-    }
+    await_that("the gauge has the new certificate", || days("CN_zoo_1").is_some());
     assert_eq!([days("CN_zoo_1"), days("CN_localhost"), days("CN_Authority")], [Some(90.0), None, None]);
 }

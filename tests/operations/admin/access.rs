@@ -1,6 +1,6 @@
 //! Who gets what from the AdminServer, and what others can learn or forge by way of its answers and the log.
 
-use super::{LINES, admin_address, ask, command, start};
+use super::{LINES, ask, command, fresh, start};
 use serde_json::Value;
 use std::{net::SocketAddr, process::Command};
 use support::{Incoming, Kind, Server, Settings, client, script};
@@ -16,8 +16,7 @@ fn status(address: SocketAddr, path: &str, host: &str, headers: &str) -> u16 {
 /// Danger: by DNS rebinding a web page reads session ids or takes a snapshot; or the check turns probes and proxies away.
 #[test]
 fn a_web_page_cannot_use_the_operator_s_browser() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &["admin.allowedHosts=Proxy.example, *.zk.example"]);
+    let (server, address) = fresh(&["admin.allowedHosts=Proxy.example, *.zk.example"]);
     let page = format!("{BROWSER}Authorization: ip\r\nX-Forwarded-For: 10.0.0.1\r\n");
     for path in
         ["/console/tree", "/commands/cons", "/commands/srst", "/commands/snapshot", "/commands/restore"]
@@ -70,14 +69,13 @@ fn a_web_page_cannot_use_the_operator_s_browser() {
 /// warning is there whatever the ACL is.
 #[test]
 fn on_all_addresses_the_host_is_checked_and_open_data_are_reported() {
-    if !script::run(Command::new("unshare").args(["-rn", "true"])).status.success() {
+    if script::run(Command::new("unshare").args(["-rn", "true"])).code != 0 {
         return support::skip::because("no network namespace can be made");
     }
     let home = support::directory();
     let launcher =
         ["unshare", "-rn", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""].map(str::to_owned).into();
-    let lines = [LINES[0], "admin.serverAddress=0.0.0.0"].map(str::to_owned).into();
-    let settings = Settings { launcher, lines, ..Settings::default() };
+    let settings = Settings { launcher, ..Settings::with(&[LINES[0], "admin.serverAddress=0.0.0.0"]) };
     let launch = || {
         let server = Server::launch(Kind::Zkfast, home.path(), 2181, &settings);
         server.await_log(&["serving on"]);
@@ -111,14 +109,13 @@ fn on_all_addresses_the_host_is_checked_and_open_data_are_reported() {
 /// Danger: clients need a certificate, and anybody who states his address gets all data.
 #[test]
 fn enforced_schemes_hold_for_backups() {
-    let home = support::directory();
     let lines = [
         "enforce.auth.enabled=true",
         "enforce.auth.schemes=x509",
         "authProvider.1=org.apache.zookeeper.server.auth.X509AuthenticationProvider",
         "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
     ];
-    let (_server, address) = start(home.path(), &lines);
+    let (_server, address) = fresh(&lines);
     for (proof, expected) in [("ip", 403), ("digest any:body", 403), ("digest super:test", 200)] {
         let header = format!("Authorization: {proof}\r\n");
         assert_eq!(status(address, "/commands/snapshot?streaming=false", "a", &header), expected, "{proof}");
@@ -130,9 +127,8 @@ fn enforced_schemes_hold_for_backups() {
 #[test]
 fn x_forwarded_for_counts_where_it_is_asked_for() {
     for is_used in [false, true] {
-        let home = support::directory();
         let key = format!("IPAuthenticationProvider.usexforwardedfor={is_used}");
-        let (server, address) = start(home.path(), &[&key, "admin.rateLimiterIntervalInMS=0"]);
+        let (server, address) = fresh(&[&key, "admin.rateLimiterIntervalInMS=0"]);
         let acl = ["127.0.0.1", "10.0.0.7"].map(|ip| Acl { perms: Perms::ALL, id: Id::new("ip", ip) });
         let mut client = server.client(10_000);
         client.call(OpCode::SetAcl, &client::set_acl("/", &acl, -1)).expect("an ACL");
@@ -152,8 +148,7 @@ fn x_forwarded_for_counts_where_it_is_asked_for() {
 /// Danger: the owner, size and time of change of a protected znode are shown to somebody to whom `exists` answers NoAuth.
 #[test]
 fn an_unreadable_znode_shows_no_stat_and_no_change() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &[]);
+    let (server, address) = fresh(&[]);
     let mut owner = server.client(10_000);
     owner.auth("digest", b"ann:secret");
     let own = [Acl { perms: Perms::ALL, id: Id::new("auth", "") }];
@@ -172,8 +167,7 @@ fn an_unreadable_znode_shows_no_stat_and_no_change() {
 /// before it authenticates, misses a change for good.
 #[test]
 fn missed_changes_wait_for_the_right_to_read() {
-    let home = support::directory();
-    let (server, _) = start(home.path(), &[]);
+    let (server, _) = fresh(&[]);
     let mut owner = server.client(10_000);
     owner.auth("digest", b"ann:secret");
     let own = [Acl { perms: Perms::ALL, id: Id::new("auth", "") }];
@@ -206,7 +200,6 @@ fn missed_changes_wait_for_the_right_to_read() {
 /// Danger: a password under a misspelt key stands in the log, or in an answer of the AdminServer.
 #[test]
 fn a_misspelt_password_stays_secret() {
-    let home = support::directory();
     let mistakes = [
         "ssl.keyStore.pasword=hunter2",
         "ssl.keyStore.pasword=hunter22",
@@ -217,12 +210,11 @@ fn a_misspelt_password_stays_secret() {
     ];
     let lines = LINES.iter().chain(&mistakes).map(|line| (*line).to_owned()).collect();
     let java_flags = vec!["-Dzookeeper.ssl.quorum.keyStore.psasword=hunter2".to_owned()];
-    let server =
-        Server::start(Kind::Zkfast, home.path(), &Settings { lines, java_flags, ..Settings::default() });
+    let server = Server::fresh(Kind::Zkfast, &Settings { lines, java_flags, ..Settings::default() });
     server.await_log(&["AdminServer: http"]);
     let log = server.log_text();
     assert!(log.contains("Did you mean ssl.keyStore.password?"), "{log}");
-    let answers = ["icfg", "sysp"].map(|name| command(admin_address(&server), name).to_string());
+    let answers = ["icfg", "sysp"].map(|name| command(server.admin_address(), name).to_string());
     for text in answers.iter().chain([&log]) {
         assert!(!text.contains("hunter2"), "{text}");
     }
@@ -231,8 +223,7 @@ fn a_misspelt_password_stays_secret() {
 /// Danger: a client's text makes lines of its own in what operators and their scripts read.
 #[test]
 fn a_path_with_a_newline_forges_no_line() {
-    let home = support::directory();
-    let (server, _) = start(home.path(), &[]);
+    let (server, _) = fresh(&[]);
     let mut client = server.client(10_000);
     assert!(client.exists("/a\n0xforged\r\t\u{1b}[2J", true).is_err());
     for word in ["wchc", "wchp"] {

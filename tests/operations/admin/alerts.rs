@@ -4,9 +4,9 @@
 //! rules keep their real `for` durations and no test waits for them. A new rule needs a row in [`SCENARIOS`].
 
 use super::{
-    LINES, admin_address, ask,
+    LINES, ask,
     details::repeat,
-    get,
+    fresh, get,
     monitoring::{ENSEMBLES, file, names, test_queries},
     repair, start,
 };
@@ -21,6 +21,7 @@ use support::{
     authority::{self, Authority},
     await_that, client,
     cluster::{Cluster, Shape},
+    script,
     small_disk::{Medium, SmallDisk},
 };
 use zkfast_wire::OpCode;
@@ -96,7 +97,7 @@ fn ensemble(observers: usize, sync_limit_ticks: u32) -> (Cluster, Vec<SocketAddr
 fn admin_addresses(cluster: &Cluster) -> Vec<SocketAddr> {
     let address = |index| {
         cluster.server(index).await_log(&["looking for a leader; clients on"]);
-        admin_address(cluster.server(index))
+        cluster.server(index).admin_address()
     };
     (0..cluster.size()).map(address).collect()
 }
@@ -110,8 +111,7 @@ fn healthy_after_an_election() -> Option<Vec<Step>> {
     let first = cluster.leader();
     write(cluster.server(first), 10);
     cluster.stop(first);
-    cluster.launch(first);
-    cluster.await_all();
+    cluster.join(first);
     let addresses = admin_addresses(&cluster);
     await_sample(addresses[cluster.leader()], "synced_followers", |count| count == 2.0);
     around(&addresses, || (0..4).for_each(|index| write(cluster.server(index), 100)))
@@ -123,8 +123,7 @@ fn leader_changed() -> Option<Vec<Step>> {
     let changes = samples(&get(addresses[follower], "/metrics").2)["leader_changes"];
     around(&addresses[follower..=follower], || {
         cluster.stop(leader);
-        cluster.launch(leader);
-        cluster.await_all();
+        cluster.join(leader);
         await_sample(addresses[follower], "leader_changes", |count| count > changes);
         await_sample(admin_addresses(&cluster)[cluster.leader()], "synced_followers", |count| count == 2.0);
     })
@@ -163,7 +162,7 @@ fn follower_frozen() -> Option<Vec<Step>> {
 fn start_with(home: &std::path::Path, settings: Settings) -> (Server, SocketAddr) {
     let lines = LINES.iter().chain(&NOT_SLOW).map(|line| (*line).to_owned()).collect();
     let server = Server::start(Kind::Zkfast, home, &Settings { lines, ..settings });
-    let address = admin_address(&server);
+    let address = server.admin_address();
     (server, address)
 }
 
@@ -199,8 +198,7 @@ fn disk_filled(percent: u32) -> Option<Vec<Step>> {
 
 /// Under a limit of 64 MiB the tree may take 20.
 fn memory_holds(data_mib: usize) -> Option<Vec<Step>> {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &[NOT_SLOW[0], NOT_SLOW[1], "memoryLimit=64m"]);
+    let (server, address) = fresh(&[NOT_SLOW[0], NOT_SLOW[1], "memoryLimit=64m"]);
     around(&[address], || {
         let mut client = server.client(10_000);
         let created =
@@ -210,8 +208,7 @@ fn memory_holds(data_mib: usize) -> Option<Vec<Step>> {
 }
 
 fn slow_disk() -> Option<Vec<Step>> {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &["fsync.warningthresholdms=0", NOT_SLOW[1]]);
+    let (server, address) = fresh(&["fsync.warningthresholdms=0", NOT_SLOW[1]]);
     around(&[address], || {
         let mut client = server.client(10_000);
         await_that("a flush is slow", || {
@@ -222,8 +219,7 @@ fn slow_disk() -> Option<Vec<Step>> {
 }
 
 fn slow_requests() -> Option<Vec<Step>> {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &[NOT_SLOW[0], "request.warningthresholdms=1"]);
+    let (server, address) = fresh(&[NOT_SLOW[0], "request.warningthresholdms=1"]);
     around(&[address], || {
         await_that("a hundred requests are slow", || {
             write(&server, 1000);
@@ -249,8 +245,7 @@ fn snapshots_fail() -> Option<Vec<Step>> {
 }
 
 fn data_repaired() -> Option<Vec<Step>> {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &NOT_SLOW);
+    let (server, address) = fresh(&NOT_SLOW);
     repair::create_victim(&server);
     around(&[address], || {
         repair::flip_in_memory(&server);
@@ -296,7 +291,7 @@ fn certificate_lasts(days: u32) -> Option<Vec<Step>> {
     );
     let lines = LINES.iter().chain(&NOT_SLOW).map(|line| (*line).to_owned()).chain([tls]).collect();
     let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
-    around(&[admin_address(&server)], || ())
+    around(&[server.admin_address()], || ())
 }
 
 fn few_files_left() -> Option<Vec<Step>> {
@@ -312,8 +307,7 @@ fn few_files_left() -> Option<Vec<Step>> {
 }
 
 fn znode_has(bytes: usize) -> Option<Vec<Step>> {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &NOT_SLOW);
+    let (server, address) = fresh(&NOT_SLOW);
     around(&[address], || {
         for bytes in [1_000_000, bytes] {
             server.client(10_000).set("/", &vec![1; bytes], -1).expect("a write");
@@ -323,8 +317,7 @@ fn znode_has(bytes: usize) -> Option<Vec<Step>> {
 }
 
 fn long_list() -> Option<Vec<Step>> {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &NOT_SLOW);
+    let (server, address) = fresh(&NOT_SLOW);
     around(&[address], || {
         let mut client = server.client(10_000);
         // The walk needs several steps to reach the second list.
@@ -460,18 +453,14 @@ fn diverged_member_reports_its_divergence() {
     fs::write(&record, "").expect("a file");
     cluster.launch(0);
     cluster.server(0).await_log(&["looking for a leader; clients on"]);
-    let address = admin_address(cluster.server(0));
+    let address = cluster.server(0).admin_address();
     await_sample(address, "diverged", |value| value == 1.0);
 
-    let config = cluster.home(0).join(format!("zoo-{}.cfg", cluster.server(0).address.port()));
-    let mut status = std::process::Command::new(support::program());
-    let status = status.arg("status").arg(config).output().expect("a program");
-    let hint = String::from_utf8_lossy(&status.stderr);
-    assert!(!status.status.success() && hint.contains("runs but serves no clients"), "{hint}");
+    let status = script::run(support::zkfast(&["status"]).arg(cluster.zoo_cfg(0)));
+    assert!(status.code != 0 && status.err.contains("runs but serves no clients"), "{status:?}");
 
     // The others do have its data.
-    (1..3).for_each(|index| cluster.launch(index));
-    cluster.await_all();
+    cluster.join_all(1..3);
     await_sample(address, "diverged", |value| value == 0.0);
     assert!(!record.exists());
 }

@@ -63,19 +63,15 @@ fn lines(text: &str) -> Vec<String> {
 /// O107. Danger: whoever must say who changed what finds no line, or one that his programs do not read.
 #[test]
 fn audit_lines_match_apache() {
-    let settings = |lines: &[&str]| Settings {
-        lines: lines.iter().map(|line| (*line).to_owned()).collect(),
-        ..Settings::default()
-    };
     let (apache_home, home) = (support::directory(), support::directory());
-    let apache = Server::start(Kind::Apache, apache_home.path(), &settings(&["audit.enable=true"]));
+    let apache = Server::start(Kind::Apache, apache_home.path(), &Settings::with(&["audit.enable=true"]));
     do_deeds(&apache);
     let apache_log = support::server::log_path(apache_home.path(), apache.address.port());
     apache.stop();
     let wanted = lines(&fs::read_to_string(apache_log).expect("its log"));
     assert_eq!(wanted.len(), 17, "{wanted:#?}");
 
-    let server = Server::start(Kind::Zkfast, home.path(), &settings(&["audit.enable=true"]));
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::with(&["audit.enable=true"]));
     do_deeds(&server);
     server.stop();
     let path = home.path().join("data/zookeeper_audit.log");
@@ -86,8 +82,7 @@ fn audit_lines_match_apache() {
 #[test]
 fn logs_that_were_moved_away_are_followed_by_new_ones() {
     let home = support::directory();
-    let lines = vec!["audit.enable=true".to_owned()];
-    let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::with(&["audit.enable=true"]));
     let logs = [
         support::server::log_path(home.path(), server.address.port()),
         home.path().join("data/zookeeper_audit.log"),
@@ -111,9 +106,8 @@ fn logs_that_were_moved_away_are_followed_by_new_ones() {
 /// Danger: a wrong path for the audit log keeps the server down, or nobody hears of it.
 #[test]
 fn an_audit_log_that_cannot_be_opened_stops_nobody() {
-    let home = support::directory();
     let lines = ["audit.enable=true", "auditlog.file=/dev/null/audit.log"].map(str::to_owned).into();
-    let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
+    let server = Server::fresh(Kind::Zkfast, &Settings { lines, ..Settings::default() });
     server.client(10_000).create("/a", b"", 0).expect("a node");
     server.await_log(&["cannot write the audit log /dev/null/audit.log", "not audited"]);
 }
@@ -121,9 +115,8 @@ fn an_audit_log_that_cannot_be_opened_stops_nobody() {
 /// Danger: a full disk under the audit log stops the service, or nobody hears of it.
 #[test]
 fn a_full_disk_under_the_audit_log_stops_nobody() {
-    let home = support::directory();
     let lines = ["audit.enable=true", "auditlog.file=/dev/full"].map(str::to_owned).into();
-    let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
+    let server = Server::fresh(Kind::Zkfast, &Settings { lines, ..Settings::default() });
     let mut client = server.client(10_000);
     client.create("/a", b"", 0).expect("a node");
     server.await_log(&["cannot write the audit log /dev/full", "No space left"]);

@@ -1,60 +1,32 @@
 //! `snapshot` and `restore`: a state leaves one server and is that of another.
 
-use super::{LINES, admin_address, ask};
+use super::{LINES, ask};
 use std::{
     fs,
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
-    time::{Duration, Instant},
+    time::Instant,
 };
 use support::{
     Client, DEADLINE, Kind, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
-    tree,
+    http, tree,
 };
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 
 /// Who may do everything in these tests, and as the AdminServer wants to hear it.
 const OWNER: &str = "Authorization: digest ann:secret\r\n";
 
-struct Told {
-    status: u16,
-    head: String,
-    body: Vec<u8>,
-}
-
-impl Told {
-    fn header(&self, name: &str) -> Option<&str> {
-        self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
-    }
-
-    fn text(&self) -> String {
-        String::from_utf8_lossy(&self.body).into_owned()
-    }
-}
-
-fn exchange(address: SocketAddr, head: &str, body: &[u8]) -> Told {
-    let mut stream = TcpStream::connect(address).expect("an AdminServer");
-    stream.set_read_timeout(Some(DEADLINE)).expect("a time limit");
+fn exchange(address: SocketAddr, head: &str, body: &[u8]) -> http::Response {
     let length = if body.is_empty() { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
-    stream
-        .write_all(format!("{head}{length}Host: a\r\nConnection: close\r\n\r\n").as_bytes())
-        .expect("a head");
-    // It may be refused before all of it was sent.
-    let _ = stream.write_all(body);
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).expect("an answer");
-    let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").expect("HTTP");
-    let head = String::from_utf8_lossy(&answer[..end]).into_owned();
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-    Told { status, head, body: answer[end + 4..].to_vec() }
+    http::exchange(address, &format!("{head}{length}Host: a\r\nConnection: close\r\n\r\n"), body)
 }
 
-fn snapshot(address: SocketAddr, more: &str) -> Told {
+fn snapshot(address: SocketAddr, more: &str) -> http::Response {
     exchange(address, &format!("GET /commands/snapshot HTTP/1.1\r\n{more}"), b"")
 }
 
-fn restore(address: SocketAddr, more: &str, body: &[u8]) -> Told {
+fn restore(address: SocketAddr, more: &str, body: &[u8]) -> http::Response {
     exchange(address, &format!("POST /commands/restore HTTP/1.1\r\n{more}"), body)
 }
 
@@ -73,8 +45,7 @@ fn fill(client: &mut Client) {
 }
 
 fn settings(port: u16) -> Settings {
-    let lines = vec!["admin.enableServer=true".to_owned(), format!("admin.serverPort={port}")];
-    Settings { lines, ..Settings::default() }
+    Settings::with(&["admin.enableServer=true", &format!("admin.serverPort={port}")])
 }
 
 /// O102, O103. Danger: a backup that cannot be restored; one that everybody can read; a lock with two holders, or clients that stay
@@ -83,7 +54,7 @@ fn settings(port: u16) -> Settings {
 fn snapshot_restores_state_on_another_server() {
     let (home, other_home) = (support::directory(), support::directory());
     let server = Server::start(Kind::Zkfast, home.path(), &settings(0));
-    let address = admin_address(&server);
+    let address = server.admin_address();
     let mut client = server.client(10_000);
     fill(&mut client);
     for (more, status) in
@@ -127,12 +98,10 @@ fn snapshot_restores_state_on_another_server() {
     assert_eq!(answer.status, 200, "{}", answer.text());
     assert!(answer.text().contains(&format!("\"last_zxid\": {zxid}")), "{}", answer.text());
     // It starts again in the same process.
-    let deadline = Instant::now() + DEADLINE;
-    while other.mode().is_none() {
-        assert!(Instant::now() < deadline && other.is_running(), "{}", other.log_text());
-        // Polled: nobody tells when a port opens.
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    await_that("it serves again", || {
+        assert!(other.is_running());
+        other.mode().is_some()
+    });
     assert!(witness.again(other.address).is_err(), "its session has expired");
     await_that("its AdminServer is back", || TcpStream::connect(other_address).is_ok());
     let again = restore(other_address, OWNER, b"x");
@@ -142,8 +111,7 @@ fn snapshot_restores_state_on_another_server() {
         again.text().contains(&format!("{wait} s")) && again.text().contains("admin.rateLimiterIntervalInMS")
     );
     assert_eq!(other.monitor("zk_restore_rate_limited_count").as_deref(), Some("1"));
-    let mut client = other.client(10_000);
-    assert_eq!(client.auth("digest", b"ann:secret"), 0);
+    let mut client = other.client_as("ann:secret", 10_000);
     let mut found = tree::read(&mut client, "/");
     assert!(!found.contains_key("/app/lock"), "its holder's session is gone");
     // So its parent has one child less.
@@ -164,15 +132,13 @@ fn snapshot_restores_state_on_another_server() {
 /// O103. Danger: one member has another history than the others; or the way that the docs say leads nowhere.
 #[test]
 fn an_ensemble_is_restored_by_hand() {
-    let home = support::directory();
-    let server = Server::start(Kind::Zkfast, home.path(), &settings(0));
+    let server = Server::fresh(Kind::Zkfast, &settings(0));
     let mut client = server.client(10_000);
     fill(&mut client);
     client.delete("/app/lock", -1).expect("no lock");
-    let taken = snapshot(admin_address(&server), OWNER);
+    let taken = snapshot(server.admin_address(), OWNER);
     let zxid = taken.header("last_zxid").and_then(|text| text.strip_prefix("0x")).expect("hexadecimal");
-    let shape = Shape { lines: LINES.map(str::to_owned).into(), ..Shape::default() };
-    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape);
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::with(&LINES));
     for index in 0..3 {
         let version = cluster.data_dir(index).join("version-2");
         fs::create_dir_all(&version).expect("a directory");
@@ -186,10 +152,10 @@ fn an_ensemble_is_restored_by_hand() {
             Some(b"other".to_vec())
         );
     }
-    let refused = restore(admin_address(cluster.server(0)), OWNER, &taken.body);
+    let refused = restore(cluster.server(0).admin_address(), OWNER, &taken.body);
     assert_eq!(refused.status, 503, "{}", refused.text());
     let (status, _, text) = ask(
-        admin_address(cluster.server(0)),
+        cluster.server(0).admin_address(),
         "GET /commands/snap?streaming=false HTTP/1.1\r\nAuthorization: digest ann:secret\r\nHost: a\r\nConnection: close\r\n\r\n",
     );
     assert!(status == 200 && text.contains("\"command\": \"snapshot\""), "{text}");
@@ -308,9 +274,8 @@ fn an_abandoned_restore_is_finished_or_changes_nothing() {
 #[test]
 fn sigterm_during_the_restart_after_a_restore_stops_the_server() {
     for delays_restart in [true, false] {
-        let home = support::directory();
-        let mut server = Server::start(Kind::Zkfast, home.path(), &settings(0));
-        let address = admin_address(&server);
+        let mut server = Server::fresh(Kind::Zkfast, &settings(0));
+        let address = server.admin_address();
         let taken = snapshot(address, OWNER);
         // The restart waits 1 s for an open connection. Without one the signal arrives around the exec.
         let _idle = delays_restart.then(|| TcpStream::connect(address).expect("a connection"));

@@ -1,12 +1,11 @@
 //! `last_backup_timestamp_seconds` shows only backups that were stored.
 
-use super::{incident::zkfast, start};
+use super::{fresh, incident::zkfast, start};
 use std::{
     io::{self, Write},
     net::TcpStream,
-    process::Command,
 };
-use support::{Server, await_that};
+use support::{Process, Server, await_that};
 
 /// Makes writes to files fail beyond 16 KiB, as on a full volume.
 const SMALL_FILES: &str = "trap '' XFSZ; ulimit -f 16";
@@ -52,17 +51,15 @@ fn transactions_count_only_when_stored() {
     let follow = ["backup", &file, "--follow", "--server", &url];
     zkfast(&format!("{SMALL_FILES}; zkfast {}", follow.join(" ")), 1);
     assert!(!has_backup(&server));
-    let mut tool = Command::new(support::program()).args(follow).spawn().expect("a program");
+    let mut tool = Process::spawn(&mut support::zkfast(&follow));
     await_that("the backup counts", || has_backup(&server));
-    support::server::terminate(&tool);
-    assert!(tool.wait().expect("its end").success());
+    assert!(tool.stop().success());
 }
 
 /// Danger: the server is upgraded before the tool, and good backups raise an alert.
 #[test]
 fn download_by_an_older_tool_counts() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &[]);
+    let (server, address) = fresh(&[]);
     let mut stream = TcpStream::connect(address).expect("an AdminServer");
     stream.write_all(b"GET /backup/snapshot HTTP/1.0\r\nAuthorization: ip\r\n\r\n").expect("a request");
     io::copy(&mut stream, &mut io::sink()).expect("a snapshot");

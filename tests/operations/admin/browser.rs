@@ -5,13 +5,12 @@ use serde_json::{Value, json};
 use std::{
     io::{BufRead, BufReader, Write},
     os::{fd::OwnedFd, unix::net::UnixStream},
-    process::Child,
 };
-use support::{DEADLINE, await_that};
+use support::{DEADLINE, Process, await_that, process};
 
 /// A browser with one page. An error in a script of the page, or an alert, fails the test.
 pub struct Browser {
-    child: Child,
+    child: Process,
     pipe: BufReader<UnixStream>,
     session: Option<Value>,
     _profile: tempfile::TempDir,
@@ -43,7 +42,8 @@ impl Browser {
             .stdin(OwnedFd::from(other))
             .spawn()
             .expect("a shell");
-        let mut browser = Self { child, pipe: BufReader::new(own), session: None, _profile: profile };
+        let mut browser =
+            Self { child: Process(child), pipe: BufReader::new(own), session: None, _profile: profile };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }))["targetId"].take();
         browser.session = Some(browser.call("Target.attachToTarget", json!({ "targetId": target, "flatten": true }))["sessionId"].take());
         browser.call("Runtime.enable", json!({}));
@@ -146,9 +146,6 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // So that its other processes end too.
         let _ = self.pipe.get_mut().write_all(b"{\"id\":2,\"method\":\"Browser.close\"}\0");
-        if support::server::wait(&mut self.child, DEADLINE).is_none() {
-            let _ = self.child.kill();
-            let _ = self.child.wait();
-        }
+        process::wait(&mut self.child.0, DEADLINE);
     }
 }

@@ -1,8 +1,8 @@
 //! The console: what it is told, and the page in a real browser.
 
-use super::{LINES, admin_address, ask, browser::Browser, details::repeat, start};
+use super::{LINES, ask, browser::Browser, details::repeat, fresh, start};
 use serde_json::{Value, json};
-use std::{net::SocketAddr, process::Command};
+use std::net::SocketAddr;
 use support::{
     Client, Kind, await_that, client,
     cluster::{Cluster, Shape},
@@ -29,8 +29,7 @@ fn create_many(client: &mut Client, parent: &str, count: usize) {
 #[test]
 fn a_hundred_thousand_children_are_browsed_and_secrets_stay() {
     const CHILDREN: usize = 100_000;
-    let home = support::directory();
-    let (server, address) = start(home.path(), &[]);
+    let (server, address) = fresh(&[]);
     let mut client = server.client(30_000);
     client.create("/many", b"", 0).expect("a node");
     create_many(&mut client, "/many", CHILDREN);
@@ -89,8 +88,7 @@ fn edit_to(body: &str, address: SocketAddr, query: &str, more: &str) -> u16 {
 /// Danger: a slip in the editor locks everybody out, stores a password in an ACL, or overwrites another change.
 #[test]
 fn acls_are_edited_with_care() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &["admin.console.writable=true"]);
+    let (server, address) = fresh(&["admin.console.writable=true"]);
     server.client(10_000).create("/app", b"", 0).expect("a node");
     let ann = format!("{CONSOLE}Authorization: digest ann:secret\r\n");
     for (scheme, id, perms, query, more, status) in [
@@ -123,8 +121,7 @@ fn acls_are_edited_with_care() {
 /// Danger: an export that the shell cannot import, that shows what an ACL hides or lacks it silently, or that fills the memory.
 #[test]
 fn an_export_is_the_shell_s_or_is_refused() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &[]);
+    let (server, address) = fresh(&[]);
     let mut client = server.client(10_000);
     for (path, data, flags) in [
         ("/app", &b"a\n\""[..], 0),
@@ -143,8 +140,7 @@ fn an_export_is_the_shell_s_or_is_refused() {
         (status, body)
     };
     for path in ["/", "/app"] {
-        let mut shell = Command::new(support::program());
-        shell.args(["cli", "-server", &server.address.to_string(), "export", path]);
+        let mut shell = support::zkfast(&["cli", "-server", &server.address.to_string(), "export", path]);
         assert_eq!(export(path, ""), (200, script::transcript(&mut shell)));
     }
     let root = tree(address, "path=/", "");
@@ -183,7 +179,7 @@ fn a_follower_shows_the_ensemble_in_a_browser() {
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let other = 3 - leader - follower;
     cluster.server(follower).await_log(&["looking for a leader; clients on"]);
-    let mut browser = Browser::open(&format!("http://{}/", admin_address(cluster.server(follower))));
+    let mut browser = Browser::open(&format!("http://{}/", cluster.server(follower).admin_address()));
     let states = |browser: &mut Browser| {
         browser.run("[...document.querySelectorAll('#members .badge')].map((it) => it.innerText)")
     };
@@ -288,7 +284,7 @@ fn console_navigation_works_in_a_browser() {
         client.create(path, br#"{"<b>":"<img src=x onerror=alert(2)>"}"#, 0).expect("a node");
     }
     create_many(&mut client, "/many", 100_000);
-    let mut browser = Browser::open(&format!("http://{}/", admin_address(cluster.server(leader))));
+    let mut browser = Browser::open(&format!("http://{}/", cluster.server(leader).admin_address()));
     browser.see("3 of 3 serving");
     browser.see("Requests a second");
 
@@ -361,7 +357,7 @@ fn console_navigation_works_in_a_browser() {
     browser.run("location.hash = '#/tree?path=/own'");
     browser.see("The ACL does not let you read this");
 
-    assert_eq!(edit(admin_address(cluster.server(follower)), "do=create&path=/forwarded", CONSOLE), 200);
+    assert_eq!(edit(cluster.server(follower).admin_address(), "do=create&path=/forwarded", CONSOLE), 200);
     cluster.kill(follower);
     browser.run("location.hash = '#/'");
     browser.see("not connected");

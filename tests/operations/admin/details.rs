@@ -1,6 +1,6 @@
 //! What Apache does not tell: numbers by operation, by stage and by core, and who is busiest.
 
-use super::{LINES, admin_address, ask, command, start};
+use super::{LINES, ask, command, fresh};
 use serde_json::Value;
 use std::time::Duration;
 use support::{
@@ -20,8 +20,7 @@ pub fn repeat(client: &mut Client, op: OpCode, body: &[u8], times: usize, meanwh
 /// Danger: panels of Apache's dashboard stay empty, or show requests that failed.
 #[test]
 fn traffic_is_counted_by_namespace_and_stages_have_apache_s_names() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &[]);
+    let (server, address) = fresh(&[]);
     let mut client = server.client(10_000);
     for path in ["/brokers", "/brokers/ids", "/config"] {
         client.create(path, &[0; 100], 0).expect("a node");
@@ -58,8 +57,7 @@ fn traffic_is_counted_by_namespace_and_stages_have_apache_s_names() {
 /// Danger: an operator looks for the client that floods the server, and is shown another.
 #[test]
 fn operations_paths_and_sessions_are_told_apart() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &[]);
+    let (server, address) = fresh(&[]);
     let (mut reader, mut writer) = (server.client(10_000), server.client(10_000));
     for path in ["/hot", "/warm"] {
         writer.create(path, b"", 0).expect("a node");
@@ -90,12 +88,11 @@ fn operations_paths_and_sessions_are_told_apart() {
 /// Danger: the time of writes is put down to a stage that they never went through.
 #[test]
 fn write_latency_is_reported_per_stage() {
-    let shape =
-        Shape { lines: LINES.map(str::to_owned).into(), sync_limit_ticks: Some(50), ..Shape::default() };
+    let shape = Shape { sync_limit_ticks: Some(50), ..Shape::with(&LINES) };
     let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let told = |index, name: &str| {
-        command(admin_address(cluster.server(index)), "monitor")[name].as_u64().expect("a number")
+        command(cluster.server(index).admin_address(), "monitor")[name].as_u64().expect("a number")
     };
     let freeze = |is_frozen| {
         (0..3).filter(|index| *index != leader).for_each(|index| cluster.server(index).freeze(is_frozen))

@@ -1,6 +1,6 @@
 //! HTTP clients that close their sending side after the request, as `printf ... | nc` does.
 
-use super::start;
+use super::fresh;
 use std::{
     io::{Read, Write},
     net::{Shutdown, TcpStream},
@@ -9,8 +9,7 @@ use support::DEADLINE;
 
 #[test]
 fn half_closed_request_gets_its_response() {
-    let home = support::directory();
-    let (_server, address) = start(home.path(), &[]);
+    let (_server, address) = fresh(&[]);
     for path in ["/metrics", "/readyz", "/commands/mntr", "/commands/cons"].repeat(5) {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(DEADLINE)).unwrap();

@@ -9,7 +9,7 @@ use std::{
 use support::{
     DEADLINE, Kind, Server, Settings,
     authority::{self, Authority},
-    client,
+    client, script,
 };
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 
@@ -27,14 +27,8 @@ pub(super) fn start(home: &Path, lines: &[&str]) -> (Server, SocketAddr, Authori
 /// The status of the answer, 0 if there is none.
 pub(super) fn curl(home: &Path, url: &str, more: &[&str]) -> u16 {
     let words = "-q -s --noproxy * --max-time 30 --cacert ca.pem -o answer -w %{http_code}".split(' ');
-    let output = support::tools::command("curl")
-        .args(words)
-        .args(more)
-        .arg(url)
-        .current_dir(home)
-        .output()
-        .expect("curl");
-    String::from_utf8_lossy(&output.stdout).parse().expect("a status")
+    let mut curl = support::tools::command("curl");
+    script::run(curl.args(words).args(more).arg(url).current_dir(home)).out.parse().expect("a status")
 }
 
 /// O67, O102. Danger: plain text or a stranger is answered; any certificate gets the whole tree.

@@ -66,8 +66,7 @@ impl Writers {
 }
 
 fn delete_is_undone(lines: &[&str]) {
-    let shape = Shape { lines: lines.iter().map(|line| (*line).to_owned()).collect(), ..Shape::default() };
-    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::with(lines));
     let writers = Writers::start(&cluster);
     let mut app = cluster.server(0).client(30_000);
     app.create("/it's a queue", b"", 0).unwrap();
@@ -89,8 +88,7 @@ fn delete_is_undone(lines: &[&str]) {
     for index in [0, 1, 2, 1, 1, 1] {
         cluster.stop(index);
         writers.await_progress();
-        cluster.launch(index);
-        cluster.await_all();
+        cluster.join(index);
     }
 
     let history = |index, more: &str| {

@@ -1,11 +1,10 @@
 //! The console's JSON view of a znode's data.
 
-use super::{browser::Browser, start};
+use super::{browser::Browser, fresh};
 
 #[test]
 fn json_view_changes_only_white_space() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &[]);
+    let (server, address) = fresh(&[]);
     let data = br#" {"id" :9007199254740993,"1":[1.10, 1e999,{ }],"id":"a, \"b\": [ ]\\"} "#;
     server.client(10_000).create("/json", data, 0).unwrap();
     let mut browser = Browser::open(&format!("http://{address}/#/tree?path=/json"));

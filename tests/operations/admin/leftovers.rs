@@ -24,11 +24,10 @@ fn backup_does_not_reuse_a_leftover() {
     symlink("public", path("link.partial")).expect("a link");
 
     public.lock().expect("a lock");
-    assert!(script::text(&backup("file").stderr).contains("being written by another"));
+    assert!(backup("file").err.contains("being written by another"));
     public.unlock().expect("a lock");
     for name in ["file", "link"] {
-        let output = backup(name);
-        assert!(output.status.success(), "{output:?}");
+        backup(name).ok();
         assert_eq!(fs::symlink_metadata(path(name)).expect("a backup").permissions().mode() & 0o777, 0o600);
         assert_eq!(public.metadata().expect("a file").len(), 0);
     }

@@ -28,12 +28,11 @@ use serde_json::Value;
 use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
-    time::{Duration, Instant},
 };
-use support::await_that;
 use support::{
-    DEADLINE, Kind, Server, Settings,
+    DEADLINE, Kind, Server, Settings, await_ok, await_that,
     cluster::{Cluster, Shape},
+    http,
 };
 
 /// The system chooses the port, and the log says which it is.
@@ -41,18 +40,17 @@ const LINES: [&str; 2] = ["admin.enableServer=true", "admin.serverPort=0"];
 
 /// A server alone with these further lines, and where its AdminServer is.
 fn start(home: &std::path::Path, lines: &[&str]) -> (Server, SocketAddr) {
-    let lines = LINES.iter().chain(lines).map(|line| (*line).to_owned()).collect();
-    let server = Server::start(Kind::Zkfast, home, &Settings { lines, ..Settings::default() });
-    let address = admin_address(&server);
-    (server, address)
+    with_address(Server::start(Kind::Zkfast, home, &Settings::with(&[&LINES, lines].concat())))
 }
 
-/// The address behind `AdminServer: http://` or `https://` in a server's log.
-fn admin_address(server: &Server) -> SocketAddr {
-    server.await_log(&["AdminServer: http"]);
-    let log = server.log_text();
-    let (_, behind) = log.rsplit_once("AdminServer: http").expect("awaited");
-    behind.split('/').nth(2).and_then(|address| address.parse().ok()).expect("an address")
+/// The same in a directory of its own.
+fn fresh(lines: &[&str]) -> (Server, SocketAddr) {
+    with_address(Server::fresh(Kind::Zkfast, &Settings::with(&[&LINES, lines].concat())))
+}
+
+fn with_address(server: Server) -> (Server, SocketAddr) {
+    let address = server.admin_address();
+    (server, address)
 }
 
 /// Status, content type and body of a GET.
@@ -61,17 +59,10 @@ fn get(address: SocketAddr, path: &str) -> (u16, String, String) {
 }
 
 fn ask(address: SocketAddr, request: &str) -> (u16, String, String) {
-    let mut stream = TcpStream::connect(address).expect("an AdminServer");
-    stream.set_read_timeout(Some(DEADLINE)).expect("a time limit");
-    stream.write_all(request.as_bytes()).expect("a request");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer in UTF-8");
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no HTTP: {answer:?}"));
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-    let kind = head
-        .lines()
-        .find_map(|line| line.to_ascii_lowercase().strip_prefix("content-type: ").map(str::to_owned));
-    (status, kind.unwrap_or_default(), body.to_owned())
+    let response = http::exchange(address, request, b"");
+    let head = response.head.to_ascii_lowercase();
+    let kind = head.lines().find_map(|line| line.strip_prefix("content-type: ")).unwrap_or_default();
+    (response.status, kind.to_owned(), String::from_utf8(response.body).expect("an answer in UTF-8"))
 }
 
 fn command(address: SocketAddr, name: &str) -> Value {
@@ -159,8 +150,7 @@ fn compare(role: &str, address: SocketAddr) {
 /// O89, O90, O91, O92, O93, O94, O95, O96, O97, O98, O99, O100, O101.
 #[test]
 fn a_server_alone_answers_with_apache_s_fields() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &[]);
+    let (server, address) = fresh(&[]);
     let mut client = server.client(10_000);
     client.create("/app", b"", 0).expect("a node");
     client.create("/app/lock", b"", 1).expect("a lock");
@@ -229,7 +219,7 @@ fn each_command_of_a_live_apache_is_answered_alike() {
 /// The same in an ensemble; O105.
 #[test]
 fn members_answer_with_apache_s_fields() {
-    let shape = Shape { observers: 1, lines: LINES.map(str::to_owned).into(), ..Shape::default() };
+    let shape = Shape { observers: 1, ..Shape::with(&LINES) };
     let cluster = Cluster::start(&[Kind::Zkfast; 4], shape);
     let leader = cluster.leader();
     let mut client = cluster.server(leader).client(10_000);
@@ -241,7 +231,7 @@ fn members_answer_with_apache_s_fields() {
     let mut at_observer = cluster.server(3).client(10_000);
     at_observer.exists("/lock", true).expect("the node");
     for (role, index) in [("leader", leader), ("follower", follower), ("observer", 3)] {
-        let address = admin_address(cluster.server(index));
+        let address = cluster.server(index).admin_address();
         compare(role, address);
         let told = command(address, "leader");
         assert_eq!(
@@ -259,28 +249,19 @@ fn members_answer_with_apache_s_fields() {
         }
     }
     // Who follows is written down once a tick.
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let observers = command(admin_address(cluster.server(leader)), "observers");
-        if observers["observers"][0]["sid"] == 4 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{observers}");
-        // Polled.
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    await_ok("the leader lists its observer", || {
+        let observers = command(cluster.server(leader).admin_address(), "observers");
+        if observers["observers"][0]["sid"] == 4 { Ok(()) } else { Err(observers) }
+    });
 }
 
 /// O67, O124. Danger: a server without a quorum is sent clients, or one that only waits for it is killed.
 #[test]
 fn probes_report_liveness_and_readiness() {
-    let mut cluster = Cluster::new(
-        &[Kind::Zkfast; 3],
-        Shape { lines: LINES.map(str::to_owned).into(), ..Shape::default() },
-    );
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::with(&LINES));
     cluster.launch(0);
     cluster.server(0).await_log(&["looking for a leader; clients on"]);
-    let address = admin_address(cluster.server(0));
+    let address = cluster.server(0).admin_address();
     assert_eq!(get(address, "/livez").0, 200);
     let (status, _, reason) = get(address, "/readyz");
     assert_eq!(
@@ -289,9 +270,7 @@ fn probes_report_liveness_and_readiness() {
     );
     assert!(command(address, "ruok")["error"].is_string());
     assert!(get(address, "/metrics").2.contains("server_state=\"looking\""));
-    cluster.launch(1);
-    cluster.launch(2);
-    cluster.await_all();
+    cluster.join_all([1, 2]);
     await_that("the server is ready", || get(address, "/readyz").0 == 200);
     assert!(command(address, "ruok")["error"].is_null());
 }
@@ -299,12 +278,11 @@ fn probes_report_liveness_and_readiness() {
 /// R8, R13. Danger: whoever asks nothing, or takes no answer, keeps others from theirs; or what a request says becomes a page.
 #[test]
 fn silent_and_malformed_clients_do_not_block_others() {
-    let home = support::directory();
     let lines =
         LINES.iter().chain(&["admin.idleTimeout=500", "admin.commandURL=/zk"]).map(|line| (*line).to_owned());
     let settings = Settings { lines: lines.collect(), ..Settings::default() };
-    let server = Server::start(Kind::Zkfast, home.path(), &settings);
-    let address = admin_address(&server);
+    let server = Server::fresh(Kind::Zkfast, &settings);
+    let address = server.admin_address();
     let mut silent: Vec<TcpStream> =
         (0..300).map(|_| TcpStream::connect(address).expect("a connection")).collect();
     silent
@@ -340,9 +318,8 @@ fn silent_and_malformed_clients_do_not_block_others() {
 fn taken_admin_port_does_not_affect_clients() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("its number").port();
-    let home = support::directory();
     let lines = vec!["admin.enableServer=true".to_owned(), format!("admin.serverPort={port}")];
-    let server = Server::start(Kind::Zkfast, home.path(), &Settings { lines, ..Settings::default() });
+    let server = Server::fresh(Kind::Zkfast, &Settings { lines, ..Settings::default() });
     server.await_log(&[&format!("no AdminServer, because 127.0.0.1:{port}: ")]);
     server.client(10_000).create("/a", b"", 0).expect("it serves");
 }

@@ -4,10 +4,9 @@ use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,
     fs,
-    io::Write,
     path::{Path, PathBuf},
-    process::Stdio,
 };
+use support::Ran;
 
 /// The labels of two ensembles in one job: the chart in two namespaces, twice in one namespace, and in two clusters.
 pub const ENSEMBLES: [[&str; 2]; 3] = [
@@ -21,18 +20,9 @@ pub fn file(name: &str) -> PathBuf {
 }
 
 /// What Debian's promtool says, and its exit code.
-pub fn promtool(words: &[&str], input: &str) -> (String, Option<i32>) {
-    let mut child = support::tools::command("promtool")
-        .args(words)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("promtool, of Debian's package prometheus");
-    child.stdin.take().expect("its input").write_all(input.as_bytes()).expect("an open pipe");
-    let output = child.wait_with_output().expect("its end");
-    let text = [output.stdout, output.stderr].concat();
-    (String::from_utf8(text).expect("UTF-8"), output.status.code())
+pub fn promtool(words: &[&str], input: &str) -> (String, i32) {
+    let ran = Ran::of(support::tools::command("promtool").args(words), input);
+    (ran.text(), ran.code)
 }
 
 /// Runs promtool's `checks` on the alert rules and on `input`, whose series have a sample every 15 s.
@@ -46,7 +36,7 @@ pub fn test_queries(input: &[Value], checks: &[Value]) -> Result<(), String> {
     let path = home.path().join("test.yml");
     fs::write(&path, test.to_string()).expect("a file");
     match promtool(&["test", "rules", path.to_str().expect("UTF-8")], "") {
-        (_, Some(0)) => Ok(()),
+        (_, 0) => Ok(()),
         (output, _) => Err(format!("{output}{input:?}")),
     }
 }
@@ -89,7 +79,7 @@ pub fn dashboard() -> Vec<String> {
 
 /// `page` is what a leader with followers tells at `/metrics` (O105), `conventional` the same with `?names=prometheus`.
 pub fn check(page: &str, conventional: &str) {
-    assert_eq!(promtool(&["check", "metrics"], conventional), (String::new(), Some(0)));
+    assert_eq!(promtool(&["check", "metrics"], conventional), (String::new(), 0));
     assert!(
         conventional.contains("\nzookeeper_fsynctime_distribution_seconds_bucket{le=\"17.1"),
         "{conventional}"
@@ -104,7 +94,7 @@ pub fn check(page: &str, conventional: &str) {
     ];
     let wrong: Vec<&str> =
         told.lines().filter(|line| !disliked.iter().any(|dislike| line.contains(dislike))).collect();
-    assert!(wrong.is_empty() && [Some(0), Some(3)].contains(&status), "{status:?} {wrong:#?}");
+    assert!(wrong.is_empty() && [0, 3].contains(&status), "{status:?} {wrong:#?}");
 
     let there: BTreeSet<&str> = page
         .lines()

@@ -1,6 +1,6 @@
 //! `op_count_*` and `ttl_node_*`, compared with Apache's for the same requests.
 
-use super::{LINES, admin_address, command, get};
+use super::{LINES, command, get};
 use std::collections::BTreeMap;
 use support::{Kind, Server, Settings, await_that, client};
 use zkfast_wire::{Acl, OpCode};
@@ -56,14 +56,13 @@ fn requests(path: &str) -> Vec<(OpCode, Vec<u8>)> {
 fn request_and_ttl_counts_match_apache() {
     let homes = [support::directory(), support::directory()];
     let mut settings = Settings {
-        lines: ["extendedTypesEnabled=true", "maxSessionTimeout=60000"].map(str::to_owned).into(),
         java_flags: vec!["-Dznode.container.checkIntervalMs=100".to_owned()],
-        ..Settings::default()
+        ..Settings::with(&["extendedTypesEnabled=true", "maxSessionTimeout=60000"])
     };
     let apache = Server::start(Kind::Apache, homes[0].path(), &settings);
     settings.lines.extend(LINES.map(str::to_owned));
     let server = Server::start(Kind::Zkfast, homes[1].path(), &settings);
-    let address = admin_address(&server);
+    let address = server.admin_address();
     let servers = [&apache, &server];
     let mut clients = servers.map(|server| {
         server.client(60_000).create("/present", b"", 0).expect("a node");

@@ -1,12 +1,11 @@
 //! A server with wrong data must not spread it, and must repair itself without losing a write (P34).
 
-use super::{LINES, admin_address, alerts::take_snapshot, ask, get, start};
+use super::{LINES, alerts::take_snapshot, ask, get, start};
 use std::{
     fs,
     net::SocketAddr,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    process::Command,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -17,6 +16,7 @@ use support::{
     Client, Handshake, Kind, Server, await_that, client,
     cluster::{Cluster, Shape},
     naive_log::{self, adler32},
+    script,
 };
 use zkfast_storage::DataDirs;
 use zkfast_wire::{Acl, OpCode};
@@ -31,7 +31,7 @@ pub(super) fn create_victim(server: &Server) {
 
 fn synced_client(server: &Server) -> Client {
     let mut client = server.client(10_000);
-    client.call(OpCode::Sync, &client::path_alone("/")).expect("a sync");
+    client.sync("/");
     client
 }
 
@@ -103,7 +103,7 @@ fn falsify(cluster: &mut Cluster, index: usize) {
 }
 
 fn has_metric(server: &Server, line: &str) -> bool {
-    get(admin_address(server), "/metrics").2.lines().any(|found| found.trim_end_matches(".0") == line)
+    get(server.admin_address(), "/metrics").2.lines().any(|found| found.trim_end_matches(".0") == line)
 }
 
 pub(super) fn await_repair(server: &Server) {
@@ -114,7 +114,7 @@ pub(super) fn await_repair(server: &Server) {
     });
     server.await_log(&["data is repaired"]);
     await_that("the console shows the repair", || {
-        ask(admin_address(server), "GET /console/status HTTP/1.0\r\nHost: localhost\r\n\r\n")
+        ask(server.admin_address(), "GET /console/status HTTP/1.0\r\nHost: localhost\r\n\r\n")
             .2
             .contains("data is repaired")
     });
@@ -181,10 +181,7 @@ impl Writer {
 }
 
 fn ensemble() -> Cluster {
-    let cluster = Cluster::start(
-        &[Kind::Zkfast; 3],
-        Shape { lines: LINES.map(str::to_owned).into(), ..Shape::default() },
-    );
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::with(&LINES));
     create_victim(cluster.server(cluster.leader()));
     cluster
 }
@@ -201,12 +198,8 @@ fn damaged_standalone_server_fails_the_backup_and_rebuilds_its_tree() {
     writer.await_writes();
     holder.ping();
     let file = home.path().join("backup");
-    let backup = Command::new(support::program())
-        .args(["backup", "--server", &address.to_string()])
-        .arg(&file)
-        .output()
-        .expect("the tool");
-    assert!(!backup.status.success() && !file.exists(), "{backup:?}");
+    let backup = script::run(support::zkfast(&["backup", "--server", &address.to_string()]).arg(&file));
+    assert!(backup.code != 0 && !file.exists(), "{backup:?}");
     await_repair(&server);
     holder
         .again(server.address)
@@ -258,7 +251,7 @@ fn flipped_bytes_in_a_follower_and_the_leader_are_repaired() {
     for server in [cluster.follower(), cluster.leader()].map(|index| cluster.server(index)) {
         flip_in_memory(server);
         writer.await_writes();
-        assert_eq!(take_snapshot(admin_address(server)), 500);
+        assert_eq!(take_snapshot(server.admin_address()), 500);
         await_repair(server);
         cluster.await_all();
     }
@@ -305,8 +298,7 @@ fn leader_that_differs_hands_over_once_a_majority_agrees() {
     // An election between the other two must not count.
     let epoch = fs::read(cluster.data_dir(2).join("version-2/currentEpoch")).expect("an epoch");
     fs::write(cluster.data_dir(1).join("version-2/currentEpoch"), epoch).expect("an epoch");
-    (1..3).for_each(|index| cluster.launch(index));
-    cluster.await_all();
+    cluster.join_all(1..3);
     assert_eq!(cluster.leader(), 2);
     let writer = Writer::start(cluster.addresses());
     await_that("the follower alerts", || has_metric(cluster.server(1), "data_differs 1"));
@@ -326,8 +318,7 @@ fn leader_that_differs_hands_over_once_a_majority_agrees() {
 #[test]
 fn fuzzy_snapshot_from_apache_is_no_mismatch() {
     let mut cluster = Cluster::new(&[Kind::Zkfast, Kind::Apache, Kind::Apache], Shape::default());
-    (1..3).for_each(|index| cluster.launch(index));
-    cluster.await_all();
+    cluster.join_all(1..3);
     create_victim(cluster.server(cluster.leader()));
     let mut client = cluster.server(cluster.leader()).client(10_000);
     let mut write_all = |op, body: &dyn Fn(&str) -> Vec<u8>| {
@@ -358,8 +349,7 @@ fn with_omitted_create(lacking: usize) -> Cluster {
         cluster.set_lines(Vec::new());
         cluster.launch(2);
         cluster.set_lines(LINES.map(str::to_owned).into());
-        cluster.launch(0);
-        cluster.await_all();
+        cluster.join(0);
     };
     launch(&mut cluster);
     create_victim(cluster.server(2));
@@ -419,13 +409,11 @@ fn verify_reports_a_snapshot_with_a_wrong_digest() {
     server.stop();
     let dirs = DataDirs::new(&home.path().join("data"), None);
     let path = dirs.snapshots().expect("snapshots").pop().expect("a snapshot").path;
-    let verify = || {
-        Command::new(support::program()).arg("verify").arg(&path).output().expect("the tool").status.code()
-    };
-    assert_eq!(verify(), Some(0));
+    let verify = || script::run(support::zkfast(&["verify"]).arg(&path)).code;
+    assert_eq!(verify(), 0);
     let original = fs::read(&path).expect("a snapshot");
     let mut bytes = fs::read(flip_in_snapshot(&dirs)).expect("a snapshot");
     bytes.extend_from_slice(&original[bytes.len()..][..20]);
     fs::write(&path, sealed(&bytes)).expect("a snapshot");
-    assert_eq!(verify(), Some(3));
+    assert_eq!(verify(), 3);
 }

@@ -4,7 +4,7 @@
 //! every number has moved, and a rule waits a second for a minute.
 
 use super::{
-    LINES, admin_address, ask,
+    LINES, ask,
     details::repeat,
     monitoring::{dashboard, file, names, select},
 };
@@ -14,17 +14,17 @@ use std::{
     fs,
     net::{SocketAddr, TcpStream},
     path::Path,
-    process::Child,
     time::{Duration, Instant},
 };
 use support::{
-    DEADLINE, Kind, await_that, client,
+    DEADLINE, Kind, Process, await_that, client,
     cluster::{Cluster, Shape},
+    variable,
 };
 use zkfast_wire::OpCode;
 
 struct Prometheus {
-    child: Child,
+    _process: Process,
     address: SocketAddr,
 }
 
@@ -42,7 +42,7 @@ impl Prometheus {
             .arg(format!("--web.listen-address={address}"))
             .current_dir(home)
             .spawn();
-        let prometheus = Self { child: child.expect("Debian's prometheus"), address };
+        let prometheus = Self { _process: Process(child.expect("Debian's prometheus")), address };
         await_that("Prometheus is ready", || {
             TcpStream::connect(address).is_ok() && ask(address, "GET /-/ready HTTP/1.0\r\n\r\n").0 == 200
         });
@@ -63,13 +63,6 @@ impl Prometheus {
 
     fn await_one(&self, query: &str) {
         await_that(query, || self.finds(query));
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -95,7 +88,7 @@ fn work(cluster: &Cluster, round: usize) {
 /// O105. Danger: a panel stays empty or flat, a rule does not load, or none fires when a server is gone.
 #[test]
 fn prometheus_sees_every_number_of_the_dashboard_move_and_a_server_stop() {
-    let seconds = std::env::var("ZKFAST_SCRAPE_SECONDS").ok().map(|text| text.parse().expect("seconds"));
+    let seconds = variable("ZKFAST_SCRAPE_SECONDS");
     let lines = LINES.iter().chain(&[
         "request.warningthresholdms=1",
         "fsync.warningthresholdms=0",
@@ -105,7 +98,7 @@ fn prometheus_sees_every_number_of_the_dashboard_move_and_a_server_stop() {
     let lines = lines.map(|line| (*line).to_owned()).collect();
     let mut cluster =
         Cluster::start(&[Kind::Zkfast; 3], Shape { lines, sync_limit_ticks: Some(100), ..Shape::default() });
-    let targets = [0, 1, 2].map(|index| admin_address(cluster.server(index)).to_string());
+    let targets = [0, 1, 2].map(|index| cluster.server(index).admin_address().to_string());
     let rules = fs::read_to_string(file("alerts.yml")).expect("rules");
     let rules = if seconds.is_some() { rules } else { rules.replace("for: 1m", "for: 1s") };
     let home = support::directory();
@@ -161,8 +154,7 @@ fn prometheus_sees_every_number_of_the_dashboard_move_and_a_server_stop() {
     std::thread::sleep(Duration::from_secs(seconds.map_or(0, |_| 60)));
     prometheus.await_one(&alert);
 
-    cluster.launch(follower);
-    cluster.await_all();
+    cluster.join(follower);
     cluster.stop(leader);
     prometheus.await_one("changes(leader_changes[10m]) > 0");
 }

@@ -1,7 +1,7 @@
 //! The operator's means against a noisy client: `zkfast sessions`, the console's button, `shed_connections`, and the count of
 //! quota errors.
 
-use super::{LINES, ask, browser::Browser, get, start};
+use super::{LINES, ask, browser::Browser, fresh, get, start};
 use serde_json::{Value, json};
 use std::{
     net::SocketAddr,
@@ -11,8 +11,9 @@ use std::{
     time::Instant,
 };
 use support::{
-    Client, DEADLINE, Kind, Refusal, Server, await_that, client,
+    Client, DEADLINE, Kind, Ran, Refusal, Server, await_that, client,
     cluster::{Cluster, Shape},
+    script,
 };
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 
@@ -23,18 +24,14 @@ const NO_NODE: i32 = -101;
 const TIMEOUT_MS: i32 = 120_000;
 
 /// The exit code, standard output and standard error of `zkfast sessions`.
-fn sessions(server: SocketAddr, login: &str, words: &str) -> (i32, String, String) {
+fn sessions(server: SocketAddr, login: &str, words: &str) -> Ran {
     let mut command = Command::new(support::program());
     command.arg("sessions").args(words.split(' ')).args(["--server", &server.to_string()]);
-    let output = command.env("ZKFAST_DIGEST", login).output().expect("zkfast runs");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    (output.status.code().expect("an exit code"), text(output.stdout), text(output.stderr))
+    Ran::of(command.env("ZKFAST_DIGEST", login), "")
 }
 
 fn listed(server: SocketAddr, options: &str, expected_code: i32) -> Value {
-    let (code, out, errors) = sessions(server, "", &format!("list --json {options}"));
-    assert_eq!(code, expected_code, "{out}{errors}");
-    serde_json::from_str(&out).expect("JSON")
+    sessions(server, "", &format!("list --json {options}")).expect(expected_code, &[]).json()
 }
 
 fn request(address: SocketAddr, line: &str, proof: &str, body: &str) -> (u16, Value) {
@@ -70,7 +67,8 @@ fn close_and_check(cluster: &Cluster, asked: usize, owner: usize) {
     let mut victim = lock_holder(cluster.server(owner), "/lock");
     let mut waiter = cluster.server(owner).client(TIMEOUT_MS);
     waiter.exists("/lock", true).expect("the lock");
-    let (code, out, errors) = sessions(cluster.address(asked), "", &format!("close {}", victim.session));
+    let Ran { code, out, err: errors } =
+        sessions(cluster.address(asked), "", &format!("close {}", victim.session));
     assert_eq!((code, out), (0, format!("Closed session {}.\n", victim.session)), "{errors}");
     assert_eq!(waiter.event().1, "/lock");
     assert_eq!(waiter.exists("/lock", false).err(), Some(NO_NODE));
@@ -95,8 +93,7 @@ fn one_member_s_address_lists_and_closes_the_sessions_of_all() {
     let cluster = ensemble(&[Kind::Zkfast; 3], &[]);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let other = 3 - leader - follower;
-    let mut watcher = cluster.server(other).client(TIMEOUT_MS);
-    assert_eq!(watcher.auth("digest", b"ann\x1b[2J:secret"), 0);
+    let mut watcher = cluster.server(other).client_as("ann\x1b[2J:secret", TIMEOUT_MS);
     (0..5).for_each(|index| _ = watcher.exists(&format!("/none{index}"), true));
     let mut gone = lock_holder(cluster.server(follower), "/a");
     gone.create("/b", b"", EPHEMERAL).expect("another lock");
@@ -112,9 +109,9 @@ fn one_member_s_address_lists_and_closes_the_sessions_of_all() {
         is_over.store(true, Relaxed);
         by_rate
     });
-    let rows: Vec<Vec<&str>> = by_rate.1.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!((by_rate.0, rows.len(), rows[1][0]), (0, 4, &*busy_id), "{by_rate:?}");
-    assert!(rows[1][3].parse::<u64>().expect("a rate") > 0 && !by_rate.1.contains('\x1b'), "{by_rate:?}");
+    let rows: Vec<Vec<&str>> = by_rate.out.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert_eq!((by_rate.code, rows.len(), rows[1][0]), (0, 4, &*busy_id), "{by_rate:?}");
+    assert!(rows[1][3].parse::<u64>().expect("a rate") > 0 && !by_rate.out.contains('\x1b'), "{by_rate:?}");
     assert_eq!(rows[3], [&*gone_id, "-", "-", "-", "-", "2", "-"]);
 
     let by_watches = listed(cluster.address(follower), "--sort watches --limit 1", 0);
@@ -130,7 +127,8 @@ fn one_member_s_address_lists_and_closes_the_sessions_of_all() {
     });
     assert_eq!(by_watches, json!({ "sessions": [row], "is_cut": true, "missing_servers": [] }));
 
-    let (code, out, _) = sessions(cluster.address(other), "", &format!("close --json {gone_id} {gone_id}"));
+    let Ran { code, out, .. } =
+        sessions(cluster.address(other), "", &format!("close --json {gone_id} {gone_id}"));
     let closed: Value = serde_json::from_str(&out).expect("JSON");
     assert_eq!((code, &closed["closed"]), (1, &json!([gone_id])), "{out}");
     assert!(
@@ -153,8 +151,7 @@ fn sessions_are_listed_and_closed_under_an_apache_leader() {
         }
         cluster.stop(leader);
         cluster.leader();
-        cluster.launch(leader);
-        cluster.await_all();
+        cluster.join(leader);
     }
     assert_eq!(cluster.leader(), 2);
     let holder = lock_holder(cluster.server(2), "/held");
@@ -187,7 +184,7 @@ fn session_of_a_client_that_reconnects_at_once_is_closed() {
                     }
                 }
             });
-            let (code, _, errors) = sessions(address, "", &format!("close {}", ticket.session));
+            let Ran { code, err: errors, .. } = sessions(address, "", &format!("close {}", ticket.session));
             is_over.store(true, Relaxed);
             assert_eq!(code, 0, "{errors}");
             noisy.join().expect("the client");
@@ -201,9 +198,7 @@ fn session_of_a_client_that_reconnects_at_once_is_closed() {
 fn local_session_is_closed_through_another_member() {
     let cluster = ensemble(&[Kind::Zkfast; 3], &["localSessionsEnabled=true"]);
     let mut local = cluster.server(cluster.follower()).client(TIMEOUT_MS);
-    let (code, _, errors) =
-        sessions(cluster.address(cluster.leader()), "", &format!("close {}", local.session));
-    assert_eq!(code, 0, "{errors}");
+    sessions(cluster.address(cluster.leader()), "", &format!("close {}", local.session)).ok();
     assert!(local.next().is_none());
     assert!(matches!(local.again(cluster.address(cluster.follower())), Err(Refusal::Expired)));
 }
@@ -231,7 +226,7 @@ fn acting_needs_all_permissions_on_the_root_and_is_audited() {
         assert_eq!(request(address, line, "digest eve:guess", all).0, 403, "{line}");
     }
     for words in ["list", &format!("close {id}")] {
-        let (code, out, errors) = sessions(address, "eve:guess", words);
+        let Ran { code, out, err: errors } = sessions(address, "eve:guess", words);
         assert!(code == 1 && out.is_empty() && errors.contains("all permissions on /"), "{errors}");
     }
     for (line, status) in [
@@ -244,9 +239,9 @@ fn acting_needs_all_permissions_on_the_root_and_is_audited() {
     ] {
         assert_eq!(request(address, line, AS_SUPER, "").0, status, "{line}");
     }
-    assert_eq!(sessions(address, "super:test", "close nonsense").0, 2);
+    assert_eq!(sessions(address, "super:test", "close nonsense").code, 2);
     victim.ping();
-    assert_eq!(sessions(address, "super:test", &format!("close {id}")).0, 0);
+    assert_eq!(sessions(address, "super:test", &format!("close {id}")).code, 0);
     assert!(victim.next().is_none());
     for (user, result) in [("eve", "failure"), ("super", "success")] {
         let fields =
@@ -259,8 +254,7 @@ fn acting_needs_all_permissions_on_the_root_and_is_audited() {
 /// Danger: the operator has followed the warning about an open AdminServer, and strangers can still end sessions.
 #[test]
 fn acting_without_snapshots_needs_a_verified_caller() {
-    let home = support::directory();
-    let (_server, address) = start(home.path(), &[SUPER_DIGEST, "admin.snapshot.enabled=false"]);
+    let (_server, address) = fresh(&[SUPER_DIGEST, "admin.snapshot.enabled=false"]);
     for (line, allowed) in [("POST close_session?session=0x7", 404), ("POST shed", 200)] {
         let statuses = ["ip", AS_SUPER].map(|proof| request(address, line, proof, r#"{"percentage":0}"#).0);
         assert_eq!(statuses, [403, allowed], "{line}");
@@ -271,9 +265,8 @@ fn acting_without_snapshots_needs_a_verified_caller() {
 #[test]
 fn listing_covers_more_sessions_than_one_piece() {
     const COUNT: usize = 1100;
-    let home = support::directory();
     let lines = ["maxClientCnxns=0", "maxSessionTimeout=120000", "forceSync=no"];
-    let (server, address) = start(home.path(), &lines);
+    let (server, address) = fresh(&lines);
     (1..COUNT).for_each(|_| drop(server.client(TIMEOUT_MS)));
     let last = lock_holder(&server, "/last").session;
     let (_, list) = request(address, "GET sessions?sort=ephemerals&limit=10000", "ip", "");
@@ -316,14 +309,13 @@ fn shedding_closes_a_share_of_the_connections_and_keeps_their_sessions() {
 /// Danger: a dashboard for Apache's metric stays empty.
 #[test]
 fn quota_errors_are_counted_by_namespace_under_apache_s_names() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &["enforceQuota=true"]);
+    let (server, address) = fresh(&["enforceQuota=true"]);
     let mut client = server.client(10_000);
     for path in ["/app", "/app/queue"] {
         client.create(path, b"", 0).expect("a node");
     }
     let words = ["cli", "--server", &server.address.to_string(), "setquota", "-N", "1", "/app/queue"];
-    assert!(Command::new(support::program()).args(words).status().expect("zkfast runs").success());
+    script::transcript(&mut support::zkfast(&words));
     let mut client = server.client(10_000);
     (0..3).for_each(|_| assert_eq!(client.create("/app/queue/item", b"", 0).err(), Some(-125)));
     await_that("mntr and Prometheus have the errors", || {
@@ -335,8 +327,7 @@ fn quota_errors_are_counted_by_namespace_under_apache_s_names() {
 /// Danger: the button closes without asking, or a client's name is taken for HTML.
 #[test]
 fn console_closes_a_session_after_a_confirmation() {
-    let home = support::directory();
-    let (server, address) = start(home.path(), &["admin.console.writable=true", "maxSessionTimeout=120000"]);
+    let (server, address) = fresh(&["admin.console.writable=true", "maxSessionTimeout=120000"]);
     let mut victim = lock_holder(&server, "/lock");
     assert_eq!(victim.auth("digest", b"<b>ann</b>:secret"), 0);
     let mut browser = Browser::open(&format!("http://{address}/#/clients"));

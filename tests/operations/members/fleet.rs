@@ -5,10 +5,8 @@ use std::{
     fs,
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
-    process::{Child, Command},
-    time::{Duration, Instant},
 };
-use support::{Client, DEADLINE, Kind, Ran, Settings, script, server};
+use support::{Client, Kind, Ran, Server, Settings, await_ok, await_that, script, server};
 
 /// The super user of [`RECONFIG`].
 pub const SUPER: &str = "super:test";
@@ -17,21 +15,10 @@ pub const RECONFIG: &str = "reconfigEnabled=true\nstandaloneEnabled=false\n\
                             DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=\n";
 
 pub struct Fleet {
-    home: tempfile::TempDir,
     /// By id: the client, quorum and election port.
     pub ports: BTreeMap<u8, [u16; 3]>,
-    running: BTreeMap<u8, Child>,
-}
-
-/// Waits until `is_so`.
-#[track_caller]
-pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        // Polled: servers tell nobody of their roles and files.
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    running: BTreeMap<u8, Server>,
+    home: tempfile::TempDir,
 }
 
 impl Fleet {
@@ -87,45 +74,34 @@ impl Fleet {
     }
 
     pub fn start(&mut self, id: u8, kind: Kind) {
-        let log = fs::File::options().create(true).append(true).open(self.file(id, "log")).expect("a log");
-        let mut command = server::command(kind, &self.file(id, "zoo.cfg"), &Settings::default());
-        let child = command.stdout(log.try_clone().expect("a handle")).stderr(log).spawn().expect("a server");
-        assert!(self.running.insert(id, child).is_none(), "server {id} runs already");
+        let (config, log) = (self.file(id, "zoo.cfg"), self.file(id, "log"));
+        let server = Server::launch_from(kind, &config, log, self.ports[&id][0], &Settings::default());
+        assert!(self.running.insert(id, server).is_none(), "server {id} runs already");
     }
 
     pub fn kill(&mut self, id: u8) {
-        let mut child = self.running.remove(&id).expect("a running server");
-        let _ = child.kill();
-        child.wait().expect("its end");
+        self.running.remove(&id).expect("a running server").kill();
     }
 
     /// SIGTERM, and a clean end.
     pub fn stop(&mut self, id: u8) {
-        let child = self.running.get_mut(&id).expect("a running server");
-        server::terminate(child);
-        assert!(server::wait(child, DEADLINE).is_some_and(|status| status.success()), "server {id} stops");
-        self.running.remove(&id);
+        assert!(self.running.remove(&id).expect("a running server").stop().success(), "server {id} stops");
     }
 
     pub fn mode(&self, id: u8) -> Option<String> {
-        let reply = server::four_letter_within(self.address(id), "srvr", Duration::from_millis(500))?;
-        reply.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
+        server::mode(self.address(id), server::MODE_POLL_LIMIT)
     }
 
     #[track_caller]
     pub fn await_mode(&self, id: u8, modes: &[&str]) {
-        eventually(&format!("server {id} is {modes:?}"), || {
+        await_that(&format!("server {id} is {modes:?}"), || {
             self.mode(id).is_some_and(|mode| modes.contains(&&*mode))
         });
     }
 
     pub fn leader(&self) -> u8 {
-        let mut leader = None;
-        eventually("a leader", || {
-            leader = self.running.keys().copied().find(|id| self.mode(*id).as_deref() == Some("leader"));
-            leader.is_some()
-        });
-        leader.expect("a leader")
+        let leads = |id: &u8| self.mode(*id).as_deref() == Some("leader");
+        await_ok("a server leads", || self.running.keys().copied().find(leads).ok_or(self.running.keys()))
     }
 
     pub fn client(&self, id: u8) -> Client {
@@ -134,10 +110,9 @@ impl Fleet {
 
     /// Runs zkfast with `words`, and `digest` in `ZKFAST_DIGEST`.
     pub fn zkfast_as(&self, digest: &str, words: &[&str]) -> Ran {
-        let output = script::run(Command::new(support::program()).args(words).env("ZKFAST_DIGEST", digest));
-        let (out, err) = (script::text(&output.stdout), script::text(&output.stderr));
-        println!("$ zkfast {}\n{out}{err}", words.join(" "));
-        Ran { code: output.status.code().unwrap_or(-1), out, err }
+        let ran = script::run(support::zkfast(words).env("ZKFAST_DIGEST", digest));
+        println!("$ zkfast {}\n{}", words.join(" "), ran.text());
+        ran
     }
 
     /// Runs `zkfast members` as the super user, through server `id`.
@@ -166,17 +141,9 @@ impl Fleet {
     }
 }
 
+/// The files of a failed test are kept, with the logs of the servers that have stopped.
 impl Drop for Fleet {
     fn drop(&mut self) {
-        self.running.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.kill(id));
-        for id in self.ports.keys() {
-            let log = self.read(*id, "log");
-            if std::thread::panicking() {
-                let lines: Vec<_> = log.lines().filter(|line| !line.starts_with("\tat ")).collect();
-                eprintln!("--- server {id} ---\n{}", lines[lines.len().saturating_sub(30)..].join("\n"));
-            } else {
-                assert!(!log.contains("panicked at"), "server {id}:\n{log}");
-            }
-        }
+        self.home.disable_cleanup(std::thread::panicking());
     }
 }

@@ -7,14 +7,12 @@ mod split_brain;
 mod tools;
 
 use crate::setup::site::{OPERATOR, STOCK, Site};
-pub use fleet::eventually;
 use fleet::{Fleet, RECONFIG};
 use std::{
     io::{Read, Write},
     net::{Ipv4Addr, Shutdown, TcpListener, TcpStream},
-    process::Command,
 };
-use support::{Kind, script, server};
+use support::{Kind, await_that, script, server};
 
 /// One server grows to three, one that has died is replaced, and the leader is removed.
 fn grow_replace_and_shrink(kinds: [Kind; 4]) {
@@ -147,7 +145,7 @@ fn voters_are_not_changed_while_one_of_them_lacks_the_key() {
     fleet.start(behind, Kind::Zkfast);
     fleet.await_mode(behind, &["follower"]);
     fleet.members(leader, &["remove", &other.to_string()]).expect(1, &["Upgrade", "Nothing was changed"]);
-    eventually("the log names it", || {
+    await_that("the log names it", || {
         fleet.read(leader, "log").contains(&format!("server {behind} would stop voting"))
     });
     fleet.members(leader, &["remove", &behind.to_string()]).expect(0, &["Done."]);
@@ -162,7 +160,7 @@ fn a_server_outlives_a_quorum_port_that_is_taken() {
     for port in [taken.local_addr().expect("its address").port(), server::free_port()] {
         fleet.ports.get_mut(&follower).expect("its ports")[1] = port;
         fleet.members(leader, &["add", &fleet.line(follower, "")]).expect(0, &["Done."]);
-        eventually("a warning", || fleet.read(follower, "log").contains("correct this server's line"));
+        await_that("a warning", || fleet.read(follower, "log").contains("correct this server's line"));
     }
     // The other two are a quorum only with it.
     fleet.kill(leader);
@@ -203,7 +201,7 @@ fn lines_without_a_version_may_move_a_server_and_change_no_votes() {
 
     // A server that was removed comes back with its data.
     fleet.members(2, &["remove", "1"]).expect(0, &[]);
-    eventually("it knows", || !fleet.read(1, "data/version-2/memberLines").contains("server.1="));
+    await_that("it knows", || !fleet.read(1, "data/version-2/memberLines").contains("server.1="));
     fleet.stop(1);
     fleet.add_observer(2, 1, Kind::Zkfast);
 }
@@ -224,11 +222,10 @@ fn concurrent_change_is_not_overwritten() {
         let (mut probe, _) = stand_in.accept().expect("a probe");
         let input =
             format!("addauth digest {}\nreconfig -add {}\n", fleet::SUPER, fleet.line(4, ":observer"));
-        let mut shell = Command::new(support::program());
-        shell.args(["cli", "-server", &fleet.address(2).to_string()]);
-        assert!(script::run_with_input(&mut shell, &input).status.success());
+        let mut shell = support::zkfast(&["cli", "-server", &fleet.address(2).to_string()]);
+        assert!(script::run_with_input(&mut shell, &input).code == 0);
         stand_in.set_nonblocking(true).expect("an option");
-        eventually("the command ends", || {
+        await_that("the command ends", || {
             let _ = probe.read(&mut [0; 4]).and_then(|_| probe.write_all(reply.as_bytes()));
             let _ = probe.shutdown(Shutdown::Both);
             if let Ok((next, _)) = stand_in.accept() {
@@ -268,16 +265,16 @@ fn the_client_port_follows_the_line() {
     fleet
         .members(1, &["add", &at(&fleet, "127.0.0.2"), "--timeout", "1"])
         .expect(1, &["the change is committed, but server 2"]);
-    eventually("an error", || fleet.read(2, "log").contains("Cannot move the client port"));
+    await_that("an error", || fleet.read(2, "log").contains("Cannot move the client port"));
     fleet.client(2).exists("/mine", false).expect("the old listener");
     drop(taken);
     fleet.members(1, &["add", &at(&fleet, "127.0.0.3")]).expect(0, &[]);
-    eventually("the new address", || server::four_letter(([127, 0, 0, 3], port).into(), "srvr").is_some());
+    await_that("the new address", || server::four_letter(([127, 0, 0, 3], port).into(), "srvr").is_some());
     fleet.members(1, &["add", &fleet.line(2, "")]).expect(0, &["Done."]);
     client.set("/mine", b"and still", -1).expect("the old connection");
 
     // The verbs find the new port, and the server stops and starts with its rewritten files.
-    eventually("status", || fleet.on_config(2, &["status"]).code == 0);
+    await_that("status", || fleet.on_config(2, &["status"]).code == 0);
     fleet.stop(2);
     fleet.start(2, Kind::Zkfast);
     fleet.await_mode(2, &["leader", "follower"]);

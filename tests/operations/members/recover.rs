@@ -1,8 +1,8 @@
 //! `zkfast members recover`.
 
-use super::fleet::{Fleet, RECONFIG, eventually};
+use super::fleet::{Fleet, RECONFIG};
 use std::fs;
-use support::{Client, Handshake, Kind};
+use support::{Client, Handshake, Kind, await_that};
 
 const RECOVER: [&str; 3] = ["members", "recover", "--yes"];
 
@@ -26,7 +26,7 @@ fn a_survivor_serves_alone_and_grows_again() {
     fleet.on_config(1, &RECOVER).expect(1, &["still has a leader", "Nothing was changed"]);
     let lost = fleet.client(fleet.leader()).create("/lost", b"", 0).expect("a znode").1.czxid;
     fleet.kill(3);
-    eventually("no quorum", || fleet.mode(2).is_none());
+    await_that("no quorum", || fleet.mode(2).is_none());
     fleet.on_config(1, &RECOVER).expect(1, &["would be a quorum with this one"]);
     fleet.kill(2);
 

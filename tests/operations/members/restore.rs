@@ -1,8 +1,8 @@
 //! The members after `zkfast restore` of an ensemble that was reconfigured.
 
-use super::fleet::{Fleet, RECONFIG, eventually};
+use super::fleet::{Fleet, RECONFIG};
 use std::{fs, net::TcpListener, path::Path};
-use support::Kind;
+use support::{Kind, await_that};
 use zkfast_wire::Ensemble;
 
 /// Stops server 1, and makes a backup of its files.
@@ -20,7 +20,7 @@ fn grown() -> Fleet {
     start(&mut fleet, &[1]);
     fleet.add_observer(1, 2, Kind::Zkfast);
     fleet.members(1, &["promote", "2"]).expect(0, &["Done."]);
-    eventually("server 2 has stored the change", || {
+    await_that("server 2 has stored the change", || {
         fleet.read(1, "data/version-2/memberLines") == fleet.read(2, "data/version-2/memberLines")
     });
     back_up(&mut fleet, "after");
@@ -41,7 +41,7 @@ fn start(fleet: &mut Fleet, ids: &[u8]) -> Vec<i64> {
             |fleet: &Fleet| fleet.read(*id, "log").matches("the members of the ensemble are").count();
         let before = starts(fleet);
         fleet.start(*id, Kind::Zkfast);
-        eventually("the server has chosen its members", || starts(fleet) > before);
+        await_that("the server has chosen its members", || starts(fleet) > before);
     }
     fleet.await_mode(ids[0], &["leader", "follower"]);
     let mut client = fleet.client(ids[0]);

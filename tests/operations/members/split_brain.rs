@@ -1,9 +1,9 @@
 //! `zkfast members recover` on a member whose ensemble is alive, and how the two leaders are reported.
 
-use super::fleet::{Fleet, RECONFIG, eventually};
+use super::fleet::{Fleet, RECONFIG};
 use serde_json::Value;
 use std::{fs, net::TcpListener, process::Command};
-use support::{Kind, script, server};
+use support::{Kind, await_that, script, server};
 
 /// Three servers, of which server 1 is stopped.
 fn without_first(settings: &str) -> Fleet {
@@ -44,7 +44,7 @@ fn majority_ignores_a_recovered_member() {
         (2..=3).for_each(|id| fleet.kill(id));
         fs::remove_file(fleet.file(2, "log")).expect("the old log");
         fleet.start(2, Kind::Zkfast);
-        eventually("server 2 has received the vote of server 1", || {
+        await_that("server 2 has received the vote of server 1", || {
             assert!(fleet.read(2, "data/version-2/memberLines").contains("server.2="));
             fleet.read(2, "log").contains("server 1 was recovered or restored")
         });
@@ -81,7 +81,7 @@ fn a_second_ensemble_of_joiners_is_reported() {
     (2..=3).for_each(|id| fleet.configure(id, &format!("{RECONFIG}{}", fleet.lines(&[1, 2, 3]))));
     start_two_ensembles(&mut fleet);
     for id in 1..=3 {
-        eventually("each server logs it", || fleet.read(id, "log").contains("there are two leaders"));
+        await_that("each server logs it", || fleet.read(id, "log").contains("there are two leaders"));
     }
     for id in 2..=3 {
         fleet
@@ -103,10 +103,10 @@ fn console_is_critical_with_two_leaders() {
     }
     start_two_ensembles(&mut fleet);
     for port in &ports[1..] {
-        eventually("the console reports both leaders", || {
+        await_that("the console reports both leaders", || {
             let url = format!("http://127.0.0.1:{port}/console/status");
             let reply = script::run(Command::new("curl").args(["--noproxy", "*", "-fsS", &url]));
-            let status: Value = serde_json::from_slice(&reply.stdout).unwrap_or_default();
+            let status: Value = serde_json::from_str(&reply.out).unwrap_or_default();
             let is_named =
                 status["problems"][0].as_str().is_some_and(|text| text.starts_with("More than one leader"));
             is_named && status["severity"] == "critical" && status["failure_tolerance"].is_null()

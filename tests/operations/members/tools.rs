@@ -1,8 +1,8 @@
 //! What others have written to change the members: Apache's Java client, and Pravega's operator for Kubernetes.
 
-use super::fleet::{Fleet, RECONFIG, SUPER, eventually};
+use super::fleet::{Fleet, RECONFIG, SUPER};
 use std::fs;
-use support::{Kind, script};
+use support::{Kind, await_that, script};
 
 /// OP19. Danger: a client that follows the members with a watch misses a change.
 #[test]
@@ -56,12 +56,12 @@ fn pravegas_operator_scales_up_and_down() {
             .collect();
         start(&mut fleet, id, &lines);
         fleet.await_mode(id, &["observer"]);
-        eventually("the file says observer", || own_line(&fleet, id).as_ref() == Some(&observer));
+        await_that("the file says observer", || own_line(&fleet, id).as_ref() == Some(&observer));
         reconfig(&fleet, 1, "-remove", &id.to_string()).expect(0, &[]);
         // Nothing is polled: the probe sleeps so long, and then tries once.
         std::thread::sleep(std::time::Duration::from_secs(1));
         reconfig(&fleet, 1, "-add", &voter).expect(0, &[&voter]);
-        eventually("the file says participant", || own_line(&fleet, id).as_ref() == Some(&voter));
+        await_that("the file says participant", || own_line(&fleet, id).as_ref() == Some(&voter));
     }
     // A pod that is restarted keeps its files.
     fleet.kill(1);
@@ -72,7 +72,7 @@ fn pravegas_operator_scales_up_and_down() {
         reconfig(&fleet, 1, "-remove", &id.to_string());
         let is_gone =
             || !fleet.members(1, &["list"]).out.contains(&format!("server.{id}=")) && fleet.mode(1).is_some();
-        eventually("the removal", is_gone);
+        await_that("the removal", is_gone);
         fleet.kill(id);
         (1..id).for_each(|id| fleet.await_mode(id, &["leader", "follower"]));
     }

@@ -36,7 +36,7 @@ fn plain_manifests_are_current() {
     let home = support::directory();
     script::transcript(Command::new(packaging("helm/manifests.sh")).arg(home.path()));
     let diff = script::run(Command::new("diff").arg("-ru").arg(packaging("kubernetes")).arg(home.path()));
-    assert!(diff.status.success(), "run packaging/helm/manifests.sh:\n{}", script::text(&diff.stdout));
+    assert!(diff.code == 0, "run packaging/helm/manifests.sh:\n{}", diff.out);
     let chart = &manifest::read(&packaging("helm/zkfast/Chart.yaml"))[0];
     assert_eq!([&chart["version"], &chart["appVersion"]], [env!("CARGO_PKG_VERSION"); 2]);
 }
@@ -105,8 +105,8 @@ fn unsafe_values_are_refused() {
         ("fullnameOverride=a.b", "fullnameOverride"),
     ] {
         let output = script::run(&mut helm(&["template", "zkfast"], values));
-        assert!(!output.status.success(), "{values}");
-        assert!(script::text(&output.stderr).contains(reason), "{values}: {output:?}");
+        assert!(output.code != 0, "{values}");
+        assert!(output.err.contains(reason), "{values}: {output:?}");
     }
 }
 

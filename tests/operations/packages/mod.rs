@@ -23,7 +23,7 @@ fn isolated(name: &str) -> Option<Command> {
         command.args(["--mount", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]);
         command
     };
-    if !script::run(unshare().arg("true")).status.success() {
+    if script::run(unshare().arg("true")).code != 0 {
         support::skip::because("it needs root, to change users in namespaces of its own");
         return None;
     }

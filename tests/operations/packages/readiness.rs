@@ -1,7 +1,6 @@
 //! What a server reports to systemd.
 
 use std::{
-    io::{Read, Write},
     net::TcpStream,
     os::{
         linux::net::SocketAddrExt,
@@ -11,6 +10,7 @@ use std::{
 use support::{
     DEADLINE, Kind, Server, Settings,
     cluster::{Cluster, Shape},
+    http,
     server::free_port,
 };
 
@@ -53,13 +53,9 @@ fn a_restore_is_no_stop() {
         Server::start(Kind::Zkfast, home.path(), &Settings { lines, launcher, ..Settings::default() });
     assert_eq!(next(&socket), "READY=1\nSTATUS=Mode: standalone");
     let exchange = |request: &str, body: &[u8]| {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the AdminServer");
         let head =
             format!("{request} HTTP/1.0\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n", body.len());
-        stream.write_all(&[head.as_bytes(), body].concat()).expect("a request");
-        let mut reply = Vec::new();
-        stream.read_to_end(&mut reply).expect("a reply");
-        reply.split_off(reply.windows(4).position(|bytes| bytes == b"\r\n\r\n").expect("a head") + 4)
+        http::exchange(([127, 0, 0, 1], port).into(), &head, body).body
     };
     exchange("POST /commands/restore", &exchange("GET /commands/snapshot", b""));
     assert_eq!(next(&socket), "STATUS=Restarting with the restored state");

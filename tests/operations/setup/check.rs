@@ -1,6 +1,6 @@
 //! `zkfast check` names each broken set-up, the server reports the same at its start, and the cure works.
 
-use super::site::{HOSTS, STOCK, Site};
+use super::site::{HOSTS, STOCK, ServerTable, Site};
 
 /// A mistake on zoo1, while zoo2 and zoo3 serve.
 #[derive(Default)]

@@ -1,6 +1,9 @@
 //! `zkfast ensemble --hosts` with an operator's own ssh configuration, and with roles in the host list.
 
-use super::{site::OPERATOR, ssh::site_with_sshd};
+use super::{
+    site::{OPERATOR, ServerTable},
+    ssh::site_with_sshd,
+};
 
 /// Danger: a setting for interactive logins makes every host unreachable.
 #[test]

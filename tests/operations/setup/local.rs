@@ -1,6 +1,7 @@
 //! `zkfast ensemble` on one machine.
 
-use super::site::{OPERATOR, Site};
+use super::site::{OPERATOR, ServerTable, Site};
+use support::await_that;
 
 /// Danger: the first command that a newcomer types fails, or leaves servers that nothing stops.
 #[test]
@@ -82,7 +83,7 @@ fn the_commands_and_the_console_follow_a_reconfiguration() {
     assert_eq!(ids(&ok("zkfast ensemble status --json").json()["members"]), [1, 3, 4]);
     // Only a probe tells a member's version.
     let get = "curl --noproxy '*' -fsS http://127.0.0.1:8081";
-    crate::members::eventually("the console has asked server 4", || {
+    await_that("the console has asked server 4", || {
         let servers = &ok(&format!("{get}/console/status")).json()["servers"];
         ids(servers) == [1, 3, 4] && servers[2]["version"].is_string()
     });

@@ -1,6 +1,7 @@
 //! `ensemble`, `restart` and `check` on servers that already have data.
 
-use super::site::{OPERATOR, STOCK, Site};
+use super::site::{OPERATOR, STOCK, ServerTable, Site};
+use support::script;
 
 const STANDALONE: &str = "dataDir=$PWD/data\nclientPort=2181\n";
 
@@ -101,13 +102,6 @@ fn check_passes_beside_the_apache_that_it_replaces() {
     let home = support::directory();
     let apache = support::Server::start(support::Kind::Apache, home.path(), &support::Settings::default());
     let config = support::server::config_path(home.path(), apache.address.port());
-    let output =
-        std::process::Command::new(support::program()).arg("check").arg(config).output().expect("a program");
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success()
-            && text.contains("until you replace it")
-            && text.contains("nothing is purged"),
-        "{text}"
-    );
+    let text = script::transcript(support::zkfast(&["check"]).arg(config));
+    assert!(text.contains("until you replace it") && text.contains("nothing is purged"), "{text}");
 }

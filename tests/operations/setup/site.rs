@@ -5,7 +5,7 @@ use std::{
     os::unix::fs::{PermissionsExt, symlink},
     path::{Path, PathBuf},
 };
-use support::{network::Network, script};
+use support::{Ran, network::Network, script};
 
 /// The operator's machine, where a host's number is asked for.
 pub const OPERATOR: usize = 0;
@@ -22,30 +22,16 @@ const FUNCTIONS: &str = r#"set -e
 await() { for try in $(seq 600); do if "$@" > /dev/null 2>&1; then return; fi; sleep 0.05; done; "$@"; }
 "#;
 
-/// The exit code of a script, and both its outputs.
-#[derive(Debug)]
-pub struct Ran {
-    pub code: i32,
-    pub out: String,
-    pub err: String,
+/// The last table of servers in a command's output.
+pub trait ServerTable {
+    /// The column ROLE.
+    fn roles(&self) -> Vec<&str>;
+    /// Asserts one leader and two followers, and returns the leader's id.
+    fn leader(&self) -> usize;
 }
 
-impl Ran {
-    /// Asserts the exit code, and that the outputs have each of `texts`.
-    #[track_caller]
-    pub fn expect(self, code: i32, texts: &[&str]) -> Self {
-        let all = format!("{}{}", self.out, self.err);
-        let missing: Vec<_> = texts.iter().filter(|text| !all.contains(**text)).collect();
-        assert!(
-            self.code == code && missing.is_empty(),
-            "exit code {}, missing {missing:?}:\n{all}",
-            self.code
-        );
-        self
-    }
-
-    /// The column ROLE of the last table of servers.
-    pub fn roles(&self) -> Vec<&str> {
+impl ServerTable for Ran {
+    fn roles(&self) -> Vec<&str> {
         let table = self.out.rsplit("ZNODES\n").next().unwrap_or_default();
         table
             .lines()
@@ -53,18 +39,13 @@ impl Ran {
             .collect()
     }
 
-    /// Asserts one leader and two followers, and returns the leader's id.
     #[track_caller]
-    pub fn leader(&self) -> usize {
+    fn leader(&self) -> usize {
         let mut roles = self.roles();
         let leader = roles.iter().position(|role| *role == "leader");
         roles.sort_unstable();
         assert_eq!(roles, ["follower", "follower", "leader"], "{}{}", self.out, self.err);
         leader.expect("a leader") + 1
-    }
-
-    pub fn json(&self) -> serde_json::Value {
-        serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {}{}", self.out, self.err))
     }
 }
 
@@ -117,11 +98,7 @@ impl Site {
             begun.elapsed().as_secs_f64(),
             script.trim().lines().next().unwrap_or_default()
         );
-        Ran {
-            code: output.status.code().unwrap_or(-1),
-            out: script::text(&output.stdout),
-            err: script::text(&output.stderr),
-        }
+        output
     }
 
     /// The same for a script that must succeed.

@@ -1,13 +1,13 @@
 //! `zkfast ensemble --hosts`, against three hosts with sshd, an unprivileged user and throw-away keys.
 
-use super::site::{OPERATOR, Site};
+use super::site::{OPERATOR, ServerTable, Site};
 use std::{
     fs,
     os::unix::fs::PermissionsExt,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
-use support::{DEADLINE, Ran, network::address, session::Session};
+use support::{DEADLINE, Ran, SetOnDrop, network::address, session::Session};
 
 /// The user's shell. It greets, as many do, and lets a test put something between sshd and the command.
 const LOGIN: &str = "#!/bin/sh\necho Welcome\nif [ -e .hook ]; then . ./.hook; fi\nexec /bin/sh -c \"$2\"\n";
@@ -135,9 +135,8 @@ fn under_load(site: &Site, work: impl FnOnce()) {
     std::thread::scope(|scope| {
         (0..6).for_each(|number| drop(scope.spawn(move || client(number))));
         ready.wait();
-        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
-        is_over.store(true, Relaxed);
-        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let _finish = SetOnDrop(&is_over);
+        work();
     });
 }
 

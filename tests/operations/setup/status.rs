@@ -1,8 +1,7 @@
 //! What `status`, `status --cluster` and `start` say of members that are up, down, alone or without their ports.
 
-use super::site::{OPERATOR, STOCK, Site};
+use super::site::{OPERATOR, STOCK, ServerTable, Site};
 use serde_json::json;
-use std::process::Command;
 use support::{Kind, Server, Settings, script};
 
 /// Danger: a member that waits for a quorum is taken for dead and restarted; or a dead one goes unnoticed on its peers.
@@ -86,9 +85,7 @@ fn a_server_of_apache_s_is_understood() {
     let config = home.path().join("ask.cfg");
     let lines = format!("dataDir=none\nclientPort={}\n", server.address.port());
     std::fs::write(&config, lines).expect("a configuration");
-    let out = script::transcript(
-        Command::new(support::program()).args(["status", "--cluster", "--json"]).arg(config),
-    );
+    let out = script::transcript(support::zkfast(&["status", "--cluster", "--json"]).arg(config));
     let member = &serde_json::from_str::<serde_json::Value>(&out).expect("JSON")["members"][0];
     assert_eq!(
         json!([member["role"], member["zxid"], member["znodes"]]),

@@ -53,12 +53,9 @@ fn startup_logs_the_ports_in_apache_s_words() {
         command.args(["--map-root-user", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]);
         command.args(["bash", "-c", UNTIL_BOUND, "bash"]).arg(server.get_program()).args(server.get_args());
         let output = script::run(command.env("PATH", support::tools::search_path()));
-        let log = script::text(&output.stdout);
+        let log = output.out;
         if !log.starts_with("begun\n") {
-            return support::skip::because(format!(
-                "no network namespace can be made: {}",
-                script::text(&output.stderr)
-            ));
+            return support::skip::because(format!("no network namespace can be made: {}", output.err));
         }
         for expected in [
             &format!(" - binding to port {address}:2181\n"),

@@ -1,22 +1,19 @@
 //! The program under the names of Apache's scripts, and what it says to a verb that it does not have.
 
-use super::Site;
 use std::{
     fs,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Command,
 };
-use support::{Client, script};
+use support::{Client, Daemon, Ran, script};
 
-/// Exit code, standard output, standard error.
-fn run(program: &Path, words: &[&str], dir: &Path) -> (Option<i32>, String, String) {
-    let output = script::run(Command::new(program).args(words).current_dir(dir).env_remove("ZOOCFGDIR"));
-    (output.status.code(), script::text(&output.stdout), script::text(&output.stderr))
+fn run(program: &Path, words: &[&str], dir: &Path) -> Ran {
+    script::run(Command::new(program).args(words).current_dir(dir).env_remove("ZOOCFGDIR"))
 }
 
 /// Lays the site out as Apache's archive is, with links for the scripts. Returns `bin`.
-fn install(site: &Site) -> PathBuf {
+fn install(site: &Daemon) -> PathBuf {
     let [bin, conf] = ["bin", "conf"].map(|name| site.home.path().join(name));
     for dir in [&bin, &conf] {
         fs::create_dir(dir).expect("a directory");
@@ -33,10 +30,10 @@ fn install(site: &Site) -> PathBuf {
 fn help_and_mistyped_verbs_get_help() {
     let dir = support::directory();
     let zkfast = |words: &[&str]| run(support::program().as_ref(), words, dir.path());
-    let (code, out, _) = zkfast(&["help"]);
-    assert!(code == Some(0) && out.contains("start-foreground"), "{out}");
-    let (code, out, _) = zkfast(&["help", "secure"]);
-    assert!(code == Some(0) && out.contains("--days"), "{out}");
+    let Ran { code, out, .. } = zkfast(&["help"]);
+    assert!(code == 0 && out.contains("start-foreground"), "{out}");
+    let Ran { code, out, .. } = zkfast(&["help", "secure"]);
+    assert!(code == 0 && out.contains("--days"), "{out}");
     for (words, advice) in [
         (&["stauts"][..], "zkfast status"),
         (&["Start", "zoo.cfg"], "zkfast start"),
@@ -44,32 +41,30 @@ fn help_and_mistyped_verbs_get_help() {
         (&["xyzzy"], "zkfast help"),
         (&["zoo.cfg"], "cannot read the configuration file"),
     ] {
-        let (code, _, err) = zkfast(words);
-        assert!(code == Some(2) && err.contains(advice), "{words:?}: {code:?} {err}");
+        zkfast(words).fails(2, advice);
     }
     fs::write(dir.path().join("stauts"), "clientPort=x\ndataDir=d\n").expect("a file");
-    assert!(zkfast(&["stauts"]).2.contains("clientPort=x"), "a file of that name is a configuration");
+    assert!(zkfast(&["stauts"]).err.contains("clientPort=x"), "a file of that name is a configuration");
 }
 
 /// O106, O112. Danger: a link in place of Apache's script reads another configuration, or starts a server when asked for its usage.
 #[test]
 fn links_behave_as_apache_s_scripts() {
-    let site = Site::new();
+    let site = Daemon::standalone();
     let bin = install(&site);
     let elsewhere = support::directory();
     fs::write(elsewhere.path().join("zoo.cfg"), "not the one to read").expect("a file");
     let call = |name: &str, words: &[&str]| run(&bin.join(name), words, elsewhere.path());
     for words in [&[][..], &["strat"], &["zoo.cfg"]] {
-        let (code, _, err) = call("zkServer.sh", words);
-        assert!(code == Some(2) && err.contains("{start|start-foreground|stop|"), "{words:?}: {err}");
+        call("zkServer.sh", words).fails(2, "{start|start-foreground|stop|");
     }
-    let (code, out, err) = call("zkServer.sh", &["start"]);
-    assert_eq!((code, out.as_str()), (Some(0), "Starting zookeeper ... STARTED\n"), "{err}");
+    let Ran { code, out, err } = call("zkServer.sh", &["start"]);
+    assert_eq!((code, out.as_str()), (0, "Starting zookeeper ... STARTED\n"), "{err}");
     assert!(err.contains("bin/../conf/zoo.cfg"), "{err}");
     super::await_mode(&site, support::Kind::Zkfast);
     Client::connect(site.address(), 5000).create("/kept", b"", 0).expect("a node");
-    assert!(call("zkServer.sh", &["status"]).1.ends_with("Mode: standalone\n"));
-    assert_eq!(call("zkServer.sh", &["stop"]).0, Some(0));
+    assert!(call("zkServer.sh", &["status"]).out.ends_with("Mode: standalone\n"));
+    assert_eq!(call("zkServer.sh", &["stop"]).code, 0);
 
     // Five whole snapshots. That their names promise other transactions does not matter to a purge.
     let files = site.home.path().join("data/version-2");
@@ -86,27 +81,27 @@ fn links_behave_as_apache_s_scripts() {
     }
     let other = elsewhere.path().to_str().expect("UTF-8");
     for words in [&[][..], &["-n", "2"], &[other, "-n", "3"]] {
-        assert_ne!(call("zkCleanup.sh", words).0, Some(0), "{words:?}");
+        assert_ne!(call("zkCleanup.sh", words).code, 0, "{words:?}");
     }
     assert!(names().len() >= 5);
-    let (code, out, err) = call("zkCleanup.sh", &["-n", "4"]);
-    assert_eq!(code, Some(0), "{err}");
+    let Ran { code, out, err } = call("zkCleanup.sh", &["-n", "4"]);
+    assert_eq!(code, 0, "{err}");
     assert!(
         out.starts_with("Removing file: ") && out.contains(&format!("M\t{}\n", first.display())),
         "{out}"
     );
     let data = site.home.path().join("data");
-    assert_eq!(call("zkCleanup.sh", &[data.to_str().expect("UTF-8"), "-n", "3"]).0, Some(0));
+    assert_eq!(call("zkCleanup.sh", &[data.to_str().expect("UTF-8"), "-n", "3"]).code, 0);
     assert_eq!(names(), ["snapshot.a2", "snapshot.a3", "snapshot.a4"]);
 }
 
 /// Danger: a watchdog finds no `QuorumPeerMain` in the process list, and restarts a healthy server.
 #[test]
 fn started_server_has_the_main_class_in_its_command_line() {
-    let site = Site::new();
+    let site = Daemon::standalone();
     let script = install(&site).join("zkServer.sh");
     for verb in ["start", "restart"] {
-        assert_eq!(run(&script, &[verb], site.home.path()).0, Some(0));
+        assert_eq!(run(&script, &[verb], site.home.path()).code, 0);
         let line =
             fs::read_to_string(format!("/proc/{}/cmdline", site.pid().expect("a pid"))).expect("a process");
         assert!(line.contains("\0org.apache.zookeeper.server.quorum.QuorumPeerMain\0"), "{line:?}");

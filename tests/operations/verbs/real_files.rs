@@ -1,9 +1,9 @@
 //! `zoo.cfg` as distributions, container images and operators write it: each starts and serves as it is. Rewritten from their
 //! keys; only directories, ports and hosts are those of the test.
 
-use super::{Site, await_mode, last_line, server};
+use super::{await_mode, last_line, server};
 use std::fs;
-use support::{Client, Kind};
+use support::{Client, Daemon, Kind, Ran};
 
 struct File {
     /// Whose.
@@ -116,7 +116,7 @@ const FILES: &[File] = &[
 #[test]
 fn files_that_people_have_start_and_serve() {
     for File { name, text, beside, mode, warned } in FILES {
-        let site = Site::new();
+        let site = Daemon::standalone();
         let data = site.home.path().join("data");
         let ports = [server::free_port(), server::free_port()].map(|port| port.to_string());
         let own = |text: &str| {
@@ -129,8 +129,8 @@ fn files_that_people_have_start_and_serve() {
         for (file, text) in *beside {
             fs::write(data.join(file), own(text)).expect("a file beside");
         }
-        let (code, out, err) = site.verb(Kind::Zkfast, "start");
-        assert_eq!((code, last_line(&out)), (Some(0), "Starting zookeeper ... STARTED"), "{name}: {err}");
+        let Ran { code, out, err } = site.verb(Kind::Zkfast, "start");
+        assert_eq!((code, last_line(&out)), (0, "Starting zookeeper ... STARTED"), "{name}: {err}");
         assert_eq!(last_line(&await_mode(&site, Kind::Zkfast)), format!("Mode: {mode}"), "{name}");
         let mut client = Client::connect(site.address(), 5_000);
         client.create("/a", b"served", 0).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -145,15 +145,15 @@ fn files_that_people_have_start_and_serve() {
             );
         }
         assert!(warned.is_empty() == told.is_empty(), "{name}: {told:#?}");
-        let (code, _, err) = site.verb(Kind::Zkfast, "stop");
-        assert_eq!(code, Some(0), "{name}: {err}");
+        let Ran { code, err, .. } = site.verb(Kind::Zkfast, "stop");
+        assert_eq!(code, 0, "{name}: {err}");
     }
 }
 
 /// S16. Danger: an operator learns only during an outage that read-only mode accepts no new client.
 #[test]
 fn read_only_mode_without_local_sessions_causes_a_warning() {
-    let site = Site::new();
+    let site = Daemon::standalone();
     fs::write(site.home.path().join("java.env"), "JVMFLAGS=-Dreadonlymode.enabled=true").expect("java.env");
     fs::write(site.home.path().join("data/myid"), "1").expect("myid");
     let mut text = fs::read_to_string(&site.config).expect("zoo.cfg");
@@ -165,7 +165,7 @@ fn read_only_mode_without_local_sessions_causes_a_warning() {
     for (lines, warns) in [("", false), (&*member, true), ("localSessionsEnabled=true\n", false)] {
         text += lines;
         fs::write(&site.config, &text).expect("zoo.cfg");
-        let (_, out, _) = site.verb(Kind::Zkfast, "check");
+        let Ran { out, .. } = site.verb(Kind::Zkfast, "check");
         assert_eq!(out.contains("Set localSessionsEnabled=true"), warns, "{out}");
     }
 }

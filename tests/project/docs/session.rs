@@ -12,7 +12,7 @@ use std::{
     path::Path,
     process::{Command, ExitCode},
 };
-use support::{script, tools};
+use support::{Ran, script, tools};
 
 /// In the environment of this very program: the words of a command line of `loadgen`, which it then is.
 const LOADGEN_WORDS: &str = "DOCS_LOADGEN_WORDS";
@@ -40,13 +40,12 @@ pub fn run(page: &Page) -> Result<String, String> {
     command.args(["--map-root-user", "--net", "--pid", "--mount-proc", "--fork", "--kill-child", "bash"]);
     command.arg(site.path().join("script")).current_dir(site.path().join("checkout"));
     command.env("PATH", format!("{}:{path}:{}", dirs.join(":"), absent.display())).env("SITE", site.path());
-    let output = script::run(&mut command);
-    let (out, err) = (script::text(&output.stdout), script::text(&output.stderr));
+    let Ran { code, out, err } = script::run(&mut command);
     if !out.starts_with("begun\n") {
         return Err(err);
     }
     let last = out.lines().rfind(|line| line.starts_with("== ")).unwrap_or_default();
-    assert!(output.status.success(), "{}: {last}: {}\n{out}\n{err}", page.path, output.status);
+    assert_eq!(code, 0, "{}: {last}\n{out}\n{err}", page.path);
     Ok(out)
 }
 

@@ -3,21 +3,16 @@
 use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, long_sessions};
 use crate::memory::SHORTAGE;
 use support::{Client, Kind, Server, Settings, client};
-use tempfile::TempDir;
 use zkfast_wire::{ErrorCode, OpCode};
 
 const VALUE_BYTES: usize = 1_000_000;
 
-fn start(cores: u32) -> (Server, Client, TempDir) {
-    let (home, lines) = (support::directory(), vec!["memoryLimit=256m".to_owned()]);
-    let server = Server::start(
-        Kind::Zkfast,
-        home.path(),
-        &long_sessions(Settings { cores, lines, ..Settings::default() }),
-    );
+fn start(cores: u32) -> (Server, Client) {
+    let settings = Settings { cores, ..Settings::with(&["memoryLimit=256m"]) };
+    let server = Server::fresh(Kind::Zkfast, &long_sessions(settings));
     let mut client = server.client(LONG_SESSION_MS);
     client.create("/value", &vec![7; VALUE_BYTES], 0).expect("a znode");
-    (server, client, home)
+    (server, client)
 }
 
 fn batch(values: usize) -> Vec<u8> {
@@ -35,7 +30,7 @@ fn slow_reader(server: &Server, values: usize) -> (Client, i32) {
 
 #[test]
 fn unread_batches_do_not_affect_other_clients() {
-    let (server, mut other, _home) = start(2);
+    let (server, mut other) = start(2);
     let readers = [40, 40].map(|values| slow_reader(&server, values));
     let (set, get) = (client::set("/", None, -1), client::path_watch("/value", false));
     let xids = [(); 4].map(|()| [other.submit(OpCode::SetData, &set), other.submit(OpCode::GetData, &get)]);
@@ -50,7 +45,7 @@ fn unread_batches_do_not_affect_other_clients() {
 
 #[test]
 fn batch_waits_for_memory_that_another_core_holds() {
-    let (server, mut other, _home) = start(8);
+    let (server, mut other) = start(8);
     let (mut reader, first) = slow_reader(&server, 120);
     assert_eq!(
         other.call(OpCode::MultiRead, &batch(300)).err(),
@@ -67,7 +62,7 @@ fn batch_waits_for_memory_that_another_core_holds() {
 
 #[test]
 fn overdue_batch_displaces_the_largest_holder() {
-    let (server, mut bystander, _home) = start(8);
+    let (server, mut bystander) = start(8);
     let (stalled, _) = slow_reader(&server, 150);
     assert!(
         server.client(9000).call(OpCode::MultiRead, &batch(60)).expect("a batch").len() > 60 * VALUE_BYTES
@@ -78,7 +73,7 @@ fn overdue_batch_displaces_the_largest_holder() {
 
 #[test]
 fn growing_tree_takes_its_memory_back() {
-    let (server, mut writer, _home) = start(2);
+    let (server, mut writer) = start(2);
     let (mut reader, _) = slow_reader(&server, 180);
     for _ in 0..100 {
         writer.create("/filler-", &vec![7; VALUE_BYTES], 2).expect("room for a znode");

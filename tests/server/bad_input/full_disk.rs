@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, Handshake, Kind, Refusal, Server, Settings, client,
+    Client, Handshake, Kind, Refusal, Server, Settings, await_ok, await_that, client,
     small_disk::{Medium, SmallDisk},
 };
 use zkfast_wire::{Acl, ErrorCode, OpCode};
@@ -54,13 +54,8 @@ fn all_are_there(client: &mut Client, acknowledged: &[String]) {
 
 /// Waits until a create is taken.
 fn create_when_there_is_room(client: &mut Client, path: &str) {
-    let deadline = Instant::now() + support::DEADLINE;
-    while let Err(code) = client.create(path, b"", 0) {
-        assert_eq!(code, ErrorCode::SYSTEM_ERROR.0);
-        assert!(Instant::now() < deadline, "there is room, and writes are refused");
-        // Polled: the server looks for room twice a second.
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let check = |code: &i32| assert_eq!(*code, ErrorCode::SYSTEM_ERROR.0);
+    await_ok("writes are accepted", || client.create(path, b"", 0).inspect_err(check));
 }
 
 fn a_disk_runs_full(medium: Medium) {
@@ -102,12 +97,8 @@ fn a_disk_runs_full(medium: Medium) {
     leaving.close();
     drop(dying);
     for lock in ["/lock-of-leaving", "/lock-of-dying"] {
-        let deadline = Instant::now() + support::DEADLINE;
-        while client.exists(lock, false).is_ok() {
-            assert!(Instant::now() < deadline, "{lock} is still there");
-            // Polled: a watch would say so only once, and hide a second try.
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        // A watch would fire only once, and hide a second try.
+        await_that(&format!("{lock} is gone"), || client.exists(lock, false).is_err());
     }
     assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("1"), "still full");
 

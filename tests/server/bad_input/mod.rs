@@ -23,7 +23,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use support::{Client, Dice, Handshake, Kind, Server, Settings, await_that, client};
+use support::{Client, Dice, Handshake, Kind, Server, SetOnDrop, Settings, await_that, client};
 use zkfast_wire::{Acl, OpCode};
 
 /// `jute.maxbuffer` (R1).
@@ -118,12 +118,10 @@ fn beside_a_good_client(server: &Server, offend: impl FnOnce(&AtomicU64)) {
             }
             slowest
         });
-        let offended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| offend(&answers)));
-        stop.store(true, Ordering::Relaxed);
+        let finish = SetOnDrop(&stop);
+        offend(&answers);
+        drop(finish);
         let slowest = worker.join().expect("the good client");
-        if let Err(panic) = offended {
-            std::panic::resume_unwind(panic);
-        }
         assert!(
             slowest < Duration::from_secs(10),
             "the good client waited {slowest:?}, a whole session timeout"
@@ -145,8 +143,7 @@ fn progress(answers: &AtomicU64, why: &str) {
 /// Danger: one bad packet takes the server down, stalls the others, leaks memory, or floods the log (R1, R14).
 #[test]
 fn offenders_are_closed_and_the_others_do_not_notice() {
-    let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &small_pages());
+    let server = Server::fresh(Kind::under_test(), &small_pages());
     let mut dice = Dice::new(7);
     beside_a_good_client(&server, |answers| {
         let mut ports = Vec::new();
@@ -184,8 +181,7 @@ fn offenders_are_closed_and_the_others_do_not_notice() {
 /// the path and the size of a request above jute.maxbuffer (R1, T37).
 #[test]
 fn a_request_above_the_limit_is_named_in_the_log() {
-    let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
+    let server = Server::under_test(&[]);
     let mut big = server.client(10_000);
     // Exactly at the limit passes: header, path, data, acl and flags.
     let rest = 8 + client::create("/fits", Some(b""), &[Acl::OPEN], 0).len();
@@ -207,8 +203,7 @@ fn a_request_above_the_limit_is_named_in_the_log() {
 /// Danger: a frame that comes byte by byte is cut wrong, or blocks the core that reads it.
 #[test]
 fn frames_sent_byte_by_byte_are_reassembled() {
-    let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
+    let server = Server::under_test(&[]);
     beside_a_good_client(&server, |answers| {
         let mut stream = client::dial(server.address);
         let mut bytes = Handshake::new(10_000).frame();
@@ -238,13 +233,11 @@ fn silent_connections_up_to_the_file_limit_harm_nobody() {
     const CONNECTIONS: u32 = 3_000;
     const SERVER_FILES: u32 = 2_000;
     raise_own_file_limit();
-    let home = support::directory();
     let settings = Settings {
         open_files_limit: Some(SERVER_FILES),
-        lines: vec!["nio.sessionlessCnxnTimeout=4000".into()],
-        ..Settings::default()
+        ..Settings::with(&["nio.sessionlessCnxnTimeout=4000"])
     };
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let server = Server::fresh(Kind::under_test(), &settings);
     let before = server.resident_kib();
     let mut silent: Vec<TcpStream> = Vec::new();
     beside_a_good_client(&server, |answers| {
@@ -268,9 +261,9 @@ fn silent_connections_up_to_the_file_limit_harm_nobody() {
     if server.kind == Kind::Zkfast {
         // With every file in use and nobody speaking the server has next to nothing to do: CPU time is polled twice.
         let window = Duration::from_millis(500);
-        let used = cpu_time(server.pid());
+        let used = server.cpu_time();
         thread::sleep(window);
-        let used = cpu_time(server.pid()) - used;
+        let used = server.cpu_time() - used;
         assert!(used < window.mul_f64(0.6), "{used:?} of CPU in {window:?}: accepting spins");
     }
     // Who says nothing for the configured time is closed (S14); then there is room again.
@@ -310,18 +303,4 @@ pub fn raise_own_file_limit() {
     let status =
         std::process::Command::new("prlimit").args(["--pid", &pid, &format!("--nofile={files}:")]).status();
     assert!(status.is_ok_and(|status| status.success()), "prlimit cannot give this test {files} files");
-}
-
-/// User and system time that a process has used.
-fn cpu_time(pid: u32) -> Duration {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a running server");
-    let after_name = stat.rsplit_once(')').expect("a name in brackets").1;
-    let ticks: u64 = after_name
-        .split_whitespace()
-        .skip(11)
-        .take(2)
-        .map(|field| field.parse::<u64>().expect("ticks"))
-        .sum();
-    // USER_HZ is 100 on Linux.
-    Duration::from_millis(ticks * 10)
 }

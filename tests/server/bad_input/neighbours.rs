@@ -1,8 +1,8 @@
 //! Other servers on the same machine: they share neither a port nor a CPU that could be spared.
 
 use crate::busy_machine::{LONG_SESSION_MS, await_idle, long_sessions};
-use std::{fs, io::Read, process::Stdio, thread, time::Duration};
-use support::{Kind, Server, Settings, server};
+use std::{fs, thread, time::Duration};
+use support::{Kind, Server, Settings, await_that, server};
 
 /// Danger: two servers that are started at the same moment listen on one port, and clients find now one, now the other.
 #[test]
@@ -11,27 +11,14 @@ fn of_two_servers_that_start_together_one_has_the_port() {
         let port = server::free_port();
         let homes = [support::directory(), support::directory()];
         let settings = Settings { cores: 4, ..Settings::default() };
-        let mut children = homes.each_ref().map(|home| {
-            let config = server::write_config(home.path(), port, &settings);
-            let mut command = server::command(Kind::Zkfast, &config, &settings);
-            command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("zkfast")
-        });
-        let logs = children.each_mut().map(|child| child.stderr.take().expect("piped"));
-        // Each either serves or ends; the log of one that serves goes on, so what tells is its line.
-        let outcomes = logs.map(|mut log| {
-            thread::spawn(move || {
-                let (mut text, mut byte) = (String::new(), [0; 1]);
-                while !text.contains("serving on") && log.read(&mut byte).is_ok_and(|count| count == 1) {
-                    text.push(char::from(byte[0]));
-                }
-                text
-            })
-        });
-        let texts = outcomes.map(|outcome| outcome.join().expect("a reader"));
-        for child in &mut children {
-            child.kill().expect("our own");
-            child.wait().expect("it was killed");
+        let mut servers =
+            homes.each_ref().map(|home| Server::launch(Kind::Zkfast, home.path(), port, &settings));
+        for server in &mut servers {
+            await_that("it serves or ends", || {
+                server.log_text().contains("serving on") || !server.is_running()
+            });
         }
+        let texts = servers.map(|server| server.log_text());
         let serving = texts.iter().filter(|text| text.contains("serving on")).count();
         assert_eq!(serving, 1, "round {round}: {texts:#?}");
         assert!(texts.iter().any(|text| text.contains("taken")), "round {round}: {texts:#?}");
@@ -59,8 +46,7 @@ fn cores_are_bound_only_to_cpus_that_are_the_servers_own() {
         return;
     }
     let allowed_to = |cores, words: &str| {
-        let home = support::directory();
-        let server = Server::start(Kind::Zkfast, home.path(), &with_own_cpus(cores, words));
+        let server = Server::fresh(Kind::Zkfast, &with_own_cpus(cores, words));
         server.client(5_000).create("/a", b"", 0).expect("it serves");
         server.await_log(&[&format!("{cores} cores "), "CPU"]);
         let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("its threads");
@@ -89,8 +75,7 @@ fn cores_sleep_after_their_only_client_stops() {
         support::skip::because("on one CPU no core looks for work");
         return;
     }
-    let home = support::directory();
-    let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(with_own_cpus(2, "")));
+    let server = Server::fresh(Kind::Zkfast, &long_sessions(with_own_cpus(2, "")));
     let (mut writer, mut watcher) = (server.client(LONG_SESSION_MS), server.client(LONG_SESSION_MS));
     writer.create("/a", b"", 0).expect("it serves");
     for round in 1..=40 {

@@ -12,8 +12,7 @@ use zkfast_wire::OpCode;
 fn partial_packets_use_memory_only_for_received_bytes() {
     const CONNECTIONS: usize = 500;
     raise_own_file_limit();
-    let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &small_pages());
+    let server = Server::fresh(Kind::under_test(), &small_pages());
     beside_a_good_client(&server, |answers| {
         // Sessions with nothing but themselves, for what they cost by themselves.
         let mut slow: Vec<Client> = (0..CONNECTIONS).map(|_| server.client(LONG_SESSION_MS)).collect();

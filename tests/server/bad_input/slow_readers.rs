@@ -19,9 +19,8 @@ fn a_client_that_does_not_read_is_held_back_and_misses_nothing() {
     const READS: usize = 300;
     // One thread plays both roles, or each has its own.
     for cores in [1, 2] {
-        let home = support::directory();
         let settings = Settings { cores, ..small_pages() };
-        let server = Server::start(Kind::under_test(), home.path(), &settings);
+        let server = Server::fresh(Kind::under_test(), &settings);
         let mut slow = server.client(LONG_SESSION_MS);
         slow.create("/large", &vec![7; VALUE_BYTES], 0).expect("a node");
         let before = server.resident_kib();
@@ -58,9 +57,8 @@ fn a_client_that_writes_more_than_is_taken_is_answered_in_order() {
     // Their answers together stay below what one connection may leave unread: then each read shows its own write.
     const WRITES: usize = 24;
     for cores in [1, 2] {
-        let home = support::directory();
         let settings = Settings { cores, ..Settings::default() };
-        let server = Server::start(Kind::under_test(), home.path(), &settings);
+        let server = Server::fresh(Kind::under_test(), &settings);
         let mut eager = server.client(20_000);
         eager.create("/large", b"", 0).expect("a node");
         beside_a_good_client(&server, |answers| {
@@ -97,8 +95,7 @@ fn a_client_that_writes_more_than_is_taken_is_answered_in_order() {
 #[test]
 fn a_client_that_stopped_reading_is_closed_with_its_session() {
     const READS: usize = 40;
-    let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
+    let server = Server::under_test(&[]);
     let mut good = server.client(30_000);
     good.create("/large", &vec![7; 2 * VALUE_BYTES], 0).expect("a node");
     let mut deaf = Vec::new();
@@ -134,13 +131,8 @@ fn costly_reads_of_one_client_leave_room_for_the_others() {
     // Up to 2,048 descendants are counted at once, within the connection's time slice. More are counted in pieces.
     for (cores, children, reads) in [(1, 2_000, 1_500), (2, 2_000, 1_500), (1, 10_000, 400), (2, 10_000, 400)]
     {
-        let home = support::directory();
-        let settings = Settings {
-            cores,
-            lines: vec!["globalOutstandingLimit=100000".to_owned()],
-            ..Settings::default()
-        };
-        let server = Server::start(Kind::under_test(), home.path(), &long_sessions(settings));
+        let settings = Settings { cores, ..Settings::with(&["globalOutstandingLimit=100000"]) };
+        let server = Server::fresh(Kind::under_test(), &long_sessions(settings));
         let mut costly = server.client(LONG_SESSION_MS);
         costly.create("/wide", b"", 0).expect("a node");
         for numbers in (0..children).collect::<Vec<_>>().chunks(500) {
@@ -191,10 +183,9 @@ fn memory_of_slow_readers_goes_back_to_the_system() {
 fn check_memory_is_returned(clients: u64, reads: u64) {
     /// Larger values would be shared.
     const BYTES: usize = 100_000;
-    let home = support::directory();
     // The allocator's timer must not return the memory in place of the server.
     let launcher = ["env", "MIMALLOC_PURGE_DELAY=600000"].map(String::from).into();
-    let server = Server::start(Kind::Zkfast, home.path(), &Settings { launcher, cores: 2, ..small_pages() });
+    let server = Server::fresh(Kind::Zkfast, &Settings { launcher, cores: 2, ..small_pages() });
     let mut good = server.client(LONG_SESSION_MS);
     for read in 0..reads {
         good.create(&format!("/large{read}"), &vec![7; BYTES], 0).expect("a node");

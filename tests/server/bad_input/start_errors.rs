@@ -13,9 +13,7 @@ use support::{DEADLINE, Kind, Server, Settings, script, server};
 
 /// Runs a start that must fail and compares its words, in any case of letters.
 fn refused(command: &mut Command, code: i32, words: &[&str]) {
-    let output = script::run(command);
-    let text = script::text(&output.stderr) + &script::text(&output.stdout);
-    assert_eq!(output.status.code(), Some(code), "{command:?}\n{text}");
+    let text = script::run(command).expect(code, &[]).text();
     assert!(!text.contains("panicked"), "{text}");
     for word in words {
         assert!(text.to_lowercase().contains(&word.to_lowercase()), "{word:?} is not in: {text}");
@@ -64,7 +62,6 @@ fn startup_error_has_cause_and_hint() {
 #[test]
 fn with_fewer_cpus_than_cores_it_starts_and_says_so() {
     let cpu = rustix::thread::sched_getcpu().to_string();
-    let home = support::directory();
     let launcher = [
         "taskset",
         "--cpu-list",
@@ -76,7 +73,7 @@ fn with_fewer_cpus_than_cores_it_starts_and_says_so() {
     ];
     let settings =
         Settings { cores: 64, launcher: launcher.map(str::to_owned).to_vec(), ..Settings::default() };
-    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let server = Server::fresh(Kind::Zkfast, &settings);
     server.client(5_000).create("/a", b"", 0).expect("it serves");
     server.await_log(&["--cores 64: started with"]);
     let said = server.log_text().lines().filter(|line| line.contains("--cores 64: started with")).count();
@@ -146,8 +143,7 @@ fn one_directory_under_two_names_is_one() {
     let home = support::directory();
     fs::create_dir(home.path().join("data")).expect("a directory");
     symlink(home.path().join("data"), home.path().join("logs")).expect("a second name");
-    let lines = vec![format!("dataLogDir={}", home.path().join("logs").display())];
-    let settings = Settings { lines, ..Settings::default() };
+    let settings = Settings::with(&[&format!("dataLogDir={}", home.path().join("logs").display())]);
     for name in ["/a", "/b"] {
         let server = Server::start(Kind::Zkfast, home.path(), &settings);
         server.client(5_000).create(name, b"", 0).expect("it serves");
@@ -169,22 +165,15 @@ fn a_bad_zoo_cfg_is_refused_and_an_unknown_key_is_named() {
         ("tickTime=500\nminSessionTimeout=9000\nmaxSessionTimeout=100\n", &["minSessionTimeout"]),
     ] {
         let mut command = zkfast_with(home.path(), "bad.cfg", &format!("{base}{line}"));
-        let output = script::run(&mut command);
-        let text = script::text(&output.stderr) + &script::text(&output.stdout);
         // Row O5.
-        assert_eq!(output.status.code(), Some(2), "{line:?}: {text}");
+        let text = script::run(&mut command).expect(2, words).text();
         assert!(!text.contains("panicked"), "{text}");
-        for word in words {
-            assert!(text.contains(word), "{line:?}: {word:?} is not in: {text}");
-        }
     }
     let missing = home.path().join("missing.cfg");
-    let output = script::run(&mut server::command(Kind::Zkfast, &missing, &Settings::default()));
-    let text = script::text(&output.stderr) + &script::text(&output.stdout);
-    assert!(output.status.code() == Some(2) && text.contains("missing.cfg"), "{text}");
+    script::run(&mut server::command(Kind::Zkfast, &missing, &Settings::default()))
+        .expect(2, &["missing.cfg"]);
 
-    let settings = Settings { lines: vec!["nonsense.of.mine=1".into()], ..Settings::default() };
-    let running = Server::start(Kind::Zkfast, home.path(), &settings);
+    let running = Server::start(Kind::Zkfast, home.path(), &Settings::with(&["nonsense.of.mine=1"]));
     running.await_log(&["nonsense.of.mine"]);
     let status = running.stop();
     assert_eq!(status.code(), Some(0), "within {DEADLINE:?}");

@@ -13,7 +13,6 @@ use support::{
     Client, Incoming, Kind, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
 };
-use tempfile::TempDir;
 use zkfast_wire::{Acl, Id, OpCode, Xid};
 
 const QUOTA_EXCEEDED: i32 = -125;
@@ -30,10 +29,9 @@ fn lines(line: &str) -> Vec<String> {
 }
 
 /// Apache has none of these limits, so the server is always zkfast.
-fn start(cores: u32, line: &str) -> (Server, TempDir) {
-    let home = support::directory();
+fn start(cores: u32, line: &str) -> Server {
     let settings = Settings { cores, lines: lines(line), has_default_files: true, ..Settings::default() };
-    (Server::start(Kind::Zkfast, home.path(), &settings), home)
+    Server::fresh(Kind::Zkfast, &settings)
 }
 
 /// Sends the requests at once, and returns their error codes.
@@ -70,7 +68,7 @@ fn check_watch_fires(watcher: &mut Client, writer: &mut Client) {
 #[test]
 fn watch_leak_is_disconnected_within_the_memory_limit() {
     for (fitting, path_bytes) in [(65_000, 1030), (700_000, 24)] {
-        let (server, _home) = start(3, "memoryLimit=128m");
+        let server = start(3, "memoryLimit=128m");
         let [mut leaker, mut other, mut neighbour] = [(); 3].map(|()| server.client(TIMEOUT_MS));
         assert_eq!(leak(&mut leaker, fitting, path_bytes), fitting);
         // The same paths, on both cores.
@@ -124,7 +122,7 @@ fn unsent_bytes(server: &Server) -> usize {
 /// Danger: clients that do not read fill the kernel's socket buffers, which a cgroup counts; or clients that read are closed.
 #[test]
 fn socket_buffers_of_clients_that_do_not_read_are_bounded() {
-    let (server, _home) = start(3, "memoryLimit=64m");
+    let server = start(3, "memoryLimit=64m");
     let mut reader = server.client(TIMEOUT_MS);
     // Too short to wait for the memory of replies.
     reader.create("/value", &[7; 15_000], 0).expect("a node");
@@ -151,7 +149,7 @@ fn socket_buffers_of_clients_that_do_not_read_are_bounded() {
 /// Danger: a count of all znodes stops its core, which is evicted with all its clients.
 #[test]
 fn count_of_all_znodes_does_not_stop_other_clients() {
-    let (server, _home) = start(2, "memoryLimit=0");
+    let server = start(2, "memoryLimit=0");
     let (mut client, count) = (server.client(TIMEOUT_MS), size(40_000, 10_000_000));
     let create = |path: String| (OpCode::Create, client::create(&path, None, &[Acl::OPEN], 0));
     for parent in 0..count / 1000 {
@@ -171,19 +169,13 @@ fn count_of_all_znodes_does_not_stop_other_clients() {
     assert!(!server.log_text().contains("has not run"), "{}", server.log_text());
 }
 
-fn logged_in(server: &Server, timeout_ms: i32, password: &str) -> Client {
-    let mut client = server.client(timeout_ms);
-    assert_eq!(client.auth("digest", password.as_bytes()), 0);
-    client
-}
-
 /// Danger: a client gets its rate once for each connection or core, other clients share its delay, or it loses its session.
 #[test]
 fn client_above_its_request_rate_is_delayed_and_keeps_its_session() {
     const RATE: usize = 100;
-    let (server, _home) = start(3, &format!("maxClientRequestsPerSecond={RATE}"));
-    let [mut first, mut second] = [(); 2].map(|()| logged_in(&server, 6000, "noisy:secret"));
-    let mut other = logged_in(&server, TIMEOUT_MS, "quiet:secret");
+    let server = start(3, &format!("maxClientRequestsPerSecond={RATE}"));
+    let [mut first, mut second] = [(); 2].map(|()| server.client_as("noisy:secret", 6000));
+    let mut other = server.client_as("quiet:secret", TIMEOUT_MS);
     first.create("/lock", b"", 1).expect("an ephemeral");
     let (exists, begun) = (client::path_watch("/lock", false), Instant::now());
     // The backlog lasts longer than the sessions' timeout, and the ping waits after it.
@@ -208,7 +200,7 @@ fn client_above_its_request_rate_is_delayed_and_keeps_its_session() {
 /// Danger: many connections of one client wait so long for their turns that each gives the server up.
 #[test]
 fn delay_is_shorter_than_the_session_timeout() {
-    let (server, _home) = start(2, "maxClientRequestsPerSecond=1");
+    let server = start(2, "maxClientRequestsPerSecond=1");
     let mut clients: Vec<Client> = (0..60).map(|_| server.client(6000)).collect();
     let xids: Vec<i32> = (clients.iter_mut())
         .map(|client| {
@@ -225,9 +217,8 @@ fn delay_is_shorter_than_the_session_timeout() {
 /// Danger: pipelined creates or a multi exceed the limit on ephemerals, or deletes and failed multis are counted wrongly.
 #[test]
 fn limit_on_ephemerals_is_exact() {
-    let (server, _home) = start(2, "maxSessionEphemerals=3");
-    let (mut leaker, mut other) =
-        (logged_in(&server, TIMEOUT_MS, "leaker:secret"), server.client(TIMEOUT_MS));
+    let server = start(2, "maxSessionEphemerals=3");
+    let (mut leaker, mut other) = (server.client_as("leaker:secret", TIMEOUT_MS), server.client(TIMEOUT_MS));
     let create = |path| (OpCode::Create, client::create(path, None, &[Acl::OPEN], 1));
     let delete = |path| (OpCode::Delete, client::path_version(path, -1));
     let too_many = leaker.submit(OpCode::Multi, &client::multi(&["/a", "/b", "/c", "/d"].map(create)));
@@ -271,7 +262,7 @@ fn non_readers(server: &Server, count: usize) -> Vec<Client> {
 /// Danger: the metrics do not name a client that is closed for its unread replies.
 #[test]
 fn stalled_reader_counts_as_memory_disconnect() {
-    let (server, _home) = start(2, "memoryLimit=64m");
+    let server = start(2, "memoryLimit=64m");
     let _stalled = non_readers(&server, 50);
     fill(&mut server.client(TIMEOUT_MS));
     server.await_log(&["Closing 127.0.0.1:", SHORTAGE]);
@@ -281,7 +272,7 @@ fn stalled_reader_counts_as_memory_disconnect() {
 /// Danger: a client that reads waits until each client that does not read has been served and has timed out.
 #[test]
 fn reader_overtakes_clients_that_do_not_read() {
-    let (server, _home) = start(2, "memoryLimit=64m");
+    let server = start(2, "memoryLimit=64m");
     let mut reader = server.client(9000);
     reader.create("/medium", &[7; 20_000], 0).expect("a node");
     let _stalled = non_readers(&server, 50);
@@ -303,7 +294,7 @@ fn fill(client: &mut Client) {
 /// Danger: `dump` copies all ephemerals and exceeds the memory limit, or omits some without a notice.
 #[test]
 fn dump_is_truncated_at_its_memory_budget() {
-    let (server, _home) = start(2, "memoryLimit=64m");
+    let server = start(2, "memoryLimit=64m");
     let mut client = server.client(TIMEOUT_MS);
     let create = |number| client::create(&format!("/{number:04000}"), None, &[Acl::OPEN], 1);
     assert_eq!(codes(&mut client, OpCode::Create, (0..1500).map(create)), [0; 1500]);
@@ -319,7 +310,7 @@ fn dump_is_truncated_at_its_memory_budget() {
 #[test]
 fn excess_connections_give_way_to_new_clients() {
     super::raise_own_file_limit();
-    let (server, _home) = start(3, "memoryLimit=64m\nforceSync=no");
+    let server = start(3, "memoryLimit=64m\nforceSync=no");
     let mut oldest = server.client(TIMEOUT_MS);
     // There is memory for about 5,100 beside a full tree.
     let _idle: Vec<Client> = (0..5260).map(|_| server.client(TIMEOUT_MS)).collect();
@@ -339,7 +330,7 @@ fn excess_connections_give_way_to_new_clients() {
 /// Danger: a create counts as harmless because its znode exists, although a delete of that znode is in flight.
 #[test]
 fn full_tree_refuses_create_after_pipelined_delete() {
-    let (server, _home) = start(2, "memoryLimit=64m");
+    let server = start(2, "memoryLimit=64m");
     let mut client = server.client(TIMEOUT_MS);
     let paths = ["/a", "/b", "/c", "/d"];
     paths.iter().for_each(|path| _ = client.create(path, b"", 0).expect("a node"));

@@ -9,10 +9,9 @@ const EACH_WAY: [u32; 3] = [1, 2, 4];
 
 fn with_cores(each: &[u32], lines: &[&str], scene: impl Fn(&Server)) {
     for &cores in each {
-        let home = support::directory();
         let lines =
             lines.iter().chain(&["clientPortListenBacklog=512"]).map(|line| line.to_string()).collect();
-        scene(&Server::start(Kind::Zkfast, home.path(), &Settings { cores, lines, ..Settings::default() }));
+        scene(&Server::fresh(Kind::Zkfast, &Settings { cores, lines, ..Settings::default() }));
     }
 }
 

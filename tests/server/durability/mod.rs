@@ -7,7 +7,10 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use support::{Kind, Server, Settings, trace, trace::Call};
+use support::{
+    Kind, Server, Settings,
+    trace::{self, Call, is_log},
+};
 
 const O_DSYNC: u32 = 0o10000;
 
@@ -35,9 +38,7 @@ fn the_log_is_written_through() {
     // With one core a write is followed by a sync of its own, which the flags do not show.
     support::server::ask_for_cores(2);
     for (force_sync, is_through) in [("yes", true), ("no", false)] {
-        let home = support::directory();
-        let settings = Settings { lines: vec![format!("forceSync={force_sync}")], ..Settings::default() };
-        let server = Server::start(Kind::Zkfast, home.path(), &settings);
+        let server = Server::fresh(Kind::Zkfast, &Settings::with(&[&format!("forceSync={force_sync}")]));
         let mut client = server.client(10_000);
         client.create("/a", b"", 0).expect("create");
         let flags = flags(&server, |name| name.starts_with("log."));
@@ -49,10 +50,6 @@ fn the_log_is_written_through() {
 
 fn settings(trace: &Path) -> Settings {
     Settings { snap_count: 60, launcher: trace::launcher(trace), ..Settings::default() }
-}
-
-fn is_log(path: &Path) -> bool {
-    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log."))
 }
 
 /// The first call at or behind `from` that makes the directory durable.

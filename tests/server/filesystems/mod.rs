@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{
-    Client, DEADLINE, Incoming, Kind, Server, Settings, await_that, client,
+    Client, DEADLINE, Incoming, Kind, Server, SetOnDrop, Settings, await_ok, await_that, client, script,
     small_disk::{Medium, SmallDisk},
 };
 use zkfast_wire::{Acl, ErrorCode, OpCode};
@@ -76,11 +76,9 @@ impl Ground {
 
     /// Runs a command where the disk is seen, in its root.
     fn run(&self, script: &str) {
-        let launcher = self.disk.launcher();
-        let mut command = support::tools::command(&launcher[0]);
-        command.args(&launcher[1..]).args(["/bin/sh", "-c", &format!("cd \"$0\" && {script}")]);
-        let output = command.arg(self.home.path().join("data")).output().expect("a shell");
-        assert!(output.status.success(), "{script}: {}", support::script::text(&output.stderr));
+        let mut command = script::command(&self.disk.launcher());
+        command.args(["/bin/sh", "-c", &format!("cd \"$0\" && {script}")]);
+        script::transcript(command.arg(self.home.path().join("data")));
     }
 }
 
@@ -122,22 +120,8 @@ impl Writer {
     }
 
     fn write_when_there_is_room(&mut self) {
-        let deadline = Instant::now() + DEADLINE;
-        while let Err(code) = self.write() {
-            assert_eq!(code, ErrorCode::SYSTEM_ERROR.0);
-            assert!(Instant::now() < deadline, "there is room, and writes are refused");
-            // Polled: the server looks for room twice a second.
-            thread::sleep(Duration::from_millis(20));
-        }
-    }
-}
-
-/// Says so when it is dropped, however the test ends.
-struct Over<'a>(&'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
+        let check = |code: &i32| assert_eq!(*code, ErrorCode::SYSTEM_ERROR.0);
+        await_ok("writes are accepted", || self.write().inspect_err(check));
     }
 }
 
@@ -183,7 +167,7 @@ fn a_disk_runs_full(medium: Medium, by_others: bool) {
         let reader = server.client(LONG_SESSION_MS);
         thread::scope(|scope| {
             let reading = scope.spawn(|| read_on(reader, &is_over));
-            let over = Over(&is_over);
+            let over = SetOnDrop(&is_over);
             if by_others {
                 // They leave nothing, and the log has what was reserved for it.
                 ground.use_up();
@@ -312,8 +296,7 @@ fn reads_continue_on_full_xfs_after_a_copy() {
 fn a_server_starts_on_a_full_disk_and_serves_reads() {
     let home = support::directory();
     let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 40, "rw") else { return };
-    let lines = vec!["maxSessionTimeout=60000".to_owned()];
-    let settings = Settings { lines, launcher: disk.launcher(), ..Settings::default() };
+    let settings = Settings { launcher: disk.launcher(), ..Settings::with(&["maxSessionTimeout=60000"]) };
     let ground = Ground { home, disk, settings };
     let server = ground.start();
     let mut client = server.client(60_000);

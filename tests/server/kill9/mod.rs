@@ -18,7 +18,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use support::{Client, Dice, Kind, Server, Settings};
+use support::{Client, Dice, Kind, Server, Settings, variable};
 use worker::Worker;
 
 const WORKERS: usize = 4;
@@ -42,10 +42,7 @@ fn settings(round: u32) -> Settings {
 }
 
 fn kills() -> u32 {
-    match std::env::var("ZKFAST_KILLS") {
-        Ok(text) => text.parse().expect("ZKFAST_KILLS is a number"),
-        Err(_) => 20,
-    }
+    variable("ZKFAST_KILLS").unwrap_or(20)
 }
 
 /// Danger: an acknowledged write is lost, an unsent or torn one appears, a session or ephemeral is lost or undead.

@@ -1,7 +1,7 @@
 //! What one worker's folder must look like after each of its requests.
 
 use std::collections::BTreeMap;
-use support::{Container, Dice, client, tree};
+use support::{Dice, client, tree};
 use zkfast_wire::{Acl, Decoder, Id, OpCode, Perms, SessionId, Stat};
 
 /// What a created node is.

@@ -72,10 +72,6 @@ fn load_until(line: &str, server: &Server, wanted: u64) -> Report {
     run_until(&settings, successes(wanted)).expect("the run")
 }
 
-fn start(home: &std::path::Path) -> Server {
-    Server::start(Kind::under_test(), home, &Settings::default())
-}
-
 fn parse(line: &str, server: &Server) -> CommandLine {
     let line = format!("loadgen {line} --hosts {} --seed 7", server.address);
     CommandLine::try_parse_from(line.split(' ')).expect("a valid command line")
@@ -90,8 +86,7 @@ fn load(line: &str, server: &Server, watcher: &mut dyn Watcher) -> Report {
 /// A generator that makes errors of its own, or checks that never fire, would blame the server or nobody.
 #[test]
 fn every_operation_runs_without_an_error() {
-    let home = support::directory();
-    let server = start(home.path());
+    let server = Server::under_test(&[]);
     for pace in [
         "--closed --in-flight 3",
         "--rate 3k/s",
@@ -111,9 +106,7 @@ fn every_operation_runs_without_an_error() {
 /// Danger: the first command that a user tries opens more connections than a stock zoo.cfg allows from one address.
 #[test]
 fn the_defaults_fit_a_stock_server() {
-    let home = support::directory();
-    let settings = Settings { lines: vec!["maxClientCnxns=60".into()], ..Settings::default() };
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let server = Server::under_test(&["maxClientCnxns=60"]);
     let report = load("--writes 50k/s -d 100ms --warmup 0s", &server, &mut Acts(None));
     assert_eq!(report.total.succeeded, 5_000, "rate x time: {:?}", report.failures);
 }
@@ -121,9 +114,8 @@ fn the_defaults_fit_a_stock_server() {
 /// Danger: a million znodes are created for a run that cannot start, and stay on the server.
 #[test]
 fn refused_sessions_end_a_large_run_before_it_creates_its_tree() {
-    let home = support::directory();
-    let settings = Settings { lines: vec!["maxClientCnxns=60".into()], ..Settings::default() };
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let settings = Settings::with(&["maxClientCnxns=60"]);
+    let server = Server::fresh(Kind::under_test(), &settings);
     let settings = parse("--writes 1k/s -c 70 --znodes 1M", &server).run.settings().expect("settings");
     let error = run_until(&settings, |_| true).expect_err("too many sessions");
     assert!(error.contains("maxClientCnxns") && !error.contains("are left"), "{error}");
@@ -135,8 +127,7 @@ fn refused_sessions_end_a_large_run_before_it_creates_its_tree() {
 /// What a user types by name must run to its end and find nothing wrong.
 #[test]
 fn every_scenario_runs_without_an_error() {
-    let home = support::directory();
-    let server = start(home.path());
+    let server = Server::under_test(&[]);
     for scenario in scenario::SCENARIOS {
         let line = format!("scenario {} -c 24 --znodes 100 -d 300ms --warmup 100ms", scenario.name);
         let Some(Command::Scenario(arguments)) = parse(&line, &server).command else {
@@ -151,8 +142,7 @@ fn every_scenario_runs_without_an_error() {
 /// Coordinated omission, against a real process: what was due while it stood still counts from when it was due.
 #[test]
 fn server_stall_is_measured_in_full() {
-    let home = support::directory();
-    let server = start(home.path());
+    let server = Server::under_test(&[]);
     let mut acts = Acts(Some(Box::new(|| {
         server.freeze(true);
         // It sleeps because the length of the halt is what is measured.
@@ -171,8 +161,7 @@ fn server_stall_is_measured_in_full() {
 /// Danger: the root that a user names holds the nodes of his applications, and is deleted with them at the end.
 #[test]
 fn a_root_of_somebody_else_is_refused_and_kept() {
-    let home = support::directory();
-    let server = start(home.path());
+    let server = Server::under_test(&[]);
     let mut client = server.client(10_000);
     client.create("/prod", b"ours", 0).expect("a node");
     client.create("/prod/users", b"", 0).expect("a node");
@@ -194,8 +183,7 @@ fn a_root_of_somebody_else_is_refused_and_kept() {
 /// Danger: a server that dies under load takes the results of the run with it.
 #[test]
 fn a_server_that_dies_leaves_the_results_of_the_run() {
-    let home = support::directory();
-    let server = start(home.path());
+    let server = Server::under_test(&[]);
     let settings = parse("--writes 500/s -c 4 -d 30s --warmup 0s --drain 200ms", &server).run.settings();
     let settings = settings.expect("settings");
     let mut server = Some(server);
@@ -225,8 +213,7 @@ fn a_server_that_dies_leaves_the_results_of_the_run() {
 /// Danger: a closed loop of sessions stops after the first of each connection.
 #[test]
 fn a_closed_loop_of_sessions_goes_on() {
-    let home = support::directory();
-    let server = start(home.path());
+    let server = Server::under_test(&[]);
     let report = load_until("--closed --mix session -c 4 --warmup 0s", &server, 100);
     assert!(report.failures.is_empty() && report.total.succeeded > 40, "{} sessions", report.total.succeeded);
 }
@@ -234,8 +221,7 @@ fn a_closed_loop_of_sessions_goes_on() {
 /// Danger: Ctrl-C in a recipe or a fan-out waits for its end, or leaves its nodes behind.
 #[test]
 fn scenarios_can_be_ended_early() {
-    let home = support::directory();
-    let server = start(home.path());
+    let server = Server::under_test(&[]);
     for (name, node) in [
         ("lock", "/loadgen-lock/nodes/g00000"),
         ("config-push", "/loadgen-config-push/nodes"),
@@ -271,8 +257,7 @@ fn scenarios_can_be_ended_early() {
 /// The published mix, not what is left of it when a connection watches one node at a time.
 #[test]
 fn the_service_latency_overview_has_its_watches() {
-    let home = support::directory();
-    let server = start(home.path());
+    let server = Server::under_test(&[]);
     let line =
         "--closed -c 4 --in-flight 100 --mix create=10,get=50,delete=10,ephemeral=20,watch=10 --warmup 0s";
     let report = load_until(line, &server, 20_000);

@@ -3,7 +3,7 @@
 use super::{ALL, run_until, successes};
 use clap::Parser;
 use loadgen::{args::CommandLine, output::report::Report};
-use std::{fs, path::Path};
+use std::path::Path;
 use support::{
     Kind, Server, Settings,
     authority::{self, Authority},
@@ -68,19 +68,10 @@ fn every_operation_runs_over_tls() {
 }
 
 /// A server that serves only who has logged in, with these `sections` in `jaas.conf`.
-fn with_sasl(home: &Path, sections: &str, mut java_flags: Vec<String>) -> Server {
-    let file = home.join("jaas.conf");
-    fs::write(&file, sections).expect("a file");
-    java_flags.push(format!("-Djava.security.auth.login.config={}", file.display()));
-    let lines = [
-        "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
-        "sessionRequireClientSASLAuth=true",
-    ];
-    Server::start(
-        Kind::under_test(),
-        home,
-        &Settings { lines: lines.map(str::to_owned).into(), java_flags, ..Settings::default() },
-    )
+fn with_sasl(home: &Path, sections: &str, java_flags: Vec<String>) -> Server {
+    let mut settings = Settings::with_sasl(home, sections, &["sessionRequireClientSASLAuth=true"]);
+    settings.java_flags.extend(java_flags);
+    Server::start(Kind::under_test(), home, &settings)
 }
 
 /// Danger: only the connection that lays out the nodes logs in, or a run goes on as nobody.

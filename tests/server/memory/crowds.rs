@@ -28,7 +28,7 @@ fn distant_client(server: &Server) -> Client {
 fn check_crowd(shape: Shape, bytes: usize, count: usize) {
     crate::bad_input::raise_own_file_limit();
     let (limit, clients) = if support::is_full_size() { ("256m", 2000) } else { ("64m", 400) };
-    let (server, mut writer, _home) = start(limit);
+    let (server, mut writer) = start(limit);
     let read = Read::new(&mut writer, shape, bytes);
     let mut clients = Vec::from_iter((0..clients).map(|_| (distant_client(&server), Vec::new())));
     for (client, xids) in &mut clients {
@@ -75,7 +75,7 @@ fn crowd_that_pipelines_short_reads_keeps_its_connections() {
 fn sixteen_cores_stay_within_the_limit_when_paused_clients_resume() {
     let (limit_mib, values, clients, gets) =
         if support::is_full_size() { (256, 100, 400, 8) } else { (128, 30, 100, 3) };
-    let (server, mut writer, _home) = start_with_cores(&format!("{limit_mib}m"), 16);
+    let (server, mut writer) = start_with_cores(&format!("{limit_mib}m"), 16);
     create_many(&mut writer, values, 900_000);
     let mut dice = Dice::new(Dice::seed());
     let mut clients = Vec::from_iter((0..clients).map(|_| (server.client(LONG_SESSION_MS), Vec::new())));

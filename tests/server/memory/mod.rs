@@ -7,7 +7,6 @@ mod replies;
 use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, long_sessions, metric, peak_kib};
 use std::{io::Read, thread, time::Duration};
 use support::{Client, Kind, Server, Settings, await_that, client, tunnel};
-use tempfile::TempDir;
 use zkfast_wire::{Acl, ErrorCode, OpCode, Perms};
 
 const MIB: u64 = 1 << 20;
@@ -18,17 +17,16 @@ pub const SHORTAGE: &str = "short of memory";
 /// A getData reply without its value: length, header, the value's length and the stat.
 const REPLY_BYTES: usize = 4 + 16 + 4 + 68;
 
-fn start(limit: &str) -> (Server, Client, TempDir) {
+fn start(limit: &str) -> (Server, Client) {
     start_with_cores(limit, 2)
 }
 
-fn start_with_cores(limit: &str, cores: u32) -> (Server, Client, TempDir) {
-    let (home, lines) =
-        (support::directory(), vec![format!("memoryLimit={limit}"), "forceSync=no".to_owned()]);
+fn start_with_cores(limit: &str, cores: u32) -> (Server, Client) {
+    let lines = vec![format!("memoryLimit={limit}"), "forceSync=no".to_owned()];
     let settings = Settings { cores, lines, has_default_files: true, ..Settings::default() };
-    let server = Server::start(Kind::Zkfast, home.path(), &long_sessions(settings));
+    let server = Server::fresh(Kind::Zkfast, &long_sessions(settings));
     let client = server.client(LONG_SESSION_MS);
-    (server, client, home)
+    (server, client)
 }
 
 /// Sends `count` requests, 200 at a time. Each must get `code`.
@@ -88,7 +86,7 @@ fn assert_nobody_was_hurt(server: &Server) {
 
 #[test]
 fn slow_readers_of_pipelined_gets_keep_their_connections() {
-    let (server, mut writer, _home) = start("1g");
+    let (server, mut writer) = start("1g");
     writer.create("/value", &vec![7; 500_000], 0).expect("a znode");
     read_slowly(fetchers(&server, 24, 8), 8 * (REPLY_BYTES + 500_000), 100_000);
     assert_nobody_was_hurt(&server);
@@ -96,7 +94,7 @@ fn slow_readers_of_pipelined_gets_keep_their_connections() {
 
 #[test]
 fn configuration_push_over_a_slow_link_reaches_every_client() {
-    let (server, mut writer, _home) = start("16g");
+    let (server, mut writer) = start("16g");
     writer.create("/value", &vec![7; 900_000], 0).expect("a znode");
     // The clients share 100 Mbit/s.
     read_slowly(fetchers(&server, 300, 1), REPLY_BYTES + 900_000, 12_500_000 / 300);
@@ -105,7 +103,7 @@ fn configuration_push_over_a_slow_link_reaches_every_client() {
 
 #[test]
 fn watcher_keeps_its_watches_while_the_tree_grows() {
-    let (server, mut watcher, _home) = start("512m");
+    let (server, mut watcher) = start("512m");
     let path = |number| format!("/watched-{number:016}");
     pipeline(&mut watcher, (OpCode::Exists, ErrorCode::NO_NODE), 250_000, |number| {
         client::path_watch(&path(number), true)
@@ -125,7 +123,7 @@ fn watcher_keeps_its_watches_while_the_tree_grows() {
 #[test]
 fn tree_cache_gets_all_its_watches_on_a_small_server() {
     const ZNODES: usize = 60_000;
-    let (server, mut client, _home) = start("64m");
+    let (server, mut client) = start("64m");
     create_many(&mut client, ZNODES, 100);
     assert_eq!(client.children("/", true).expect("a list").0.len(), ZNODES + 1);
     for op in [OpCode::GetData, OpCode::GetChildren2] {
@@ -139,7 +137,7 @@ fn tree_cache_gets_all_its_watches_on_a_small_server() {
 
 #[test]
 fn full_tree_refuses_a_write_only_after_validation() {
-    let (server, mut client, _home) = start("64m");
+    let (server, mut client) = start("64m");
     let create = |path, acl| (OpCode::Create, client::create(path, Some(b"data"), &[acl], 0));
     let set = |path, version| (OpCode::SetData, client::set(path, Some(b"longer data"), version));
     client
@@ -175,7 +173,7 @@ fn full_tree_refuses_a_write_only_after_validation() {
 fn thousand_clients_share_one_copy_of_a_value() {
     crate::bad_input::raise_own_file_limit();
     for limit in ["1000m", "256m"] {
-        let (server, mut writer, _home) = start(limit);
+        let (server, mut writer) = start(limit);
         let value = Vec::from_iter((0..1_000_000).map(|index| (index % 251) as u8));
         writer.create("/value", &value, 0).expect("a znode");
         let before_kib = server.resident_kib();
@@ -194,7 +192,7 @@ fn thousand_clients_share_one_copy_of_a_value() {
 /// Danger: the kernel's receive buffers grow after the first requests have reserved all free memory.
 #[test]
 fn burst_of_large_writes_beyond_the_limit_disconnects_nobody() {
-    let (server, _, _home) = start("64m");
+    let (server, _) = start("64m");
     let set = |_| client::set("/", Some(&vec![7; 900_000]), -1);
     thread::scope(|scope| {
         for mut writer in [(); 100].map(|()| server.client(LONG_SESSION_MS)) {
@@ -207,7 +205,7 @@ fn burst_of_large_writes_beyond_the_limit_disconnects_nobody() {
 /// Danger: a batch displaces a healthy client; or freed watches stay in the process, and the batch comes on top of them.
 #[test]
 fn huge_batch_gets_the_memory_of_a_watcher_only_after_that_has_left() {
-    let (server, mut watcher, _home) = start("64m");
+    let (server, mut watcher) = start("64m");
     watcher.create("/value", &[7; 100_000], 0).expect("a znode");
     let watch = |number| client::path_watch(&format!("/{number:01000}"), true);
     pipeline(&mut watcher, (OpCode::Exists, ErrorCode::NO_NODE), 28_000, watch);

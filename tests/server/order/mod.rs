@@ -13,10 +13,6 @@ const CHILDREN_CHANGED: i32 = 4;
 const CREATED: i32 = 1;
 const DELETED: i32 = 2;
 
-fn server(home: &tempfile::TempDir) -> Server {
-    Server::start(Kind::under_test(), home.path(), &Settings::default())
-}
-
 fn number(data: Option<Vec<u8>>) -> u64 {
     let text = String::from_utf8(data.unwrap_or_default()).expect("digits");
     text.parse().unwrap_or_else(|_| panic!("{text:?} is not a number"))
@@ -37,9 +33,8 @@ fn a_pipelined_read_sees_exactly_the_writes_before_it() {
 }
 
 fn pipelined_reads(cores: u32) {
-    let home = support::directory();
     let settings = Settings { cores, ..Settings::default() };
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let server = Server::fresh(Kind::under_test(), &settings);
     thread::scope(|scope| {
         for session in 0..4 {
             let server = &server;
@@ -94,8 +89,7 @@ fn pipelined_reads(cores: u32) {
 /// (W16).
 #[test]
 fn a_registration_is_answered_before_its_event_and_new_data_comes_after_it() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::under_test(&[]);
     server.client(10_000).create("/watched", b"0", 0).expect("a node");
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -158,8 +152,7 @@ fn watch_many(server: &Server) {
 /// after their own write would then act on an old view.
 #[test]
 fn the_event_of_an_own_write_precedes_its_reply() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::under_test(&[]);
     let mut client = server.client(10_000);
     client.create("/own", b"", 0).expect("a node");
     for round in 0..200 {
@@ -199,8 +192,7 @@ fn the_event_of_an_own_write_precedes_its_reply() {
 /// Danger: a reader sees one half of a transaction (S22).
 #[test]
 fn a_multi_is_never_seen_half_applied() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::under_test(&[]);
     let mut writer = server.client(10_000);
     writer.create("/a", b"0", 0).expect("a node");
     writer.create("/b", b"0", 0).expect("a node");
@@ -270,8 +262,7 @@ fn a_multi_is_never_seen_half_applied() {
 /// server is linearizable; the cores of one server must be too).
 #[test]
 fn acknowledged_write_is_visible_to_every_client() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::under_test(&[]);
     server.client(10_000).create("/told", b"0", 0).expect("a node");
     let told = AtomicU64::new(0);
     thread::scope(|scope| {
@@ -302,8 +293,7 @@ fn acknowledged_write_is_visible_to_every_client() {
 /// (C25).
 #[test]
 fn pings_wait_in_line_and_unknown_operations_end_the_connection() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::under_test(&[]);
     let mut client = server.client(10_000);
     let create = client.submit(OpCode::Create, &open_create("/line", b""));
     client.submit_as(Xid::PING, OpCode::Ping.to_i32(), &[]);
@@ -328,8 +318,7 @@ fn pings_wait_in_line_and_unknown_operations_end_the_connection() {
 /// Danger: a body that cannot be decoded kills the connection or shifts the stream (C27).
 #[test]
 fn an_undecodable_body_is_answered_and_the_connection_stays() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::under_test(&[]);
     let mut client = server.client(10_000);
     assert_eq!(client.call(OpCode::GetData, &[0, 0, 0, 9, b'/']), Err(-5));
     assert_eq!(client.call(OpCode::Create, &[0xff; 3]), Err(-5));
@@ -341,8 +330,7 @@ fn an_undecodable_body_is_answered_and_the_connection_stays() {
 /// health check restarts it.
 #[test]
 fn four_letter_words_are_answered_after_a_half_close() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::under_test(&[]);
     assert_eq!(server.four_letter("ruok").as_deref(), Some("imok"));
     for (word, part) in [
         ("srvr", "\nMode: standalone\n"),
@@ -361,8 +349,7 @@ fn four_letter_words_are_answered_after_a_half_close() {
 /// Danger: a client that was away misses what happened meanwhile (W20): setWatches must tell it, before its answer.
 #[test]
 fn set_watches_delivers_missed_events() {
-    let home = support::directory();
-    let server = server(&home);
+    let server = Server::under_test(&[]);
     let mut other = server.client(10_000);
     for path in ["/data", "/gone", "/parent", "/quiet"] {
         other.create(path, b"", 0).expect("a node");

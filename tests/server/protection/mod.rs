@@ -16,11 +16,6 @@ const AUTH_FAILED: i32 = -115;
 const REQUIRE_AUTH: i32 = -124;
 const THROTTLED: i32 = -127;
 
-fn server(home: &tempfile::TempDir, lines: &[&str]) -> Server {
-    let lines = lines.iter().map(|line| (*line).to_owned()).collect();
-    Server::start(Kind::under_test(), home.path(), &Settings { lines, ..Settings::default() })
-}
-
 /// Sends one request and returns the code of its reply, and whether the connection then ends.
 fn ask(client: &mut Client, op: OpCode, body: &[u8]) -> (i32, bool) {
     let xid = client.submit(op, body);
@@ -38,15 +33,13 @@ fn ask(client: &mut Client, op: OpCode, body: &[u8]) -> (i32, bool) {
 /// A18, E32, O62. Danger: an operator closed the server, and it is open.
 #[test]
 fn enforced_authentication_rejects_unauthenticated_requests() {
-    let home = support::directory();
-    let server = server(&home, &["enforce.auth.enabled=true", "enforce.auth.schemes=digest"]);
+    let server = Server::under_test(&["enforce.auth.enabled=true", "enforce.auth.schemes=digest"]);
     let mut stranger = server.client(10_000);
     assert_eq!(ask(&mut stranger, OpCode::Exists, &client::path_watch("/", false)), (REQUIRE_AUTH, true));
     let mut stranger = server.client(10_000);
     let body = client::create("/a", Some(b""), &[Acl::OPEN], 0);
     assert_eq!(ask(&mut stranger, OpCode::Create, &body), (REQUIRE_AUTH, true));
-    let mut known = server.client(10_000);
-    assert_eq!(known.auth("digest", b"ann:secret"), 0);
+    let mut known = server.client_as("ann:secret", 10_000);
     assert_eq!(ask(&mut known, OpCode::Create, &body), (0, false));
     // The word of an operator needs none.
     assert_eq!(server.four_letter("ruok").as_deref(), Some("imok"));
@@ -56,8 +49,7 @@ fn enforced_authentication_rejects_unauthenticated_requests() {
 /// password is kept out of half of it.
 #[test]
 fn acl_checks_can_be_skipped() {
-    let home = support::directory();
-    let server = server(&home, &["skipACL=yes"]);
+    let server = Server::under_test(&["skipACL=yes"]);
     let mut client = server.client(10_000);
     let nobody = [Acl { perms: Perms::ALL, id: Id::new("ip", "10.1.1.1") }];
     client.call(OpCode::Create, &client::create("/a", Some(b"a"), &nobody, 0)).expect("a node");
@@ -74,8 +66,7 @@ fn acl_checks_can_be_skipped() {
 /// A2, A13, A19: a scheme that is switched off neither authenticates nor stands in an ACL.
 #[test]
 fn digest_can_be_switched_off() {
-    let home = support::directory();
-    let server = server(&home, &["DigestAuthenticationProvider.enabled=false"]);
+    let server = Server::under_test(&["DigestAuthenticationProvider.enabled=false"]);
     let mut client = server.client(10_000);
     let list = [Acl { perms: Perms::ALL, id: Id::new("digest", "ann:h") }];
     let body = client::create("/a", Some(b""), &list, 0);
@@ -88,8 +79,7 @@ fn digest_can_be_switched_off() {
 #[test]
 fn without_acl_checks_every_operation_is_allowed() {
     for (lines, wanted) in [(&[][..], Err(NO_AUTH)), (&["skipACL=yes"], Ok(()))] {
-        let home = support::directory();
-        let server = server(&home, lines);
+        let server = Server::under_test(lines);
         let anns = [Acl { perms: Perms::ALL, id: Id::new("digest", "ann:h") }];
         let mut client = server.client(10_000);
         client.call(OpCode::Create, &client::create("/a", Some(b"x"), &anns, 0)).expect("create");
@@ -110,15 +100,11 @@ fn without_acl_checks_every_operation_is_allowed() {
 /// A4, A6, O60: the digests are those of the chosen algorithm, the super user's included.
 #[test]
 fn digests_are_made_as_the_operator_says() {
-    let home = support::directory();
     // `printf super:test | openssl dgst -sha256 -binary | base64`
-    let server = server(
-        &home,
-        &[
-            "DigestAuthenticationProvider.digestAlg=SHA-256",
-            "DigestAuthenticationProvider.superDigest=super:wjySwxg860UATFtciuZ1lpzrCHrPeov6SPu/ZD56uig=",
-        ],
-    );
+    let server = Server::under_test(&[
+        "DigestAuthenticationProvider.digestAlg=SHA-256",
+        "DigestAuthenticationProvider.superDigest=super:wjySwxg860UATFtciuZ1lpzrCHrPeov6SPu/ZD56uig=",
+    ]);
     // `printf ann:secret | openssl dgst -sha256 -binary | base64`
     let own = [Acl {
         perms: Perms::ALL,
@@ -129,17 +115,15 @@ fn digests_are_made_as_the_operator_says() {
     assert_eq!(ann.get("/a", false).map(|_| ()), Err(NO_AUTH));
     assert_eq!(ann.auth("digest", b"ann:secret"), 0);
     assert!(ann.get("/a", false).is_ok());
-    let mut root = server.client(10_000);
-    assert_eq!(root.auth("digest", b"super:test"), 0);
+    let mut root = server.client_as("super:test", 10_000);
     assert!(root.get("/a", false).is_ok());
 }
 
 /// A2, A11. Danger: a client that an old address leads to another ensemble writes there.
 #[test]
 fn a_client_of_another_ensemble_is_sent_away() {
-    let home = support::directory();
     let provider = "authProvider.1=org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider";
-    let named = server(&home, &[provider, "ensembleAuthName=one, two"]);
+    let named = Server::under_test(&[provider, "ensembleAuthName=one, two"]);
     let mut client = named.client(10_000);
     for name in ["one", "two", ""] {
         assert_eq!(client.auth("ensemble", name.as_bytes()), 0, "{name}");
@@ -151,19 +135,16 @@ fn a_client_of_another_ensemble_is_sent_away() {
     assert_eq!(counts.map(Option::unwrap_or_default), ["2", "1", "1"]);
     drop(named);
 
-    let home = support::directory();
-    let unnamed = server(&home, &[provider]);
+    let unnamed = Server::under_test(&[provider]);
     assert_eq!(unnamed.client(10_000).auth("ensemble", b"three"), 0, "any name will do");
-    let home = support::directory();
-    let without = server(&home, &["ensembleAuthName=one"]);
+    let without = Server::under_test(&["ensembleAuthName=one"]);
     assert_eq!(without.client(10_000).auth("ensemble", b"one"), AUTH_FAILED, "there is no such scheme");
 }
 
 /// A21: a client with SASL configured goes on with a server that has none.
 #[test]
 fn server_without_sasl_replies_with_a_null_token() {
-    let home = support::directory();
-    let server = server(&home, &[]);
+    let server = Server::under_test(&[]);
     let mut client = server.client(10_000);
     let body = client.call(OpCode::Sasl, b"\0\0\0\x02hi").expect("no error");
     assert_eq!(body, (-1_i32).to_be_bytes());
@@ -173,8 +154,7 @@ fn server_without_sasl_replies_with_a_null_token() {
 /// R2, O56. Danger: a few clients with packets of a megabyte fill the memory.
 #[test]
 fn large_requests_are_bounded_together() {
-    let home = support::directory();
-    let server = server(&home, &["largeRequestThreshold=1000", "largeRequestMaxBytes=5000"]);
+    let server = Server::under_test(&["largeRequestThreshold=1000", "largeRequestMaxBytes=5000"]);
     let mut small = server.client(10_000);
     small.create("/a", &[0; 900], 0).expect("not large");
     small.set("/a", &[1; 4_000], -1).expect("large, and there is room");
@@ -190,9 +170,8 @@ fn large_requests_are_bounded_together() {
 /// R7, O55. Danger: ten thousand clients that come back at once bury the server under their sessions.
 #[test]
 fn sessions_are_let_in_at_the_rate_of_the_throttle() {
-    let home = support::directory();
     let lines = ["connection_throttle_tokens=3", "connection_throttle_fill_time=3600000"];
-    let server = server(&home, &lines);
+    let server = Server::under_test(&lines);
     let connect = || Client::handshake(server.address, &Handshake::new(10_000));
     let held: Vec<_> = (0..3).map(|_| connect().expect("a session")).collect();
     assert_eq!(connect().err(), Some(Refusal::Closed));
@@ -221,8 +200,7 @@ fn burst(client: &mut Client, count: usize) -> (usize, usize, usize) {
 /// R8, E34, O54. Danger: a request that was answered -127, so that the client may send it again, was done all the same.
 #[test]
 fn a_request_that_waited_too_long_is_not_done() {
-    let home = support::directory();
-    let server = server(&home, &["request_throttle_max_requests=1", "throttled_op_wait_time=1"]);
+    let server = Server::under_test(&["request_throttle_max_requests=1", "throttled_op_wait_time=1"]);
     let mut client = server.client(10_000);
     client.create("/a", b"", 0).expect("a node");
     let (done, throttled, unanswered) = burst(&mut client, 400);
@@ -236,7 +214,6 @@ fn a_request_that_waited_too_long_is_not_done() {
 /// timeout, and none of its later requests is done without the earlier.
 #[test]
 fn stale_requests_end_with_their_connection() {
-    let home = support::directory();
     let lines =
         ["request_throttle_max_requests=1", "request_stale_latency_check=true", "minSessionTimeout=1"];
     let settings = Settings {
@@ -245,7 +222,7 @@ fn stale_requests_end_with_their_connection() {
         tick_ms: 200_000,
         ..Settings::default()
     };
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let server = Server::fresh(Kind::under_test(), &settings);
     let mut other = server.client(60_000);
     other.create("/a", b"", 0).expect("a node");
     let mut client = server.client(1);
@@ -260,8 +237,7 @@ fn stale_requests_end_with_their_connection() {
 /// R3. Danger: one host with a broken client takes all connections, or the limit that keeps it out keeps others out, too.
 #[test]
 fn connections_of_one_address_are_bounded() {
-    let home = support::directory();
-    let server = server(&home, &["maxClientCnxns=3"]);
+    let server = Server::under_test(&["maxClientCnxns=3"]);
     let dial = |from: [u8; 4]| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
         socket.bind(&SocketAddr::from((from, 0)).into()).expect("an address of loopback");
@@ -296,8 +272,7 @@ fn connections_of_one_address_are_bounded() {
 /// R4: `maxCnxns` holds for all addresses together.
 #[test]
 fn connections_are_bounded_together() {
-    let home = support::directory();
-    let server = server(&home, &["maxCnxns=2"]);
+    let server = Server::under_test(&["maxCnxns=2"]);
     let connect = || Client::handshake(server.address, &Handshake::new(10_000));
     // A closed connection, such as the launcher's probe, counts until the server has closed its side.
     let admitted = || {
@@ -317,8 +292,7 @@ fn connections_are_bounded_together() {
 /// A4. The digest is of `printf super:test | openssl dgst -sha3-256 -binary | base64`.
 #[test]
 fn digests_can_be_those_of_sha_3() {
-    let home = support::directory();
-    let server = server(&home, &["DigestAuthenticationProvider.digestAlg=SHA3-256"]);
+    let server = Server::under_test(&["DigestAuthenticationProvider.digestAlg=SHA3-256"]);
     let own = [Acl {
         perms: Perms::ALL,
         id: Id::new("digest", "super:cRy/KPYuDpW/dtsepniTMpuiuupnWgdU9txltIfv3hA="),

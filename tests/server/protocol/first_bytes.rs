@@ -35,7 +35,7 @@ fn answer(server: &Server, bytes: &[u8], half_closes: bool) -> Vec<u8> {
 /// that it does not know, and loses its place in the stream (C2-C4, C10, C11, G24, J5, R1).
 #[test]
 fn connect_requests_of_every_length_are_answered() {
-    let (_home, server, _client) = start();
+    let (server, _client) = start();
     let handshake = |password: usize, read_only| Handshake {
         password: vec![7; password],
         read_only,
@@ -84,7 +84,7 @@ fn connect_requests_of_every_length_are_answered() {
 /// text than it looks for (C14, G27, O87).
 #[test]
 fn four_letter_words_work_with_and_without_half_close() {
-    let (_home, server, _client) = start();
+    let (server, _client) = start();
     for half_closes in [true, false] {
         let ask = |bytes: &[u8]| String::from_utf8(answer(&server, bytes, half_closes)).expect("text");
         assert_eq!(ask(b"ruok"), "imok");
@@ -115,9 +115,8 @@ fn four_letter_words_work_with_and_without_half_close() {
 #[test]
 fn one_word_is_answered_by_default_and_from_the_first_moment() {
     let home = support::directory();
-    let lines = vec!["4lw.commands.whitelist=".into()];
     // No tick comes to the aid of the figures.
-    let settings = Settings { lines, tick_ms: 60_000, ..Settings::default() };
+    let settings = Settings { tick_ms: 60_000, ..Settings::with(&["4lw.commands.whitelist="]) };
     let mut server = Server::start(Kind::under_test(), home.path(), &settings);
     for word in ["ruok", "isro", "mntr", "stmk", "conf"] {
         let text = format!("{word} is not executed because it is not in the whitelist.\n");

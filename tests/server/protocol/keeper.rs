@@ -4,7 +4,6 @@ use support::{
     Client, Kind, Server, Settings, client,
     keeper::{alone, call, ensure, features, results, submit, tour_writes, versioned},
 };
-use tempfile::TempDir;
 use zkfast_wire::{
     Acl, ErrorCode, EventKind, Id, OpCode, Perms, Reply, Request,
     keeper::{Extension, Filter, KeeperOperation, KeeperReply, KeeperRequest, READ_PARTS_MAX},
@@ -16,13 +15,10 @@ const NO_NODE: i32 = ErrorCode::NO_NODE.0;
 /// Keeper's code, which its clients get in place of QuotaExceeded.
 const OUT_OF_MEMORY: ErrorCode = ErrorCode(-10);
 
-fn start(lines: &[&str]) -> (TempDir, Server, Client) {
-    let home = support::directory();
-    let settings =
-        Settings { lines: lines.iter().map(|line| (*line).to_owned()).collect(), ..Settings::default() };
-    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+fn start(lines: &[&str]) -> (Server, Client) {
+    let server = Server::fresh(Kind::Zkfast, &Settings::with(lines));
     let client = server.client(20_000);
-    (home, server, client)
+    (server, client)
 }
 
 fn text(client: &mut Client, path: &str) -> Result<String, i32> {
@@ -51,7 +47,7 @@ fn names(client: &mut Client, operation: KeeperOperation<'_>) -> Result<Vec<Stri
 /// Danger: an application that has its own /keeper loses access to it, or a tool copies the virtual nodes.
 #[test]
 fn virtual_nodes_yield_to_real_ones() {
-    let (_home, server, mut client) = start(&["keeperAvailabilityZone=eu-1a", "memoryLimit=0"]);
+    let (server, mut client) = start(&["keeperAvailabilityZone=eu-1a", "memoryLimit=0"]);
     assert_eq!(features(&mut client).to_bytes(), [0xff, 0xf6]);
     for (name, data) in
         [("api_version", "2"), ("max_request_size", "16777216"), ("availability_zone", "eu-1a")]
@@ -81,7 +77,7 @@ fn virtual_nodes_yield_to_real_ones() {
 
 #[test]
 fn key_turns_the_extensions_off() {
-    let (_home, server, mut client) = start(&["keeperExtensions=false"]);
+    let (server, mut client) = start(&["keeperExtensions=false"]);
     assert_eq!(text(&mut client, "/keeper/feature_flags"), Err(NO_NODE));
     assert_eq!(alone(&mut client, ensure("/a", b"")), Err(ErrorCode::UNIMPLEMENTED));
     assert!(!server.four_letter("ftfl").expect("an answer").contains("\t1"));
@@ -90,7 +86,7 @@ fn key_turns_the_extensions_off() {
 /// Danger: Apache's clients get Keeper's form of a failed part, or ClickHouse gets Apache's. Either fails to read it.
 #[test]
 fn multi_read_has_the_form_of_its_connection() {
-    let (_home, server, mut keeper) = start(&[]);
+    let (server, mut keeper) = start(&[]);
     let mut apache = server.client(20_000);
     features(&mut keeper);
     let missing = KeeperRequest::MultiRead(vec![Request::GetData(watched("/none")).into()]);
@@ -123,7 +119,7 @@ fn multi_read_has_the_form_of_its_connection() {
 /// Danger: a list reveals a node that its client may not read.
 #[test]
 fn lists_filter_limit_and_obey_acls() {
-    let (_home, _server, mut client) = start(&[]);
+    let (_server, mut client) = start(&[]);
     for (path, flags) in [("/a", 0), ("/a/p", 0), ("/a/e", 1), ("/a/p/q", 0), ("/a/p/q/r", 0)] {
         client.create(path, path.as_bytes(), flags).expect("a node");
     }
@@ -166,7 +162,7 @@ fn lists_filter_limit_and_obey_acls() {
 /// Danger: a short request makes a core build a reply of any size, or hold it up for long.
 #[test]
 fn oversized_reads_fail_whole() {
-    let (_home, server, mut client) = start(&["memoryLimit=64M"]);
+    let (server, mut client) = start(&["memoryLimit=64M"]);
     features(&mut client);
     let paths: Vec<String> =
         ["/a".to_owned()].into_iter().chain((0..1_000).map(|child| format!("/a/{child}"))).collect();
@@ -185,7 +181,7 @@ fn oversized_reads_fail_whole() {
 /// the log.
 #[test]
 fn only_multi_read_may_exceed_maxbuffer() {
-    let (_home, _server, mut client) = start(&["memoryLimit=0"]);
+    let (_server, mut client) = start(&["memoryLimit=0"]);
     features(&mut client);
     let path = format!("/{}", "k".repeat(40));
     client.create(&path, &[7; 600], 0).expect("a node");
@@ -210,7 +206,7 @@ fn only_multi_read_may_exceed_maxbuffer() {
 /// S18. Danger: replies that are built from requests get out of step with them.
 #[test]
 fn pipelined_requests_keep_their_order() {
-    let (_home, _server, mut client) = start(&[]);
+    let (_server, mut client) = start(&[]);
     tour_writes(&mut client, "/tour");
     let paths: Vec<String> = (0..50).map(|number| format!("/tour/kept/{number}")).collect();
     let mut expected = Vec::new();
@@ -233,7 +229,7 @@ fn pipelined_requests_keep_their_order() {
 fn writes_are_audited_and_obey_quotas() {
     let logs = support::directory();
     let audit = logs.path().join("audit.log");
-    let (_home, server, mut client) =
+    let (server, mut client) =
         start(&["audit.enable=true", &format!("auditlog.file={}", audit.display()), "enforceQuota=true"]);
     client.create("/q", b"", 0).expect("a node");
     for (name, data) in
@@ -271,8 +267,7 @@ fn writes_are_audited_and_obey_quotas() {
 fn recursive_remove_audits_each_znode() {
     let logs = support::directory();
     let audit = logs.path().join("audit.log");
-    let (_home, server, mut client) =
-        start(&["audit.enable=true", &format!("auditlog.file={}", audit.display())]);
+    let (server, mut client) = start(&["audit.enable=true", &format!("auditlog.file={}", audit.display())]);
     features(&mut client);
     let paths = ["/a/b/c", "/a/b", "/a", "/d", "/e/f", "/e", "/g/h", "/g"];
     for path in paths.iter().rev() {
@@ -300,7 +295,7 @@ fn recursive_remove_audits_each_znode() {
 /// Danger: the memory limit is bypassed, or ClickHouse cannot even confirm its parent nodes and delete data at the limit.
 #[test]
 fn memory_limit_refuses_only_growth() {
-    let (_home, _server, mut client) = start(&["memoryLimit=128M"]);
+    let (_server, mut client) = start(&["memoryLimit=128M"]);
     features(&mut client);
     let data = vec![7; 1_000_000];
     client.create("/a", b"", 0).expect("a node");

@@ -8,14 +8,11 @@ mod pitfalls;
 mod refusals;
 mod watching;
 
-use support::{Client, Kind, Server, Settings};
-use tempfile::TempDir;
+use support::{Client, Server};
 
 /// A server with TTL nodes allowed, and a session.
-fn start() -> (TempDir, Server, Client) {
-    let home = support::directory();
-    let settings = Settings { lines: vec!["extendedTypesEnabled=true".into()], ..Settings::default() };
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
+fn start() -> (Server, Client) {
+    let server = Server::under_test(&["extendedTypesEnabled=true"]);
     let client = server.client(10_000);
-    (home, server, client)
+    (server, client)
 }

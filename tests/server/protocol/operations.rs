@@ -2,7 +2,7 @@
 
 use super::start;
 use bytes::BufMut;
-use support::{Incoming, Kind, Server, Settings, await_that, client};
+use support::{Incoming, Server, await_that, client};
 
 use zkfast_wire::{Acl, Decoder, OpCode, Stat, Xid, jute};
 
@@ -18,7 +18,7 @@ fn created_stat(body: &[u8]) -> (String, Stat) {
 /// ClickHouse 55595: no create2; G20).
 #[test]
 fn nodes_of_every_kind_are_created() {
-    let (_home, server, mut client) = start();
+    let (server, mut client) = start();
     let plain =
         client.call(OpCode::Create, &client::create("/p", Some(b"x"), &[Acl::OPEN], 0)).expect("a node");
     assert_eq!(plain, [0, 0, 0, 2, b'/', b'p'], "create answers with the path alone");
@@ -55,7 +55,7 @@ fn nodes_of_every_kind_are_created() {
 /// (OP5, OP8, OP9, OP11, OP12, OP13, T5, T9, T10, T11, T13, G39).
 #[test]
 fn each_operation_moves_its_own_counters() {
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     client.create("/n", b"1", 0).expect("a node");
     let before = client.exists("/n", false).expect("a node");
     let set = client.set("/n", b"22", 0).expect("version 0");
@@ -101,7 +101,7 @@ fn each_operation_moves_its_own_counters() {
 #[test]
 fn a_path_may_be_deep() {
     const DEPTH: i32 = 1_000;
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     let mut path = String::new();
     for _ in 0..DEPTH {
         path.push_str("/d");
@@ -124,7 +124,7 @@ fn a_path_may_be_deep() {
 /// OP32, T31-T33, E1, E3, G12).
 #[test]
 fn a_multi_is_done_whole_or_not_at_all() {
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     client.create("/m", b"", 0).expect("a node");
     let parts = [
         (OpCode::Create, client::create("/m/1", Some(b""), &[Acl::OPEN], 0)),
@@ -180,7 +180,7 @@ fn a_multi_is_done_whole_or_not_at_all() {
 /// Danger: one missing node fails a whole multiRead (OP18).
 #[test]
 fn a_multi_read_answers_each_part_by_itself() {
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     client.create("/r", b"data", 0).expect("a node");
     client.create("/r/child", b"", 0).expect("a node");
     let parts = [
@@ -206,7 +206,7 @@ fn a_multi_read_answers_each_part_by_itself() {
 /// Danger: a session does not find its own ephemerals, or those of others (OP25).
 #[test]
 fn ephemerals_are_listed_by_path_prefix() {
-    let (_home, server, mut client) = start();
+    let (server, mut client) = start();
     let mut other = server.client(10_000);
     client.create("/e", b"", 0).expect("a node");
     for path in ["/e/a", "/e/ab", "/e/b", "/x"] {
@@ -234,7 +234,7 @@ fn ephemerals_are_listed_by_path_prefix() {
 /// ClickHouse 48141).
 #[test]
 fn replies_carry_the_number_of_their_request() {
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     let mut sync = client::path_alone("not a path");
     sync.extend_from_slice(b"and what follows a record is ignored (J5)");
     let mut set_watches = vec![0; 8];
@@ -265,7 +265,7 @@ fn replies_carry_the_number_of_their_request() {
 /// Danger: sessions come and go without a trace in the order of transactions (C8, C29, OP31, S24, S26, S27).
 #[test]
 fn a_session_begins_and_ends_with_a_transaction() {
-    let (_home, server, mut first) = start();
+    let (server, mut first) = start();
     first.ping();
     let at_first = first.last_zxid;
     let mut second = server.client(10_000);
@@ -284,7 +284,7 @@ fn a_session_begins_and_ends_with_a_transaction() {
 /// Danger: Curator, which reads and watches the configuration at its start, finds nothing (OP19, OP33, T2, T44, E31).
 #[test]
 fn the_configuration_node_is_there_and_empty() {
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     let (data, stat) = client.get("/zookeeper/config", true).expect("the node");
     assert_eq!(data.unwrap_or_default(), b"");
     assert_eq!((stat.version, stat.aversion, stat.mzxid.0), (0, -1, 0));
@@ -298,7 +298,7 @@ fn the_configuration_node_is_there_and_empty() {
 /// OP30 (G37): a client that asks for the server's own createSession gets -6, and no session.
 #[test]
 fn only_the_server_makes_sessions() {
-    let (_home, server, mut client) = start();
+    let (server, mut client) = start();
     let before = server.monitor("zk_global_sessions");
     client.submit_code(OpCode::CreateSession.to_i32(), &10_000_i32.to_be_bytes());
     client.flush().expect("a packet");
@@ -312,7 +312,7 @@ fn only_the_server_makes_sessions() {
 /// with -112 or not at all; here it is never answered.
 #[test]
 fn requests_after_close_session_get_no_reply() {
-    let (_home, server, mut other) = start();
+    let (server, mut other) = start();
     for with_write in [false, true] {
         let mut client = server.client(10_000);
         client.submit(OpCode::CloseSession, b"");
@@ -335,7 +335,7 @@ fn requests_after_close_session_get_no_reply() {
 /// A21, E16, E23, E24, G19).
 #[test]
 fn identities_are_proved_and_obeyed() {
-    let (_home, server, mut client) = start();
+    let (server, mut client) = start();
     assert_eq!(client.auth("digest", b"bob:secret"), 0);
     // The base64 of SHA-1 of "bob:secret" (A4).
     let digest = "bob:fyVmFCwVbTJYrznoSu1koqYEYF0=";
@@ -377,9 +377,7 @@ fn identities_are_proved_and_obeyed() {
 /// O81, O105. Danger: an operator who watches the quotas of Apache 3.9 by namespace sees none of them here.
 #[test]
 fn quotas_are_reported_by_namespace() {
-    let home = support::directory();
-    let settings = Settings { lines: vec!["enforceQuota=true".into()], ..Settings::default() };
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let server = Server::under_test(&["enforceQuota=true"]);
     let mut client = server.client(10_000);
     for (path, data) in [
         ("/team", &b"12345"[..]),

@@ -28,7 +28,7 @@ fn set_watches(seen: Zxid, data: &[&str], exist: &[&str], child: &[&str]) -> Vec
 }
 
 /// Events up to the answer of a ping.
-fn events(client: &mut Client) -> Vec<(Zxid, i32, String)> {
+pub fn events(client: &mut Client) -> Vec<(Zxid, i32, String)> {
     client.ping();
     client
         .events
@@ -44,7 +44,7 @@ fn events(client: &mut Client) -> Vec<(Zxid, i32, String)> {
 /// client that had been away; and a deletion counted into the next sequence number.
 #[test]
 fn keeper_115457_a_deletion_shows_in_the_parent() {
-    let (_home, server, mut client) = start();
+    let (server, mut client) = start();
     client.create("/p", b"", 0).expect("a node");
     client.create("/p/a", b"", 0).expect("a node");
     client.children("/p", true).expect("a watch");
@@ -64,7 +64,7 @@ fn keeper_115457_a_deletion_shows_in_the_parent() {
 /// G10 (ClickHouse 28190): data of a child fired its parent's watch of children.
 #[test]
 fn keeper_28190_new_data_of_a_child_is_no_change_of_children() {
-    let (_home, server, mut client) = start();
+    let (server, mut client) = start();
     let mut watcher = server.client(10_000);
     client.create("/p", b"", 0).expect("a node");
     client.create("/p/a", b"", 0).expect("a node");
@@ -85,7 +85,7 @@ fn keeper_28190_new_data_of_a_child_is_no_change_of_children() {
 /// ZOOKEEPER-2623 (C25): a `check` outside a multi went through the log and corrupted the database.
 #[test]
 fn zookeeper_2623_a_check_alone_is_refused_and_changes_nothing() {
-    let (_home, server, mut client) = start();
+    let (server, mut client) = start();
     client.create("/n", b"1", 0).expect("a node");
     let stat = client.exists("/n", false);
     assert_eq!(client.call(OpCode::Check, &client::path_version("/n", -1)), Err(-6));
@@ -99,7 +99,7 @@ fn zookeeper_2623_a_check_alone_is_refused_and_changes_nothing() {
 /// and who may not administer it read the hashes of its passwords.
 #[test]
 fn cve_2024_23944_unreadable_nodes_are_not_disclosed() {
-    let (_home, server, mut owner) = start();
+    let (server, mut owner) = start();
     assert_eq!(owner.auth("digest", b"ann:secret"), 0);
     let ann = "ann:CDSDk8nVAqwFVhSKKwrj6nvwGEA=";
     let mut stranger = server.client(10_000);
@@ -148,7 +148,7 @@ fn cve_2024_23944_unreadable_nodes_are_not_disclosed() {
 /// G23 (C24, S7): the ephemerals of a session went one transaction after the other, so that others saw half of its end.
 #[test]
 fn ephemerals_go_in_one_transaction_with_an_event_each() {
-    let (_home, server, mut owner) = start();
+    let (server, mut owner) = start();
     let mut watcher = server.client(10_000);
     let mut wanted = Vec::new();
     for number in 0..20 {
@@ -169,7 +169,7 @@ fn ephemerals_go_in_one_transaction_with_an_event_each() {
 #[test]
 fn a_packet_may_be_as_long_as_jute_maxbuffer_and_no_longer() {
     const LIMIT: usize = 1_048_575;
-    let (_home, server, mut client) = start();
+    let (server, mut client) = start();
     client.create("/n", b"", 0).expect("a node");
     let around = 8 + client::set("/n", Some(b""), -1).len();
     for (bytes, is_taken) in [(LIMIT - 1, true), (LIMIT, true), (LIMIT + 1, false)] {
@@ -204,10 +204,9 @@ fn a_packet_may_be_as_long_as_jute_maxbuffer_and_no_longer() {
 fn a_small_jute_maxbuffer_is_obeyed() {
     for (limit, bytes, is_taken) in [(1000, 1000, true), (1000, 1001, false), (45, 45, true), (44, 0, false)]
     {
-        let home = support::directory();
         let settings =
             Settings { java_flags: vec![format!("-Djute.maxbuffer={limit}")], ..Settings::default() };
-        let server = Server::start(Kind::under_test(), home.path(), &settings);
+        let server = Server::fresh(Kind::under_test(), &settings);
         let handshake = Handshake::new(10_000);
         assert_eq!(handshake.frame().len(), 4 + 45);
         let Ok(mut client) = Client::handshake(server.address, &handshake) else {
@@ -228,7 +227,7 @@ fn a_small_jute_maxbuffer_is_obeyed() {
 /// J3: what is no UTF-8 comes back as Java's reader replaces it: half of a surrogate pair is one U+FFFD.
 #[test]
 fn invalid_utf8_is_replaced_as_in_java() {
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     for (bytes, expected) in
         [(&b"/\xed\xa0\x80"[..], "/\u{fffd}"), (b"/\xe0\x80\x80", "/\u{fffd}\u{fffd}\u{fffd}")]
     {
@@ -242,7 +241,7 @@ fn invalid_utf8_is_replaced_as_in_java() {
 /// G40 (T26): a list of children is a set; whoever takes it for sorted works with one server by chance.
 #[test]
 fn every_child_is_listed_once_in_whatever_order() {
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     client.create("/p", b"", 0).expect("a node");
     let mut names: Vec<String> = (0..500).map(|number| format!("n{}", number * 7919 % 500)).collect();
     for name in &names {
@@ -263,8 +262,7 @@ fn every_child_is_listed_once_in_whatever_order() {
 #[test]
 fn etcd_17529_persistent_watch_delivers_each_event_once() {
     const CHANGES: usize = 6_000;
-    let home = support::directory();
-    let server = Server::start(Kind::under_test(), home.path(), &Settings::default());
+    let server = Server::under_test(&[]);
     let mut writer = server.client(30_000);
     writer.create("/w", b"", 0).expect("a node");
     let mut watchers: Vec<Client> = (0..3).map(|_| server.client(30_000)).collect();
@@ -308,7 +306,7 @@ fn etcd_17529_persistent_watch_delivers_each_event_once() {
 #[test]
 fn etcd_15271_reconnecting_client_sees_missed_changes() {
     const ROUNDS: usize = 150;
-    let (_home, server, mut writer) = start();
+    let (server, mut writer) = start();
     let mut dice = Dice::new(15_271);
     let names: Vec<String> = (0..6).map(|number| format!("/n{number}")).collect();
     let mut client = server.client(10_000);

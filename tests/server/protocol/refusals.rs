@@ -10,7 +10,7 @@ use zkfast_wire::{Acl, Id, OpCode, Perms};
 /// E20 -111, E23 -114.
 #[test]
 fn error_precedence_matches_apache() {
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     let read_only = [Acl::READ_ONLY];
     client.create("/open", b"", 0).expect("a node");
     client.create("/open/child", b"", 0).expect("a node");
@@ -87,7 +87,7 @@ fn error_precedence_matches_apache() {
 /// The empty path is the root's key in Java's map, so that reads find the root there; writes refuse it (T1).
 #[test]
 fn the_empty_path_reads_the_root() {
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     let root = client.get("/", false);
     assert_eq!(client.get("", false), root);
     assert_eq!(client.exists("", false), root.map(|(_, stat)| stat));
@@ -98,7 +98,7 @@ fn the_empty_path_reads_the_root() {
 /// Danger: a multi lets through what it must not, or the whole fails where one part should (OP34).
 #[test]
 fn illegal_operation_fails_the_whole_multi() {
-    let (_home, _server, mut client) = start();
+    let (_server, mut client) = start();
     let create = |flags: i32| client::create("/x", Some(b""), &[Acl::OPEN], flags);
     let mut ttl = create(0);
     ttl.put_i64(-1);

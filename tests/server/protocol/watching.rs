@@ -3,7 +3,7 @@
 use super::start;
 use crate::busy_machine::{LONG_SESSION_MS, small_pages};
 use bytes::BufMut;
-use support::{Client, Incoming, Kind, Server, client};
+use support::{Client, Incoming, Kind, Server, client, variable};
 use zkfast_wire::{Acl, OpCode, jute};
 
 const CREATED: i32 = 1;
@@ -13,15 +13,7 @@ const CHILDREN: i32 = 4;
 
 /// Events up to the answer of a ping, which follows all that were due.
 fn events(client: &mut Client) -> Vec<(i32, String)> {
-    client.ping();
-    client
-        .events
-        .drain(..)
-        .map(|event| match event {
-            Incoming::Event { kind, path, .. } => (kind, path),
-            other => panic!("{other:?}"),
-        })
-        .collect()
+    super::pitfalls::events(client).into_iter().map(|(_, kind, path)| (kind, path)).collect()
 }
 
 fn of(pairs: &[(i32, &str)]) -> Vec<(i32, String)> {
@@ -38,7 +30,7 @@ fn add(client: &mut Client, path: &str, mode: i32) {
 /// four bytes).
 #[test]
 fn each_watch_mode_receives_its_events() {
-    let (_home, server, mut writer) = start();
+    let (server, mut writer) = start();
     let (mut once, mut always, mut below) =
         (server.client(10_000), server.client(10_000), server.client(10_000));
     assert_eq!(once.exists("/w", true), Err(-101));
@@ -83,7 +75,7 @@ fn each_watch_mode_receives_its_events() {
 /// Danger: the events of a multi come in another order than its parts, or carry another zxid (T35, C19).
 #[test]
 fn the_events_of_a_multi_follow_its_parts() {
-    let (_home, server, mut writer) = start();
+    let (server, mut writer) = start();
     let mut watcher = server.client(10_000);
     add(&mut watcher, "/", 1);
     let parts = [
@@ -105,7 +97,7 @@ fn the_events_of_a_multi_follow_its_parts() {
 /// Danger: a watch is taken that was not meant, or one that was stays (OP20, OP21, OP35, W24, E29).
 #[test]
 fn a_watch_is_found_and_removed_by_its_kind() {
-    let (_home, server, mut client) = start();
+    let (server, mut client) = start();
     let mut other = server.client(10_000);
     client.create("/k", b"", 0).expect("a node");
     client.get("/k", true).expect("a node");
@@ -137,7 +129,7 @@ fn a_watch_is_found_and_removed_by_its_kind() {
 /// OP27, W1, W9, W20, W22, G6; G11, ClickHouse 93213).
 #[test]
 fn a_new_connection_begins_without_watches_and_names_its_own() {
-    let (_home, server, mut client) = start();
+    let (server, mut client) = start();
     let mut writer = server.client(10_000);
     writer.create("/old", b"", 0).expect("a node");
     client.get("/old", true).expect("a node");
@@ -165,7 +157,7 @@ fn a_new_connection_begins_without_watches_and_names_its_own() {
 /// W20. Danger: a null among the paths costs the watches before it, or answers what Java does not.
 #[test]
 fn set_watches_goes_as_far_as_the_first_null() {
-    let (_home, server, mut writer) = start();
+    let (server, mut writer) = start();
     let mut client = server.client(10_000);
     let mut ask = |lists: [&[Option<&str>]; 5]| {
         let mut body = Vec::new();
@@ -217,11 +209,9 @@ fn recursive_watches_take_little_memory() {
 fn million_of(kind: &str, list: usize) {
     const AT_ONCE: usize = 10_000;
     const LISTS: usize = 5;
-    let home = support::directory();
-    let server = Server::start(Kind::Zkfast, home.path(), &small_pages());
+    let server = Server::fresh(Kind::Zkfast, &small_pages());
     let mut client = server.client(LONG_SESSION_MS);
-    let count: usize = std::env::var("ZKFAST_WATCHES")
-        .map_or(100_000, |text| text.parse().expect("ZKFAST_WATCHES is a number"));
+    let count: usize = variable("ZKFAST_WATCHES").unwrap_or(100_000);
     let before = server.resident_kib();
     let began = std::time::Instant::now();
     for first in (0..count).step_by(AT_ONCE) {

@@ -5,12 +5,14 @@ use bytes::BufMut;
 use std::{
     fs,
     io::{self, BufReader, Read, Write},
-    net::{SocketAddr, TcpStream},
+    net::SocketAddr,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     thread,
     time::{Duration, Instant},
 };
-use support::{Client, DEADLINE, Incoming, Kind, Server, Settings, await_that, client, is_full_size, skip};
+use support::{
+    Client, Incoming, Kind, Server, SetOnDrop, Settings, await_that, client, http, is_full_size, skip,
+};
 use zkfast_wire::{Acl, OpCode, jute};
 
 const MIB: usize = 1 << 20;
@@ -34,11 +36,9 @@ fn play(name: &str, size: usize, scene: impl Fn(&Server, usize) -> Cost) {
 
 fn play_within(limit: &str, name: &str, size: usize, scene: impl Fn(&Server, usize) -> Cost) {
     let play_at = |size| {
-        let home = support::directory();
         let lines = ["maxSessionTimeout=600000", "admin.enableServer=true", "admin.serverPort=0", limit];
-        let lines = lines.map(str::to_owned).into();
-        let settings = Settings { cores: 2, has_default_files: true, lines, ..Settings::default() };
-        let server = Server::start(Kind::Zkfast, home.path(), &settings);
+        let settings = Settings { cores: 2, has_default_files: true, ..Settings::with(&lines) };
+        let server = Server::fresh(Kind::Zkfast, &settings);
         let cost = scene(&server, size);
         let (cpu_ms, mib, wait_ms) = (cost.cpu.as_millis(), cost.peak_bytes / MIB, cost.wait.as_millis());
         println!(
@@ -60,30 +60,12 @@ fn play_within(limit: &str, name: &str, size: usize, scene: impl Fn(&Server, usi
     assert!(whole.peak_bytes <= tenth.peak_bytes.max(6 * MIB) * 15 + 32 * MIB, "memory is not linear");
 }
 
-fn process_file(server: &Server, name: &str) -> String {
-    fs::read_to_string(format!("/proc/{}/{name}", server.pid())).expect("a running server")
-}
-
-fn cpu_time(server: &Server) -> Duration {
-    let stat = process_file(server, "stat");
-    // utime and stime, in hundredths of a second (proc(5)).
-    let times = stat.rsplit_once(") ").expect("a name").1.split(' ').skip(11).take(2);
-    Duration::from_millis(times.map(|ticks| 10 * ticks.parse::<u64>().expect("ticks")).sum())
-}
-
 fn resident_bytes(server: &Server) -> usize {
     server.resident_kib() as usize * 1024
 }
 
 /// Runs `work` while another thread calls `probe` again and again. Returns the longest of those calls.
 fn beside(mut probe: impl FnMut() + Send, work: impl FnOnce()) -> Duration {
-    /// Ends the probe also if `work` panics.
-    struct Stop<'a>(&'a AtomicBool);
-    impl Drop for Stop<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Relaxed);
-        }
-    }
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         let prober = scope.spawn(|| {
@@ -97,7 +79,7 @@ fn beside(mut probe: impl FnMut() + Send, work: impl FnOnce()) -> Duration {
             }
             longest
         });
-        let stop = Stop(&is_over);
+        let stop = SetOnDrop(&is_over);
         work();
         drop(stop);
         prober.join().expect("the probe was answered")
@@ -109,11 +91,11 @@ fn measure(server: &Server, work: impl FnOnce()) -> Cost {
     let mut probe = server.client(10_000);
     // Resets the peak of resident memory.
     fs::write(format!("/proc/{}/clear_refs", server.pid()), "5").expect("the test's own child");
-    let (cpu, resident) = (cpu_time(server), resident_bytes(server));
+    let (cpu, resident) = (server.cpu_time(), resident_bytes(server));
     let wait = beside(|| drop(probe.get("/", false).expect("the root")), work);
     probe.ping();
     let peak_bytes = (peak_kib(server) as usize * 1024).saturating_sub(resident);
-    Cost { cpu: cpu_time(server) - cpu, peak_bytes, wait }
+    Cost { cpu: server.cpu_time() - cpu, peak_bytes, wait }
 }
 
 /// Creates the nodes, in multis.
@@ -289,12 +271,9 @@ fn partly_sent_requests_are_bounded_together() {
 }
 
 fn http_get(address: SocketAddr, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).expect("an AdminServer");
-    stream.set_read_timeout(Some(DEADLINE)).expect("a time limit");
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").expect("a request");
-    let answer = io::read_to_string(stream).expect("an answer");
-    assert!(answer.starts_with("HTTP/1.1 200"), "{path}");
-    answer
+    let response = http::get(address, "localhost", path);
+    assert_eq!(response.status, 200, "{path}");
+    String::from_utf8(response.body).expect("UTF-8")
 }
 
 /// W25. Danger: a listing of many watches stops the client core or `/livez`, or its memory stays; or the end of their connection does.

@@ -66,10 +66,7 @@ impl DamagedSite {
         fs::rename(config, self.home.path().join("zoo.cfg")).unwrap();
         let mut command = support::tools::command("env");
         command.args(&self.settings.launcher).args(["env", "-C"]).arg(self.home.path());
-        let output = script::run(command.arg(support::program()).args(arguments.split(' ')));
-        let text = script::text(&output.stdout) + &script::text(&output.stderr);
-        let is_expected = output.status.code() == Some(code) && words.iter().all(|word| text.contains(word));
-        assert!(is_expected, "{arguments}: {}: {text}", output.status);
+        script::run(command.arg(support::program()).args(arguments.split(' '))).expect(code, words);
     }
 
     fn first_log(&self) -> PathBuf {

@@ -3,9 +3,9 @@
 use std::{
     fs,
     path::Path,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
-use support::{Kind, Server, Settings};
+use support::{DEADLINE, Kind, Server, Settings, await_within};
 use zkfast_storage::{DataDirs, data_dirs::first_log_for, lock::DirectoryLock};
 use zkfast_wire::Zxid;
 
@@ -22,12 +22,7 @@ fn delete(dirs: &DataDirs, prefix: &str) -> usize {
 }
 
 fn until(what: &str, is_met: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_met() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        // Polled: the server sends no event for its files.
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    await_within(2 * DEADLINE, what, || is_met().then_some(()).ok_or(false));
 }
 
 fn value(version: i32) -> Vec<u8> {

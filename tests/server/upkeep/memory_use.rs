@@ -1,8 +1,7 @@
 //! What a server holds of the machine's memory, under load and idle.
 
 use crate::busy_machine::small_pages;
-use std::time::{Duration, Instant};
-use support::{Kind, Server, Settings, client, skip};
+use support::{Kind, Server, Settings, await_that, client, skip};
 use zkfast_wire::OpCode;
 
 /// Its cores and the log's threads take 14 MiB in huge pages; the other helpers would take 12 more.
@@ -15,10 +14,8 @@ fn helpers_keep_no_huge_pages() {
     if !mode.contains("[madvise]") {
         return skip::because("this machine gives huge pages to nobody, or also where nobody asks for them");
     }
-    let home = support::directory();
     let lines = ["txnLogWriter=threads", "autopurge.purgeInterval=1"].map(String::from).to_vec();
-    let server =
-        Server::start(Kind::Zkfast, home.path(), &Settings { cores: 2, lines, ..Settings::default() });
+    let server = Server::fresh(Kind::Zkfast, &Settings { cores: 2, lines, ..Settings::default() });
     server.client(10_000).close();
     let huge_kib = || -> u64 {
         let sums =
@@ -26,12 +23,7 @@ fn helpers_keep_no_huge_pages() {
         let line = sums.lines().find_map(|line| line.strip_prefix("AnonHugePages:"));
         line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
     };
-    let deadline = Instant::now() + support::DEADLINE;
-    while huge_kib() > HUGE_KIB_MAX {
-        assert!(Instant::now() < deadline, "{} KiB in huge pages", huge_kib());
-        // Polled: a thread does not tell that it has begun.
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    await_that("the huge pages are within their limit", || huge_kib() <= HUGE_KIB_MAX);
 }
 
 /// Danger: a transaction that changes many znodes retires more old versions than it frees, or an idle server frees none.
@@ -39,8 +31,7 @@ fn helpers_keep_no_huge_pages() {
 fn large_multis_do_not_leak() {
     const ZNODES: usize = 100;
     const MULTIS: usize = 1500;
-    let home = support::directory();
-    let server = Server::start(Kind::Zkfast, home.path(), &small_pages());
+    let server = Server::fresh(Kind::Zkfast, &small_pages());
     let mut client = server.client(20_000);
     let value = [b'x'; 1000];
     let paths: Vec<String> = (0..ZNODES).map(|number| format!("/{number}")).collect();

@@ -16,9 +16,8 @@ const QUOTA_EXCEEDED: i32 = -125;
 fn settings(lines: &[&str]) -> Settings {
     long_sessions(Settings {
         tick_ms: 100,
-        lines: lines.iter().map(|line| (*line).to_owned()).collect(),
         java_flags: vec!["-Dznode.container.checkIntervalMs=100".to_owned()],
-        ..Settings::default()
+        ..Settings::with(lines)
     })
 }
 
@@ -76,10 +75,9 @@ fn containers_and_ttl_nodes_are_deleted_when_due() {
 /// T21: a container that never had a child goes only where the operator says so.
 #[test]
 fn unused_container_is_deleted_only_when_configured() {
-    let home = support::directory();
     let mut settings = settings(&[]);
     settings.java_flags.push("-Dznode.container.maxNeverUsedIntervalMs=200".to_owned());
-    let server = Server::start(Kind::under_test(), home.path(), &settings);
+    let server = Server::fresh(Kind::under_test(), &settings);
     let mut client = server.client(LONG_SESSION_MS);
     let container = client::create("/new", Some(b""), &[Acl::OPEN], CONTAINER);
     client.call(OpCode::CreateContainer, &container).expect("createContainer");
@@ -92,10 +90,7 @@ fn shell(server: &Server, commands: &[&str]) -> Vec<String> {
     input.push_str("\nquit\n");
     let mut words = script::java_words(&["org.apache.zookeeper.ZooKeeperMain", "-server"]);
     words.push(server.address.to_string());
-    let mut command = std::process::Command::new(&words[0]);
-    command.args(&words[1..]);
-    let output = script::run_with_input(&mut command, &input);
-    let text = script::text(&output.stdout) + &script::text(&output.stderr);
+    let text = script::run_with_input(&mut script::command(&words), &input).text();
     let is_told = |line: &&str| {
         ["Output ", "absolute path is", "count=", "quota for ", "Quota", "Exception"]
             .iter()
@@ -111,8 +106,7 @@ fn shell(server: &Server, commands: &[&str]) -> Vec<String> {
 #[test]
 fn the_shells_quotas_are_counted_and_enforced() {
     let story = |kind: Kind| {
-        let home = support::directory();
-        let server = Server::start(kind, home.path(), &settings(&["enforceQuota=true"]));
+        let server = Server::fresh(kind, &settings(&["enforceQuota=true"]));
         let mut client = server.client(LONG_SESSION_MS);
         client.create("/a", b"12345", 0).expect("create");
         client.create("/a/b", b"123", 0).expect("create");

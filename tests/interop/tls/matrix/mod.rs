@@ -8,14 +8,13 @@ mod cases;
 
 use cases::{Case, Verdict};
 use std::{
-    fs,
-    io::{self, BufRead, BufReader, Write},
+    fs, io,
     net::TcpListener,
     path::{Path, PathBuf},
-    process::{Child, ChildStdout, Command, Stdio},
+    process::Command,
     time::Instant,
 };
-use support::{DEADLINE, dice::Dice, script};
+use support::{DEADLINE, Piped, dice::Dice, script};
 use zkfast_config::{JavaFlags, ZooCfg};
 use zkfast_tls::{Credentials, SharedStream};
 
@@ -26,8 +25,7 @@ const STORE_STEP: usize = 4;
 
 /// `Peer.java`, running.
 struct Java {
-    child: Child,
-    answers: BufReader<ChildStdout>,
+    peer: Piped,
     log: PathBuf,
 }
 
@@ -35,27 +33,18 @@ impl Java {
     fn start(home: &Path) -> Self {
         script::compile(&script::test_file("interop/tls/matrix/Peer.java"), home);
         let log = home.join("java.log");
-        let mut child = support::tools::command("java")
-            .arg("--add-exports=java.base/sun.security.tools.keytool=ALL-UNNAMED")
+        let mut java = support::tools::command("java");
+        java.arg("--add-exports=java.base/sun.security.tools.keytool=ALL-UNNAMED")
             // Without its optimizing compiler Java takes several times as long for a handshake.
             .args(script::java("Peer", home).get_args().filter(|word| *word != "-XX:TieredStopAtLevel=1"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(fs::File::create(&log).expect("a log"))
-            .spawn()
-            .expect("java");
-        Self { answers: BufReader::new(child.stdout.take().expect("a pipe")), child, log }
-    }
-
-    fn send(&mut self, command: &str) {
-        writeln!(self.child.stdin.as_mut().expect("a pipe"), "{command}").expect("a running JVM");
+            .stderr(fs::File::create(&log).expect("a log"));
+        Self { peer: Piped::start(&mut java), log }
     }
 
     fn answer(&mut self) -> Result<(), String> {
-        let mut line = String::new();
-        self.answers.read_line(&mut line).expect("an answer");
+        let line = self.peer.line();
         assert!(!line.is_empty(), "Java has ended: {}", fs::read_to_string(&self.log).unwrap_or_default());
-        if line == "ok\n" { Ok(()) } else { Err(line.trim_end().to_owned()) }
+        if line == "ok" { Ok(()) } else { Err(line.trim_end().to_owned()) }
     }
 
     /// Runs a script in `directory`. Lines for keytool run in this JVM: they have no quotes, and their files begin with `./`.
@@ -66,7 +55,7 @@ impl Java {
         for lines in lines.chunk_by(|one, other| !is_keytool(one) && !is_keytool(other)) {
             if is_keytool(lines[0]) {
                 let line = format!("{} -noprompt -storepass secret1", lines[0]).replace(' ', "\t");
-                self.send(&line.replace("./", &format!("{}/", directory.display())));
+                self.peer.send(&line.replace("./", &format!("{}/", directory.display())));
                 self.answer().expect(lines[0]);
             } else {
                 let text = format!("{}\n{}", include_str!("tools.sh"), lines.join("\n"));
@@ -102,13 +91,6 @@ impl Java {
     }
 }
 
-impl Drop for Java {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// The stores of one end of a connection, with their passwords.
 struct End {
     keys: (PathBuf, &'static str),
@@ -141,7 +123,7 @@ fn shake(
 ) -> Result<(), String> {
     let own = own.as_ref()?;
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    java.send(&format!(
+    java.peer.send(&format!(
         "{role}\t{version}\t{}\t{}",
         listener.local_addr().expect("its number").port(),
         its.words()
@@ -195,7 +177,7 @@ fn compare(java: &mut Java, case: &Case, made: &End, usual: &End, ways: &[(&str,
     for (version, role) in ways {
         let (other, ends) =
             if *role == "client" { ("server", [&shows, &verifies]) } else { ("client", [&verifies, &shows]) };
-        java.send(&format!("both\t{version}\t{}\t{}", ends[0].words(), ends[1].words()));
+        java.peer.send(&format!("both\t{version}\t{}\t{}", ends[0].words(), ends[1].words()));
         let expected = java.answer();
         let mut seen = vec![shake(java, role, version, &shows, &verifying)];
         if short_refusal.is_none() {

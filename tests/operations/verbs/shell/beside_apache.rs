@@ -24,8 +24,8 @@ const OWN_COMMANDS: [&str; 13] = [
 
 fn java(words: &[&str]) -> Command {
     let words = script::java_words(&[&["-Dorg.slf4j.simpleLogger.defaultLogLevel=off"], words].concat());
-    let mut command = Command::new(&words[0]);
-    command.args(&words[1..]).env("TZ", ZONE);
+    let mut command = script::command(&words);
+    command.env("TZ", ZONE);
     command
 }
 

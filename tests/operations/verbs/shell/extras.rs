@@ -1,12 +1,12 @@
 //! What the shell has beyond zkCli 3.8, and where it differs on purpose.
 
-use super::{Bench, Running};
+use super::Bench;
 use serde_json::json;
 use std::{
     io::{BufRead, BufReader},
-    process::{Command, Stdio},
+    process::Stdio,
 };
-use support::{Ran, client::create};
+use support::{Piped, Ran, client::create};
 use zkfast_wire::{Acl, OpCode};
 
 const TREE: &str = "create /t abc\ncreate /t/a 12345\ncreate /t/a/x.lock needle\ncreate /t/a/y\ncreate /t/b\ncreate /t/b/z.lock hay\n";
@@ -26,7 +26,7 @@ fn tree_find_and_du_describe_a_subtree() {
     assert_eq!(bench.run("find /t -type p -maxdepth 1").ok(), "/t\n/t/a\n/t/b\n");
     assert_eq!(bench.run("du /t").ok(), "11\t3\t/t/a\n3\t2\t/t/b\n0\t1\t/t/e\n17\t7\t/t\n");
     assert_eq!(
-        bench.run("du -d 0 /t --output json").json(),
+        bench.run("du -d 0 /t --output json").json_lines(),
         [json!({ "path": "/t", "bytes": 17, "nodes": 7 })]
     );
     bench.run("tree /missing").fails(1, "Node does not exist: /missing");
@@ -42,7 +42,7 @@ fn tree_find_and_du_describe_a_subtree() {
 fn json_has_one_object_for_each_result_and_error() {
     let bench = Bench::new();
     let script = "create /j hi\nset -b /j AP8\nget /j\ncreate /j/null\nget /j/null\nls -w /j\ndelete /j/null\ngetAcl /j\nwhoami";
-    let lines = Ran::of(&mut bench.command(&["--output", "json"]), script).json();
+    let lines = Ran::of(&mut bench.command(&["--output", "json"]), script).json_lines();
     assert_eq!(lines[0], json!({ "path": "/j" }));
     assert_eq!((&lines[2]["dataBase64"], &lines[2]["stat"]["dataVersion"]), (&json!("AP8="), &json!(1)));
     assert_eq!(lines[4].get("data"), Some(&json!(null)));
@@ -93,18 +93,14 @@ fn mistakes_and_failures_are_reported_and_the_session_goes_on() {
     bench.run("-server a:b ls /").fails(2, "'b' is not a port");
     bench.script("get /missing\nquit\nls /").fails(1, "/missing");
     assert!(bench.run("help du").ok().contains("du [-d depth] [path]"));
-    assert!(
-        Ran::of(Command::new(support::program()).args(["help", "cli"]), "")
-            .ok()
-            .contains("-waitforconnection")
-    );
-    Ran::of(Command::new(support::program()).args(["ls", "/"]), "").fails(2, "'zkfast cli ls'");
+    assert!(Ran::of(&mut support::zkfast(&["help", "cli"]), "").ok().contains("-waitforconnection"));
+    Ran::of(&mut support::zkfast(&["ls", "/"]), "").fails(2, "'zkfast cli ls'");
 }
 
 #[test]
 fn watch_prints_changes_as_they_happen() {
     let bench = Bench::new();
-    let mut watcher = Running::start(&mut bench.command(&["watch", "-n", "3", "/w"]));
+    let mut watcher = Piped::with_stderr(&mut bench.command(&["watch", "-n", "3", "/w"]));
     watcher.expect("Watching /w");
     bench.script("create /other\ncreate /w").ok();
     assert!(watcher.expect(" /").ends_with(" NodeCreated /w"));

@@ -1,8 +1,8 @@
 //! The shell's use of ClickHouse Keeper's operations on subtrees, and data that comes from Keeper.
 
-use super::{Bench, Running, restore::tool};
+use super::{Bench, restore::tool};
 use std::process::Command;
-use support::{Kind, Ran, Server, Settings, script};
+use support::{Kind, Piped, Ran, Server, Settings, script};
 use zkfast_wire::ErrorCode;
 
 const LEAVES: usize = 200;
@@ -12,8 +12,7 @@ fn benches() -> [Bench; 2] {
     let leaves: String =
         (0..LEAVES).map(|index| format!("create /app/t/wide/{index} value{index}\n")).collect();
     ["true", "false"].map(|is_on| {
-        let lines = vec![format!("keeperExtensions={is_on}")];
-        let bench = Bench::of(Kind::Zkfast, &Settings { lines, ..Settings::default() });
+        let bench = Bench::of(Kind::Zkfast, &Settings::with(&[&format!("keeperExtensions={is_on}")]));
         let branches = "create -p /app/t/wide\ncreate -p /app/t/b/c/d x\ncreate /app/t/a\ncreate -p /app/u/v/open\n\
                         create /app/u/v/secret x world:anyone:cdwa\ncreate -p /app/w/kept/x\ncreate /app/w/z\n\
                         setAcl /app/w/kept world:anyone:r\n";
@@ -61,7 +60,7 @@ fn deleteall_removes_recursively_below_the_chroot() {
     bench.script("create -p /t/a\ncreate -p /app/t/a/b/c/d/e/f/g/h/i/j/k/l").ok();
     let before = packets_received(&bench);
     let server = format!("{}/app", bench.server.address);
-    Ran::of(Command::new(support::program()).args(["cli", "-server", &server, "deleteall", "/t"]), "").ok();
+    Ran::of(&mut support::zkfast(&["cli", "-server", &server, "deleteall", "/t"]), "").ok();
     let requests = packets_received(&bench) - before;
     assert!(requests < 10, "{requests} requests");
     assert_eq!(bench.script("ls /app\nls /t").ok(), "[]\n[a]\n");
@@ -70,8 +69,7 @@ fn deleteall_removes_recursively_below_the_chroot() {
 /// Danger: a stored copy of Keeper's flags makes the shell send operations that close its connection.
 #[test]
 fn stored_feature_flags_are_ignored() {
-    let lines = vec!["keeperExtensions=false".to_owned()];
-    let bench = Bench::of(Kind::Zkfast, &Settings { lines, ..Settings::default() });
+    let bench = Bench::of(Kind::Zkfast, &Settings::with(&["keeperExtensions=false"]));
     let mut client = bench.server.client(10_000);
     for path in ["/keeper", "/keeper/feature_flags"] {
         client.create(path, &[0xff; 2], 0).expect("a node");
@@ -84,7 +82,7 @@ fn stored_feature_flags_are_ignored() {
 
 /// Runs a command of the shell against a mock Keeper, in the directory of `bench`.
 fn on_keeper(bench: &Bench, words: &str) -> Ran {
-    let keeper = Running::start(
+    let keeper = Piped::with_stderr(
         Command::new(script::python()).arg(script::test_file("support/mock_keeper.py")).arg("0"),
     );
     tool(bench, &format!("cli -server 127.0.0.1:{} {words}", keeper.expect("")))

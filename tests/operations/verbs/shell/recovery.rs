@@ -1,7 +1,7 @@
 //! `restore` and `import` with signals, pipes, and servers that lack a feature.
 
 use super::{
-    Bench, Running,
+    Bench,
     restore::{as_carol, bench, tool},
     scripts::bash,
 };
@@ -11,18 +11,18 @@ use std::{
     thread,
     time::Instant,
 };
-use support::{DEADLINE, Kind, Settings};
+use support::{DEADLINE, Kind, Piped, Settings};
 
 /// Sends `signal` to `command` once it has created `path`.
-fn interrupt(bench: &Bench, command: &str, path: &str, signal: &str) -> Running {
-    let mut shell = Running::start(bench.command(&[]).env("ZKFAST_LOGIN", "carol:pw"));
+fn interrupt(bench: &Bench, command: &str, path: &str, signal: &str) -> Piped {
+    let mut shell = Piped::with_stderr(bench.command(&[]).env("ZKFAST_LOGIN", "carol:pw"));
     shell.send(command);
     let mut client = bench.server.client(40_000);
     let began = Instant::now();
     while client.exists(path, false).is_err() {
         assert!(began.elapsed() < DEADLINE, "{path} is missing");
     }
-    bash(bench, &format!("kill -{signal} {}", shell.child.id())).ok();
+    shell.process.signal(signal);
     assert_eq!(shell.exit_code(), None);
     shell
 }
@@ -62,7 +62,7 @@ fn interrupted_restore_lists_the_open_nodes_and_can_be_completed() {
     );
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let relay = listener.local_addr().expect("an address").to_string();
-    let mut shell = Running::start(
+    let mut shell = Piped::with_stderr(
         bench
             .command(&["-server", &relay, "restore", "/b", "data", "-from", "/a"])
             .env("ZKFAST_LOGIN", "carol:pw"),
@@ -73,7 +73,7 @@ fn interrupted_restore_lists_the_open_nodes_and_can_be_completed() {
         scope.spawn(|| io::copy(&mut &server, &mut &client));
         // The signal arrives within the first of several multis that raise the counter.
         let _ = io::copy(&mut (&client).take(10_000), &mut &server);
-        bash(&bench, &format!("kill -TERM {}", shell.child.id())).ok();
+        shell.process.signal("TERM");
         let _ = io::copy(&mut &client, &mut &server);
         let _ = server.shutdown(Shutdown::Both);
     });

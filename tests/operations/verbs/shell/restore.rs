@@ -1,9 +1,8 @@
 //! The shell's `restore`, and sequence counters after it and after `import`.
 
-use super::{Bench, Running};
+use super::Bench;
 use serde_json::{Value, json};
 use std::{
-    env,
     io::{self, Read},
     net::{TcpListener, TcpStream},
     process::Command,
@@ -11,7 +10,7 @@ use std::{
     thread,
     time::Duration,
 };
-use support::{DEADLINE, Kind, Ran, Settings, client};
+use support::{DEADLINE, Kind, Piped, Ran, Settings, client, variable};
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 
 const LOGIN: &str = "addauth digest carol:pw\n";
@@ -44,7 +43,7 @@ fn queue() -> String {
 fn back_up(bench: &Bench, name: &str) -> Vec<String> {
     tool(bench, &format!("backup {name}.backup --from data")).ok();
     tool(bench, &format!("restore {name}.backup --data-dir {name}")).ok();
-    let nodes = tool(bench, &format!("snapshot dump {name} --path /app --data --output json")).json();
+    let nodes = tool(bench, &format!("snapshot dump {name} --path /app --data --output json")).json_lines();
     let lasting = |mut node: Value| {
         for field in ["czxid", "mzxid", "pzxid", "ctime", "mtime", "version", "aversion"] {
             node[field].take();
@@ -75,7 +74,7 @@ fn kill_after(bench: &Bench, command: &str, bytes: u64) {
     });
     let mut shell = Command::new(support::program());
     let mut shell =
-        Running::start(shell.args(["cli", "-e", "-server", &address]).current_dir(bench.home.path()));
+        Piped::with_stderr(shell.args(["cli", "-e", "-server", &address]).current_dir(bench.home.path()));
     shell.send(&format!("{LOGIN}{command}\nquit"));
     assert_eq!(is_forwarded.recv_timeout(DEADLINE * 4), Ok(Some(bytes)));
     drop(shell);
@@ -85,13 +84,12 @@ fn kill_after(bench: &Bench, command: &str, bytes: u64) {
 /// Danger: a restore loses ACLs, node types or other clients' writes, or cannot be completed after a kill.
 #[test]
 fn deleted_subtree_is_restored_under_load_also_after_a_kill() {
-    let count: u64 = env::var("ZKFAST_RESTORED_ZNODES").map_or(3000, |text| text.parse().expect("a number"));
+    let count: u64 = variable("ZKFAST_RESTORED_ZNODES").unwrap_or(3000);
     let bench = bench(Kind::Zkfast);
     let special = "create -t 3600000 /app/ttl x\ncreate -c /app/box\ncreate -t 7200000 /app/box/ttl ''\n\
                    setAcl /app/queue auth::cdr\nsetAcl /app auth::cdr\ncreate /elsewhere";
     as_carol(&bench, &(queue() + special));
-    let mut owner = bench.server.client(40_000);
-    assert_eq!(owner.auth("digest", b"carol:pw"), 0);
+    let mut owner = bench.server.client_as("carol:pw", 40_000);
     let acl = [Acl { perms: Perms::CREATE.or(Perms::DELETE), id: Id::new("auth", "") }, Acl::READ_ONLY];
     for group in 0..count / 200 {
         let children = (1..200).map(|index| format!("/app/g{group}/n{index}"));
@@ -162,7 +160,7 @@ fn data_directory_is_previewed_and_restored_as_of_a_zxid_or_time() {
     assert_eq!(preview.err.lines().count(), 2, "{preview:?}");
     assert!(preview.err.starts_with("Warning: /app/a is newer than the source"), "{preview:?}");
     assert_eq!(preview.ok(), format!("{changes}keep    /app/locks\nkeep    /app/new\n"));
-    let lines = bench.run(&format!("--output json restore -n /app data --until {}", mark.czxid)).json();
+    let lines = bench.run(&format!("--output json restore -n /app data --until {}", mark.czxid)).json_lines();
     let summary = lines.last().expect("a summary");
     assert_eq!([&summary["created"], &summary["changed"], &summary["ephemerals"]], [&json!(1); 3]);
     assert_eq!(bench.run("get /app/a").ok(), "wrong\n");

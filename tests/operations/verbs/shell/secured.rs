@@ -5,11 +5,10 @@ use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 use support::{Kind, Ran, Server, Settings, kdc::Kdc, script, server::free_port};
 
 /// A server whose JAAS file is `jaas`, with further lines and flags.
-fn server(home: &Path, jaas: &str, mut lines: Vec<String>, mut java_flags: Vec<String>) -> Server {
-    fs::write(home.join("server.jaas"), jaas).expect("a file");
-    lines.push("authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider".to_owned());
-    java_flags.push(format!("-Djava.security.auth.login.config={}/server.jaas", home.display()));
-    Server::start(Kind::Zkfast, home, &Settings { lines, java_flags, ..Settings::default() })
+fn server(home: &Path, jaas: &str, lines: Vec<String>, java_flags: Vec<String>) -> Server {
+    let mut settings = Settings::with_sasl(home, jaas, &[&lines.join("\n")]);
+    settings.java_flags.extend(java_flags);
+    Server::start(Kind::Zkfast, home, &settings)
 }
 
 /// Danger: the shell cannot reach a secured server, or trusts a server that it must not.
@@ -19,7 +18,7 @@ fn tls_and_a_password_come_from_the_client_configuration() {
     let at = |name: &str| home.path().join(name).display().to_string();
     let write = |name: &str, text: &str| fs::write(at(name), text).expect("a file");
     write("zoo.cfg", &format!("dataDir=data\nsecureClientPort={port}\n"));
-    script::transcript(Command::new(support::program()).args(["secure", &at("zoo.cfg")]));
+    script::transcript(&mut support::zkfast(&["secure", &at("zoo.cfg")]));
     let lines = vec![
         format!("secureClientPort={port}"),
         "secureClientPortAddress=127.0.0.9".to_owned(),
@@ -37,8 +36,8 @@ fn tls_and_a_password_come_from_the_client_configuration() {
     let run = |address: &str, properties: &[&str], jaas: &str, input: &str| {
         let lines: String = properties.iter().map(|line| format!("zookeeper.{line}\n")).collect();
         write("client.properties", &format!("zookeeper.client.secure=true\n{lines}"));
-        let mut command = Command::new(support::program());
-        command.args(["cli", "-server", address, "-client-configuration", "client.properties"]);
+        let mut command =
+            support::zkfast(&["cli", "-server", address, "-client-configuration", "client.properties"]);
         command.env("CLIENT_JVMFLAGS", format!("-Xmx1g -Djava.security.auth.login.config={jaas}"));
         Ran::of(command.current_dir(home.path()), input)
     };
@@ -60,7 +59,7 @@ fn tls_and_a_password_come_from_the_client_configuration() {
     });
     let large = "x".repeat(900_000);
     assert!(run(&named, &[trust], "", &format!("create /large {large}\nget /large")).ok() == large + "\n");
-    assert_eq!(run(&named, &[trust], "server.jaas", "whoami").ok(), "Auth scheme: User\nip: 127.0.0.1\n");
+    assert_eq!(run(&named, &[trust], "jaas.conf", "whoami").ok(), "Auth scheme: User\nip: 127.0.0.1\n");
     run(&named, &[trust, "sasl.client=false"], "wrong.jaas", "ls /").ok();
     run(&named, &[trust], "wrong.jaas", "ls /").fails(1, "AuthFailed");
     run(&named, &[trust], "missing.jaas", "ls /").fails(2, "cannot read the JAAS file");
@@ -68,8 +67,7 @@ fn tls_and_a_password_come_from_the_client_configuration() {
     run(&named, &["ssl.trustStore.location=missing.jks"], "", "ls /").fails(2, "missing.jks");
     run(&unnamed, &[trust], "", "ls /").fails(1, "does not name 127.0.0.9");
     run(&unnamed, &[trust, "ssl.hostnameVerification=false"], "", "ls /").ok();
-    Ran::of(Command::new(support::program()).args(["cli", "-server", &unnamed, "ls", "/"]), "")
-        .fails(1, "TLS");
+    Ran::of(&mut support::zkfast(&["cli", "-server", &unnamed, "ls", "/"]), "").fails(1, "TLS");
 }
 
 /// Danger: zkCli.sh found its Kerberos settings in `conf/java.env`, and the link in its place does not.

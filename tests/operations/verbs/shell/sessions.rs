@@ -1,8 +1,8 @@
 //! The shell's session: idle, across a restart, expired, under a chroot, and with servers that are none.
 
-use super::{Bench, Running};
+use super::Bench;
 use std::{io::Write, net::TcpListener, process::Command, thread};
-use support::{Kind, Ran, Server, Settings, server::free_port};
+use support::{Kind, Piped, Ran, Server, Settings, server::free_port};
 
 fn cli(words: &[&str]) -> Command {
     let mut command = Command::new(support::program());
@@ -16,7 +16,7 @@ fn a_session_survives_a_restart_with_its_identity_and_watches() {
     let (home, port, settings) =
         (support::directory(), free_port(), Settings { tick_ms: 2000, ..Settings::default() });
     let servers = format!("127.0.0.1:{},127.0.0.1:{port}", free_port());
-    let mut shell = Running::start(&mut cli(&["-server", &servers, "-waitforconnection"]));
+    let mut shell = Piped::with_stderr(&mut cli(&["-server", &servers, "-waitforconnection"]));
     let server = Server::start_at(Kind::Zkfast, home.path(), port, &settings);
     shell.send(
         "addauth digest a:b\ncreate -e /mine secret auth::cdrwa\ncreate /w\naddWatch /w\nstat -w /later",
@@ -41,7 +41,7 @@ fn a_session_survives_a_restart_with_its_identity_and_watches() {
 #[test]
 fn an_idle_session_lives_and_a_stopped_one_expires() {
     let bench = Bench::new();
-    let mut shell = Running::start(&mut bench.command(&["-timeout", "2000"]));
+    let mut shell = Piped::with_stderr(&mut bench.command(&["-timeout", "2000"]));
     shell.send("create -e /idle");
     shell.expect("Created /idle");
     // The clock of this test: a single command leaves its ephemeral node to expire, as zkCli does.
@@ -51,11 +51,9 @@ fn an_idle_session_lives_and_a_stopped_one_expires() {
     let mut other = bench.server.client(10_000);
     other.exists("/idle", true).expect("the session lives");
 
-    let signal =
-        |name: &str| Command::new("sh").args(["-c", &format!("kill {name} {}", shell.child.id())]).status();
-    signal("-STOP").expect("kill");
+    shell.process.signal("STOP");
     assert_eq!(other.event(), (2, "/idle".to_owned()));
-    signal("-CONT").expect("kill");
+    shell.process.signal("CONT");
     shell.expect("state:Expired");
     shell.send("ls /");
     shell.expect("Not connected");

@@ -1,12 +1,8 @@
 //! The shell at a terminal, which is a pane of tmux.
 
 use super::Bench;
-use std::{
-    fs,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
-use support::{DEADLINE, script};
+use std::{fs, path::PathBuf};
+use support::{await_ok, script};
 
 /// A tmux server of the test's own, with one pane.
 struct Terminal(PathBuf);
@@ -25,16 +21,10 @@ impl Terminal {
     /// Waits until the text on the screen ends with `end`, and returns it.
     #[track_caller]
     fn shows(&self, end: &str) -> String {
-        let deadline = Instant::now() + DEADLINE;
-        loop {
+        await_ok(&format!("the screen ends with {end:?}"), || {
             let screen = self.tmux(&["capture-pane", "-p"]);
-            if screen.trim_end().ends_with(end) {
-                return screen;
-            }
-            assert!(Instant::now() < deadline, "the screen does not end with {end:?}:\n{screen}");
-            // Polls the screen.
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            if screen.trim_end().ends_with(end) { Ok(screen) } else { Err(screen) }
+        })
     }
 }
 

@@ -8,9 +8,7 @@ use zkfast_wire::{Acl, Decoder, Id, OpCode, Perms};
 const LOGIN: &str = "addauth digest carol:pw\n";
 
 fn carol(bench: &Bench) -> Client {
-    let mut client = bench.server.client(10_000);
-    assert_eq!(client.auth("digest", b"carol:pw"), 0);
-    client
+    bench.server.client_as("carol:pw", 10_000)
 }
 
 /// Path below `root`, data and ACL of every node.
@@ -136,6 +134,6 @@ fn a_killed_export_leaves_no_file() {
         &bench.server.address.to_string(),
     ]);
     let ended = script::run(command.args(["export", "/", "all.jsonl"]).current_dir(out.path()));
-    assert_eq!(ended.status.code(), None, "{ended:?}");
+    assert!(ended.code < 0, "{ended:?}");
     assert_eq!(fs::read_dir(out.path()).expect("a directory").count(), 0);
 }

@@ -3,16 +3,15 @@
 use super::{
     Bench,
     restore::{as_carol, tool},
-    scripts::bash,
 };
 use std::{
     collections::BTreeMap,
-    env, fs,
+    fs,
     io::{self, Read},
     net::{Shutdown, TcpListener, TcpStream},
     thread,
 };
-use support::{Client, Kind, Ran, Settings, await_that, client, dice::Dice, tree};
+use support::{Client, Kind, Piped, Ran, Settings, await_that, client, dice::Dice, process, tree, variable};
 use zkfast_wire::{Acl, ErrorCode, Id, OpCode, Perms};
 
 fn bench(flags: &[&str]) -> Bench {
@@ -21,9 +20,7 @@ fn bench(flags: &[&str]) -> Bench {
 }
 
 fn carol(bench: &Bench) -> Client {
-    let mut client = bench.server.client(40_000);
-    assert_eq!(client.auth("digest", b"carol:pw"), 0);
-    client
+    bench.server.client_as("carol:pw", 40_000)
 }
 
 /// The output of `history`, once the server has recorded all clients.
@@ -426,7 +423,7 @@ fn random_accident_is_undone_beside_a_random_application() {
 /// Danger: an undo loads a second tree or maps a whole log, and the server's pod runs out of memory.
 #[test]
 fn undo_in_a_large_tree_takes_little_memory() {
-    let count: usize = env::var("ZKFAST_UNDO_ZNODES").map_or(100_000, |text| text.parse().expect("a number"));
+    let count: usize = variable("ZKFAST_UNDO_ZNODES").unwrap_or(100_000);
     let bench =
         Bench::of(Kind::Zkfast, &Settings { tick_ms: 2000, snap_count: 100_000, ..Settings::default() });
     let (mut client, data) = (bench.server.client(40_000), vec![7; (80 << 20) / count]);
@@ -441,14 +438,13 @@ fn undo_in_a_large_tree_takes_little_memory() {
             .script(&Vec::from_iter((1..=10).map(|index| format!("delete {parent}/{index}"))).join("\n"))
             .ok();
         let undo = undo_of(&history(bench, parent), " delete ");
-        let mut shell = super::Running::start(&mut bench.command(&[]));
+        let mut shell = Piped::with_stderr(&mut bench.command(&[]));
         shell.send(&undo);
         shell.expect("reading the history of 12 nodes");
         shell.expect("10 created");
-        let peak =
-            bash(bench, &format!("awk '/VmHWM/ {{ print $2 }}' /proc/{}/status", shell.child.id())).ok();
+        let peak = process::status_kib(shell.process.id(), "VmHWM:").expect("the shell runs");
         println!("peak KiB: {peak}");
-        assert!(peak.trim().parse::<u64>().unwrap() < 64 << 10);
+        assert!(peak < 64 << 10);
     };
     undo_ten(&bench, "/g0");
     // The same from a snapshot.
