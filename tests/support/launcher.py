@@ -14,6 +14,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 # `tests/run --install` downloads Apache and other tools. Debian's jars are the fallback.
 TOOLS = REPOSITORY / "target/tools"
 APACHE_JARS = f"{TOOLS}/apache/lib/*:/usr/share/java/zookeeper.jar:/usr/share/java/zookeeper-jute.jar"
+APACHE_JARS = ":".join(filter(None, [os.environ.get("ZKFAST_APACHE_CLASS_PATH"), APACHE_JARS]))
 FAILURES = (OSError, HTTPException)
 # The servers end with the first process of their PID namespace.
 UNSHARE = ["unshare", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]
