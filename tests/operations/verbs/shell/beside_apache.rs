@@ -1,8 +1,8 @@
 //! The same commands through Apache's zkCli and through `zkfast cli`, one shell after the other on the same server.
 
-use super::{Bench, Ran};
+use super::Bench;
 use std::{os::unix::fs::symlink, process::Command};
-use support::{Kind, Settings, script};
+use support::{Kind, Ran, Settings, script};
 
 /// Both shells print dates in this zone.
 const ZONE: &str = "Asia/Tokyo";
@@ -24,8 +24,8 @@ const OWN_COMMANDS: [&str; 13] = [
 
 fn java(words: &[&str]) -> Command {
     let words = script::java_words(&[&["-Dorg.slf4j.simpleLogger.defaultLogLevel=off"], words].concat());
-    let mut command = Command::new(&words[0]);
-    command.args(&words[1..]).env("TZ", ZONE);
+    let mut command = script::command(&words);
+    command.env("TZ", ZONE);
     command
 }
 
