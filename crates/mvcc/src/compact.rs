@@ -158,7 +158,7 @@ impl Znodes {
         if !run.is_empty() && is_misplaced(Block::of(run.cast::<u64>())) {
             done.bytes += run.len() * size_of::<u64>();
             // SAFETY: this is the writer, with its own `fill`, and the shard has a run.
-            let original = unsafe { self.shared.table.renew(&mut self.fill, shard) };
+            let original = unsafe { self.shared.table.renew(&mut self.fill, shard, 0) };
             self.retirement.retire_run(original, &self.shared);
         }
     }

@@ -254,6 +254,15 @@ impl Znodes {
         self.retirement.settle(self.newest.0, &self.shared, &mut self.fill);
     }
 
+    /// Sizes the table for `count` nodes, or for those that it has if they are more. The time is linear in their number.
+    pub fn resize_table(&mut self, count: usize) {
+        for shard in (0..table::SHARDS).filter(|shard| !self.shared.table.run_of(*shard).is_empty()) {
+            // SAFETY: this is the writer, with its own `fill`, and the shard has a run.
+            let run = unsafe { self.shared.table.renew(&mut self.fill, shard, count / table::SHARDS) };
+            self.retirement.retire_run(run, &self.shared);
+        }
+    }
+
     fn index(&mut self, hash: u64, slot: NonNull<Slot>) {
         // SAFETY: this is the writer, with its own `fill`.
         let old = unsafe { self.shared.table.insert(&mut self.fill, hash, slot) };

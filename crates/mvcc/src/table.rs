@@ -331,17 +331,18 @@ impl Table {
         let units = self.run_of(shard).len() / UNIT;
         let is_sparse = units > UNITS_KEPT && fill[shard].live as usize * 8 <= units * UNIT;
         // SAFETY: guaranteed by the caller; the shard has a run.
-        is_sparse.then(|| unsafe { self.renew(fill, shard) })
+        is_sparse.then(|| unsafe { self.renew(fill, shard, 0) })
     }
 
-    /// Replaces a shard's run by a new one of the right size. Returns the run to free later.
+    /// Replaces a shard's run by a new one that suits its entries, or `expected` ones if those are more. Returns the run to free later.
     ///
     /// # Safety
     /// Called by the writer, with its `fill`; the shard has a run.
-    pub(crate) unsafe fn renew(&self, fill: &mut [Fill], shard: usize) -> OldRun {
+    pub(crate) unsafe fn renew(&self, fill: &mut [Fill], shard: usize, expected: usize) -> OldRun {
         let (fill, run) = (&mut fill[shard], self.runs[shard].load(Ordering::Relaxed));
         // SAFETY: the writer alone replaces runs, and the current one is valid.
-        self.runs[shard].store(unsafe { Self::grow(run, fill.live as usize) }, Ordering::Release);
+        self.runs[shard]
+            .store(unsafe { Self::grow(run, expected.max(fill.live as usize)) }, Ordering::Release);
         fill.used = fill.live;
         OldRun(run)
     }

@@ -23,6 +23,9 @@ const BATCH_BYTES: usize = 256 << 10;
 /// The place in the table of the znode this far ahead is fetched into the caches.
 const PREFETCHED_AHEAD: usize = 8;
 
+/// Fewer znodes fit into the smallest table.
+const SIZED_FROM: usize = 8192;
+
 /// Consecutive znodes of a snapshot.
 #[derive(Default)]
 pub struct NodeBatch<'a>(Vec<HashedNode<'a>>);
@@ -84,6 +87,9 @@ pub struct TreeLoader {
     tree: Tree,
     /// By their numbers in the snapshot.
     lists: HashMap<i64, NodeAcl>,
+    snapshot_bytes: usize,
+    /// The number of znodes for which the table was last sized.
+    expected: usize,
 }
 
 impl TreeLoader {
@@ -104,11 +110,25 @@ impl TreeLoader {
             // Apache numbers the open list like any other when a client sent it.
             lists.insert(id, (*list != [Acl::OPEN]).then(|| tree.acls.adopt(id, &list)));
         }
-        Ok((Self { tree, lists }, NodeDecoder { decoder, config, has_ended: false }))
+        Ok((
+            Self { tree, lists, snapshot_bytes: bytes.len(), expected: 0 },
+            NodeDecoder { decoder, config, has_ended: false },
+        ))
     }
 
     /// Inserts the decoder's next batch.
     pub fn add(&mut self, NodeBatch(nodes): &NodeBatch<'_>) -> Result<(), SnapshotDecodeError> {
+        // Insertions into a table that is always nearly full take a third of the instructions. A snapshot does not state its number
+        // of znodes, so that is extrapolated.
+        let count = self.tree.znodes.count();
+        if let Some(HashedNode { node, .. }) = nodes.first().filter(|_| count > self.expected.max(SIZED_FROM))
+        {
+            let expected = (self.snapshot_bytes / (node.offset / count)).min(8 * count);
+            if expected > count + count / 4 {
+                self.expected = expected;
+                self.tree.znodes.resize_table(expected);
+            }
+        }
         for (index, hashed @ HashedNode { node, .. }) in nodes.iter().enumerate() {
             if let Some(ahead) = nodes.get(index + PREFETCHED_AHEAD) {
                 self.tree.znodes.prefetch_slot(ahead.hash, None);
@@ -130,6 +150,9 @@ impl TreeLoader {
         assert!(nodes.has_ended);
         if self.tree.data_bytes == 0 {
             return Err(misplaced(path::ROOT, nodes.decoder.offset()));
+        }
+        if self.tree.znodes.count() < self.expected - self.expected / 16 {
+            self.tree.znodes.resize_table(0);
         }
         self.tree.add_system_nodes();
         self.tree.load_quotas();

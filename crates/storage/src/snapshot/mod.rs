@@ -639,7 +639,7 @@ impl SnapshotFile {
     }
 }
 
-/// [`zkfast_tree::snapshot::load`] on two threads.
+/// [`zkfast_tree::snapshot::load`] on two threads. The checksum is verified first, because a damaged length could exhaust the memory.
 fn load_body<'a>(config: TreeConfig, body: &'a [u8]) -> Result<(Tree, usize), SnapshotDecodeError> {
     let (mut loader, mut nodes) = TreeLoader::begin(config, body)?;
     let decode = move |feed: Feed<'_, NodeBatch<'a>>| -> Result<_, SnapshotDecodeError> {
