@@ -276,8 +276,7 @@ mod tests {
             "/a".repeat(400),
             "/a".to_owned() + &"/bc".repeat(400),
         ] {
-            let mut expected: Vec<_> =
-                crate::path::ancestors(&path).map(|one| (one, hasher.hash(one))).collect();
+            let mut expected: Vec<_> = path::ancestors(&path).map(|one| (one, hasher.hash(one))).collect();
             expected.reverse();
             assert_eq!(hasher.ancestors(&path).collect::<Vec<_>>(), expected);
         }
