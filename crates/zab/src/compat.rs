@@ -67,7 +67,7 @@ pub mod quorum {
 }
 
 pub mod tally {
-    use crate::quorum::{Quorum, Voters};
+    use crate::membership::quorum::{Quorum, Voters};
     use zkfast_wire::Zxid;
 
     /// The acknowledgements of the voters.

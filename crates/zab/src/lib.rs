@@ -6,31 +6,21 @@
 #![doc(hidden)]
 #![forbid(unsafe_code)]
 
-mod alone;
-mod capabilities;
-mod catch_up;
 mod compat;
 pub mod config;
 mod deadlines;
-mod discovery;
 pub mod effect;
 pub mod election;
 pub mod event;
 mod extensions;
 mod leader;
 mod learner;
-mod learner_links;
 mod masters;
 mod member;
 mod membership;
 pub mod node;
-mod progress;
-pub mod quorum;
-mod silence;
-pub mod sync_plan;
-mod synchroniser;
+mod sync;
 pub mod tail;
-pub mod tally;
 mod trust;
 
 #[doc(hidden)]
@@ -38,17 +28,17 @@ pub use compat::{mutation, mutation::Mutation};
 pub use config::{Config, ProtocolKeys, RecoveredHistory};
 pub use effect::{Effect, EpochFile, Service, StoredMembers, Trouble};
 pub use event::{Event, LinkId};
+#[doc(hidden)]
+pub use extensions::silence::OUTAGE_MS;
 pub use extensions::{Extensions, LEADER_TIMEOUT_MS_MIN, SUSPENSION_MS_MAX};
-pub use leader::PingRound;
-pub use learner_links::Learners;
+pub use leader::{PingRound, tally};
 pub use masters::ObserverMasters;
-pub use membership::{ConflictingMembers, MembersOnDisk, Membership, counts_alike};
+pub use membership::{ConflictingMembers, MembersOnDisk, Membership, counts_alike, quorum};
 #[doc(hidden)]
 pub use membership::{RECOVERY_EPOCH_GAP, share_a_server};
 pub use node::{Node, ROLLOVER_MARGIN, Role};
 pub use quorum::{Quorum, QuorumError};
-#[doc(hidden)]
-pub use silence::OUTAGE_MS;
+pub use sync::{learner_links::Learners, sync_plan};
 pub use tail::Tail;
 #[doc(hidden)]
 pub use {

@@ -3,13 +3,13 @@
 
 use super::{Leading, PingRound};
 use crate::{
-    capabilities::Capabilities,
     effect::{Effect, Trouble},
     event::LinkId,
+    extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
+    membership::quorum::Quorum,
     membership::{Membership, counts_alike},
-    progress::Stage,
-    quorum::Quorum,
+    sync::progress::Stage,
     tail::Run,
 };
 use bytes::Bytes;

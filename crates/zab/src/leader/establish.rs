@@ -2,13 +2,13 @@
 
 use super::{Leading, Phase};
 use crate::{
-    discovery::{Discovery, FORGOTTEN, StateSummary},
     effect::{Effect, EpochFile, Service, Trouble},
+    election::discovery::{Discovery, FORGOTTEN, StateSummary},
     event::LinkId,
     member::{Outcome, Replica},
     membership::Membership,
-    progress::Stage,
-    synchroniser::Synchroniser,
+    sync::progress::Stage,
+    sync::synchroniser::Synchroniser,
 };
 use zkfast_mutation::Mutation;
 use zkfast_wire::{

@@ -1,13 +1,13 @@
-//! The leader's heartbeats, which give each learner its timeout ([`crate::silence`]).
+//! The leader's heartbeats, which give each learner its timeout ([`crate::extensions::silence`]).
 
 use crate::{
     deadlines::overdue,
     effect::Effect,
     event::LinkId,
-    learner_links::LearnerLinks,
+    extensions::silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
     member::Replica,
-    progress::Stage,
-    silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
+    sync::learner_links::LearnerLinks,
+    sync::progress::Stage,
 };
 use std::collections::BTreeMap;
 use zkfast_wire::{

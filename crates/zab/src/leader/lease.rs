@@ -6,9 +6,9 @@
 use crate::{
     effect::Effect,
     event::LinkId,
-    learner_links::LearnerLinks,
     member::Replica,
-    progress::{Progress, Stage},
+    sync::learner_links::LearnerLinks,
+    sync::progress::{Progress, Stage},
 };
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Packet, ServerId, Zxid};

@@ -2,12 +2,12 @@
 
 use super::{Learner, Stage};
 use crate::{
-    capabilities::Capabilities,
-    catch_up::CatchUp,
     deadlines::overdue,
-    discovery::FORGOTTEN,
     effect::{Effect, Trouble},
+    election::discovery::FORGOTTEN,
     event::LinkId,
+    extensions::capabilities::Capabilities,
+    learner::catch_up::CatchUp,
     masters::MasterChoice,
     member::{Outcome, Replica},
 };

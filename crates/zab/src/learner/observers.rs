@@ -2,14 +2,14 @@
 //! answers to what it has relayed for them. Nothing here ever waits for an observer.
 
 use crate::{
-    capabilities::Capabilities,
     deadlines::overdue,
     effect::{Effect, Trouble},
     event::LinkId,
-    learner_links::LearnerLinks,
+    extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
-    progress::{Progress, Stage},
-    synchroniser::Synchroniser,
+    sync::learner_links::LearnerLinks,
+    sync::progress::{Progress, Stage},
+    sync::synchroniser::Synchroniser,
     tail::Run,
 };
 use zkfast_wire::{

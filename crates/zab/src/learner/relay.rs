@@ -5,11 +5,11 @@
 
 use super::{Learner, observers::Observers};
 use crate::{
-    capabilities::Capabilities,
     effect::{Effect, Trouble},
     event::LinkId,
-    learner_links::LearnerLinks,
+    extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
+    sync::learner_links::LearnerLinks,
     tail::Run,
 };
 use bytes::Bytes;

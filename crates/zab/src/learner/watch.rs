@@ -1,11 +1,11 @@
-//! A learner's watch over its leader: whether it misses the leader, and whether a quorum does ([`crate::silence`]).
+//! A learner's watch over its leader: whether it misses the leader, and whether a quorum does ([`crate::extensions::silence`]).
 
 use super::probes::PeerProbes;
 use crate::{
     deadlines::overdue,
     effect::{Effect, Trouble},
+    extensions::silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
     member::{Outcome, Replica},
-    silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
 };
 use std::collections::BTreeMap;
 use zkfast_mutation::Mutation;

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     config::Config,
     effect::{Effect, MembersNotice},
-    quorum::Quorum,
+    membership::quorum::Quorum,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;

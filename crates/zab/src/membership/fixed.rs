@@ -12,7 +12,7 @@
 //! A rolling manual edit of the `server` lines is not such a change: the previous lines can be ignored as long as there cannot be
 //! two disjoint quorums. That holds when one voter is added or removed. For larger edits see [`edits`](super::edits).
 
-use crate::quorum::Quorum;
+use crate::membership::quorum::Quorum;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use zkfast_wire::{Ensemble, ServerId, Zxid};

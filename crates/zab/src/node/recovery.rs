@@ -2,9 +2,9 @@
 
 use super::{Looking, MemberState, Node, State, leave, roles::open_round};
 use crate::{
-    capabilities::Capabilities,
     effect::{Effect, LinkId, Trouble},
     election::Vote,
+    extensions::capabilities::Capabilities,
     member::Replica,
     trust::health::{Condition, Health},
 };

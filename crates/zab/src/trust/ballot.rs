@@ -4,7 +4,7 @@
 //! 2. If B voted, C would lead without 7, although A still has it.
 
 use super::health::{Condition, Debt, Health};
-use crate::{discovery::StateSummary, membership::Membership};
+use crate::{election::discovery::StateSummary, membership::Membership};
 use std::collections::BTreeMap;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{ServerId, Zxid};

@@ -1,6 +1,6 @@
 //! How far a member's data can be trusted, and the text in which that is stored and sent to other members.
 
-use crate::discovery::StateSummary;
+use crate::election::discovery::StateSummary;
 use bytes::Bytes;
 use std::fmt;
 use zkfast_wire::{Epoch, Notification, ServerId, Zxid};

@@ -15,7 +15,7 @@ pub(crate) mod refused;
 pub(crate) mod repair;
 
 use crate::{
-    discovery::StateSummary,
+    election::discovery::StateSummary,
     membership::{Membership, RECOVERY_EPOCH_GAP},
 };
 use ballot::{Electorate, VoteDemand};

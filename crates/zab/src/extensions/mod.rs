@@ -1,4 +1,7 @@
-//! The settings and limits of zkfast's additions to Apache's protocol. [`crate::capabilities`] announces them on a link.
+//! The settings and limits of zkfast's additions to Apache's protocol. [`crate::extensions::capabilities`] announces them on a link.
+
+pub(crate) mod capabilities;
+pub(crate) mod silence;
 
 /// How long clients wait for an election at most, milliseconds. It is half of the shortest session timeout with Apache's
 /// tickTime, so a client whose server finds no leader has time for another server.

@@ -1,10 +1,10 @@
 //! The state that a leader or observer master keeps for one learner's link.
 
 use crate::{
-    capabilities::Capabilities,
     deadlines::{Deadlines, overdue},
     effect::{Effect, Trouble},
     event::LinkId,
+    extensions::capabilities::Capabilities,
     member::Outcome,
     membership::Membership,
 };

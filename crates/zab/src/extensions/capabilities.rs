@@ -34,7 +34,7 @@ impl Capabilities {
     pub(crate) const RECONFIG: Self = Self(1 << 4);
     /// Leader: it accepts digest reports ([`crate::trust::repair`]).
     pub(crate) const COMPARES_DIGESTS: Self = Self(1 << 5);
-    /// Leader: it sends heartbeats to the learners that subscribe ([`crate::silence`]).
+    /// Leader: it sends heartbeats to the learners that subscribe ([`crate::extensions::silence`]).
     pub(crate) const HEARTBEATS: Self = Self(1 << 6);
     /// Leader: it takes ClickHouse Keeper's writes. A master passes its leader's flag on.
     pub(crate) const KEEPER_WRITES: Self = Self(1 << 7);

@@ -5,13 +5,13 @@
 
 use crate::{
     deadlines::overdue,
-    discovery::Discovery,
     effect::{Effect, Trouble},
+    election::discovery::Discovery,
     event::LinkId,
-    learner_links::{LearnerLinks, Learners},
+    leader::tally::Acknowledgements,
     member::{Outcome, Replica},
-    progress::Stage,
-    tally::Acknowledgements,
+    sync::learner_links::{LearnerLinks, Learners},
+    sync::progress::Stage,
     trust::health::Condition,
     trust::repair::Repair,
 };
@@ -28,6 +28,7 @@ mod broadcast;
 mod establish;
 mod heartbeats;
 mod lease;
+pub mod tally;
 
 use broadcast::{PendingSync, ProposedChange};
 use heartbeats::LeaderHeartbeats;

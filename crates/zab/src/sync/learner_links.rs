@@ -4,7 +4,7 @@ use crate::{
     effect::{Effect, Trouble},
     event::LinkId,
     membership::Membership,
-    progress::{Progress, Stage},
+    sync::progress::{Progress, Stage},
 };
 use std::{
     collections::BTreeMap,

@@ -3,16 +3,16 @@
 //! Each part of [`Replica`] owns its fields. The methods here are the rules that involve several parts.
 
 use crate::{
-    capabilities::Capabilities,
     config::{Config, RecoveredHistory},
     deadlines::Deadlines,
-    discovery::StateSummary,
     effect::{Effect, Trouble},
+    election::discovery::StateSummary,
     election::{ElectionContext, Pauses, Vote},
     extensions::Extensions,
+    extensions::capabilities::Capabilities,
     masters::MasterChoice,
     membership::Membership,
-    quorum::QuorumError,
+    membership::quorum::QuorumError,
     trust::{
         DataTrust,
         ballot::{Ballot, Electorate},

@@ -14,6 +14,7 @@
 mod edits;
 mod fixed;
 mod foreign;
+pub mod quorum;
 mod second_ensemble;
 mod start;
 
@@ -24,7 +25,7 @@ pub use start::{ConflictingMembers, MembersOnDisk, share_a_server};
 use crate::{
     config::Config,
     effect::{Effect, StoredMembers},
-    quorum::{Quorum, QuorumError},
+    membership::quorum::{Quorum, QuorumError},
 };
 use bytes::Bytes;
 use edits::HandEdits;

@@ -7,7 +7,6 @@
 #[doc(hidden)]
 pub use crate::compat::node::*;
 use crate::{
-    alone::Alone,
     config::{Config, RecoveredHistory},
     effect::{Effect, Trouble},
     election::Election,
@@ -15,18 +14,20 @@ use crate::{
     extensions::Extensions,
     leader::{Leading, PingRound},
     learner::Learner,
-    learner_links::LINKS_MAX,
     masters::{MasterChoice, ObserverMasters},
     member::{Outcome, Replica},
     membership::Membership,
-    progress::Progress,
-    quorum::QuorumError,
+    membership::quorum::QuorumError,
+    node::alone::Alone,
+    sync::learner_links::LINKS_MAX,
+    sync::progress::Progress,
 };
 use bytes::Bytes;
 use zkfast_wire::{
     Ensemble, Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState,
 };
 
+mod alone;
 mod batches;
 mod deposition;
 mod integrity;

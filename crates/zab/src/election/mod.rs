@@ -6,9 +6,11 @@
 //!
 //! Safety does not depend on the election: the winner still needs a quorum in discovery and in synchronisation.
 
+pub(crate) mod discovery;
+
 use crate::{
-    config::Config, discovery::StateSummary, effect::Effect, membership::Membership, trust::health::Health,
-    trust::refused::RefusedLeaders,
+    config::Config, effect::Effect, election::discovery::StateSummary, membership::Membership,
+    trust::health::Health, trust::refused::RefusedLeaders,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};

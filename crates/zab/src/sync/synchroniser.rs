@@ -2,14 +2,14 @@
 //! an observer master for its observers. After an error the caller closes the link.
 
 use crate::{
-    capabilities::Capabilities,
     effect::{Effect, Trouble},
     event::LinkId,
     extensions::SUSPENSION_RECORDS_MAX,
-    learner_links::LearnerLinks,
+    extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
-    progress::{Progress, Stage, Transfer},
-    sync_plan::{SyncInputs, SyncPlan, sync_plan},
+    sync::learner_links::LearnerLinks,
+    sync::progress::{Progress, Stage, Transfer},
+    sync::sync_plan::{SyncInputs, SyncPlan, sync_plan},
 };
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Epoch, Packet, Zxid};

@@ -2,11 +2,11 @@
 //! up, then log what is proposed and apply what is committed.
 
 use crate::{
-    capabilities::Capabilities,
-    catch_up::{CatchUp, log_proposal},
     deadlines::overdue,
     effect::{Effect, EpochFile, Service, Trouble},
     event::LinkId,
+    extensions::capabilities::Capabilities,
+    learner::catch_up::{CatchUp, log_proposal},
     masters::MasterChoice,
     member::{Outcome, Replica},
     membership::Membership,
@@ -23,6 +23,7 @@ use zkfast_wire::{
     quorum::{ForwardedRequest, LEASE_SESSION},
 };
 
+mod catch_up;
 mod handshake;
 mod observers;
 mod probes;
