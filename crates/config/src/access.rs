@@ -2,7 +2,7 @@
 
 use crate::{
     ConfigError, ZooCfg,
-    sasl::{JAAS_KEY, SASL_PROVIDER, lacks_section},
+    keys::sasl::{JAAS_KEY, SASL_PROVIDER, lacks_section},
 };
 use zkfast_sasl::{Acceptor, Audience, Naming};
 

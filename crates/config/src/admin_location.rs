@@ -2,7 +2,7 @@
 //!
 //! The request is HTTP because a tool does not know whether it was given a client port or an AdminServer. Both reply to it.
 
-use crate::admin::Https;
+use crate::keys::admin::Https;
 use std::net::SocketAddr;
 
 /// What the tools request. It needs no credentials.

@@ -1,6 +1,6 @@
 //! The identities of the scheme `digest`, for the server and for the tools.
 
-use crate::protection::DigestAlgorithm;
+use crate::keys::protection::DigestAlgorithm;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha1::{Digest, Sha1};
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};

@@ -6,9 +6,9 @@ use crate::{
     JavaFlags, ZooCfg,
     keys::{self, Treatment},
     memory::MemoryLimit,
-    properties,
-    secrets::{key_without_secret, without_secret},
-    settings::{Origin, Setting, Settings},
+    sources::properties,
+    sources::secrets::{key_without_secret, without_secret},
+    sources::settings::{Origin, Setting, Settings},
 };
 
 /// One setting as the server takes it. Secrets are masked.

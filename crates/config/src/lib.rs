@@ -5,53 +5,36 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
-pub mod admin;
 #[doc(hidden)]
 pub mod admin_location;
 pub mod calendar;
-mod cgroup;
-pub mod client;
-mod client_limits;
 mod compat;
-pub mod cpus;
 #[doc(hidden)]
 pub mod digest;
 pub mod effective;
-pub mod encoding;
 pub mod ensemble;
-pub mod environment;
 pub mod error;
-pub mod java_flags;
-mod keeper;
+mod host;
 pub mod keys;
 pub mod limits;
-pub mod log_writes;
 mod memory;
-pub mod my_id;
-pub mod properties;
-pub mod protection;
-mod purging;
 pub mod reload;
-mod reports;
-pub mod sasl;
-mod secrets;
-mod settings;
-mod shell;
+mod sources;
 pub mod start_error;
-pub mod tls;
 pub mod version;
-pub mod whitelist;
 pub mod zoo_cfg;
 
 pub use admin::{AdminKeys, HttpAddress};
 pub use ensemble::{Ensemble, EnsembleSettings, Member, MemberKeys, PeerAddress, PeerType};
 pub use environment::Environment;
 pub use error::ConfigError;
+pub use host::cpus;
 pub use java_flags::JavaFlags;
 #[doc(hidden)]
-pub use keeper::KeeperKeys;
+pub use keys::keeper::KeeperKeys;
+pub use keys::{admin, client, log_writes, protection, reports::ReportKeys, sasl, tls, whitelist};
 pub use memory::{MemoryBudget, MemoryLimit};
-pub use reports::ReportKeys;
+pub use sources::{encoding, environment, java_flags, my_id, properties};
 pub use start_error::StartError;
 pub use whitelist::Whitelist;
 pub use zoo_cfg::ZooCfg;

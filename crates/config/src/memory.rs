@@ -3,7 +3,7 @@
 //! Every large buffer of the pipeline is a share of the limit, between a floor and a ceiling. The tree's share is fixed by
 //! earlier releases. Clients have no shares: the server's memory ledger gives them all memory that is free.
 
-use crate::{cgroup, error::ConfigError, limits, settings::Settings};
+use crate::{error::ConfigError, host::cgroup, limits, sources::settings::Settings};
 use std::{fmt, path::Path};
 
 const KEY: &str = "memoryLimit";
@@ -306,7 +306,7 @@ const _: () = {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{JavaFlags, properties};
+    use crate::{JavaFlags, sources::properties};
 
     fn chosen(line: &str, system: MemoryLimit) -> Result<(MemoryLimit, usize), String> {
         let (lines, flags) = (properties::parse(line.as_bytes()).unwrap(), JavaFlags::default());

@@ -3,11 +3,12 @@
 use crate::{
     ConfigError, JavaFlags, ZooCfg,
     error::Typo,
-    properties,
-    protection::MultiReadLimits,
-    purging, reports,
-    secrets::{key_without_secret, without_secret},
-    settings::Settings,
+    keys::protection::MultiReadLimits,
+    keys::purging,
+    keys::reports,
+    sources::properties,
+    sources::secrets::{key_without_secret, without_secret},
+    sources::settings::Settings,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

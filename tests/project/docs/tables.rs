@@ -13,7 +13,7 @@ use zkfast_config::{
 };
 use zkfast_tools::{arguments::Arguments, launch::options::ServeOptions};
 
-const KEYS: &str = "crates/config/src/keys.rs";
+const KEYS: &str = "crates/config/src/keys/mod.rs";
 const CONFIGURATION: &str = "docs/reference/configuration.md";
 
 /// The tables of the code, and how what stands in them reaches the server.

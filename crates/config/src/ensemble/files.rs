@@ -12,7 +12,7 @@
 //! repeated. Unlike Apache's, the rewritten `zoo.cfg` keeps its comments, its order and its permissions.
 
 use super::{Ensemble, HostPort, Member, SecurePorts, is_member_key};
-use crate::{ZooCfg, properties};
+use crate::{ZooCfg, sources::properties};
 use std::{
     fs,
     io::{self, Write},

@@ -3,8 +3,8 @@
 use super::{Ensemble, is_member_key, settle, shared_address, take, weightless_outsiders};
 use crate::{
     error::ConfigError,
-    properties::{self, Property},
-    settings::{Origin, Setting, Settings},
+    sources::properties::{self, Property},
+    sources::settings::{Origin, Setting, Settings},
     zoo_cfg::is_misread,
 };
 use std::{collections::BTreeMap, fs, path::Path};

@@ -5,7 +5,7 @@
 
 use super::{Ensemble, HostPort, Member, SecurePorts, settle, shared_address, take, weightless_outsiders};
 use crate::{
-    properties,
+    sources::properties,
     zoo_cfg::{is_any, literal},
 };
 use std::collections::BTreeSet;

@@ -1,11 +1,11 @@
 //! Settings for access control and throttling (rows A2, A4, A6, A18, R2, R7, R8; O54-O56, O60, O62).
 
-pub use crate::client_limits::{ClientLimits, MultiReadLimits};
+pub use crate::keys::client_limits::{ClientLimits, MultiReadLimits};
 use crate::{
     ConfigError,
-    sasl::{self, SASL_PROVIDER},
-    settings::Settings,
-    tls::{self, X509_PROVIDER},
+    keys::sasl::{self, SASL_PROVIDER},
+    keys::tls::{self, X509_PROVIDER},
+    sources::settings::Settings,
 };
 
 /// Algorithms for the digests of scheme `digest` (`DigestAuthenticationProvider.digestAlg`, A4).

@@ -3,7 +3,7 @@
 //!
 //! An unreadable JAAS file is not an error yet: `status` and `stop` do not need it, and their user may lack read permission.
 
-use crate::{ConfigError, encoding, java_flags::JavaFlags, settings::Settings};
+use crate::{ConfigError, sources::encoding, sources::java_flags::JavaFlags, sources::settings::Settings};
 use std::{
     fs::File,
     io::Read,

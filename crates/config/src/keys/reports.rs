@@ -1,6 +1,6 @@
 //! The keys for request reporting: the audit log (O107) and slow requests.
 
-use crate::settings::Settings;
+use crate::sources::settings::Settings;
 use std::path::PathBuf;
 
 /// Apache's name for its audit log (`conf/logback.xml`).

@@ -1,11 +1,11 @@
 //! The keys that protect the ports between servers (rows A27, A28, O28, O34, O65). Files that they name are not read here.
 
-use super::SecurePorts;
 use crate::{
     ConfigError,
-    settings::Settings,
-    tls::{ClientAuth, QUORUM_PREFIX, TlsKeys},
+    keys::tls::{ClientAuth, QUORUM_PREFIX, TlsKeys},
+    sources::settings::Settings,
 };
+use zkfast_wire::ensemble::SecurePorts;
 
 /// Whether servers speak TLS with each other, and how. The AdminServer speaks it by the same keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,7 +34,7 @@ pub struct QuorumTls {
 
 impl QuorumTls {
     /// A standalone server has no port that `sslQuorum` would protect.
-    pub(super) fn read(set: &mut Settings, is_distributed: bool) -> Result<Self, ConfigError> {
+    pub(crate) fn read(set: &mut Settings, is_distributed: bool) -> Result<Self, ConfigError> {
         let (is_on, is_unified) = (switch(set, "sslQuorum"), switch(set, "portUnification"));
         let keys = TlsKeys::read(set, QUORUM_PREFIX);
         let (incoming, outgoing) = (keys.clone().incoming(set), keys.clone().outgoing(set));
@@ -133,7 +133,7 @@ pub struct QuorumSasl {
 }
 
 impl QuorumSasl {
-    pub(super) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
+    pub(crate) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
         let (mut stage, mut skipped) = (SaslStage::Off, None);
         for (key, next) in [
             ("quorum.auth.enableSasl", SaslStage::Offered),

@@ -1,7 +1,7 @@
 //! The keys of TLS for clients (rows A7, A24, O10, O61, O64, O66): ports, the server certificate and client authentication.
 //! Files that they name are not read here.
 
-use crate::{ConfigError, settings::Settings};
+use crate::{ConfigError, sources::settings::Settings};
 use std::{fmt, path::PathBuf};
 
 /// Apache's class for the scheme `x509`.

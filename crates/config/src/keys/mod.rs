@@ -5,6 +5,19 @@
 //! key also has its sources: Apache reads some keys only from `zoo.cfg`, some only from a Java flag, and most from both.
 //! Keys of the last kind mean the same here from either source.
 
+pub mod admin;
+pub mod client;
+pub(crate) mod client_limits;
+pub(crate) mod keeper;
+pub mod log_writes;
+pub mod protection;
+pub(crate) mod purging;
+pub(crate) mod quorum_security;
+pub(crate) mod reports;
+pub mod sasl;
+pub mod tls;
+pub mod whitelist;
+
 /// The way zkfast treats a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Treatment {

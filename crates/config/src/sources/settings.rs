@@ -14,10 +14,10 @@ use zkfast_wire::ensemble::SecurePorts;
 
 use crate::{
     error::ConfigError,
-    java_flags::JavaFlags,
     keys::{self, Treatment, Way},
-    properties::Property,
-    secrets::{key_without_secret, without_secret},
+    sources::java_flags::JavaFlags,
+    sources::properties::Property,
+    sources::secrets::{key_without_secret, without_secret},
 };
 
 /// Where a value was set.

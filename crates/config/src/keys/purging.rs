@@ -1,6 +1,6 @@
 //! The keys `autopurge.*` (row O27). If either cannot be read, nothing is purged: a guess could delete what the operator keeps.
 
-use crate::{error::ConfigError, settings::Settings};
+use crate::{error::ConfigError, sources::settings::Settings};
 use std::time::Duration;
 
 pub(crate) const HOUR_MS: u64 = 3_600_000;

@@ -4,7 +4,7 @@ use std::{fs, io::ErrorKind, path::Path};
 
 use zkfast_wire::ServerId;
 
-use crate::{encoding, error::ConfigError};
+use crate::{error::ConfigError, sources::encoding};
 
 /// The number on the first line of `myid` in `data_dir`, `None` if there is no such file.
 ///

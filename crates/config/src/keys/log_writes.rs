@@ -1,6 +1,6 @@
 //! Settings for writing the transaction log (specific to zkfast) and snapshots.
 
-use crate::settings::Settings;
+use crate::sources::settings::Settings;
 
 /// The largest `txnLogWritesInFlight` of earlier releases.
 #[doc(hidden)]

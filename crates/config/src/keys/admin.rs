@@ -2,10 +2,10 @@
 
 use crate::{
     ConfigError,
-    properties::{self, Property},
-    secrets::{key_without_secret, without_secret},
-    settings::Settings,
-    tls::TlsKeys,
+    keys::tls::TlsKeys,
+    sources::properties::{self, Property},
+    sources::secrets::{key_without_secret, without_secret},
+    sources::settings::Settings,
 };
 
 /// Apache's name for the provider that answers Prometheus.

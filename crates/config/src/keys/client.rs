@@ -2,10 +2,11 @@
 //! `zkfast cli`.
 
 use crate::{
-    ConfigError, JavaFlags, properties,
-    sasl::{SaslKeys, lacks_section},
-    settings::Settings,
-    tls::{Password, StoreKeys, TlsKeys},
+    ConfigError, JavaFlags,
+    keys::sasl::{SaslKeys, lacks_section},
+    keys::tls::{Password, StoreKeys, TlsKeys},
+    sources::properties,
+    sources::settings::Settings,
 };
 use std::{fs, path::Path};
 use zkfast_sasl::Section;

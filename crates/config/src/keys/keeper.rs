@@ -1,6 +1,6 @@
 //! The keys for ClickHouse Keeper's protocol extensions.
 
-use crate::{error::ConfigError, settings::Settings};
+use crate::{error::ConfigError, sources::settings::Settings};
 
 /// The settings for ClickHouse Keeper's protocol extensions.
 #[derive(Clone, PartialEq, Eq, Debug)]

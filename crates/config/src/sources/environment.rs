@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{encoding, shell};
+use crate::{sources::encoding, sources::shell};
 
 /// Files that `zkEnv.sh` reads, in its order.
 const FILES: [&str; 2] = ["zookeeper-env.sh", "java.env"];

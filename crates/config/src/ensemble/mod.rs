@@ -9,11 +9,10 @@ pub use zkfast_wire::ensemble::{Ensemble, HostPort, Member, PeerAddress, SecureP
 pub mod files;
 pub(crate) mod lines;
 pub mod reconfig;
-mod security;
 
-pub use security::{QuorumSasl, QuorumTls, SaslStage};
+pub use crate::keys::quorum_security::{QuorumSasl, QuorumTls, SaslStage};
 
-use crate::{error::ConfigError, limits, settings::Settings};
+use crate::{error::ConfigError, limits, sources::settings::Settings};
 use zkfast_wire::ServerId;
 use zkfast_zab::{Extensions, LEADER_TIMEOUT_MS_MIN, ObserverMasters, ProtocolKeys};
 

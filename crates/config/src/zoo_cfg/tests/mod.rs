@@ -1,5 +1,8 @@
 //! Tests of valid and invalid `zoo.cfg` files.
 
+mod spelling;
+mod ways;
+
 use super::*;
 
 fn parse(text: &str) -> Result<ZooCfg, ConfigError> {
@@ -34,7 +37,7 @@ fn apaches_default_outstanding_limit_counts_as_unset() {
 /// A2, A11. Danger: a provider that does not exist is passed over in silence.
 #[test]
 fn known_provider_adds_a_scheme_and_unknown_ones_warn() {
-    use crate::protection::EnsembleNames;
+    use crate::keys::protection::EnsembleNames;
     let provider = |name: &str| format!("authProvider.1=org.apache.zookeeper.server.auth.{name}\n");
     let ensemble = provider("EnsembleAuthenticationProvider");
     let names = |text: &str| (good(text).protection.ensemble_names, good(text).warnings.len());

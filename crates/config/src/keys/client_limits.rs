@@ -1,6 +1,6 @@
 //! Optional limits for each client. All are off by default.
 
-use crate::settings::Settings;
+use crate::sources::settings::Settings;
 use std::num::NonZeroU32;
 
 /// What one client or session may use. `None` is no limit.

@@ -11,9 +11,9 @@ use std::{
 };
 
 use crate::{
-    environment::Environment,
     keys::{self, Treatment},
-    shell,
+    sources::environment::Environment,
+    sources::shell,
 };
 
 /// A larger file is assumed not to hold Java's options.

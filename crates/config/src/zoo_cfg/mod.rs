@@ -10,23 +10,24 @@ use std::path::{Path, PathBuf};
 use zkfast_wire::ServerId;
 
 use crate::{
-    admin::AdminKeys,
     ensemble::{self, Ensemble, EnsembleSettings, HostPort, MemberKeys, PeerType},
     error::{ConfigError, Typo},
-    java_flags::JavaFlags,
-    keeper::KeeperKeys,
+    keys::admin::AdminKeys,
+    keys::keeper::KeeperKeys,
+    keys::log_writes::{LogWriteKeys, SnapshotMethod},
+    keys::protection::Protection,
+    keys::purging::{self, HOUR_MS},
+    keys::reports::ReportKeys,
+    keys::sasl::SaslKeys,
+    keys::tls::ClientTls,
+    keys::whitelist::Whitelist,
     keys::{self, Treatment, Way},
     limits,
-    log_writes::{LogWriteKeys, SnapshotMethod},
     memory::MemoryLimit,
-    my_id, properties,
-    protection::Protection,
-    purging::{self, HOUR_MS},
-    reports::ReportKeys,
-    sasl::SaslKeys,
-    settings::{Setting, Settings},
-    tls::ClientTls,
-    whitelist::Whitelist,
+    sources::java_flags::JavaFlags,
+    sources::my_id,
+    sources::properties,
+    sources::settings::{Setting, Settings},
 };
 
 /// Everything that the configuration says, with the defaults of Apache ZooKeeper 3.9 filled in.
@@ -344,7 +345,7 @@ impl ZooCfg {
         };
         warn_of_ignored_values(&mut set);
         // For their warnings. `LiveConfig` has the values.
-        let _ = (crate::reports::log_level(&mut set), purging::history(&mut set, cfg.is_set.purging));
+        let _ = (crate::keys::reports::log_level(&mut set), purging::history(&mut set, cfg.is_set.purging));
         cfg.warnings = set.warnings;
         Ok(cfg)
     }
@@ -644,13 +645,4 @@ fn check_treatments(set: &mut Settings) -> Vec<Typo> {
 }
 
 #[cfg(test)]
-#[path = "zoo_cfg_tests.rs"]
 mod tests;
-
-#[cfg(test)]
-#[path = "ways_tests.rs"]
-mod ways_tests;
-
-#[cfg(test)]
-#[path = "spelling_tests.rs"]
-mod spelling_tests;

@@ -4,7 +4,7 @@
 //! odd number of backslashes continues on the next one, whose leading white space is dropped; `\t \n \r \f \uXXXX` are
 //! escapes and any other escaped character stands for itself. Bytes are ISO 8859-1, not UTF-8.
 
-use crate::encoding;
+use crate::sources::encoding;
 
 /// One `key=value` of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]

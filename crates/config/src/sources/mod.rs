@@ -1,0 +1,10 @@
+//! Where settings come from: properties files, Java flags, shell files and the environment. `settings` merges them.
+
+pub mod encoding;
+pub mod environment;
+pub mod java_flags;
+pub mod my_id;
+pub mod properties;
+pub(crate) mod secrets;
+pub(crate) mod settings;
+pub(crate) mod shell;
