@@ -459,5 +459,4 @@ pub const fn operation_name(op: OpCode) -> &'static str {
 }
 
 #[cfg(test)]
-#[path = "four_letter_tests.rs"]
 mod tests;

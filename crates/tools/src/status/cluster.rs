@@ -451,5 +451,4 @@ pub fn parse(reply: &str) -> State {
 }
 
 #[cfg(test)]
-#[path = "cluster_tests.rs"]
 mod tests;
