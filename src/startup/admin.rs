@@ -11,10 +11,7 @@ use std::{
     sync::Arc,
 };
 use subtle::ConstantTimeEq;
-use zkfast_config::{
-    HttpAddress, ZooCfg,
-    admin::{self, Https},
-};
+use zkfast_config::{HttpAddress, ZooCfg, admin::Https};
 use zkfast_storage::DataDirs;
 use zkfast_tls::{Credentials, admin::credentials};
 use zkfast_tools::launch::address;
@@ -27,6 +24,7 @@ pub(super) const RESTORED: &str = "ZKFAST_RESTORED";
 /// clients.
 pub(super) fn serve_http(
     cfg: &ZooCfg,
+    configuration: String,
     registry: Arc<MetricsRegistry>,
     cores: Vec<(ClientInbox, Doorbell)>,
     dirs: &DataDirs,
@@ -56,13 +54,12 @@ pub(super) fn serve_http(
     if ports.is_empty() {
         return None;
     }
-    let file = cfg.file.as_ref().and_then(|file| std::fs::read(file).ok());
     let sources = Sources {
         board: registry,
         client_cores: cores.len(),
         inquire: Box::new(move |inquiry| inquire(&cores, inquiry)),
         dirs: dirs.clone(),
-        configuration: file.map(|bytes| admin::shown(&bytes)).unwrap_or_default(),
+        configuration,
         identify: identify(cfg),
         credentials,
         enforced_schemes: cfg.protection.enforced_schemes.clone(),

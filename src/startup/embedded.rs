@@ -128,8 +128,9 @@ impl EmbeddedServer {
     /// As [`stop`](Self::stop) and [`from_file`](Self::from_file). The server is stopped then, and the call can be repeated.
     pub fn restart(&mut self) -> Result<(), Error> {
         self.stop()?;
-        let options = self.configure().map_err(Error)?;
-        self.supervisor = Some(Supervisor::start(options).map_err(Error)?);
+        let live = ServeOptions::read(&self.arguments, &JavaFlags::default()).map_err(Error)?;
+        let options = self.configure(&live).map_err(Error)?;
+        self.supervisor = Some(Supervisor::start(options, live).map_err(Error)?);
         Ok(())
     }
 
@@ -148,9 +149,9 @@ impl EmbeddedServer {
         Ok(server)
     }
 
-    /// Reads the configuration, adapts it to a shared process, and notes the address and the data directory.
-    fn configure(&mut self) -> Result<ServeOptions, StartError> {
-        let mut options = ServeOptions::resolve(&self.arguments, &JavaFlags::default())?;
+    /// Adapts the configuration to a shared process, and notes the address and the data directory.
+    fn configure(&mut self, live: &LiveConfig) -> Result<ServeOptions, StartError> {
+        let mut options = ServeOptions::of(&self.arguments, live)?;
         for typo in &options.cfg.typos {
             if let (Typo::Key(warning), Some(_)) = (typo, &self.temporary) {
                 return Err(StartError::configuration(warning, "Correct the key."));
@@ -203,13 +204,13 @@ struct Supervisor {
 
 impl Supervisor {
     /// Returns when the server's ports are open.
-    fn start(options: ServeOptions) -> Result<Self, StartError> {
+    fn start(options: ServeOptions, live: LiveConfig) -> Result<Self, StartError> {
         let (stopper, stops) = mpsc::channel();
         let restarter = stopper.clone();
-        let mut server = launch(&options, false, &restarter)?;
+        let mut server = launch(&options, &live, false, &restarter)?;
         let supervise = move || {
             while server.stop(stops.recv().unwrap_or(StopCause::Host))? == Ended::BeginsAnew {
-                server = launch(&options, true, &restarter)
+                server = launch(&options, &live, true, &restarter)
                     .inspect_err(|error| log::error!("cannot restart with the restored state: {error}"))?;
             }
             Ok(())
@@ -227,18 +228,14 @@ impl Supervisor {
 
 fn launch(
     options: &ServeOptions,
+    live: &LiveConfig,
     is_restored: bool,
     stopper: &Sender<StopCause>,
 ) -> Result<RunningServer, StartError> {
     let started = Instant::now();
     checks::storage(options)?;
-    let mut server = RunningServer::start(
-        (options, LiveConfig::of(options.cfg.clone(), &JavaFlags::default())),
-        started,
-        is_restored,
-        stopper.clone(),
-        None,
-    )?;
+    let mut server =
+        RunningServer::start((options, live.clone()), started, is_restored, stopper.clone(), None)?;
     if let Some(settings) = &options.ensemble
         && !server.await_listening(BIND_TIMEOUT)
     {

@@ -43,7 +43,8 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     let file = arguments.config.as_deref().or(arguments.config_file.as_deref());
     let environment = file.map_or_else(Environment::of_process, scripts::environment);
     let flags = JavaFlags::of(&environment);
-    let mut options = ServeOptions::resolve(arguments, &flags)?;
+    let live = ServeOptions::read(arguments, &flags)?;
+    let mut options = ServeOptions::of(arguments, &live)?;
     kerberos::prepare_environment(&options.cfg)?;
     if arguments.detached {
         daemon::detach();
@@ -64,7 +65,7 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
         log::warn!(target: "zkfast::command", "{notice}");
     }
     kerberos::check(&options.cfg);
-    match serve::serve(&options)? {
+    match serve::run(&options, live)? {
         Ended::Stopped => Ok(ExitCode::SUCCESS),
         Ended::BeginsAnew => Err(re_exec()),
     }

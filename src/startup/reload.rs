@@ -16,7 +16,7 @@ use std::{
     thread,
     time::Duration,
 };
-use zkfast_config::{Environment, JavaFlags, ZooCfg, reload::LiveConfig};
+use zkfast_config::{Environment, JavaFlags, LiveConfig, ZooCfg, keys::purging};
 use zkfast_storage::{DataDirs, purge::PurgeMark};
 use zkfast_tls::quorum::security::LinkSecurity;
 use zkfast_tools::{
@@ -60,7 +60,7 @@ impl Reloader {
         let file =
             std::path::absolute(running.file.as_ref().ok_or("this server was started without a zoo.cfg")?)?;
         let flags = JavaFlags::of(&scripts::environment(&file));
-        let mut next = LiveConfig::of(ZooCfg::load(&file, &flags, Some(&running.data_dir))?, &flags);
+        let mut next = LiveConfig::read(&file, &flags, Some(&running.data_dir))?.with_role()?;
         let changes = next.changes_from(&self.current)?;
         let limit = next.cfg.memory_limit;
         if limit.budget().tree_bytes() < running.memory_limit.budget().tree_bytes()
@@ -76,10 +76,7 @@ impl Reloader {
         memory::fit_into(limit.bytes());
         self.clients.board.set_connections_per_host_limit(self.current.cfg.connections_per_host_limit);
         self.clients.reloads.publish(self.current.cfg.clone());
-        if changes
-            .iter()
-            .any(|change| change.key.starts_with("autopurge.") || change.key == "historyRetention")
-        {
+        if changes.iter().any(|change| purging::depends_on(&change.key)) {
             self.purging = None;
             if let Err(error) = self.start_purging(purge::is_unasked(&self.current.cfg, &self.dirs)) {
                 self.current

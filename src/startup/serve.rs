@@ -66,14 +66,18 @@ pub enum Ended {
 /// If the server cannot start. A failure of the transaction log while serving is not returned: it ends the process with exit code
 /// 1.
 pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
+    let environment =
+        options.cfg.file.as_deref().map_or_else(zkfast_config::Environment::of_process, scripts::environment);
+    run(options, LiveConfig::reread(&options.cfg, &JavaFlags::of(&environment))?)
+}
+
+/// [`serve`], with the configuration that `options` were derived from.
+pub(super) fn run(options: &ServeOptions, live: LiveConfig) -> Result<Ended, StartError> {
     let started = Instant::now();
     let signals = SignalWatch::start().map_err(StartError::signals)?;
     // By default SIGXFSZ kills the process silently. With a handler the write fails with EFBIG, which is logged. The flag is
     // unused.
     signal_hook::flag::register(SIGXFSZ, Arc::default()).map_err(StartError::signals)?;
-    let environment =
-        options.cfg.file.as_deref().map_or_else(zkfast_config::Environment::of_process, scripts::environment);
-    let live = LiveConfig::of(options.cfg.clone(), &JavaFlags::of(&environment));
     if live.log_level.is_some() {
         logger::set_level(live.log_level);
     }
@@ -162,6 +166,7 @@ impl RunningServer {
         let context = Context { audit: audit_sender, handover, is_restored, ..Context::default() };
         let admin = admin::serve_http(
             cfg,
+            live.shown(),
             Arc::clone(&cores.registry),
             cores.inboxes.clone(),
             &dirs,

@@ -1,6 +1,39 @@
-//! Public names of earlier releases that have moved or were renamed. Nothing in the project uses them.
+//! Public names of earlier releases that have moved or were renamed. New code uses none of them.
 
-use crate::{Environment, JavaFlags, MemoryBudget};
+use crate::{
+    ConfigError, Environment, JavaFlags, LiveConfig, MemoryBudget, ZooCfg,
+    effective::{self, EffectiveValue},
+};
+use std::{path::Path, time::Duration};
+
+impl LiveConfig {
+    /// Reads the file of `cfg` again, for released functions that get only a `ZooCfg`. `flags` are those that it was read with.
+    pub fn reread(cfg: &ZooCfg, flags: &JavaFlags) -> Result<Self, ConfigError> {
+        let read = match &cfg.file {
+            Some(file) => Self::read(file, flags, Some(&cfg.data_dir))?,
+            None => Self::standalone(&cfg.data_dir, 0, flags)?,
+        };
+        let mut live = read.clone().with_role().unwrap_or(read);
+        live.cfg = cfg.clone();
+        Ok(live)
+    }
+
+    /// As [`Self::reread`]. After an error the result has a warning, keeps history of any age, and fails every comparison.
+    pub fn of(cfg: ZooCfg, flags: &JavaFlags) -> Self {
+        Self::reread(&cfg, flags).unwrap_or_else(|error| {
+            let mut unread = Self::new(cfg, Default::default(), Default::default());
+            unread.history = Duration::from_millis(u64::MAX);
+            unread.cfg.warnings.push(error.to_string());
+            unread.report.refusal = Some(error);
+            unread
+        })
+    }
+}
+
+/// [`effective::values`] for the file of `cfg`; none if it can no longer be read.
+pub fn effective_values(cfg: &ZooCfg, flags: &JavaFlags, _data_dir: Option<&Path>) -> Vec<EffectiveValue> {
+    LiveConfig::reread(cfg, flags).map(|live| effective::values(&live)).unwrap_or_default()
+}
 
 #[doc(hidden)]
 impl JavaFlags {

@@ -1,15 +1,13 @@
 //! The effective settings of a server and their sources, for `zkfast check`.
 
-use std::{collections::BTreeMap, fs, path::Path, rc::Rc};
-
+pub use crate::compat::effective_values as of;
 use crate::{
-    JavaFlags, ZooCfg,
-    keys::{self, Treatment},
-    memory::MemoryLimit,
-    sources::properties,
+    LiveConfig,
+    keys::{self, Treatment, member},
     sources::secrets::{key_without_secret, without_secret},
-    sources::settings::{Origin, Setting, Settings},
+    sources::settings::{Origin, Setting},
 };
+use std::{collections::BTreeMap, path::Path};
 
 /// One setting as the server takes it. Secrets are masked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,60 +20,37 @@ pub struct EffectiveValue {
     pub is_minor: bool,
 }
 
-/// Defaults that are shown without being asked for, beside those of [`derived`].
-const MAIN_KEYS: [&str; 5] =
-    ["tickTime", "maxClientCnxns", "maxCnxns", keys::FRAME_LIMIT, "admin.serverPort"];
-
-/// The settings of `cfg`, by key. `flags` and `data_dir` are those that it was read with.
-pub fn of(cfg: &ZooCfg, flags: &JavaFlags, data_dir: Option<&Path>) -> Vec<EffectiveValue> {
-    let file = cfg.file.as_deref();
-    let bytes = file.and_then(|file| fs::read(file).ok()).unwrap_or_default();
-    let set = Settings::new(file, &properties::parse(&bytes).unwrap_or_default(), flags);
-    let written: Vec<(Setting, bool)> = set.all().map(|setting| (setting.clone(), true)).collect();
-    let idle: Vec<(Setting, bool)> = set.idle.iter().map(|(setting, _)| (setting.clone(), false)).collect();
-    // Reading it again shows what each look-up yields, defaults and corrections included.
-    let used = Rc::clone(&set.used);
-    let _ = ZooCfg::from_settings(file, set, flags, data_dir);
-    let mut used = used.take();
-
+/// The settings of `live`, by key.
+pub fn values(live: &LiveConfig) -> Vec<EffectiveValue> {
+    let (cfg, set, used) = (&live.cfg, &live.settings, &live.report.used);
     let mut values = BTreeMap::new();
     let mut add = |name: String, key: &str, value: &str, source: String, is_minor: bool| {
         let (shown, value) = (key_without_secret(key).into_owned(), without_secret(key, value).to_owned());
         values.insert(name, EffectiveValue { key: shown, value, source, is_minor });
     };
-    for (key, value) in &used {
-        add(key.clone(), key, value, "default".to_owned(), !MAIN_KEYS.contains(&key.as_str()));
+    let in_words = keys::rows().filter_map(|row| Some((row.name, row.default_text?)));
+    for (key, value) in used.iter().map(|(key, value)| (&**key, &**value)).chain(in_words) {
+        let is_listed = keys::rows().any(|row| row.is_listed && row.name == key);
+        add(key.to_owned(), key, value, "default".to_owned(), !is_listed);
     }
-    for (key, value) in derived(cfg) {
-        add(key.to_owned(), key, &value, "default".to_owned(), false);
-    }
-    // Their look-ups yield -1 for "unset", or a value that is replaced afterwards.
-    used.extend([
-        ("minSessionTimeout".to_owned(), cfg.session_timeout_ms_min.to_string()),
-        ("maxSessionTimeout".to_owned(), cfg.session_timeout_ms_max.to_string()),
-        ("globalOutstandingLimit".to_owned(), cfg.outstanding_limit.to_string()),
-        ("autopurge.snapRetainCount".to_owned(), cfg.purge_retain_count.to_string()),
-    ]);
-    if !matches!(cfg.memory_limit, MemoryLimit::Configured(_)) {
-        used.insert("memoryLimit".to_owned(), cfg.memory_limit.to_string());
-    }
-    for (Setting { key, value, origin, treatment }, is_read) in written.into_iter().chain(idle) {
-        let place = match (&origin, file.and_then(Path::file_name)) {
+    let idle = set.idle.iter().map(|(setting, _)| (setting, false));
+    for (Setting { key, value, origin, treatment }, is_read) in set.all().map(|one| (one, true)).chain(idle) {
+        let place = match (origin, set.file.as_deref().and_then(Path::file_name)) {
             (Origin::Line(line), Some(name)) => format!("{}:{line}", name.display()),
             _ => origin.to_string(),
         };
-        let (name, shown, source) = match used.get(&key) {
-            _ if !is_read || treatment != Some(Treatment::Obeyed) => {
-                (format!("{key} (idle)"), &value, format!("{place}; has no effect"))
+        let (name, shown, source) = match used.get(key) {
+            _ if !is_read || *treatment != Some(Treatment::Obeyed) => {
+                (format!("{key} (idle)"), value, format!("{place}; has no effect"))
             }
-            Some(taken) if !taken.eq_ignore_ascii_case(&value) => {
-                (key.clone(), taken, format!("{place}, which says {}", without_secret(&key, &value)))
+            Some(taken) if !taken.eq_ignore_ascii_case(value) => {
+                (key.clone(), taken, format!("{place}, which says {}", without_secret(key, value)))
             }
-            _ => (key.clone(), &value, place),
+            _ => (key.clone(), value, place),
         };
-        add(name, &key, shown, source, false);
+        add(name, key, shown, source, false);
     }
-    if let Some(dynamic) = values.get("dynamicConfigFile").map(|file| file.value.clone()) {
+    if let Some(dynamic) = live.get(member::DYNAMIC_FILE) {
         for member in &cfg.ensemble.members {
             let (key, value) = (format!("server.{}", member.id), member.to_string());
             values
@@ -85,30 +60,11 @@ pub fn of(cfg: &ZooCfg, flags: &JavaFlags, data_dir: Option<&Path>) -> Vec<Effec
     values.into_values().collect()
 }
 
-/// Defaults that are computed, rather than passed to a lookup as a constant.
-fn derived(cfg: &ZooCfg) -> Vec<(&'static str, String)> {
-    let automatic = || "automatic".to_owned();
-    let admin_host = cfg.admin.server.as_ref().map(|_| ("admin.serverAddress", "127.0.0.1".to_owned()));
-    let mut values = vec![
-        ("dataLogDir", cfg.data_log_dir.display().to_string()),
-        ("minSessionTimeout", cfg.session_timeout_ms_min.to_string()),
-        ("maxSessionTimeout", cfg.session_timeout_ms_max.to_string()),
-        ("memoryLimit", cfg.memory_limit.to_string()),
-        ("forceSync", "yes".to_owned()),
-        ("4lw.commands.whitelist", "srvr".to_owned()),
-        ("snapCount", automatic()),
-        ("snapSizeLimitInKb", automatic()),
-        ("preAllocSize", automatic()),
-        ("historyRetention", if cfg.is_set.purging { "0" } else { "24h" }.to_owned()),
-        ("autopurge.purgeInterval", if cfg.is_set.purging { "0".to_owned() } else { automatic() }),
-    ];
-    values.extend(admin_host);
-    values
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{JavaFlags, ZooCfg};
+    use std::fs;
 
     /// Danger: `check` shows what the file says where the server goes by something else; or it shows a password.
     #[test]

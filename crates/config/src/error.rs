@@ -1,4 +1,4 @@
-//! The configuration error: its location, the problem and a suggested fix.
+//! Warnings about a configuration, and the error that refuses one: its location, the problem and a suggested fix.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -26,6 +26,43 @@ pub enum Typo {
     Key(String),
     /// A value with unintended extra text.
     Value(String),
+}
+
+/// A mistake that does not stop the start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ConfigWarning {
+    /// The key that it is about, as the operator wrote it.
+    pub(crate) key: Option<String>,
+    pub(crate) kind: WarningKind,
+    pub(crate) text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WarningKind {
+    /// The key is set twice, and the last value counts.
+    Repeat,
+    /// The key is unknown, and resembles this one.
+    Misspelt(&'static str),
+    /// The value includes a comment, quotes or a semicolon.
+    StrayText,
+    /// The value is replaced, has no effect or is unwise.
+    Value,
+}
+
+impl WarningKind {
+    pub(crate) fn about<'k>(self, key: impl Into<Option<&'k str>>, text: impl Into<String>) -> ConfigWarning {
+        ConfigWarning { key: key.into().map(str::to_owned), kind: self, text: text.into() }
+    }
+}
+
+impl ConfigWarning {
+    pub(crate) fn typo(&self) -> Option<Typo> {
+        match self.kind {
+            WarningKind::Misspelt(_) => Some(Typo::Key(self.text.clone())),
+            WarningKind::StrayText => Some(Typo::Value(self.text.clone())),
+            WarningKind::Repeat | WarningKind::Value => None,
+        }
+    }
 }
 
 impl ConfigError {

@@ -37,4 +37,4 @@ pub use memory::{MemoryBudget, MemoryLimit};
 pub use sources::{encoding, environment, java_flags, my_id, properties};
 pub use start_error::StartError;
 pub use whitelist::Whitelist;
-pub use zoo_cfg::ZooCfg;
+pub use zoo_cfg::{ZooCfg, live::LiveConfig};

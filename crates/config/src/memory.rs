@@ -3,10 +3,8 @@
 //! Every large buffer of the pipeline is a share of the limit, between a floor and a ceiling. The tree's share is fixed by
 //! earlier releases. Clients have no shares: the server's memory ledger gives them all memory that is free.
 
-use crate::{error::ConfigError, host::cgroup, limits, sources::settings::Settings};
+use crate::{error::ConfigError, host::cgroup, keys::row::KeyReader, limits};
 use std::{fmt, path::Path};
-
-const KEY: &str = "memoryLimit";
 
 const MIB: u64 = 1 << 20;
 
@@ -27,9 +25,9 @@ pub enum MemoryLimit {
 }
 
 impl MemoryLimit {
-    pub(crate) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
+    pub(crate) fn of_host() -> Self {
         let root = Path::new("/");
-        Self::choose(set, Self::of_system(cgroup::memory_limit(root), cgroup::machine_memory(root)))
+        Self::of_system(cgroup::memory_limit(root), cgroup::machine_memory(root))
     }
 
     fn of_system(cgroup: Option<u64>, machine: Option<u64>) -> Self {
@@ -41,18 +39,21 @@ impl MemoryLimit {
         }
     }
 
-    fn choose(set: &mut Settings, system: Self) -> Result<Self, ConfigError> {
-        let Some(text) = set.non_empty(KEY) else { return Ok(system) };
+    pub(crate) fn choose(set: &KeyReader, key: &str, system: Self) -> Result<Self, ConfigError> {
+        let Some(text) = set.non_empty(key) else { return Ok(system) };
         let cure =
             "Write a size such as 512m or 2g, 0 for no limit, or remove the line to use the cgroup's limit.";
         match parse_size(text) {
-            None => Err(set.error(KEY, format!("{KEY}={text} is not a size"), cure)),
+            None => Err(set.error(key, format!("{key}={text} is not a size"), cure)),
             Some(0) => Ok(Self::Unlimited),
             Some(..LIMIT_BYTES_MIN) => {
-                Err(set.error(KEY, format!("{KEY}={text} is less than the 64 MiB that a server needs"), cure))
+                Err(set.error(key, format!("{key}={text} is less than the 64 MiB that a server needs"), cure))
             }
             Some(bytes) if system.bytes().is_some_and(|allowed| allowed < bytes) => {
-                set.warn(format!("{KEY}={text} is more than this process can get; the limit is {system}."));
+                set.warn(
+                    key,
+                    format!("{key}={text} is more than this process can get; the limit is {system}."),
+                );
                 Ok(system)
             }
             Some(bytes) => Ok(Self::Configured(bytes)),
@@ -80,7 +81,7 @@ impl MemoryLimit {
 impl fmt::Display for MemoryLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Configured(bytes) => write!(f, "{} MiB ({KEY})", bytes / MIB),
+            Self::Configured(bytes) => write!(f, "{} MiB (memoryLimit)", bytes / MIB),
             Self::Cgroup(bytes) => write!(f, "{} MiB (from the cgroup)", bytes / MIB),
             Self::Machine(bytes) => write!(f, "{} MiB (the machine's memory)", bytes / MIB),
             Self::Unlimited => f.write_str("none"),
@@ -306,13 +307,17 @@ const _: () = {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{JavaFlags, sources::properties};
+    use crate::{
+        JavaFlags,
+        sources::{properties, settings::Settings},
+    };
 
     fn chosen(line: &str, system: MemoryLimit) -> Result<(MemoryLimit, usize), String> {
         let (lines, flags) = (properties::parse(line.as_bytes()).unwrap(), JavaFlags::default());
-        let mut set = Settings::new(None, &lines, &flags);
-        let limit = MemoryLimit::choose(&mut set, system).map_err(|error| error.to_string())?;
-        Ok((limit, set.warnings.len()))
+        let settings = Settings::new(None, &lines, &flags);
+        let set = KeyReader::new(&settings);
+        let limit = MemoryLimit::choose(&set, "memoryLimit", system).map_err(|error| error.to_string())?;
+        Ok((limit, set.into_report().warnings.len()))
     }
 
     /// Danger: a size as Java, Docker or Kubernetes write it is misread, and the server is killed or refuses all writes.

@@ -1,55 +1,13 @@
-//! The settings that `zkfast reload` changes in a running server, and the comparison of two versions of `zoo.cfg`.
+//! The comparison of two readings of `zoo.cfg`, for `zkfast reload`.
 
+pub use crate::LiveConfig;
 use crate::{
-    ConfigError, JavaFlags, ZooCfg,
-    error::Typo,
-    keys::protection::MultiReadLimits,
-    keys::purging,
-    keys::reports,
-    sources::properties,
+    ensemble::is_member_key,
+    error::{ConfigError, WarningKind},
+    keys::{self, member, purging, server},
     sources::secrets::{key_without_secret, without_secret},
-    sources::settings::Settings,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs,
-    time::Duration,
-};
-
-/// The keys that take effect without a restart.
-const LIVE_KEYS: [&str; 14] = [
-    "4lw.commands.whitelist",
-    "autopurge.purgeInterval",
-    "autopurge.snapRetainCount",
-    "globalOutstandingLimit",
-    "historyRetention",
-    "logLevel",
-    "maxClientCnxns",
-    "maxClientRequestsPerSecond",
-    "maxCnxns",
-    "maxSessionEphemerals",
-    "maxSessionWatches",
-    "memoryLimit",
-    "request.warningthresholdms",
-    "request_throttle_max_requests",
-];
-
-/// The prefixes of the keys that the server itself rewrites after a reconfiguration.
-const MEMBERSHIP_KEYS: [&str; 5] = ["server.", "group", "weight", "dynamicConfigFile", "peerType"];
-
-/// A configuration with the text of its settings, and with the keys for which the released `ZooCfg` has no field.
-#[derive(Clone, Debug)]
-pub struct LiveConfig {
-    pub cfg: ZooCfg,
-    /// `logLevel`.
-    pub log_level: Option<&'static str>,
-    /// `historyRetention`.
-    pub history: Duration,
-    pub multi_read: MultiReadLimits,
-    values: BTreeMap<String, String>,
-    /// The warnings about keys that are set twice.
-    repeats: Vec<String>,
-}
+use std::collections::BTreeSet;
 
 /// A key whose value differs from the running server's. Secrets are masked, and `None` is the default.
 #[derive(Debug)]
@@ -62,51 +20,35 @@ pub struct SettingChange {
 }
 
 impl LiveConfig {
-    /// `flags` are those that `cfg` was read with.
-    pub fn of(cfg: ZooCfg, flags: &JavaFlags) -> Self {
-        let bytes = cfg.file.as_ref().and_then(|file| fs::read(file).ok()).unwrap_or_default();
-        let mut set = Settings::new(None, &properties::parse(&bytes).unwrap_or_default(), flags);
-        let mut values: BTreeMap<_, _> = set.all().map(|one| (one.key.clone(), one.value.clone())).collect();
-        // A container's limit can change while the server runs.
-        values.entry("memoryLimit".to_owned()).or_insert_with(|| cfg.memory_limit.to_string());
-        let repeats = set.warnings.clone();
-        Self {
-            log_level: reports::log_level(&mut set),
-            history: purging::history(&mut set, cfg.is_set.purging),
-            multi_read: MultiReadLimits::read(&mut set),
-            cfg,
-            values,
-            repeats,
-        }
-    }
-
     /// Compares this configuration with the `running` one, and makes it the base of the next comparison. Keeps only the warnings
     /// about changed keys.
     ///
     /// # Errors
     /// A changed key has a typo, or a value that would be replaced by a default; or history would be lost as a side effect.
     pub fn changes_from(&mut self, running: &Self) -> Result<Vec<SettingChange>, ConfigError> {
+        if let Some(unread) = self.report.refusal.as_ref().or(running.report.refusal.as_ref()) {
+            return Err(unread.clone());
+        }
         let is_rewritten =
-            running.cfg.member.reconfig_enabled && self.values.contains_key("dynamicConfigFile");
+            running.cfg.member.reconfig_enabled && self.values.contains_key(member::DYNAMIC_FILE.name);
         let (mut changes, mut warnings) = (Vec::new(), Vec::new());
         for key in self.values.keys().chain(running.values.keys()).collect::<BTreeSet<_>>() {
             let (old, new) = (running.values.get(key), self.values.get(key));
-            let is_membership = MEMBERSHIP_KEYS.iter().any(|prefix| key.starts_with(prefix))
-                || new.is_none() && ["clientPort", "clientPortAddress"].contains(&key.as_str());
+            // The server itself rewrites these keys after a reconfiguration.
+            let is_membership = is_member_key(key)
+                || [member::DYNAMIC_FILE.name, member::PEER_TYPE.name].contains(&key.as_str())
+                || new.is_none()
+                    && [server::CLIENT_PORT.name, server::CLIENT_HOST.name].contains(&key.as_str());
             if old == new || is_rewritten && is_membership {
                 continue;
             }
-            let needs_restart = !LIVE_KEYS.contains(&key.as_str());
-            for warning in
-                self.cfg.warnings.iter().filter(|text| text.split(['=', ' ', ':']).next() == Some(key))
-            {
-                let is_typo =
-                    self.cfg.typos.iter().any(|(Typo::Key(text) | Typo::Value(text))| text == warning);
-                if is_typo || !needs_restart && !self.repeats.contains(warning) {
+            let needs_restart = !keys::reloads(key);
+            for warning in self.report.warnings.iter().filter(|warning| warning.key.as_ref() == Some(key)) {
+                if warning.typo().is_some() || !needs_restart && warning.kind != WarningKind::Repeat {
                     let what = "a start would warn about a changed line";
-                    return Err(ConfigError::new(what, warning.as_str()).at(self.cfg.file.as_deref(), None));
+                    return Err(self.settings.place(ConfigError::new(what, &warning.text)));
                 }
-                warnings.push(warning.clone());
+                warnings.push(warning.text.clone());
             }
             let [old, new] = [old, new].map(|value| Some(without_secret(key, value?).to_owned()));
             changes.push(SettingChange {
@@ -116,19 +58,69 @@ impl LiveConfig {
                 needs_restart,
             });
         }
-        if self.history < running.history
-            && !self.values.contains_key("historyRetention")
-            && self.history.is_zero()
-        {
+        let key = purging::HISTORY.name;
+        if self.history.is_zero() && !running.history.is_zero() && !self.values.contains_key(key) {
             let what = "with an autopurge key, the history for 'zkfast history' would be deleted";
-            return Err(ConfigError::new(what, "Also set historyRetention, to 24h or to 0.")
-                .at(self.cfg.file.as_deref(), None));
+            return Err(self.settings.error(key, what, format!("Also set {key}, to 24h or to 0.")));
         }
         self.cfg.warnings = warnings;
         // The other keys keep their values from the start, so each reload reports them again.
-        self.values.retain(|key, _| LIVE_KEYS.contains(&key.as_str()));
-        self.values
-            .extend(running.values.clone().into_iter().filter(|(key, _)| !LIVE_KEYS.contains(&key.as_str())));
+        self.values.retain(|key, _| keys::reloads(key));
+        self.values.extend(running.values.clone().into_iter().filter(|(key, _)| !keys::reloads(key)));
         Ok(changes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{JavaFlags, effective};
+    use std::{fs, time::Duration};
+
+    fn live(lines: &str) -> LiveConfig {
+        LiveConfig::parse(None, format!("dataDir=/d\n{lines}").as_bytes(), &JavaFlags::default(), None)
+            .expect(lines)
+    }
+
+    /// Danger: a reload replaces a mistyped limit by the default, or refuses a line that was appended to override another.
+    #[test]
+    fn reloadable_key_is_applied_unless_its_value_is_invalid() {
+        for key in keys::all().map(|(key, ..)| key).filter(|key| keys::reloads(key)) {
+            let reload = |lines: String| {
+                let text = format!("dataDir=/d\nhistoryRetention=1\n{lines}");
+                LiveConfig::parse(None, text.as_bytes(), &JavaFlags::default(), None)?
+                    .changes_from(&live("historyRetention=1"))
+            };
+            assert!(reload(format!("{key}=x")).is_err(), "{key}");
+            let changes = ["7", "0", "info", "ruok", "true"]
+                .iter()
+                .find_map(|good| reload(format!("{key}=x\n{key}={good}")).ok());
+            assert!(
+                matches!(changes.as_deref(), Some([one]) if one.key == key && !one.needs_restart),
+                "{key}"
+            );
+        }
+    }
+
+    /// Danger: a typo is missed because its warning masks a part of the key.
+    #[test]
+    fn misspelt_password_key_is_refused() {
+        assert!(live("ssl.keyStore.passwords=x").changes_from(&live("")).is_err());
+    }
+
+    /// Danger: the file is replaced during a start, and the default of 24 h deletes a month of history.
+    #[test]
+    fn unreadable_file_is_not_an_empty_file() {
+        let (file, flags) = (tempfile::NamedTempFile::new().unwrap(), JavaFlags::default());
+        fs::write(&file, "dataDir=/d\nhistoryRetention=30d").unwrap();
+        let read = LiveConfig::read(file.path(), &flags, None).unwrap();
+        drop(file);
+        assert_eq!(read.get(purging::HISTORY), Duration::from_secs(30 * 86_400));
+        assert!(effective::values(&read).iter().any(|shown| shown.value == "30d"));
+
+        assert_eq!(effective::of(&read.cfg, &flags, None), []);
+        let mut again = LiveConfig::of(read.cfg.clone(), &flags);
+        assert!(again.history >= read.history && again.cfg.warnings.concat().contains("cannot read"));
+        assert!(again.changes_from(&read).is_err());
     }
 }

@@ -13,12 +13,8 @@ use zkfast_config::{
 };
 use zkfast_tools::{arguments::Arguments, launch::options::ServeOptions};
 
-const KEYS: &str = "crates/config/src/keys/mod.rs";
+const KEYS: &str = "crates/config/src/keys/";
 const CONFIGURATION: &str = "docs/reference/configuration.md";
-
-/// The tables of the code, and how what stands in them reaches the server.
-const TABLES: [(&str, Way); 3] =
-    [("FILE_KEYS", Way::File), ("PROPERTIES", Way::Either), ("JAVA_PROPERTIES", Way::Flag)];
 
 const OBEYED: &str = "Keys that are obeyed";
 const JAVA_FLAGS: &str = "Keys that are Java flags";
@@ -36,46 +32,10 @@ fn section(treatment: Treatment, way: Way) -> &'static str {
 
 /// Every key of the code as its table has it, with its treatment and way.
 fn keys_in_code() -> BTreeMap<String, (Treatment, Way)> {
-    let source = fs::read_to_string(root().join(KEYS)).expect("the tables of keys");
-    let mut found = BTreeMap::new();
-    for (table, way) in TABLES {
-        for name in names(&source, table) {
-            let probe = name.replace('*', "x");
-            let known = match way {
-                Way::File => keys::in_file(&probe),
-                Way::Either => keys::in_flag(&probe),
-                Way::Flag => keys::in_java(&probe).map(|treatment| (treatment, way)),
-            };
-            let (treatment, found_way) = known.unwrap_or_else(|| panic!("{KEYS}: nobody finds {name}"));
-            assert_eq!(found_way, way, "{name}");
-            assert!(found.insert(name.clone(), (treatment, way)).is_none(), "{KEYS} has {name} twice");
-        }
-    }
+    let found: BTreeMap<_, _> =
+        keys::all().map(|(name, treatment, way)| (name.to_owned(), (treatment, way))).collect();
     assert!(found.len() > 150, "{found:?}");
     found
-}
-
-/// The names in a table of the code: the first literal of each pair.
-fn names(source: &str, table: &str) -> Vec<String> {
-    let (_, rest) = source.split_once(&format!("const {table}: ")).expect("the table");
-    let pairs = rest.split_once("\n];").expect("its end").0.split_once("= &[").expect("its begin").1;
-    let (mut depth, mut names, mut is_due) = (0, Vec::new(), false);
-    for line in pairs.lines().filter(|line| !line.trim_start().starts_with("//")) {
-        for (index, part) in line.split('"').enumerate() {
-            if index % 2 == 1 {
-                if is_due {
-                    names.push(part.to_owned());
-                }
-                is_due = false;
-                continue;
-            }
-            for char in part.chars() {
-                depth += i32::from(char == '(') - i32::from(char == ')');
-                is_due |= char == '(' && depth == 1;
-            }
-        }
-    }
-    names
 }
 
 /// The rows of the tables on a page: line, section (the heading above of the second level), cells.
@@ -127,6 +87,9 @@ fn every_key_is_documented_in_the_right_section() {
                     wrong.push(format!("{CONFIGURATION}:{number}: {name} belongs under {right:?}"));
                 }
                 Some(_) => {}
+            }
+            if keys::reloads(&name) != cells.concat().contains("Reloadable.") {
+                wrong.push(format!("{CONFIGURATION}:{number}: 'Reloadable.' is missing or wrong for {name}"));
             }
             if !described.insert(name.clone()) {
                 wrong.push(format!("{CONFIGURATION}:{number}: {name} stands there twice"));

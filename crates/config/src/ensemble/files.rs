@@ -12,7 +12,7 @@
 //! repeated. Unlike Apache's, the rewritten `zoo.cfg` keeps its comments, its order and its permissions.
 
 use super::{Ensemble, HostPort, Member, SecurePorts, is_member_key};
-use crate::{ZooCfg, sources::properties};
+use crate::{ZooCfg, keys::row::KeyReader, sources::properties};
 use std::{
     fs,
     io::{self, Write},
@@ -154,7 +154,7 @@ impl MemberFiles {
 
 /// Lets a server start whose dynamic file no longer lists it: a reconfig that adds it again may be pending, and need its vote. It
 /// starts like a joining server, with an unversioned configuration in which it does not vote.
-pub(crate) fn keep_removed_server(cfg: &mut ZooCfg, zoo_cfg: &Path) {
+pub(crate) fn keep_removed_server(cfg: &mut ZooCfg, set: &KeyReader, zoo_cfg: &Path) {
     let is_reconfigured = cfg.member.reconfig_enabled && cfg.is_distributed() && cfg.ensemble.version != 0;
     let Some(me) = cfg.server_id.filter(|me| is_reconfigured && cfg.ensemble.member(*me).is_none()) else {
         return;
@@ -162,7 +162,7 @@ pub(crate) fn keep_removed_server(cfg: &mut ZooCfg, zoo_cfg: &Path) {
     let Some(own) = MemberFiles::new(zoo_cfg, me).last_own_line(&mut cfg.member.tls.secure_ports) else {
         return;
     };
-    cfg.warnings.push(format!(
+    set.warn(None, format!(
         "a reconfig has removed this server, {me}. It starts with its last server line, and follows the leader without a vote. No \
          data is affected. Add it again with 'zkfast members add', or stop it."
     ));

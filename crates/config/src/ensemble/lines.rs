@@ -1,17 +1,18 @@
 //! Reads the member lines at a start: from `zoo.cfg`, or from the dynamic file that it names (row Q67).
 
-use super::{Ensemble, is_member_key, settle, shared_address, take, weightless_outsiders};
+use super::{Ensemble, SecurePorts, is_member_key, settle, shared_address, take, weightless_outsiders};
 use crate::{
     error::ConfigError,
-    sources::properties::{self, Property},
-    sources::settings::{Origin, Setting, Settings},
-    zoo_cfg::is_misread,
+    keys::{member, row::KeyReader},
+    sources::properties::{self, Property, is_misread},
+    sources::settings::{Origin, Setting},
 };
 use std::{collections::BTreeMap, fs, path::Path};
 
-/// The members that this server starts with. What is odd but harmless becomes a warning.
-pub(crate) fn read(set: &mut Settings, standalone_enabled: bool) -> Result<Ensemble, ConfigError> {
-    let multi_address = set.property_switch("multiAddress.enabled", false);
+/// The members that this server starts with, and their TLS ports. What is odd but harmless becomes a warning.
+pub(crate) fn read(set: &KeyReader) -> Result<(Ensemble, SecurePorts), ConfigError> {
+    let (standalone_enabled, multi_address) =
+        (set.get(member::STANDALONE), set.is_true(member::MULTI_ADDRESS.name));
     let as_line = |setting: &Setting| match setting.origin {
         Origin::Line(line) if is_member_key(&setting.key) => {
             Some(Property { key: setting.key.clone(), value: setting.value.clone(), line })
@@ -20,8 +21,8 @@ pub(crate) fn read(set: &mut Settings, standalone_enabled: bool) -> Result<Ensem
     };
     let mut lines: Vec<Property> = set.all().filter_map(as_line).collect();
     lines.sort_by_key(|property| property.line);
-    let dynamic = set.text("dynamicConfigFile").map(str::to_owned);
-    let mut members = Ensemble::default();
+    let dynamic = set.get(member::DYNAMIC_FILE);
+    let (mut members, mut ports) = (Ensemble::default(), SecurePorts::default());
     if let Some(dynamic) = &dynamic {
         let suffix = dynamic.rsplit_once('.').map_or("", |(_, suffix)| suffix);
         members.version = i64::from_str_radix(suffix, 16).unwrap_or(0);
@@ -35,7 +36,7 @@ pub(crate) fn read(set: &mut Settings, standalone_enabled: bool) -> Result<Ensem
                     "Move the server, group and weight lines into the dynamic file.",
                 ));
             }
-            set.warn(format!("{key} has no effect: the members are those of {dynamic}. {cure}"));
+            set.warn(&**key, format!("{key} has no effect: the members are those of {dynamic}. {cure}"));
         }
         lines = dynamic_lines(set, dynamic)?;
     }
@@ -44,32 +45,37 @@ pub(crate) fn read(set: &mut Settings, standalone_enabled: bool) -> Result<Ensem
             Some(dynamic) => error.at(Some(Path::new(dynamic)), Some(*line)),
             None => set.blame(key, error),
         })?;
-        if let Err(reason) = set.secure_ports.take(key, value) {
-            set.warn(format!("{key} opens no TLS port: {reason}. Correct the part after its second ';'."));
+        if let Err(reason) = ports.take(key, value) {
+            set.warn(
+                &**key,
+                format!("{key} opens no TLS port: {reason}. Correct the part after its second ';'."),
+            );
         }
     }
     settle(&mut members, standalone_enabled).map_err(|error| set.place(error))?;
-    if let Some(clash) = shared_address(&members) {
-        set.warn(format!(
-            "{clash}, so one of them cannot be reached. Give each server a host or a port of its own."
-        ));
+    if let Some((first, clash)) = shared_address(&members) {
+        let cure = "Give each server a host or a port of its own.";
+        set.warn(&*format!("server.{first}"), format!("{clash}, so one of them cannot be reached. {cure}"));
     }
     // They count for nothing here, but Apache's members could not read the lines that this server sends them.
     for id in weightless_outsiders(&members) {
         members.groups.remove(&id);
-        set.warn(format!(
-            "server {id} is in a group but does not vote; it is left out. Remove it from the group line."
-        ));
+        set.warn(
+            None,
+            format!(
+                "server {id} is in a group but does not vote; it is left out. Remove it from the group line."
+            ),
+        );
     }
-    Ok(members)
+    Ok((members, ports))
 }
 
 /// The member lines of a dynamic file. Of those with one key the last counts, as in Apache: container scripts append their own.
-fn dynamic_lines(set: &mut Settings, dynamic: &str) -> Result<Vec<Property>, ConfigError> {
+fn dynamic_lines(set: &KeyReader, dynamic: &str) -> Result<Vec<Property>, ConfigError> {
     let path = Path::new(dynamic);
     let bytes = fs::read(path).map_err(|error| {
         set.error(
-            "dynamicConfigFile",
+            member::DYNAMIC_FILE.name,
             format!("cannot read the dynamic configuration file {dynamic}: {error}"),
             if is_misread(dynamic) {
                 "zoo.cfg is ISO 8859-1, not UTF-8: write the letters outside ASCII in this path as \\uXXXX."
@@ -86,7 +92,7 @@ fn dynamic_lines(set: &mut Settings, dynamic: &str) -> Result<Vec<Property>, Con
     for property in properties {
         let Property { key, value, line } = property.clone();
         if key == "version" {
-            set.warn(format!(
+            set.warn(None, format!(
                 "{dynamic}:{line}: version has no effect: the version is the end of the file's name. Remove the line."
             ));
         } else if !is_member_key(&key) {
@@ -95,7 +101,7 @@ fn dynamic_lines(set: &mut Settings, dynamic: &str) -> Result<Vec<Property>, Con
             let cure = "Only server, group and weight lines do. Move other keys to zoo.cfg.";
             return Err(ConfigError::new(what, cure).at(Some(path), Some(line)));
         } else if let Some(old) = by_key.insert(key.clone(), property).filter(|old| old.value != value) {
-            set.warn(format!(
+            set.warn(None, format!(
                 "{dynamic}: {key} is set on line {} to '{}' and on line {line} to '{value}'; the last one counts.",
                 old.line, old.value
             ));

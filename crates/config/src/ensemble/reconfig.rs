@@ -113,7 +113,7 @@ impl ReconfigRules {
                 ),
             });
         }
-        if let Some(clash) = shared_address(&next) {
+        if let Some((_, clash)) = shared_address(&next) {
             return Err(bad(clash));
         }
         if let Some(member) = next.members.iter().find(|member| repeats_an_address(member)) {

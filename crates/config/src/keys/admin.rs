@@ -1,17 +1,41 @@
 //! The keys of the HTTP endpoints: the AdminServer and Apache's metrics provider for Prometheus.
 
+use super::parse::{Checked, boolean, exactly, int, long, or_warn, port, switch, text, text_or};
+use super::row::{ConfigKey, EITHER, FILE, KeyReader, rows};
 use crate::{
-    ConfigError,
-    keys::tls::TlsKeys,
-    sources::properties::{self, Property},
+    properties::{self, Property},
     sources::secrets::{key_without_secret, without_secret},
-    sources::settings::Settings,
+    tls::TlsKeys,
 };
+
+rows! {
+    // Apache 3.9 turns it off only for "false", and 3.10 turns it on only for "true".
+    ENABLED: bool = EITHER "admin.enableServer", or_warn(switch, true);
+    HOST: Option<String> = EITHER "admin.serverAddress", text(), listed;
+    PORT: u16 = EITHER "admin.serverPort", long(PORT_DEFAULT, 0..=u16::MAX.into()), listed;
+    ALLOWED_HOSTS: Vec<String> = EITHER "admin.allowedHosts", names();
+    COMMAND_URL: String = EITHER "admin.commandURL", url_prefix("/commands");
+    IDLE_MS: u32 = EITHER "admin.idleTimeout", int(30_000, 1);
+    UNIFIED: bool = EITHER "admin.portUnification", boolean(false);
+    FORCE_HTTPS: bool = EITHER "admin.forceHttps", boolean(false);
+    NEEDS_CERTIFICATE: bool = EITHER "admin.needClientAuth", boolean(false);
+    ACCEPTS_CLIENTS: bool = EITHER "admin.acceptClientCertificates", boolean(true);
+    WRITABLE: bool = EITHER "admin.console.writable", boolean(false);
+    SNAPSHOT: bool = EITHER "admin.snapshot.enabled", boolean(true);
+    RESTORE: bool = EITHER "admin.restore.enabled", boolean(true);
+    RESTORE_INTERVAL_MS: u32 = EITHER "admin.rateLimiterIntervalInMS", int(300_000, 0);
+    FORWARDED_FOR: bool = EITHER "IPAuthenticationProvider.usexforwardedfor", boolean(false);
+    HAS_PROMETHEUS: bool = FILE "metricsProvider.className", is_prometheus();
+    METRICS_HOST: String = FILE "metricsProvider.httpHost", text_or("0.0.0.0");
+    // The default applies only without the HTTPS port.
+    METRICS_PORT: Checked<Option<u16>> = FILE "metricsProvider.httpPort", port(Some(7000));
+    METRICS_TLS_PORT: Checked<Option<u16>> = FILE "metricsProvider.httpsPort", port(None);
+}
 
 /// Apache's name for the provider that answers Prometheus.
 const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
 /// The default port of Apache's AdminServer.
-const PORT: u16 = 8080;
+const PORT_DEFAULT: u16 = 8080;
 /// Metrics providers that have no HTTP endpoint.
 const SILENT: [&str; 2] = [
     "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider",
@@ -85,96 +109,92 @@ pub struct AdminKeys {
 }
 
 impl AdminKeys {
-    pub(crate) fn read(set: &mut Settings) -> Self {
-        let host = set.text("admin.serverAddress").map(str::to_owned);
-        let port = set.property_number("admin.serverPort", PORT.into(), 0, u16::MAX.into()) as u16;
-        let is_asked_for = host.is_some() || port != PORT;
-        // Apache 3.9 turns it off only for "false", and 3.10 turns it on only for "true".
-        let is_off = !set.or_warn("admin.enableServer", true, Settings::switch);
-        let commands = set.text("admin.commandURL").unwrap_or("/commands").trim_end_matches('/');
-        let commands = if commands.is_empty() || commands.starts_with('/') {
-            commands.to_owned()
-        } else {
-            format!("/{commands}")
-        };
-        let https =
-            match ["admin.forceHttps", "admin.portUnification"].map(|key| set.property_switch(key, false)) {
-                [true, _] => Https::Forced,
-                [false, true] => Https::Offered,
-                [false, false] => Https::Off,
-            };
-        let needs_certificate = set.property_switch("admin.needClientAuth", false);
-        if needs_certificate && https != Https::Forced && !is_off {
-            set.warn(
-                "admin.needClientAuth=true protects nothing: plain HTTP is answered too. Add admin.forceHttps=true.",
-            );
+    pub(crate) fn read(set: &KeyReader) -> Self {
+        let (host, port, is_on) = (set.get(HOST), set.get(PORT), set.get(ENABLED));
+        let is_asked_for = host.is_some() || port != PORT_DEFAULT;
+        if is_on {
+            set.show_default(HOST.name, "127.0.0.1");
         }
-        let (metrics, secure_metrics) = metrics(set);
-        let allowed_hosts = set.text("admin.allowedHosts").unwrap_or_default().split([',', ' ']);
+        let https = match (set.get(FORCE_HTTPS), set.get(UNIFIED)) {
+            (true, _) => Https::Forced,
+            (false, true) => Https::Offered,
+            (false, false) => Https::Off,
+        };
+        let needs_certificate = set.get(NEEDS_CERTIFICATE);
+        if needs_certificate && https != Https::Forced && is_on {
+            let text = "admin.needClientAuth=true protects nothing: plain HTTP is answered too. Add admin.forceHttps=true.";
+            set.warn(NEEDS_CERTIFICATE.name, text);
+        }
+        let (metrics, secure_metrics) =
+            set.get(HAS_PROMETHEUS).then(|| prometheus_ports(set)).flatten().unwrap_or_default();
         Self {
-            allowed_hosts: allowed_hosts.filter(|name| !name.is_empty()).map(str::to_owned).collect(),
-            uses_forwarded_for: set.property_switch("IPAuthenticationProvider.usexforwardedfor", false),
+            allowed_hosts: set.get(ALLOWED_HOSTS),
+            uses_forwarded_for: set.get(FORWARDED_FOR),
             https,
             needs_certificate,
-            accepts_clients: set.property_switch("admin.acceptClientCertificates", true),
-            is_writable: set.property_switch("admin.console.writable", false),
-            server: (!is_off).then_some(HttpAddress { host, port, is_asked_for }),
-            commands,
-            idle_timeout_ms: set.property_u32("admin.idleTimeout", 30_000, 1),
-            may_snapshot: set.property_switch("admin.snapshot.enabled", true),
-            may_restore: set.property_switch("admin.restore.enabled", true),
-            restore_interval_ms: set.property_u32("admin.rateLimiterIntervalInMS", 300_000, 0),
+            accepts_clients: set.get(ACCEPTS_CLIENTS),
+            is_writable: set.get(WRITABLE),
+            server: is_on.then_some(HttpAddress { host, port, is_asked_for }),
+            commands: set.get(COMMAND_URL),
+            idle_timeout_ms: set.get(IDLE_MS),
+            may_snapshot: set.get(SNAPSHOT),
+            may_restore: set.get(RESTORE),
+            restore_interval_ms: set.get(RESTORE_INTERVAL_MS),
             metrics,
             secure_metrics,
         }
     }
 }
 
-/// The plain port and the HTTPS port of the metrics provider.
-type MetricsPorts = (Option<HttpAddress>, Option<SecureMetrics>);
-
-fn metrics(set: &mut Settings) -> MetricsPorts {
-    let key = "metricsProvider.className";
-    match set.text(key) {
-        Some(PROMETHEUS) => prometheus_ports(set).unwrap_or_else(|ConfigError { what, cure, .. }| {
-            set.warn(format!("{what}; the ports of metricsProvider stay closed. {cure}"));
-            (None, None)
-        }),
-        Some(name) if !SILENT.contains(&name) => {
-            set.warn(format!(
-                "{key}={name}: there is no such provider here. Metrics are available from mntr and at /metrics of the AdminServer."
-            ));
-            (None, None)
-        }
-        _ => (None, None),
-    }
+fn names(set: &KeyReader, key: &str) -> Vec<String> {
+    text_or(set, key, "").split([',', ' ']).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// As in Apache, the default is all addresses, and the port -1 is no port.
-fn prometheus_ports(set: &mut Settings) -> Result<MetricsPorts, ConfigError> {
-    let host = set.text("metricsProvider.httpHost").unwrap_or("0.0.0.0").to_owned();
-    let address = |port| HttpAddress { host: Some(host.clone()), port, is_asked_for: true };
-    let port = |key| if set.text(key) == Some("-1") { Ok(None) } else { set.port(key) };
-    let Some(secure) = port("metricsProvider.httpsPort")? else {
-        if set.text("metricsProvider.ssl.keyStore.location").is_some() {
-            set.warn(
-                "metricsProvider.ssl.keyStore.location has no effect without metricsProvider.httpsPort: metrics are not encrypted.",
-            );
-        }
-        return Ok((Some(address(set.port("metricsProvider.httpPort")?.unwrap_or(7000))), None));
+fn url_prefix(set: &KeyReader, key: &str, default: &str) -> String {
+    let prefix = set.text(key).unwrap_or(default).trim_end_matches('/');
+    if prefix.is_empty() || prefix.starts_with('/') { prefix.to_owned() } else { format!("/{prefix}") }
+}
+
+fn is_prometheus(set: &KeyReader, key: &str) -> bool {
+    if let Some(name) = set.text(key).filter(|name| *name != PROMETHEUS && !SILENT.contains(name)) {
+        set.warn(key, format!(
+            "{key}={name}: there is no such provider here. Metrics are available from mntr and at /metrics of the AdminServer."
+        ));
+    }
+    exactly(set, key, PROMETHEUS)
+}
+
+/// The plain port and the HTTPS port of the metrics provider, unless one is invalid. As in Apache, the port -1 is no port.
+fn prometheus_ports(set: &KeyReader) -> Option<(Option<HttpAddress>, Option<SecureMetrics>)> {
+    let address = |port| HttpAddress { host: Some(set.get(METRICS_HOST)), port, is_asked_for: true };
+    let valid =
+        |key: ConfigKey<_>| set.or_warn(key.name, set.get(key), "the ports of metricsProvider stay closed");
+    let written = |key: ConfigKey<_>| match set.text(key.name) {
+        None | Some("-1") => Some(None),
+        Some(_) => valid(key),
     };
-    let mut plain = port("metricsProvider.httpPort")?;
+    let Some(secure) = written(METRICS_TLS_PORT)? else {
+        let key = "metricsProvider.ssl.keyStore.location";
+        if set.text(key).is_some() {
+            let text = "has no effect without metricsProvider.httpsPort: metrics are not encrypted.";
+            set.warn(key, format!("{key} {text}"));
+        }
+        return Some((valid(METRICS_PORT)?.map(address), None));
+    };
+    let mut plain = written(METRICS_PORT)?;
     if plain.is_some() {
         set.warn(
+            None,
             "Metrics are also served in plain text, to any caller. Remove metricsProvider.httpPort to serve only HTTPS.",
         );
     }
     let is_shared = plain.take_if(|port| *port == secure && secure != 0).is_some();
     let https = if is_shared { Https::Offered } else { Https::Forced };
     let keys = TlsKeys::read_for_metrics(set).inspect_err(|error| {
-        set.warn(format!("metricsProvider.httpsPort stays closed; clients are served without it: {error}"));
+        let key = METRICS_TLS_PORT.name;
+        set.warn(key, format!("{key} stays closed; clients are served without it: {error}"));
     });
-    Ok((plain.map(address), keys.ok().map(|keys| SecureMetrics { address: address(secure), https, keys })))
+    Some((plain.map(address), keys.ok().map(|keys| SecureMetrics { address: address(secure), https, keys })))
 }
 
 /// The lines of a `zoo.cfg` as they are read, for people to look at: without comments, and without secrets.

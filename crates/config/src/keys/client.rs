@@ -1,13 +1,11 @@
 //! The properties of Apache's Java client that configure its connection to a server (`ZKClientConfig`), for
 //! `zkfast cli`.
 
-use crate::{
-    ConfigError, JavaFlags,
-    keys::sasl::{SaslKeys, lacks_section},
-    keys::tls::{Password, StoreKeys, TlsKeys},
-    sources::properties,
-    sources::settings::Settings,
-};
+use super::parse::boolean;
+use super::row::KeyReader;
+use super::sasl::{SaslKeys, lacks_section};
+use super::tls::{Password, StoreKeys, TlsKeys, VERIFIES_CALLED};
+use crate::{ConfigError, JavaFlags, properties, sources::settings::Settings};
 use std::{fs, path::Path};
 use zkfast_sasl::Section;
 
@@ -51,18 +49,19 @@ pub fn add_properties(flags: &mut JavaFlags, file: &Path) -> Result<(), ConfigEr
 impl ClientKeys {
     /// Reads the client's properties among `flags`.
     pub fn read(flags: &JavaFlags) -> Result<Self, ConfigError> {
-        let mut set = Settings::new(None, &[], flags);
+        let settings = Settings::new(None, &[], flags);
+        let set = &KeyReader::new(&settings);
         let user = set.non_empty("sasl.client.username").unwrap_or("zookeeper").to_owned();
         let realm = set.non_empty("server.realm").map(|realm| format!("@{realm}")).unwrap_or_default();
         let principal = flags.get("zookeeper.server.principal").map(|principal| principal.trim().to_owned());
         Ok(Self {
-            tls: set.property_switch("client.secure", false).then(|| tls(&mut set)).transpose()?,
-            verifies_host: set.property_switch("ssl.hostnameVerification", true),
-            sasl: SaslKeys::read(&mut set, flags),
-            logs_in: set.property_switch("sasl.client", true),
+            tls: boolean(set, "client.secure", false).then(|| tls(set)).transpose()?,
+            verifies_host: set.under("ssl.", VERIFIES_CALLED),
+            sasl: SaslKeys::read(set, flags),
+            logs_in: boolean(set, "sasl.client", true),
             section: set.non_empty("sasl.clientconfig").map(str::to_owned),
             service_principal: principal.unwrap_or_else(|| format!("{user}/_HOST{realm}")),
-            canonicalizes_host: set.property_switch("sasl.client.canonicalize.hostname", true),
+            canonicalizes_host: boolean(set, "sasl.client.canonicalize.hostname", true),
         })
     }
 
@@ -78,7 +77,7 @@ impl ClientKeys {
     }
 }
 
-fn tls(set: &mut Settings) -> Result<TlsKeys, ConfigError> {
+fn tls(set: &KeyReader) -> Result<TlsKeys, ConfigError> {
     let mut keys = TlsKeys::read(set, "ssl.").outgoing(set);
     keys.check_wishes(set)?;
     // Servers before 3.9 speak TLS 1.2 alone by default.

@@ -1,7 +1,17 @@
 //! Optional limits for each client. All are off by default.
 
-use crate::sources::settings::Settings;
+use super::parse::{count, long, or_warn};
+use super::row::{EITHER, KeyReader, rows};
+
 use std::num::NonZeroU32;
+
+rows! {
+    REQUESTS_PER_SECOND: u32 = EITHER "maxClientRequestsPerSecond", or_warn(count, 0), reloads;
+    EPHEMERALS: u32 = EITHER "maxSessionEphemerals", or_warn(count, 0), reloads;
+    WATCHES: u32 = EITHER "maxSessionWatches", or_warn(count, 0), reloads;
+    MULTI_READ_OPS: Option<usize> = EITHER "multiRead.maxOps", optional_limit(1000);
+    MULTI_READ_BYTES: Option<usize> = EITHER "multiRead.maxResponseBytes", optional_limit(64 << 20);
+}
 
 /// What one client or session may use. `None` is no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -15,13 +25,10 @@ pub struct ClientLimits {
 }
 
 impl ClientLimits {
-    pub(crate) fn read(set: &mut Settings) -> Self {
-        let mut limit = |key| NonZeroU32::new(set.or_warn(key, 0, |set, key, _| set.count(key, 0)));
-        Self {
-            requests_per_second: limit("maxClientRequestsPerSecond"),
-            ephemerals: limit("maxSessionEphemerals"),
-            watches: limit("maxSessionWatches"),
-        }
+    pub(crate) fn read(set: &KeyReader) -> Self {
+        let [requests_per_second, ephemerals, watches] =
+            [REQUESTS_PER_SECOND, EPHEMERALS, WATCHES].map(|key| NonZeroU32::new(set.get(key)));
+        Self { requests_per_second, ephemerals, watches }
     }
 }
 
@@ -35,16 +42,8 @@ pub struct MultiReadLimits {
     pub bytes: Option<usize>,
 }
 
-impl MultiReadLimits {
-    pub(crate) fn read(set: &mut Settings) -> Self {
-        // An invalid value falls back to Apache's default, so that a typo does not remove the limit.
-        let mut limit = |key, fallback| {
-            let number = set.property_number(key, set.text(key).map_or(0, |_| fallback), i64::MIN, i64::MAX);
-            usize::try_from(number).ok().filter(|number| *number > 0)
-        };
-        Self {
-            operations: limit("multiRead.maxOps", 1000),
-            bytes: limit("multiRead.maxResponseBytes", 64 << 20),
-        }
-    }
+/// An invalid value falls back to Apache's default, so that a typo does not remove the limit.
+fn optional_limit(set: &KeyReader, key: &str, fallback: i64) -> Option<usize> {
+    let limit = long(set, key, set.text(key).map_or(0, |_| fallback), i64::MIN..=i64::MAX);
+    usize::try_from(limit).ok().filter(|limit| *limit > 0)
 }

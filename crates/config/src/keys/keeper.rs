@@ -1,6 +1,12 @@
 //! The keys for ClickHouse Keeper's protocol extensions.
 
-use crate::{error::ConfigError, sources::settings::Settings};
+use super::parse::{non_empty, or_refuse, switch};
+use super::row::{EITHER, rows};
+
+rows! {
+    ENABLED: bool = EITHER "keeperExtensions", or_refuse(switch, true);
+    ZONE: Option<String> = EITHER "keeperAvailabilityZone", non_empty();
+}
 
 /// The settings for ClickHouse Keeper's protocol extensions.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -9,14 +15,4 @@ pub struct KeeperKeys {
     pub is_enabled: bool,
     /// `keeperAvailabilityZone`: the data of `/keeper/availability_zone`.
     pub availability_zone: Option<String>,
-}
-
-impl KeeperKeys {
-    pub(crate) fn read(set: &Settings) -> Result<Self, ConfigError> {
-        let zone = set.non_empty("keeperAvailabilityZone");
-        Ok(Self {
-            is_enabled: set.switch("keeperExtensions", true)?,
-            availability_zone: zone.map(str::to_owned),
-        })
-    }
 }

@@ -1,6 +1,19 @@
 //! Settings for writing the transaction log (specific to zkfast) and snapshots.
 
-use crate::sources::settings::Settings;
+use super::parse::one_of;
+use super::row::{EITHER, rows};
+
+rows! {
+    LOG_WRITER: Option<LogWay> = EITHER "txnLogWriter",
+        one_of(WRITERS, "none of auto, io_uring and threads; auto is used instead.");
+    COMPRESSION: SnapshotMethod = EITHER "snapshot.compression.method",
+        one_of(METHODS, "neither gz nor snappy; snapshots are not compressed.");
+}
+
+const WRITERS: &[(&str, Option<LogWay>)] =
+    &[("auto", None), ("io_uring", Some(LogWay::Ring)), ("threads", Some(LogWay::Threads))];
+const METHODS: &[(&str, SnapshotMethod)] =
+    &[("", SnapshotMethod::Plain), ("gz", SnapshotMethod::Gzip), ("snappy", SnapshotMethod::Snappy)];
 
 /// The largest `txnLogWritesInFlight` of earlier releases.
 #[doc(hidden)]
@@ -25,24 +38,6 @@ pub struct LogWriteKeys {
     pub in_flight: Option<usize>,
 }
 
-impl LogWriteKeys {
-    pub(crate) fn read(set: &mut Settings) -> Self {
-        let way = match set.text("txnLogWriter").map(str::to_ascii_lowercase).as_deref() {
-            None | Some("auto") => None,
-            Some("io_uring") => Some(LogWay::Ring),
-            Some("threads") => Some(LogWay::Threads),
-            Some(other) => {
-                let notice = format!(
-                    "txnLogWriter={other} is none of auto, io_uring and threads; auto is used instead."
-                );
-                set.warnings.push(notice);
-                None
-            }
-        };
-        Self { way, in_flight: None }
-    }
-}
-
 /// `snapshot.compression.method`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum SnapshotMethod {
@@ -53,22 +48,6 @@ pub enum SnapshotMethod {
     Gzip,
     /// `snappy`
     Snappy,
-}
-
-impl SnapshotMethod {
-    pub(crate) fn read(set: &mut Settings) -> Self {
-        match set.text("snapshot.compression.method").map(str::to_ascii_lowercase).as_deref() {
-            None | Some("") => Self::Plain,
-            Some("gz") => Self::Gzip,
-            Some("snappy") => Self::Snappy,
-            Some(other) => {
-                set.warnings.push(format!(
-                    "snapshot.compression.method={other} is neither gz nor snappy; snapshots are not compressed."
-                ));
-                Self::Plain
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,12 +1,38 @@
 //! Settings for access control and throttling (rows A2, A4, A6, A18, R2, R7, R8; O54-O56, O60, O62).
 
+use super::parse::{Checked, boolean, int, or_refuse, real, text, text_or, yes_or_no};
+use super::row::{ConfigKey, EITHER, KeyReader, rows};
+use super::sasl::{self, SASL_PROVIDER};
+use super::tls::X509_PROVIDER;
 pub use crate::keys::client_limits::{ClientLimits, MultiReadLimits};
-use crate::{
-    ConfigError,
-    keys::sasl::{self, SASL_PROVIDER},
-    keys::tls::{self, X509_PROVIDER},
-    sources::settings::Settings,
-};
+
+rows! {
+    SKIP_ACL: bool = EITHER "skipACL", yes_or_no(false);
+    SUPER_DIGEST: Option<String> = EITHER "DigestAuthenticationProvider.superDigest", text();
+    DIGEST_SCHEME: bool = EITHER "DigestAuthenticationProvider.enabled", boolean(true);
+    DIGEST_ALGORITHM: DigestAlgorithm = EITHER "DigestAuthenticationProvider.digestAlg", or_refuse(algorithm, DigestAlgorithm::Sha1);
+    ENSEMBLE_NAMES: EnsembleNames = EITHER "ensembleAuthName", ensemble_names();
+    REQUIRE_SASL: bool = EITHER "sessionRequireClientSASLAuth", boolean(false);
+    ENFORCE: bool = EITHER "enforce.auth.enabled", boolean_if(false, (REQUIRE_SASL, false));
+    SCHEMES: String = EITHER "enforce.auth.schemes", text_or("");
+    LARGE_BYTES: i32 = EITHER "largeRequestThreshold", int(-1, -1);
+    LARGE_BYTES_MAX: usize = EITHER "largeRequestMaxBytes", int(100 << 20, 0);
+    REQUESTS_MAX: usize = EITHER "request_throttle_max_requests", int(0, 0), reloads;
+    THROTTLED_WAIT_MS: u64 = EITHER "throttled_op_wait_time", int(0, 0);
+    CHECKS_STALE: bool = EITHER "request_stale_latency_check", boolean(false);
+    DROPS_STALE: bool = EITHER "request_throttle_drop_stale", boolean_if(true, (CHECKS_STALE, true));
+    TOKENS: i64 = EITHER "connection_throttle_tokens", int(0, 0);
+    FILL_MS: i64 = EITHER "connection_throttle_fill_time", int(1, 1);
+    FILL_COUNT: i64 = EITHER "connection_throttle_fill_count", int(1, 0);
+    FREEZE_MS: i64 = EITHER "connection_throttle_freeze_time", int(-1, -1);
+    DROP_INCREASE: f64 = EITHER "connection_throttle_drop_increase", real(0.02, Some(0.0..=1.0));
+    DROP_DECREASE: f64 = EITHER "connection_throttle_drop_decrease", real(0.002, Some(0.0..=1.0));
+    DECREASE_RATIO: f64 = EITHER "connection_throttle_decrease_ratio", real(0.0, Some(0.0..=1.0));
+    WEIGHS: bool = EITHER "connection_throttle_weight_enabled", boolean(false);
+    GLOBAL_WEIGHT: i64 = EITHER "connection_throttle_global_session_weight", int(3, 1);
+    LOCAL_WEIGHT: i64 = EITHER "connection_throttle_local_session_weight", int(1, 1);
+    RENEW_WEIGHT: i64 = EITHER "connection_throttle_renew_session_weight", int(2, 1);
+}
 
 /// Algorithms for the digests of scheme `digest` (`DigestAuthenticationProvider.digestAlg`, A4).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -163,66 +189,56 @@ impl Protection {
         self.enforced_schemes.iter().any(|one| one == scheme)
     }
 
-    pub(crate) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
-        let digest_enabled = set.property_switch("DigestAuthenticationProvider.enabled", true);
-        let digest_algorithm = match set.text("DigestAuthenticationProvider.digestAlg") {
-            None => DigestAlgorithm::default(),
-            Some(name) => DigestAlgorithm::parse(name.trim()).ok_or_else(|| {
-                set.error(
-                    "DigestAuthenticationProvider.digestAlg",
-                    format!("DigestAuthenticationProvider.digestAlg={name} is unknown"),
-                    "Write SHA1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, SHA-512/256 or one of SHA3-224 to SHA3-512.",
-                )
-            })?,
-        };
-        let most = i64::from(i32::MAX);
-        let large_request_bytes = set.property_number("largeRequestThreshold", -1, -1, most);
-        let large_requests_bytes_max =
-            set.property_number("largeRequestMaxBytes", 100 << 20, 0, most) as usize;
-        let requests_max = set.property_number("request_throttle_max_requests", 0, 0, most);
-        let throttled_wait_ms = set.property_number("throttled_op_wait_time", 0, 0, most);
-        // For its warnings. `LiveConfig` has the values.
-        MultiReadLimits::read(set);
+    pub(crate) fn read(set: &KeyReader, has_x509: bool) -> Checked<Self> {
         Ok(Self {
-            enforced_schemes: enforced_schemes(set, digest_enabled)?,
-            digest_enabled,
-            digest_algorithm,
-            ensemble_names: ensemble_names(set),
-            large_request_bytes: usize::try_from(large_request_bytes).ok(),
-            large_requests_bytes_max,
-            requests_max: (requests_max > 0).then_some(requests_max as usize),
-            throttled_wait_ms: (throttled_wait_ms > 0).then_some(throttled_wait_ms as u64),
-            drops_stale: drops_stale(set),
+            digest_enabled: set.get(DIGEST_SCHEME),
+            digest_algorithm: set.get(DIGEST_ALGORITHM),
+            large_request_bytes: usize::try_from(set.get(LARGE_BYTES)).ok(),
+            large_requests_bytes_max: set.get(LARGE_BYTES_MAX),
+            requests_max: Some(set.get(REQUESTS_MAX)).filter(|most| *most > 0),
+            throttled_wait_ms: Some(set.get(THROTTLED_WAIT_MS)).filter(|ms| *ms > 0),
+            enforced_schemes: enforced_schemes(set, has_x509)?,
+            ensemble_names: set.get(ENSEMBLE_NAMES),
+            drops_stale: set.get(DROPS_STALE),
             client_limits: ClientLimits::read(set),
             connection_throttle: connection_throttle(set),
         })
     }
 }
 
+/// A [`boolean`] that is false unless the key `other` has the value `needed`.
+fn boolean_if(set: &KeyReader, key: &str, default: bool, (other, needed): (ConfigKey<bool>, bool)) -> bool {
+    set.get(other) == needed && boolean(set, key, default)
+}
+
+fn algorithm(set: &KeyReader, key: &str, default: DigestAlgorithm) -> Checked<DigestAlgorithm> {
+    let Some(name) = set.text(key) else { return Ok(default) };
+    let cure = "Write SHA1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, SHA-512/256 or one of SHA3-224 to SHA3-512.";
+    DigestAlgorithm::parse(name).ok_or_else(|| set.error(key, format!("{key}={name} is unknown"), cure))
+}
+
 /// A2: `authProvider.<anything>=<class>` adds a scheme. Those of the classes below are there anyway.
-fn ensemble_names(set: &mut Settings) -> EnsembleNames {
+fn ensemble_names(set: &KeyReader, key: &str) -> EnsembleNames {
     const PACKAGE: &str = "org.apache.zookeeper.server.auth.";
     let mut has_scheme = false;
-    let mut warnings = Vec::new();
-    for setting in set.all().filter(|setting| setting.key.starts_with("authProvider.")) {
+    for setting in set.matching(sasl::PROVIDERS.name) {
         match setting.value.strip_prefix(PACKAGE) {
             _ if setting.value == X509_PROVIDER || setting.value == SASL_PROVIDER => {}
             Some("EnsembleAuthenticationProvider") => has_scheme = true,
             Some("DigestAuthenticationProvider" | "IPAuthenticationProvider") => {}
-            _ => warnings.push(format!(
+            _ => set.warn(&*setting.key, format!(
                 "{setting} has no effect: zkfast has no authentication provider but those of world, ip, digest, auth, \
                  sasl, x509 and ensemble."
             )),
         }
     }
-    let names = set.text("ensembleAuthName").map(|names| names.split(',').map(|name| name.trim().to_owned()));
+    let names = set.text(key).map(|names| names.split(',').map(|name| name.trim().to_owned()));
     let names = names.map(Iterator::collect);
     if names.is_some() && !has_scheme {
-        warnings.push(format!(
-            "ensembleAuthName has no effect, as with Apache, without authProvider.1={PACKAGE}EnsembleAuthenticationProvider."
+        set.warn(key, format!(
+            "{key} has no effect, as with Apache, without authProvider.1={PACKAGE}EnsembleAuthenticationProvider."
         ));
     }
-    set.warnings.extend(warnings);
     match names {
         _ if !has_scheme => EnsembleNames::NoScheme,
         None => EnsembleNames::Any,
@@ -232,81 +248,60 @@ fn ensemble_names(set: &mut Settings) -> EnsembleNames {
 
 /// A18: a client must prove one of these schemes. One that does not exist is left out, which admits nobody more; if none is left,
 /// the start fails.
-fn enforced_schemes(set: &mut Settings, digest_enabled: bool) -> Result<Vec<String>, ConfigError> {
+fn enforced_schemes(set: &KeyReader, has_x509: bool) -> Checked<Vec<String>> {
     // It takes the place of the other two keys (`AuthenticationHelper`).
-    if set.property_switch("sessionRequireClientSASLAuth", false) {
-        sasl::require_jaas(set, "sessionRequireClientSASLAuth")?;
+    if set.get(REQUIRE_SASL) {
+        sasl::require_jaas(set, REQUIRE_SASL.name)?;
         return Ok(vec!["sasl".to_owned()]);
     }
-    if !set.property_switch("enforce.auth.enabled", false) {
+    if !set.get(ENFORCE) {
         return Ok(Vec::new());
     }
     let cure = "List those that clients may prove, such as enforce.auth.schemes=digest.";
-    let text = set.text("enforce.auth.schemes").unwrap_or_default();
+    let (key, text) = (SCHEMES.name, set.get(SCHEMES));
     let schemes: Vec<String> =
         text.split(',').map(str::trim).filter(|scheme| !scheme.is_empty()).map(str::to_owned).collect();
     if schemes.is_empty() {
         let what = "enforce.auth.enabled=true without enforce.auth.schemes would reject every client";
-        return Err(set.error("enforce.auth.enabled", what, cure));
+        return Err(set.error(ENFORCE.name, what, cure));
     }
     let check = |scheme: &String| match scheme.as_str() {
         "ip" => Ok(()),
-        "digest" if digest_enabled => Ok(()),
-        "sasl" => sasl::require_jaas(set, "enforce.auth.schemes"),
-        "x509" if tls::has_x509(set) => Ok(()),
-        _ => {
-            let what = format!("enforce.auth.schemes={text}: there is no scheme {scheme} here");
-            Err(set.error("enforce.auth.schemes", what, cure))
-        }
+        "digest" if set.get(DIGEST_SCHEME) => Ok(()),
+        "sasl" => sasl::require_jaas(set, key),
+        "x509" if has_x509 => Ok(()),
+        _ => Err(set.error(key, format!("{key}={text}: there is no scheme {scheme} here"), cure)),
     };
-    let errors: Vec<ConfigError> = schemes.iter().filter_map(|scheme| check(scheme).err()).collect();
+    let errors: Vec<_> = schemes.iter().filter_map(|scheme| check(scheme).err()).collect();
     let usable: Vec<String> = schemes.iter().filter(|scheme| check(scheme).is_ok()).cloned().collect();
     for error in errors {
         if usable.is_empty() {
             return Err(error);
         }
-        set.warn(format!("{}; clients must prove {}. {}", error.what, usable.join(" or "), error.cure));
+        set.warn(key, format!("{}; clients must prove {}. {}", error.what, usable.join(" or "), error.cure));
     }
     Ok(usable)
 }
 
-fn drops_stale(set: &Settings) -> bool {
-    set.property_switch("request_stale_latency_check", false)
-        && set.property_switch("request_throttle_drop_stale", true)
+pub(crate) fn warn_of_unenforced_schemes(set: &KeyReader) {
+    if set.has(SCHEMES) && !set.has(ENFORCE) {
+        set.warn(SCHEMES.name, "enforce.auth.schemes has no effect without enforce.auth.enabled=true.");
+    }
 }
 
-fn connection_throttle(set: &mut Settings) -> ConnectionThrottle {
-    let most = i64::from(i32::MAX);
-    let mut number = |key: &str, default: i64, least: i64| {
-        set.property_number(&format!("connection_throttle_{key}"), default, least, most)
-    };
-    let (tokens, fill_time_ms, fill_count) =
-        (number("tokens", 0, 0), number("fill_time", 1, 1), number("fill_count", 1, 0));
-    let freeze_time_ms = number("freeze_time", -1, -1);
-    let local = number("local_session_weight", 1, 1);
-    let global = number("global_session_weight", 3, 1).max(local);
-    let renewed = number("renew_session_weight", 2, 1).max(local);
-    let weighs = set.property_switch("connection_throttle_weight_enabled", false);
-    let (global, renewed) = if weighs { (global, renewed) } else { (1, 1) };
-    let mut share = |key: &str, default: f64| {
-        let key = format!("connection_throttle_{key}");
-        match set.text(&key).map(str::parse::<f64>) {
-            None => default,
-            Some(Ok(share)) if (0.0..=1.0).contains(&share) => share,
-            Some(_) => {
-                set.warn(format!("{key} is not a number from 0 to 1; {default} is used instead."));
-                default
-            }
-        }
-    };
+fn connection_throttle(set: &KeyReader) -> ConnectionThrottle {
+    let [tokens, fill_time_ms, fill_count, freeze_time_ms] =
+        [TOKENS, FILL_MS, FILL_COUNT, FREEZE_MS].map(|key| set.get(key));
+    let [local, global, renewed] = [LOCAL_WEIGHT, GLOBAL_WEIGHT, RENEW_WEIGHT].map(|key| set.get(key));
+    let (global, renewed) = if set.get(WEIGHS) { (global.max(local), renewed.max(local)) } else { (1, 1) };
     ConnectionThrottle {
         tokens: tokens * global,
         fill_time_ms,
         fill_count: fill_count * global,
         freeze_time_ms,
-        drop_increase: share("drop_increase", 0.02),
-        drop_decrease: share("drop_decrease", 0.002),
-        decrease_ratio: share("decrease_ratio", 0.0),
+        drop_increase: set.get(DROP_INCREASE),
+        drop_decrease: set.get(DROP_DECREASE),
+        decrease_ratio: set.get(DECREASE_RATIO),
         new_session_tokens: global,
         renewed_session_tokens: renewed,
     }

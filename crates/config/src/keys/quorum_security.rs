@@ -1,11 +1,22 @@
 //! The keys that protect the ports between servers (rows A27, A28, O28, O34, O65). Files that they name are not read here.
 
-use crate::{
-    ConfigError,
-    keys::tls::{ClientAuth, QUORUM_PREFIX, TlsKeys},
-    sources::settings::Settings,
-};
+use super::parse::{Checked, switch, text_or};
+use super::row::{ConfigKey, FILE, KeyReader, rows};
+use super::sasl::FIPS_MODE;
+use super::tls::{self, ClientAuth, QUORUM_PREFIX, TlsKeys};
+use crate::ConfigError;
 use zkfast_wire::ensemble::SecurePorts;
+
+rows! {
+    TLS: bool = FILE "sslQuorum", on_or_off();
+    UNIFIED: bool = FILE "portUnification", on_or_off();
+    OFFERED: bool = FILE "quorum.auth.enableSasl", on_or_off();
+    REQUIRED: bool = FILE "quorum.auth.serverRequireSasl", on_or_off();
+    USED: bool = FILE "quorum.auth.learnerRequireSasl", on_or_off();
+    PRINCIPAL: String = FILE "quorum.auth.kerberos.servicePrincipal", text_or("zkquorum/localhost");
+    LEARNER_SECTION: String = FILE "quorum.auth.learner.saslLoginContext", text_or("QuorumLearner");
+    SERVER_SECTION: String = FILE "quorum.auth.server.saslLoginContext", text_or("QuorumServer");
+}
 
 /// Whether servers speak TLS with each other, and how. The AdminServer speaks it by the same keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,34 +45,33 @@ pub struct QuorumTls {
 
 impl QuorumTls {
     /// A standalone server has no port that `sslQuorum` would protect.
-    pub(crate) fn read(set: &mut Settings, is_distributed: bool) -> Result<Self, ConfigError> {
-        let (is_on, is_unified) = (switch(set, "sslQuorum"), switch(set, "portUnification"));
+    pub(crate) fn read(set: &KeyReader, is_distributed: bool, secure_ports: SecurePorts) -> Checked<Self> {
+        let (is_on, is_unified) = (set.get(TLS), set.get(UNIFIED));
         let keys = TlsKeys::read(set, QUORUM_PREFIX);
         let (incoming, outgoing) = (keys.clone().incoming(set), keys.clone().outgoing(set));
         let as_client = TlsKeys::read(set, "ssl.").outgoing(set);
         // Up to Apache 3.9.5 and zkfast 0.2, fips-mode=false was the way to turn it on.
-        let requires_host_checks = !set.property_switch("fips-mode", true)
-            || set.is_true("ssl.quorum.hostnameVerification")
-            || set.is_true("ssl.quorum.clientHostnameVerification");
+        let is_asked = |key: ConfigKey<bool>| set.is_true(&[QUORUM_PREFIX, key.name].concat());
+        let requires_host_checks =
+            !set.get(FIPS_MODE) || is_asked(tls::VERIFIES_CALLED) || is_asked(tls::VERIFIES_CALLERS);
         let keys = match keys.check_wishes(set).map(|()| keys) {
             Err(error) if is_on && is_distributed => return Err(error),
             keys => keys.map_err(|error| ConfigError::new(error.what, error.cure)),
         };
-        let lists_versions = set.text("ssl.quorum.enabledProtocols").is_some_and(|names| !names.is_empty());
         let tls = Self {
             is_on,
             is_unified,
             keys,
-            lists_versions,
+            lists_versions: set.under(QUORUM_PREFIX, tls::VERSIONS).is_some(),
             incoming,
             outgoing,
             as_client,
-            secure_ports: set.secure_ports.clone(),
-            has_secure_port_key: set.text("secureClientPort").is_some_and(|port| port != "0"),
+            secure_ports,
+            has_secure_port_key: tls::has_secure_port_key(set),
             requires_host_checks,
         };
         if is_on && is_distributed {
-            tls.keys_between_servers().map_err(|error| set.blame("sslQuorum", error))?;
+            tls.keys_between_servers().map_err(|error| set.blame(TLS.name, error))?;
         }
         Ok(tls)
     }
@@ -101,7 +111,7 @@ impl QuorumTls {
     /// # Errors
     /// As [`Self::keys_for`]. A trust store is always needed: the server that is called shows a certificate.
     pub fn keys_between_servers(&self) -> Result<TlsKeys, ConfigError> {
-        self.keys_for(if self.is_on { "sslQuorum" } else { "portUnification" }, ClientAuth::Need)?;
+        self.keys_for(if self.is_on { TLS.name } else { UNIFIED.name }, ClientAuth::Need)?;
         Ok(self.incoming.clone())
     }
 }
@@ -133,14 +143,13 @@ pub struct QuorumSasl {
 }
 
 impl QuorumSasl {
-    pub(crate) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
+    pub(crate) fn read(set: &KeyReader) -> Result<Self, ConfigError> {
         let (mut stage, mut skipped) = (SaslStage::Off, None);
-        for (key, next) in [
-            ("quorum.auth.enableSasl", SaslStage::Offered),
-            ("quorum.auth.learnerRequireSasl", SaslStage::Used),
-            ("quorum.auth.serverRequireSasl", SaslStage::Required),
-        ] {
-            match (switch(set, key), skipped) {
+        for (row, next) in
+            [(OFFERED, SaslStage::Offered), (USED, SaslStage::Used), (REQUIRED, SaslStage::Required)]
+        {
+            let key = row.name;
+            match (set.get(row), skipped) {
                 (false, _) => skipped = skipped.or(Some(key)),
                 (true, None) => stage = next,
                 (true, Some(skipped)) => {
@@ -149,20 +158,19 @@ impl QuorumSasl {
                 }
             }
         }
-        let text = |key: &str, default: &str| set.text(key).unwrap_or(default).to_owned();
         Ok(Self {
             stage,
-            service_principal: text("quorum.auth.kerberos.servicePrincipal", "zkquorum/localhost"),
-            learner_section: text("quorum.auth.learner.saslLoginContext", "QuorumLearner"),
-            server_section: text("quorum.auth.server.saslLoginContext", "QuorumServer"),
+            service_principal: set.get(PRINCIPAL),
+            learner_section: set.get(LEARNER_SECTION),
+            server_section: set.get(SERVER_SECTION),
         })
     }
 }
 
 /// Off unless it is `true`; a value that is neither is warned of.
-fn switch(set: &mut Settings, key: &str) -> bool {
-    set.switch(key, false).unwrap_or_else(|error| {
-        set.warn(format!("{}, so it is off. {}", error.what, error.cure));
+fn on_or_off(set: &KeyReader, key: &str) -> bool {
+    switch(set, key, false).unwrap_or_else(|error| {
+        set.warn(key, format!("{}, so it is off. {}", error.what, error.cure));
         false
     })
 }

@@ -1,10 +1,17 @@
 //! The keys for request reporting: the audit log (O107) and slow requests.
 
-use crate::sources::settings::Settings;
+use super::parse::{boolean, int, non_empty_or};
+use super::row::{EITHER, KeyReader, rows};
+
 use std::path::PathBuf;
 
-/// Apache's name for its audit log (`conf/logback.xml`).
-const AUDIT_FILE: &str = "zookeeper_audit.log";
+rows! {
+    AUDIT: bool = EITHER "audit.enable", boolean(false);
+    // The default is that of Apache's `conf/logback.xml`.
+    AUDIT_FILE: PathBuf = EITHER "auditlog.file", non_empty_or("zookeeper_audit.log");
+    SLOW_REQUEST_MS: u32 = EITHER "request.warningthresholdms", int(1000, 0), reloads;
+    LOG_LEVEL: Option<&'static str> = EITHER "logLevel", log_level(), reloads;
+}
 
 /// The settings for request reporting.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,26 +23,23 @@ pub struct ReportKeys {
 }
 
 impl ReportKeys {
-    pub(crate) fn read(set: &mut Settings) -> Self {
-        let is_audited = set.property_switch("audit.enable", false);
-        let file = set.non_empty("auditlog.file").unwrap_or(AUDIT_FILE);
-        Self {
-            audit: is_audited.then(|| file.into()),
-            slow_request_ms: set.property_u32("request.warningthresholdms", 1000, 0),
-        }
+    pub(crate) fn read(set: &KeyReader) -> Self {
+        Self { audit: set.get(AUDIT).then(|| set.get(AUDIT_FILE)), slow_request_ms: set.get(SLOW_REQUEST_MS) }
     }
 }
 
-/// `logLevel`, if it is set and valid.
-pub(crate) fn log_level(set: &mut Settings) -> Option<&'static str> {
-    let text = set.non_empty("logLevel")?;
+fn log_level(set: &KeyReader, key: &str) -> Option<&'static str> {
+    let text = set.non_empty(key)?;
     let level = ["error", "warn", "info", "debug", "trace"]
         .into_iter()
         .find(|level| level.eq_ignore_ascii_case(text));
     if level.is_none() {
-        set.warn(format!(
-            "logLevel={text} is not a log level, and has no effect. Write error, warn, info, debug or trace."
-        ));
+        set.warn(
+            key,
+            format!(
+                "{key}={text} is not a log level, and has no effect. Write error, warn, info, debug or trace."
+            ),
+        );
     }
     level
 }

@@ -3,7 +3,9 @@
 //!
 //! An unreadable JAAS file is not an error yet: `status` and `stop` do not need it, and their user may lack read permission.
 
-use crate::{ConfigError, sources::encoding, sources::java_flags::JavaFlags, sources::settings::Settings};
+use super::parse::{boolean, exactly, family, non_empty, non_empty_or, text_or};
+use super::row::{EITHER, FLAG, KeyReader, rows};
+use crate::{ConfigError, JavaFlags, encoding};
 use std::{
     fs::File,
     io::Read,
@@ -11,12 +13,30 @@ use std::{
 };
 use zkfast_sasl::{Jaas, Naming, Section};
 
+rows! {
+    JAAS_FILE: Option<String> = FLAG "java.security.auth.login.config", non_empty();
+    KERBEROS_FILE: Option<PathBuf> = FLAG "java.security.krb5.conf", non_empty();
+    PROVIDERS: Vec<String> = EITHER "authProvider.*", family();
+    SERVER_SECTION: String = EITHER "sasl.serverconfig", non_empty_or("Server");
+    ALLOWS_FAILED: bool = EITHER "allowSaslFailedClients", boolean(false);
+    SUPER_USER: Option<String> = EITHER "superUser", non_empty();
+    SUPER_USERS: Vec<String> = EITHER "superUser.*", family();
+    SUPER_PASSWORD: Option<String> = EITHER "SASLAuthenticationProvider.superPassword", non_empty();
+    ANYBODY: Option<String> = EITHER "letAnySaslUserDoX", non_empty();
+    REQUIRES_REALM: bool = EITHER "requireKerberosConfig", exactly("true");
+    CANONICALIZES: bool = EITHER "kerberos.canonicalizeHostNames", boolean(false);
+    NAMING_RULES: String = EITHER "security.auth_to_local", text_or("DEFAULT");
+    // Apache compares the text, so TRUE removes nothing, and access lists have the long names.
+    REMOVES_HOST: bool = EITHER "kerberos.removeHostFromPrincipal", exactly("true");
+    REMOVES_REALM: bool = EITHER "kerberos.removeRealmFromPrincipal", exactly("true");
+    FIPS_MODE: bool = EITHER "fips-mode", boolean(true);
+}
+
 /// Apache's class for the scheme `sasl`.
 pub const SASL_PROVIDER: &str = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
 
 /// The Java property that names the JAAS file.
-pub const JAAS_KEY: &str = "java.security.auth.login.config";
-const SUPER_PASSWORD: &str = "SASLAuthenticationProvider.superPassword";
+pub const JAAS_KEY: &str = JAAS_FILE.name;
 
 /// Enough for about 50,000 users. A larger file is assumed not to be a JAAS file.
 const JAAS_BYTES_MAX: u64 = 4 << 20;
@@ -47,36 +67,32 @@ pub struct SaslKeys {
 }
 
 impl SaslKeys {
-    pub(crate) fn read(set: &mut Settings, flags: &JavaFlags) -> Self {
-        let text = |key: &str| set.non_empty(key);
+    pub(crate) fn read(set: &KeyReader, flags: &JavaFlags) -> Self {
         // Java takes a URL too, and a second `=` for "this file alone".
-        let jaas =
-            text(JAAS_KEY).map(|name| Path::new(name.trim_start_matches('=').trim_start_matches("file:")));
-        let supers = set.all().filter(|one| one.key == "superUser" || one.key.starts_with("superUser."));
+        let path = |name: String| PathBuf::from(name.trim_start_matches('=').trim_start_matches("file:"));
+        let supers = set.get(SUPER_USER).into_iter().chain(set.get(SUPER_USERS));
         let mut keys = Self {
-            jaas: jaas.map(|path| (path.to_owned(), read_jaas(path, set, flags))),
-            server_section: text("sasl.serverconfig").unwrap_or("Server").to_owned(),
-            kerberos_config: text("java.security.krb5.conf").map(PathBuf::from),
-            requires_realm: text("requireKerberosConfig") == Some("true"),
-            canonicalizes_hosts: set.property_switch("kerberos.canonicalizeHostNames", false),
-            has_scheme: set
-                .all()
-                .any(|one| one.key.starts_with("authProvider.") && one.value == SASL_PROVIDER),
-            allows_failed: set.property_switch("allowSaslFailedClients", false),
-            super_users: supers.map(|one| one.value.clone()).filter(|name| !name.is_empty()).collect(),
-            anybody: text("letAnySaslUserDoX").map(str::to_owned),
+            jaas: set.get(JAAS_FILE).map(path).map(|path| (path.clone(), read_jaas(&path, set, flags))),
+            server_section: set.get(SERVER_SECTION),
+            kerberos_config: set.get(KERBEROS_FILE),
+            requires_realm: set.get(REQUIRES_REALM),
+            canonicalizes_hosts: set.get(CANONICALIZES),
+            has_scheme: set.get(PROVIDERS).iter().any(|class| class == SASL_PROVIDER),
+            allows_failed: set.get(ALLOWS_FAILED),
+            super_users: supers.filter(|name| !name.is_empty()).collect(),
+            anybody: set.get(ANYBODY),
             naming: naming(set),
         };
-        if let Some(password) = text(SUPER_PASSWORD) {
+        if let Some(password) = &set.get(SUPER_PASSWORD) {
             let jaas = keys.jaas.as_mut().and_then(|(_, jaas)| jaas.as_mut().ok());
             if !jaas.is_some_and(|jaas| jaas.replace_password(&keys.server_section, "super", password)) {
-                set.warn(format!(
-                    "{SUPER_PASSWORD} has no effect, as with Apache, without user_super in the JAAS file."
-                ));
+                let (key, fault) = (SUPER_PASSWORD.name, "without user_super in the JAAS file");
+                set.warn(key, format!("{key} has no effect, as with Apache, {fault}."));
             }
         }
-        if set.is_true("fips-mode") && matches!(&keys.jaas, Some((_, Ok(jaas))) if jaas.has_passwords()) {
+        if set.is_true(FIPS_MODE.name) && matches!(&keys.jaas, Some((_, Ok(jaas))) if jaas.has_passwords()) {
             set.warn(
+                FIPS_MODE.name,
                 "fips-mode=true does not disable DIGEST-MD5 here, as it does in Apache: the users in the JAAS file can log in with \
                  their passwords. Remove those users, or remove fips-mode.",
             );
@@ -109,7 +125,7 @@ impl SaslKeys {
 }
 
 /// Refuses `key`, which asks for logins, if nobody could log in.
-pub(crate) fn require_jaas(set: &Settings, key: &str) -> Result<(), ConfigError> {
+pub(crate) fn require_jaas(set: &KeyReader, key: &str) -> Result<(), ConfigError> {
     let what =
         format!("{key}={} asks for SASL, but no JAAS file is named", set.text(key).unwrap_or_default());
     set.text(JAAS_KEY).map(drop).ok_or_else(|| set.error(key, what, jaas_cure()))
@@ -124,7 +140,7 @@ pub(crate) fn lacks_section(jaas: &Jaas, name: &str) -> bool {
     jaas.section(name).is_none() && jaas.unusable(name).is_none()
 }
 
-fn read_jaas(path: &Path, set: &Settings, flags: &JavaFlags) -> Result<Jaas, ConfigError> {
+fn read_jaas(path: &Path, set: &KeyReader, flags: &JavaFlags) -> Result<Jaas, ConfigError> {
     let error = |what: String, cure, line| ConfigError::new(what, cure).at(Some(path), line);
     let mut bytes = Vec::new();
     File::open(path).and_then(|file| file.take(JAAS_BYTES_MAX + 1).read_to_end(&mut bytes)).map_err(
@@ -149,14 +165,13 @@ fn read_jaas(path: &Path, set: &Settings, flags: &JavaFlags) -> Result<Jaas, Con
     })
 }
 
-fn naming(set: &Settings) -> Result<Naming, ConfigError> {
+fn naming(set: &KeyReader) -> Result<Naming, ConfigError> {
     let mut naming =
-        Naming::new(set.text("security.auth_to_local").unwrap_or("DEFAULT")).map_err(|rest| {
+        Naming::new(&set.get(NAMING_RULES)).map_err(|rest| {
             let cure = "Write DEFAULT, or rules such as RULE:[2:$1@$0](.*@EXAMPLE.ORG)s/@.*//. In zoo.cfg write each backslash twice.";
             ConfigError::new(format!("security.auth_to_local: '{rest}' is no rule"), cure)
         })?;
-    // Apache compares the text, so TRUE removes nothing, and access lists have the long names.
-    naming.removes_host = set.text("kerberos.removeHostFromPrincipal") == Some("true");
-    naming.removes_realm = set.text("kerberos.removeRealmFromPrincipal") == Some("true");
+    naming.removes_host = set.get(REMOVES_HOST);
+    naming.removes_realm = set.get(REMOVES_REALM);
     Ok(naming)
 }

@@ -1,14 +1,67 @@
 //! The keys of TLS for clients (rows A7, A24, O10, O61, O64, O66): ports, the server certificate and client authentication.
 //! Files that they name are not read here.
 
-use crate::{ConfigError, sources::settings::Settings};
+use super::parse::{Checked, boolean, int, non_empty, one_of, or_refuse, port, text_or};
+use super::row::{ConfigKey, EITHER, FILE, KeyReader, KeyScope, rows};
+use super::{Way, sasl::PROVIDERS};
+use crate::ConfigError;
 use std::{fmt, path::PathBuf};
+use zkfast_wire::ensemble::SecurePorts;
+
+rows! {
+    SECURE_PORT: Option<u16> = FILE "secureClientPort", or_refuse(port, None);
+    SECURE_HOST: Option<String> = FILE "secureClientPortAddress", non_empty();
+    UNIFIED: bool = EITHER "client.portUnification", boolean(false);
+    // An empty value must not match the certificates that have an empty subject.
+    SUPER_USER: Option<String> = EITHER "X509AuthenticationProvider.superUser", non_empty();
+    PROTOCOL: Option<String> = SSL "protocol", non_empty();
+    VERSIONS: Option<String> = SSL_AND_METRICS "enabledProtocols", non_empty();
+    CIPHER_SUITES: Option<Vec<String>> = SSL_AND_METRICS "ciphersuites", list();
+    CLIENT_AUTH: ClientAuth = SSL "clientAuth",
+        one_of(CLIENT_AUTHS, "unknown; need is used instead. Write need, want or none.");
+    DETECTION_MS: u32 = SSL "handshakeDetectionTimeoutMillis", int(5000, 1);
+    CRL: bool = SSL "crl", boolean(false);
+    CRL_FILE: Option<PathBuf> = SSL "crl.location", non_empty();
+    VERIFIES_CALLED: bool = SSL "hostnameVerification", boolean(true);
+    VERIFIES_CALLERS: bool = SSL "clientHostnameVerification", verifies_callers();
+    LOOKS_UP: bool = SSL "allowReverseDnsLookup", quorum_boolean();
+    NEEDS_CERTIFICATE: bool = METRICS "need.client.auth", boolean(true);
+    WANTS_CERTIFICATE: bool = METRICS "want.client.auth", boolean(true);
+    LOCATION: Option<PathBuf> = STORES ".location", non_empty();
+    PASSWORD: String = STORES ".password", text_or("");
+    PASSWORD_PATH: Option<PathBuf> = STORES ".passwordPath", non_empty();
+    STORE_TYPE: () = STORES ".type", store_type();
+}
 
 /// Apache's class for the scheme `x509`.
 pub(crate) const X509_PROVIDER: &str = "org.apache.zookeeper.server.auth.X509AuthenticationProvider";
 
 /// The prefix of the keys for TLS between servers.
 pub(crate) const QUORUM_PREFIX: &str = "ssl.quorum.";
+const METRICS_PREFIX: &str = "metricsProvider.ssl.";
+
+const METRICS: KeyScope = &[(METRICS_PREFIX, Way::File)];
+const SSL: KeyScope = &[("ssl.", Way::Either), (QUORUM_PREFIX, Way::Either)];
+const SSL_AND_METRICS: KeyScope = &[SSL[0], SSL[1], METRICS[0]];
+const STORES: KeyScope = &[
+    ("ssl.keyStore", Way::Either),
+    ("ssl.trustStore", Way::Either),
+    ("ssl.client.keyStore", Way::Either),
+    ("ssl.server.trustStore", Way::Either),
+    ("ssl.quorum.keyStore", Way::Either),
+    ("ssl.quorum.trustStore", Way::Either),
+    ("ssl.quorum.client.keyStore", Way::Either),
+    ("ssl.quorum.server.trustStore", Way::Either),
+    ("metricsProvider.ssl.keyStore", Way::File),
+    ("metricsProvider.ssl.trustStore", Way::File),
+];
+
+const CLIENT_AUTHS: &[(&str, ClientAuth)] = &[
+    ("need", ClientAuth::Need),
+    ("", ClientAuth::Need),
+    ("want", ClientAuth::Want),
+    ("none", ClientAuth::None),
+];
 
 /// A password. `{:?}` shows whether there is one.
 #[derive(Clone, PartialEq, Eq, Default)]
@@ -64,18 +117,14 @@ pub struct HostChecks {
 }
 
 impl HostChecks {
-    fn read(set: &mut Settings, prefix: &str) -> Self {
-        let is_quorum = prefix == QUORUM_PREFIX;
-        let switch = |name: &str, default| set.property_switch(&format!("{prefix}{name}"), default);
-        let of_called = switch("hostnameVerification", true);
-        let of_callers = of_called && switch("clientHostnameVerification", is_quorum);
-        let looks_up = switch("allowReverseDnsLookup", is_quorum);
-        if !of_callers && switch("clientHostnameVerification", false) {
-            set.warn(format!(
-                "{prefix}clientHostnameVerification=true has no effect without {prefix}hostnameVerification=true."
-            ));
+    fn read(set: &KeyReader, prefix: &str) -> Self {
+        let (of_called, of_callers) =
+            (set.under(prefix, VERIFIES_CALLED), set.under(prefix, VERIFIES_CALLERS));
+        if of_callers && !of_called {
+            let key = [prefix, VERIFIES_CALLERS.name].concat();
+            set.warn(&*key, format!("{key}=true has no effect without {prefix}hostnameVerification=true."));
         }
-        Self { of_called, of_callers, looks_up }
+        Self { of_called, of_callers: of_called && of_callers, looks_up: set.under(prefix, LOOKS_UP) }
     }
 }
 
@@ -127,97 +176,82 @@ impl ClientTls {
         self.port.is_some() || self.is_unified
     }
 
-    pub(crate) fn read(set: &mut Settings) -> Result<Self, ConfigError> {
+    pub(crate) fn read(set: &KeyReader, in_lines: &SecurePorts) -> Checked<Self> {
         // As with Apache, where 0 is no port.
-        let port = set.port("secureClientPort")?.filter(|port| *port != 0);
-        let host = set.non_empty("secureClientPortAddress").map(str::to_owned);
-        let is_in_lines = !set.secure_ports.is_empty();
+        let port = set.get(SECURE_PORT).filter(|port| *port != 0);
+        let (host, is_unified, is_in_lines) = (set.get(SECURE_HOST), set.get(UNIFIED), !in_lines.is_empty());
         if host.is_some() && port.is_none() && !is_in_lines {
             set.warn(
+                SECURE_HOST.name,
                 "secureClientPortAddress has no effect without secureClientPort. Add secureClientPort=2281, or remove the line.",
             );
         }
-        let is_unified = set.property_switch("client.portUnification", false);
         let keys = TlsKeys::read(set, "ssl.").incoming(set);
         let is_on = port.is_some() || is_unified || is_in_lines && keys.key_store.is_some();
         if is_on {
             keys.check_for_clients(set)?;
         } else if keys.key_store.is_some() {
             set.warn(
+                "ssl.keyStore.location",
                 "ssl.keyStore.location has no effect on this server without secureClientPort=2281 or \
                  client.portUnification=true: no port speaks TLS.",
             );
         }
-        let has_x509 = has_x509(set);
-        // An empty value must not match the certificates that have an empty subject.
-        let super_user = set.non_empty("X509AuthenticationProvider.superUser").map(str::to_owned);
+        let (super_user, has_x509) = (set.get(SUPER_USER), has_x509(set, in_lines));
         Ok(Self { port, host, is_unified, keys, super_user, has_x509 })
     }
 }
 
 /// Whether the scheme `x509` exists (A2): if TLS is enabled, or `authProvider.<anything>` adds it. Another member of the ensemble
 /// may use TLS even if this one does not.
-pub(crate) fn has_x509(set: &Settings) -> bool {
-    set.text("secureClientPort").is_some_and(|port| port != "0")
-        || !set.secure_ports.is_empty()
-        || set.property_switch("client.portUnification", false)
-        || set.all().any(|setting| setting.key.starts_with("authProvider.") && setting.value == X509_PROVIDER)
+pub(crate) fn has_x509(set: &KeyReader, in_lines: &SecurePorts) -> bool {
+    let has_provider = set.get(PROVIDERS).iter().any(|class| class == X509_PROVIDER);
+    has_secure_port_key(set) || !in_lines.is_empty() || set.get(UNIFIED) || has_provider
+}
+
+pub(super) fn has_secure_port_key(set: &KeyReader) -> bool {
+    set.text(SECURE_PORT.name).is_some_and(|port| port != "0")
 }
 
 impl TlsKeys {
     /// `prefix` ends with a dot.
-    pub(crate) fn read(set: &mut Settings, prefix: &'static str) -> Self {
-        let key = |name: &str| format!("{prefix}{name}");
-        let client_auth = match set.text(&key("clientAuth")).map(str::to_ascii_lowercase).as_deref() {
-            None | Some("" | "need") => ClientAuth::Need,
-            Some("want") => ClientAuth::Want,
-            Some("none") => ClientAuth::None,
-            Some(other) => {
-                let key = key("clientAuth");
-                set.warn(format!(
-                    "{key}={other} is unknown; need is used instead. Write need, want or none."
-                ));
-                ClientAuth::Need
-            }
-        };
+    pub(crate) fn read(set: &KeyReader, prefix: &'static str) -> Self {
+        let client_auth = set.under(prefix, CLIENT_AUTH);
         let (speaks_1_2, speaks_1_3) = versions(set, prefix);
-        let cipher_suites = cipher_suites(set, prefix);
-        let detection_timeout_ms = set.property_u32(&key("handshakeDetectionTimeoutMillis"), 5000, 1);
-        let mut revocations = set.non_empty(&key("crl.location")).map(PathBuf::from);
-        if !set.property_switch(&key("crl"), false) && revocations.take().is_some() {
-            set.warn(format!("{prefix}crl.location has no effect without {prefix}crl=true."));
+        let detection_timeout_ms = set.under(prefix, DETECTION_MS);
+        let mut revocations = set.under(prefix, CRL_FILE);
+        if !set.under(prefix, CRL) && revocations.take().is_some() {
+            let key = [prefix, CRL_FILE.name].concat();
+            set.warn(&*key, format!("{key} has no effect without {prefix}crl=true."));
         }
         Self {
             prefix,
             hosts: HostChecks::read(set, prefix),
             revocations,
-            key_store: store(set, &key("keyStore")),
-            trust_store: store(set, &key("trustStore")),
+            key_store: store(set, prefix, "keyStore"),
+            trust_store: store(set, prefix, "trustStore"),
             client_auth,
             speaks_1_2,
             speaks_1_3,
-            cipher_suites,
+            cipher_suites: set.under(prefix, CIPHER_SUITES),
             detection_timeout_ms,
         }
     }
 
     /// The settings for incoming connections: `server.trustStore.*` replaces the trust store (`X509Util`, since 3.10).
-    pub(crate) fn incoming(self, set: &mut Settings) -> Self {
-        let separate = store(set, &format!("{}server.trustStore", self.prefix));
-        Self { trust_store: separate.or(self.trust_store), ..self }
+    pub(crate) fn incoming(self, set: &KeyReader) -> Self {
+        Self { trust_store: store(set, self.prefix, "server.trustStore").or(self.trust_store), ..self }
     }
 
     /// The settings for outgoing connections: `client.keyStore.*` replaces the key store.
-    pub(crate) fn outgoing(self, set: &mut Settings) -> Self {
-        let separate = store(set, &format!("{}client.keyStore", self.prefix));
-        Self { key_store: separate.or(self.key_store), ..self }
+    pub(crate) fn outgoing(self, set: &KeyReader) -> Self {
+        Self { key_store: store(set, self.prefix, "client.keyStore").or(self.key_store), ..self }
     }
 
     /// The keys `metricsProvider.ssl.*` (`PrometheusMetricsProvider`).
-    pub(crate) fn read_for_metrics(set: &mut Settings) -> Result<Self, ConfigError> {
-        let prefix = "metricsProvider.ssl.";
-        let switch = |name| set.property_switch(&format!("{prefix}{name}.client.auth"), true);
-        let client_auth = match ["need", "want"].map(switch) {
+    pub(crate) fn read_for_metrics(set: &KeyReader) -> Result<Self, ConfigError> {
+        let prefix = METRICS_PREFIX;
+        let client_auth = match [NEEDS_CERTIFICATE, WANTS_CERTIFICATE].map(|key| set.under(prefix, key)) {
             [true, _] => ClientAuth::Need,
             [false, true] => ClientAuth::Want,
             [false, false] => ClientAuth::None,
@@ -225,12 +259,12 @@ impl TlsKeys {
         let (speaks_1_2, speaks_1_3) = versions(set, prefix);
         let keys = Self {
             prefix,
-            key_store: store(set, &format!("{prefix}keyStore")),
-            trust_store: store(set, &format!("{prefix}trustStore")),
+            key_store: store(set, prefix, "keyStore"),
+            trust_store: store(set, prefix, "trustStore"),
             client_auth,
             speaks_1_2,
             speaks_1_3,
-            cipher_suites: cipher_suites(set, prefix),
+            cipher_suites: set.under(prefix, CIPHER_SUITES),
             // HTTP ports use admin.idleTimeout instead.
             detection_timeout_ms: 0,
             hosts: HostChecks { of_called: false, of_callers: false, looks_up: false },
@@ -264,9 +298,9 @@ impl TlsKeys {
     }
 
     /// Fails if a revocation check is configured that would not be performed.
-    pub(crate) fn check_wishes(&self, set: &Settings) -> Result<(), ConfigError> {
+    pub(crate) fn check_wishes(&self, set: &KeyReader) -> Result<(), ConfigError> {
         let [crl, ocsp] = ["crl", "ocsp"].map(|name| format!("{}{name}", self.prefix));
-        if set.property_switch(&ocsp, false) {
+        if boolean(set, &ocsp, false) {
             return Err(set.error(
                 &ocsp,
                 format!("{ocsp}=true asks for a check of revoked certificates that zkfast does not have"),
@@ -275,7 +309,7 @@ impl TlsKeys {
                 ),
             ));
         }
-        if set.property_switch(&crl, false) && self.revocations.is_none() {
+        if set.under(self.prefix, CRL) && self.revocations.is_none() {
             return Err(set.error(
                 &crl,
                 format!("{crl}=true needs lists of revoked certificates, and zkfast does not download them"),
@@ -288,9 +322,9 @@ impl TlsKeys {
     }
 
     /// Checks the settings that TLS for clients requires.
-    fn check_for_clients(&self, set: &mut Settings) -> Result<(), ConfigError> {
+    fn check_for_clients(&self, set: &KeyReader) -> Result<(), ConfigError> {
         let key = |name: &str| format!("{}{name}", self.prefix);
-        let asker = ["secureClientPort", "client.portUnification"];
+        let asker = [SECURE_PORT.name, UNIFIED.name];
         let asker = asker.into_iter().find(|key| set.text(key).is_some()).unwrap_or_default();
         self.check_key_store(asker).map_err(|error| set.blame(asker, error))?;
         if self.client_auth != ClientAuth::None && self.trust_store.is_none() {
@@ -301,7 +335,7 @@ impl TlsKeys {
             if self.client_auth == ClientAuth::Need {
                 return Err(set.error(asker, what, cure));
             }
-            set.warn(format!("{what}; no certificate counts. {cure}"));
+            set.warn(None, format!("{what}; no certificate counts. {cure}"));
         }
         self.check_wishes(set)?;
         let provider = set.text(&key("authProvider")).unwrap_or("x509");
@@ -318,21 +352,26 @@ impl TlsKeys {
     }
 }
 
-fn cipher_suites(set: &Settings, prefix: &str) -> Option<Vec<String>> {
-    let names = set.non_empty(&format!("{prefix}ciphersuites"))?;
-    Some(names.split(',').map(|name| name.trim().to_owned()).collect())
+/// A [`boolean`] that is true by default between servers.
+fn quorum_boolean(set: &KeyReader, key: &str) -> bool {
+    boolean(set, key, key.starts_with(QUORUM_PREFIX))
+}
+
+/// The same, unless hostname verification is off altogether.
+fn verifies_callers(set: &KeyReader, key: &str) -> bool {
+    boolean(set, key, key.starts_with(QUORUM_PREFIX) && set.under(QUORUM_PREFIX, VERIFIES_CALLED))
+}
+
+fn list(set: &KeyReader, key: &str) -> Option<Vec<String>> {
+    Some(set.non_empty(key)?.split(',').map(|name| name.trim().to_owned()).collect())
 }
 
 /// Whether TLS 1.2 and 1.3 are enabled: by `ssl.enabledProtocols`, else by `ssl.protocol`, else both, as in Apache 3.8 and the
 /// newest 3.9. Between servers Apache uses Java's own sockets, for which the protocol TLSv1.3 includes 1.2.
-fn versions(set: &mut Settings, prefix: &str) -> (bool, bool) {
-    let named = ["enabledProtocols", "protocol"].map(|name| format!("{prefix}{name}"));
-    let named = named.into_iter().find_map(|key| {
-        let names = set.non_empty(&key)?.to_owned();
-        Some((key, names))
-    });
+fn versions(set: &KeyReader, prefix: &str) -> (bool, bool) {
+    let named = |key: ConfigKey<Option<String>>| Some(([prefix, key.name].concat(), set.under(prefix, key)?));
     let is_quorum = prefix == QUORUM_PREFIX;
-    let Some((key, names)) = named else { return (true, true) };
+    let Some((key, names)) = named(VERSIONS).or(named(PROTOCOL)) else { return (true, true) };
     let mut versions = (false, false);
     for name in names.split(',').map(str::trim) {
         match name {
@@ -341,12 +380,14 @@ fn versions(set: &mut Settings, prefix: &str) -> (bool, bool) {
             "TLSv1.3" => versions.1 = true,
             // Java's name for all supported versions.
             "TLS" => versions = (true, true),
-            _ => set
-                .warn(format!("{key} names {name}, which is not spoken: only TLSv1.2 and TLSv1.3 are safe.")),
+            _ => set.warn(
+                &*key,
+                format!("{key} names {name}, which is not spoken: only TLSv1.2 and TLSv1.3 are safe."),
+            ),
         }
     }
     if versions == (false, false) {
-        set.warn(format!(
+        set.warn(&*key, format!(
             "{key}={names} leaves no version of TLS; TLSv1.2 and TLSv1.3 are used. Write {prefix}enabledProtocols=TLSv1.2,TLSv1.3."
         ));
         return (true, true);
@@ -354,23 +395,22 @@ fn versions(set: &mut Settings, prefix: &str) -> (bool, bool) {
     versions
 }
 
-/// The store whose keys begin with `name`, if there is one.
-fn store(set: &mut Settings, name: &str) -> Option<StoreKeys> {
-    let text = |part: &str| set.non_empty(&format!("{name}.{part}"));
-    let keys = StoreKeys {
-        name: name.to_owned(),
-        location: text("location")?.into(),
-        password: Password(text("password").unwrap_or_default().to_owned()),
-        password_path: text("passwordPath").map(PathBuf::from),
-    };
-    if let Some(kind) =
-        text("type").filter(|kind| !["JKS", "PEM", "PKCS12"].contains(&kind.to_ascii_uppercase().as_str()))
-    {
-        set.warn(format!(
-            "{name}.type={kind} has no effect: the file is read as JKS, PEM or PKCS12. keytool -importkeystore converts other stores."
+/// The store of this `kind`, such as `keyStore`, if there is one.
+fn store(set: &KeyReader, prefix: &str, kind: &str) -> Option<StoreKeys> {
+    let name = [prefix, kind].concat();
+    let location = set.under(&name, LOCATION)?;
+    set.under(&name, STORE_TYPE);
+    let password = Password(set.under(&name, PASSWORD));
+    Some(StoreKeys { location, password, password_path: set.under(&name, PASSWORD_PATH), name })
+}
+
+fn store_type(set: &KeyReader, key: &str) {
+    let is_known = |kind: &str| ["JKS", "PEM", "PKCS12"].contains(&kind.to_ascii_uppercase().as_str());
+    if let Some(kind) = set.non_empty(key).filter(|kind| !is_known(kind)) {
+        set.warn(key, format!(
+            "{key}={kind} has no effect: the file is read as JKS, PEM or PKCS12. keytool -importkeystore converts other stores."
         ));
     }
-    Some(keys)
 }
 
 #[cfg(test)]

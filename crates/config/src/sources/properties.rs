@@ -173,6 +173,13 @@ fn unescape(bytes: &[u8]) -> Option<String> {
     Some(String::from_utf16_lossy(&units))
 }
 
+/// Whether a value was UTF-8 before it was read as ISO 8859-1, or has signs outside ASCII that are no letters.
+pub(crate) fn is_misread(value: &str) -> bool {
+    let bytes: Result<Vec<u8>, _> = value.chars().map(u8::try_from).collect();
+    !value.is_ascii() && bytes.is_ok_and(|bytes| str::from_utf8(&bytes).is_ok())
+        || value.chars().any(|char| !char.is_ascii() && !char.is_alphanumeric())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

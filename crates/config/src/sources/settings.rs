@@ -1,23 +1,19 @@
-//! Every setting, whichever way it came: the lines of one configuration file and the Java flags beside it, as one table,
-//! with typed look-ups and errors that name the place.
-//!
-//! An invalid value stops the start only where a guess could do harm (rows O4, O5). Otherwise the default is used, with a warning:
-//! see [`Settings::or_warn`] and the `property_` lookups.
+//! Every setting, whichever way it came: the lines of one configuration file and the Java flags beside it, as one table.
+//! The rows in [`keys`] turn its texts into values.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::fmt;
-use std::path::{Path, PathBuf};
-use std::rc::Rc;
-
-use zkfast_wire::ensemble::SecurePorts;
-
+use super::{
+    java_flags::JavaFlags,
+    properties::{self, Property},
+    secrets::{key_without_secret, without_secret},
+};
 use crate::{
-    error::ConfigError,
+    error::{ConfigError, ConfigWarning, WarningKind},
     keys::{self, Treatment, Way},
-    sources::java_flags::JavaFlags,
-    sources::properties::Property,
-    sources::secrets::{key_without_secret, without_secret},
+};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    path::{Path, PathBuf},
 };
 
 /// Where a value was set.
@@ -27,13 +23,6 @@ pub(crate) enum Origin {
     Line(usize),
     /// `-D<name>` in a variable of the environment, or in the file that set it.
     Flag { name: String, place: PathBuf },
-}
-
-impl Origin {
-    /// Is it the flag `-D<name>`?
-    pub(crate) fn is_flag(&self, name: &str) -> bool {
-        matches!(self, Self::Flag { name: own, .. } if own == name)
-    }
 }
 
 impl fmt::Display for Origin {
@@ -63,18 +52,15 @@ impl fmt::Display for Setting {
     }
 }
 
-/// The configured values, and the warnings found so far.
-#[derive(Debug, Default)]
+/// The configured values as text. They do not change after they are read.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
-    file: Option<PathBuf>,
+    pub(crate) file: Option<PathBuf>,
     by_key: BTreeMap<String, Setting>,
     /// Settings without effect: they are set only in a source from which Apache does not read them.
     pub(crate) idle: Vec<(Setting, Way)>,
-    pub(crate) warnings: Vec<String>,
-    /// The TLS ports in the server lines, once those are read. They may come from a dynamic file.
-    pub(crate) secure_ports: SecurePorts,
-    /// The result of the first lookup of each number and switch, defaults included: `effective` shows it.
-    pub(crate) used: Rc<RefCell<BTreeMap<String, String>>>,
+    /// The warnings about keys that are set twice.
+    pub(crate) repeats: Vec<ConfigWarning>,
 }
 
 impl Settings {
@@ -133,19 +119,14 @@ impl Settings {
             Origin::Line(line) => format!("on line {line}"),
             Origin::Flag { .. } => format!("by {origin}"),
         };
-        self.warn(format!(
+        let text = format!(
             "{key} is set {} to '{}' and {} to '{}'; the last one counts.",
             place(&old.origin),
             without_secret(&key, &old.value),
             place(&new.origin),
             without_secret(&key, &new.value)
-        ));
-    }
-
-    /// Records `value` as the effective value.
-    fn using<T: fmt::Display>(&self, key: &str, value: T) -> T {
-        self.used.borrow_mut().entry(key.to_owned()).or_insert_with(|| value.to_string());
-        value
+        );
+        self.repeats.push(WarningKind::Repeat.about(&*key, text));
     }
 
     /// All effective settings, ordered by key.
@@ -163,23 +144,19 @@ impl Settings {
         self.text(key).filter(|text| !text.is_empty())
     }
 
-    pub(crate) fn warn(&mut self, warning: impl Into<String>) {
-        // Some keys are read for several purposes.
-        let warning = warning.into();
-        if !self.warnings.contains(&warning) {
-            self.warnings.push(warning);
-        }
+    /// Whether a switch is explicitly `true`, whatever its default.
+    pub(crate) fn is_true(&self, key: &str) -> bool {
+        self.text(key).is_some_and(|text| text.eq_ignore_ascii_case("true"))
+    }
+
+    /// The settings whose keys match a name that ends in `*`.
+    pub(crate) fn matching(&self, name: &str) -> impl Iterator<Item = &Setting> {
+        self.all().filter(move |setting| setting.key.starts_with(name.trim_end_matches('*')))
     }
 
     /// Where a key is set.
     pub(crate) fn origin(&self, key: &str) -> Option<&Origin> {
         self.by_key.get(key).map(|setting| &setting.origin)
-    }
-
-    /// An unknown key that was probably meant to be `key`, with its place.
-    pub(crate) fn misspelt(&self, key: &str) -> Option<&Setting> {
-        let mut unknown = self.by_key.values().filter(|setting| setting.treatment.is_none());
-        unknown.find(|setting| keys::likely_meant(&setting.key) == Some(key))
     }
 
     /// Attaches the location where `key` is set to `error`.
@@ -205,7 +182,8 @@ impl Settings {
 
     /// `key` is needed and not there. An unknown key that was probably meant to be it is named.
     pub(crate) fn missing(&self, key: &str, cure: &str) -> ConfigError {
-        self.place(match self.misspelt(key) {
+        let mut unknown = self.all().filter(|setting| setting.treatment.is_none());
+        self.place(match unknown.find(|setting| keys::likely_meant(&setting.key) == Some(key)) {
             Some(setting) => ConfigError::new(
                 format!("{key} is not set, but there is {setting}"),
                 format!("Write it as {key}: capital letters count."),
@@ -214,192 +192,49 @@ impl Settings {
         })
     }
 
-    /// A whole number that must be well-formed.
-    pub(crate) fn number(&self, key: &str, default: i32) -> Result<i32, ConfigError> {
-        match self.text(key) {
-            None => Ok(self.using(key, default)),
-            Some(text) => text.parse().map_err(|_| {
-                let cure = match example(key, text, default) {
-                    _ if !text.is_ascii() => {
-                        "It has a character that is not ASCII, maybe copied from a page: retype the line."
-                            .to_owned()
-                    }
-                    Some(example) => {
-                        format!("Write a whole number and nothing else, such as {key}={example}.")
-                    }
-                    None => "Write a whole number and nothing else.".to_owned(),
-                };
-                self.error(key, format!("{key}={text}: not a whole number"), cure)
-            }),
+    /// A warning for every setting that will not do what it says.
+    pub(crate) fn ineffective(&self) -> Vec<ConfigWarning> {
+        let mut warnings = Vec::new();
+        let idle = self.idle.iter().map(|(setting, way)| (setting, Some(*way)));
+        for (setting, idle) in self.all().map(|setting| (setting, None)).chain(idle) {
+            let Setting { key, value, treatment, .. } = setting;
+            let mut warn =
+                |kind: WarningKind, text: &str| warnings.push(kind.about(&**key, format!("{setting}{text}")));
+            if properties::is_misread(value) || !key.is_ascii() {
+                let text =
+                    " has letters outside ASCII. Java reads this file as ISO 8859-1; write them as \\uXXXX.";
+                warn(WarningKind::Value, text);
+            }
+            if let Some(piece) = properties::not_a_value(value).filter(|_| idle.is_none()) {
+                warn(WarningKind::StrayText, &format!(": {piece} {}.", properties::NOT_MEANT));
+            }
+            let text = match (treatment, idle) {
+                (Some(Treatment::Absent { harmless, .. }), _) if value.eq_ignore_ascii_case(harmless) => {
+                    continue;
+                }
+                (Some(Treatment::Absent { feature, .. }), _) => {
+                    format!(" has no effect: zkfast has no {feature}.")
+                }
+                (Some(Treatment::Obeyed), None)
+                    if keys::PROTECTING.contains(&key.as_str())
+                        && value.to_ascii_lowercase().parse::<bool>().is_err() =>
+                {
+                    format!(" means false, as with Apache; write {key}=true.")
+                }
+                (Some(Treatment::Moot), _) | (Some(Treatment::Obeyed), None | Some(Way::Either)) => continue,
+                (Some(Treatment::Obeyed), Some(Way::Flag)) => {
+                    format!(" has no effect in a file, as with Apache; put -D{key}={value} into JVMFLAGS.")
+                }
+                (Some(Treatment::Obeyed), Some(Way::File)) => {
+                    format!(" has no effect as a flag, as with Apache; write {key}={value} into zoo.cfg.")
+                }
+                (None, _) => ": unknown key, it has no effect.".to_owned(),
+            };
+            match treatment.is_none().then(|| keys::likely_meant(key)).flatten() {
+                Some(meant) => warn(WarningKind::Misspelt(meant), &format!("{text} Did you mean {meant}?")),
+                None => warn(WarningKind::Value, &text),
+            }
         }
-    }
-
-    /// As [`Settings::number`], and at least zero.
-    pub(crate) fn count(&self, key: &str, default: i32) -> Result<u32, ConfigError> {
-        let number = self.number(key, default)?;
-        u32::try_from(number).map_err(|_| {
-            self.error(key, format!("{key}={number} is negative"), format!("Write {key}={default} or more."))
-        })
-    }
-
-    /// A port that must be well-formed, `None` if the key is absent.
-    pub(crate) fn port(&self, key: &str) -> Result<Option<u16>, ConfigError> {
-        let Some(text) = self.text(key) else { return Ok(None) };
-        text.parse().map(Some).map_err(|_| {
-            self.error(key, format!("{key}={text}: not a port number"), "Write a number from 1 to 65535.")
-        })
-    }
-
-    /// A switch that must be `true` or `false`, in any case (row O4).
-    pub(crate) fn switch(&self, key: &str, default: bool) -> Result<bool, ConfigError> {
-        match self.text(key) {
-            None => Ok(self.using(key, default)),
-            Some(text) if text.eq_ignore_ascii_case("true") => Ok(true),
-            Some(text) if text.eq_ignore_ascii_case("false") => Ok(false),
-            Some(text) => Err(self.error(
-                key,
-                format!("{key}={text}: neither true nor false"),
-                format!("Write {key}=true or {key}=false."),
-            )),
-        }
-    }
-
-    /// The value that `read` finds for `key`. If it is invalid: `default`, and a warning.
-    pub(crate) fn or_warn<T: fmt::Display + Copy>(
-        &mut self,
-        key: &str,
-        default: T,
-        read: impl FnOnce(&Self, &str, T) -> Result<T, ConfigError>,
-    ) -> T {
-        read(self, key, default).unwrap_or_else(|ConfigError { what, cure, .. }| {
-            self.warn(format!("{what}; {default} is used instead. {cure}"));
-            self.using(key, default)
-        })
-    }
-
-    /// A port that the server can do without. If it is invalid: `None`, and a warning.
-    pub(crate) fn optional_port(&mut self, key: &str) -> Option<u16> {
-        self.port(key).unwrap_or_else(|ConfigError { what, cure, .. }| {
-            self.warn(format!("{what}; the line has no effect. {cure}"));
-            None
-        })
-    }
-
-    /// A number from a property, as `Long.getLong` reads it, kept within `least..=most`.
-    pub(crate) fn property_number(&mut self, key: &str, default: i64, least: i64, most: i64) -> i64 {
-        let Some(text) = self.text(key) else { return self.using(key, default) };
-        let Some(number) = java_long(text) else {
-            self.warn(format!("{key}={text} is not a whole number; {default} is used instead."));
-            return self.using(key, default);
-        };
-        let kept = number.clamp(least, most);
-        if kept != number {
-            self.warn(format!("{key}={number} is outside {least} to {most}; {kept} is used instead."));
-        }
-        self.using(key, kept)
-    }
-
-    /// `property_number`, up to the largest value of a Java `int`.
-    pub(crate) fn property_u32(&mut self, key: &str, default: i64, least: u32) -> u32 {
-        self.property_number(key, default, least.into(), i32::MAX.into()) as u32
-    }
-
-    /// Whether a switch is explicitly `true`, whatever its default.
-    pub(crate) fn is_true(&self, key: &str) -> bool {
-        self.text(key).is_some_and(|text| text.eq_ignore_ascii_case("true"))
-    }
-
-    /// `Boolean.getBoolean`: anything but `true` is false (row O4).
-    pub(crate) fn property_switch(&self, key: &str, default: bool) -> bool {
-        self.using(key, self.text(key).map_or(default, |text| text.eq_ignore_ascii_case("true")))
-    }
-}
-
-/// A value to suggest in place of the invalid `text`: the number in it, or a typical value. A number with a unit is not reused:
-/// `2s` is not 2 milliseconds.
-fn example(key: &str, text: &str, default: i32) -> Option<i32> {
-    let bare = text.trim_start_matches(['"', '\'', ' ', '=']);
-    let digits = bare.len() - bare.trim_start_matches(|char: char| char.is_ascii_digit()).len();
-    let usual = match key {
-        "initLimit" => Some(10),
-        "syncLimit" => Some(5),
-        _ => Some(default).filter(|default| *default > 0),
-    };
-    let (number, rest) = bare.split_at(digits);
-    let is_grouped = rest.len() >= 4 && rest.as_bytes().chunks(4).all(|group| {
-        matches!(group, [b',' | b'.' | b'_' | b'\'' | b' ', digits @ ..] if digits.len() == 3 && digits.iter().all(u8::is_ascii_digit))
-    });
-    let whole: String = match is_grouped {
-        true => bare.chars().filter(char::is_ascii_digit).collect(),
-        false
-            if rest
-                .trim_start()
-                .trim_start_matches("ms")
-                .starts_with(|char: char| char.is_alphanumeric() || ",._".contains(char)) =>
-        {
-            String::new()
-        }
-        false => number.to_owned(),
-    };
-    whole.parse().ok().filter(|number| *number > 0).or(usual)
-}
-
-/// `Long.decode`: decimal, or hexadecimal after `0x`, `0X` or `#`, or octal after `0`.
-fn java_long(text: &str) -> Option<i64> {
-    let (negative, digits) = match text.as_bytes().first()? {
-        b'-' => (true, &text[1..]),
-        b'+' => (false, &text[1..]),
-        _ => (false, text),
-    };
-    let hex = digits.strip_prefix("0x").or(digits.strip_prefix("0X")).or(digits.strip_prefix('#'));
-    let (radix, digits) = match hex {
-        Some(hex) => (16, hex),
-        None if digits.len() > 1 && digits.starts_with('0') => (8, &digits[1..]),
-        None => (10, digits),
-    };
-    if !digits.bytes().next()?.is_ascii_alphanumeric() {
-        return None; // a second sign
-    }
-    let number = i64::from_str_radix(digits, radix).ok()?;
-    Some(if negative { -number } else { number })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Danger: an operator who follows the hint gets a tick of 2 ms.
-    #[test]
-    fn hint_suggests_the_intended_number() {
-        for (text, expected) in [
-            ("5)", Some(5)),
-            ("\"5\"", Some(5)),
-            ("2000 ms", Some(2000)),
-            ("2s", Some(3000)),
-            ("2,000", Some(2000)),
-            ("1.000.000", Some(1_000_000)),
-            ("2.5", Some(3000)),
-            ("", Some(3000)),
-        ] {
-            assert_eq!(example("tickTime", text, 3000), expected, "{text}");
-        }
-    }
-
-    /// O4.
-    #[test]
-    fn numbers_are_read_as_java_reads_properties() {
-        let check = |text: &str, expected: Option<i64>| assert_eq!(java_long(text), expected, "{text}");
-        check("10", Some(10));
-        check("-10", Some(-10));
-        check("+7", Some(7));
-        check("0x400000", Some(0x40_0000));
-        check("#ff", Some(255));
-        check("010", Some(8));
-        check("0", Some(0));
-        check("", None);
-        check("-", None);
-        check("--1", None);
-        check("ten", None);
-        check("99999999999999999999", None);
+        warnings
     }
 }

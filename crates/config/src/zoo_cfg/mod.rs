@@ -1,34 +1,25 @@
-//! `zoo.cfg`, read as Apache ZooKeeper 3.10 reads it (`QuorumPeerConfig`), as one plain value.
+//! `zoo.cfg`, read as Apache ZooKeeper 3.10 reads it (`QuorumPeerConfig`), as one plain value: a view of [`LiveConfig`].
 //!
 //! A mistake stops the start, with file and line, only if going on could lose data, allow two leaders or admit a stranger, or if
 //! there is nothing to go on with (rows O4, O5). All others are listed in [`ZooCfg::warnings`]. Host names are not resolved here.
 
-use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use zkfast_wire::ServerId;
 
 use crate::{
+    AdminKeys, JavaFlags, KeeperKeys, LiveConfig, MemoryLimit, ReportKeys, Whitelist,
     ensemble::{self, Ensemble, EnsembleSettings, HostPort, MemberKeys, PeerType},
     error::{ConfigError, Typo},
-    keys::admin::AdminKeys,
-    keys::keeper::KeeperKeys,
-    keys::log_writes::{LogWriteKeys, SnapshotMethod},
-    keys::protection::Protection,
-    keys::purging::{self, HOUR_MS},
-    keys::reports::ReportKeys,
-    keys::sasl::SaslKeys,
-    keys::tls::ClientTls,
-    keys::whitelist::Whitelist,
-    keys::{self, Treatment, Way},
-    limits,
-    memory::MemoryLimit,
-    sources::java_flags::JavaFlags,
-    sources::my_id,
-    sources::properties,
-    sources::settings::{Setting, Settings},
+    keys::{keeper, member, purging, row::KeyReader, server, storage},
+    log_writes::{self, LogWriteKeys, SnapshotMethod},
+    protection::{self, Protection},
+    sasl::SaslKeys,
+    tls::{self, ClientTls},
 };
+
+pub(crate) mod live;
 
 /// Everything that the configuration says, with the defaults of Apache ZooKeeper 3.9 filled in.
 #[derive(Clone, Debug)]
@@ -170,15 +161,7 @@ impl ZooCfg {
     /// Reads `path`, a dynamic file that it names, and `myid`. `data_dir` takes the place of `dataDir` (and of a
     /// `dataLogDir` that is not set).
     pub fn load(path: &Path, flags: &JavaFlags, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
-        let mut cfg = Self::read(path, flags, data_dir)?;
-        match my_id::read(&cfg.data_dir) {
-            Ok(id) => cfg.server_id = id,
-            Err(error) if cfg.is_distributed() => return Err(error),
-            Err(error) => cfg.warnings.push(format!("{error} A standalone server does not need the file.")),
-        }
-        ensemble::files::keep_removed_server(&mut cfg, path);
-        cfg.settle_role().map_err(|error| error.at(Some(path), None).with_causes(&cfg.typos))?;
-        Ok(cfg)
+        Ok(LiveConfig::read(path, flags, data_dir)?.with_role()?.cfg)
     }
 
     /// Reads the file without `myid`, for callers that are not one of the configured servers.
@@ -186,22 +169,13 @@ impl ZooCfg {
     /// # Errors
     /// As [`Self::parse`], and if the file cannot be read.
     pub fn read(path: &Path, flags: &JavaFlags, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
-        let bytes = fs::read(path).map_err(|error| {
-            ConfigError::new(
-                format!("cannot read the configuration file {}: {error}", path.display()),
-                "Check the path and its permissions.",
-            )
-        })?;
-        Self::parse(Some(path), &bytes, flags, data_dir)
+        Ok(LiveConfig::read(path, flags, data_dir)?.cfg)
     }
 
     /// A standalone server without a file. As with Apache's `<port> <datadir>` arguments, connections per client
     /// address are not limited then.
     pub fn standalone(data_dir: &Path, client_port: u16, flags: &JavaFlags) -> Result<Self, ConfigError> {
-        let mut cfg = Self::from_settings(None, Settings::new(None, &[], flags), flags, Some(data_dir))?;
-        cfg.client_port = Some(client_port);
-        cfg.connections_per_host_limit = 0;
-        Ok(cfg)
+        Ok(LiveConfig::standalone(data_dir, client_port, flags)?.cfg)
     }
 
     /// The contents of a file, `myid` not yet looked at.
@@ -211,14 +185,7 @@ impl ZooCfg {
         flags: &JavaFlags,
         data_dir: Option<&Path>,
     ) -> Result<Self, ConfigError> {
-        let properties = properties::parse(bytes).map_err(|malformed| {
-            ConfigError::new(
-                "\\u without four hexadecimal digits",
-                "Write \\uXXXX, or \\\\u for a backslash.",
-            )
-            .at(file, Some(malformed.line))
-        })?;
-        Self::from_settings(file, Settings::new(file, &properties, flags), flags, data_dir)
+        Ok(LiveConfig::parse(file, bytes, flags, data_dir)?.cfg)
     }
 
     /// Is this one server of several? Else it runs alone (row Q3).
@@ -245,116 +212,93 @@ impl ZooCfg {
         })
     }
 
-    pub(crate) fn from_settings(
-        file: Option<&Path>,
-        mut set: Settings,
-        flags: &JavaFlags,
-        data_dir: Option<&Path>,
-    ) -> Result<Self, ConfigError> {
-        let (data_dir, data_log_dir) = directories(&mut set, data_dir)?;
-        let typos = check_treatments(&mut set);
-
-        let (client_port, client_host) = client_address(&mut set)?;
-        let tick_ms = tick_ms(&set)?;
-        let (session_timeout_ms_min, session_timeout_ms_max) = session_timeouts_ms(&set, tick_ms)?;
-        check_election_algorithm(&mut set);
-        let peer_type = set.or_warn("peerType", PeerType::Participant, |set, key, default| {
-            let Some(text) = set.text(key) else { return Ok(default) };
-            let unknown =
-                || ConfigError::new(format!("{key}={text} is unknown"), "Write participant or observer.");
-            PeerType::parse(text).ok_or_else(unknown)
-        });
-        let standalone_enabled = set.switch("standaloneEnabled", true)?;
-        let ensemble = ensemble::lines::read(&mut set, standalone_enabled)?;
-        let (purge_retain_count, purge_interval_ms) = purging::read(&mut set);
-        let member = MemberKeys::read(&mut set, tick_ms, is_distributed(&ensemble, standalone_enabled))?;
-        let frame_bytes_limit = frame_bytes_limit(&mut set);
-        let whitelist = whitelist(&mut set, &member);
-        let container = |set: &mut Settings, name: &str, default: i64, least: i64| {
-            set.property_number(name, default, least, i64::from(u32::MAX))
-        };
-        let mut cfg = Self {
-            file: file.map(Path::to_path_buf),
+    /// Keys are read in the order in which their mistakes are reported.
+    fn derive(set: &KeyReader, flags: &JavaFlags, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
+        set.repeats.iter().for_each(|warning| set.add_warning(warning.clone()));
+        let (data_dir, data_log_dir) = storage::directories(set, data_dir)?;
+        set.ineffective().into_iter().for_each(|warning| set.add_warning(warning));
+        protection::warn_of_unenforced_schemes(set);
+        let (client_port, client_host) = (set.get(server::CLIENT_PORT), set.get(server::CLIENT_HOST));
+        let tick_ms = set.get(server::TICK_MS);
+        let (session_timeout_ms_min, session_timeout_ms_max) = server::session_timeouts_ms(set)?;
+        set.get(member::ELECTION_ALGORITHM);
+        let (peer_type, standalone_enabled) = (set.get(member::PEER_TYPE), set.get(member::STANDALONE));
+        let (ensemble, secure_ports) = ensemble::lines::read(set)?;
+        let is_distributed = is_distributed(&ensemble, standalone_enabled);
+        let (purge_retain_count, purge_ms) = purging::read(set);
+        Ok(Self {
+            file: set.file.clone(),
             data_dir,
             data_log_dir,
             client_port,
             client_host,
             client_host_too: None,
-            ipv4_only: set.property_switch("java.net.preferIPv4Stack", false),
-            prefers_ipv6: set.property_switch("java.net.preferIPv6Addresses", false),
-            client_listen_backlog: set.or_warn("clientPortListenBacklog", -1, Settings::number),
             tick_ms,
             session_timeout_ms_min,
             session_timeout_ms_max,
-            connections_per_host_limit: set
-                .or_warn("maxClientCnxns", 60, Settings::number)
-                .max(0)
-                .unsigned_abs(),
-            connections_limit: set.property_u32("maxCnxns", 0, 0),
             ensemble,
             server_id: None,
             peer_type,
             standalone_enabled,
-            member,
+            member: MemberKeys::read(set, tick_ms, is_distributed, secure_ports.clone())?,
+            frame_bytes_limit: set.get(server::FRAME_BYTES),
+            whitelist: set.get(server::WHITELIST),
+            ipv4_only: set.get(server::IPV4_ONLY),
+            prefers_ipv6: set.get(server::PREFERS_IPV6),
+            client_listen_backlog: set.get(server::LISTEN_BACKLOG),
+            connections_per_host_limit: set.get(server::HOST_CONNECTIONS_MAX).max(0).unsigned_abs(),
+            connections_limit: set.get(server::CONNECTIONS_MAX),
             is_set: FilesSet {
-                purging: ["autopurge.purgeInterval", "autopurge.snapRetainCount"]
-                    .iter()
-                    .any(|key| set.text(key).is_some()),
-                snap_count: set.text("snapCount").is_some(),
-                snap_log: set.text("snapSizeLimitInKb").is_some(),
-                prealloc: set.text("preAllocSize").is_some(),
+                purging: purging::is_set(set),
+                snap_count: set.has(storage::SNAP_COUNT),
+                snap_log: set.has(storage::SNAP_LOG_KIB),
+                prealloc: set.has(storage::PREALLOC_KIB),
             },
             purge_retain_count,
-            purge_interval_hours: u32::try_from(purge_interval_ms.div_ceil(HOUR_MS)).unwrap_or(u32::MAX),
-            purge_interval_ms: Some(purge_interval_ms).filter(|ms| !ms.is_multiple_of(HOUR_MS)),
-            snap_count: set.property_u32("snapCount", 100_000, 2),
-            snap_log_kib: set.property_number("snapSizeLimitInKb", 4_194_304, i64::MIN, i64::MAX / 1024),
-            prealloc_kib: set.property_number("preAllocSize", 65_536, 0, limits::PREALLOC_KIB_MAX) as u32,
-            log_file_kib_max: set.property_number("txnLogSizeLimitInKb", -1, -1, i64::MAX / 1024),
-            force_sync: set.text("forceSync") != Some("no"),
-            log_writes: LogWriteKeys::read(&mut set),
-            flush_warning_ms: set.property_u32("fsync.warningthresholdms", 1000, 0),
-            trust_empty_snapshot: set.property_switch("snapshot.trust.empty", false),
-            snapshot_method: SnapshotMethod::read(&mut set),
-            digest_enabled: set.property_switch("digest.enabled", true),
-            auto_repair: set.or_warn("autoRepair", true, Settings::switch),
-            create_data_dir: set.property_switch("datadir.autocreate", true),
-            create_database: set.property_switch("db.autocreate", true),
-            outstanding_limit: outstanding_limit(&mut set),
-            frame_bytes_limit,
-            whitelist,
-            memory_limit: MemoryLimit::read(&mut set)?,
-            protection: Protection::read(&mut set)?,
-            admin: AdminKeys::read(&mut set),
-            keeper: KeeperKeys::read(&set)?,
-            reports: ReportKeys::read(&mut set),
-            tls: ClientTls::read(&mut set)?,
-            sasl: SaslKeys::read(&mut set, flags),
-            enforce_quota: set.property_switch("enforceQuota", false),
-            extended_types: set.property_switch("extendedTypesEnabled", false),
-            skip_acl: set.text("skipACL") == Some("yes"),
-            super_digest: set.text("DigestAuthenticationProvider.superDigest").map(str::to_owned),
-            sessionless_timeout_ms: set.property_u32("nio.sessionlessCnxnTimeout", 10_000, 1),
-            container_check_interval_ms: container(&mut set, "znode.container.checkIntervalMs", 60_000, 1)
-                as u32,
-            container_deletes_per_minute_max: container(&mut set, "znode.container.maxPerMinute", 10_000, 1)
-                as u32,
-            container_never_used_ms_max: container(&mut set, "znode.container.maxNeverUsedIntervalMs", 0, 0),
+            purge_interval_hours: u32::try_from(purge_ms.div_ceil(purging::HOUR_MS)).unwrap_or(u32::MAX),
+            purge_interval_ms: Some(purge_ms).filter(|ms| !ms.is_multiple_of(purging::HOUR_MS)),
+            snap_count: set.get(storage::SNAP_COUNT),
+            snap_log_kib: set.get(storage::SNAP_LOG_KIB),
+            prealloc_kib: set.get(storage::PREALLOC_KIB),
+            log_file_kib_max: set.get(storage::LOG_FILE_KIB_MAX),
+            log_writes: LogWriteKeys { way: set.get(log_writes::LOG_WRITER), in_flight: None },
+            flush_warning_ms: set.get(storage::FLUSH_WARNING_MS),
+            trust_empty_snapshot: set.get(storage::TRUST_EMPTY),
+            snapshot_method: set.get(log_writes::COMPRESSION),
+            digest_enabled: set.get(storage::DIGEST),
+            auto_repair: set.get(storage::AUTO_REPAIR),
+            create_data_dir: set.get(storage::CREATE_DATA_DIR),
+            create_database: set.get(storage::CREATE_DATABASE),
+            outstanding_limit: set.get(server::OUTSTANDING_MAX),
+            memory_limit: set.get(server::MEMORY_LIMIT),
+            protection: Protection::read(set, tls::has_x509(set, &secure_ports))?,
+            admin: AdminKeys::read(set),
+            keeper: KeeperKeys {
+                is_enabled: set.get(keeper::ENABLED),
+                availability_zone: set.get(keeper::ZONE),
+            },
+            reports: ReportKeys::read(set),
+            tls: ClientTls::read(set, &secure_ports)?,
+            sasl: SaslKeys::read(set, flags),
+            enforce_quota: set.get(server::ENFORCE_QUOTA),
+            extended_types: set.get(server::EXTENDED_TYPES),
+            super_digest: set.get(protection::SUPER_DIGEST),
+            sessionless_timeout_ms: set.get(server::SESSIONLESS_MS),
+            container_check_interval_ms: set.get(server::CONTAINER_CHECK_MS),
+            container_deletes_per_minute_max: set.get(server::CONTAINER_DELETES_MAX),
+            container_never_used_ms_max: set.get(server::CONTAINER_UNUSED_MS),
+            force_sync: set.get(storage::FORCE_SYNC),
+            skip_acl: set.get(protection::SKIP_ACL),
             warnings: Vec::new(),
-            typos,
-        };
-        warn_of_ignored_values(&mut set);
-        // For their warnings. `LiveConfig` has the values.
-        let _ = (crate::keys::reports::log_level(&mut set), purging::history(&mut set, cfg.is_set.purging));
-        cfg.warnings = set.warnings;
-        Ok(cfg)
+            typos: Vec::new(),
+        })
     }
 
     /// Applies `myid`: this server's line gives client address and role (rows Q2, Q3, Q4).
-    fn settle_role(&mut self) -> Result<(), ConfigError> {
+    fn settle_role(&mut self, set: &KeyReader) -> Result<(), ConfigError> {
         let distributed = self.is_distributed();
         if let Some(notice) = ensemble::size_notice(&self.ensemble) {
-            self.warnings.push(notice.to_owned());
+            set.warn(None, notice);
         }
         let id = match self.server_id {
             Some(id) => id,
@@ -401,15 +345,18 @@ impl ZooCfg {
         // A reconfig changes the line, and removes `peerType` from the file.
         let is_by_reconfig = self.member.reconfig_enabled && self.peer_type == PeerType::Participant;
         if role != self.peer_type && !is_by_reconfig {
-            self.warnings.push(format!(
+            let text = format!(
                 "peerType says {}, but server.{id} says {role}; the server line counts.",
                 self.peer_type
-            ));
+            );
+            set.warn(member::PEER_TYPE.name, text);
         }
         self.peer_type = role;
-        self.warnings.extend(
-            self.member.tls.secure_ports.get(id).and_then(|line| take_secure_port(&mut self.tls, line)),
-        );
+        if let Some(line) = self.member.tls.secure_ports.get(id)
+            && let Err(fix) = take_secure_port(&mut self.tls, line)
+        {
+            set.warn(None, format!("the TLS port {line} in this server's line has no effect. {fix}"));
+        }
         if let Some(HostPort { host, port }) = &line.client {
             let other_port = self.client_port.is_some_and(|own| own != *port);
             let own_host = self.client_host.take().filter(|own| !is_any(own) && own != host);
@@ -425,7 +372,7 @@ impl ZooCfg {
                 ));
             }
             if other_port {
-                self.warnings.push(format!(
+                set.warn(&*format!("server.{id}"), format!(
                     "server.{id} says clients connect to port {port}, and clientPort differs; the server line counts. Remove clientPort."
                 ));
             }
@@ -438,144 +385,21 @@ impl ZooCfg {
     }
 }
 
-/// Applies the TLS port in this server's line. Returns a warning if that port is not opened.
-fn take_secure_port(tls: &mut ClientTls, line: &HostPort) -> Option<String> {
-    let ignored = |fix| Some(format!("the TLS port {line} in this server's line has no effect. {fix}"));
+/// Applies the TLS port in this server's line. Returns the fix if that port is not opened.
+fn take_secure_port(tls: &mut ClientTls, line: &HostPort) -> Result<(), &'static str> {
     if tls.keys.key_store.is_none() {
-        return ignored("Set ssl.keyStore.location and ssl.trustStore.location.");
+        return Err("Set ssl.keyStore.location and ssl.trustStore.location.");
     }
     if *tls.port.get_or_insert(line.port) != line.port {
-        return ignored("secureClientPort overrides it. Remove one of them.");
+        return Err("secureClientPort overrides it. Remove one of them.");
     }
     tls.host = tls.host.take().filter(|host| !is_any(host)).or(Some(line.host.clone()));
-    None
+    Ok(())
 }
 
 fn is_distributed(ensemble: &Ensemble, standalone_enabled: bool) -> bool {
     let voters = ensemble.voters().count();
     voters > 1 || (voters > 0 && !standalone_enabled)
-}
-
-/// `dataDir`, unless `data_dir` replaces it, and `dataLogDir`.
-fn directories(set: &mut Settings, data_dir: Option<&Path>) -> Result<(PathBuf, PathBuf), ConfigError> {
-    let data_dir = data_dir.or(set.non_empty("dataDir").map(Path::new)).map(Path::to_path_buf);
-    let data_dir =
-        data_dir.ok_or_else(|| set.missing("dataDir", "Add a line such as dataDir=/var/lib/zookeeper."))?;
-    let data_log_dir = set.non_empty("dataLogDir").map_or(data_dir.clone(), PathBuf::from);
-    for (key, dir) in [("dataDir", &data_dir), ("dataLogDir", &data_log_dir)] {
-        if dir.is_relative() && set.text(key).is_some() {
-            set.warn(format!("{key}={} is relative to the working directory.", dir.display()));
-        }
-    }
-    Ok((data_dir, data_log_dir))
-}
-
-/// `clientPort` and `clientPortAddress`.
-fn client_address(set: &mut Settings) -> Result<(Option<u16>, Option<String>), ConfigError> {
-    let client_port = set.port("clientPort")?;
-    let client_host = set.non_empty("clientPortAddress").map(str::to_owned);
-    if client_host.is_some() && client_port.is_none() {
-        set.warn("clientPortAddress is set but clientPort is not. Add clientPort=2181, or remove the line.");
-    }
-    Ok((client_port, client_host))
-}
-
-/// Leases rest on the session timeouts, which follow from the tick, so none of the three is guessed.
-fn tick_ms(set: &Settings) -> Result<u32, ConfigError> {
-    let tick_ms = set.count("tickTime", 3000)?;
-    if tick_ms == 0 || tick_ms > limits::TICK_MS_MAX {
-        return Err(set.error(
-            "tickTime",
-            format!("tickTime={tick_ms} is not from 1 to {} ms", limits::TICK_MS_MAX),
-            "Write the length of a tick in milliseconds, such as tickTime=2000.",
-        ));
-    }
-    Ok(tick_ms)
-}
-
-/// The minimum and maximum session timeouts.
-fn session_timeouts_ms(set: &Settings, tick_ms: u32) -> Result<(u32, u32), ConfigError> {
-    let timeout = |key: &str, ticks: u32| -> Result<u32, ConfigError> {
-        match set.number(key, -1)? {
-            ..0 => Ok(tick_ms * ticks),
-            timeout_ms => Ok(timeout_ms.unsigned_abs()),
-        }
-    };
-    let session_timeout_ms_min = timeout("minSessionTimeout", 2)?;
-    let session_timeout_ms_max = timeout("maxSessionTimeout", 20)?;
-    if session_timeout_ms_min > session_timeout_ms_max {
-        let key =
-            if set.text("minSessionTimeout").is_some() { "minSessionTimeout" } else { "maxSessionTimeout" };
-        return Err(set.error(
-            key,
-            format!(
-                "minSessionTimeout is {session_timeout_ms_min} ms, more than maxSessionTimeout, which is \
-                     {session_timeout_ms_max} ms"
-            ),
-            format!("Unset, they are 2 and 20 times tickTime={tick_ms}. Set both so that min <= max."),
-        ));
-    }
-    Ok((session_timeout_ms_min, session_timeout_ms_max))
-}
-
-fn check_election_algorithm(set: &mut Settings) {
-    set.or_warn("electionAlg", 3, |set, key, default| match set.number(key, default)? {
-        3 => Ok(3),
-        other => Err(ConfigError::new(
-            format!("{key}={other} is not supported"),
-            "Only 3, fast leader election, exists. Remove the line.",
-        )),
-    });
-}
-
-fn frame_bytes_limit(set: &mut Settings) -> u32 {
-    let frame_bytes_limit = set.property_number(
-        keys::FRAME_LIMIT,
-        limits::FRAME_BYTES_DEFAULT.into(),
-        limits::FRAME_BYTES_MIN.into(),
-        limits::FRAME_BYTES_MAX.into(),
-    ) as u32;
-    if set.origin(keys::FRAME_LIMIT).is_some_and(|origin| !origin.is_flag(keys::FRAME_LIMIT)) {
-        set.warn(
-            "jute.maxbuffer: obeyed here, but Apache ignores it in zoo.cfg and takes it only as \
-                 -Djute.maxbuffer in JVMFLAGS; clients have a limit of their own.",
-        );
-    }
-    frame_bytes_limit
-}
-
-fn whitelist(set: &mut Settings, member: &MemberKeys) -> Whitelist {
-    let whitelist = Whitelist::parse(set.text("4lw.commands.whitelist"), member.read_only_mode);
-    let unknown: Vec<String> = whitelist.unknown().map(|word| format!("'{word}'")).collect();
-    if !unknown.is_empty() {
-        set.warn(format!(
-                "4lw.commands.whitelist allows {}, which is not a four-letter command. Write the commands with commas between them and \
-                 nothing around them, such as srvr,ruok,mntr.",
-                unknown.join(" and ")
-            ));
-    }
-    whitelist
-}
-
-/// Apache compares these keys with one exact word.
-fn warn_of_ignored_values(set: &mut Settings) {
-    for (key, word) in [("forceSync", "no"), ("leaderServes", "no"), ("skipACL", "yes")] {
-        if let Some(text) = set.text(key).filter(|text| !["yes", "no"].contains(text)) {
-            let notice = format!("{key}={text} has no effect: only {key}={word} changes anything.");
-            set.warn(notice);
-        }
-    }
-}
-
-/// Apache's default, which many files spell out, is treated as unset: it is meant for a whole server that processes each
-/// connection's requests one at a time.
-fn outstanding_limit(set: &mut Settings) -> u32 {
-    const APACHE_DEFAULT: u32 = 1000;
-    let default = limits::OUTSTANDING_PER_CORE;
-    match set.property_u32("globalOutstandingLimit", default.into(), 1) {
-        APACHE_DEFAULT => default,
-        chosen => chosen,
-    }
 }
 
 /// Parses `host` as an IP address, with or without brackets; `None` for a host name or an address with a zone.
@@ -587,61 +411,6 @@ pub fn literal(host: &str) -> Option<IpAddr> {
 /// Does `host` stand for all addresses of the machine?
 pub fn is_any(host: &str) -> bool {
     literal(host).is_some_and(|address| address.is_unspecified())
-}
-
-/// Whether a value was UTF-8 before it was read as ISO 8859-1, or has signs outside ASCII that are no letters.
-pub(crate) fn is_misread(value: &str) -> bool {
-    let bytes: Result<Vec<u8>, _> = value.chars().map(u8::try_from).collect();
-    !value.is_ascii() && bytes.is_ok_and(|bytes| str::from_utf8(&bytes).is_ok())
-        || value.chars().any(|char| !char.is_ascii() && !char.is_alphanumeric())
-}
-
-/// Names in a warning every setting that will not do what it says.
-fn check_treatments(set: &mut Settings) -> Vec<Typo> {
-    let (mut warnings, mut typos) = (Vec::new(), Vec::new());
-    let idle = set.idle.iter().map(|(setting, way)| (setting, Some(*way)));
-    for (setting, idle) in set.all().map(|setting| (setting, None)).chain(idle) {
-        let Setting { key, value, treatment, .. } = setting;
-        if is_misread(value) || !key.is_ascii() {
-            warnings.push(format!(
-                "{setting} has letters outside ASCII. Java reads this file as ISO 8859-1; write them as \\uXXXX."
-            ));
-        }
-        if let Some(piece) = properties::not_a_value(value).filter(|_| idle.is_none()) {
-            warnings.push(format!("{setting}: {piece} {}.", properties::NOT_MEANT));
-            typos.extend(warnings.last().cloned().map(Typo::Value));
-        }
-        match (treatment, idle) {
-            (Some(Treatment::Absent { harmless, .. }), _) if value.eq_ignore_ascii_case(harmless) => {}
-            (Some(Treatment::Absent { feature, .. }), _) => {
-                warnings.push(format!("{setting} has no effect: zkfast has no {feature}."));
-            }
-            (Some(Treatment::Moot), _) => {}
-            (Some(Treatment::Obeyed), None) if keys::PROTECTING.contains(&key.as_str()) => {
-                if value.to_ascii_lowercase().parse::<bool>().is_err() {
-                    warnings.push(format!("{setting} means false, as with Apache; write {key}=true."));
-                }
-            }
-            (Some(Treatment::Obeyed), None | Some(Way::Either)) => {}
-            (Some(Treatment::Obeyed), Some(Way::Flag)) => warnings.push(format!(
-                "{setting} has no effect in a file, as with Apache; put -D{key}={value} into JVMFLAGS."
-            )),
-            (Some(Treatment::Obeyed), Some(Way::File)) => warnings.push(format!(
-                "{setting} has no effect as a flag, as with Apache; write {key}={value} into zoo.cfg."
-            )),
-            (None, _) => {
-                let meant = keys::likely_meant(key);
-                let hint = meant.map_or(String::new(), |meant| format!(" Did you mean {meant}?"));
-                warnings.push(format!("{setting}: unknown key, it has no effect.{hint}"));
-                typos.extend(meant.and(warnings.last().cloned()).map(Typo::Key));
-            }
-        }
-    }
-    if set.text("enforce.auth.schemes").is_some() && set.text("enforce.auth.enabled").is_none() {
-        warnings.push("enforce.auth.schemes has no effect without enforce.auth.enabled=true.".to_owned());
-    }
-    set.warnings.extend(warnings);
-    typos
 }
 
 #[cfg(test)]

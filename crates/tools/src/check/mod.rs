@@ -26,7 +26,7 @@ use crate::{
 use diagnosis::{Diagnosis, Severity};
 use network::Hosts;
 use zkfast_config::{
-    JavaFlags, ZooCfg,
+    JavaFlags, LiveConfig, ZooCfg,
     effective::{self, EffectiveValue},
 };
 
@@ -59,15 +59,16 @@ pub(crate) fn run(arguments: &CheckArguments, config: &Path) -> ExitCode {
 fn examine(server: &Arguments, config: &Path, is_production: bool) -> (Vec<EffectiveValue>, Vec<Diagnosis>) {
     let environment = scripts::environment(config);
     let flags = JavaFlags::of(&environment);
-    let data_dir = server.data_dir.as_deref();
-    let options = ServeOptions::resolve(server, &flags);
-    // Without `myid` most can still be examined.
-    let loaded = ZooCfg::load(config, &flags, data_dir);
-    let has_role = loaded.is_ok();
-    let cfg = match loaded.or_else(|_| ZooCfg::read(config, &flags, data_dir)) {
-        Ok(cfg) => cfg,
+    let read = match LiveConfig::read(config, &flags, server.data_dir.as_deref()) {
+        Ok(read) => read,
         Err(error) => return (Vec::new(), vec![Diagnosis::refusal("zoo.cfg", error)]),
     };
+    // Without `myid` most can still be examined.
+    let (options, live, has_role) = match read.clone().with_role() {
+        Ok(live) => (ServeOptions::of(server, &live), live, true),
+        Err(error) => (Err(error.into()), read, false),
+    };
+    let (values, cfg) = (effective::values(&live), live.cfg);
     // As for the server, this may start the program again with another environment.
     if let Err(error) = kerberos::prepare_environment(&cfg) {
         return (Vec::new(), vec![Diagnosis::refusal("logins", error)]);
@@ -109,7 +110,7 @@ fn examine(server: &Arguments, config: &Path, is_production: bool) -> (Vec<Effec
         .extend(data::snapshots_and_logs(&cfg, is_running).map(|found| data::unless_refilled(&cfg, found)));
     findings.extend(data::diverged_member(&cfg));
     findings.extend(certificates);
-    let mut values = with_options(effective::of(&cfg, &flags, data_dir), server);
+    let mut values = with_options(values, server);
     let is_automatic = zkfast_storage::origin::purges_by_default(&cfg, &data::dirs(&cfg)).unwrap_or(false);
     if !is_automatic
         && !cfg.is_set.purging

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use super::address;
 use crate::arguments::Arguments;
 use zkfast_config::{
-    EnsembleSettings, JavaFlags, StartError, ZooCfg,
+    EnsembleSettings, JavaFlags, LiveConfig, StartError, ZooCfg,
     cpus::{self, Pinning},
+    keys::server,
     limits,
 };
 
@@ -52,6 +53,12 @@ impl ServeOptions {
     /// # Errors
     /// A configuration that cannot be read or obeyed, or a host that cannot be resolved.
     pub fn resolve(arguments: &Arguments, flags: &JavaFlags) -> Result<Self, StartError> {
+        Self::of(arguments, &Self::read(arguments, flags)?)
+    }
+
+    /// The first half of [`Self::resolve`]: reads the configuration.
+    #[doc(hidden)]
+    pub fn read(arguments: &Arguments, flags: &JavaFlags) -> Result<LiveConfig, StartError> {
         let file = match (arguments.config.as_deref(), arguments.config_file.as_deref()) {
             (Some(one), Some(other)) => {
                 return Err(StartError::configuration(
@@ -61,29 +68,31 @@ impl ServeOptions {
             }
             (one, other) => one.or(other),
         };
-        let mut cfg = match file {
-            Some(file) => ZooCfg::load(file, flags, arguments.data_dir.as_deref())?,
-            None => {
-                let data_dir = arguments.data_dir.as_deref().unwrap_or(Path::new(DATA_DIR_DEFAULT));
-                let mut cfg = ZooCfg::standalone(data_dir, CLIENT_PORT_DEFAULT, flags)?;
-                cfg.client_host = Some(Ipv4Addr::LOCALHOST.to_string());
-                cfg
-            }
-        };
+        let data_dir = arguments.data_dir.as_deref();
+        if let Some(file) = file {
+            return Ok(LiveConfig::read(file, flags, data_dir)?.with_role()?);
+        }
+        let data_dir = data_dir.unwrap_or(Path::new(DATA_DIR_DEFAULT));
+        let mut live = LiveConfig::standalone(data_dir, CLIENT_PORT_DEFAULT, flags)?;
+        live.cfg.client_host = Some(Ipv4Addr::LOCALHOST.to_string());
+        Ok(live)
+    }
+
+    /// The second half: adds the command line.
+    #[doc(hidden)]
+    pub fn of(arguments: &Arguments, live: &LiveConfig) -> Result<Self, StartError> {
+        let mut cfg = live.cfg.clone();
         cfg.client_port = arguments.client_port.or(cfg.client_port);
         if let Some(address) = arguments.client_address {
             cfg.client_host = Some(address.to_string());
             cfg.client_host_too = None;
         }
         if cfg.client_port.is_none() && cfg.tls.port.is_none() {
-            // Look for a misspelled `clientPort` line.
-            let meant = cfg.warnings.iter().find(|warning| warning.ends_with("Did you mean clientPort?"));
+            let file = cfg.file.as_deref().unwrap_or(Path::new("the configuration"));
+            let meant = live.misspelling_of(server::CLIENT_PORT);
             return Err(StartError::configuration(
-                format!(
-                    "{} names no port for clients",
-                    file.unwrap_or(Path::new("the configuration")).display()
-                ),
-                meant.map_or("Add clientPort=2181, or start with --client-port 2181.", String::as_str),
+                format!("{} names no port for clients", file.display()),
+                meant.unwrap_or("Add clientPort=2181, or start with --client-port 2181."),
             ));
         }
         let client_address = cfg.client_port.map(|port| address::of(&cfg, port)).transpose()?;

@@ -4,6 +4,8 @@ mod spelling;
 mod ways;
 
 use super::*;
+use crate::limits;
+use std::fs;
 
 fn parse(text: &str) -> Result<ZooCfg, ConfigError> {
     ZooCfg::parse(Some(Path::new("zoo.cfg")), text.as_bytes(), &JavaFlags::default(), None)
@@ -333,8 +335,8 @@ fn server_line_opens_the_tls_port() {
         ("", "", None, None, "Set ssl.keyStore.location"),
     ] {
         let text = format!("dataDir=/d\nserver.1=a:1:2;2181;127.0.0.1:2281\n{store}{lines}");
-        let mut cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect(lines);
-        cfg.settle_role().expect(lines);
+        let live = LiveConfig::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect(lines);
+        let cfg = live.with_role().expect(lines).cfg;
         assert_eq!((cfg.client_port, cfg.tls.port, cfg.tls.host.as_deref()), (Some(2181), port, host));
         assert!(cfg.tls.has_x509 && cfg.warnings.concat().contains(warning), "{:?}", cfg.warnings);
     }

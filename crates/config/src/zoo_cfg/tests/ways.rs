@@ -1,9 +1,7 @@
 //! A setting means the same whichever way it comes: every key of the tables, with values of every kind.
 
-use super::{
-    keys::{self, Treatment, Way},
-    *,
-};
+use super::*;
+use crate::keys::{self, Treatment, Way};
 
 /// Values of every kind: some are good for one key, the others are nonsense for it.
 const VALUES: &[&str] =

@@ -1,0 +1,176 @@
+//! The row that defines a key, and the reader that evaluates rows.
+//!
+//! ```text
+//! CONNECTIONS_MAX: u32 = EITHER "maxCnxns", int(0, 0), reloads, listed;
+//! ```
+//!
+//! A row has a constant and its type, the scope and the name, a parser with its default and bounds, and options, which are methods
+//! of [`KeyRow`]. A parser is any function whose first two parameters are the [`KeyReader`] and the key's full name.
+
+use super::Way;
+use crate::{
+    error::{ConfigError, ConfigWarning, WarningKind},
+    sources::settings::Settings,
+};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    ops::Deref,
+};
+
+/// The prefixes under which a key exists, each with the sources that may set it.
+pub(super) type KeyScope = &'static [(&'static str, Way)];
+
+pub(super) const FILE: KeyScope = &[("", Way::File)];
+pub(super) const EITHER: KeyScope = &[("", Way::Either)];
+pub(super) const FLAG: KeyScope = &[("", Way::Flag)];
+
+/// Defines a [`ConfigKey`] for each row, and the topic's `ROWS`.
+macro_rules! rows {
+    ($($id:ident: $type:ty = $scope:ident $name:literal, $parser:ident($($argument:expr),*) $(, $option:ident $($text:literal)?)*;)*) => {
+        $(pub const $id: super::row::ConfigKey<$type> =
+            super::row::ConfigKey { name: $name, parse: |set, key| $parser(set, key, $($argument),*) };)*
+        pub(super) const ROWS: &[super::row::KeyRow] =
+            &[$(super::row::KeyRow::new($scope, $name, |set| _ = set.get($id))$(.$option($($text)?))*),*];
+    };
+}
+pub(super) use rows;
+
+/// A key whose value is a `T`.
+pub struct ConfigKey<T> {
+    /// Without the prefix of its scope.
+    pub name: &'static str,
+    pub(super) parse: fn(&KeyReader, &str) -> T,
+}
+
+/// A row without its type.
+pub(crate) struct KeyRow {
+    scope: KeyScope,
+    pub(crate) name: &'static str,
+    validate: fn(&KeyReader),
+    pub(super) reloads: bool,
+    pub(crate) is_listed: bool,
+    pub(crate) default_text: Option<&'static str>,
+}
+
+impl KeyRow {
+    pub(super) const fn new(scope: KeyScope, name: &'static str, validate: fn(&KeyReader)) -> Self {
+        Self { scope, name, validate, reloads: false, is_listed: false, default_text: None }
+    }
+
+    /// A change takes effect without a restart.
+    pub(super) const fn reloads(self) -> Self {
+        Self { reloads: true, ..self }
+    }
+
+    /// `zkfast check` shows the default even without `--all`.
+    pub(super) const fn listed(self) -> Self {
+        Self { is_listed: true, ..self }
+    }
+
+    /// The same, with `text` in place of the parser's default.
+    pub(super) const fn listed_as(self, text: &'static str) -> Self {
+        Self { default_text: Some(text), ..self.listed() }
+    }
+
+    pub(super) fn names(&self, way: Way) -> impl Iterator<Item = String> {
+        self.scope.iter().filter(move |(_, own)| *own == way).map(|(prefix, _)| [prefix, self.name].concat())
+    }
+}
+
+/// What the parsers report beside their values.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KeyReport {
+    pub(crate) warnings: Vec<ConfigWarning>,
+    /// The values in effect as text, with defaults and corrections.
+    pub(crate) used: BTreeMap<String, String>,
+    /// The first value that stops the start.
+    pub(crate) refusal: Option<ConfigError>,
+    evaluated: BTreeSet<String>,
+}
+
+/// Evaluates rows against the settings.
+pub(crate) struct KeyReader<'a> {
+    settings: &'a Settings,
+    report: RefCell<KeyReport>,
+}
+
+impl Deref for KeyReader<'_> {
+    type Target = Settings;
+
+    fn deref(&self) -> &Settings {
+        self.settings
+    }
+}
+
+impl<'a> KeyReader<'a> {
+    pub(crate) fn new(settings: &'a Settings) -> Self {
+        Self { settings, report: RefCell::default() }
+    }
+
+    pub(crate) fn get<T>(&self, key: ConfigKey<T>) -> T {
+        self.under("", key)
+    }
+
+    /// Whether `key` is set, even to an empty value.
+    pub(crate) fn has<T>(&self, key: ConfigKey<T>) -> bool {
+        self.text(key.name).is_some()
+    }
+
+    /// The value of `key` under one of the prefixes of its scope.
+    pub(super) fn under<T>(&self, prefix: &str, key: ConfigKey<T>) -> T {
+        let name = [prefix, key.name].concat();
+        self.report.borrow_mut().evaluated.insert(name.clone());
+        (key.parse)(self, &name)
+    }
+
+    /// Validates the rows that no view has read. Keys under a prefix are left out: they count only for a port that uses them.
+    pub(crate) fn validate_rest(&self) {
+        for row in super::rows().filter(|row| matches!(row.scope, [("", _)])) {
+            if !self.report.borrow().evaluated.contains(row.name) {
+                (row.validate)(self);
+            }
+        }
+    }
+
+    pub(crate) fn into_report(self) -> KeyReport {
+        self.report.into_inner()
+    }
+
+    /// Records `value` as the effective value.
+    pub(super) fn using<T: Display>(&self, key: &str, value: T) -> T {
+        self.report.borrow_mut().used.insert(key.to_owned(), value.to_string());
+        value
+    }
+
+    /// Records a default that depends on other keys.
+    pub(super) fn show_default(&self, key: &str, text: impl Display) {
+        if self.text(key).is_none() {
+            self.using(key, text);
+        }
+    }
+
+    /// Adds a warning about `key`, or about no single key.
+    pub(crate) fn warn<'k>(&self, key: impl Into<Option<&'k str>>, text: impl Into<String>) {
+        self.add_warning(WarningKind::Value.about(key, text));
+    }
+
+    pub(crate) fn add_warning(&self, warning: ConfigWarning) {
+        let warnings = &mut self.report.borrow_mut().warnings;
+        // Some keys are read for several purposes.
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+
+    /// The value, if it is valid. Otherwise warns of the error and its `consequence`.
+    pub(super) fn or_warn<T>(&self, key: &str, read: Result<T, ConfigError>, consequence: &str) -> Option<T> {
+        read.map_err(|error| self.warn(key, format!("{}; {consequence}. {}", error.what, error.cure))).ok()
+    }
+
+    /// The value, if it is valid. Otherwise the configuration is refused, once it has been read to its end.
+    pub(super) fn or_refuse<T>(&self, read: Result<T, ConfigError>) -> Option<T> {
+        read.map_err(|error| _ = self.report.borrow_mut().refusal.get_or_insert(error)).ok()
+    }
+}

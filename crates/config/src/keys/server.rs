@@ -1,0 +1,111 @@
+//! The keys of the client port, of sessions and of the tree.
+
+use super::parse::{Checked, boolean, count, int, long, non_empty, number, or_refuse, or_warn, port};
+use super::row::{EITHER, FILE, FLAG, KeyReader, rows};
+use crate::{MemoryLimit, Whitelist, keys::member, limits, sources::settings::Origin};
+
+rows! {
+    CLIENT_PORT: Option<u16> = FILE "clientPort", or_refuse(port, None);
+    CLIENT_HOST: Option<String> = FILE "clientPortAddress", client_host();
+    LISTEN_BACKLOG: i32 = FILE "clientPortListenBacklog", or_warn(number, -1);
+    IPV4_ONLY: bool = FLAG "java.net.preferIPv4Stack", boolean(false);
+    PREFERS_IPV6: bool = FLAG "java.net.preferIPv6Addresses", boolean(false);
+    TICK_MS: u32 = FILE "tickTime", or_refuse(tick_ms, 3000), listed;
+    SESSION_MS_MIN: u32 = FILE "minSessionTimeout", timeout_ms(2), listed;
+    SESSION_MS_MAX: u32 = FILE "maxSessionTimeout", timeout_ms(20), listed;
+    SESSIONLESS_MS: u32 = EITHER "nio.sessionlessCnxnTimeout", int(10_000, 1);
+    HOST_CONNECTIONS_MAX: i32 = FILE "maxClientCnxns", or_warn(number, 60), reloads, listed;
+    CONNECTIONS_MAX: u32 = EITHER "maxCnxns", int(0, 0), reloads, listed;
+    OUTSTANDING_MAX: u32 = EITHER "globalOutstandingLimit", outstanding(limits::OUTSTANDING_PER_CORE), reloads;
+    // Apache's property has no prefix; zkfast accepts it in the file or as a flag, with or without the prefix.
+    FRAME_BYTES: u32 = EITHER "jute.maxbuffer", frame_bytes(limits::FRAME_BYTES_DEFAULT), listed;
+    WHITELIST: Whitelist = EITHER "4lw.commands.whitelist", whitelist(), reloads, listed_as "srvr";
+    MEMORY_LIMIT: MemoryLimit = EITHER "memoryLimit", memory_limit(), reloads, listed;
+    EXTENDED_TYPES: bool = EITHER "extendedTypesEnabled", boolean(false);
+    ENFORCE_QUOTA: bool = EITHER "enforceQuota", boolean(false);
+    CONTAINER_CHECK_MS: u32 = FLAG "znode.container.checkIntervalMs", long(60_000, 1..=u32::MAX.into());
+    CONTAINER_DELETES_MAX: u32 = FLAG "znode.container.maxPerMinute", long(10_000, 1..=u32::MAX.into());
+    CONTAINER_UNUSED_MS: i64 = FLAG "znode.container.maxNeverUsedIntervalMs", long(0, 0..=u32::MAX.into());
+}
+
+fn client_host(set: &KeyReader, key: &str) -> Option<String> {
+    let host = non_empty(set, key);
+    if host.is_some() && set.get(CLIENT_PORT).is_none() {
+        set.warn(
+            key,
+            format!("{key} is set but clientPort is not. Add clientPort=2181, or remove the line."),
+        );
+    }
+    host
+}
+
+/// Leases rest on the session timeouts, which follow from the tick, so none of the three is guessed.
+fn tick_ms(set: &KeyReader, key: &str, default: u32) -> Checked<u32> {
+    match count(set, key, default)? {
+        tick_ms @ 1..=limits::TICK_MS_MAX => Ok(tick_ms),
+        tick_ms => Err(set.error(
+            key,
+            format!("{key}={tick_ms} is not from 1 to {} ms", limits::TICK_MS_MAX),
+            "Write the length of a tick in milliseconds, such as tickTime=2000.",
+        )),
+    }
+}
+
+fn timeout_ms(set: &KeyReader, key: &str, default_ticks: u32) -> u32 {
+    let default_ms = set.get(TICK_MS) * default_ticks;
+    set.using(key, u32::try_from(or_refuse(set, key, number, -1)).unwrap_or(default_ms))
+}
+
+/// The minimum and maximum session timeouts.
+pub(crate) fn session_timeouts_ms(set: &KeyReader) -> Checked<(u32, u32)> {
+    let (tick_ms, min, max) = (set.get(TICK_MS), set.get(SESSION_MS_MIN), set.get(SESSION_MS_MAX));
+    if min > max {
+        return Err(set.error(
+            if set.has(SESSION_MS_MIN) { SESSION_MS_MIN.name } else { SESSION_MS_MAX.name },
+            format!("minSessionTimeout is {min} ms, more than maxSessionTimeout, which is {max} ms"),
+            format!("Unset, they are 2 and 20 times tickTime={tick_ms}. Set both so that min <= max."),
+        ));
+    }
+    Ok((min, max))
+}
+
+fn frame_bytes(set: &KeyReader, key: &str, default: u32) -> u32 {
+    let bytes = long(set, key, default, limits::FRAME_BYTES_MIN.into()..=limits::FRAME_BYTES_MAX.into());
+    if set.origin(key).is_some_and(|origin| !matches!(origin, Origin::Flag { name, .. } if name == key)) {
+        set.warn(key, format!(
+            "{key}: obeyed here, but Apache ignores it in zoo.cfg and takes it only as -D{key} in JVMFLAGS; clients have a limit \
+             of their own."
+        ));
+    }
+    bytes
+}
+
+fn whitelist(set: &KeyReader, key: &str) -> Whitelist {
+    let whitelist = Whitelist::parse(set.text(key), set.get(member::READ_ONLY_MODE));
+    let unknown: Vec<String> = whitelist.unknown().map(|word| format!("'{word}'")).collect();
+    if !unknown.is_empty() {
+        set.warn(key, format!(
+            "{key} allows {}, which is not a four-letter command. Write the commands with commas between them and nothing around \
+             them, such as srvr,ruok,mntr.",
+            unknown.join(" and ")
+        ));
+    }
+    whitelist
+}
+
+/// Apache's default, which many files spell out, is treated as unset: it is meant for a whole server that processes each
+/// connection's requests one at a time.
+fn outstanding(set: &KeyReader, key: &str, default: u32) -> u32 {
+    const APACHE_DEFAULT: u32 = 1000;
+    match int(set, key, default, 1) {
+        APACHE_DEFAULT => set.using(key, default),
+        chosen => chosen,
+    }
+}
+
+fn memory_limit(set: &KeyReader, key: &str) -> MemoryLimit {
+    match or_refuse(set, key, MemoryLimit::choose, MemoryLimit::of_host()) {
+        as_written @ MemoryLimit::Configured(_) => as_written,
+        other => set.using(key, other),
+    }
+}
