@@ -6,6 +6,13 @@ use zkfast_wire::{
     quorum::ForwardedRequest,
 };
 
+/// One call of the driver: its time, and the list that collects its effects.
+pub(crate) struct Step<'a> {
+    /// The driver's monotonic clock. It does not advance during a step.
+    pub(crate) now_ms: u64,
+    pub(crate) effects: &'a mut Vec<Effect>,
+}
+
 /// A connection of the quorum port, numbered by the driver; a number is never used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LinkId(pub u64);

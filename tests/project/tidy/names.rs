@@ -10,7 +10,7 @@ const PROGRAMS: &[&[&str]] = &[&["src/", "crates/"], &["loadgen/src/", "crates/w
 const SHARED: &[(&str, &str)] = &[
     ("Answer", "of the tree to a request; of the thread that prepares log files to the log, inside storage"),
     ("Request", "of a client; of the log to that thread"),
-    ("Step", "of a client core through a batch; of that thread"),
+    ("Step", "of a client core through a batch; of that thread; of zab, from an event to its effects"),
     ("Owner", "of an ephemeral node; of a forwarded request"),
     ("Outcome", "of a write that a client core keeps; of an act of a role, inside zab"),
     ("EpochFile", "zab says which, storage writes it, and neither knows the other"),

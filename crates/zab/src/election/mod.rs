@@ -9,8 +9,12 @@
 pub(crate) mod discovery;
 
 use crate::{
-    config::Config, effect::Effect, election::discovery::StateSummary, membership::Membership,
-    trust::health::Health, trust::refused::RefusedLeaders,
+    config::Config,
+    effect::{Effect, Step},
+    election::discovery::StateSummary,
+    membership::Membership,
+    trust::health::Health,
+    trust::refused::RefusedLeaders,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,9 +188,8 @@ impl Election {
         clock: i64,
         own: Vote,
         pauses: Pauses,
-        now_ms: u64,
         context: &ElectionContext<'_>,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Self {
         let interval_ms = context.config.keys.notification_interval_ms_min;
         let resend_interval_ms =
@@ -199,13 +202,13 @@ impl Election {
             out_of_election: BTreeMap::new(),
             finalize_at_ms: None,
             hold_until_ms: pauses.hold_until_ms,
-            silent_until_ms: if now_ms < pauses.silent_until_ms { pauses.silent_until_ms } else { 0 },
-            resend_at_ms: now_ms + resend_interval_ms,
+            silent_until_ms: if step.now_ms < pauses.silent_until_ms { pauses.silent_until_ms } else { 0 },
+            resend_at_ms: step.now_ms + resend_interval_ms,
             resend_interval_ms,
             answered_ms: BTreeMap::new(),
         };
-        if !election.is_silent(now_ms) {
-            election.propose(own, context, effects);
+        if !election.is_silent(step.now_ms) {
+            election.propose(own, context, step.effects);
         }
         election
     }
@@ -229,12 +232,12 @@ impl Election {
     }
 
     /// The silence is over: opens a round later than all that were seen, so that servers that are still looking reply.
-    fn break_silence(&mut self, now_ms: u64, context: &ElectionContext<'_>, effects: &mut Vec<Effect>) {
+    fn break_silence(&mut self, context: &ElectionContext<'_>, step: &mut Step) {
         self.silent_until_ms = 0;
         self.clock = self.clock.wrapping_add(1);
         self.received.clear();
-        self.resend_at_ms = now_ms + self.resend_interval_ms;
-        self.propose(self.own, context, effects);
+        self.resend_at_ms = step.now_ms + self.resend_interval_ms;
+        self.propose(self.own, context, step.effects);
     }
 
     pub(crate) fn notification(&self, context: &ElectionContext<'_>) -> Notification {
@@ -270,29 +273,24 @@ impl Election {
     }
 
     /// Resends with growing intervals; ends the wait for a better vote.
-    pub(crate) fn tick(
-        &mut self,
-        now_ms: u64,
-        context: &ElectionContext<'_>,
-        effects: &mut Vec<Effect>,
-    ) -> Option<Elected> {
-        if self.is_silent(now_ms) {
+    pub(crate) fn tick(&mut self, context: &ElectionContext<'_>, step: &mut Step) -> Option<Elected> {
+        if self.is_silent(step.now_ms) {
             return None;
         }
         if self.silent_until_ms != 0 {
-            self.break_silence(now_ms, context, effects);
+            self.break_silence(context, step);
         }
-        if now_ms >= self.resend_at_ms {
-            self.broadcast(context, effects);
+        if step.now_ms >= self.resend_at_ms {
+            self.broadcast(context, step.effects);
             // All the voters that this server knows may be gone.
             for to in context.members.possible_voters(context.peers_up) {
-                effects.push(Effect::Notify { to, notification: self.notification(context) });
+                step.effects.push(Effect::Notify { to, notification: self.notification(context) });
             }
             let longest_ms = context.config.keys.notification_interval_ms_max;
             self.resend_interval_ms = self.resend_interval_ms.saturating_mul(2).min(longest_ms);
-            self.resend_at_ms = now_ms + self.resend_interval_ms;
+            self.resend_at_ms = step.now_ms + self.resend_interval_ms;
         }
-        self.conclude(now_ms, context).or_else(|| self.settle(now_ms, context))
+        self.conclude(step.now_ms, context).or_else(|| self.settle(step.now_ms, context))
     }
 
     /// A message of a server, voter or not.
@@ -300,11 +298,10 @@ impl Election {
         &mut self,
         from: ServerId,
         notification: &Notification,
-        now_ms: u64,
         context: &ElectionContext<'_>,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Option<Elected> {
-        if self.is_silent(now_ms) {
+        if self.is_silent(step.now_ms) {
             if context.members.takes_part(from) && notification.state == ServerState::Looking {
                 self.clock = self.clock.max(notification.election_epoch);
             }
@@ -312,10 +309,10 @@ impl Election {
         }
         if !context.members.takes_part(from) {
             // A non-voter only asks for the leader (Q25), and needs no reply once it has found one.
-            self.answered_ms.retain(|_, at_ms| now_ms < *at_ms + ANSWER_INTERVAL_MS);
+            self.answered_ms.retain(|_, at_ms| step.now_ms < *at_ms + ANSWER_INTERVAL_MS);
             if notification.state == ServerState::Looking && !self.answered_ms.contains_key(&from) {
-                self.answered_ms.insert(from, now_ms);
-                effects.push(Effect::Notify { to: from, notification: self.notification(context) });
+                self.answered_ms.insert(from, step.now_ms);
+                step.effects.push(Effect::Notify { to: from, notification: self.notification(context) });
             }
             return None;
         }
@@ -333,19 +330,20 @@ impl Election {
                     // A reply brings the sender up to this round. An observer does not reply, because that would only trigger
                     // another reply.
                     if context.members.takes_part(me) {
-                        effects.push(Effect::Notify { to: from, notification: self.notification(context) });
+                        step.effects
+                            .push(Effect::Notify { to: from, notification: self.notification(context) });
                     }
                     return None;
                 }
                 context
                     .members
                     .takes_part(received.vote.leader)
-                    .then(|| self.receive_looking(from, received, now_ms, context, effects))?
+                    .then(|| self.receive_looking(from, received, context, step))?
             }
             ServerState::Following | ServerState::Leading => context
                 .members
                 .takes_part(received.vote.leader)
-                .then(|| self.receive_settled(from, received, now_ms, context))?,
+                .then(|| self.receive_settled(from, received, step.now_ms, context))?,
             ServerState::Observing => None,
         }
     }
@@ -354,9 +352,8 @@ impl Election {
         &mut self,
         from: ServerId,
         received: ReceivedVote,
-        now_ms: u64,
         context: &ElectionContext<'_>,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Option<Elected> {
         // A server that abstains keeps up with the rounds, so that it can open a later one.
         if self.own.zxid == Vote::ABSTENTION_ZXID {
@@ -367,21 +364,21 @@ impl Election {
             self.received.remove(&from);
             return None;
         }
-        let is_followed = context.accepts(received.vote, now_ms);
+        let is_followed = context.accepts(received.vote, step.now_ms);
         let is_first_vote = self.received.get(&from).is_none_or(|last| last.state != ServerState::Looking);
         if received.election_epoch > self.clock {
             self.clock = received.election_epoch;
             self.received.clear();
             let is_better = is_followed && received.vote.beats(&self.own, context.members);
-            self.propose(if is_better { received.vote } else { self.own }, context, effects);
+            self.propose(if is_better { received.vote } else { self.own }, context, step.effects);
         } else if is_followed && received.vote.beats(&self.proposal, context.members) {
-            self.propose(received.vote, context, effects);
+            self.propose(received.vote, context, step.effects);
         } else if is_first_vote && received.vote != self.proposal && self.own != Vote::NONE {
             // The sender may still have followed the old leader when the first notification arrived, and dropped it.
-            effects.push(Effect::Notify { to: from, notification: self.notification(context) });
+            step.effects.push(Effect::Notify { to: from, notification: self.notification(context) });
         }
         self.received.insert(from, received);
-        self.conclude(now_ms, context)
+        self.conclude(step.now_ms, context)
     }
 
     /// Waits, waits a little for a better vote, or ends the round. The round ends early when every voter with a live link has

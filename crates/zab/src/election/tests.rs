@@ -38,7 +38,9 @@ impl Fixture {
     }
 
     fn start(&mut self, own: Vote) -> Election {
-        self.with(|context, effects| Election::start(0, own, Pauses::default(), 0, context, effects))
+        self.with(|context, effects| {
+            Election::start(0, own, Pauses::default(), context, &mut Step { now_ms: 0, effects })
+        })
     }
 
     /// Recipient, vote and round of each notification since the effects were cleared.
@@ -59,7 +61,9 @@ impl Fixture {
         n: &Notification,
         now_ms: u64,
     ) -> Option<Elected> {
-        self.with(|context, effects| election.receive(ServerId(from), n, now_ms, context, effects))
+        self.with(|context, effects| {
+            election.receive(ServerId(from), n, context, &mut Step { now_ms, effects })
+        })
     }
 }
 
@@ -124,7 +128,10 @@ fn a_voter_that_already_follows_the_candidate_is_not_waited_for() {
         let mut election = fixture.start(vote(1, 4, 1));
         fixture.receive(&mut election, 3, &notification_of(vote(3, 5, 1), 1, Looking), 1);
         fixture.receive(&mut election, 2, &notification_of(vote(followed, 5, 2), 1, Following), 2);
-        assert_eq!(fixture.with(|g, e| election.tick(10, g, e)).is_some(), is_over);
+        assert_eq!(
+            fixture.with(|g, effects| election.tick(g, &mut Step { now_ms: 10, effects })).is_some(),
+            is_over
+        );
     }
 }
 
@@ -155,8 +162,8 @@ fn a_round_waits_for_a_live_voter_that_has_not_voted() {
     fixture.effects.clear();
     assert_eq!(fixture.receive(&mut election, 2, &notification_of(better, 1, Looking), 100), None);
     assert_eq!(fixture.sent(), [(2, better, 1), (3, better, 1)]);
-    assert_eq!(fixture.with(|g, e| election.tick(299, g, e)), None);
-    let elected = fixture.with(|g, e| election.tick(300, g, e));
+    assert_eq!(fixture.with(|g, effects| election.tick(g, &mut Step { now_ms: 299, effects })), None);
+    let elected = fixture.with(|g, effects| election.tick(g, &mut Step { now_ms: 300, effects }));
     assert_eq!(elected.map(|elected| elected.vote), Some(better));
 }
 
@@ -248,7 +255,7 @@ fn unanswered_notifications_back_off() {
     let mut sent_at = Vec::new();
     for now_ms in 0..230_000 {
         fixture.effects.clear();
-        fixture.with(|g, e| election.tick(now_ms, g, e));
+        fixture.with(|g, effects| election.tick(g, &mut Step { now_ms, effects }));
         if !fixture.effects.is_empty() {
             sent_at.push(now_ms);
         }

@@ -3,7 +3,7 @@
 
 use super::{Leading, PingRound};
 use crate::{
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     event::LinkId,
     extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
@@ -59,18 +59,12 @@ impl Leading {
     }
 
     /// `LeaderProcessRequest` and `LeaderBroadcastPROPOSE` in one: no learner joins in between.
-    pub(crate) fn submit(
-        &mut self,
-        member: &mut Replica,
-        zxid: Zxid,
-        record: Bytes,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.propose(member, Run::single(zxid), now_ms, |link| {
-            effects.push(Effect::Send { link, packet: Packet::Proposal { zxid, record: record.clone() } });
+    pub(crate) fn submit(&mut self, member: &mut Replica, zxid: Zxid, record: Bytes, step: &mut Step) {
+        self.propose(member, Run::single(zxid), step.now_ms, |link| {
+            step.effects
+                .push(Effect::Send { link, packet: Packet::Proposal { zxid, record: record.clone() } });
         });
-        if let Some(record) = member.append(zxid, record, effects)
+        if let Some(record) = member.append(zxid, record, step.effects)
             && member.members.logged_zxid() == Some(zxid)
         {
             self.propose_change(member, zxid, record);
@@ -106,19 +100,18 @@ impl Leading {
         member: &mut Replica,
         link: LinkId,
         zxid: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Outcome {
         let last = member.history.appended();
         let progress = &mut self.links[link];
         if zxid.epoch() != self.epoch || zxid > last {
-            self.close(link, Trouble::OutOfPhase, effects);
+            self.close(link, Trouble::OutOfPhase, step.effects);
             return Ok(());
         }
-        progress.acknowledged(zxid, last, now_ms);
+        progress.acknowledged(zxid, last, step.now_ms);
         let Some(server) = progress.follower() else { return Ok(()) };
         self.acks.raise(server, zxid);
-        self.try_commit(member, effects)
+        self.try_commit(member, step.effects)
     }
 
     /// `LeaderTryToCommit`. An acknowledgement covers all before it, so commits are a range and in order by nature.
@@ -198,20 +191,20 @@ impl Leading {
     // the ACK of a later proposal. It had promised no later epoch then. If a quorum has not, no later leader has committed anything.
 
     /// `Leader.processSync`.
-    pub(crate) fn sync(&mut self, member: &Replica, link: LinkId, now_ms: u64, effects: &mut Vec<Effect>) {
+    pub(crate) fn sync(&mut self, member: &Replica, link: LinkId, step: &mut Step) {
         let Some(progress) = self.links.get(link) else { return };
         if Mutation::SyncAnsweredEarly.is_on() {
-            return effects.push(Effect::Send { link, packet: Packet::Sync });
+            return step.effects.push(Effect::Send { link, packet: Packet::Sync });
         }
         if self.pending_syncs.len() >= PENDING_SYNCS_MAX {
-            return self.close(link, Trouble::TooMany, effects);
+            return self.close(link, Trouble::TooMany, step.effects);
         }
         let round = self.round_for(member, progress.follower());
         self.pending_syncs.push_back(PendingSync { link, after: member.history.appended(), round });
         if round.is_some() {
-            self.confirm(member, now_ms, effects);
+            self.confirm(member, step);
         }
-        self.answer_syncs(member, effects);
+        self.answer_syncs(member, step.effects);
     }
 
     /// The round of a sync that arrives now from the follower `requester`; `None` if it needs no confirmation. Of three servers the

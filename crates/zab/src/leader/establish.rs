@@ -2,7 +2,7 @@
 
 use super::{Leading, Phase};
 use crate::{
-    effect::{Effect, EpochFile, Service, Trouble},
+    effect::{Effect, EpochFile, Service, Step, Trouble},
     election::discovery::{Discovery, FORGOTTEN, StateSummary},
     event::LinkId,
     member::{Outcome, Replica},
@@ -26,32 +26,31 @@ impl Leading {
         member: &mut Replica,
         link: LinkId,
         info: LearnerInfo,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Outcome {
         if info.config_version > member.members.newest_version() {
-            self.close(link, Trouble::ConfigAhead, effects);
+            self.close(link, Trouble::ConfigAhead, step.effects);
             return Ok(());
         }
         if info.protocol_version < PROTOCOL_VERSION {
             // Servers older than 3.4 do not support LEADERINFO; migration from them is not supported.
-            self.close(link, Trouble::OutOfPhase, effects);
+            self.close(link, Trouble::OutOfPhase, step.effects);
             return Ok(());
         }
         if info.server == Some(member.config.server) {
             // Two servers with one myid: the other would be counted as this one.
-            self.close(link, Trouble::SameServer, effects);
+            self.close(link, Trouble::SameServer, step.effects);
             return Ok(());
         }
         let plausible = 0..=member.epochs.accepted().0.saturating_add(EPOCH_LEAP_MAX).min(Epoch::LAST.0 - 2);
         if !plausible.contains(&info.accepted_epoch.0) {
             // Accepting this learner's epoch would use up the last epochs that fit into a zxid. One packet must not disable the
             // ensemble.
-            self.close(link, Trouble::EpochsUsedUp, effects);
+            self.close(link, Trouble::EpochsUsedUp, step.effects);
             return Ok(());
         }
         if let Some(older) = info.server.and_then(|server| self.links.link_of(server)) {
-            self.close(older, Trouble::Superseded, effects);
+            self.close(older, Trouble::Superseded, step.effects);
         }
         let decided =
             !matches!(self.phase, Phase::Discovery(Discovery::Connecting { .. } | Discovery::Saving { .. }));
@@ -69,11 +68,16 @@ impl Leading {
                 return Err(Trouble::OldEpoch);
             }
             if decided {
-                self.links[link].send_leader_info(link, self.epoch, member.leader_capabilities(), effects);
+                self.links[link].send_leader_info(
+                    link,
+                    self.epoch,
+                    member.leader_capabilities(),
+                    step.effects,
+                );
             }
             return Ok(());
         }
-        self.introduced(member, voter, info.accepted_epoch, now_ms, effects)
+        self.introduced(member, voter, info.accepted_epoch, step)
     }
 
     /// Whether a voter holds the history of a later epoch than this one.
@@ -90,8 +94,7 @@ impl Leading {
         member: &mut Replica,
         voter: Option<ServerId>,
         accepted: Epoch,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Outcome {
         let Phase::Discovery(discovery) = &mut self.phase else { return Ok(()) };
         if let Some(epoch) = discovery.introduced(voter, accepted, &member.members) {
@@ -99,8 +102,8 @@ impl Leading {
                 return Err(Trouble::EpochsUsedUp);
             }
             self.epoch = epoch;
-            self.phase_since_ms = now_ms;
-            member.epochs.save_accepted(epoch, effects);
+            self.phase_since_ms = step.now_ms;
+            member.epochs.save_accepted(epoch, step.effects);
         }
         Ok(())
     }
@@ -110,16 +113,15 @@ impl Leading {
         member: &mut Replica,
         file: EpochFile,
         epoch: Epoch,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Outcome {
         match file {
-            EpochFile::Accepted => self.accepted_saved(member, epoch, now_ms, effects),
+            EpochFile::Accepted => self.accepted_saved(member, epoch, step),
             EpochFile::Current if self.phase == Phase::SavingCurrent && epoch == self.epoch => {
                 self.phase = Phase::Synchronising;
-                self.phase_since_ms = now_ms;
+                self.phase_since_ms = step.now_ms;
                 self.acks.raise(self.me, member.history.durable());
-                return self.try_establish(member, now_ms, effects);
+                return self.try_establish(member, step);
             }
             // A stale completion of a write from an earlier epoch.
             EpochFile::Current => {}
@@ -127,16 +129,16 @@ impl Leading {
         Ok(())
     }
 
-    fn accepted_saved(&mut self, member: &mut Replica, epoch: Epoch, now_ms: u64, effects: &mut Vec<Effect>) {
+    fn accepted_saved(&mut self, member: &mut Replica, epoch: Epoch, step: &mut Step) {
         let Phase::Discovery(discovery) = &mut self.phase else { return };
         if !discovery.saved(epoch, self.me) {
             return;
         }
-        self.phase_since_ms = now_ms;
+        self.phase_since_ms = step.now_ms;
         for link in self.links.at(Stage::AwaitEpoch) {
-            self.links[link].send_leader_info(link, self.epoch, member.leader_capabilities(), effects);
+            self.links[link].send_leader_info(link, self.epoch, member.leader_capabilities(), step.effects);
         }
-        self.try_finish_discovery(member, now_ms, effects);
+        self.try_finish_discovery(member, step);
     }
 
     /// `LeaderProcessACKEPOCH`.
@@ -146,15 +148,14 @@ impl Leading {
         link: LinkId,
         last: Zxid,
         current_epoch: Option<Epoch>,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) {
         let progress = &mut self.links[link];
         let voter = progress.voter(&member.members);
         progress.has_promised = current_epoch.is_some();
-        progress.epoch_acked(link, last, member.leader_capabilities(), effects);
+        progress.epoch_acked(link, last, member.leader_capabilities(), step.effects);
         if !matches!(self.phase, Phase::Discovery(_)) {
-            return self.synchronise_waiting(member, now_ms, effects);
+            return self.synchronise_waiting(member, step);
         }
         if let Some(current_epoch) = current_epoch.or(Mutation::EpochAckedTwice.is_on().then_some(Epoch(0))) {
             // A newcomer votes only in the pending configuration and lacks its record. It may be ahead, because a quorum of the
@@ -163,7 +164,7 @@ impl Leading {
             let is_newcomer = voter.is_some_and(|voter| member.members.is_newcomer(voter, last));
             if !is_newcomer && is_ahead(member, StateSummary { current_epoch, last }) {
                 // The follower may hold commits that this server lacks. Any leader that the follower elects will have them.
-                self.close(link, Trouble::FollowerAhead, effects);
+                self.close(link, Trouble::FollowerAhead, step.effects);
                 return;
             }
             if let (Phase::Discovery(discovery), Some(voter)) = (&mut self.phase, voter) {
@@ -171,28 +172,28 @@ impl Leading {
                 self.promised.insert(voter, last);
             }
         }
-        self.try_finish_discovery(member, now_ms, effects);
+        self.try_finish_discovery(member, step);
     }
 
-    fn try_finish_discovery(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
+    fn try_finish_discovery(&mut self, member: &mut Replica, step: &mut Step) {
         let Phase::Discovery(discovery) = &self.phase else { return };
         if !discovery.complete(&member.members) {
             return;
         }
         self.phase = Phase::Flushing;
-        self.phase_since_ms = now_ms;
+        self.phase_since_ms = step.now_ms;
         // The whole log is the history that this epoch begins with, and snapshots for learners must show all of it
         // (ZOOKEEPER-1319).
         if !Mutation::HistoryNotReplayed.is_on() {
-            member.history.replay(member.history.appended(), effects);
+            member.history.replay(member.history.appended(), step.effects);
         }
-        member.members.give_first_version(self.epoch, effects);
-        self.try_save_current(member, effects);
-        self.synchronise_waiting(member, now_ms, effects);
+        member.members.give_first_version(self.epoch, step.effects);
+        self.try_save_current(member, step.effects);
+        self.synchronise_waiting(member, step);
     }
 
     /// After discovery: begins to synchronise the learners that have sent ACKEPOCH, and need not wait any longer.
-    pub(super) fn synchronise_waiting(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) {
+    pub(super) fn synchronise_waiting(&mut self, member: &Replica, step: &mut Step) {
         let waiting: Vec<_> = self
             .links
             .iter()
@@ -211,13 +212,13 @@ impl Leading {
                 !self.is_confirmed(*round)
             } else {
                 self.confirmations.insert(link, self.pings.round());
-                self.confirm(member, now_ms, effects);
+                self.confirm(member, step);
                 true
             };
             if !must_wait {
                 self.confirmations.remove(&link);
-                if let Err(because) = self.transfer_on(member, link).begin(member, last, now_ms, effects) {
-                    self.close(link, because, effects);
+                if let Err(because) = self.transfer_on(member, link).begin(member, last, step) {
+                    self.close(link, because, step.effects);
                 }
             }
         }
@@ -247,7 +248,7 @@ impl Leading {
     }
 
     /// A quorum, this server in it, holds the history of the epoch: all of it is committed.
-    fn try_establish(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
+    fn try_establish(&mut self, member: &mut Replica, step: &mut Step) -> Outcome {
         // An observer also joins an epoch older than its acceptedEpoch, so it counts only after a new promise.
         let counts_observers = !Mutation::PromotedObserverIgnored.is_on();
         let synced = || {
@@ -264,24 +265,24 @@ impl Leading {
         }
         // A reconfig that an earlier leader left pending is now committed too. If it deposes this server, the others learn of
         // that from this server's votes.
-        if let Some(before) = member.members.activate(effects)
+        if let Some(before) = member.members.activate(step.effects)
             && !Membership::keeps_leader(self.me, &before, member.members.committed())
         {
             return Err(Trouble::Reconfigured);
         }
         self.phase = Phase::Established;
-        self.phase_since_ms = now_ms;
-        member.history.commit(member.history.appended(), effects);
+        self.phase_since_ms = step.now_ms;
+        member.history.commit(member.history.appended(), step.effects);
         member.voting.note_established(self.epoch);
         member.clients.resume();
         // This server's history is now the ensemble's.
         member.end_divergence();
-        self.renew_leases(member, now_ms, effects);
-        effects.push(Effect::Serve { service: Service::Leading, epoch: self.epoch });
+        self.renew_leases(member, step);
+        step.effects.push(Effect::Serve { service: Service::Leading, epoch: self.epoch });
         for link in self.links.at(Stage::Synced) {
-            self.links.up_to_date(link, effects);
+            self.links.up_to_date(link, step.effects);
         }
-        self.synchronise_waiting(member, now_ms, effects);
+        self.synchronise_waiting(member, step);
         Ok(())
     }
 
@@ -299,16 +300,9 @@ impl Leading {
         Synchroniser { links: &mut self.links, link, epoch: self.epoch, end, has_proposed_change }
     }
 
-    pub(crate) fn transferred(
-        &mut self,
-        member: &Replica,
-        link: LinkId,
-        through: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let Err(because) = self.transfer_on(member, link).transferred(member, through, now_ms, effects) {
-            self.close(link, because, effects);
+    pub(crate) fn transferred(&mut self, member: &Replica, link: LinkId, through: Zxid, step: &mut Step) {
+        if let Err(because) = self.transfer_on(member, link).transferred(member, through, step) {
+            self.close(link, because, step.effects);
         }
     }
 
@@ -318,8 +312,7 @@ impl Leading {
         member: &mut Replica,
         link: LinkId,
         committed: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Outcome {
         let progress = &mut self.links[link];
         progress.stage = Stage::Synced;
@@ -329,10 +322,10 @@ impl Leading {
             self.acks.raise(server, progress.acked);
         }
         if !self.is_established() {
-            return self.try_establish(member, now_ms, effects);
+            return self.try_establish(member, step);
         }
-        self.links.up_to_date(link, effects);
-        self.try_commit(member, effects)
+        self.links.up_to_date(link, step.effects);
+        self.try_commit(member, step.effects)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     deadlines::overdue,
-    effect::Effect,
+    effect::{Effect, Step},
     event::LinkId,
     extensions::silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
     member::Replica,
@@ -70,8 +70,7 @@ impl LeaderHeartbeats {
         member: &Replica,
         links: &LearnerLinks,
         (link, reply): (LinkId, PeerExtension),
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) {
         let Subscriber { scaled_round_trip: scaled, sampled_ms, reports_slow, .. } =
             self.subscribers.entry(link).or_default();
@@ -80,13 +79,13 @@ impl LeaderHeartbeats {
         if let PeerExtension::Echo { sent_ms, is_slow } = reply
             && sent_ms >= *sampled_ms
         {
-            (*sampled_ms, *reports_slow) = (now_ms, is_slow);
+            (*sampled_ms, *reports_slow) = (step.now_ms, is_slow);
             let limit_ms = scaled.unwrap_or(0) / SMOOTHING + member.extensions.leader_timeout_ms;
-            let sample_ms = now_ms.saturating_sub(sent_ms).min(limit_ms).min(member.deadlines.sync);
+            let sample_ms = step.now_ms.saturating_sub(sent_ms).min(limit_ms).min(member.deadlines.sync);
             *scaled = Some(scaled.map_or(sample_ms * SMOOTHING, |last| last - last / SMOOTHING + sample_ms));
         }
         if is_new {
-            self.send(member, links, |to| to == link || reply != PeerExtension::Subscribe, now_ms, effects);
+            self.send(member, links, |to| to == link || reply != PeerExtension::Subscribe, step);
         }
     }
 
@@ -129,22 +128,15 @@ impl LeaderHeartbeats {
         member: &Replica,
         links: &LearnerLinks,
         zxid: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) {
         self.long_work = Some(zxid);
-        self.send(member, links, |_| true, now_ms, effects);
+        self.send(member, links, |_| true, step);
     }
 
-    pub(super) fn tick(
-        &mut self,
-        member: &Replica,
-        links: &LearnerLinks,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn tick(&mut self, member: &Replica, links: &LearnerLinks, step: &mut Step) {
         let last = self.clock;
-        let ran_ms = self.clock.tick(now_ms);
+        let ran_ms = self.clock.tick(step.now_ms);
         self.subscribers.retain(|link, subscriber| {
             let Some(progress) = links.get(*link) else { return false };
             subscriber.unheard_ms =
@@ -153,9 +145,9 @@ impl LeaderHeartbeats {
         });
         // A driver applies what is committed before it delivers a tick.
         self.long_work.take_if(|zxid| *zxid <= member.history.committed());
-        if overdue(now_ms, self.sent_ms, member.extensions.leader_timeout_ms / MESSAGES_PER_TIMEOUT) {
-            self.sent_ms = now_ms;
-            self.send(member, links, |_| true, now_ms, effects);
+        if overdue(step.now_ms, self.sent_ms, member.extensions.leader_timeout_ms / MESSAGES_PER_TIMEOUT) {
+            self.sent_ms = step.now_ms;
+            self.send(member, links, |_| true, step);
         }
     }
 
@@ -166,25 +158,19 @@ impl LeaderHeartbeats {
         self.long_work.is_none() && serving.all(|(link, _)| self.subscribers.contains_key(link))
     }
 
-    fn send(
-        &self,
-        member: &Replica,
-        links: &LearnerLinks,
-        is_due: impl Fn(LinkId) -> bool,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn send(&self, member: &Replica, links: &LearnerLinks, is_due: impl Fn(LinkId) -> bool, step: &mut Step) {
         let is_on = self.is_on(links);
         for (&link, subscriber) in &self.subscribers {
             if is_due(link) && links.get(link).is_some() {
                 let has_timeout = is_on && subscriber.scaled_round_trip.is_some();
                 let heartbeat = Heartbeat {
-                    sent_ms: now_ms,
+                    sent_ms: step.now_ms,
                     timeout_ms: if has_timeout { subscriber.timeout_ms(member) } else { 0 },
                     unheard_ms: subscriber.unheard_ms,
                     round_trip_ms: subscriber.round_trip_ms(),
                 };
-                effects.push(Effect::Send { link, packet: PeerExtension::Heartbeat(heartbeat).packet() });
+                step.effects
+                    .push(Effect::Send { link, packet: PeerExtension::Heartbeat(heartbeat).packet() });
             }
         }
     }

@@ -4,7 +4,7 @@
 //! at `t` or later, no other leader was established by `t`, and any later one gives every session its full timeout.
 
 use crate::{
-    effect::Effect,
+    effect::{Effect, Step},
     event::LinkId,
     member::Replica,
     sync::learner_links::LearnerLinks,
@@ -55,33 +55,21 @@ impl Pings {
         true
     }
 
-    pub(super) fn send_to_voters(
-        &mut self,
-        member: &Replica,
-        links: &LearnerLinks,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.send(
-            links,
-            |link| link.follower().is_some_and(|server| member.members.votes(server)),
-            now_ms,
-            effects,
-        );
+    pub(super) fn send_to_voters(&mut self, member: &Replica, links: &LearnerLinks, step: &mut Step) {
+        self.send(links, |link| link.follower().is_some_and(|server| member.members.votes(server)), step);
     }
 
     pub(super) fn send(
         &mut self,
         links: &LearnerLinks,
         is_asked: impl Fn(&Progress) -> bool,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) {
-        self.sent_ms = Some(now_ms);
-        self.stamp = (self.stamp + 1).max(now_ms << SEQUENCE_BITS);
+        self.sent_ms = Some(step.now_ms);
+        self.stamp = (self.stamp + 1).max(step.now_ms << SEQUENCE_BITS);
         for (link, progress) in links.iter() {
             if progress.stage == Stage::Active && is_asked(progress) {
-                effects.push(Effect::Send {
+                step.effects.push(Effect::Send {
                     link: *link,
                     packet: Packet::Ping { zxid: token(self.stamp), touched: None },
                 });
@@ -96,27 +84,15 @@ impl Pings {
 
     /// Has a quorum confirm this leader as of now. One round of PINGs is in flight at a time, and the syncs that arrive
     /// meanwhile share the next.
-    pub(super) fn confirm(
-        &mut self,
-        member: &Replica,
-        links: &LearnerLinks,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn confirm(&mut self, member: &Replica, links: &LearnerLinks, step: &mut Step) {
         self.unconfirmed = Some(PingRound(self.stamp));
         if self.confirmed_stamp == self.stamp {
-            self.send_to_voters(member, links, now_ms, effects);
+            self.send_to_voters(member, links, step);
         }
     }
 
     /// After an answer to a PING: counts the answers, and starts the next round if a sync waits for one.
-    pub(super) fn note_confirmations(
-        &mut self,
-        member: &Replica,
-        links: &LearnerLinks,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn note_confirmations(&mut self, member: &Replica, links: &LearnerLinks, step: &mut Step) {
         let answered = |voter| {
             if voter == member.config.server {
                 Some(self.stamp)
@@ -128,21 +104,15 @@ impl Pings {
         self.confirmed_stamp = self.confirmed_stamp.max(stamp);
         self.unconfirmed = self.unconfirmed.filter(|round| !self.is_confirmed(*round));
         if self.unconfirmed.is_some() && self.confirmed_stamp == self.stamp {
-            self.send_to_voters(member, links, now_ms, effects);
+            self.send_to_voters(member, links, step);
         }
     }
 }
 
-pub(super) fn grant(
-    member: &Replica,
-    links: &mut LearnerLinks,
-    link: LinkId,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) {
+pub(super) fn grant(member: &Replica, links: &mut LearnerLinks, link: LinkId, step: &mut Step) {
     // A voter's lease starts at the time of its request, which also proves that it followed this leader then.
-    if let Some(followed_ms) = followed_by_quorum_ms(member, links, links[link].follower(), now_ms) {
-        links[link].grant_leases(link, followed_ms, effects);
+    if let Some(followed_ms) = followed_by_quorum_ms(member, links, links[link].follower(), step.now_ms) {
+        links[link].grant_leases(link, followed_ms, step.effects);
     }
 }
 

@@ -5,7 +5,7 @@
 
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     election::discovery::Discovery,
     event::LinkId,
     leader::tally::Acknowledgements,
@@ -85,17 +85,16 @@ impl Leading {
     pub(crate) fn start(
         member: &mut Replica,
         parked: Vec<(LinkId, Option<LearnerInfo>)>,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> (Self, Outcome) {
         let me = member.config.server;
         let mut leading = Self {
             phase: Phase::Discovery(Discovery::new(member.members.last_epoch())),
-            phase_since_ms: now_ms,
+            phase_since_ms: step.now_ms,
             epoch: Epoch(0),
             me,
             elsewhere: BTreeSet::new(),
-            unlinked_gone_ms: now_ms + member.deadlines.half_tick,
+            unlinked_gone_ms: step.now_ms + member.deadlines.half_tick,
             promised: BTreeMap::new(),
             confirmations: BTreeMap::new(),
             links: LearnerLinks::default(),
@@ -103,25 +102,24 @@ impl Leading {
             change: None,
             pending_syncs: VecDeque::new(),
             pings: Pings::default(),
-            heartbeats: LeaderHeartbeats::new(now_ms),
+            heartbeats: LeaderHeartbeats::new(step.now_ms),
             is_draining: false,
             repair_order: None,
-            checked_ms: now_ms,
+            checked_ms: step.now_ms,
         };
         let outcome = leading.introduced(
             member,
             Some(me),
             member.epoch_floor().max(member.epochs.promised_by_others),
-            now_ms,
-            effects,
+            step,
         );
         if outcome.is_err() {
             return (leading, outcome);
         }
         for (link, info) in parked {
-            leading.up(link, now_ms, effects);
+            leading.up(link, step);
             if let Some(info) = info {
-                let outcome = leading.packet(member, link, Packet::LearnerInfo(info), now_ms, effects);
+                let outcome = leading.packet(member, link, Packet::LearnerInfo(info), step);
                 if outcome.is_err() {
                     return (leading, outcome);
                 }
@@ -201,8 +199,8 @@ impl Leading {
 
     // Links
 
-    pub(crate) fn up(&mut self, link: LinkId, now_ms: u64, effects: &mut Vec<Effect>) {
-        self.links.accept(link, now_ms, effects);
+    pub(crate) fn up(&mut self, link: LinkId, step: &mut Step) {
+        self.links.accept(link, step);
     }
 
     pub(crate) fn down(&mut self, link: LinkId) {
@@ -242,20 +240,19 @@ impl Leading {
         member: &mut Replica,
         link: LinkId,
         packet: Packet,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Outcome {
         let Some(progress) = self.links.get_mut(link) else { return Ok(()) };
-        progress.note_received(now_ms);
+        progress.note_received(step.now_ms);
         match (progress.stage, packet) {
             (Stage::Greeting, Packet::LearnerInfo(info)) => {
-                return self.learner_info(member, link, info, now_ms, effects);
+                return self.learner_info(member, link, info, step);
             }
             (Stage::AwaitAckEpoch, Packet::AckEpoch { last, current_epoch }) => {
-                self.ack_epoch(member, link, last, current_epoch, now_ms, effects);
+                self.ack_epoch(member, link, last, current_epoch, step);
             }
             (Stage::AwaitAck { committed }, Packet::Ack { zxid }) if zxid == Zxid::new(self.epoch, 0) => {
-                return self.new_leader_acked(member, link, committed, now_ms, effects);
+                return self.new_leader_acked(member, link, committed, step);
             }
             // Apache's followers log what came before NEWLEADER in a thread of their own and acknowledge each record of
             // it, before or after NEWLEADER (ZOOKEEPER-4685). What earlier epochs left is counted with NEWLEADER alone;
@@ -271,28 +268,28 @@ impl Leading {
             (Stage::Active, Packet::Ack { zxid }) if zxid.counter() == 0 => {}
             // The ACK was sent before a reconfig turned this follower into an observer.
             (Stage::Active, Packet::Ack { .. }) if progress.observer => {}
-            (Stage::Active, Packet::Ack { zxid }) => return self.acked(member, link, zxid, now_ms, effects),
+            (Stage::Active, Packet::Ack { zxid }) => return self.acked(member, link, zxid, step),
             (Stage::Active, Packet::Ping { zxid, touched }) if zxid >= PeerExtension::FIRST_ZXID => {
                 match PeerExtension::decode(zxid, touched.as_ref()) {
                     Some(PeerExtension::DigestDelta(delta)) => progress.digest_delta = Some(delta),
                     Some(reply @ (PeerExtension::Subscribe | PeerExtension::Echo { .. })) => {
-                        self.heartbeats.receive(member, &self.links, (link, reply), now_ms, effects);
+                        self.heartbeats.receive(member, &self.links, (link, reply), step);
                     }
                     Some(_) | None => {}
                 }
             }
             (Stage::Active | Stage::Synced, Packet::Ping { zxid, touched }) => {
                 if let Some(data) = touched {
-                    effects.push(Effect::Touched { link, data });
+                    step.effects.push(Effect::Touched { link, data });
                 }
-                self.ping_answered(member, link, zxid, now_ms, effects);
+                self.ping_answered(member, link, zxid, step);
             }
             (Stage::Active, Packet::RevalidateAsk { session: LEASE_SESSION, .. }) => {
-                self.lease_requested(member, link, now_ms, effects);
+                self.lease_requested(member, link, step);
             }
             (_, packet) => {
-                if let Err(because) = progress.receive(link, packet, effects) {
-                    self.close(link, because, effects);
+                if let Err(because) = progress.receive(link, packet, step.effects) {
+                    self.close(link, because, step.effects);
                 }
             }
         }
@@ -328,9 +325,9 @@ impl Leading {
     // Leases (`lease.rs`)
 
     /// Asks every learner for a sign of life and for its session touches.
-    pub(crate) fn heartbeat(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
-        self.pings.send(&self.links, |_| true, now_ms, effects);
-        self.renew_leases(member, now_ms, effects);
+    pub(crate) fn heartbeat(&mut self, member: &mut Replica, step: &mut Step) {
+        self.pings.send(&self.links, |_| true, step);
+        self.renew_leases(member, step);
     }
 
     /// When the last round of PINGs was sent.
@@ -338,22 +335,15 @@ impl Leading {
         self.pings.sent_ms
     }
 
-    fn ping_answered(
-        &mut self,
-        member: &mut Replica,
-        link: LinkId,
-        echoed: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn ping_answered(&mut self, member: &mut Replica, link: LinkId, echoed: Zxid, step: &mut Step) {
         if !self.pings.note_answer(&mut self.links[link], echoed) {
             return;
         }
-        self.renew_leases(member, now_ms, effects);
-        self.pings.note_confirmations(member, &self.links, now_ms, effects);
-        self.answer_syncs(member, effects);
+        self.renew_leases(member, step);
+        self.pings.note_confirmations(member, &self.links, step);
+        self.answer_syncs(member, step.effects);
         if !self.confirmations.is_empty() {
-            self.synchronise_waiting(member, now_ms, effects);
+            self.synchronise_waiting(member, step);
         }
     }
 
@@ -361,37 +351,31 @@ impl Leading {
     ///
     /// 1. Of five servers, the leader and follower F are cut off. The others elect a new leader, which expires F's sessions.
     /// 2. The old leader goes on for syncLimit. If it answered F at once, F would go on answering the holder of a lock.
-    fn lease_requested(
-        &mut self,
-        member: &mut Replica,
-        link: LinkId,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let Err(because) = self.links[link].request_lease(now_ms) {
-            return self.close(link, because, effects);
+    fn lease_requested(&mut self, member: &mut Replica, link: LinkId, step: &mut Step) {
+        if let Err(because) = self.links[link].request_lease(step.now_ms) {
+            return self.close(link, because, step.effects);
         }
-        lease::grant(member, &mut self.links, link, now_ms, effects);
-        if self.links[link].awaits_lease() && self.pings.sent_ms != Some(now_ms) {
-            self.pings.send_to_voters(member, &self.links, now_ms, effects);
+        lease::grant(member, &mut self.links, link, step);
+        if self.links[link].awaits_lease() && self.pings.sent_ms != Some(step.now_ms) {
+            self.pings.send_to_voters(member, &self.links, step);
         }
     }
 
-    fn renew_leases(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
+    fn renew_leases(&mut self, member: &mut Replica, step: &mut Step) {
         if !self.is_established() {
             return;
         }
-        if let Some(followed_ms) = lease::followed_by_quorum_ms(member, &self.links, None, now_ms) {
+        if let Some(followed_ms) = lease::followed_by_quorum_ms(member, &self.links, None, step.now_ms) {
             member.clients.renew_lease(followed_ms);
         }
         let waiting = self.links.iter().filter(|(_, progress)| progress.awaits_lease());
         for link in waiting.map(|(link, _)| *link).collect::<Vec<_>>() {
-            lease::grant(member, &mut self.links, link, now_ms, effects);
+            lease::grant(member, &mut self.links, link, step);
         }
     }
 
-    pub(crate) fn confirm(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) {
-        self.pings.confirm(member, &self.links, now_ms, effects);
+    pub(crate) fn confirm(&mut self, member: &Replica, step: &mut Step) {
+        self.pings.confirm(member, &self.links, step);
     }
 
     pub(crate) fn is_confirmed(&self, round: PingRound) -> bool {
@@ -420,48 +404,42 @@ impl Leading {
         self.heartbeats.is_on(&self.links)
     }
 
-    pub(crate) fn announce_long_work(
-        &mut self,
-        member: &Replica,
-        zxid: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.heartbeats.announce_long_work(member, &self.links, zxid, now_ms, effects);
+    pub(crate) fn announce_long_work(&mut self, member: &Replica, zxid: Zxid, step: &mut Step) {
+        self.heartbeats.announce_long_work(member, &self.links, zxid, step);
     }
 
-    pub(crate) fn tick(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
-        self.heartbeats.tick(member, &self.links, now_ms, effects);
-        if self.heartbeats.is_cut_off(member, &self.links, now_ms) && member.can_others_serve()
-            || self.has_lost_voters(member, now_ms)
+    pub(crate) fn tick(&mut self, member: &Replica, step: &mut Step) -> Outcome {
+        self.heartbeats.tick(member, &self.links, step);
+        if self.heartbeats.is_cut_off(member, &self.links, step.now_ms) && member.can_others_serve()
+            || self.has_lost_voters(member, step.now_ms)
         {
             return Err(Trouble::QuorumLost);
         }
-        if !overdue(now_ms, self.checked_ms, member.deadlines.half_tick) {
+        if !overdue(step.now_ms, self.checked_ms, member.deadlines.half_tick) {
             return Ok(());
         }
-        self.checked_ms = now_ms;
+        self.checked_ms = step.now_ms;
         let late: Vec<_> = self
             .links
             .iter()
-            .filter_map(|(link, progress)| Some((*link, progress.overdue(now_ms, &member.deadlines)?)))
+            .filter_map(|(link, progress)| Some((*link, progress.overdue(step.now_ms, &member.deadlines)?)))
             .collect();
         for (link, because) in late {
-            self.close(link, because, effects);
+            self.close(link, because, step.effects);
         }
         if self.is_established() {
-            self.hold_quorum(member, now_ms)?;
-        } else if overdue(now_ms, self.phase_since_ms, member.deadlines.init) {
+            self.hold_quorum(member, step.now_ms)?;
+        } else if overdue(step.now_ms, self.phase_since_ms, member.deadlines.init) {
             return Err(Trouble::NoQuorum);
         }
-        self.poll_absent_voters(member, effects);
+        self.poll_absent_voters(member, step.effects);
         if self.pings.unconfirmed.is_some() {
             // The last round may have been lost with a link.
-            self.pings.send_to_voters(member, &self.links, now_ms, effects);
+            self.pings.send_to_voters(member, &self.links, step);
         }
         let zxid = member.history.appended().max(Zxid::new(self.epoch, 0));
         for link in self.links.at(Stage::Active) {
-            effects.push(Effect::Send { link, packet: Packet::Ping { zxid, touched: None } });
+            step.effects.push(Effect::Send { link, packet: Packet::Ping { zxid, touched: None } });
         }
         Ok(())
     }
@@ -503,12 +481,7 @@ impl Leading {
     // Digests (`trust/repair.rs`)
 
     /// Starts the repair of one member that differs from a quorum. That quorum stays, so the service goes on.
-    pub(crate) fn judge_digests(
-        &mut self,
-        member: &mut Replica,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    pub(crate) fn judge_digests(&mut self, member: &mut Replica, step: &mut Step) -> Outcome {
         let differing = || {
             self.links.iter().filter_map(|(link, learner)| {
                 Some((*link, learner.digest_delta.filter(|delta| *delta != 0)?))
@@ -524,7 +497,7 @@ impl Leading {
         if !has_quorum(0) {
             let is_outvoted = differing().any(|(_, delta)| has_quorum(delta));
             // That quorum may be the leader from which this member dissents, and its copies.
-            let hands_over = is_outvoted && (dissents || member.begin_repair(Repair::Outvoted, now_ms));
+            let hands_over = is_outvoted && (dissents || member.begin_repair(Repair::Outvoted, step.now_ms));
             return if hands_over { self.hand_over(member) } else { Ok(()) };
         }
         if dissents {
@@ -535,15 +508,15 @@ impl Leading {
             .values()
             .any(|learner| matches!(learner.stage, Stage::Transferring { .. } | Stage::AwaitAck { .. }));
         if is_any_synchronising
-            || self.repair_order.is_some_and(|(_, at_ms)| now_ms < at_ms + REPAIR_INTERVAL_MS)
+            || self.repair_order.is_some_and(|(_, at_ms)| step.now_ms < at_ms + REPAIR_INTERVAL_MS)
         {
             return Ok(());
         }
         // In rotation, because a learner may decline.
         let last = self.repair_order.map(|(link, _)| link);
         if let Some((link, _)) = differing().min_by_key(|(link, _)| Some(*link) <= last) {
-            self.repair_order = Some((link, now_ms));
-            effects.push(Effect::Send { link, packet: PeerExtension::RepairOrder.packet() });
+            self.repair_order = Some((link, step.now_ms));
+            step.effects.push(Effect::Send { link, packet: PeerExtension::RepairOrder.packet() });
         }
         Ok(())
     }

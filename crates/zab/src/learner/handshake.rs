@@ -3,7 +3,7 @@
 use super::{Learner, Stage};
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     election::discovery::FORGOTTEN,
     event::LinkId,
     extensions::capabilities::Capabilities,
@@ -32,69 +32,58 @@ fn choose_master(member: &mut Replica, leader: ServerId, now_ms: u64) -> Option<
 
 impl Learner {
     /// Begins a role: an observer dials a master, if there are any.
-    pub(crate) fn begin(
-        member: &mut Replica,
-        leader: ServerId,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Self {
-        let mut learner = Self::new(leader, member.members.observes(member.config.server), now_ms);
+    pub(crate) fn begin(member: &mut Replica, leader: ServerId, step: &mut Step) -> Self {
+        let mut learner = Self::new(leader, member.members.observes(member.config.server), step.now_ms);
         learner.relay = member.masters.as_ref().map(|_| Box::default());
-        learner.dial_next(member, now_ms, effects);
+        learner.dial_next(member, step);
         learner
     }
 
-    fn dial_next(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) {
-        let next = self.observes.then(|| choose_master(member, self.leader, now_ms)).flatten();
-        self.dial_choice(next, now_ms, effects);
+    fn dial_next(&mut self, member: &mut Replica, step: &mut Step) {
+        let next = self.observes.then(|| choose_master(member, self.leader, step.now_ms)).flatten();
+        self.dial_choice(next, step);
     }
 
     /// At the leader's UPTODATE, an observer that found no master tries them again: none serves before the epoch is established.
     /// Returns whether it has left the leader.
     ///
     /// It cannot leave later without disconnecting its clients, because the leader ties their sessions to this link.
-    pub(super) fn return_to_masters(
-        &mut self,
-        member: &mut Replica,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
+    pub(super) fn return_to_masters(&mut self, member: &mut Replica, step: &mut Step) -> bool {
         let may_return = self.observes
             && self.master.is_none()
             && member.masters.as_mut().is_some_and(|masters| masters.restart(self.epoch));
-        let next = may_return.then(|| choose_master(member, self.leader, now_ms)).flatten();
+        let next = may_return.then(|| choose_master(member, self.leader, step.now_ms)).flatten();
         if next.is_some() {
-            self.disconnect(Trouble::Superseded, now_ms, effects);
-            self.dial_choice(next, now_ms, effects);
+            self.disconnect(Trouble::Superseded, step);
+            self.dial_choice(next, step);
         }
         next.is_some()
     }
 
     /// Dials the result of [`choose_master`].
-    fn dial_choice(&mut self, next: Option<(ServerId, u64)>, now_ms: u64, effects: &mut Vec<Effect>) {
+    fn dial_choice(&mut self, next: Option<(ServerId, u64)>, step: &mut Step) {
         self.master = next.map(|(master, _)| master);
-        let retry_at_ms = next.filter(|(_, delay_ms)| *delay_ms > 0).map(|(_, delay_ms)| now_ms + delay_ms);
+        let retry_at_ms =
+            next.filter(|(_, delay_ms)| *delay_ms > 0).map(|(_, delay_ms)| step.now_ms + delay_ms);
         (self.stage, self.started_ms) =
-            (Stage::Dialling { tries: 1, retry_at_ms }, retry_at_ms.unwrap_or(now_ms));
+            (Stage::Dialling { tries: 1, retry_at_ms }, retry_at_ms.unwrap_or(step.now_ms));
         if retry_at_ms.is_none() {
-            self.dial(effects);
+            self.dial(step.effects);
         }
     }
 
     /// Tries the next master if the chosen one has replied neither in the election nor on this link. A frozen server still accepts
     /// connections, and waiting `syncLimit` for it would disconnect this server's clients.
-    pub(super) fn skip_silent_master(
-        &mut self,
-        member: &mut Replica,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn skip_silent_master(&mut self, member: &mut Replica, step: &mut Step) {
         let is_waiting =
             matches!(self.stage, Stage::Dialling { retry_at_ms: None, .. } | Stage::AwaitLeaderInfo);
         let timeout_ms = self.master.and_then(|master| member.masters.as_ref()?.timeout_if_silent(master));
-        if is_waiting && timeout_ms.is_some_and(|timeout_ms| overdue(now_ms, self.started_ms, timeout_ms)) {
-            effects.extend(self.link.take().map(|link| Effect::Close { link, because: Trouble::Silent }));
-            self.dial_next(member, now_ms, effects);
+        if is_waiting
+            && timeout_ms.is_some_and(|timeout_ms| overdue(step.now_ms, self.started_ms, timeout_ms))
+        {
+            step.effects
+                .extend(self.link.take().map(|link| Effect::Close { link, because: Trouble::Silent }));
+            self.dial_next(member, step);
         }
     }
 
@@ -114,21 +103,14 @@ impl Learner {
         self.master().unwrap_or(self.leader)
     }
 
-    pub(crate) fn up(
-        &mut self,
-        member: &Replica,
-        link: LinkId,
-        dialled: Option<ServerId>,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn up(&mut self, member: &Replica, link: LinkId, dialled: Option<ServerId>, step: &mut Step) {
         let expected = dialled == Some(self.source()) && matches!(self.stage, Stage::Dialling { .. });
         if !expected {
-            effects.push(Effect::Close { link, because: Trouble::NotLeading });
+            step.effects.push(Effect::Close { link, because: Trouble::NotLeading });
             return;
         }
         self.link = Some(link);
-        self.received_ms = now_ms;
+        self.received_ms = step.now_ms;
         self.stage = Stage::AwaitLeaderInfo;
         let packet = Packet::LearnerInfo(LearnerInfo {
             server: Some(member.config.server),
@@ -139,7 +121,7 @@ impl Learner {
             observer: self.observes,
             accepted_epoch: member.epoch_floor(),
         });
-        effects.push(Effect::Send { link, packet });
+        step.effects.push(Effect::Send { link, packet });
     }
 
     /// Whether the chosen leader, which has not answered yet, votes for another server, or is in another round: it was
@@ -163,31 +145,25 @@ impl Learner {
         &mut self,
         member: &mut Replica,
         dialled: ServerId,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Outcome {
         let Stage::Dialling { tries, retry_at_ms: None } = self.stage else { return Ok(()) };
         if dialled != self.source() {
             return Ok(());
         }
         if self.master().is_some() {
-            self.dial_next(member, now_ms, effects);
+            self.dial_next(member, step);
             return Ok(());
         }
         if tries >= member.config.dial_tries_max {
             return Err(Trouble::Unreachable);
         }
-        self.stage = Stage::Dialling { tries, retry_at_ms: Some(now_ms + member.config.keys.dial_retry_ms) };
+        self.stage =
+            Stage::Dialling { tries, retry_at_ms: Some(step.now_ms + member.config.keys.dial_retry_ms) };
         Ok(())
     }
 
-    pub(crate) fn down(
-        &mut self,
-        member: &mut Replica,
-        link: LinkId,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    pub(crate) fn down(&mut self, member: &mut Replica, link: LinkId, step: &mut Step) -> Outcome {
         if self.link != Some(link) {
             self.observer_down(link);
             return Ok(());
@@ -196,15 +172,15 @@ impl Learner {
         if matches!(self.stage, Stage::AwaitLeaderInfo) {
             // Closed before any reply: that server does not lead, or does not know it yet.
             let tries =
-                ((now_ms.saturating_sub(self.started_ms)) / member.config.keys.dial_retry_ms.max(1)) + 1;
+                ((step.now_ms.saturating_sub(self.started_ms)) / member.config.keys.dial_retry_ms.max(1)) + 1;
             self.stage = Stage::Dialling { tries: tries.min(u64::from(u32::MAX)) as u32, retry_at_ms: None };
-            self.unreachable(member, self.source(), now_ms, effects)?;
+            self.unreachable(member, self.source(), step)?;
             // While clients wait, the pauses begin short and double: the successor that a reconfig names learns of it in a moment.
             if member.clients.is_suspended()
                 && self.master().is_none()
                 && let Stage::Dialling { retry_at_ms: Some(at_ms), .. } = &mut self.stage
             {
-                *at_ms = (*at_ms).min(now_ms + now_ms.saturating_sub(self.started_ms).max(1));
+                *at_ms = (*at_ms).min(step.now_ms + step.now_ms.saturating_sub(self.started_ms).max(1));
             }
             return Ok(());
         }
@@ -217,20 +193,14 @@ impl Learner {
     }
 
     /// `FollowerProcessLEADERINFO`. The promise is on disk before it is given.
-    pub(super) fn leader_info(
-        &mut self,
-        member: &mut Replica,
-        epoch: Epoch,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    pub(super) fn leader_info(&mut self, member: &mut Replica, epoch: Epoch, step: &mut Step) -> Outcome {
         if epoch >= Epoch::LAST {
             // After promising this epoch, the server could never accept a later one.
             return Err(Trouble::EpochsUsedUp);
         }
         if epoch < member.epochs.current() && member.history.proven() > Zxid::ZERO {
             // A quorum promised a later epoch. If this leader also has a quorum, some voters have lost their promises.
-            return Err(self.refuse(member, epoch, Zxid::new(epoch, 0), now_ms, effects));
+            return Err(self.refuse(member, epoch, Zxid::new(epoch, 0), step));
         }
         if epoch < member.epochs.accepted() {
             // The log is ahead of currentEpoch where a synchronisation was interrupted.
@@ -241,13 +211,13 @@ impl Learner {
             if !self.observes {
                 // A reconfig could make its acknowledgements count.
                 self.observes = true;
-                self.reconnect(Trouble::OldEpoch, now_ms, effects);
+                self.reconnect(Trouble::OldEpoch, step);
                 return Ok(());
             }
             // An observer that sends no new promise is never counted, so it may join an older epoch (deviation: Apache's waits
             // for a later one). The epoch that it accepted may never have been established, while this leader may lead for years.
             self.epoch = epoch;
-            self.accepted_saved(member, false, effects);
+            self.accepted_saved(member, false, step.effects);
             return Ok(());
         }
         self.epoch = epoch;
@@ -256,10 +226,10 @@ impl Learner {
         self.stage = Stage::SavingAccepted { counts };
         if Mutation::AcceptedEpochNotSaved.is_on() {
             member.epochs.accept_unsaved(epoch);
-            self.accepted_saved(member, counts, effects);
+            self.accepted_saved(member, counts, step.effects);
             return Ok(());
         }
-        member.epochs.save_accepted(epoch, effects);
+        member.epochs.save_accepted(epoch, step.effects);
         Ok(())
     }
 
@@ -301,27 +271,21 @@ impl Learner {
     }
 
     /// `FollowerProcessSyncMessage`.
-    pub(super) fn plan(
-        &mut self,
-        member: &mut Replica,
-        packet: Packet,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    pub(super) fn plan(&mut self, member: &mut Replica, packet: Packet, step: &mut Step) -> Outcome {
         match packet {
             // Every leader has all committed transactions, unless disks were lost. In that case this server may hold the last
             // copy.
             Packet::Trunc { zxid } | Packet::Snap { zxid } | Packet::Ping { zxid, .. }
                 if member.history.would_lose_commits(zxid) && !Mutation::CommittedGivenUp.is_on() =>
             {
-                return Err(self.refuse(member, self.epoch, zxid, now_ms, effects));
+                return Err(self.refuse(member, self.epoch, zxid, step));
             }
             // A zkfast leader announces its flags or, before SNAP, where the histories diverge.
             Packet::Ping { zxid, touched } => {
                 self.capabilities |= Capabilities::from_ping(zxid, touched.as_ref())
             }
             Packet::Diff { .. } | Packet::Trunc { .. } if member.distrusts_zxids() => {
-                return self.ask_for_snapshot(member, now_ms, effects);
+                return self.ask_for_snapshot(member, step);
             }
             // The leader sent DIFF although a snapshot is needed. On the next attempt this server reports an empty history.
             Packet::Diff { .. }
@@ -349,14 +313,14 @@ impl Learner {
                     self.stage = Stage::CatchingUp(CatchUp::from(zxid));
                     return Ok(());
                 }
-                member.members.truncate(zxid, effects);
-                effects.push(Effect::Truncate { zxid });
+                member.members.truncate(zxid, step.effects);
+                step.effects.push(Effect::Truncate { zxid });
             }
             // A leader's history cannot end in an epoch later than its own.
             Packet::Snap { zxid } if zxid.epoch() > self.epoch => return Err(Trouble::OutOfPhase),
             Packet::Snap { zxid } => {
                 self.stage = Stage::Installing { zxid };
-                effects.push(Effect::Install { link: self.expect_link(), zxid });
+                step.effects.push(Effect::Install { link: self.expect_link(), zxid });
             }
             _ => return Err(Trouble::OutOfPhase),
         }
@@ -365,26 +329,26 @@ impl Learner {
 
     /// Reconnects and reports an empty history. It skips the election, in which a leader that is waiting for this server could
     /// not take part.
-    fn ask_for_snapshot(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
+    fn ask_for_snapshot(&mut self, member: &mut Replica, step: &mut Step) -> Outcome {
         if member.trust.needs_snapshot {
             return Err(Trouble::NeedsSnapshot);
         }
         member.trust.needs_snapshot = true;
-        self.reconnect(Trouble::NeedsSnapshot, now_ms, effects);
+        self.reconnect(Trouble::NeedsSnapshot, step);
         Ok(())
     }
 
-    fn reconnect(&mut self, because: Trouble, now_ms: u64, effects: &mut Vec<Effect>) {
-        self.disconnect(because, now_ms, effects);
-        self.dial(effects);
+    fn reconnect(&mut self, because: Trouble, step: &mut Step) {
+        self.disconnect(because, step);
+        self.dial(step.effects);
     }
 
-    fn disconnect(&mut self, because: Trouble, now_ms: u64, effects: &mut Vec<Effect>) {
-        effects.push(Effect::Close { link: self.expect_link(), because });
+    fn disconnect(&mut self, because: Trouble, step: &mut Step) {
+        step.effects.push(Effect::Close { link: self.expect_link(), because });
         *self = Self {
             master: self.master,
             relay: self.relay.take(),
-            ..Self::new(self.leader, self.observes, now_ms)
+            ..Self::new(self.leader, self.observes, step.now_ms)
         };
     }
 
@@ -398,30 +362,18 @@ impl Learner {
         }
     }
 
-    pub(crate) fn installed(
-        &mut self,
-        member: &mut Replica,
-        done: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn installed(&mut self, member: &mut Replica, done: Zxid, step: &mut Step) {
         if let Stage::Installing { zxid } = self.stage
             && zxid == done
         {
-            self.received_ms = now_ms;
-            member.install(zxid, effects);
+            self.received_ms = step.now_ms;
+            member.install(zxid, step.effects);
             self.stage = Stage::CatchingUp(CatchUp::from(zxid));
         }
     }
 
     /// See [`Event::Foreign`](crate::Event::Foreign).
-    pub(crate) fn foreign(
-        &self,
-        member: &mut Replica,
-        zxid: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    pub(crate) fn foreign(&self, member: &mut Replica, zxid: Zxid, step: &mut Step) -> Outcome {
         match self.stage {
             // The leader's data may be the incorrect copy. This member rejoins with its own data, as Apache's would.
             Stage::Installing { .. } if member.repairs.pending().is_some() => {
@@ -432,11 +384,11 @@ impl Learner {
             }
             Stage::Installing { zxid: expected } if expected == zxid => {
                 member.masters.iter_mut().for_each(MasterChoice::fall_back_to_leader);
-                Err(self.refuse(member, self.epoch, zxid, now_ms, effects))
+                Err(self.refuse(member, self.epoch, zxid, step))
             }
             // The PING with the leader's transaction may overtake its DIFF.
             Stage::AwaitPlan | Stage::CatchingUp(_) if member.history.proven() > Zxid::ZERO => {
-                Err(self.refuse(member, self.epoch, zxid, now_ms, effects))
+                Err(self.refuse(member, self.epoch, zxid, step))
             }
             Stage::AwaitPlan | Stage::CatchingUp(_) => {
                 member.trust.needs_snapshot = true;

@@ -3,7 +3,7 @@
 
 use crate::{
     deadlines::overdue,
-    effect::{Effect, EpochFile, Service, Trouble},
+    effect::{Effect, EpochFile, Service, Step, Trouble},
     event::LinkId,
     extensions::capabilities::Capabilities,
     learner::catch_up::{CatchUp, log_proposal},
@@ -163,41 +163,40 @@ impl Learner {
         member: &mut Replica,
         link: LinkId,
         packet: Packet,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Outcome {
         if self.link != Some(link) {
-            self.observer_packet(member, link, packet, now_ms, effects);
+            self.observer_packet(member, link, packet, step);
             return Ok(());
         }
-        self.received_ms = now_ms;
+        self.received_ms = step.now_ms;
         match self.stage {
             Stage::AwaitLeaderInfo => match packet {
                 Packet::LeaderInfo { epoch, protocol_version } => {
                     self.capabilities = Capabilities::from_version(protocol_version);
-                    self.leader_info(member, epoch, now_ms, effects)
+                    self.leader_info(member, epoch, step)
                 }
                 _ => Err(Trouble::OutOfPhase),
             },
-            Stage::AwaitPlan => self.plan(member, packet, now_ms, effects),
+            Stage::AwaitPlan => self.plan(member, packet, step),
             Stage::CatchingUp(catch_up) => match packet {
                 Packet::NewLeader { epoch, config } if epoch == self.epoch => {
                     if let Some(text) = config {
-                        self.announced = member.members.announce(&text, effects);
+                        self.announced = member.members.announce(&text, step.effects);
                         if !member.members.is_dynamic() {
-                            effects.push(Effect::ConfigSeen { text });
+                            step.effects.push(Effect::ConfigSeen { text });
                         }
                     }
-                    self.new_leader(member, catch_up, effects)
+                    self.new_leader(member, catch_up, step.effects)
                 }
-                packet => self.history(member, packet, effects),
+                packet => self.history(member, packet, step.effects),
             },
             Stage::AwaitUpToDate(catch_up) => match packet {
-                Packet::UpToDate => self.up_to_date(member, catch_up, effects),
-                packet => self.history(member, packet, effects),
+                Packet::UpToDate => self.up_to_date(member, catch_up, step.effects),
+                packet => self.history(member, packet, step.effects),
             },
-            Stage::Flushing { .. } | Stage::SavingCurrent(_) => self.history(member, packet, effects),
-            Stage::Active { .. } => self.live(member, packet, now_ms, effects),
+            Stage::Flushing { .. } | Stage::SavingCurrent(_) => self.history(member, packet, step.effects),
+            Stage::Active { .. } => self.live(member, packet, step),
             Stage::Dialling { .. }
             | Stage::SavingAccepted { .. }
             | Stage::Truncating { .. }
@@ -290,25 +289,18 @@ impl Learner {
         }
     }
 
-    pub(crate) fn epoch_saved(
-        &mut self,
-        member: &Replica,
-        file: EpochFile,
-        epoch: Epoch,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn epoch_saved(&mut self, member: &Replica, file: EpochFile, epoch: Epoch, step: &mut Step) {
         if epoch != self.epoch {
             return;
         }
         match (self.stage, file) {
             (Stage::SavingAccepted { counts }, EpochFile::Accepted) => {
-                self.received_ms = now_ms;
-                self.accepted_saved(member, counts, effects);
+                self.received_ms = step.now_ms;
+                self.accepted_saved(member, counts, step.effects);
             }
             (Stage::SavingCurrent(catch_up), EpochFile::Current) => {
-                self.received_ms = now_ms;
-                self.current_saved(catch_up, effects);
+                self.received_ms = step.now_ms;
+                self.current_saved(catch_up, step.effects);
             }
             _ => {}
         }
@@ -331,7 +323,7 @@ impl Learner {
         }
         self.activate_announced(member, effects)?;
         self.check_role(member)?;
-        if self.return_to_masters(member, self.received_ms, effects) {
+        if self.return_to_masters(member, &mut Step { now_ms: self.received_ms, effects }) {
             return Ok(());
         }
         self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, effects);
@@ -376,13 +368,7 @@ impl Learner {
 
     // Broadcast
 
-    fn live(
-        &mut self,
-        member: &mut Replica,
-        packet: Packet,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    fn live(&mut self, member: &mut Replica, packet: Packet, step: &mut Step) -> Outcome {
         let observer = self.observes;
         match packet {
             Packet::Proposal { zxid, .. }
@@ -393,23 +379,23 @@ impl Learner {
                 Err(Trouble::OutOfPhase)
             }
             Packet::Proposal { zxid, record } if !observer => {
-                log_proposal(member, zxid, record, effects)?;
+                log_proposal(member, zxid, record, step.effects)?;
                 if Mutation::AckBeforeFlush.is_on() {
-                    self.acknowledge(member, zxid, effects);
+                    self.acknowledge(member, zxid, step.effects);
                 }
                 Ok(())
             }
             Packet::Commit { zxid } if !observer => {
-                self.commit(member, Run::single(zxid), self.leader, effects)
+                self.commit(member, Run::single(zxid), self.leader, step.effects)
             }
             Packet::CommitAndActivate { zxid, designated } if !observer => {
-                self.commit(member, Run::single(zxid), designated, effects)
+                self.commit(member, Run::single(zxid), designated, step.effects)
             }
             Packet::Inform { zxid, record } if observer => {
-                self.inform(member, (zxid, record), self.leader, effects)
+                self.inform(member, (zxid, record), self.leader, step.effects)
             }
             Packet::InformAndActivate { zxid, designated, record } if observer => {
-                self.inform(member, (zxid, record), designated, effects)
+                self.inform(member, (zxid, record), designated, step.effects)
             }
             // A current Apache leader does not send these packets to observers; older versions may.
             Packet::Proposal { .. } | Packet::Commit { .. } | Packet::CommitAndActivate { .. } => Ok(()),
@@ -418,35 +404,37 @@ impl Learner {
                 if extension == Some(PeerExtension::RepairOrder)
                     && member.trust.condition() == Condition::Suspect
                 {
-                    return self.begin_repair(member, Repair::Outvoted, now_ms);
+                    return self.begin_repair(member, Repair::Outvoted, step.now_ms);
                 }
                 if let Some(PeerExtension::Heartbeat(heartbeat)) = extension {
-                    let first = LeaderWatch::new(self.leadership(), observer, heartbeat, now_ms);
+                    let first = LeaderWatch::new(self.leadership(), observer, heartbeat, step.now_ms);
                     let watch = self.watch.get_or_insert(first);
                     watch.note_heartbeat(heartbeat);
-                    let is_slow =
-                        !observer && watch.probes.note_heartbeat(member, heartbeat, now_ms, effects);
+                    let is_slow = !observer && watch.probes.note_heartbeat(member, heartbeat, step);
                     if is_slow {
-                        member.voting.note_slow_leader(now_ms);
+                        member.voting.note_slow_leader(step.now_ms);
                     }
-                    self.send(PeerExtension::Echo { sent_ms: heartbeat.sent_ms, is_slow }.packet(), effects);
+                    self.send(
+                        PeerExtension::Echo { sent_ms: heartbeat.sent_ms, is_slow }.packet(),
+                        step.effects,
+                    );
                 }
                 Ok(())
             }
             Packet::Ping { zxid, .. } => {
-                effects.push(Effect::AnswerPing { link: self.expect_link(), zxid });
+                step.effects.push(Effect::AnswerPing { link: self.expect_link(), zxid });
                 Ok(())
             }
             Packet::Sync => {
-                self.synced(member, effects);
+                self.synced(member, step.effects);
                 Ok(())
             }
             Packet::RevalidateAnswer { session: LEASE_SESSION, .. } => {
-                self.lease_granted(member, effects);
+                self.lease_granted(member, step.effects);
                 Ok(())
             }
             Packet::RevalidateAnswer { session, valid } => {
-                self.revalidated(session, valid, effects);
+                self.revalidated(session, valid, step.effects);
                 Ok(())
             }
             _ => Err(Trouble::OutOfPhase),
@@ -478,15 +466,9 @@ impl Learner {
     }
 
     /// A serving follower has received a COMMIT for each of these transactions, which contain no reconfig.
-    pub(crate) fn commits(
-        &mut self,
-        member: &mut Replica,
-        run: Run,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
-        self.received_ms = now_ms;
-        self.commit(member, run, self.leader, effects)
+    pub(crate) fn commits(&mut self, member: &mut Replica, run: Run, step: &mut Step) -> Outcome {
+        self.received_ms = step.now_ms;
+        self.commit(member, run, self.leader, step.effects)
     }
 
     /// An observer has the record already if it was a follower when that was proposed.
@@ -597,8 +579,7 @@ impl Learner {
         member: &mut Replica,
         zxid: Zxid,
         difference: Option<(Zxid, i64)>,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Outcome {
         let delta = difference.map_or(0, |(_, delta)| delta);
         if let Some((trusted, _)) = difference
@@ -620,14 +601,14 @@ impl Learner {
             _ if self.capabilities.has(Capabilities::COMPARES_DIGESTS) => {
                 // A transaction of an earlier epoch carries another leader's digest.
                 if zxid.epoch() == self.epoch && self.digests.reported.replace(delta) != Some(delta) {
-                    self.send(PeerExtension::DigestDelta(delta).packet(), effects);
+                    self.send(PeerExtension::DigestDelta(delta).packet(), step.effects);
                 }
             }
             Some((trusted, _)) if trusted <= self.digests.synchronised => {
                 if let Some(next) =
                     member.history.tail().after(trusted).filter(|next| trusted.next() != Some(*next))
                 {
-                    return self.begin_repair(member, Repair::Suspected { trusted, next }, now_ms);
+                    return self.begin_repair(member, Repair::Suspected { trusted, next }, step.now_ms);
                 }
             }
             Some(_) | None => {}
@@ -672,19 +653,19 @@ impl Learner {
 
     // Time
 
-    pub(crate) fn tick(&mut self, member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
+    pub(crate) fn tick(&mut self, member: &mut Replica, step: &mut Step) -> Outcome {
         if let Stage::Dialling { tries, retry_at_ms: Some(retry_at_ms) } = self.stage
-            && now_ms >= retry_at_ms
+            && step.now_ms >= retry_at_ms
         {
             self.stage = Stage::Dialling { tries: tries + 1, retry_at_ms: None };
-            self.dial(effects);
+            self.dial(step.effects);
         }
-        self.skip_silent_master(member, now_ms, effects);
-        self.tick_observers(member, now_ms, effects);
+        self.skip_silent_master(member, step);
+        self.tick_observers(member, step);
         // An older leader sends no heartbeats to a follower that a reconfig has demoted.
         self.watch.take_if(|watch| watch.observes != self.observes);
         if let Some(watch) = &mut self.watch {
-            watch.tick(member, self.received_ms, now_ms, effects)?;
+            watch.tick(member, self.received_ms, step)?;
         }
         let (since_ms, limit_ms) = match self.stage {
             Stage::Dialling { .. } => (self.started_ms, member.deadlines.connect),
@@ -702,7 +683,7 @@ impl Learner {
             | Stage::AwaitUpToDate(_) => (self.received_ms, member.deadlines.init),
             Stage::Active { .. } => (self.received_ms, member.deadlines.sync),
         };
-        if overdue(now_ms, since_ms, limit_ms) { Err(Trouble::Silent) } else { Ok(()) }
+        if overdue(step.now_ms, since_ms, limit_ms) { Err(Trouble::Silent) } else { Ok(()) }
     }
 
     fn send(&self, packet: Packet, effects: &mut Vec<Effect>) {

@@ -3,7 +3,7 @@
 
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     event::LinkId,
     extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
@@ -42,51 +42,39 @@ impl Observers {
         }
     }
 
-    pub(super) fn packet(
-        &mut self,
-        member: &Replica,
-        link: LinkId,
-        packet: Packet,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let Err(because) = self.take_packet(member, link, packet, now_ms, effects) {
-            self.links.close(link, because, effects);
+    pub(super) fn packet(&mut self, member: &Replica, link: LinkId, packet: Packet, step: &mut Step) {
+        if let Err(because) = self.take_packet(member, link, packet, step) {
+            self.links.close(link, because, step.effects);
         }
     }
 
-    fn take_packet(
-        &mut self,
-        member: &Replica,
-        link: LinkId,
-        packet: Packet,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    fn take_packet(&mut self, member: &Replica, link: LinkId, packet: Packet, step: &mut Step) -> Outcome {
         let Some(progress) = self.links.get_mut(link) else { return Ok(()) };
-        progress.note_received(now_ms);
+        progress.note_received(step.now_ms);
         match (progress.stage, packet) {
-            (Stage::Greeting, Packet::LearnerInfo(info)) => return self.greet(member, link, info, effects),
+            (Stage::Greeting, Packet::LearnerInfo(info)) => {
+                return self.greet(member, link, info, step.effects);
+            }
             (Stage::AwaitAckEpoch, Packet::AckEpoch { last, .. }) if last.epoch() > self.epoch => {
                 return Err(Trouble::MasterBehind);
             }
             (Stage::AwaitAckEpoch, Packet::AckEpoch { last, .. }) => {
-                progress.epoch_acked(link, last, self.own, effects);
-                return self.synchronise(member, link, last, now_ms, effects);
+                progress.epoch_acked(link, last, self.own, step.effects);
+                return self.synchronise(member, link, last, step);
             }
             (Stage::AwaitAck { .. }, Packet::Ack { zxid }) if zxid == Zxid::new(self.epoch, 0) => {
-                self.links.up_to_date(link, effects);
+                self.links.up_to_date(link, step.effects);
             }
             // An observer's ACKs do not count towards a quorum.
             (Stage::AwaitAck { .. } | Stage::Active, Packet::Ack { .. }) => {}
             (Stage::Active, Packet::Ping { touched, .. }) => {
-                effects.extend(touched.map(|data| Effect::Touched { link, data }));
+                step.effects.extend(touched.map(|data| Effect::Touched { link, data }));
             }
             (Stage::Active, Packet::RevalidateAsk { session: LEASE_SESSION, .. }) => {
                 // A round that is already in flight was sent without this observer's session touches.
                 return progress.request_lease(self.lease_rounds.0 + 1);
             }
-            (_, packet) => return progress.receive(link, packet, effects),
+            (_, packet) => return progress.receive(link, packet, step.effects),
         }
         Ok(())
     }
@@ -120,18 +108,11 @@ impl Observers {
 
     /// An observer that is ahead waits until this server has caught up: its transactions of this epoch are from the same leader,
     /// and may be committed. Apache's master makes the observer truncate them.
-    fn synchronise(
-        &mut self,
-        member: &Replica,
-        link: LinkId,
-        last: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    fn synchronise(&mut self, member: &Replica, link: LinkId, last: Zxid, step: &mut Step) -> Outcome {
         if last.epoch() == self.epoch && last.counter() != 0 && last > member.history.committed() {
             return Ok(());
         }
-        self.transfer_on(member, link).begin(member, last, now_ms, effects)
+        self.transfer_on(member, link).begin(member, last, step)
     }
 
     fn transfer_on(&mut self, member: &Replica, link: LinkId) -> Synchroniser<'_> {
@@ -139,16 +120,9 @@ impl Observers {
         Synchroniser { links: &mut self.links, link, epoch: self.epoch, end, has_proposed_change: true }
     }
 
-    pub(super) fn transferred(
-        &mut self,
-        member: &Replica,
-        link: LinkId,
-        through: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let Err(because) = self.transfer_on(member, link).transferred(member, through, now_ms, effects) {
-            self.links.close(link, because, effects);
+    pub(super) fn transferred(&mut self, member: &Replica, link: LinkId, through: Zxid, step: &mut Step) {
+        if let Err(because) = self.transfer_on(member, link).transferred(member, through, step) {
+            self.links.close(link, because, step.effects);
         }
     }
 
@@ -195,28 +169,26 @@ impl Observers {
     // Time
 
     /// Goes on with the observers that were ahead. Each half tick: closes the silent ones, and asks the others for their touches.
-    pub(super) fn tick(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) {
-        let pings = overdue(now_ms, self.checked_ms, member.deadlines.half_tick);
+    pub(super) fn tick(&mut self, member: &Replica, step: &mut Step) {
+        let pings = overdue(step.now_ms, self.checked_ms, member.deadlines.half_tick);
         if pings {
-            self.checked_ms = now_ms;
+            self.checked_ms = step.now_ms;
         }
         for link in self.links.iter().map(|(link, _)| *link).collect::<Vec<_>>() {
             let progress = &self.links[link];
-            let late = progress.overdue(now_ms, &member.deadlines).filter(|_| pings);
+            let late = progress.overdue(step.now_ms, &member.deadlines).filter(|_| pings);
             let outcome = match (late, progress.stage) {
                 (Some(because), _) => Err(because),
-                (None, Stage::AwaitElection { last }) => {
-                    self.synchronise(member, link, last, now_ms, effects)
-                }
+                (None, Stage::AwaitElection { last }) => self.synchronise(member, link, last, step),
                 (None, Stage::Active) if pings => {
                     let packet = Packet::Ping { zxid: member.history.committed(), touched: None };
-                    effects.push(Effect::Send { link, packet });
+                    step.effects.push(Effect::Send { link, packet });
                     Ok(())
                 }
                 (None, _) => Ok(()),
             };
             if let Err(because) = outcome {
-                self.links.close(link, because, effects);
+                self.links.close(link, because, step.effects);
             }
         }
     }

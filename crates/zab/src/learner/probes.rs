@@ -3,7 +3,7 @@
 //! While the round trip to the leader is long, a follower measures its round trips to the other voters on the election links. If all
 //! links are slow, so are those, and the leader stays.
 
-use crate::{deadlines::overdue, effect::Effect, member::Replica};
+use crate::{deadlines::overdue, effect::Step, member::Replica};
 use std::{collections::BTreeMap, ops::Range};
 use zkfast_wire::{
     ServerId,
@@ -26,20 +26,14 @@ pub(crate) struct PeerProbes {
 
 impl PeerProbes {
     /// Sends the probes that are due. Returns whether the leader is slow.
-    pub(super) fn note_heartbeat(
-        &mut self,
-        member: &Replica,
-        heartbeat: Heartbeat,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
+    pub(super) fn note_heartbeat(&mut self, member: &Replica, heartbeat: Heartbeat, step: &mut Step) -> bool {
         // Without a timeout, some learner is Apache's.
         if heartbeat.round_trip_ms < SLOW_MS_MIN || heartbeat.timeout_ms == 0 {
             return false;
         }
         self.leader_round_trip_ms = heartbeat.round_trip_ms;
-        self.faster.retain(|_, run| !overdue(now_ms, run.end, heartbeat.timeout_ms));
-        member.broadcast_remark(Remark::Probe(now_ms), effects);
+        self.faster.retain(|_, run| !overdue(step.now_ms, run.end, heartbeat.timeout_ms));
+        member.broadcast_remark(Remark::Probe(step.now_ms), step.effects);
         let is_long = |run: &Range<u64>| {
             overdue(run.end, run.start, SLOW_TIMEOUTS * member.extensions.leader_timeout_ms)
         };

@@ -5,7 +5,7 @@
 
 use super::{Learner, observers::Observers};
 use crate::{
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     event::LinkId,
     extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
@@ -63,12 +63,11 @@ impl Learner {
         member: &mut Replica,
         epoch: Epoch,
         theirs: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Trouble {
         match self.master() {
             Some(_) => Trouble::MasterBehind,
-            None => member.refuse((self.leader, epoch), theirs, now_ms, effects),
+            None => member.refuse((self.leader, epoch), theirs, step),
         }
     }
 
@@ -174,20 +173,14 @@ impl Learner {
         self.is_active() && !self.observes && member.members.votes(member.config.server)
     }
 
-    pub(crate) fn observer_up(
-        &mut self,
-        member: &Replica,
-        link: LinkId,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn observer_up(&mut self, member: &Replica, link: LinkId, step: &mut Step) {
         let is_master = self.is_master(member);
         match self.relay.as_mut().filter(|_| is_master) {
             Some(relay) => {
-                let new = || Observers::new(self.epoch, self.capabilities, now_ms);
-                relay.observers.get_or_insert_with(new).links.accept(link, now_ms, effects);
+                let new = || Observers::new(self.epoch, self.capabilities, step.now_ms);
+                relay.observers.get_or_insert_with(new).links.accept(link, step);
             }
-            None => effects.push(Effect::Close { link, because: Trouble::NoMaster }),
+            None => step.effects.push(Effect::Close { link, because: Trouble::NoMaster }),
         }
     }
 
@@ -208,14 +201,13 @@ impl Learner {
         member: &Replica,
         link: LinkId,
         packet: Packet,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) {
         let Some(observers) = self.observers_mut() else { return };
         let is_heartbeat = packet.is_heartbeat();
-        observers.packet(member, link, packet, now_ms, effects);
+        observers.packet(member, link, packet, step);
         if is_heartbeat {
-            self.relay_lease_requests(effects);
+            self.relay_lease_requests(step.effects);
         }
     }
 
@@ -251,16 +243,9 @@ impl Learner {
         self.send(packet, effects);
     }
 
-    pub(crate) fn transferred(
-        &mut self,
-        member: &Replica,
-        link: LinkId,
-        through: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn transferred(&mut self, member: &Replica, link: LinkId, through: Zxid, step: &mut Step) {
         if let Some(observers) = self.observers_mut() {
-            observers.transferred(member, link, through, now_ms, effects);
+            observers.transferred(member, link, through, step);
         }
     }
 
@@ -280,9 +265,9 @@ impl Learner {
         }
     }
 
-    pub(super) fn tick_observers(&mut self, member: &Replica, now_ms: u64, effects: &mut Vec<Effect>) {
+    pub(super) fn tick_observers(&mut self, member: &Replica, step: &mut Step) {
         if let Some(observers) = self.observers_mut() {
-            observers.tick(member, now_ms, effects);
+            observers.tick(member, step);
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::probes::PeerProbes;
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Trouble},
+    effect::{Step, Trouble},
     extensions::silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
     member::{Outcome, Replica},
 };
@@ -83,15 +83,9 @@ impl LeaderWatch {
     }
 
     /// `received_ms` is the time of the leader's last packet.
-    pub(super) fn tick(
-        &mut self,
-        member: &mut Replica,
-        received_ms: u64,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    pub(super) fn tick(&mut self, member: &mut Replica, received_ms: u64, step: &mut Step) -> Outcome {
         let is_heard = std::mem::take(&mut self.is_receiving) || self.clock.is_recent(received_ms);
-        self.silent_ms += self.clock.tick(now_ms);
+        self.silent_ms += self.clock.tick(step.now_ms);
         if is_heard || self.last.timeout_ms == 0 {
             // The leader's figure is only an upper bound, because it includes the time in which this server was stalled.
             let unheard_ms = if Mutation::UnheardIgnored.is_on() { 0 } else { self.last.unheard_ms };
@@ -106,18 +100,19 @@ impl LeaderWatch {
         if timeout_ms == 0 || silent_ms < timeout_ms / (BACKOFF_FACTOR + 1) {
             return Ok(());
         }
-        self.judge(member, now_ms)?;
-        if self.reported_ms.is_none_or(|at_ms| overdue(now_ms, at_ms, timeout_ms / MESSAGES_PER_TIMEOUT)) {
-            self.reported_ms = Some(now_ms);
+        self.judge(member, step.now_ms)?;
+        if self.reported_ms.is_none_or(|at_ms| overdue(step.now_ms, at_ms, timeout_ms / MESSAGES_PER_TIMEOUT))
+        {
+            self.reported_ms = Some(step.now_ms);
             if member.members.votes(member.config.server) {
-                member.broadcast_remark(Remark::Missed(self.leadership), effects);
+                member.broadcast_remark(Remark::Missed(self.leadership), step.effects);
             }
             if overdue(silent_ms, timeout_ms, LEADER_REPORT_DELAY_MS) {
-                member.send_remark(Remark::Missed(self.leadership), self.leadership.leader, effects);
+                member.send_remark(Remark::Missed(self.leadership), self.leadership.leader, step.effects);
             }
         }
         let is_cut_off = overdue(silent_ms, timeout_ms, OUTAGE_MS)
-            && self.answered_ms.is_none_or(|at_ms| overdue(now_ms, at_ms, timeout_ms));
+            && self.answered_ms.is_none_or(|at_ms| overdue(step.now_ms, at_ms, timeout_ms));
         if is_cut_off && member.can_others_serve() { Err(Trouble::Unreachable) } else { Ok(()) }
     }
 

@@ -1,6 +1,9 @@
 //! The state of a member's service to clients that outlives a role: the lease, and connections that wait for the next epoch.
 
-use crate::{deadlines::overdue, effect::Effect};
+use crate::{
+    deadlines::overdue,
+    effect::{Effect, Step},
+};
 use zkfast_wire::{Epoch, ServerId};
 
 /// Half of the default `maxSessionTimeout`. After it hardly any client still waits, so a long DIFF gains nothing.
@@ -26,9 +29,9 @@ impl ClientService {
     }
 
     /// Ends the service of `epoch`. Clients wait for the next epoch if `suspends`, and are disconnected otherwise.
-    pub(crate) fn stop(&mut self, epoch: Epoch, suspends: bool, now_ms: u64, effects: &mut Vec<Effect>) {
-        self.suspended = suspends.then_some((epoch, now_ms));
-        effects.push(if suspends { Effect::Suspend } else { Effect::StopServing });
+    pub(crate) fn stop(&mut self, epoch: Epoch, suspends: bool, step: &mut Step) {
+        self.suspended = suspends.then_some((epoch, step.now_ms));
+        step.effects.push(if suspends { Effect::Suspend } else { Effect::StopServing });
     }
 
     /// Ends a suspension. Returns the epoch in which it began.

@@ -5,7 +5,7 @@
 use crate::{
     config::{Config, RecoveredHistory},
     deadlines::Deadlines,
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     election::discovery::StateSummary,
     election::{ElectionContext, Pauses, Vote},
     extensions::Extensions,
@@ -111,16 +111,15 @@ impl Replica {
         &mut self,
         (leader, epoch): (ServerId, Epoch),
         theirs: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> Trouble {
         let excused =
             if self.clients.followed() == Some((leader, epoch)) { EXCUSED_OF_OWN_LEADER } else { EXCUSED };
-        if self.trust.refused.refuse(leader, now_ms) > excused {
+        if self.trust.refused.refuse(leader, step.now_ms) > excused {
             // Only an established leader is announced with the epoch that it leads (ZOOKEEPER-1732). One that this server has just
             // helped to elect may be the outsider itself.
             self.trust.has_diverged |= self.voting.vote().peer_epoch == epoch;
-            effects.push(Effect::Refused { leader, theirs, proven: self.history.proven() });
+            step.effects.push(Effect::Refused { leader, theirs, proven: self.history.proven() });
         }
         Trouble::CommittedAtStake
     }

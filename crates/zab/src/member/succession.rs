@@ -1,7 +1,7 @@
 //! A leader change without an election: a reconfig names the next leader (Q68).
 
 use crate::{
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     event::LinkId,
 };
 use zkfast_wire::ServerId;
@@ -38,9 +38,9 @@ impl Succession {
         self.lingering.retain(|lingering| *lingering != link);
     }
 
-    pub(crate) fn close_overdue(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
-        if now_ms >= self.linger_until_ms {
-            effects.extend(
+    pub(crate) fn close_overdue(&mut self, step: &mut Step) {
+        if step.now_ms >= self.linger_until_ms {
+            step.effects.extend(
                 self.lingering.drain(..).map(|link| Effect::Close { link, because: Trouble::NotLeading }),
             );
         }

@@ -5,7 +5,7 @@
 
 use super::{MemberState, Node, State, take_packet};
 use crate::{
-    effect::Effect,
+    effect::Step,
     event::LinkId,
     member::{Outcome, Replica},
     tail::Run,
@@ -65,20 +65,17 @@ pub(super) fn take_batch(
     member: &mut Replica,
     state: &mut MemberState,
     (link, batch): (LinkId, Batch),
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
+    step: &mut Step,
 ) -> Outcome {
     match (&mut *state, batch) {
         // An acknowledgement covers all earlier ones.
-        (_, Batch::Acks { last, .. }) => {
-            take_packet(member, state, link, Packet::Ack { zxid: last }, now_ms, effects)
-        }
+        (_, Batch::Acks { last, .. }) => take_packet(member, state, link, Packet::Ack { zxid: last }, step),
         // A reconfig among them may change the role before the next commit.
         (MemberState::Learning(learner), Batch::Commits { first, last })
             if learner.follows_on(link) && member.members.logged_zxid().is_none() =>
         {
-            learner.commits(member, Run { first, last }, now_ms, effects)
+            learner.commits(member, Run { first, last }, step)
         }
-        (_, batch) => batch.try_for_each(|packet| take_packet(member, state, link, packet, now_ms, effects)),
+        (_, batch) => batch.try_for_each(|packet| take_packet(member, state, link, packet, step)),
     }
 }

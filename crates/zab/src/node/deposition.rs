@@ -10,7 +10,7 @@
 use super::{MemberState, Node, State, current_vote, leave};
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     member::Replica,
 };
 use zkfast_wire::{
@@ -40,8 +40,7 @@ pub(super) fn receive(
     member: &mut Replica,
     state: &mut MemberState,
     (from, notification): (ServerId, &mut Notification),
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
+    step: &mut Step,
 ) -> bool {
     let remark = Remark::take_from(notification);
     let is_report = matches!(remark, Some(Remark::Missed(_)));
@@ -52,15 +51,16 @@ pub(super) fn receive(
     let misses = is_report && remark == own.map(Remark::Missed);
     // The sender counts this server's vote for another leader, or for none; or it learns that its leader is reachable.
     if is_report && (!misses || matches!(state, MemberState::Leading(_))) {
-        let vote = current_vote(member, state, now_ms);
-        effects.extend(vote.map(|notification| Effect::Notify { to: from, notification }));
+        let vote = current_vote(member, state, step.now_ms);
+        step.effects.extend(vote.map(|notification| Effect::Notify { to: from, notification }));
     }
     if !member.members.votes(from) {
         return !is_report;
     }
     let theirs = Some(Leadership { leader: notification.leader, epoch: notification.peer_epoch })
         .filter(|_| notification.state != ServerState::Looking);
-    let has_lost_contact = member.clients.lease_ms().is_some_and(|at_ms| overdue(now_ms, at_ms, timeout_ms));
+    let has_lost_contact =
+        member.clients.lease_ms().is_some_and(|at_ms| overdue(step.now_ms, at_ms, timeout_ms));
     let deposed = match remark {
         Some(Remark::Deposed(deposed))
             if own == Some(deposed) || deposed.epoch == member.epochs.current() =>
@@ -78,21 +78,21 @@ pub(super) fn receive(
     deposed.into_iter().for_each(|deposed| member.voting.note_deposed(deposed));
     let mut is_deposed = deposed.is_some() && deposed == own;
     match state {
-        MemberState::Leading(leading) if theirs == own => leading.note_following(from, now_ms),
+        MemberState::Leading(leading) if theirs == own => leading.note_following(from, step.now_ms),
         MemberState::Learning(learner) if !is_deposed => match (learner.watch_mut(), remark) {
             (Some(_), Some(Remark::Probe(sent_ms))) => {
-                member.send_remark(Remark::Echo(sent_ms), from, effects)
+                member.send_remark(Remark::Echo(sent_ms), from, step.effects)
             }
-            (Some(watch), Some(Remark::Echo(sent_ms))) => watch.probes.note_echo(from, sent_ms, now_ms),
+            (Some(watch), Some(Remark::Echo(sent_ms))) => watch.probes.note_echo(from, sent_ms, step.now_ms),
             (Some(watch), _) => {
-                is_deposed = watch.note_vote(member, (from, notification), misses, now_ms).is_err()
+                is_deposed = watch.note_vote(member, (from, notification), misses, step.now_ms).is_err()
             }
             (None, _) => {}
         },
         MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_) => {}
     }
     if is_deposed {
-        leave(member, state, Trouble::Deposed, now_ms, effects);
+        leave(member, state, Trouble::Deposed, step);
     }
     !is_report
 }
@@ -109,16 +109,12 @@ fn leadership(member: &Replica, state: &MemberState) -> Option<Leadership> {
 }
 
 /// Passes a deposition on to the observers, which cannot depose a leader. The election notifies only the voters.
-pub(super) fn notify_observers(
-    member: &Replica,
-    state: &MemberState,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) {
+pub(super) fn notify_observers(member: &Replica, state: &MemberState, step: &mut Step) {
     if member.members.votes(member.config.server)
-        && let Some(notification) = current_vote(member, state, now_ms)
+        && let Some(notification) = current_vote(member, state, step.now_ms)
     {
         let observers = member.voting.peers_up().iter().filter(|peer| !member.members.takes_part(**peer));
-        effects.extend(observers.map(|to| Effect::Notify { to: *to, notification: notification.clone() }));
+        step.effects
+            .extend(observers.map(|to| Effect::Notify { to: *to, notification: notification.clone() }));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{MemberState, Node, State, leave, recovery::review_vote};
 use crate::{
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     trust::health::Condition,
     trust::repair::Repair,
 };
@@ -58,6 +58,7 @@ impl Node {
 
     /// As [`Node::step`].
     pub fn step_integrity(&mut self, now_ms: u64, event: IntegrityEvent, effects: &mut Vec<Effect>) {
+        let step = &mut Step { now_ms, effects };
         let State::Member(member, state) = &mut self.state else { return };
         // The digests of its own time as leader prove nothing about a dissenting member.
         let is_proof = |zxid: Zxid| match (member.trust.condition(), &*state) {
@@ -69,14 +70,14 @@ impl Node {
             && zxid > member.trust.health.last
         {
             member.trust.set(Condition::Intact, Zxid::ZERO);
-            review_vote(member, state, now_ms, effects);
+            review_vote(member, state, step);
         }
         let outcome = match (event, &mut *state) {
             (IntegrityEvent::Compared { zxid, difference }, MemberState::Learning(learner)) => {
-                learner.compared(member, zxid, difference, now_ms, effects)
+                learner.compared(member, zxid, difference, step)
             }
             (IntegrityEvent::Compared { .. }, MemberState::Leading(leading)) => {
-                leading.judge_digests(member, now_ms, effects)
+                leading.judge_digests(member, step)
             }
             (IntegrityEvent::Compared { .. }, MemberState::Looking(_)) => Ok(()),
             (IntegrityEvent::Damaged, _) => Err(Trouble::Started),
@@ -91,7 +92,7 @@ impl Node {
             }
         };
         if let Err(because) = outcome {
-            leave(member, state, because, now_ms, effects);
+            leave(member, state, because, step);
         }
         self.check();
     }

@@ -2,7 +2,7 @@
 
 use super::{MemberState, current_vote};
 use crate::{
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     member::{Outcome, Replica},
 };
 use zkfast_wire::{Epoch, Notification, ServerId, vote::ServerState};
@@ -25,34 +25,35 @@ pub(super) fn receive(
     state: &MemberState,
     from: ServerId,
     notification: &Notification,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
+    step: &mut Step,
 ) -> Outcome {
     let leader = serving_leader(member, state);
     let may_vote = leader.is_none() && !matches!(state, MemberState::Learning(_));
     let lacks_history = member.is_empty() && notification.peer_epoch > Epoch(0);
     member.members.note_contact(from);
-    let has_changed = member.members.receive(from, notification, may_vote, lacks_history, effects);
+    let has_changed = member.members.receive(from, notification, may_vote, lacks_history, step.effects);
     let is_other_leader =
         notification.state == ServerState::Leading && leader.is_some_and(|leader| leader != from);
     member.members.note_other_leader(
         from,
         notification.config.as_deref().filter(|_| is_other_leader),
-        now_ms,
+        step.now_ms,
     );
     if has_changed && may_vote { Err(Trouble::OtherMembers) } else { Ok(()) }
 }
 
-pub(super) fn tick(member: &mut Replica, state: &MemberState, now_ms: u64, effects: &mut Vec<Effect>) {
-    let times = (now_ms, member.deadlines.init);
+pub(super) fn tick(member: &mut Replica, state: &MemberState, step: &mut Step) {
+    let times = (step.now_ms, member.deadlines.init);
     let leader = serving_leader(member, state);
-    member.members.report_other_leaders(leader.map(|_| member.clients.lease_ms().unwrap_or(0)), effects);
+    member.members.report_other_leaders(leader.map(|_| member.clients.lease_ms().unwrap_or(0)), step.effects);
     match leader {
-        None if member.is_empty() => member.members.await_voters(member.voting.peers_up(), times, effects),
+        None if member.is_empty() => {
+            member.members.await_voters(member.voting.peers_up(), times, step.effects)
+        }
         None => {}
         Some(_) if member.members.is_in_transition() => {}
         Some(leader) if leader == member.config.server && member.epochs.current() == Epoch(1) => {
-            member.members.report_absent_voter(times, effects);
+            member.members.report_absent_voter(times, step.effects);
         }
         Some(_) => {}
     }
@@ -63,36 +64,33 @@ pub(super) fn tick(member: &mut Replica, state: &MemberState, now_ms: u64, effec
 ///
 /// This is checked after every event, because an operator may stop another server as soon as the last changed one serves.
 #[cold]
-pub(super) fn try_end_transition(
-    member: &mut Replica,
-    state: &mut MemberState,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) -> Outcome {
+pub(super) fn try_end_transition(member: &mut Replica, state: &mut MemberState, step: &mut Step) -> Outcome {
     if serving_leader(member, state).is_none() {
         return Ok(());
     }
-    let since_ms = member.members.all_changed_since(now_ms);
+    let since_ms = member.members.all_changed_since(step.now_ms);
     let is_proven = since_ms.is_some() && member.clients.lease_ms() > since_ms;
     match state {
         MemberState::Leading(leading) if is_proven => {
-            member.members.end_transition(effects);
+            member.members.end_transition(step.effects);
             // Counts the acknowledgements again: fewer are enough now.
-            leading.durable(member, effects)?;
+            leading.durable(member, step.effects)?;
             let others = member.members.voters().into_iter().filter(|voter| *voter != member.config.server);
-            effects.extend(others.filter_map(|to| {
-                Some(Effect::Notify { to, notification: current_vote(member, state, now_ms)? })
+            step.effects.extend(others.filter_map(|to| {
+                Some(Effect::Notify { to, notification: current_vote(member, state, step.now_ms)? })
             }));
         }
-        MemberState::Leading(leading) if since_ms.is_some_and(|since_ms| now_ms > since_ms) => {
-            if leading.pinged_ms() <= since_ms || leading.pinged_ms() <= now_ms.checked_sub(PING_RETRY_MS) {
-                leading.heartbeat(member, now_ms, effects);
+        MemberState::Leading(leading) if since_ms.is_some_and(|since_ms| step.now_ms > since_ms) => {
+            if leading.pinged_ms() <= since_ms
+                || leading.pinged_ms() <= step.now_ms.checked_sub(PING_RETRY_MS)
+            {
+                leading.heartbeat(member, step);
             }
         }
         MemberState::Learning(learner)
             if is_proven || member.members.has_ended_transition(learner.leader(), learner.epoch()) =>
         {
-            member.members.end_transition(effects);
+            member.members.end_transition(step.effects);
         }
         MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_) => {}
     }

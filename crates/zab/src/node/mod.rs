@@ -8,7 +8,7 @@
 pub use crate::compat::node::*;
 use crate::{
     config::{Config, RecoveredHistory},
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     election::Election,
     event::{Event, LinkId},
     extensions::Extensions,
@@ -122,7 +122,7 @@ impl Node {
             zkfast_mutation::Mutation::choose(config.mutation);
         }
         let mut member = Box::new(Replica::new(config, recovered, effects)?);
-        let looking = look(&mut member, Trouble::Started, now_ms, effects);
+        let looking = look(&mut member, Trouble::Started, &mut Step { now_ms, effects });
         Ok(Self { state: State::Member(member, looking) })
     }
 
@@ -369,15 +369,16 @@ impl Node {
     /// If the driver broke its side: a zxid submitted that is not [`Node::next_zxid`]. To go on would be to
     /// acknowledge what may be lost.
     pub fn step(&mut self, now_ms: u64, event: Event, effects: &mut Vec<Effect>) {
+        let step = &mut Step { now_ms, effects };
         match &mut self.state {
-            State::Alone(alone) => step_alone(alone, event, effects),
+            State::Alone(alone) => step_alone(alone, event, step.effects),
             State::Member(member, state) => {
-                let mut outcome = step_member(member, state, now_ms, event, effects);
+                let mut outcome = step_member(member, state, event, step);
                 if outcome.is_ok() && member.members.is_in_transition() {
-                    outcome = members::try_end_transition(member, state, now_ms, effects);
+                    outcome = members::try_end_transition(member, state, step);
                 }
                 if let Err(because) = outcome {
-                    leave(member, state, because, now_ms, effects);
+                    leave(member, state, because, step);
                 }
             }
         }
@@ -416,49 +417,39 @@ fn step_alone(alone: &mut Alone, event: Event, effects: &mut Vec<Effect>) {
 
 // Events
 
-fn step_member(
-    member: &mut Replica,
-    state: &mut MemberState,
-    now_ms: u64,
-    event: Event,
-    effects: &mut Vec<Effect>,
-) -> Outcome {
+fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step: &mut Step) -> Outcome {
     match event {
-        Event::Tick => tick(member, state, now_ms, effects),
+        Event::Tick => tick(member, state, step),
         Event::Notification { from, mut notification } => {
-            if !deposition::receive(member, state, (from, &mut notification), now_ms, effects)
-                || member.members.is_foreign(from, &notification, member.epochs.accepted(), effects)
+            if !deposition::receive(member, state, (from, &mut notification), step)
+                || member.members.is_foreign(from, &notification, member.epochs.accepted(), step.effects)
             {
                 return Ok(());
             }
             member.note_candidate(from, &notification);
-            recovery::receive(member, state, (from, &mut notification), now_ms, effects);
-            members::receive(member, state, from, &notification, now_ms, effects)?;
-            receive(member, state, from, &notification, now_ms, effects)
+            recovery::receive(member, state, (from, &mut notification), step);
+            members::receive(member, state, from, &notification, step)?;
+            receive(member, state, from, &notification, step)
         }
         Event::PeerUp { peer } => {
             member.voting.peer_up(peer);
             // The last notification for this peer may be stale. A restarted peer would count a stale vote for itself, and lead
             // without followers until initLimit.
-            if let Some(notification) = current_vote(member, state, now_ms) {
-                effects.push(Effect::Notify { to: peer, notification });
+            if let Some(notification) = current_vote(member, state, step.now_ms) {
+                step.effects.push(Effect::Notify { to: peer, notification });
             }
             Ok(())
         }
         Event::PeerDown { peer } => {
             member.voting.peer_down(peer);
             member.trust.forget_report(peer);
-            recovery::review_vote(member, state, now_ms, effects);
+            recovery::review_vote(member, state, step);
             // This peer may have been the last one that the round waited for.
-            if matches!(state, MemberState::Looking(_)) {
-                tick(member, state, now_ms, effects)
-            } else {
-                Ok(())
-            }
+            if matches!(state, MemberState::Looking(_)) { tick(member, state, step) } else { Ok(()) }
         }
-        Event::Durable { zxid, .. } => durable(member, state, zxid, effects),
+        Event::Durable { zxid, .. } => durable(member, state, zxid, step.effects),
         Event::Members { text } => {
-            member.members.append(&text, effects);
+            member.members.append(&text, step.effects);
             Ok(())
         }
         Event::Diverged => {
@@ -476,7 +467,7 @@ fn step_member(
         }
         Event::GiveUp { because } => match state {
             MemberState::Leading(leading) if leading.is_dispensable(member) => {
-                member.voting.keep_silent(now_ms);
+                member.voting.keep_silent(step.now_ms);
                 Err(because)
             }
             MemberState::Learning(learner) if learner.is_active() && because == Trouble::DiskHangs => {
@@ -489,48 +480,44 @@ fn step_member(
             MemberState::Looking(_) | MemberState::Learning(_) => Ok(()),
         },
         Event::Up { link, dialled } => {
-            up(member, state, link, dialled, now_ms, effects);
+            up(member, state, link, dialled, step);
             Ok(())
         }
         Event::ObserverUp { link } => {
             match state {
-                MemberState::Looking(_) => effects.push(Effect::Close { link, because: Trouble::NoMaster }),
-                MemberState::Leading(leading) => leading.up(link, now_ms, effects),
-                MemberState::Learning(learner) => learner.observer_up(member, link, now_ms, effects),
+                MemberState::Looking(_) => {
+                    step.effects.push(Effect::Close { link, because: Trouble::NoMaster })
+                }
+                MemberState::Leading(leading) => leading.up(link, step),
+                MemberState::Learning(learner) => learner.observer_up(member, link, step),
             }
             Ok(())
         }
-        Event::Down { link } => down(member, state, link, now_ms, effects),
-        Event::Packet { link, packet } => take_packet(member, state, link, packet, now_ms, effects),
-        Event::Batch { link, batch } => batches::take_batch(member, state, (link, batch), now_ms, effects),
+        Event::Down { link } => down(member, state, link, step),
+        Event::Packet { link, packet } => take_packet(member, state, link, packet, step),
+        Event::Batch { link, batch } => batches::take_batch(member, state, (link, batch), step),
         event => match state {
             MemberState::Looking(_) => Ok(()),
-            MemberState::Leading(leading) => step_leading(member, leading, event, now_ms, effects),
-            MemberState::Learning(learner) => step_learning(member, learner, event, now_ms, effects),
+            MemberState::Leading(leading) => step_leading(member, leading, event, step),
+            MemberState::Learning(learner) => step_learning(member, learner, event, step),
         },
     }
 }
 
-fn step_leading(
-    member: &mut Replica,
-    leading: &mut Leading,
-    event: Event,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) -> Outcome {
+fn step_leading(member: &mut Replica, leading: &mut Leading, event: Event, step: &mut Step) -> Outcome {
     match event {
-        Event::Submit { zxid, record } => leading.submit(member, zxid, record, now_ms, effects),
+        Event::Submit { zxid, record } => leading.submit(member, zxid, record, step),
         Event::EpochSaved { file, epoch } => {
-            return leading.epoch_saved(member, file, epoch, now_ms, effects);
+            return leading.epoch_saved(member, file, epoch, step);
         }
-        Event::Transferred { link, through } => leading.transferred(member, link, through, now_ms, effects),
-        Event::Heartbeat { .. } => leading.heartbeat(member, now_ms, effects),
+        Event::Transferred { link, through } => leading.transferred(member, link, through, step),
+        Event::Heartbeat { .. } => leading.heartbeat(member, step),
         Event::Receiving { link } => leading.note_receiving(link),
-        Event::LongWork { zxid } => leading.announce_long_work(member, zxid, now_ms, effects),
-        Event::Sync { link } => leading.sync(member, link, now_ms, effects),
-        Event::Confirm => leading.confirm(member, now_ms, effects),
+        Event::LongWork { zxid } => leading.announce_long_work(member, zxid, step),
+        Event::Sync { link } => leading.sync(member, link, step),
+        Event::Confirm => leading.confirm(member, step),
         Event::RevalidateAnswer { link, session, valid } => {
-            leading.links().send(link, Packet::RevalidateAnswer { session, valid }, effects);
+            leading.links().send(link, Packet::RevalidateAnswer { session, valid }, step.effects);
         }
         // A stale result of an operation started in an earlier role.
         _ => {}
@@ -538,47 +525,41 @@ fn step_leading(
     Ok(())
 }
 
-fn step_learning(
-    member: &mut Replica,
-    learner: &mut Learner,
-    event: Event,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) -> Outcome {
+fn step_learning(member: &mut Replica, learner: &mut Learner, event: Event, step: &mut Step) -> Outcome {
     match event {
-        Event::EpochSaved { file, epoch } => learner.epoch_saved(member, file, epoch, now_ms, effects),
-        Event::Truncated { zxid } => learner.truncated(member, zxid, now_ms),
-        Event::Installed { zxid } => learner.installed(member, zxid, now_ms, effects),
-        Event::Foreign { zxid } => return learner.foreign(member, zxid, now_ms, effects),
-        Event::DialFailed { leader } => return learner.unreachable(member, leader, now_ms, effects),
-        Event::Relay { link, packet } => learner.relay(link, packet, effects),
-        Event::Transferred { link, through } => learner.transferred(member, link, through, now_ms, effects),
-        Event::Heartbeat { at_ms } => learner.heartbeat(at_ms, effects),
+        Event::EpochSaved { file, epoch } => learner.epoch_saved(member, file, epoch, step),
+        Event::Truncated { zxid } => learner.truncated(member, zxid, step.now_ms),
+        Event::Installed { zxid } => learner.installed(member, zxid, step),
+        Event::Foreign { zxid } => return learner.foreign(member, zxid, step),
+        Event::DialFailed { leader } => return learner.unreachable(member, leader, step),
+        Event::Relay { link, packet } => learner.relay(link, packet, step.effects),
+        Event::Transferred { link, through } => learner.transferred(member, link, through, step),
+        Event::Heartbeat { at_ms } => learner.heartbeat(at_ms, step.effects),
         Event::Receiving { link } if learner.link() == Some(link) => {
             learner.watch_mut().into_iter().for_each(|watch| watch.note_receiving());
         }
         Event::ReadsPaused => learner.watch_mut().into_iter().for_each(|watch| watch.note_reads_paused()),
-        Event::Forward { request } => learner.forward(request, effects),
-        Event::Revalidate { session, timeout_ms } => learner.revalidate(session, timeout_ms, effects),
+        Event::Forward { request } => learner.forward(request, step.effects),
+        Event::Revalidate { session, timeout_ms } => learner.revalidate(session, timeout_ms, step.effects),
         // A stale result of an operation started in an earlier role.
         _ => {}
     }
     Ok(())
 }
 
-fn tick(member: &mut Replica, state: &mut MemberState, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
-    member.succession.close_overdue(now_ms, effects);
-    members::tick(member, state, now_ms, effects);
+fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Step) -> Outcome {
+    member.succession.close_overdue(step);
+    members::tick(member, state, step);
     match state {
         MemberState::Looking(looking) => {
-            reconsider(member, looking, now_ms)?;
-            if let Some(elected) = looking.election.tick(now_ms, &member.election_context(), effects) {
-                *state = take_role(member, looking, elected, now_ms, effects);
+            reconsider(member, looking, step.now_ms)?;
+            if let Some(elected) = looking.election.tick(&member.election_context(), step) {
+                *state = take_role(member, looking, elected, step);
             }
             Ok(())
         }
-        MemberState::Leading(leading) => leading.tick(member, now_ms, effects),
-        MemberState::Learning(learner) => learner.tick(member, now_ms, effects),
+        MemberState::Leading(leading) => leading.tick(member, step),
+        MemberState::Learning(learner) => learner.tick(member, step),
     }
 }
 
@@ -600,21 +581,19 @@ fn receive(
     state: &mut MemberState,
     from: ServerId,
     notification: &Notification,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
+    step: &mut Step,
 ) -> Outcome {
     let own_state = match state {
         MemberState::Looking(looking) => {
-            let outcome =
-                looking.election.receive(from, notification, now_ms, &member.election_context(), effects);
+            let outcome = looking.election.receive(from, notification, &member.election_context(), step);
             member.voting.enter_round(looking.election.clock());
             if let Some(elected) = outcome {
-                *state = take_role(member, looking, elected, now_ms, effects);
+                *state = take_role(member, looking, elected, step);
             }
             return Ok(());
         }
         MemberState::Leading(leading) => {
-            if leading.is_outvoted(member, from, notification, now_ms) {
+            if leading.is_outvoted(member, from, notification, step.now_ms) {
                 return Err(Trouble::Outvoted);
             }
             ServerState::Leading
@@ -628,7 +607,7 @@ fn receive(
         // configuration.
         MemberState::Learning(_)
             if notification.config.as_ref().is_some_and(|text| member.members.is_newer_than(text))
-                && member.voting.take_observer_reply(now_ms, member.deadlines.half_tick) =>
+                && member.voting.take_observer_reply(step.now_ms, member.deadlines.half_tick) =>
         {
             ServerState::Observing
         }
@@ -636,7 +615,7 @@ fn receive(
     };
     if notification.state == ServerState::Looking {
         let notification = member.settled_notification(own_state);
-        effects.push(Effect::Notify { to: from, notification });
+        step.effects.push(Effect::Notify { to: from, notification });
     }
     Ok(())
 }
@@ -655,36 +634,23 @@ fn durable(member: &mut Replica, state: &mut MemberState, zxid: Zxid, effects: &
     }
 }
 
-fn up(
-    member: &Replica,
-    state: &mut MemberState,
-    link: LinkId,
-    dialled: Option<ServerId>,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) {
+fn up(member: &Replica, state: &mut MemberState, link: LinkId, dialled: Option<ServerId>, step: &mut Step) {
     match (state, dialled) {
         (MemberState::Looking(looking), None) if looking.parked.len() < LINKS_MAX => {
             looking.parked.push((link, None));
         }
-        (MemberState::Leading(leading), None) => leading.up(link, now_ms, effects),
+        (MemberState::Leading(leading), None) => leading.up(link, step),
         (MemberState::Learning(learner), dialled @ Some(_)) => {
-            learner.up(member, link, dialled, now_ms, effects);
+            learner.up(member, link, dialled, step);
         }
         // Dialled in a former role, or by a server that takes this one for its leader.
         (MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_), _) => {
-            effects.push(Effect::Close { link, because: Trouble::NotLeading });
+            step.effects.push(Effect::Close { link, because: Trouble::NotLeading });
         }
     }
 }
 
-fn down(
-    member: &mut Replica,
-    state: &mut MemberState,
-    link: LinkId,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) -> Outcome {
+fn down(member: &mut Replica, state: &mut MemberState, link: LinkId, step: &mut Step) -> Outcome {
     member.succession.link_down(link);
     match state {
         MemberState::Looking(looking) => {
@@ -695,7 +661,7 @@ fn down(
             leading.down(link);
             Ok(())
         }
-        MemberState::Learning(learner) => learner.down(member, link, now_ms, effects),
+        MemberState::Learning(learner) => learner.down(member, link, step),
     }
 }
 
@@ -704,8 +670,7 @@ fn take_packet(
     state: &mut MemberState,
     link: LinkId,
     packet: Packet,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
+    step: &mut Step,
 ) -> Outcome {
     match state {
         MemberState::Looking(looking) => {
@@ -716,13 +681,13 @@ fn take_packet(
                 Packet::LearnerInfo(info) if parked.1.is_none() => parked.1 = Some(info),
                 _ => {
                     looking.parked.retain(|(parked, _)| *parked != link);
-                    effects.push(Effect::Close { link, because: Trouble::OutOfPhase });
+                    step.effects.push(Effect::Close { link, because: Trouble::OutOfPhase });
                 }
             }
             Ok(())
         }
-        MemberState::Leading(leading) => leading.packet(member, link, packet, now_ms, effects),
-        MemberState::Learning(learner) => learner.packet(member, link, packet, now_ms, effects),
+        MemberState::Leading(leading) => leading.packet(member, link, packet, step),
+        MemberState::Learning(learner) => learner.packet(member, link, packet, step),
     }
 }
 

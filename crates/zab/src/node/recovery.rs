@@ -2,7 +2,7 @@
 
 use super::{Looking, MemberState, Node, State, leave, roles::open_round};
 use crate::{
-    effect::{Effect, LinkId, Trouble},
+    effect::{Effect, LinkId, Step, Trouble},
     election::Vote,
     extensions::capabilities::Capabilities,
     member::Replica,
@@ -50,7 +50,7 @@ impl Node {
                 member.trust.health.condition = Condition::Lost;
             }
             effects.retain(|effect| !matches!(effect, Effect::Notify { .. }));
-            looking.election = open_round(member, now_ms, effects);
+            looking.election = open_round(member, &mut Step { now_ms, effects });
         }
     }
 
@@ -88,7 +88,7 @@ impl Node {
         let waits = health.condition.is_recovering() || matches!(state, MemberState::Looking(_));
         let is_new = waits && health.consent_ms.replace(consent_ms) != Some(consent_ms);
         if let (true, MemberState::Looking(looking)) = (is_new, state) {
-            next_round(member, looking, now_ms, effects);
+            next_round(member, looking, &mut Step { now_ms, effects });
         }
         is_new
     }
@@ -97,7 +97,7 @@ impl Node {
     pub fn note_damage(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         if let State::Member(member, state) = &mut self.state {
             member.trust.set(Condition::Lost, member.history.appended());
-            leave(member, state, Trouble::NeedsSnapshot, now_ms, effects);
+            leave(member, state, Trouble::NeedsSnapshot, &mut Step { now_ms, effects });
         }
     }
 
@@ -145,8 +145,7 @@ pub(super) fn receive(
     member: &mut Replica,
     state: &mut MemberState,
     (from, notification): (ServerId, &mut Notification),
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
+    step: &mut Step,
 ) {
     let stated = Health::take_from(notification, from);
     if from == member.config.server || !member.members.votes(from) {
@@ -173,28 +172,23 @@ pub(super) fn receive(
     {
         member.trust.set(Condition::Incomplete, Zxid::ZERO);
         if !matches!(state, MemberState::Looking(_)) {
-            leave(member, state, Trouble::NeedsSnapshot, now_ms, effects);
+            leave(member, state, Trouble::NeedsSnapshot, step);
         }
     }
-    review_vote(member, state, now_ms, effects);
+    review_vote(member, state, step);
 }
 
 /// Opens another round if the voting rule now gives this member another vote.
-pub(super) fn review_vote(
-    member: &mut Replica,
-    state: &mut MemberState,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) {
+pub(super) fn review_vote(member: &mut Replica, state: &mut MemberState, step: &mut Step) {
     if let MemberState::Looking(looking) = state
         && looking.election.own() != Vote::NONE
         && member.choose_ballot() != member.ballot
     {
-        next_round(member, looking, now_ms, effects);
+        next_round(member, looking, step);
     }
 }
 
-fn next_round(member: &mut Replica, looking: &mut Looking, now_ms: u64, effects: &mut Vec<Effect>) {
+fn next_round(member: &mut Replica, looking: &mut Looking, step: &mut Step) {
     member.voting.enter_round(looking.election.clock());
-    looking.election = open_round(member, now_ms, effects);
+    looking.election = open_round(member, step);
 }

@@ -3,7 +3,7 @@
 use super::{Looking, MemberState, ROLLOVER_MARGIN, deposition};
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     election::{Elected, Election, Vote},
     event::LinkId,
     leader::Leading,
@@ -20,28 +20,23 @@ const STAND_MS: u64 = 2 * ROLE_PAUSE_MS_MAX;
 const STAND_BACK_MS: u64 = 4 * STAND_MS;
 
 /// Opens an election.
-pub(super) fn look(
-    member: &mut Replica,
-    because: Trouble,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) -> MemberState {
-    effects.push(Effect::Look { because });
+pub(super) fn look(member: &mut Replica, because: Trouble, step: &mut Step) -> MemberState {
+    step.effects.push(Effect::Look { because });
     member.voting.begin_election(because);
-    let election = open_round(member, now_ms, effects);
-    let mut looking = Looking { election, since_ms: now_ms, parked: Vec::new() };
+    let election = open_round(member, step);
+    let mut looking = Looking { election, since_ms: step.now_ms, parked: Vec::new() };
     // A single voter needs no other vote.
-    match looking.election.tick(now_ms, &member.election_context(), effects) {
-        Some(elected) => take_role(member, &mut looking, elected, now_ms, effects),
+    match looking.election.tick(&member.election_context(), step) {
+        Some(elected) => take_role(member, &mut looking, elected, step),
         None => MemberState::Looking(looking),
     }
 }
 
 /// Starts the next round of an election, with the vote that this server's health allows.
-pub(super) fn open_round(member: &mut Replica, now_ms: u64, effects: &mut Vec<Effect>) -> Election {
+pub(super) fn open_round(member: &mut Replica, step: &mut Step) -> Election {
     member.ballot = member.choose_ballot();
     let own = member.own_vote();
-    Election::start(member.voting.round(), own, member.pauses(), now_ms, &member.election_context(), effects)
+    Election::start(member.voting.round(), own, member.pauses(), &member.election_context(), step)
 }
 
 /// Restarts the election if this server must yield to other candidates, or has yielded for long enough.
@@ -70,25 +65,19 @@ pub(super) fn reconsider(member: &mut Replica, looking: &Looking, now_ms: u64) -
 }
 
 /// Gives up a role.
-pub(super) fn leave(
-    member: &mut Replica,
-    state: &mut MemberState,
-    because: Trouble,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) {
+pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: Trouble, step: &mut Step) {
     let (served, suspends, epoch) = match state {
         MemberState::Looking(looking) => {
             for (link, _) in std::mem::take(&mut looking.parked) {
-                effects.push(Effect::Close { link, because });
+                step.effects.push(Effect::Close { link, because });
             }
             (false, false, member.epochs.accepted())
         }
         MemberState::Leading(leading) => {
             if member.succession.successor().is_some() {
-                member.succession.linger(leading.take_live_links(), now_ms + member.deadlines.sync);
+                member.succession.linger(leading.take_live_links(), step.now_ms + member.deadlines.sync);
             }
-            leading.close_all(because, effects);
+            leading.close_all(because, step.effects);
             let suspends = because == Trouble::Rollover
                 || matches!(because, Trouble::HandedOver | Trouble::Reconfigured | Trouble::Deposed)
                     && member.extensions.keeps_connections;
@@ -96,9 +85,9 @@ pub(super) fn leave(
         }
         MemberState::Learning(learner) => {
             if let Some(link) = learner.link() {
-                effects.push(Effect::Close { link, because });
+                step.effects.push(Effect::Close { link, because });
             }
-            learner.close_observers(effects);
+            learner.close_observers(step.effects);
             let is_near_rollover = member.history.appended().counter() >= u32::MAX - ROLLOVER_MARGIN;
             let suspends = learner.keeps_connections(member, because)
                 || is_near_rollover && because == Trouble::LinkDown;
@@ -107,39 +96,33 @@ pub(super) fn leave(
     };
     if served {
         member.note_served();
-        member.clients.stop(epoch, suspends, now_ms, effects);
+        member.clients.stop(epoch, suspends, step);
     }
     if let Some(masters) = &mut member.masters {
         masters.forget_alive(member.succession.successor().is_none());
     }
     *state = match member.succession.take_successor() {
-        Some(leader) => succeed(member, leader, because, now_ms, effects),
-        None => look(member, because, now_ms, effects),
+        Some(leader) => succeed(member, leader, because, step),
+        None => look(member, because, step),
     };
     if because == Trouble::Deposed {
-        deposition::notify_observers(member, state, now_ms, effects);
+        deposition::notify_observers(member, state, step);
     }
 }
 
 /// Takes the role that a reconfig gives this server. Apache's servers hold no election then, so neither can this one (Q68).
-fn succeed(
-    member: &mut Replica,
-    leader: ServerId,
-    because: Trouble,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) -> MemberState {
+fn succeed(member: &mut Replica, leader: ServerId, because: Trouble, step: &mut Step) -> MemberState {
     let is_unfit = leader == member.config.server && !member.trust.condition().is_intact();
     if is_unfit || !member.members.is_electable(leader) {
-        return look(member, because, now_ms, effects);
+        return look(member, because, step);
     }
-    effects.push(Effect::Look { because });
+    step.effects.push(Effect::Look { because });
     member.voting.appoint(leader);
     member.trust.promises_above = None;
-    let mut state = begin(member, Vec::new(), now_ms, effects);
+    let mut state = begin(member, Vec::new(), step);
     if let MemberState::Leading(leading) = &mut state {
         // Apache's servers restart their election links now, and would not vote before initLimit.
-        leading.unlinked_gone_ms = now_ms + member.deadlines.init;
+        leading.unlinked_gone_ms = step.now_ms + member.deadlines.init;
     }
     state
 }
@@ -149,8 +132,7 @@ pub(super) fn take_role(
     member: &mut Replica,
     looking: &mut Looking,
     elected: Elected,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
+    step: &mut Step,
 ) -> MemberState {
     member.voting.conclude(elected);
     let has_voted =
@@ -158,29 +140,24 @@ pub(super) fn take_role(
     if member.trust.conclude(member.config.server, member.summary(), &member.members, has_voted) {
         member.history.forget_commits();
     }
-    begin(member, std::mem::take(&mut looking.parked), now_ms, effects)
+    begin(member, std::mem::take(&mut looking.parked), step)
 }
 
 /// Leads or follows, according to the vote.
-fn begin(
-    member: &mut Replica,
-    parked: Vec<(LinkId, Option<LearnerInfo>)>,
-    now_ms: u64,
-    effects: &mut Vec<Effect>,
-) -> MemberState {
+fn begin(member: &mut Replica, parked: Vec<(LinkId, Option<LearnerInfo>)>, step: &mut Step) -> MemberState {
     let (me, leader) = (member.config.server, member.voting.vote().leader);
-    member.voting.begin_role(now_ms);
+    member.voting.begin_role(step.now_ms);
     if leader == me {
-        return match Leading::start(member, parked, now_ms, effects) {
+        return match Leading::start(member, parked, step) {
             (leading, Ok(())) => MemberState::Leading(leading),
             (mut leading, Err(because)) => {
-                leading.close_all(because, effects);
-                look(member, because, now_ms, effects)
+                leading.close_all(because, step.effects);
+                look(member, because, step)
             }
         };
     }
     for (link, _) in parked {
-        effects.push(Effect::Close { link, because: Trouble::NotLeading });
+        step.effects.push(Effect::Close { link, because: Trouble::NotLeading });
     }
-    MemberState::Learning(Learner::begin(member, leader, now_ms, effects))
+    MemberState::Learning(Learner::begin(member, leader, step))
 }

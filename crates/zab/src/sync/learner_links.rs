@@ -1,7 +1,7 @@
 //! The links of a leader's learners, or of an observer master's observers.
 
 use crate::{
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     event::LinkId,
     membership::Membership,
     sync::progress::{Progress, Stage},
@@ -88,11 +88,11 @@ impl LearnerLinks {
         self.iter().find(|(_, progress)| progress.server == Some(server)).map(|(link, _)| *link)
     }
 
-    pub(crate) fn accept(&mut self, link: LinkId, now_ms: u64, effects: &mut Vec<Effect>) {
+    pub(crate) fn accept(&mut self, link: LinkId, step: &mut Step) {
         if self.links.len() >= LINKS_MAX {
-            return effects.push(Effect::Close { link, because: Trouble::TooMany });
+            return step.effects.push(Effect::Close { link, because: Trouble::TooMany });
         }
-        self.links.insert(link, Progress::new(now_ms));
+        self.links.insert(link, Progress::new(step.now_ms));
     }
 
     pub(crate) fn remove(&mut self, link: LinkId) -> Option<Progress> {

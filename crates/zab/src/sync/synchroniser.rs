@@ -2,7 +2,7 @@
 //! an observer master for its observers. After an error the caller closes the link.
 
 use crate::{
-    effect::{Effect, Trouble},
+    effect::{Effect, Step, Trouble},
     event::LinkId,
     extensions::SUSPENSION_RECORDS_MAX,
     extensions::capabilities::Capabilities,
@@ -29,13 +29,7 @@ pub(crate) struct Synchroniser<'a> {
 
 impl Synchroniser<'_> {
     /// `SyncFollower`: how a learner whose log ends at `last` catches up, and the first stretch.
-    pub(crate) fn begin(
-        mut self,
-        member: &Replica,
-        last: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    pub(crate) fn begin(mut self, member: &Replica, last: Zxid, step: &mut Step) -> Outcome {
         let Self { link, end, .. } = self;
         let records_max = if self.links[link].capabilities.has(Capabilities::CLIENTS_WAIT) {
             SUSPENSION_RECORDS_MAX
@@ -53,11 +47,11 @@ impl Synchroniser<'_> {
         let plan = mutated_plan(&inputs).unwrap_or_else(|| sync_plan(&inputs));
         let after = match plan {
             SyncPlan::Diff { after } => {
-                effects.push(Effect::Send { link, packet: Packet::Diff { zxid: end } });
+                step.effects.push(Effect::Send { link, packet: Packet::Diff { zxid: end } });
                 after
             }
             SyncPlan::Trunc { to } => {
-                effects.push(Effect::Send { link, packet: Packet::Trunc { zxid: to } });
+                step.effects.push(Effect::Send { link, packet: Packet::Trunc { zxid: to } });
                 to
             }
             SyncPlan::Snapshot => {
@@ -67,12 +61,12 @@ impl Synchroniser<'_> {
                     member.history.replayed()
                 );
                 self.transferring(member, end, Transfer::Snapshot)?;
-                self.send_common_end(member, last, effects);
-                effects.push(Effect::SendSnapshot { link, zxid: end });
+                self.send_common_end(member, last, step.effects);
+                step.effects.push(Effect::SendSnapshot { link, zxid: end });
                 return Ok(());
             }
         };
-        self.advance(member, after, now_ms, effects)
+        self.advance(member, after, step)
     }
 
     /// A SNAP hides from a learner that its last transactions are not this leader's. So a zkfast learner is first sent a PING
@@ -106,25 +100,19 @@ impl Synchroniser<'_> {
     }
 
     /// A transfer has been written to the socket. The link may have closed since.
-    pub(crate) fn transferred(
-        self,
-        member: &Replica,
-        through: Zxid,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Outcome {
+    pub(crate) fn transferred(self, member: &Replica, through: Zxid, step: &mut Step) -> Outcome {
         let Some(progress) = self.links.get_mut(self.link) else { return Ok(()) };
         if !matches!(progress.stage, Stage::Transferring { through: expected, .. } if expected == through) {
             return Ok(());
         }
-        progress.note_received(now_ms);
-        self.advance(member, through, now_ms, effects)
+        progress.note_received(step.now_ms);
+        self.advance(member, through, step)
     }
 
     /// The learner has everything through `sent`. If it is far behind, it is sent another batch of history and no live traffic.
     /// Otherwise one step sends the remaining history, the outstanding proposals and NEWLEADER, and starts live traffic. (A
     /// learner that must acknowledge NEWLEADER is sent every proposal from here on, Q52.)
-    fn advance(mut self, member: &Replica, sent: Zxid, now_ms: u64, effects: &mut Vec<Effect>) -> Outcome {
+    fn advance(mut self, member: &Replica, sent: Zxid, step: &mut Step) -> Outcome {
         let Self { link, end: committed, .. } = self;
         if member.history.tail().at_or_below(sent).is_none() {
             return Err(Trouble::HistoryGone);
@@ -136,7 +124,7 @@ impl Synchroniser<'_> {
         };
         if member.history.tail().records(after, committed) > member.config.join_records_max {
             self.transferring(member, committed, Transfer::History)?;
-            effects.push(Effect::SendHistory { link, after, through: committed, committed });
+            step.effects.push(Effect::SendHistory { link, after, through: committed, committed });
             return Ok(());
         }
         let progress = &mut self.links[link];
@@ -145,19 +133,19 @@ impl Synchroniser<'_> {
         // At UPTODATE Apache's learners activate what NEWLEADER has announced. So a reconfig that is not committed comes after it.
         let before = if self.has_proposed_change { committed } else { through };
         if member.history.tail().after(after).is_some_and(|first| first <= before) {
-            effects.push(Effect::SendHistory { link, after, through: before, committed });
+            step.effects.push(Effect::SendHistory { link, after, through: before, committed });
         }
         let inherited = member.members.pending().filter(|_| !self.has_proposed_change);
         let config = Some(
             inherited.map_or_else(|| member.members.text(), |pending| member.members.text_of(pending).into()),
         );
-        effects.push(Effect::Send { link, packet: Packet::NewLeader { epoch: self.epoch, config } });
+        step.effects.push(Effect::Send { link, packet: Packet::NewLeader { epoch: self.epoch, config } });
         if before < through {
-            effects.push(Effect::SendHistory { link, after: before, through, committed });
+            step.effects.push(Effect::SendHistory { link, after: before, through, committed });
         }
         progress.stage = Stage::AwaitAck { committed };
-        progress.new_leader_ms = now_ms;
-        progress.note_received(now_ms);
+        progress.new_leader_ms = step.now_ms;
+        progress.note_received(step.now_ms);
         Ok(())
     }
 }
