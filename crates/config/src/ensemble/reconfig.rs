@@ -5,7 +5,7 @@
 
 use super::{Ensemble, HostPort, Member, SecurePorts, settle, shared_address, take, weightless_outsiders};
 use crate::{
-    properties,
+    sources::properties,
     zoo_cfg::{is_any, literal},
 };
 use std::collections::BTreeSet;
@@ -113,7 +113,7 @@ impl ReconfigRules {
                 ),
             });
         }
-        if let Some(clash) = shared_address(&next) {
+        if let Some((_, clash)) = shared_address(&next) {
             return Err(bad(clash));
         }
         if let Some(member) = next.members.iter().find(|member| repeats_an_address(member)) {

@@ -1,0 +1,96 @@
+//! The properties of Apache's Java client that configure its connection to a server (`ZKClientConfig`), for
+//! `zkfast cli`.
+
+use super::parse::boolean;
+use super::row::KeyReader;
+use super::sasl::{SaslKeys, lacks_section};
+use super::tls::{Password, StoreKeys, TlsKeys, VERIFIES_CALLED};
+use crate::{ConfigError, JavaFlags, properties, sources::settings::Settings};
+use std::{fs, path::Path};
+use zkfast_sasl::Section;
+
+/// Where distributions keep the authorities that the system trusts, which stand in for Java's `cacerts`.
+const SYSTEM_AUTHORITIES: [&str; 2] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+
+/// How a client connects.
+pub struct ClientKeys {
+    /// `zookeeper.ssl.*`, if `zookeeper.client.secure` is true. It has a trust store.
+    pub tls: Option<TlsKeys>,
+    /// `zookeeper.ssl.hostnameVerification`.
+    pub verifies_host: bool,
+    /// The JAAS file and `krb5.conf`.
+    pub sasl: SaslKeys,
+    /// `zookeeper.sasl.client`.
+    logs_in: bool,
+    /// `zookeeper.sasl.clientconfig`.
+    section: Option<String>,
+    /// The servers' Kerberos principal; `_HOST` stands for each server's host.
+    pub service_principal: String,
+    /// `zookeeper.sasl.client.canonicalize.hostname`.
+    pub canonicalizes_host: bool,
+}
+
+/// Adds the lines of a properties file to `flags`, in place of flags of the same name.
+pub fn add_properties(flags: &mut JavaFlags, file: &Path) -> Result<(), ConfigError> {
+    let wrong = |what: String, cure| ConfigError::new(what, cure).at(Some(file), None);
+    let bytes = fs::read(file).map_err(|error| {
+        wrong(format!("cannot read the file: {error}"), "Check the path and its permissions.")
+    })?;
+    let lines = properties::parse(&bytes).map_err(|malformed| {
+        wrong(format!("line {} has a broken \\u escape", malformed.line), "Write a backslash twice.")
+    })?;
+    for line in lines {
+        flags.define(&line.key, &line.value, file);
+    }
+    Ok(())
+}
+
+impl ClientKeys {
+    /// Reads the client's properties among `flags`.
+    pub fn read(flags: &JavaFlags) -> Result<Self, ConfigError> {
+        let settings = Settings::new(None, &[], flags);
+        let set = &KeyReader::new(&settings);
+        let user = set.non_empty("sasl.client.username").unwrap_or("zookeeper").to_owned();
+        let realm = set.non_empty("server.realm").map(|realm| format!("@{realm}")).unwrap_or_default();
+        let principal = flags.get("zookeeper.server.principal").map(|principal| principal.trim().to_owned());
+        Ok(Self {
+            tls: boolean(set, "client.secure", false).then(|| tls(set)).transpose()?,
+            verifies_host: set.under("ssl.", VERIFIES_CALLED),
+            sasl: SaslKeys::read(set, flags),
+            logs_in: boolean(set, "sasl.client", true),
+            section: set.non_empty("sasl.clientconfig").map(str::to_owned),
+            service_principal: principal.unwrap_or_else(|| format!("{user}/_HOST{realm}")),
+            canonicalizes_host: boolean(set, "sasl.client.canonicalize.hostname", true),
+        })
+    }
+
+    /// The JAAS section to log in with, if any. A server's JAAS file, which `JVMFLAGS` may name for both, need not have one.
+    pub fn section(&self) -> Result<Option<&Section>, ConfigError> {
+        match (&self.section, &self.sasl.jaas) {
+            _ if !self.logs_in => Ok(None),
+            (Some(name), _) => self.sasl.section(name).map(Some),
+            (None, None) => Ok(None),
+            (None, Some((_, Ok(jaas)))) if lacks_section(jaas, "Client") => Ok(None),
+            (None, Some(_)) => self.sasl.section("Client").map(Some),
+        }
+    }
+}
+
+fn tls(set: &KeyReader) -> Result<TlsKeys, ConfigError> {
+    let mut keys = TlsKeys::read(set, "ssl.").outgoing(set);
+    keys.check_wishes(set)?;
+    // Servers before 3.9 speak TLS 1.2 alone by default.
+    keys.speaks_1_2 |= set.text("ssl.enabledProtocols").is_none();
+    if keys.trust_store.is_none() {
+        let location =
+            SYSTEM_AUTHORITIES.iter().map(Path::new).find(|file| file.exists()).ok_or_else(|| {
+                let what = "no authority is trusted to sign the server's certificate";
+                set.error("client.secure", what, "Set zookeeper.ssl.trustStore.location.")
+            })?;
+        let (name, location) = ("ssl.trustStore".to_owned(), location.to_owned());
+        keys.trust_store =
+            Some(StoreKeys { name, location, password: Password::default(), password_path: None });
+    }
+    Ok(keys)
+}

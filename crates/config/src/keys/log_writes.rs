@@ -1,0 +1,76 @@
+//! Settings for writing the transaction log (specific to zkfast) and snapshots.
+
+use super::parse::one_of;
+use super::row::{EITHER, rows};
+
+rows! {
+    LOG_WRITER: Option<LogWay> = EITHER "txnLogWriter",
+        one_of(WRITERS, "none of auto, io_uring and threads; auto is used instead.");
+    COMPRESSION: SnapshotMethod = EITHER "snapshot.compression.method",
+        one_of(METHODS, "neither gz nor snappy; snapshots are not compressed.");
+}
+
+const WRITERS: &[(&str, Option<LogWay>)] =
+    &[("auto", None), ("io_uring", Some(LogWay::Ring)), ("threads", Some(LogWay::Threads))];
+const METHODS: &[(&str, SnapshotMethod)] =
+    &[("", SnapshotMethod::Plain), ("gz", SnapshotMethod::Gzip), ("snappy", SnapshotMethod::Snappy)];
+
+/// The largest `txnLogWritesInFlight` of earlier releases.
+#[doc(hidden)]
+pub const WRITES_IN_FLIGHT_MAX: usize = 8;
+
+/// The method used to write the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LogWay {
+    /// Asynchronous writes through io_uring.
+    Ring,
+    /// Blocking writes on dedicated threads.
+    Threads,
+}
+
+/// The operator's overrides; `None` selects a value that suits the disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LogWriteKeys {
+    /// `txnLogWriter`.
+    pub way: Option<LogWay>,
+    /// Has no effect: the log has 1 write in flight.
+    #[doc(hidden)]
+    pub in_flight: Option<usize>,
+}
+
+/// `snapshot.compression.method`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum SnapshotMethod {
+    /// Not compressed.
+    #[default]
+    Plain,
+    /// `gz`
+    Gzip,
+    /// `snappy`
+    Snappy,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{JavaFlags, ZooCfg};
+
+    /// Danger: a misspelt way is passed over in silence, or the obsolete `txnLogWritesInFlight` is rejected.
+    #[test]
+    fn write_method_is_forced_or_invalid_value_warns() {
+        let check = |lines: &str, way, warnings| {
+            let text = format!("dataDir=/d\nclientPort=1\n{lines}");
+            let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good");
+            assert_eq!(
+                (cfg.log_writes, cfg.warnings.len()),
+                (LogWriteKeys { way, in_flight: None }, warnings),
+                "{lines}"
+            );
+        };
+        check("", None, 0);
+        check("txnLogWriter=auto\ntxnLogWritesInFlight=0", None, 0);
+        check("txnLogWriter=IO_URING\ntxnLogWritesInFlight=4", Some(LogWay::Ring), 0);
+        check("txnLogWriter=threads", Some(LogWay::Threads), 0);
+        check("txnLogWriter=aio\ntxnLogWritesInFlight=64", None, 1);
+    }
+}

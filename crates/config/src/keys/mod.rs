@@ -1,0 +1,209 @@
+//! Every key of ZooKeeper 3.10, and how zkfast treats it.
+//!
+//! Apache never rejects a key: an unknown key becomes a Java system property, so a misspelt key is silently ignored (row
+//! O2). Here each key has a treatment, and a key that will not have its intended effect causes a warning at startup. Each
+//! key also has its sources: Apache reads some keys only from `zoo.cfg`, some only from a Java flag, and most from both.
+//! Keys of the last kind mean the same here from either source.
+//!
+//! A key that zkfast obeys is one `row` in the file of its topic. The topic's structs are views that are derived from the rows.
+
+pub mod admin;
+pub mod client;
+pub mod client_limits;
+mod ignored;
+pub mod keeper;
+pub mod log_writes;
+pub mod member;
+mod parse;
+pub mod protection;
+pub mod purging;
+pub mod quorum_security;
+pub(crate) mod row;
+pub mod server;
+pub mod storage;
+
+use row::KeyRow;
+use std::sync::LazyLock;
+
+const TOPICS: &[&[KeyRow]] = &[
+    server::ROWS,
+    storage::ROWS,
+    log_writes::ROWS,
+    reports::ROWS,
+    purging::ROWS,
+    member::ROWS,
+    quorum_security::ROWS,
+    protection::ROWS,
+    client_limits::ROWS,
+    sasl::ROWS,
+    admin::ROWS,
+    tls::ROWS,
+    keeper::ROWS,
+];
+
+/// The rows of all keys that are obeyed.
+pub(crate) fn rows() -> impl Iterator<Item = &'static KeyRow> {
+    TOPICS.iter().copied().flatten()
+}
+
+/// Whether `zkfast reload` applies a change of `key`.
+pub fn reloads(key: &str) -> bool {
+    rows().any(|row| row.reloads && row.name == key)
+}
+
+/// The keys of one way, as they are written in `zoo.cfg`. A name that ends in `*` matches by prefix, and the first match wins.
+fn table(way: Way) -> &'static [(String, Treatment)] {
+    type Table = Vec<(String, Treatment)>;
+    fn join(way: Way, ignored: &[(&str, Treatment)]) -> Table {
+        let obeyed = rows().flat_map(|row| row.names(way)).map(|name| (name, Treatment::Obeyed));
+        obeyed.chain(ignored.iter().map(|(name, treatment)| ((*name).to_owned(), *treatment))).collect()
+    }
+    static FILE: LazyLock<Table> = LazyLock::new(|| join(Way::File, ignored::FILE_KEYS));
+    static EITHER: LazyLock<Table> = LazyLock::new(|| join(Way::Either, ignored::PROPERTIES));
+    static FLAG: LazyLock<Table> = LazyLock::new(|| join(Way::Flag, ignored::JAVA_PROPERTIES));
+    match way {
+        Way::File => FILE.as_slice(),
+        Way::Either => EITHER.as_slice(),
+        Way::Flag => FLAG.as_slice(),
+    }
+}
+
+/// Every known key; `*` is not expanded.
+pub fn all() -> impl Iterator<Item = (&'static str, Treatment, Way)> {
+    let of = |way| table(way).iter().map(move |(name, treatment)| (name.as_str(), *treatment, way));
+    [Way::File, Way::Either, Way::Flag].into_iter().flat_map(of)
+}
+pub mod reports;
+pub mod sasl;
+pub mod tls;
+pub mod whitelist;
+
+/// The way zkfast treats a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Treatment {
+    /// Read, and acted on.
+    Obeyed,
+    /// Tunes a part of Apache (JVM, thread pools, caches) that has no counterpart here. Accepted in silence.
+    Moot,
+    /// Enables a feature that this version lacks. Causes a warning unless the value matches zkfast's behaviour.
+    Absent {
+        /// The value that leaves the feature off; `""` if every value enables it.
+        harmless: &'static str,
+        /// The missing feature, in words that complete "zkfast has no ...".
+        feature: &'static str,
+    },
+}
+
+/// How a key reaches Apache.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Way {
+    /// A line of `zoo.cfg` is equivalent to `-Dzookeeper.<key>`, and overrides it.
+    Either,
+    /// Read by Apache's parser of `zoo.cfg`: `-Dzookeeper.<key>` does nothing.
+    File,
+    /// A Java property without the prefix, `-D<key>`: a line of `zoo.cfg` does nothing (row O3).
+    Flag,
+}
+
+/// The one key that Apache takes only as a flag without the prefix, and zkfast by every way: `-Djute.maxbuffer` wins.
+pub const FRAME_LIMIT: &str = server::FRAME_BYTES.name;
+
+/// Keys of [`Way::Either`] that also count as `-D<key>`, without the prefix, if nothing else sets them
+/// (`FileTxnLog`, `ConfigUtils.getPropertyBackwardCompatibleWay`).
+pub const WITHOUT_PREFIX_TOO: &[&str] = &[storage::FLUSH_WARNING_MS.name];
+
+/// Security switches for which, as in Java, every value except `true` means off.
+pub const PROTECTING: &[&str] = &[
+    "sessionRequireClientSASLAuth",
+    "enforce.auth.enabled",
+    "audit.enable",
+    "ssl.crl",
+    "ssl.quorum.crl",
+    "ssl.clientHostnameVerification",
+    "ssl.quorum.hostnameVerification",
+    "ssl.quorum.clientHostnameVerification",
+    "admin.forceHttps",
+    "admin.needClientAuth",
+    "metricsProvider.ssl.need.client.auth",
+    "kerberos.canonicalizeHostNames",
+    "IPAuthenticationProvider.usexforwardedfor",
+];
+
+/// Treatment and way of a key that stands in `zoo.cfg`; `None` if neither ZooKeeper nor zkfast knows it.
+pub fn in_file(key: &str) -> Option<(Treatment, Way)> {
+    find(key, Way::File).or_else(|| find(key, Way::Either)).or_else(|| find(key, Way::Flag))
+}
+
+/// The same of a key that is set by `-Dzookeeper.<key>`.
+pub fn in_flag(key: &str) -> Option<(Treatment, Way)> {
+    find(key, Way::Either).or_else(|| find(key, Way::File))
+}
+
+/// Whether Apache's parser makes a line with this key the Java property `zookeeper.<key>`.
+pub fn is_property(key: &str) -> bool {
+    !matches!(in_file(key), Some((_, Way::File)))
+}
+
+/// The same of a Java property that is set by `-D<name>`. Most of those are Java's own and `None`.
+pub fn in_java(name: &str) -> Option<Treatment> {
+    find(name, Way::Flag).map(|(treatment, _)| treatment)
+}
+
+fn find(key: &str, way: Way) -> Option<(Treatment, Way)> {
+    let is_meant = |name: &str| match name.as_bytes() {
+        [start @ .., b'*'] => key.as_bytes().starts_with(start),
+        _ => key == name,
+    };
+    table(way).iter().find(|(name, _)| is_meant(name)).map(|(_, treatment)| (*treatment, way))
+}
+
+/// The known key that `key` was probably meant to be: equal but for case, prefix or one or two letters.
+pub fn likely_meant(key: &str) -> Option<&'static str> {
+    let bare = key.strip_prefix("zookeeper.").unwrap_or(key).to_ascii_lowercase();
+    all()
+        .map(|(name, ..)| name)
+        .filter(|name| !name.ends_with('*'))
+        .map(|name| (strsim::levenshtein(&bare, &name.to_ascii_lowercase()), name))
+        .min_by_key(|(edits, _)| *edits)
+        .filter(|(edits, name)| *edits <= 2 && *edits * 3 < name.len())
+        .map(|(_, name)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        Treatment::{Moot, Obeyed},
+        *,
+    };
+
+    #[test]
+    fn the_first_match_counts_and_no_name_is_shadowed() {
+        assert_eq!(in_file("nio.sessionlessCnxnTimeout"), Some((Obeyed, Way::Either)));
+        assert_eq!(in_file("nio.numWorkerThreads"), Some((Moot, Way::Either)));
+        assert_eq!(in_file("server.12"), Some((Obeyed, Way::File)));
+        assert_eq!(in_flag("server.principal"), Some((Moot, Way::Either)));
+        assert_eq!((in_file("tickTimes"), in_java("user.name")), (None, None));
+        for (index, (name, treatment, way)) in all().enumerate() {
+            let earlier = all().take(index).any(|(other, ..)| other == name);
+            assert!(
+                !earlier && find(&name.replace('*', "x"), way) == Some((treatment, way)),
+                "{name} is shadowed"
+            );
+        }
+    }
+
+    /// Danger: a later version of Apache adds a key that restricts access, and zkfast ignores it without a warning.
+    #[test]
+    fn no_wildcard_is_accepted_in_silence() {
+        assert_eq!(all().find(|(name, treatment, _)| name.ends_with('*') && *treatment == Moot), None);
+    }
+
+    #[test]
+    fn a_misspelt_key_is_recognised() {
+        assert_eq!(likely_meant("tickTimes"), Some("tickTime"));
+        assert_eq!(likely_meant("clientport"), Some("clientPort"));
+        assert_eq!(likely_meant("zookeeper.snapCount"), Some("snapCount"));
+        assert_eq!(likely_meant("autopurge.snapRetaincounts"), Some("autopurge.snapRetainCount"));
+        assert_eq!(likely_meant("something.else"), None);
+    }
+}

@@ -1,0 +1,79 @@
+//! The keys `autopurge.*` (row O27). If either cannot be read, nothing is purged: a guess could delete what the operator keeps.
+
+use super::parse::{Checked, number};
+use super::row::{EITHER, FILE, KeyReader, rows};
+use crate::ConfigError;
+use std::time::Duration;
+
+rows! {
+    RETAINED: Checked<i32> = FILE "autopurge.snapRetainCount", number(RETAINED_MIN), reloads;
+    INTERVAL_MS: Checked<u64> = FILE "autopurge.purgeInterval", interval_ms("0"), reloads, listed;
+    HISTORY: Duration = EITHER "historyRetention", history("24h"), reloads, listed;
+}
+
+pub(crate) const HOUR_MS: u64 = 3_600_000;
+
+/// Apache's minimum and default.
+const RETAINED_MIN: i32 = 3;
+
+/// The units that Apache takes since 3.10 (ZOOKEEPER-4829). Without one the number is hours.
+const UNITS: [(&str, u64); 6] =
+    [("ms", 1), ("s", 1000), ("m", 60_000), ("h", HOUR_MS), ("d", 24 * HOUR_MS), ("", HOUR_MS)];
+
+/// The number of snapshots to keep, and the milliseconds between two purges; 0 is off.
+pub(crate) fn read(set: &KeyReader) -> (u32, u64) {
+    let (key, consequence) = (RETAINED.name, "nothing is purged, so the disk may fill up");
+    let count = set.or_warn(key, set.get(RETAINED), consequence);
+    let interval_ms = count.and_then(|_| set.or_warn(INTERVAL_MS.name, set.get(INTERVAL_MS), consequence));
+    let (count, interval_ms) = count.zip(interval_ms).unwrap_or((RETAINED_MIN, 0));
+    if count < RETAINED_MIN {
+        set.warn(key, format!("{key}={count} is below 3; 3 snapshots are kept."));
+    }
+    set.show_default(INTERVAL_MS.name, if is_set(set) { "0" } else { "automatic" });
+    (set.using(key, count.max(RETAINED_MIN).unsigned_abs()), interval_ms)
+}
+
+/// Whether any of `autopurge.*` is set.
+pub(crate) fn is_set(set: &KeyReader) -> bool {
+    set.has(RETAINED) || set.has(INTERVAL_MS)
+}
+
+/// Whether a change of `key` changes what is purged.
+pub fn depends_on(key: &str) -> bool {
+    ROWS.iter().any(|row| row.name == key)
+}
+
+/// The age up to which a purge keeps snapshots and logs. An operator who has set `autopurge.*` gets no default.
+/// An unusable value sets no age limit, because any guess could delete history that the operator meant to keep.
+fn history(set: &KeyReader, key: &str, default: &str) -> Duration {
+    let default = if is_set(set) { "0" } else { default };
+    set.show_default(key, default);
+    let ms = match set.text(key) {
+        // Elsewhere -1 often means "for ever".
+        Some(text) if text.starts_with('-') => {
+            Err(ConfigError::new(format!("{key}={text} is negative"), "Write an age, such as 7d."))
+        }
+        Some(text) if text.ends_with('M') => Err(ConfigError::new(
+            format!("{key}={text} could mean months or minutes"),
+            "Write days, such as 30d, or minutes, such as 30m.",
+        )),
+        _ => interval_ms(set, key, default),
+    };
+    let ms = set.or_warn(key, ms, "history of any age is kept, within its share of the disk");
+    Duration::from_millis(ms.unwrap_or(u64::MAX))
+}
+
+fn interval_ms(set: &KeyReader, key: &str, default: &str) -> Checked<u64> {
+    let text = set.text(key).unwrap_or(default);
+    let lower = text.to_ascii_lowercase();
+    let in_unit = |(unit, ms): (&str, u64)| {
+        let number: i32 = lower.strip_suffix(unit)?.trim_end().parse().ok()?;
+        Some(u64::try_from(number).unwrap_or(0) * ms)
+    };
+    UNITS.into_iter().find_map(in_unit).ok_or_else(|| {
+        ConfigError::new(
+            format!("{key}={text} is not an interval"),
+            "Write a whole number of hours, or add one of the units ms, s, m, h and d, such as 30m.",
+        )
+    })
+}

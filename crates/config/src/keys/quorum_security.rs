@@ -1,0 +1,242 @@
+//! The keys that protect the ports between servers (rows A27, A28, O28, O34, O65). Files that they name are not read here.
+
+use super::parse::{Checked, switch, text_or};
+use super::row::{ConfigKey, FILE, KeyReader, rows};
+use super::sasl::FIPS_MODE;
+use super::tls::{self, ClientAuth, QUORUM_PREFIX, TlsKeys};
+use crate::ConfigError;
+use zkfast_wire::ensemble::SecurePorts;
+
+rows! {
+    TLS: bool = FILE "sslQuorum", on_or_off();
+    UNIFIED: bool = FILE "portUnification", on_or_off();
+    OFFERED: bool = FILE "quorum.auth.enableSasl", on_or_off();
+    REQUIRED: bool = FILE "quorum.auth.serverRequireSasl", on_or_off();
+    USED: bool = FILE "quorum.auth.learnerRequireSasl", on_or_off();
+    PRINCIPAL: String = FILE "quorum.auth.kerberos.servicePrincipal", text_or("zkquorum/localhost");
+    LEARNER_SECTION: String = FILE "quorum.auth.learner.saslLoginContext", text_or("QuorumLearner");
+    SERVER_SECTION: String = FILE "quorum.auth.server.saslLoginContext", text_or("QuorumServer");
+}
+
+/// Whether servers speak TLS with each other, and how. The AdminServer speaks it by the same keys.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct QuorumTls {
+    /// `sslQuorum`: outgoing connections use TLS, and incoming ones must too unless `is_unified`.
+    pub is_on: bool,
+    /// `portUnification`: both TLS and plain connections are accepted.
+    pub is_unified: bool,
+    /// `ssl.quorum.*`. A mistake in them stops only a server that needs them.
+    keys: Result<TlsKeys, ConfigError>,
+    /// Whether `ssl.quorum.enabledProtocols` is set.
+    lists_versions: bool,
+    /// `keys`, with the stores for connections from other servers.
+    incoming: TlsKeys,
+    /// `keys`, with the stores for connections to other servers.
+    pub outgoing: TlsKeys,
+    /// `ssl.*`, with the stores for connections to the members' client ports.
+    pub as_client: TlsKeys,
+    /// The members' TLS ports for clients, where the server lines name them.
+    pub secure_ports: SecurePorts,
+    /// Whether `secureClientPort` overrides the TLS port in this server's line.
+    pub has_secure_port_key: bool,
+    /// Whether a key requires hostname verification. Otherwise the server's own certificate decides.
+    pub requires_host_checks: bool,
+}
+
+impl QuorumTls {
+    /// A standalone server has no port that `sslQuorum` would protect.
+    pub(crate) fn read(set: &KeyReader, is_distributed: bool, secure_ports: SecurePorts) -> Checked<Self> {
+        let (is_on, is_unified) = (set.get(TLS), set.get(UNIFIED));
+        let keys = TlsKeys::read(set, QUORUM_PREFIX);
+        let (incoming, outgoing) = (keys.clone().incoming(set), keys.clone().outgoing(set));
+        let as_client = TlsKeys::read(set, "ssl.").outgoing(set);
+        // Up to Apache 3.9.5 and zkfast 0.2, fips-mode=false was the way to turn it on.
+        let is_asked = |key: ConfigKey<bool>| set.is_true(&[QUORUM_PREFIX, key.name].concat());
+        let requires_host_checks =
+            !set.get(FIPS_MODE) || is_asked(tls::VERIFIES_CALLED) || is_asked(tls::VERIFIES_CALLERS);
+        let keys = match keys.check_wishes(set).map(|()| keys) {
+            Err(error) if is_on && is_distributed => return Err(error),
+            keys => keys.map_err(|error| ConfigError::new(error.what, error.cure)),
+        };
+        let tls = Self {
+            is_on,
+            is_unified,
+            keys,
+            lists_versions: set.under(QUORUM_PREFIX, tls::VERSIONS).is_some(),
+            incoming,
+            outgoing,
+            as_client,
+            secure_ports,
+            has_secure_port_key: tls::has_secure_port_key(set),
+            requires_host_checks,
+        };
+        if is_on && is_distributed {
+            tls.keys_between_servers().map_err(|error| set.blame(TLS.name, error))?;
+        }
+        Ok(tls)
+    }
+
+    /// The `ssl.quorum.*` settings for a port. `asker` is the key that enables TLS on it, and `client_auth` is its policy for
+    /// client certificates.
+    ///
+    /// # Errors
+    /// If one of them is malformed, or a store that is needed is not named.
+    pub fn keys_for(&self, asker: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
+        let keys = TlsKeys { client_auth, ..self.keys.clone()? };
+        keys.check_key_store(asker)?;
+        if client_auth != ClientAuth::None && keys.trust_store.is_none() {
+            return Err(ConfigError::new(
+                format!(
+                    "{asker} needs ssl.quorum.trustStore.location, which says whose certificates are trusted"
+                ),
+                "Name the file with the certificate of their authority.",
+            ));
+        }
+        Ok(keys)
+    }
+
+    /// The same for the AdminServer. `JettyAdminServer` obeys `enabledProtocols` and `ciphersuites`, but neither `protocol` nor
+    /// `server.trustStore`.
+    ///
+    /// # Errors
+    /// As [`Self::keys_for`].
+    #[doc(hidden)]
+    pub fn keys_for_admin(&self, asker: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
+        let keys = self.keys_for(asker, client_auth)?;
+        Ok(if self.lists_versions { keys } else { TlsKeys { speaks_1_2: true, speaks_1_3: true, ..keys } })
+    }
+
+    /// The same for incoming connections on the election port and the quorum port.
+    ///
+    /// # Errors
+    /// As [`Self::keys_for`]. A trust store is always needed: the server that is called shows a certificate.
+    pub fn keys_between_servers(&self) -> Result<TlsKeys, ConfigError> {
+        self.keys_for(if self.is_on { TLS.name } else { UNIFIED.name }, ClientAuth::Need)?;
+        Ok(self.incoming.clone())
+    }
+}
+
+/// The rollout stage of SASL between servers. Each stage includes the earlier ones and interoperates with the adjacent stages.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum SaslStage {
+    /// Not at all.
+    Off,
+    /// `quorum.auth.enableSasl`: callers may log in.
+    Offered,
+    /// `quorum.auth.learnerRequireSasl`: this server logs in on outgoing connections.
+    Used,
+    /// `quorum.auth.serverRequireSasl`: callers must log in.
+    Required,
+}
+
+/// `quorum.auth.*`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct QuorumSasl {
+    /// The stage of the SASL rollout.
+    pub stage: SaslStage,
+    /// `quorum.auth.kerberos.servicePrincipal`: the expected principal of the remote server; `_HOST` is replaced by its host.
+    pub service_principal: String,
+    /// `quorum.auth.learner.saslLoginContext`: the section of the JAAS file with which this server logs in.
+    pub learner_section: String,
+    /// `quorum.auth.server.saslLoginContext`: the section by which it checks callers.
+    pub server_section: String,
+}
+
+impl QuorumSasl {
+    pub(crate) fn read(set: &KeyReader) -> Result<Self, ConfigError> {
+        let (mut stage, mut skipped) = (SaslStage::Off, None);
+        for (row, next) in
+            [(OFFERED, SaslStage::Offered), (USED, SaslStage::Used), (REQUIRED, SaslStage::Required)]
+        {
+            let key = row.name;
+            match (set.get(row), skipped) {
+                (false, _) => skipped = skipped.or(Some(key)),
+                (true, None) => stage = next,
+                (true, Some(skipped)) => {
+                    let cure = format!("Set {skipped}=true, on every server, first.");
+                    return Err(set.error(key, format!("{key}=true, but {skipped} is not"), cure));
+                }
+            }
+        }
+        Ok(Self {
+            stage,
+            service_principal: set.get(PRINCIPAL),
+            learner_section: set.get(LEARNER_SECTION),
+            server_section: set.get(SERVER_SECTION),
+        })
+    }
+}
+
+/// Off unless it is `true`; a value that is neither is warned of.
+fn on_or_off(set: &KeyReader, key: &str) -> bool {
+    switch(set, key, false).unwrap_or_else(|error| {
+        set.warn(key, format!("{}, so it is off. {}", error.what, error.cure));
+        false
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{JavaFlags, MemberKeys, ZooCfg};
+
+    const STORES: &str = "ssl.quorum.keyStore.location=/k\nssl.quorum.trustStore.location=/t\n";
+
+    fn read(lines: &str) -> Result<MemberKeys, String> {
+        let text = format!("dataDir=/d\n{lines}");
+        let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None);
+        cfg.map(|cfg| cfg.member).map_err(|error| error.to_string())
+    }
+
+    /// O65, O66. Danger: zkfast rejects a peer that Apache accepts, or the reverse.
+    #[test]
+    fn defaults_are_those_of_apache() {
+        let keys =
+            |lines: &str| read(&format!("{STORES}{lines}")).unwrap().tls.keys_between_servers().unwrap();
+        for (lines, expected) in [
+            ("", (true, true)),
+            ("fips-mode=false", (true, true)),
+            ("fips-mode=false\nssl.quorum.clientHostnameVerification=false", (true, false)),
+            ("fips-mode=false\nssl.quorum.hostnameVerification=false", (false, false)),
+        ] {
+            let hosts = keys(lines).hosts;
+            assert_eq!((hosts.of_called, hosts.of_callers), expected, "{lines}");
+        }
+        for (lines, expected) in [
+            ("", (true, true)),
+            ("ssl.quorum.protocol=TLSv1.3", (true, true)),
+            ("ssl.quorum.protocol=TLSv1.2", (true, false)),
+            ("ssl.quorum.enabledProtocols=TLSv1.3", (false, true)),
+        ] {
+            assert_eq!((keys(lines).speaks_1_2, keys(lines).speaks_1_3), expected, "{lines}");
+        }
+    }
+
+    /// O28. Danger: unused keys fail startup; or a server starts without the protection that they configure.
+    #[test]
+    fn invalid_keys_are_fatal_only_when_used() {
+        for mistake in ["ocsp=true", "crl=true", "trustStore.location="] {
+            let lines = format!("{STORES}ssl.quorum.{mistake}\n");
+            assert!(read(&lines).expect(mistake).tls.keys_between_servers().is_err(), "{mistake}");
+            read(&format!("{lines}sslQuorum=true")).expect("a standalone server");
+            let members = "initLimit=5\nsyncLimit=2\nserver.1=a:1:2\nserver.2=b:1:2";
+            let error = read(&format!("{lines}sslQuorum=true\n{members}")).expect_err(mistake);
+            assert!(error.contains(mistake.trim_end_matches('=')), "{error}");
+        }
+    }
+
+    /// O34. Danger: a server requires its peers to log in but does not log in itself.
+    #[test]
+    fn each_sasl_stage_requires_the_earlier_stages() {
+        let stage = |keys: &[&str]| {
+            let lines: String = keys.iter().map(|key| format!("quorum.auth.{key}Sasl=true\n")).collect();
+            read(&lines).map(|keys| keys.sasl.stage)
+        };
+        assert_eq!(stage(&[]), Ok(SaslStage::Off));
+        assert_eq!(stage(&["enable"]), Ok(SaslStage::Offered));
+        assert_eq!(stage(&["enable", "learnerRequire"]), Ok(SaslStage::Used));
+        assert_eq!(stage(&["enable", "learnerRequire", "serverRequire"]), Ok(SaslStage::Required));
+        assert!(stage(&["learnerRequire"]).unwrap_err().contains("enableSasl=true"));
+        assert!(stage(&["enable", "serverRequire"]).unwrap_err().contains("learnerRequireSasl=true"));
+    }
+}

@@ -1,0 +1,240 @@
+//! Every setting, whichever way it came: the lines of one configuration file and the Java flags beside it, as one table.
+//! The rows in [`keys`] turn its texts into values.
+
+use super::{
+    java_flags::JavaFlags,
+    properties::{self, Property},
+    secrets::{key_without_secret, without_secret},
+};
+use crate::{
+    error::{ConfigError, ConfigWarning, WarningKind},
+    keys::{self, Treatment, Way},
+};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    path::{Path, PathBuf},
+};
+
+/// Where a value was set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A line of the configuration file, counted from 1.
+    Line(usize),
+    /// `-D<name>` in a variable of the environment, or in the file that set it.
+    Flag { name: String, place: PathBuf },
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Line(line) => write!(f, "line {line}"),
+            Self::Flag { name, place } => write!(f, "-D{} in {}", key_without_secret(name), place.display()),
+        }
+    }
+}
+
+/// A key and what it is set to.
+#[derive(Clone, Debug)]
+pub(crate) struct Setting {
+    pub(crate) key: String,
+    pub(crate) value: String,
+    pub(crate) origin: Origin,
+    /// `None` if nobody knows the key.
+    pub(crate) treatment: Option<Treatment>,
+}
+
+impl fmt::Display for Setting {
+    /// `key=value (place)`, without secrets: it goes into the log.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = &self.key;
+        write!(f, "{}={} ({})", key_without_secret(key), without_secret(key, &self.value), self.origin)
+    }
+}
+
+/// The configured values as text. They do not change after they are read.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Settings {
+    pub(crate) file: Option<PathBuf>,
+    by_key: BTreeMap<String, Setting>,
+    /// Settings without effect: they are set only in a source from which Apache does not read them.
+    pub(crate) idle: Vec<(Setting, Way)>,
+    /// The warnings about keys that are set twice.
+    pub(crate) repeats: Vec<ConfigWarning>,
+}
+
+impl Settings {
+    /// Merges the file and the flags. A line overrides a flag, except for `-Djute.maxbuffer`, the only form of that key that
+    /// Apache reads.
+    pub(crate) fn new(file: Option<&Path>, properties: &[Property], flags: &JavaFlags) -> Self {
+        let mut set = Self { file: file.map(Path::to_path_buf), ..Self::default() };
+        let flag = |key: &str, name: &str, value: &str, place: &Path, treatment| Setting {
+            key: key.to_owned(),
+            value: value.trim().to_owned(),
+            origin: Origin::Flag { name: name.to_owned(), place: place.to_owned() },
+            treatment,
+        };
+        let known = |key: &str| keys::in_flag(key).map(|(treatment, _)| treatment);
+        for (name, value, place) in flags.iter().filter(|(name, ..)| keys::WITHOUT_PREFIX_TOO.contains(name))
+        {
+            set.take(flag(name, name, value, place, known(name)));
+        }
+        for (name, value, place) in flags.iter() {
+            if let Some(key) = name.strip_prefix("zookeeper.") {
+                let setting = flag(key, name, value, place, known(key));
+                match keys::in_flag(key) {
+                    Some((_, Way::File)) => set.idle.push((setting, Way::File)),
+                    _ => set.take(setting),
+                }
+            } else if let Some(treatment) = keys::in_java(name) {
+                set.take(flag(name, name, value, place, Some(treatment)));
+            }
+        }
+        for Property { key, value, line } in properties {
+            let known = keys::in_file(key);
+            let treatment = known.map(|(treatment, _)| treatment);
+            let (key, value, origin) = (key.clone(), value.clone(), Origin::Line(*line));
+            let setting = Setting { key, value, origin, treatment };
+            match known {
+                Some((_, Way::Flag)) => set.idle.push((setting, Way::Flag)),
+                _ => set.take(setting),
+            }
+        }
+        for (name, value, place) in flags.iter().filter(|(name, ..)| *name == keys::FRAME_LIMIT) {
+            set.take(flag(name, name, value, place, known(name)));
+        }
+        set.idle.retain(|(setting, _)| !set.by_key.contains_key(&setting.key));
+        set
+    }
+
+    /// Adds a setting. The later value wins, and conflicting values are reported.
+    fn take(&mut self, setting: Setting) {
+        let key = setting.key.clone();
+        let Some(old) = self.by_key.insert(key.clone(), setting) else { return };
+        let new = &self.by_key[&key];
+        if old.value == new.value {
+            return;
+        }
+        let place = |origin: &Origin| match origin {
+            Origin::Line(line) => format!("on line {line}"),
+            Origin::Flag { .. } => format!("by {origin}"),
+        };
+        let text = format!(
+            "{key} is set {} to '{}' and {} to '{}'; the last one counts.",
+            place(&old.origin),
+            without_secret(&key, &old.value),
+            place(&new.origin),
+            without_secret(&key, &new.value)
+        );
+        self.repeats.push(WarningKind::Repeat.about(&*key, text));
+    }
+
+    /// All effective settings, ordered by key.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Setting> {
+        self.by_key.values()
+    }
+
+    /// The value of a key, whichever way it is set.
+    pub(crate) fn text(&self, key: &str) -> Option<&str> {
+        self.by_key.get(key).map(|setting| setting.value.as_str())
+    }
+
+    /// The value of a key, unless it is empty.
+    pub(crate) fn non_empty(&self, key: &str) -> Option<&str> {
+        self.text(key).filter(|text| !text.is_empty())
+    }
+
+    /// Whether a switch is explicitly `true`, whatever its default.
+    pub(crate) fn is_true(&self, key: &str) -> bool {
+        self.text(key).is_some_and(|text| text.eq_ignore_ascii_case("true"))
+    }
+
+    /// The settings whose keys match a name that ends in `*`.
+    pub(crate) fn matching(&self, name: &str) -> impl Iterator<Item = &Setting> {
+        self.all().filter(move |setting| setting.key.starts_with(name.trim_end_matches('*')))
+    }
+
+    /// Where a key is set.
+    pub(crate) fn origin(&self, key: &str) -> Option<&Origin> {
+        self.by_key.get(key).map(|setting| &setting.origin)
+    }
+
+    /// Attaches the location where `key` is set to `error`.
+    pub(crate) fn blame(&self, key: &str, error: ConfigError) -> ConfigError {
+        let idle =
+            || self.idle.iter().find(|(setting, _)| setting.key == key).map(|(setting, _)| &setting.origin);
+        match self.origin(key).or_else(idle) {
+            Some(Origin::Flag { place, .. }) => error.at(Some(place), None),
+            Some(Origin::Line(line)) => error.at(self.file.as_deref(), Some(*line)),
+            None => error.at(self.file.as_deref(), None),
+        }
+    }
+
+    /// Attaches the file name to `error`, unless it already has a location.
+    pub(crate) fn place(&self, error: ConfigError) -> ConfigError {
+        error.at(self.file.as_deref(), None)
+    }
+
+    /// A new error about `key`.
+    pub(crate) fn error(&self, key: &str, what: impl Into<String>, cure: impl Into<String>) -> ConfigError {
+        self.blame(key, ConfigError::new(what, cure))
+    }
+
+    /// `key` is needed and not there. An unknown key that was probably meant to be it is named.
+    pub(crate) fn missing(&self, key: &str, cure: &str) -> ConfigError {
+        let mut unknown = self.all().filter(|setting| setting.treatment.is_none());
+        self.place(match unknown.find(|setting| keys::likely_meant(&setting.key) == Some(key)) {
+            Some(setting) => ConfigError::new(
+                format!("{key} is not set, but there is {setting}"),
+                format!("Write it as {key}: capital letters count."),
+            ),
+            None => ConfigError::new(format!("{key} is not set"), cure),
+        })
+    }
+
+    /// A warning for every setting that will not do what it says.
+    pub(crate) fn ineffective(&self) -> Vec<ConfigWarning> {
+        let mut warnings = Vec::new();
+        let idle = self.idle.iter().map(|(setting, way)| (setting, Some(*way)));
+        for (setting, idle) in self.all().map(|setting| (setting, None)).chain(idle) {
+            let Setting { key, value, treatment, .. } = setting;
+            let mut warn =
+                |kind: WarningKind, text: &str| warnings.push(kind.about(&**key, format!("{setting}{text}")));
+            if properties::is_misread(value) || !key.is_ascii() {
+                let text =
+                    " has letters outside ASCII. Java reads this file as ISO 8859-1; write them as \\uXXXX.";
+                warn(WarningKind::Value, text);
+            }
+            if let Some(piece) = properties::not_a_value(value).filter(|_| idle.is_none()) {
+                warn(WarningKind::StrayText, &format!(": {piece} {}.", properties::NOT_MEANT));
+            }
+            let text = match (treatment, idle) {
+                (Some(Treatment::Absent { harmless, .. }), _) if value.eq_ignore_ascii_case(harmless) => {
+                    continue;
+                }
+                (Some(Treatment::Absent { feature, .. }), _) => {
+                    format!(" has no effect: zkfast has no {feature}.")
+                }
+                (Some(Treatment::Obeyed), None)
+                    if keys::PROTECTING.contains(&key.as_str())
+                        && value.to_ascii_lowercase().parse::<bool>().is_err() =>
+                {
+                    format!(" means false, as with Apache; write {key}=true.")
+                }
+                (Some(Treatment::Moot), _) | (Some(Treatment::Obeyed), None | Some(Way::Either)) => continue,
+                (Some(Treatment::Obeyed), Some(Way::Flag)) => {
+                    format!(" has no effect in a file, as with Apache; put -D{key}={value} into JVMFLAGS.")
+                }
+                (Some(Treatment::Obeyed), Some(Way::File)) => {
+                    format!(" has no effect as a flag, as with Apache; write {key}={value} into zoo.cfg.")
+                }
+                (None, _) => ": unknown key, it has no effect.".to_owned(),
+            };
+            match treatment.is_none().then(|| keys::likely_meant(key)).flatten() {
+                Some(meant) => warn(WarningKind::Misspelt(meant), &format!("{text} Did you mean {meant}?")),
+                None => warn(WarningKind::Value, &text),
+            }
+        }
+        warnings
+    }
+}

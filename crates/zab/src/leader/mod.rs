@@ -1,0 +1,523 @@
+//! Leading: discovery, synchronisation, broadcast (Q47, Q49-Q52, Q56-Q59; ZooKeeper's `Leader`, `LearnerHandler`).
+//!
+//! Three things are counted, each by a quorum with this server in it: promises (ACKEPOCH), histories (ACK of
+//! NEWLEADER), and then proposals (ACK). This server counts as any other voter does: when its own disk has it.
+
+use crate::{
+    deadlines::overdue,
+    effect::{Effect, Step, Trouble},
+    election::discovery::Discovery,
+    event::LinkId,
+    leader::tally::Acknowledgements,
+    member::{Outcome, Replica},
+    sync::learner_links::{LearnerLinks, Learners},
+    sync::progress::Stage,
+    trust::health::Condition,
+    trust::repair::Repair,
+};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use zkfast_mutation::Mutation;
+use zkfast_wire::{
+    Epoch, Notification, Packet, ServerId, Zxid,
+    extension::PeerExtension,
+    quorum::{LEASE_SESSION, LearnerInfo},
+    vote::ServerState,
+};
+
+mod broadcast;
+mod establish;
+mod heartbeats;
+mod lease;
+pub mod tally;
+
+use broadcast::{PendingSync, ProposedChange};
+use heartbeats::LeaderHeartbeats;
+pub use lease::PingRound;
+use lease::Pings;
+
+/// Time between two repair orders. It covers the moment in which the last learner reconnects, and has no link.
+const REPAIR_INTERVAL_MS: u64 = 2000;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Phase {
+    Discovery(Discovery),
+    /// A quorum has promised. The leader's log must be durable before it stores currentEpoch.
+    Flushing,
+    /// currentEpoch is on its way to the leader's disk.
+    SavingCurrent,
+    /// Waiting for a quorum, including this server, to acknowledge the leader's history.
+    Synchronising,
+    /// The epoch is established: writes are ordered.
+    Established,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Leading {
+    phase: Phase,
+    phase_since_ms: u64,
+    /// The epoch; 0 until discovery has found it.
+    epoch: Epoch,
+    me: ServerId,
+    /// Voters whose last vote was for another leader or a later round, and that have not connected since.
+    elsewhere: BTreeSet<ServerId>,
+    /// From this time on a voter without any link is not expected any more. Before it, Apache's servers may be replacing their links.
+    pub(crate) unlinked_gone_ms: u64,
+    /// The other voters whose promises counted in discovery, and where their logs ended then.
+    promised: BTreeMap<ServerId, Zxid>,
+    /// For each learner that has forgotten its promises, the round after which this leader must be confirmed.
+    confirmations: BTreeMap<LinkId, PingRound>,
+    links: LearnerLinks,
+    acks: Acknowledgements,
+    change: Option<ProposedChange>,
+    /// The syncs of learners, oldest first.
+    pending_syncs: VecDeque<PendingSync>,
+    pings: Pings,
+    heartbeats: LeaderHeartbeats,
+    /// The leader proposes nothing more, and steps down when everything is committed.
+    is_draining: bool,
+    /// The learner that was last ordered to repair itself, and when.
+    repair_order: Option<(LinkId, u64)>,
+    checked_ms: u64,
+}
+
+impl Leading {
+    /// Starts to lead. `parked` came while this server was still looking.
+    pub(crate) fn start(
+        member: &mut Replica,
+        parked: Vec<(LinkId, Option<LearnerInfo>)>,
+        step: &mut Step,
+    ) -> (Self, Outcome) {
+        let me = member.config.server;
+        let mut leading = Self {
+            phase: Phase::Discovery(Discovery::new(member.members.last_epoch())),
+            phase_since_ms: step.now_ms,
+            epoch: Epoch(0),
+            me,
+            elsewhere: BTreeSet::new(),
+            unlinked_gone_ms: step.now_ms + member.deadlines.half_tick,
+            promised: BTreeMap::new(),
+            confirmations: BTreeMap::new(),
+            links: LearnerLinks::default(),
+            acks: Acknowledgements::default(),
+            change: None,
+            pending_syncs: VecDeque::new(),
+            pings: Pings::default(),
+            heartbeats: LeaderHeartbeats::new(step.now_ms),
+            is_draining: false,
+            repair_order: None,
+            checked_ms: step.now_ms,
+        };
+        let outcome = leading.introduced(
+            member,
+            Some(me),
+            member.epoch_floor().max(member.epochs.promised_by_others),
+            step,
+        );
+        if outcome.is_err() {
+            return (leading, outcome);
+        }
+        for (link, info) in parked {
+            leading.up(link, step);
+            if let Some(info) = info {
+                let outcome = leading.packet(member, link, Packet::LearnerInfo(info), step);
+                if outcome.is_err() {
+                    return (leading, outcome);
+                }
+            }
+        }
+        (leading, Ok(()))
+    }
+
+    pub(crate) const fn is_established(&self) -> bool {
+        matches!(self.phase, Phase::Established)
+    }
+
+    pub(crate) const fn is_draining(&self) -> bool {
+        self.is_draining
+    }
+
+    pub(crate) fn synced_followers(&self) -> usize {
+        self.links
+            .values()
+            .filter(|progress| progress.is_follower() && progress.stage == Stage::Active)
+            .count()
+    }
+
+    pub(crate) fn learners(&self, member: &Replica) -> Learners {
+        Learners { pending_syncs: self.pending_syncs.len(), ..self.links.counts(&member.members) }
+    }
+
+    pub(crate) const fn links(&self) -> &LearnerLinks {
+        &self.links
+    }
+
+    /// Through which transaction each voter that follows has acknowledged.
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (ServerId, Zxid)> {
+        let active =
+            self.links.values().filter(|progress| progress.stage == Stage::Active && progress.is_follower());
+        active.filter_map(|progress| Some((progress.server?, progress.acked)))
+    }
+
+    /// Records a vote. Returns whether this candidate has lost its voters by it.
+    pub(crate) fn is_outvoted(
+        &mut self,
+        member: &Replica,
+        from: ServerId,
+        vote: &Notification,
+        now_ms: u64,
+    ) -> bool {
+        if from == self.me || !member.members.votes(from) {
+            return false;
+        }
+        // A server that looks in a later round does not count this server's vote. Otherwise its learner link may be newer than its vote.
+        let has_gone_on = vote.state == ServerState::Looking && vote.election_epoch > member.voting.round();
+        if has_gone_on || vote.leader != self.me && self.links.link_of(from).is_none() {
+            self.elsewhere.insert(from);
+        } else {
+            self.elsewhere.remove(&from);
+        }
+        self.unlinked_gone_ms = if has_gone_on { now_ms } else { self.unlinked_gone_ms };
+        self.has_lost_voters(member, now_ms)
+    }
+
+    /// Whether too few voters are left to establish the epoch, in any phase: they have stopped, refused this server's history, or
+    /// elected another leader. Waiting for them would take initLimit, and no other voter could join meanwhile.
+    fn has_lost_voters(&self, member: &Replica, now_ms: u64) -> bool {
+        let is_expected = |voter| match self.links.link_of(voter) {
+            // After discovery, a learner at this stage itself waits until the epoch is established.
+            Some(link) => {
+                matches!(self.phase, Phase::Discovery(_))
+                    || !matches!(self.links[link].stage, Stage::AwaitElection { .. })
+            }
+            None => now_ms < self.unlinked_gone_ms || member.voting.peers_up().contains(&voter),
+        };
+        !self.is_established()
+            && !member
+                .members
+                .decides(|voter| voter == self.me || !self.elsewhere.contains(&voter) && is_expected(voter))
+    }
+
+    // Links
+
+    pub(crate) fn up(&mut self, link: LinkId, step: &mut Step) {
+        self.links.accept(link, step);
+    }
+
+    pub(crate) fn down(&mut self, link: LinkId) {
+        self.forget(link);
+    }
+
+    fn close(&mut self, link: LinkId, because: Trouble, effects: &mut Vec<Effect>) {
+        if self.forget(link) {
+            effects.push(Effect::Close { link, because });
+        }
+    }
+
+    /// Drops all state of a link, in particular its acknowledgements: see `tally.rs`.
+    fn forget(&mut self, link: LinkId) -> bool {
+        let Some(progress) = self.links.remove(link) else { return false };
+        if let Some(server) = progress.follower()
+            && !Mutation::AcksOutliveLink.is_on()
+        {
+            self.acks.forget(server);
+        }
+        self.confirmations.remove(&link);
+        self.pending_syncs.retain(|sync| sync.link != link);
+        true
+    }
+
+    pub(crate) fn close_all(&mut self, because: Trouble, effects: &mut Vec<Effect>) {
+        self.links.close_all(because, effects);
+    }
+
+    /// Gives up the links on which a packet that names the successor may still be queued. Their learners close them.
+    pub(crate) fn take_live_links(&mut self) -> Vec<LinkId> {
+        self.links.take_live()
+    }
+
+    pub(crate) fn packet(
+        &mut self,
+        member: &mut Replica,
+        link: LinkId,
+        packet: Packet,
+        step: &mut Step,
+    ) -> Outcome {
+        let Some(progress) = self.links.get_mut(link) else { return Ok(()) };
+        progress.note_received(step.now_ms);
+        match (progress.stage, packet) {
+            (Stage::Greeting, Packet::LearnerInfo(info)) => {
+                return self.learner_info(member, link, info, step);
+            }
+            (Stage::AwaitAckEpoch, Packet::AckEpoch { last, current_epoch }) => {
+                self.ack_epoch(member, link, last, current_epoch, step);
+            }
+            (Stage::AwaitAck { committed }, Packet::Ack { zxid }) if zxid == Zxid::new(self.epoch, 0) => {
+                return self.new_leader_acked(member, link, committed, step);
+            }
+            // Apache's followers log what came before NEWLEADER in a thread of their own and acknowledge each record of
+            // it, before or after NEWLEADER (ZOOKEEPER-4685). What earlier epochs left is counted with NEWLEADER alone;
+            // a proposal of this epoch may be acknowledged only this once, so it is kept until NEWLEADER is.
+            (Stage::AwaitAck { .. } | Stage::Synced | Stage::Active, Packet::Ack { zxid })
+                if zxid.epoch() < self.epoch => {}
+            (Stage::AwaitAck { .. }, Packet::Ack { zxid })
+                if zxid.epoch() == self.epoch && zxid <= member.history.appended() =>
+            {
+                progress.acked = progress.acked.max(zxid);
+            }
+            // The learner's answer to UPTODATE carries nothing new.
+            (Stage::Active, Packet::Ack { zxid }) if zxid.counter() == 0 => {}
+            // The ACK was sent before a reconfig turned this follower into an observer.
+            (Stage::Active, Packet::Ack { .. }) if progress.observer => {}
+            (Stage::Active, Packet::Ack { zxid }) => return self.acked(member, link, zxid, step),
+            (Stage::Active, Packet::Ping { zxid, touched }) if zxid >= PeerExtension::FIRST_ZXID => {
+                match PeerExtension::decode(zxid, touched.as_ref()) {
+                    Some(PeerExtension::DigestDelta(delta)) => progress.digest_delta = Some(delta),
+                    Some(reply @ (PeerExtension::Subscribe | PeerExtension::Echo { .. })) => {
+                        self.heartbeats.receive(member, &self.links, (link, reply), step);
+                    }
+                    Some(_) | None => {}
+                }
+            }
+            (Stage::Active | Stage::Synced, Packet::Ping { zxid, touched }) => {
+                if let Some(data) = touched {
+                    step.effects.push(Effect::Touched { link, data });
+                }
+                self.ping_answered(member, link, zxid, step);
+            }
+            (Stage::Active, Packet::RevalidateAsk { session: LEASE_SESSION, .. }) => {
+                self.lease_requested(member, link, step);
+            }
+            (_, packet) => {
+                if let Err(because) = progress.receive(link, packet, step.effects) {
+                    self.close(link, because, step.effects);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// More of this server's log is durable.
+    pub(crate) fn durable(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) -> Outcome {
+        match self.phase {
+            Phase::Flushing => self.try_save_current(member, effects),
+            Phase::Established => {
+                self.acks.raise(self.me, member.history.durable());
+                return self.try_commit(member, effects);
+            }
+            Phase::Discovery(_) | Phase::SavingCurrent | Phase::Synchronising => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check(&self, member: &Replica) {
+        if self.is_established() {
+            // Too expensive for every event in production.
+            let is_checked = cfg!(any(debug_assertions, feature = "mutations")) && !Mutation::is_any_on();
+            assert!(
+                !is_checked
+                    || Some(member.history.committed())
+                        >= member.members.reached(|voter| self.acks.of(voter))
+            );
+            assert!(member.epochs.current() == self.epoch);
+        }
+    }
+
+    // Leases (`lease.rs`)
+
+    /// Asks every learner for a sign of life and for its session touches.
+    pub(crate) fn heartbeat(&mut self, member: &mut Replica, step: &mut Step) {
+        self.pings.send(&self.links, |_| true, step);
+        self.renew_leases(member, step);
+    }
+
+    /// When the last round of PINGs was sent.
+    pub(crate) const fn pinged_ms(&self) -> Option<u64> {
+        self.pings.sent_ms
+    }
+
+    fn ping_answered(&mut self, member: &mut Replica, link: LinkId, echoed: Zxid, step: &mut Step) {
+        if !self.pings.note_answer(&mut self.links[link], echoed) {
+            return;
+        }
+        self.renew_leases(member, step);
+        self.pings.note_confirmations(member, &self.links, step);
+        self.answer_syncs(member, step.effects);
+        if !self.confirmations.is_empty() {
+            self.synchronise_waiting(member, step);
+        }
+    }
+
+    /// A learner asks for its lease. It is answered once a quorum is known to have followed this leader when it asked.
+    ///
+    /// 1. Of five servers, the leader and follower F are cut off. The others elect a new leader, which expires F's sessions.
+    /// 2. The old leader goes on for syncLimit. If it answered F at once, F would go on answering the holder of a lock.
+    fn lease_requested(&mut self, member: &mut Replica, link: LinkId, step: &mut Step) {
+        if let Err(because) = self.links[link].request_lease(step.now_ms) {
+            return self.close(link, because, step.effects);
+        }
+        lease::grant(member, &mut self.links, link, step);
+        if self.links[link].awaits_lease() && self.pings.sent_ms != Some(step.now_ms) {
+            self.pings.send_to_voters(member, &self.links, step);
+        }
+    }
+
+    fn renew_leases(&mut self, member: &mut Replica, step: &mut Step) {
+        if !self.is_established() {
+            return;
+        }
+        if let Some(followed_ms) = lease::followed_by_quorum_ms(member, &self.links, None, step.now_ms) {
+            member.clients.renew_lease(followed_ms);
+        }
+        let waiting = self.links.iter().filter(|(_, progress)| progress.awaits_lease());
+        for link in waiting.map(|(link, _)| *link).collect::<Vec<_>>() {
+            lease::grant(member, &mut self.links, link, step);
+        }
+    }
+
+    pub(crate) fn confirm(&mut self, member: &Replica, step: &mut Step) {
+        self.pings.confirm(member, &self.links, step);
+    }
+
+    pub(crate) fn is_confirmed(&self, round: PingRound) -> bool {
+        self.pings.is_confirmed(round)
+    }
+
+    // Timeouts
+
+    pub(crate) fn note_receiving(&mut self, link: LinkId) {
+        self.heartbeats.note_receiving(link);
+    }
+
+    /// A voter has shown on the election link that it follows this leader.
+    pub(crate) fn note_following(&mut self, voter: ServerId, now_ms: u64) {
+        if let Some(link) = self.links.link_of(voter) {
+            self.heartbeats.note_notification(link, now_ms);
+        }
+    }
+
+    pub(crate) fn is_slow(&self, member: &Replica) -> bool {
+        self.heartbeats.is_slow(member, &self.links)
+    }
+
+    /// Whether all learners are zkfast servers with `leaderTimeout`.
+    pub(crate) fn has_fast_failover(&self) -> bool {
+        self.heartbeats.is_on(&self.links)
+    }
+
+    pub(crate) fn announce_long_work(&mut self, member: &Replica, zxid: Zxid, step: &mut Step) {
+        self.heartbeats.announce_long_work(member, &self.links, zxid, step);
+    }
+
+    pub(crate) fn tick(&mut self, member: &Replica, step: &mut Step) -> Outcome {
+        self.heartbeats.tick(member, &self.links, step);
+        if self.heartbeats.is_cut_off(member, &self.links, step.now_ms) && member.can_others_serve()
+            || self.has_lost_voters(member, step.now_ms)
+        {
+            return Err(Trouble::QuorumLost);
+        }
+        if !overdue(step.now_ms, self.checked_ms, member.deadlines.half_tick) {
+            return Ok(());
+        }
+        self.checked_ms = step.now_ms;
+        let late: Vec<_> = self
+            .links
+            .iter()
+            .filter_map(|(link, progress)| Some((*link, progress.overdue(step.now_ms, &member.deadlines)?)))
+            .collect();
+        for (link, because) in late {
+            self.close(link, because, step.effects);
+        }
+        if self.is_established() {
+            self.hold_quorum(member, step.now_ms)?;
+        } else if overdue(step.now_ms, self.phase_since_ms, member.deadlines.init) {
+            return Err(Trouble::NoQuorum);
+        }
+        self.poll_absent_voters(member, step.effects);
+        if self.pings.unconfirmed.is_some() {
+            // The last round may have been lost with a link.
+            self.pings.send_to_voters(member, &self.links, step);
+        }
+        let zxid = member.history.appended().max(Zxid::new(self.epoch, 0));
+        for link in self.links.at(Stage::Active) {
+            step.effects.push(Effect::Send { link, packet: Packet::Ping { zxid, touched: None } });
+        }
+        Ok(())
+    }
+
+    /// During discovery, requests the votes of the voters that have not connected. A voter whose stale vote elected this server
+    /// sends nothing unprompted (Apache servers repeat their last notification on each new connection). Servers reply only to
+    /// LOOKING, and the vote sent is still valid for a recipient that is itself looking. See `is_outvoted`.
+    fn poll_absent_voters(&self, member: &Replica, effects: &mut Vec<Effect>) {
+        if !matches!(self.phase, Phase::Discovery(_)) {
+            return;
+        }
+        for voter in member.members.voters() {
+            if voter != self.me && self.links.follower(voter).is_none() {
+                let notification = member.settled_notification(ServerState::Looking);
+                effects.push(Effect::Notify { to: voter, notification });
+            }
+        }
+    }
+
+    /// Without a quorum of voters that have replied in time, another leader may lead already: stop (Q58, Q59).
+    fn hold_quorum(&self, member: &Replica, now_ms: u64) -> Outcome {
+        let is_present = |voter| {
+            voter == self.me
+                || self.links.follower(voter).is_some_and(|link| link.is_present(now_ms, &member.deadlines))
+        };
+        if member.members.decides(is_present) || Mutation::NeverStepsDown.is_on() {
+            Ok(())
+        } else {
+            Err(Trouble::QuorumLost)
+        }
+    }
+
+    /// Whether the others are a quorum without this server, and up to date.
+    pub(crate) fn is_dispensable(&self, member: &Replica) -> bool {
+        let is_active = |voter| self.links.follower(voter).is_some_and(|link| link.stage == Stage::Active);
+        self.is_established() && member.members.decides(is_active)
+    }
+
+    // Digests (`trust/repair.rs`)
+
+    /// Starts the repair of one member that differs from a quorum. That quorum stays, so the service goes on.
+    pub(crate) fn judge_digests(&mut self, member: &mut Replica, step: &mut Step) -> Outcome {
+        let differing = || {
+            self.links.iter().filter_map(|(link, learner)| {
+                Some((*link, learner.digest_delta.filter(|delta| *delta != 0)?))
+            })
+        };
+        let dissents = member.trust.condition() == Condition::Dissenting;
+        if self.is_draining || !dissents && differing().next().is_none() {
+            return Ok(());
+        }
+        let delta_of =
+            |voter| if voter == self.me { Some(0) } else { self.links.follower(voter)?.digest_delta };
+        let has_quorum = |delta| member.members.decides(|voter| delta_of(voter) == Some(delta));
+        if !has_quorum(0) {
+            let is_outvoted = differing().any(|(_, delta)| has_quorum(delta));
+            // That quorum may be the leader from which this member dissents, and its copies.
+            let hands_over = is_outvoted && (dissents || member.begin_repair(Repair::Outvoted, step.now_ms));
+            return if hands_over { self.hand_over(member) } else { Ok(()) };
+        }
+        if dissents {
+            member.trust.set(Condition::Intact, Zxid::ZERO);
+        }
+        let is_any_synchronising = self
+            .links
+            .values()
+            .any(|learner| matches!(learner.stage, Stage::Transferring { .. } | Stage::AwaitAck { .. }));
+        if is_any_synchronising
+            || self.repair_order.is_some_and(|(_, at_ms)| step.now_ms < at_ms + REPAIR_INTERVAL_MS)
+        {
+            return Ok(());
+        }
+        // In rotation, because a learner may decline.
+        let last = self.repair_order.map(|(link, _)| link);
+        if let Some((link, _)) = differing().min_by_key(|(link, _)| Some(*link) <= last) {
+            self.repair_order = Some((link, step.now_ms));
+            step.effects.push(Effect::Send { link, packet: PeerExtension::RepairOrder.packet() });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,718 @@
+//! Following and observing (Q46, Q50, Q53-Q56; ZooKeeper's `Learner`, `Follower`, `Observer`): dial, promise, catch
+//! up, then log what is proposed and apply what is committed.
+
+use crate::{
+    deadlines::overdue,
+    effect::{Effect, EpochFile, Service, Step, Trouble},
+    event::LinkId,
+    extensions::capabilities::Capabilities,
+    learner::catch_up::{CatchUp, log_proposal},
+    masters::MasterChoice,
+    member::{Outcome, Replica},
+    membership::Membership,
+    tail::Run,
+    trust::health::Condition,
+    trust::repair::Repair,
+};
+use bytes::Bytes;
+use std::collections::VecDeque;
+use zkfast_mutation::Mutation;
+use zkfast_wire::{
+    Epoch, Packet, ServerId, SessionId, Zxid,
+    extension::{Leadership, PeerExtension},
+    quorum::{ForwardedRequest, LEASE_SESSION},
+};
+
+mod catch_up;
+mod handshake;
+mod observers;
+mod probes;
+mod relay;
+mod watch;
+
+use relay::{Recipient, Relay};
+use watch::LeaderWatch;
+
+/// The limit on unanswered lease requests. Beyond it the lease has expired anyway, except for very long session timeouts.
+const LEASE_REQUESTS_MAX: usize = 64;
+
+/// The link's stage in the handshake.
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    /// No link yet. `retry_at_ms` is set while the next dial waits.
+    Dialling { tries: u32, retry_at_ms: Option<u64> },
+    /// FOLLOWERINFO or OBSERVERINFO was sent.
+    AwaitLeaderInfo,
+    /// acceptedEpoch is on its way to the disk; `counts` unless this epoch was accepted before (Q44).
+    SavingAccepted { counts: bool },
+    /// ACKEPOCH was sent.
+    AwaitPlan,
+    /// The log is being cut. The driver reads nothing from the link meanwhile.
+    Truncating { zxid: Zxid },
+    /// The snapshot is being read and stored.
+    Installing { zxid: Zxid },
+    /// Receiving the leader's history.
+    CatchingUp(CatchUp),
+    /// NEWLEADER came; everything through `through` must be durable.
+    Flushing { catch_up: CatchUp, through: Zxid },
+    /// currentEpoch is on its way to the disk.
+    SavingCurrent(CatchUp),
+    /// NEWLEADER was acknowledged.
+    AwaitUpToDate(CatchUp),
+    /// Serving. Proposals through `acked` were acknowledged or need not be.
+    Active { acked: Zxid },
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Learner {
+    leader: ServerId,
+    /// The follower from which this observer learns.
+    master: Option<ServerId>,
+    /// Whether it is an observer on this link.
+    observes: bool,
+    link: Option<LinkId>,
+    stage: Stage,
+    /// The leader's epoch, once LEADERINFO has arrived.
+    epoch: Epoch,
+    /// The flags that the leader or master has announced.
+    capabilities: Capabilities,
+    /// The version of the configuration in NEWLEADER, until the epoch is known to be established.
+    announced: Option<i64>,
+    started_ms: u64,
+    received_ms: u64,
+    /// The recipients of the unanswered lease requests, oldest first.
+    lease_requests: VecDeque<Recipient>,
+    /// `None` without observer masters.
+    relay: Option<Box<Relay>>,
+    digests: DigestReports,
+    /// `None` before the first heartbeat.
+    watch: Option<LeaderWatch>,
+}
+
+/// The state of digest reports on one link.
+#[derive(Clone, Debug, Default)]
+struct DigestReports {
+    reported: Option<i64>,
+    /// The last transaction that was committed before UPTODATE.
+    synchronised: Zxid,
+}
+
+impl Learner {
+    fn new(leader: ServerId, observes: bool, now_ms: u64) -> Self {
+        Self {
+            leader,
+            master: None,
+            observes,
+            link: None,
+            stage: Stage::Dialling { tries: 1, retry_at_ms: None },
+            epoch: Epoch(0),
+            capabilities: Capabilities::NONE,
+            announced: None,
+            started_ms: now_ms,
+            received_ms: now_ms,
+            lease_requests: VecDeque::new(),
+            relay: None,
+            digests: DigestReports::default(),
+            watch: None,
+        }
+    }
+
+    pub(crate) const fn leader(&self) -> ServerId {
+        self.leader
+    }
+
+    pub(crate) const fn observes(&self) -> bool {
+        self.observes
+    }
+
+    pub(crate) const fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    pub(crate) const fn leadership(&self) -> Leadership {
+        Leadership { leader: self.leader, epoch: self.epoch }
+    }
+
+    pub(crate) const fn watch_mut(&mut self) -> Option<&mut LeaderWatch> {
+        self.watch.as_mut()
+    }
+
+    pub(crate) const fn is_active(&self) -> bool {
+        matches!(self.stage, Stage::Active { .. })
+    }
+
+    pub(crate) const fn link(&self) -> Option<LinkId> {
+        self.link
+    }
+
+    /// Whether clients keep their connections when this role ends for this reason. A learner does not learn why its leader is
+    /// gone: if only the link broke, they wait in vain until the same epoch is joined again.
+    pub(crate) fn keeps_connections(&self, member: &Replica, because: Trouble) -> bool {
+        let is_enabled =
+            self.capabilities.has(Capabilities::RECORDS_MOVES) && member.extensions.keeps_connections;
+        let has_successor =
+            because == Trouble::Reconfigured && member.succession.successor() != Some(self.leader);
+        is_enabled
+            && (has_successor || matches!(because, Trouble::LinkDown | Trouble::Silent | Trouble::Deposed))
+    }
+
+    // Packets
+
+    pub(crate) fn packet(
+        &mut self,
+        member: &mut Replica,
+        link: LinkId,
+        packet: Packet,
+        step: &mut Step,
+    ) -> Outcome {
+        if self.link != Some(link) {
+            self.observer_packet(member, link, packet, step);
+            return Ok(());
+        }
+        self.received_ms = step.now_ms;
+        match self.stage {
+            Stage::AwaitLeaderInfo => match packet {
+                Packet::LeaderInfo { epoch, protocol_version } => {
+                    self.capabilities = Capabilities::from_version(protocol_version);
+                    self.leader_info(member, epoch, step)
+                }
+                _ => Err(Trouble::OutOfPhase),
+            },
+            Stage::AwaitPlan => self.plan(member, packet, step),
+            Stage::CatchingUp(catch_up) => match packet {
+                Packet::NewLeader { epoch, config } if epoch == self.epoch => {
+                    if let Some(text) = config {
+                        self.announced = member.members.announce(&text, step.effects);
+                        if !member.members.is_dynamic() {
+                            step.effects.push(Effect::ConfigSeen { text });
+                        }
+                    }
+                    self.new_leader(member, catch_up, step.effects)
+                }
+                packet => self.history(member, packet, step.effects),
+            },
+            Stage::AwaitUpToDate(catch_up) => match packet {
+                Packet::UpToDate => self.up_to_date(member, catch_up, step.effects),
+                packet => self.history(member, packet, step.effects),
+            },
+            Stage::Flushing { .. } | Stage::SavingCurrent(_) => self.history(member, packet, step.effects),
+            Stage::Active { .. } => self.live(member, packet, step),
+            Stage::Dialling { .. }
+            | Stage::SavingAccepted { .. }
+            | Stage::Truncating { .. }
+            | Stage::Installing { .. } => Err(Trouble::OutOfPhase),
+        }
+    }
+
+    fn history(&mut self, member: &mut Replica, packet: Packet, effects: &mut Vec<Effect>) -> Outcome {
+        if let Packet::Proposal { zxid, .. }
+        | Packet::Inform { zxid, .. }
+        | Packet::InformAndActivate { zxid, .. } = packet
+            && zxid.epoch() == self.epoch
+        {
+            // Only an established leader orders anything.
+            self.activate_announced(member, effects)?;
+        }
+        let designated = designated(&packet);
+        let informed = match packet {
+            Packet::Inform { zxid, .. } => self.check_informed(member, zxid),
+            _ => Ok(()),
+        };
+        let (Stage::CatchingUp(catch_up)
+        | Stage::Flushing { catch_up, .. }
+        | Stage::SavingCurrent(catch_up)
+        | Stage::AwaitUpToDate(catch_up)) = &mut self.stage
+        else {
+            unreachable!("history comes between the plan and UPTODATE")
+        };
+        match packet {
+            Packet::Proposal { zxid, .. }
+            | Packet::Inform { zxid, .. }
+            | Packet::InformAndActivate { zxid, .. }
+                if zxid.epoch() > self.epoch =>
+            {
+                Err(Trouble::OutOfPhase)
+            }
+            // INFORM commits without a quorum's acknowledgement: a voter must not accept it.
+            Packet::Inform { .. } | Packet::InformAndActivate { .. } if !self.observes => {
+                Err(Trouble::OutOfPhase)
+            }
+            Packet::Proposal { zxid, record } => catch_up.proposal(member, zxid, record, effects),
+            Packet::Commit { zxid } | Packet::CommitAndActivate { zxid, .. } => {
+                catch_up.commit(member, zxid, effects)
+            }
+            Packet::Inform { zxid, record } | Packet::InformAndActivate { zxid, record, .. } => {
+                informed.and_then(|()| catch_up.inform(member, zxid, record, effects))
+            }
+            // An Apache leader pings from NEWLEADER on; its own learners do not answer before UPTODATE.
+            Packet::Ping { .. } => Ok(()),
+            _ => Err(Trouble::OutOfPhase),
+        }?;
+        match designated {
+            Some((zxid, designated)) if member.members.logged_zxid() == Some(zxid) => {
+                self.activate(member, designated, effects)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// `FollowerProcessNEWLEADER`: see `catch_up.rs` for the order.
+    fn new_leader(&mut self, member: &mut Replica, catch_up: CatchUp, effects: &mut Vec<Effect>) -> Outcome {
+        let through = member.history.appended();
+        self.stage = Stage::Flushing { catch_up, through };
+        if Mutation::NewLeaderAckBeforeFlush.is_on() {
+            self.stage = Stage::SavingCurrent(catch_up);
+            member.save_current(self.epoch, effects);
+        } else if Mutation::EpochBeforeHistory.is_on() {
+            member.save_current(self.epoch, effects);
+        }
+        self.durable(member, effects);
+        Ok(())
+    }
+
+    // The disk
+
+    pub(crate) fn durable(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) {
+        let durable = member.history.durable();
+        match &mut self.stage {
+            Stage::Flushing { catch_up, through } if durable >= *through => {
+                let catch_up = *catch_up;
+                self.stage = Stage::SavingCurrent(catch_up);
+                if Mutation::CurrentEpochNotSaved.is_on() {
+                    self.current_saved(catch_up, effects);
+                    return;
+                }
+                member.save_current(self.epoch, effects);
+            }
+            Stage::Active { .. } => self.acknowledge(member, durable, effects),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn epoch_saved(&mut self, member: &Replica, file: EpochFile, epoch: Epoch, step: &mut Step) {
+        if epoch != self.epoch {
+            return;
+        }
+        match (self.stage, file) {
+            (Stage::SavingAccepted { counts }, EpochFile::Accepted) => {
+                self.received_ms = step.now_ms;
+                self.accepted_saved(member, counts, step.effects);
+            }
+            (Stage::SavingCurrent(catch_up), EpochFile::Current) => {
+                self.received_ms = step.now_ms;
+                self.current_saved(catch_up, step.effects);
+            }
+            _ => {}
+        }
+    }
+
+    fn current_saved(&mut self, catch_up: CatchUp, effects: &mut Vec<Effect>) {
+        self.stage = Stage::AwaitUpToDate(catch_up);
+        self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, effects);
+    }
+
+    /// `FollowerProcessUPTODATE`: the history is committed; serve; then acknowledge what was proposed meanwhile.
+    fn up_to_date(&mut self, member: &mut Replica, catch_up: CatchUp, effects: &mut Vec<Effect>) -> Outcome {
+        let committed = catch_up.committed();
+        let outstanding = member.history.tail().after(committed);
+        if committed < member.history.committed()
+            || outstanding.is_some_and(|first| first.epoch() != self.epoch)
+        {
+            // The leader must have committed all transactions of earlier epochs.
+            return Err(Trouble::Gap);
+        }
+        self.activate_announced(member, effects)?;
+        self.check_role(member)?;
+        if self.return_to_masters(member, &mut Step { now_ms: self.received_ms, effects }) {
+            return Ok(());
+        }
+        self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, effects);
+        if self.capabilities.has(Capabilities::HEARTBEATS) && member.extensions.leader_timeout_ms != 0 {
+            self.send(PeerExtension::Subscribe.packet(), effects);
+        }
+        member.history.commit(committed, effects);
+        member.voting.note_established(self.epoch);
+        member.clients.note_followed(self.leader, self.epoch);
+        member.masters.iter_mut().for_each(MasterChoice::note_served);
+        let service = if self.observes { Service::Observing } else { Service::Following };
+        // If the link broke but the epoch continues, the leader may have ordered, or may still order, the requests sent over the
+        // old link. They must not be resent.
+        let is_same_epoch = member.clients.resume() == Some(self.epoch);
+        if is_same_epoch && !Mutation::ResentInSameEpoch.is_on() {
+            effects.push(Effect::StopServing);
+        }
+        effects.push(Effect::Serve { service, epoch: self.epoch });
+        self.stage = Stage::Active { acked: committed };
+        self.digests.synchronised = committed;
+        self.acknowledge(member, member.history.durable(), effects);
+        Ok(())
+    }
+
+    /// Acknowledges each proposal that became durable. Proposals that the leader has already committed need no ACK.
+    fn acknowledge(&mut self, member: &Replica, durable: Zxid, effects: &mut Vec<Effect>) {
+        let link = self.link;
+        let Stage::Active { acked } = &mut self.stage else { return };
+        if self.observes || durable <= *acked {
+            return;
+        }
+        let link = link.expect("every stage after Dialling has a link");
+        // Records purged from the log meanwhile were committed without this server's ACK.
+        while let Some(run) = member.history.tail().stretch(*acked, durable) {
+            assert!(run.first.epoch() == self.epoch && run.last.epoch() == self.epoch, "{run:?}");
+            assert!(run.last <= member.history.durable() || Mutation::is_any_on());
+            *acked = run.last;
+            effects.push(Effect::SendAcks { link, first: run.first, last: run.last });
+        }
+        *acked = durable;
+    }
+
+    // Broadcast
+
+    fn live(&mut self, member: &mut Replica, packet: Packet, step: &mut Step) -> Outcome {
+        let observer = self.observes;
+        match packet {
+            Packet::Proposal { zxid, .. }
+            | Packet::Inform { zxid, .. }
+            | Packet::InformAndActivate { zxid, .. }
+                if zxid.epoch() != self.epoch =>
+            {
+                Err(Trouble::OutOfPhase)
+            }
+            Packet::Proposal { zxid, record } if !observer => {
+                log_proposal(member, zxid, record, step.effects)?;
+                if Mutation::AckBeforeFlush.is_on() {
+                    self.acknowledge(member, zxid, step.effects);
+                }
+                Ok(())
+            }
+            Packet::Commit { zxid } if !observer => {
+                self.commit(member, Run::single(zxid), self.leader, step.effects)
+            }
+            Packet::CommitAndActivate { zxid, designated } if !observer => {
+                self.commit(member, Run::single(zxid), designated, step.effects)
+            }
+            Packet::Inform { zxid, record } if observer => {
+                self.inform(member, (zxid, record), self.leader, step.effects)
+            }
+            Packet::InformAndActivate { zxid, designated, record } if observer => {
+                self.inform(member, (zxid, record), designated, step.effects)
+            }
+            // A current Apache leader does not send these packets to observers; older versions may.
+            Packet::Proposal { .. } | Packet::Commit { .. } | Packet::CommitAndActivate { .. } => Ok(()),
+            Packet::Ping { zxid, touched } if zxid >= PeerExtension::FIRST_ZXID => {
+                let extension = PeerExtension::decode(zxid, touched.as_ref());
+                if extension == Some(PeerExtension::RepairOrder)
+                    && member.trust.condition() == Condition::Suspect
+                {
+                    return self.begin_repair(member, Repair::Outvoted, step.now_ms);
+                }
+                if let Some(PeerExtension::Heartbeat(heartbeat)) = extension {
+                    let first = LeaderWatch::new(self.leadership(), observer, heartbeat, step.now_ms);
+                    let watch = self.watch.get_or_insert(first);
+                    watch.note_heartbeat(heartbeat);
+                    let is_slow = !observer && watch.probes.note_heartbeat(member, heartbeat, step);
+                    if is_slow {
+                        member.voting.note_slow_leader(step.now_ms);
+                    }
+                    self.send(
+                        PeerExtension::Echo { sent_ms: heartbeat.sent_ms, is_slow }.packet(),
+                        step.effects,
+                    );
+                }
+                Ok(())
+            }
+            Packet::Ping { zxid, .. } => {
+                step.effects.push(Effect::AnswerPing { link: self.expect_link(), zxid });
+                Ok(())
+            }
+            Packet::Sync => {
+                self.synced(member, step.effects);
+                Ok(())
+            }
+            Packet::RevalidateAnswer { session: LEASE_SESSION, .. } => {
+                self.lease_granted(member, step.effects);
+                Ok(())
+            }
+            Packet::RevalidateAnswer { session, valid } => {
+                self.revalidated(session, valid, step.effects);
+                Ok(())
+            }
+            _ => Err(Trouble::OutOfPhase),
+        }
+    }
+
+    /// Whether this server is a serving follower, and `link` leads to its leader.
+    pub(crate) fn follows_on(&self, link: LinkId) -> bool {
+        self.link == Some(link) && self.is_active() && !self.observes
+    }
+
+    /// Logs proposals that contain no reconfig. Returns false, and changes nothing, if [`Self::packet`] must decide on them.
+    pub(crate) fn accept_proposals(
+        &mut self,
+        member: &mut Replica,
+        link: LinkId,
+        run: Run,
+        now_ms: u64,
+    ) -> bool {
+        let is_next = self.follows_on(link)
+            && run.first.epoch() == self.epoch
+            && member.history.tail().follows(run.first)
+            && !Mutation::AckBeforeFlush.is_on();
+        if is_next {
+            self.received_ms = now_ms;
+            member.history.append_run(run);
+        }
+        is_next
+    }
+
+    /// A serving follower has received a COMMIT for each of these transactions, which contain no reconfig.
+    pub(crate) fn commits(&mut self, member: &mut Replica, run: Run, step: &mut Step) -> Outcome {
+        self.received_ms = step.now_ms;
+        self.commit(member, run, self.leader, step.effects)
+    }
+
+    /// An observer has the record already if it was a follower when that was proposed.
+    fn inform(
+        &mut self,
+        member: &mut Replica,
+        (zxid, record): (Zxid, Bytes),
+        designated: ServerId,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        if zxid > member.history.appended() {
+            self.check_informed(member, zxid)?;
+            log_proposal(member, zxid, record, effects)?;
+        }
+        self.commit(member, Run::single(zxid), designated, effects)
+    }
+
+    /// `FollowerProcessCOMMIT`: only the oldest pending proposals can be committed (Q33). A reconfig is committed alone, and
+    /// `designated` is the leader after it.
+    #[inline]
+    fn commit(
+        &mut self,
+        member: &mut Replica,
+        run: Run,
+        designated: ServerId,
+        effects: &mut Vec<Effect>,
+    ) -> Outcome {
+        let zxid = run.last;
+        if member.history.tail().stretch(member.history.committed(), zxid) != Some(run) {
+            return Err(Trouble::Gap);
+        }
+        if Mutation::CommitBeyondLeader.is_on() {
+            member.history.commit_beyond(zxid, effects);
+            return Ok(());
+        }
+        let is_change = member.members.logged_zxid() == Some(zxid);
+        let outcome = if is_change { self.activate(member, designated, effects) } else { Ok(()) };
+        self.inform_observers(member, run, designated, effects);
+        member.history.commit(zxid, effects);
+        outcome
+    }
+
+    // Reconfig (Q38, Q68, Q69), which may change the leader or this server's role
+
+    /// The leader has committed the pending configuration, and named the server that leads by it.
+    #[cold]
+    fn activate(&mut self, member: &mut Replica, designated: ServerId, effects: &mut Vec<Effect>) -> Outcome {
+        let zxid = member.members.logged_zxid().expect("looked up by the caller");
+        let before = member.members.activate(effects).expect("it is pending");
+        if designated != self.leader {
+            return Err(member.succession.pass_to(designated));
+        }
+        let (me, is_direct) = (member.config.server, self.master().is_none());
+        // As the leader does at the same point of the link: see `Leading::change_roles`.
+        if let Stage::Active { acked } = &mut self.stage
+            && self.capabilities.has(Capabilities::RECORDS_MOVES)
+            && is_direct
+            && member.members.has_changed_role(me, &before)
+        {
+            if member.epochs.accepted() > self.epoch {
+                return Err(member.succession.pass_to(self.leader));
+            }
+            (self.observes, *acked) = (member.members.observes(me), zxid.max(*acked));
+        }
+        self.check_role(member)
+    }
+
+    /// The epoch is established, and with it the configuration in NEWLEADER. But an Apache leader also announces a reconfig that it has
+    /// only proposed.
+    fn activate_announced(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) -> Outcome {
+        let (
+            Some(version),
+            Stage::Flushing { catch_up, .. }
+            | Stage::SavingCurrent(catch_up)
+            | Stage::AwaitUpToDate(catch_up),
+        ) = (self.announced.take(), self.stage)
+        else {
+            return Ok(());
+        };
+        let zxid = Zxid(version);
+        let is_outstanding = zxid.epoch() == self.epoch && zxid.counter() != 0 && zxid > catch_up.committed();
+        if !is_outstanding
+            && member.members.pending().is_some_and(|pending| pending.version == version)
+            && let Some(before) = member.members.activate(effects)
+            && !Membership::keeps_leader(self.leader, &before, member.members.committed())
+        {
+            return Err(Trouble::Reconfigured);
+        }
+        Ok(())
+    }
+
+    /// A learner reconnects if its role on this link differs from its `server` line. A learner that is in no configuration may
+    /// observe.
+    fn check_role(&self, member: &mut Replica) -> Outcome {
+        let me = member.config.server;
+        let is_excused = self.observes && !member.members.votes(me) && member.epochs.accepted() > self.epoch;
+        if self.observes == member.members.observes(me) || is_excused {
+            return Ok(());
+        }
+        Err(member.succession.pass_to(self.leader))
+    }
+
+    // Digests (`trust/repair.rs`)
+
+    /// See [`IntegrityEvent::Compared`](crate::IntegrityEvent::Compared).
+    pub(crate) fn compared(
+        &mut self,
+        member: &mut Replica,
+        zxid: Zxid,
+        difference: Option<(Zxid, i64)>,
+        step: &mut Step,
+    ) -> Outcome {
+        let delta = difference.map_or(0, |(_, delta)| delta);
+        if let Some((trusted, _)) = difference
+            && self.is_active()
+            && member.repairs.is_enabled
+            && member.trust.condition() == Condition::Intact
+        {
+            let tail = member.history.tail();
+            let was_verified = trusted > tail.floor() || member.trust.verified == Some(trusted);
+            if was_verified && tail.ends_epoch(trusted) && !Mutation::CopyOutvotes.is_on() {
+                member.trust.set(Condition::Dissenting, zxid);
+            } else if self.capabilities.has(Capabilities::COMPARES_DIGESTS) {
+                member.trust.set(Condition::Suspect, zxid);
+                member.trust.health.delta = delta;
+            }
+        }
+        match difference {
+            _ if !self.is_active() => {}
+            _ if self.capabilities.has(Capabilities::COMPARES_DIGESTS) => {
+                // A transaction of an earlier epoch carries another leader's digest.
+                if zxid.epoch() == self.epoch && self.digests.reported.replace(delta) != Some(delta) {
+                    self.send(PeerExtension::DigestDelta(delta).packet(), step.effects);
+                }
+            }
+            Some((trusted, _)) if trusted <= self.digests.synchronised => {
+                if let Some(next) =
+                    member.history.tail().after(trusted).filter(|next| trusted.next() != Some(*next))
+                {
+                    return self.begin_repair(member, Repair::Suspected { trusted, next }, step.now_ms);
+                }
+            }
+            Some(_) | None => {}
+        }
+        Ok(())
+    }
+
+    fn begin_repair(&self, member: &mut Replica, repair: Repair, now_ms: u64) -> Outcome {
+        if !member.begin_repair(repair, now_ms) {
+            return Ok(());
+        }
+        // Without an election, which would find no established leader if the quorum needs this member.
+        member.succession.pass_to(self.leader);
+        Err(Trouble::NeedsSnapshot)
+    }
+
+    // Clients
+
+    /// Without an active leader the request is dropped: the driver has disconnected its client, or sends it again.
+    pub(crate) fn forward(&mut self, request: Box<ForwardedRequest>, effects: &mut Vec<Effect>) {
+        if self.is_active() {
+            self.note_request(&request, Recipient::Client);
+            self.send(Packet::Request(request), effects);
+        }
+    }
+
+    pub(crate) fn revalidate(&mut self, session: SessionId, timeout_ms: i32, effects: &mut Vec<Effect>) {
+        if self.is_active() {
+            self.note_revalidation(Recipient::Client);
+            self.send(Packet::RevalidateAsk { session, timeout_ms }, effects);
+        }
+    }
+
+    /// Reports the sessions that were touched by `at_ms`, then sends a request that every leader answers at once. The reply
+    /// proves that the report has arrived.
+    pub(crate) fn heartbeat(&mut self, at_ms: u64, effects: &mut Vec<Effect>) {
+        if !self.is_active() || self.lease_requests.len() >= LEASE_REQUESTS_MAX {
+            return;
+        }
+        self.ask_for_lease(Recipient::Lease(at_ms), effects);
+    }
+
+    // Time
+
+    pub(crate) fn tick(&mut self, member: &mut Replica, step: &mut Step) -> Outcome {
+        if let Stage::Dialling { tries, retry_at_ms: Some(retry_at_ms) } = self.stage
+            && step.now_ms >= retry_at_ms
+        {
+            self.stage = Stage::Dialling { tries: tries + 1, retry_at_ms: None };
+            self.dial(step.effects);
+        }
+        self.skip_silent_master(member, step);
+        self.tick_observers(member, step);
+        // An older leader sends no heartbeats to a follower that a reconfig has demoted.
+        self.watch.take_if(|watch| watch.observes != self.observes);
+        if let Some(watch) = &mut self.watch {
+            watch.tick(member, self.received_ms, step)?;
+        }
+        let (since_ms, limit_ms) = match self.stage {
+            Stage::Dialling { .. } => (self.started_ms, member.deadlines.connect),
+            // A slow disk or a large snapshot is no timeout. The driver detects a stalled socket.
+            Stage::Truncating { .. } | Stage::Installing { .. } | Stage::SavingAccepted { .. } => {
+                return Ok(());
+            }
+            // A master answers at once.
+            Stage::AwaitLeaderInfo if self.master().is_some() => (self.received_ms, member.deadlines.sync),
+            Stage::AwaitLeaderInfo
+            | Stage::AwaitPlan
+            | Stage::CatchingUp(_)
+            | Stage::Flushing { .. }
+            | Stage::SavingCurrent(_)
+            | Stage::AwaitUpToDate(_) => (self.received_ms, member.deadlines.init),
+            Stage::Active { .. } => (self.received_ms, member.deadlines.sync),
+        };
+        if overdue(step.now_ms, since_ms, limit_ms) { Err(Trouble::Silent) } else { Ok(()) }
+    }
+
+    fn send(&self, packet: Packet, effects: &mut Vec<Effect>) {
+        effects.push(Effect::Send { link: self.expect_link(), packet });
+    }
+
+    fn expect_link(&self) -> LinkId {
+        self.link.expect("every stage after Dialling has a link")
+    }
+
+    pub(crate) fn check(&self, member: &Replica) {
+        if let Stage::Active { acked } = self.stage {
+            let safe = acked <= member.history.durable().max(member.history.committed());
+            assert!(
+                safe || Mutation::is_any_on(),
+                "acknowledged {acked}, durable {}",
+                member.history.durable()
+            );
+            assert!(member.epochs.current() == self.epoch || Mutation::is_any_on());
+        }
+        assert!(self.link.is_some() || matches!(self.stage, Stage::Dialling { .. }));
+    }
+}
+
+/// The reconfig that a packet commits, and the server that leads after it.
+const fn designated(packet: &Packet) -> Option<(Zxid, ServerId)> {
+    match *packet {
+        Packet::CommitAndActivate { zxid, designated }
+        | Packet::InformAndActivate { zxid, designated, .. } => Some((zxid, designated)),
+        _ => None,
+    }
+}

@@ -1,0 +1,320 @@
+//! The state that a member of an ensemble keeps across its roles.
+//!
+//! Each part of [`Replica`] owns its fields. The methods here are the rules that involve several parts.
+
+use crate::{
+    config::{Config, RecoveredHistory},
+    deadlines::Deadlines,
+    effect::{Effect, Step, Trouble},
+    election::discovery::StateSummary,
+    election::{ElectionContext, Pauses, Vote},
+    extensions::Extensions,
+    extensions::capabilities::Capabilities,
+    masters::MasterChoice,
+    membership::Membership,
+    membership::quorum::QuorumError,
+    trust::{
+        DataTrust,
+        ballot::{Ballot, Electorate},
+        health::{Condition, Health},
+        refused::{EXCUSED, EXCUSED_OF_OWN_LEADER},
+        repair::{Repair, Repairs},
+    },
+};
+use bytes::Bytes;
+use zkfast_mutation::Mutation;
+use zkfast_wire::{
+    Epoch, Notification, ServerId, Zxid, extension::Remark, txn::new_members, vote::ServerState,
+};
+
+mod clients;
+mod epochs;
+mod history;
+mod succession;
+mod voting;
+
+use clients::ClientService;
+use epochs::Epochs;
+use history::LogPositions;
+use succession::Succession;
+pub(crate) use voting::ROLE_PAUSE_MS_MAX;
+use voting::Voting;
+
+/// The result of one step of a role. An error ends the role.
+pub(crate) type Outcome = Result<(), Trouble>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Replica {
+    pub(crate) config: Config,
+    pub(crate) extensions: Extensions,
+    pub(crate) deadlines: Deadlines,
+    pub(crate) members: Membership,
+    pub(crate) history: LogPositions,
+    pub(crate) epochs: Epochs,
+    pub(crate) trust: DataTrust,
+    /// In the current or the last election.
+    pub(crate) ballot: Ballot,
+    pub(crate) repairs: Repairs,
+    pub(crate) voting: Voting,
+    pub(crate) succession: Succession,
+    pub(crate) clients: ClientService,
+    /// `None` without observer masters.
+    pub(crate) masters: Option<MasterChoice>,
+}
+
+impl Replica {
+    pub(crate) fn new(
+        config: Config,
+        recovered: RecoveredHistory,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Self, QuorumError> {
+        let proven = if Mutation::ProvenForgotten.is_on() { Zxid::ZERO } else { recovered.proven() };
+        let mut trust = DataTrust::default();
+        if !config.votes_empty && recovered.tail.appended() == Zxid::ZERO {
+            trust.set(Condition::Lost, Zxid::ZERO);
+        }
+        Ok(Self {
+            extensions: Extensions::default(),
+            deadlines: Deadlines::new(&config),
+            members: Membership::new(&config, recovered.members.as_ref(), proven, effects)?,
+            epochs: Epochs::new(recovered.epochs()),
+            trust,
+            ballot: Ballot::Abstains,
+            history: LogPositions::new(recovered.tail, proven),
+            repairs: Repairs::default(),
+            voting: Voting::new(),
+            succession: Succession::default(),
+            clients: ClientService::default(),
+            masters: None,
+            config,
+        })
+    }
+
+    /// The flags that this server announces as a leader.
+    pub(crate) fn leader_capabilities(&self) -> Capabilities {
+        Capabilities::ZKFAST
+            | Capabilities::RECORDS_MOVES.when(self.extensions.keeps_connections)
+            | Capabilities::KEEPER_WRITES.when(self.extensions.keeper_writes)
+            | Capabilities::COMPARES_DIGESTS.when(self.repairs.is_enabled)
+            | Capabilities::HEARTBEATS.when(self.extensions.leader_timeout_ms != 0)
+    }
+
+    /// The role that ends has served clients.
+    pub(crate) fn note_served(&mut self) {
+        self.voting.reset_backoff();
+        self.trust.note_served();
+    }
+
+    /// Refuses a leader whose history, which ends at `theirs`, lacks a transaction known to be committed. Repeated refusals mean that
+    /// the histories have diverged.
+    pub(crate) fn refuse(
+        &mut self,
+        (leader, epoch): (ServerId, Epoch),
+        theirs: Zxid,
+        step: &mut Step,
+    ) -> Trouble {
+        let excused =
+            if self.clients.followed() == Some((leader, epoch)) { EXCUSED_OF_OWN_LEADER } else { EXCUSED };
+        if self.trust.refused.refuse(leader, step.now_ms) > excused {
+            // Only an established leader is announced with the epoch that it leads (ZOOKEEPER-1732). One that this server has just
+            // helped to elect may be the outsider itself.
+            self.trust.has_diverged |= self.voting.vote().peer_epoch == epoch;
+            step.effects.push(Effect::Refused { leader, theirs, proven: self.history.proven() });
+        }
+        Trouble::CommittedAtStake
+    }
+
+    /// The ensemble has this server's history.
+    pub(crate) const fn end_divergence(&mut self) {
+        self.trust.has_diverged = false;
+        self.repairs.end();
+    }
+
+    /// Whether equal zxids may stand for different transactions here and at the leader, so that only a snapshot can be checked:
+    /// after a divergence, during a repair, and where this server's whole history is from its time as a standalone server.
+    pub(crate) fn distrusts_zxids(&self) -> bool {
+        self.trust.has_diverged
+            || self.repairs.pending().is_some()
+            || self.epochs.current() == Epoch(0) && self.history.appended() > Zxid::ZERO
+    }
+
+    /// A notification shows that its sender runs. A voter's own candidature also shows which epoch's history it holds.
+    pub(crate) fn note_candidate(&mut self, from: ServerId, notification: &Notification) {
+        if let Some(masters) = self.masters.as_mut().filter(|_| self.members.votes(from)) {
+            masters.note_alive(from);
+        }
+        let stands = notification.state == ServerState::Looking && notification.leader == from;
+        if stands && self.members.votes(from) {
+            self.voting.note_candidate(from, notification.peer_epoch);
+        }
+    }
+
+    /// Whether the other voters that have an election link are a quorum without this server.
+    pub(crate) fn are_others_a_quorum(&self) -> bool {
+        self.members.decides(|voter| voter != self.config.server && self.voting.peers_up().contains(&voter))
+    }
+
+    /// Whether the other voters, connected or not, are a quorum without this server.
+    pub(crate) fn can_others_serve(&self) -> bool {
+        self.members.decides(|voter| voter != self.config.server)
+    }
+
+    /// When the next role may begin.
+    pub(crate) fn pauses(&self) -> Pauses {
+        self.voting.pauses(self.extensions.keeps_connections && self.clients.is_suspended())
+    }
+
+    pub(crate) fn election_context(&self) -> ElectionContext<'_> {
+        ElectionContext {
+            config: &self.config,
+            members: &self.members,
+            peers_up: self.voting.peers_up(),
+            refused: &self.trust.refused,
+            deposed: self.voting.deposed(),
+            health: self.announced_health(),
+            floor: if let Ballot::Supports(floor) = self.ballot { Some(floor) } else { None },
+            is_empty: self.is_empty(),
+        }
+    }
+
+    pub(crate) fn summary(&self) -> StateSummary {
+        StateSummary { current_epoch: self.epochs.current(), last: self.history.appended() }
+    }
+
+    /// Whether this member has never joined an ensemble, as far as its files show. Data from a standalone server does not count.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.epochs.accepted() == Epoch(0)
+    }
+
+    /// The epoch of this member's next leader must be above this one.
+    pub(crate) fn epoch_floor(&self) -> Epoch {
+        self.epochs.accepted().max(self.trust.promises_above.unwrap_or_default())
+    }
+
+    pub(crate) fn electorate(&self) -> Electorate<'_> {
+        self.trust.electorate(self.config.server, self.summary(), &self.members)
+    }
+
+    /// This voter's health, unless its vote shows all that its peers need. An outsider shows an intact member that abstains, so
+    /// that no peer counts on its data.
+    fn announced_health(&self) -> Option<Health> {
+        let is_shown = self.trust.is_plain() && matches!(self.ballot, Ballot::Stands(_));
+        let health = if self.trust.has_diverged { Health::INTACT } else { self.trust.health };
+        (!is_shown && self.members.votes(self.config.server)).then(|| health.at(self.summary()))
+    }
+
+    /// Returns false if repairs are off or rate-limited.
+    pub(crate) fn begin_repair(&mut self, repair: Repair, now_ms: u64) -> bool {
+        let begins = self.repairs.begin(repair, now_ms);
+        if begins && repair == Repair::Outvoted {
+            let has_forgotten = self.trust.condition().has_forgotten();
+            let last = self.history.durable().max(self.trust.health.last);
+            self.trust.set(if has_forgotten { Condition::Lost } else { Condition::Wrong }, last);
+        }
+        begins
+    }
+
+    /// The ballot that the voting rule allows, unless this server has a reason not to lead.
+    pub(crate) fn choose_ballot(&self) -> Ballot {
+        let (me, electorate) = (self.config.server, self.electorate());
+        // Peers may consider this server electable because of a reconfig that was dropped, and would wait for it forever.
+        let is_weightless = self.members.is_dynamic() && !self.members.is_electable(me);
+        // It may have the longest history, and the fault for which it was deposed.
+        let is_deposed = self.voting.is_deposed(me) && self.voting.failed_roles() == 0;
+        let has_stepped_down =
+            is_deposed || self.voting.has_handed_over() && !Mutation::HandoverToItself.is_on();
+        let has_successors = electorate.present.values().all(|health| health.condition.is_intact())
+            || electorate.is_quorum(|voter, health| voter != me && health.condition.is_intact());
+        let yields = self.voting.stands_back() || is_weightless || has_stepped_down && has_successors;
+        match electorate.ballot() {
+            Ballot::Stands(_) if yields && self.trust.condition().is_intact() => Ballot::Yields,
+            ballot => ballot,
+        }
+    }
+
+    /// The ballot as a vote that Apache's servers understand.
+    pub(crate) fn own_vote(&self) -> Vote {
+        let (peer_epoch, zxid) = match self.ballot {
+            _ if !self.members.votes(self.config.server) => return Vote::NONE,
+            Ballot::Stands(history) => (history.current_epoch, history.last),
+            // Every other candidate beats this vote. Silence would make the others wait for a better one (Q22).
+            Ballot::Yields => (Epoch(0), Zxid::ZERO),
+            Ballot::Supports(_) => (Epoch(0), Vote::BLANK_ZXID),
+            Ballot::Abstains => (self.epochs.current(), Vote::ABSTENTION_ZXID),
+        };
+        let mut own = Vote { leader: self.config.server, zxid, peer_epoch };
+        if Mutation::EpochNotCompared.is_on() {
+            own.peer_epoch = Epoch(0);
+        }
+        if Mutation::ZxidNotCompared.is_on() {
+            own.zxid = own.zxid.min(Zxid::ZERO);
+        }
+        own.peer_epoch = own.peer_epoch.max(Epoch(0));
+        own
+    }
+
+    /// This server's notification while it is not looking (Q25).
+    pub(crate) fn settled_notification(&self, state: ServerState) -> Notification {
+        Notification {
+            state,
+            leader: self.voting.vote().leader,
+            zxid: self.voting.vote().zxid,
+            election_epoch: self.voting.round(),
+            peer_epoch: self.voting.vote().peer_epoch,
+            version: Notification::VERSION,
+            config: Some(self.election_context().vote_text()),
+        }
+    }
+
+    /// Sends a remark from a learner.
+    pub(crate) fn send_remark(&self, remark: Remark, to: ServerId, effects: &mut Vec<Effect>) {
+        let config = Some(remark.append_to(self.members.vote_text()));
+        let notification = Notification { config, ..self.settled_notification(ServerState::Following) };
+        effects.push(Effect::Notify { to, notification });
+    }
+
+    /// Sends a remark from a follower to the other followers.
+    pub(crate) fn broadcast_remark(&self, remark: Remark, effects: &mut Vec<Effect>) {
+        for to in self.members.voters() {
+            if to != self.config.server && to != self.voting.vote().leader {
+                self.send_remark(remark, to, effects);
+            }
+        }
+    }
+
+    /// Stores currentEpoch: this server holds the history of that epoch's leader.
+    pub(crate) fn save_current(&mut self, epoch: Epoch, effects: &mut Vec<Effect>) {
+        self.epochs.save_current(epoch, effects);
+        self.trust.note_synchronised();
+    }
+
+    /// Returns the record if it is a reconfig. The new configuration counts towards quorums from now on, committed or not.
+    #[inline]
+    pub(crate) fn append(&mut self, zxid: Zxid, record: Bytes, effects: &mut Vec<Effect>) -> Option<Bytes> {
+        self.history.append(zxid);
+        let change = new_members(&record).map(|text| {
+            // First: the log has only the newest configuration, so the one before it must be stored by then.
+            self.members.append(&Bytes::copy_from_slice(text), effects);
+            self.history.note_reconfig(zxid, record.clone());
+            record.clone()
+        });
+        effects.push(Effect::Append { zxid, record });
+        change
+    }
+
+    /// A snapshot took the place of the history.
+    pub(crate) fn install(&mut self, zxid: Zxid, effects: &mut Vec<Effect>) {
+        self.members.truncate(Zxid::ZERO, effects);
+        self.history.replace(zxid);
+        self.trust.needs_snapshot = false;
+        self.end_divergence();
+        if !self.trust.condition().is_recovering() {
+            self.trust.set(Condition::Intact, Zxid::ZERO);
+        }
+    }
+
+    pub(crate) fn check(&self) {
+        self.history.check();
+        self.epochs.check();
+    }
+}

@@ -1,0 +1,753 @@
+//! [`Node`], the crate's entry point. It dispatches events to the current role of a member or a standalone server.
+//!
+//! It runs on the pipeline core. Invariants, asserted in release builds too: acknowledged <= durable <= appended; committed <=
+//! acknowledged by a quorum; commits are in zxid order; a leader's zxids are consecutive; state is durable before it is promised
+//! to a peer.
+
+#[doc(hidden)]
+pub use crate::compat::node::*;
+use crate::{
+    config::{Config, RecoveredHistory},
+    effect::{Effect, Step, Trouble},
+    election::Election,
+    event::{Event, LinkId},
+    extensions::Extensions,
+    leader::{Leading, PingRound},
+    learner::Learner,
+    masters::{MasterChoice, ObserverMasters},
+    member::{Outcome, Replica},
+    membership::Membership,
+    membership::quorum::QuorumError,
+    node::alone::Alone,
+    sync::learner_links::LINKS_MAX,
+    sync::progress::Progress,
+};
+use bytes::Bytes;
+use zkfast_wire::{
+    Ensemble, Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState,
+};
+
+mod alone;
+mod batches;
+mod deposition;
+mod integrity;
+mod members;
+mod recovery;
+mod roles;
+
+use roles::{leave, look, reconsider, take_role};
+#[doc(hidden)]
+pub use {integrity::IntegrityEvent, recovery::ElectionWait};
+
+/// A rollover is near when this many zxids are left in the epoch (S25). It exceeds the number of transactions in flight.
+pub const ROLLOVER_MARGIN: u32 = 1 << 20;
+
+/// A server's current role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// A standalone server.
+    Alone,
+    /// Without a leader.
+    Looking,
+    /// Elected. `established`: a quorum holds its history and writes are ordered.
+    Leading {
+        /// Whether the epoch is established.
+        established: bool,
+        /// Voters that follow and are up to date.
+        synced_followers: usize,
+    },
+    /// Learning, with a vote.
+    Following {
+        /// The leader.
+        leader: ServerId,
+        /// Whether it is up to date and serves.
+        active: bool,
+    },
+    /// Learning, without a vote.
+    Observing {
+        /// The leader.
+        leader: ServerId,
+        /// Whether it is up to date and serves.
+        active: bool,
+    },
+}
+
+/// One server's protocol state.
+#[derive(Clone, Debug)]
+pub struct Node {
+    state: State,
+}
+
+#[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "a server has one, and it never changes its kind")]
+enum State {
+    Alone(Alone),
+    Member(Box<Replica>, MemberState),
+}
+
+#[derive(Clone, Debug)]
+enum MemberState {
+    Looking(Looking),
+    Leading(Leading),
+    Learning(Learner),
+}
+
+/// Learners may come before this server knows that it leads: their links wait, as in Apache's accept backlog.
+#[derive(Clone, Debug)]
+struct Looking {
+    election: Election,
+    since_ms: u64,
+    parked: Vec<(LinkId, Option<LearnerInfo>)>,
+}
+
+impl Node {
+    /// A standalone server whose recovered history ends at `last`; it keeps the epoch of that zxid (S24).
+    pub fn alone(last: Zxid) -> Self {
+        Self { state: State::Alone(Alone::new(last)) }
+    }
+
+    /// A member of an ensemble. It starts an election at once, and pushes the resulting actions onto `effects`.
+    ///
+    /// # Errors
+    /// An ensemble in which nothing could ever be decided.
+    pub fn member(
+        config: Config,
+        recovered: RecoveredHistory,
+        now_ms: u64,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Self, QuorumError> {
+        #[cfg(feature = "mutations")]
+        if config.mutation.is_some() {
+            zkfast_mutation::Mutation::choose(config.mutation);
+        }
+        let mut member = Box::new(Replica::new(config, recovered, effects)?);
+        let looking = look(&mut member, Trouble::Started, &mut Step { now_ms, effects });
+        Ok(Self { state: State::Member(member, looking) })
+    }
+
+    /// Turns extensions on or off, before the first event. A server alone has none.
+    pub fn set_extensions(&mut self, extensions: Extensions) {
+        if let State::Member(member, _) = &mut self.state {
+            member.extensions = extensions;
+        }
+    }
+
+    /// The extensions that are on.
+    pub fn extensions(&self) -> Extensions {
+        match &self.state {
+            State::Alone(_) => Extensions::default(),
+            State::Member(member, _) => member.extensions,
+        }
+    }
+
+    /// Turns observer masters on, before the first event. A follower's driver answers [`Effect::Request`] and
+    /// [`Effect::RevalidateAsked`] with [`Event::Relay`], and reports what is [`Effect::Touched`] with its own touches.
+    pub fn set_observer_masters(&mut self, settings: ObserverMasters) {
+        if let State::Member(member, _) = &mut self.state {
+            member.masters = Some(MasterChoice::new(settings));
+        }
+    }
+
+    /// Whether observer masters are enabled.
+    pub fn has_observer_masters(&self) -> bool {
+        matches!(&self.state, State::Member(member, _) if member.masters.is_some())
+    }
+
+    /// On an observer: the follower from which it learns, unless it learns from the leader.
+    pub fn observer_master(&self) -> Option<ServerId> {
+        let State::Member(_, MemberState::Learning(learner)) = &self.state else { return None };
+        learner.master()
+    }
+
+    /// On a learner: whether its leader records session moves, and takes
+    /// [`ForwardedRequest::MOVED`](zkfast_wire::quorum::ForwardedRequest::MOVED).
+    pub fn has_recording_leader(&self) -> bool {
+        matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if learner.records_moves())
+    }
+
+    /// Whether this server learns from a leader that does not take ClickHouse Keeper's writes.
+    pub fn leader_lacks_keeper_writes(&self) -> bool {
+        matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if !learner.has_keeper_writes())
+    }
+
+    /// On a leader or an observer master: the server at the other end of a learner's link.
+    pub fn learner_at(&self, link: LinkId) -> Option<ServerId> {
+        self.progress_at(link)?.server
+    }
+
+    fn progress_at(&self, link: LinkId) -> Option<&Progress> {
+        match &self.state {
+            State::Member(_, MemberState::Leading(leading)) => leading.links().get(link),
+            State::Member(_, MemberState::Learning(learner)) => learner.observer_links()?.get(link),
+            State::Alone(_) | State::Member(..) => None,
+        }
+    }
+
+    /// The current role.
+    pub fn role(&self) -> Role {
+        match &self.state {
+            State::Alone(_) => Role::Alone,
+            State::Member(_, MemberState::Looking(_)) => Role::Looking,
+            State::Member(_, MemberState::Leading(leading)) => Role::Leading {
+                established: leading.is_established(),
+                synced_followers: leading.synced_followers(),
+            },
+            State::Member(_, MemberState::Learning(learner)) => {
+                let (leader, active) = (learner.leader(), learner.is_active());
+                match learner.observes() {
+                    false => Role::Following { leader, active },
+                    true => Role::Observing { leader, active },
+                }
+            }
+        }
+    }
+
+    /// The learners of a leader or an observer master, in numbers; all zero in any other role.
+    pub fn learners(&self) -> crate::Learners {
+        match &self.state {
+            State::Member(member, MemberState::Leading(leading)) => leading.learners(member),
+            State::Member(member, MemberState::Learning(learner)) => {
+                learner.observer_links().map(|links| links.counts(&member.members)).unwrap_or_default()
+            }
+            State::Alone(_) | State::Member(..) => crate::Learners::default(),
+        }
+    }
+
+    /// Through which transaction each follower has acknowledged; empty in any other role than a leader's.
+    pub fn acknowledged(&self) -> Vec<(ServerId, Zxid)> {
+        match &self.state {
+            State::Member(_, MemberState::Leading(leading)) => leading.acknowledged().collect(),
+            State::Alone(_) | State::Member(..) => Vec::new(),
+        }
+    }
+
+    /// The epoch under which this server appends to its log; a driver puts it into [`Event::Durable`].
+    pub fn epoch(&self) -> Epoch {
+        match &self.state {
+            State::Alone(alone) => alone.tail().appended().epoch(),
+            State::Member(member, _) => member.epochs.accepted(),
+        }
+    }
+
+    /// The zxid that the next submitted transaction must carry.
+    ///
+    /// `None` when this server does not order writes, during a handover, or when the counter of its epoch is used up (S25,
+    /// ZOOKEEPER-1277): a member then steps down by itself, for a new epoch.
+    pub fn next_zxid(&self) -> Option<Zxid> {
+        match &self.state {
+            State::Alone(alone) => alone.tail().appended().next(),
+            State::Member(member, MemberState::Leading(leading)) => leading.next_zxid(member),
+            State::Member(..) => None,
+        }
+    }
+
+    /// The last committed transaction that this server knows of; zero on a member that has not caught up yet.
+    pub fn committed(&self) -> Zxid {
+        match &self.state {
+            State::Alone(alone) => alone.committed(),
+            State::Member(member, _) => member.history.committed(),
+        }
+    }
+
+    /// The newest configuration of the ensemble that this server knows (Q60), for its clients; empty on a server alone.
+    pub fn members_text(&self) -> Bytes {
+        match &self.state {
+            State::Alone(_) => Bytes::new(),
+            State::Member(member, _) => member.members.text(),
+        }
+    }
+
+    /// The ensemble's configuration; `None` on a standalone server.
+    pub fn membership(&self) -> Option<&Membership> {
+        match &self.state {
+            State::Alone(_) => None,
+            State::Member(member, _) => Some(&member.members),
+        }
+    }
+
+    /// Whether this server leads, and with its up-to-date followers is a quorum of `ensemble` (Q63). A driver submits a reconfig only
+    /// if this holds and no configuration is [pending](Membership::pending). The new version is the record's zxid.
+    pub fn has_synced_quorum(&self, ensemble: &Ensemble) -> bool {
+        matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.has_synced_quorum(&member.members, ensemble))
+    }
+
+    /// A voter of `ensemble` that learns from this leader and cannot follow a change to it. A driver refuses that change.
+    pub fn fixed_voter(&self, ensemble: &Ensemble) -> Option<ServerId> {
+        let State::Member(member, MemberState::Leading(leading)) = &self.state else { return None };
+        leading.fixed_voter(member, ensemble)
+    }
+
+    /// The last transaction known to be committed, also across restarts. The driver stores it when it starts to serve and
+    /// periodically, as far as its own log is durable, and passes it to the next start in [`RecoveredHistory::committed`].
+    pub fn proven(&self) -> Zxid {
+        match &self.state {
+            State::Alone(alone) => alone.committed(),
+            State::Member(member, _) => member.history.proven(),
+        }
+    }
+
+    /// The state after which a member's log is known to hold its history. `None` on a server alone, whose whole log does.
+    pub fn history_floor(&self) -> Option<Zxid> {
+        match &self.state {
+            State::Alone(_) => None,
+            State::Member(member, _) => Some(member.history.tail().floor()),
+        }
+    }
+
+    /// The start of a member's lease, on the clock of [`step`](Self::step); `None` before the first one, and on a server alone.
+    ///
+    /// It is proven that at this time a quorum followed this server's leader, and that the leader has received all session
+    /// touches reported by then. (An Apache leader proves the second part only.) It never goes back.
+    pub fn lease_ms(&self) -> Option<u64> {
+        match &self.state {
+            State::Alone(_) => None,
+            State::Member(member, _) => member.clients.lease_ms(),
+        }
+    }
+
+    /// Whether an established leader was found to lack what this server knows to be committed. Until its driver has installed
+    /// a snapshot that proves to have all of it, this server does not vote, and takes no DIFF and no TRUNC.
+    pub fn has_diverged(&self) -> bool {
+        matches!(&self.state, State::Member(member, _) if member.trust.has_diverged)
+    }
+
+    /// On a leader: the round that must be confirmed before a local client's sync that arrives now is answered; `None` if no
+    /// confirmation is needed. The driver delivers [`Event::Confirm`] next. The commit of a later proposal also confirms the
+    /// round.
+    pub fn sync_round(&self) -> Option<PingRound> {
+        match &self.state {
+            State::Member(member, MemberState::Leading(leading)) => leading.round_for(member, None),
+            State::Alone(_) | State::Member(..) => None,
+        }
+    }
+
+    /// Whether a quorum has confirmed this leader since `round`, which must be of its present epoch.
+    pub fn is_confirmed(&self, round: PingRound) -> bool {
+        matches!(&self.state, State::Member(_, MemberState::Leading(leading)) if leading.is_confirmed(round))
+    }
+
+    /// Whether this server leads, and the followers that are up to date are a quorum without it.
+    pub fn can_hand_over(&self) -> bool {
+        matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.is_dispensable(member))
+    }
+
+    /// Whether a [handover](Event::HandOver) is under way. It ends when this server serves under its successor, when the first
+    /// election fails, or when too few other voters are left.
+    pub fn is_handing_over(&self) -> bool {
+        let State::Member(member, state) = &self.state else { return false };
+        let awaits_successor = member.voting.has_handed_over() && member.are_others_a_quorum();
+        match state {
+            MemberState::Leading(leading) => leading.is_draining() && member.are_others_a_quorum(),
+            MemberState::Looking(_) => awaits_successor,
+            MemberState::Learning(learner) => awaits_successor && !learner.is_active(),
+        }
+    }
+
+    /// The last transaction handed to the log.
+    pub fn appended(&self) -> Zxid {
+        match &self.state {
+            State::Alone(alone) => alone.tail().appended(),
+            State::Member(member, _) => member.history.appended(),
+        }
+    }
+
+    /// How often [`Event::Tick`] must come, in milliseconds. Deadlines are met to within this.
+    pub fn tick_every_ms(&self) -> u64 {
+        match &self.state {
+            State::Alone(_) => 1000,
+            State::Member(_, MemberState::Looking(_)) => 10,
+            State::Member(member, _) => member.deadlines.half_tick.min(50),
+        }
+    }
+
+    /// Takes one event, pushes what must be done about it onto `effects`, which the caller empties and reuses.
+    ///
+    /// `now_ms` is a monotonic clock in milliseconds; it never decides what is safe, only what is overdue.
+    ///
+    /// # Panics
+    /// If the driver broke its side: a zxid submitted that is not [`Node::next_zxid`]. To go on would be to
+    /// acknowledge what may be lost.
+    pub fn step(&mut self, now_ms: u64, event: Event, effects: &mut Vec<Effect>) {
+        let step = &mut Step { now_ms, effects };
+        match &mut self.state {
+            State::Alone(alone) => step_alone(alone, event, step.effects),
+            State::Member(member, state) => {
+                let mut outcome = step_member(member, state, event, step);
+                if outcome.is_ok() && member.members.is_in_transition() {
+                    outcome = members::try_end_transition(member, state, step);
+                }
+                if let Err(because) = outcome {
+                    leave(member, state, because, step);
+                }
+            }
+        }
+        self.check();
+    }
+
+    /// Asserts the invariants that hold between two events.
+    ///
+    /// # Panics
+    /// If it does not hold.
+    pub fn check(&self) {
+        match &self.state {
+            State::Alone(alone) => alone.check(),
+            State::Member(member, state) => {
+                member.check();
+                match state {
+                    MemberState::Looking(looking) => assert!(looking.parked.len() <= LINKS_MAX),
+                    MemberState::Leading(leading) => leading.check(member),
+                    MemberState::Learning(learner) => learner.check(member),
+                }
+            }
+        }
+    }
+}
+
+fn step_alone(alone: &mut Alone, event: Event, effects: &mut Vec<Effect>) {
+    match event {
+        Event::Submit { zxid, record } => alone.submit(zxid, record, effects),
+        Event::Durable { epoch, zxid } if epoch == alone.tail().appended().epoch() => {
+            alone.durable(zxid, effects)
+        }
+        // A standalone server has no peers.
+        _ => {}
+    }
+}
+
+// Events
+
+fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step: &mut Step) -> Outcome {
+    match event {
+        Event::Tick => tick(member, state, step),
+        Event::Notification { from, mut notification } => {
+            if !deposition::receive(member, state, (from, &mut notification), step)
+                || member.members.is_foreign(from, &notification, member.epochs.accepted(), step.effects)
+            {
+                return Ok(());
+            }
+            member.note_candidate(from, &notification);
+            recovery::receive(member, state, (from, &mut notification), step);
+            members::receive(member, state, from, &notification, step)?;
+            receive(member, state, from, &notification, step)
+        }
+        Event::PeerUp { peer } => {
+            member.voting.peer_up(peer);
+            // The last notification for this peer may be stale. A restarted peer would count a stale vote for itself, and lead
+            // without followers until initLimit.
+            if let Some(notification) = current_vote(member, state, step.now_ms) {
+                step.effects.push(Effect::Notify { to: peer, notification });
+            }
+            Ok(())
+        }
+        Event::PeerDown { peer } => {
+            member.voting.peer_down(peer);
+            member.trust.forget_report(peer);
+            recovery::review_vote(member, state, step);
+            // This peer may have been the last one that the round waited for.
+            if matches!(state, MemberState::Looking(_)) { tick(member, state, step) } else { Ok(()) }
+        }
+        Event::Durable { zxid, .. } => durable(member, state, zxid, step.effects),
+        Event::Members { text } => {
+            member.members.append(&text, step.effects);
+            Ok(())
+        }
+        Event::Diverged => {
+            member.trust.has_diverged = true;
+            // Withdraws the vote of the first election.
+            Err(Trouble::CommittedAtStake)
+        }
+        Event::Cheaper { floor } => {
+            member.history.set_cheap_from(floor);
+            Ok(())
+        }
+        Event::Purged { floor } => {
+            member.history.purge(floor);
+            Ok(())
+        }
+        Event::GiveUp { because } => match state {
+            MemberState::Leading(leading) if leading.is_dispensable(member) => {
+                member.voting.keep_silent(step.now_ms);
+                Err(because)
+            }
+            MemberState::Learning(learner) if learner.is_active() && because == Trouble::DiskHangs => {
+                Err(because)
+            }
+            MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_) => Ok(()),
+        },
+        Event::HandOver => match state {
+            MemberState::Leading(leading) => leading.hand_over(member),
+            MemberState::Looking(_) | MemberState::Learning(_) => Ok(()),
+        },
+        Event::Up { link, dialled } => {
+            up(member, state, link, dialled, step);
+            Ok(())
+        }
+        Event::ObserverUp { link } => {
+            match state {
+                MemberState::Looking(_) => {
+                    step.effects.push(Effect::Close { link, because: Trouble::NoMaster })
+                }
+                MemberState::Leading(leading) => leading.up(link, step),
+                MemberState::Learning(learner) => learner.observer_up(member, link, step),
+            }
+            Ok(())
+        }
+        Event::Down { link } => down(member, state, link, step),
+        Event::Packet { link, packet } => take_packet(member, state, link, packet, step),
+        Event::Batch { link, batch } => batches::take_batch(member, state, (link, batch), step),
+        event => match state {
+            MemberState::Looking(_) => Ok(()),
+            MemberState::Leading(leading) => step_leading(member, leading, event, step),
+            MemberState::Learning(learner) => step_learning(member, learner, event, step),
+        },
+    }
+}
+
+fn step_leading(member: &mut Replica, leading: &mut Leading, event: Event, step: &mut Step) -> Outcome {
+    match event {
+        Event::Submit { zxid, record } => leading.submit(member, zxid, record, step),
+        Event::EpochSaved { file, epoch } => {
+            return leading.epoch_saved(member, file, epoch, step);
+        }
+        Event::Transferred { link, through } => leading.transferred(member, link, through, step),
+        Event::Heartbeat { .. } => leading.heartbeat(member, step),
+        Event::Receiving { link } => leading.note_receiving(link),
+        Event::LongWork { zxid } => leading.announce_long_work(member, zxid, step),
+        Event::Sync { link } => leading.sync(member, link, step),
+        Event::Confirm => leading.confirm(member, step),
+        Event::RevalidateAnswer { link, session, valid } => {
+            leading.links().send(link, Packet::RevalidateAnswer { session, valid }, step.effects);
+        }
+        // A stale result of an operation started in an earlier role.
+        _ => {}
+    }
+    Ok(())
+}
+
+fn step_learning(member: &mut Replica, learner: &mut Learner, event: Event, step: &mut Step) -> Outcome {
+    match event {
+        Event::EpochSaved { file, epoch } => learner.epoch_saved(member, file, epoch, step),
+        Event::Truncated { zxid } => learner.truncated(member, zxid, step.now_ms),
+        Event::Installed { zxid } => learner.installed(member, zxid, step),
+        Event::Foreign { zxid } => return learner.foreign(member, zxid, step),
+        Event::DialFailed { leader } => return learner.unreachable(member, leader, step),
+        Event::Relay { link, packet } => learner.relay(link, packet, step.effects),
+        Event::Transferred { link, through } => learner.transferred(member, link, through, step),
+        Event::Heartbeat { at_ms } => learner.heartbeat(at_ms, step.effects),
+        Event::Receiving { link } if learner.link() == Some(link) => {
+            learner.watch_mut().into_iter().for_each(|watch| watch.note_receiving());
+        }
+        Event::ReadsPaused => learner.watch_mut().into_iter().for_each(|watch| watch.note_reads_paused()),
+        Event::Forward { request } => learner.forward(request, step.effects),
+        Event::Revalidate { session, timeout_ms } => learner.revalidate(session, timeout_ms, step.effects),
+        // A stale result of an operation started in an earlier role.
+        _ => {}
+    }
+    Ok(())
+}
+
+fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Step) -> Outcome {
+    member.succession.close_overdue(step);
+    members::tick(member, state, step);
+    match state {
+        MemberState::Looking(looking) => {
+            reconsider(member, looking, step.now_ms)?;
+            if let Some(elected) = looking.election.tick(&member.election_context(), step) {
+                *state = take_role(member, looking, elected, step);
+            }
+            Ok(())
+        }
+        MemberState::Leading(leading) => leading.tick(member, step),
+        MemberState::Learning(learner) => learner.tick(member, step),
+    }
+}
+
+/// This server's notification now; `None` if it keeps out of the election.
+fn current_vote(member: &Replica, state: &MemberState, now_ms: u64) -> Option<Notification> {
+    match state {
+        MemberState::Looking(looking) => (!looking.election.is_silent(now_ms))
+            .then(|| looking.election.notification(&member.election_context())),
+        MemberState::Leading(_) => Some(member.settled_notification(ServerState::Leading)),
+        MemberState::Learning(learner) => {
+            (!learner.observes()).then(|| member.settled_notification(ServerState::Following))
+        }
+    }
+}
+
+/// Election messages are answered in every role (Q25).
+fn receive(
+    member: &mut Replica,
+    state: &mut MemberState,
+    from: ServerId,
+    notification: &Notification,
+    step: &mut Step,
+) -> Outcome {
+    let own_state = match state {
+        MemberState::Looking(looking) => {
+            let outcome = looking.election.receive(from, notification, &member.election_context(), step);
+            member.voting.enter_round(looking.election.clock());
+            if let Some(elected) = outcome {
+                *state = take_role(member, looking, elected, step);
+            }
+            return Ok(());
+        }
+        MemberState::Leading(leading) => {
+            if leading.is_outvoted(member, from, notification, step.now_ms) {
+                return Err(Trouble::Outvoted);
+            }
+            ServerState::Leading
+        }
+        MemberState::Learning(learner) if learner.has_leader_withdrawn(member, from, notification) => {
+            return Err(Trouble::Withdrawn);
+        }
+        MemberState::Learning(learner) if !learner.observes() => ServerState::Following,
+        // An observer's vote is never counted. Apache's observers reply anyway, and Apache's voters reply to every message of an
+        // observer, which loops at network speed. But this observer may be the only remaining server in a member's outdated
+        // configuration.
+        MemberState::Learning(_)
+            if notification.config.as_ref().is_some_and(|text| member.members.is_newer_than(text))
+                && member.voting.take_observer_reply(step.now_ms, member.deadlines.half_tick) =>
+        {
+            ServerState::Observing
+        }
+        MemberState::Learning(_) => return Ok(()),
+    };
+    if notification.state == ServerState::Looking {
+        let notification = member.settled_notification(own_state);
+        step.effects.push(Effect::Notify { to: from, notification });
+    }
+    Ok(())
+}
+
+fn durable(member: &mut Replica, state: &mut MemberState, zxid: Zxid, effects: &mut Vec<Effect>) -> Outcome {
+    if !member.history.flushed(zxid) {
+        return Ok(());
+    }
+    match state {
+        MemberState::Looking(_) => Ok(()),
+        MemberState::Leading(leading) => leading.durable(member, effects),
+        MemberState::Learning(learner) => {
+            learner.durable(member, effects);
+            Ok(())
+        }
+    }
+}
+
+fn up(member: &Replica, state: &mut MemberState, link: LinkId, dialled: Option<ServerId>, step: &mut Step) {
+    match (state, dialled) {
+        (MemberState::Looking(looking), None) if looking.parked.len() < LINKS_MAX => {
+            looking.parked.push((link, None));
+        }
+        (MemberState::Leading(leading), None) => leading.up(link, step),
+        (MemberState::Learning(learner), dialled @ Some(_)) => {
+            learner.up(member, link, dialled, step);
+        }
+        // Dialled in a former role, or by a server that takes this one for its leader.
+        (MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_), _) => {
+            step.effects.push(Effect::Close { link, because: Trouble::NotLeading });
+        }
+    }
+}
+
+fn down(member: &mut Replica, state: &mut MemberState, link: LinkId, step: &mut Step) -> Outcome {
+    member.succession.link_down(link);
+    match state {
+        MemberState::Looking(looking) => {
+            looking.parked.retain(|(parked, _)| *parked != link);
+            Ok(())
+        }
+        MemberState::Leading(leading) => {
+            leading.down(link);
+            Ok(())
+        }
+        MemberState::Learning(learner) => learner.down(member, link, step),
+    }
+}
+
+fn take_packet(
+    member: &mut Replica,
+    state: &mut MemberState,
+    link: LinkId,
+    packet: Packet,
+    step: &mut Step,
+) -> Outcome {
+    match state {
+        MemberState::Looking(looking) => {
+            let Some(parked) = looking.parked.iter_mut().find(|(parked, _)| *parked == link) else {
+                return Ok(());
+            };
+            match packet {
+                Packet::LearnerInfo(info) if parked.1.is_none() => parked.1 = Some(info),
+                _ => {
+                    looking.parked.retain(|(parked, _)| *parked != link);
+                    step.effects.push(Effect::Close { link, because: Trouble::OutOfPhase });
+                }
+            }
+            Ok(())
+        }
+        MemberState::Leading(leading) => leading.packet(member, link, packet, step),
+        MemberState::Learning(learner) => learner.packet(member, link, packet, step),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn zxid(counter: u32) -> Zxid {
+        Zxid::new(Epoch(0), counter)
+    }
+
+    fn submit(node: &mut Node, effects: &mut Vec<Effect>) -> Zxid {
+        let zxid = node.next_zxid().expect("a free zxid");
+        node.step(0, Event::Submit { zxid, record: Bytes::from_static(b"record") }, effects);
+        zxid
+    }
+
+    /// Danger: an answer leaves before its transaction is on disk.
+    #[test]
+    fn alone_commits_only_what_is_durable() {
+        let mut node = Node::alone(zxid(41));
+        let mut effects = Vec::new();
+        for counter in 42..=44 {
+            assert_eq!(submit(&mut node, &mut effects), zxid(counter));
+        }
+        assert_eq!(effects.len(), 3);
+        assert!(effects.iter().all(|effect| matches!(effect, Effect::Append { .. })));
+        assert_eq!(node.committed(), zxid(41));
+
+        effects.clear();
+        node.step(0, Event::Durable { epoch: Epoch(0), zxid: zxid(43) }, &mut effects);
+        assert_eq!(effects, [Effect::Commit { through: zxid(43) }]);
+        assert_eq!(node.committed(), zxid(43));
+
+        // Late or repeated completions have no effect.
+        effects.clear();
+        node.step(0, Event::Durable { epoch: Epoch(0), zxid: zxid(42) }, &mut effects);
+        assert_eq!(effects, []);
+    }
+
+    /// Danger: the counter wraps into the epoch and order is lost (ZOOKEEPER-1277).
+    #[test]
+    fn alone_stops_at_the_end_of_its_epoch() {
+        let mut node = Node::alone(zxid(u32::MAX - 1));
+        let mut effects = Vec::new();
+        assert_eq!(submit(&mut node, &mut effects), zxid(u32::MAX));
+        assert_eq!(node.next_zxid(), None);
+    }
+
+    #[test]
+    #[should_panic(expected = "submitted where")]
+    fn a_gap_in_the_order_stops_the_server() {
+        let mut node = Node::alone(zxid(1));
+        node.step(0, Event::Submit { zxid: zxid(3), record: Bytes::new() }, &mut Vec::new());
+    }
+
+    #[test]
+    #[should_panic(expected = "durable but only")]
+    fn a_log_that_confirms_the_future_stops_the_server() {
+        let mut node = Node::alone(zxid(1));
+        node.step(0, Event::Durable { epoch: Epoch(0), zxid: zxid(2) }, &mut Vec::new());
+    }
+}

@@ -1,0 +1,251 @@
+//! The state that a leader or observer master keeps for one learner's link.
+
+use crate::{
+    deadlines::{Deadlines, overdue},
+    effect::{Effect, Trouble},
+    event::LinkId,
+    extensions::capabilities::Capabilities,
+    member::Outcome,
+    membership::Membership,
+};
+use std::collections::VecDeque;
+use zkfast_wire::{
+    Epoch, Packet, ServerId, Zxid,
+    quorum::{LEASE_SESSION, LearnerInfo},
+};
+
+/// The most unanswered lease requests of one learner. A correct learner has far fewer.
+const LEASE_REQUESTS_MAX: usize = 1024;
+
+/// The link's stage in the handshake.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Stage {
+    /// Nothing was received.
+    Greeting,
+    /// FOLLOWERINFO or OBSERVERINFO has arrived; the epoch is not chosen yet.
+    AwaitEpoch,
+    /// LEADERINFO was sent.
+    AwaitAckEpoch,
+    /// ACKEPOCH has arrived, but not yet from a quorum. On an observer master: the observer is ahead of the master's commits.
+    AwaitElection { last: Zxid },
+    /// DIFF, TRUNC or SNAP was sent and history flows, through this zxid.
+    Transferring { through: Zxid, by: Transfer },
+    /// NEWLEADER was sent; live traffic follows. Everything through `committed` was sent as committed.
+    AwaitAck { committed: Zxid },
+    /// It holds the history; the epoch is not established.
+    Synced,
+    /// UPTODATE was sent.
+    Active,
+}
+
+/// The kind of data that synchronises a learner.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Transfer {
+    /// Records of the log.
+    History,
+    /// The whole tree.
+    Snapshot,
+}
+
+/// A proposal whose acknowledgement is watched (`SyncLimitCheck`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Watched {
+    zxid: Zxid,
+    since_ms: u64,
+}
+
+/// A learner's link.
+#[derive(Clone, Debug)]
+pub(crate) struct Progress {
+    pub(crate) stage: Stage,
+    pub(crate) server: Option<ServerId>,
+    /// Whether it is sent INFORM, and acknowledges nothing.
+    pub(crate) observer: bool,
+    /// The flags that the learner has announced.
+    pub(crate) capabilities: Capabilities,
+    /// Whether its ACKEPOCH on this link was a new promise (Q44).
+    pub(crate) has_promised: bool,
+    /// Its last digest report: see [`crate::trust::repair`].
+    pub(crate) digest_delta: Option<i64>,
+    pub(crate) acked: Zxid,
+    /// When NEWLEADER was queued for it.
+    pub(crate) new_leader_ms: u64,
+    /// When the newest packet that it has answered was sent: it followed this leader then.
+    pub(crate) followed_ms: Option<u64>,
+    /// The stamp of the newest PING that it has answered; 0 before the first.
+    pub(crate) answered_stamp: u64,
+    /// Its unanswered lease requests, oldest first: arrival times on a leader, round numbers on an observer master.
+    lease_requests: VecDeque<u64>,
+    received_ms: u64,
+    watched: Option<Watched>,
+}
+
+impl Progress {
+    pub(crate) const fn new(now_ms: u64) -> Self {
+        Self {
+            stage: Stage::Greeting,
+            server: None,
+            observer: false,
+            capabilities: Capabilities::NONE,
+            has_promised: false,
+            digest_delta: None,
+            acked: Zxid::ZERO,
+            new_leader_ms: now_ms,
+            followed_ms: None,
+            answered_stamp: 0,
+            lease_requests: VecDeque::new(),
+            received_ms: now_ms,
+            watched: None,
+        }
+    }
+
+    pub(crate) const fn note_received(&mut self, now_ms: u64) {
+        self.received_ms = now_ms;
+    }
+
+    /// The time of its last packet.
+    pub(crate) const fn received_ms(&self) -> u64 {
+        self.received_ms
+    }
+
+    /// Records the learner's FOLLOWERINFO or OBSERVERINFO.
+    pub(crate) fn introduce(&mut self, info: &LearnerInfo) {
+        (self.server, self.observer, self.stage) = (info.server, info.observer, Stage::AwaitEpoch);
+        self.capabilities = Capabilities::from_version(info.protocol_version);
+    }
+
+    /// Proposes `epoch`. `own` are this server's flags.
+    pub(crate) fn send_leader_info(
+        &mut self,
+        link: LinkId,
+        epoch: Epoch,
+        own: Capabilities,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.stage = Stage::AwaitAckEpoch;
+        let packet = Packet::LeaderInfo { epoch, protocol_version: own.version_for(self.capabilities) };
+        effects.push(Effect::Send { link, packet });
+    }
+
+    /// Records the learner's ACKEPOCH, and announces the rest of this server's flags.
+    pub(crate) fn epoch_acked(
+        &mut self,
+        link: LinkId,
+        last: Zxid,
+        own: Capabilities,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.stage = Stage::AwaitElection { last };
+        effects.extend(own.packets_for(self.capabilities).map(|packet| Effect::Send { link, packet }));
+    }
+
+    /// Handles the packets that a leader and an observer master treat alike. After an error the caller closes the link.
+    #[inline]
+    pub(crate) fn receive(&mut self, link: LinkId, packet: Packet, effects: &mut Vec<Effect>) -> Outcome {
+        match (self.stage, packet) {
+            (Stage::AwaitAckEpoch, Packet::Ping { zxid, touched })
+                if self.capabilities.has(Capabilities::ZKFAST) =>
+            {
+                self.capabilities |= Capabilities::from_learner_ping(zxid, touched.as_ref());
+            }
+            (Stage::Active, Packet::Request(request)) => effects.push(Effect::Request { link, request }),
+            (Stage::Active, Packet::RevalidateAsk { session, timeout_ms }) => {
+                effects.push(Effect::RevalidateAsked { link, session, timeout_ms });
+            }
+            _ => return Err(Trouble::OutOfPhase),
+        }
+        Ok(())
+    }
+
+    /// Queues a lease request until [`Self::grant_leases`] reaches `due`.
+    pub(crate) fn request_lease(&mut self, due: u64) -> Outcome {
+        if self.lease_requests.len() >= LEASE_REQUESTS_MAX {
+            return Err(Trouble::TooMany);
+        }
+        self.lease_requests.push_back(due);
+        Ok(())
+    }
+
+    pub(crate) fn awaits_lease(&self) -> bool {
+        !self.lease_requests.is_empty()
+    }
+
+    pub(crate) fn grant_leases(&mut self, link: LinkId, through: u64, effects: &mut Vec<Effect>) {
+        while self.lease_requests.pop_front_if(|due| *due <= through).is_some() {
+            let packet = Packet::RevalidateAnswer { session: LEASE_SESSION, valid: false };
+            effects.push(Effect::Send { link, packet });
+        }
+    }
+
+    /// Whether live traffic goes to it.
+    pub(crate) const fn is_live(&self) -> bool {
+        matches!(self.stage, Stage::AwaitAck { .. } | Stage::Synced | Stage::Active)
+    }
+
+    /// Whether PROPOSAL and COMMIT go to it, not INFORM.
+    pub(crate) const fn is_follower(&self) -> bool {
+        !self.observer
+    }
+
+    /// The server, unless it observes. Its acknowledgements count if the membership has it for a voter.
+    pub(crate) fn follower(&self) -> Option<ServerId> {
+        self.server.filter(|_| !self.observer)
+    }
+
+    /// The server, if it counts towards establishing an epoch. That includes an observer that the pending configuration promotes:
+    /// it connects as an observer until the promotion is committed, and the commit may need it.
+    pub(crate) fn voter(&self, members: &Membership) -> Option<ServerId> {
+        self.server.filter(|server| members.votes(*server) && (!self.observer || members.observes(*server)))
+    }
+
+    /// Switches the learner between follower and observer, which invalidates its earlier replies. Returns whether the role
+    /// changed.
+    pub(crate) fn change_role(&mut self, observes: bool) -> bool {
+        let is_change = std::mem::replace(&mut self.observer, observes) != observes;
+        if is_change {
+            (self.followed_ms, self.answered_stamp, self.watched) = (None, 0, None);
+        }
+        is_change
+    }
+
+    pub(crate) fn proposed(&mut self, zxid: Zxid, now_ms: u64) {
+        if self.stage == Stage::Active && self.watched.is_none() {
+            self.watched = Some(Watched { zxid, since_ms: now_ms });
+        }
+    }
+
+    /// The learner holds everything through `zxid`; `last` is the leader's last proposal.
+    pub(crate) fn acknowledged(&mut self, zxid: Zxid, last: Zxid, now_ms: u64) {
+        self.acked = self.acked.max(zxid);
+        if self.watched.is_some_and(|watched| self.acked >= watched.zxid) {
+            self.watched = (self.acked < last).then_some(Watched { zxid: last, since_ms: now_ms });
+        }
+    }
+
+    /// Whether it has sent anything within syncLimit. Apache counts a learner that catches up for initLimit longer; a
+    /// leader that is cut off would then serve for that much longer too. A learner whose refill awaits a quorum is not part of one.
+    pub(crate) const fn is_present(&self, now_ms: u64, deadlines: &Deadlines) -> bool {
+        !overdue(now_ms, self.received_ms, deadlines.sync)
+            && !matches!(self.stage, Stage::AwaitElection { .. })
+    }
+
+    /// The timeout that has expired on this link, if any (Q58).
+    pub(crate) fn overdue(&self, now_ms: u64, deadlines: &Deadlines) -> Option<Trouble> {
+        let silence_ms = match self.stage {
+            // The socket shows whether the transfer still moves.
+            Stage::Transferring { .. } => return None,
+            Stage::Active => deadlines.sync,
+            Stage::Greeting
+            | Stage::AwaitEpoch
+            | Stage::AwaitAckEpoch
+            | Stage::AwaitElection { .. }
+            | Stage::AwaitAck { .. }
+            | Stage::Synced => deadlines.init,
+        };
+        if overdue(now_ms, self.received_ms, silence_ms) {
+            return Some(Trouble::Silent);
+        }
+        let lags = self.watched.is_some_and(|watched| overdue(now_ms, watched.since_ms, deadlines.sync));
+        lags.then_some(Trouble::Lagging)
+    }
+}
