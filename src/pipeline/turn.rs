@@ -172,8 +172,8 @@ impl<F: LogDisk> Pipeline<F> {
             self.watch_files(now_ms);
             self.extremes.step(self.owners.store.state.tree(), &self.owners.context.counters, now_ms);
         }
-        if let Some(cfg) = self.reloads.take() {
-            self.reload(&cfg);
+        if let Some(live) = self.reloads.take() {
+            self.reload(&live.cfg);
         }
         let stops = stop.is_raised();
         if stops && self.schedule.stop_by_ms.is_none() {

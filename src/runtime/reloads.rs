@@ -4,7 +4,7 @@ use std::sync::{
     Arc, Mutex, PoisonError,
     atomic::{AtomicU64, Ordering},
 };
-use zkfast_config::ZooCfg;
+use zkfast_config::LiveConfig;
 
 /// One thread's handle. Clones share the configuration, and each sees every change once.
 #[derive(Clone, Debug, Default)]
@@ -16,18 +16,18 @@ pub(crate) struct Reloads {
 #[derive(Debug, Default)]
 struct NewestConfig {
     version: AtomicU64,
-    cfg: Mutex<Option<Arc<ZooCfg>>>,
+    cfg: Mutex<Option<Arc<LiveConfig>>>,
 }
 
 impl Reloads {
-    pub(crate) fn publish(&self, cfg: ZooCfg) {
+    pub(crate) fn publish(&self, cfg: LiveConfig) {
         *self.newest.cfg.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(cfg));
         self.newest.version.fetch_add(1, Ordering::Release);
     }
 
     /// The configuration, if it was reloaded since the last call. Use only the settings that need no restart.
     #[inline]
-    pub(crate) fn take(&mut self) -> Option<Arc<ZooCfg>> {
+    pub(crate) fn take(&mut self) -> Option<Arc<LiveConfig>> {
         let version = self.newest.version.load(Ordering::Acquire);
         if std::mem::replace(&mut self.seen, version) == version {
             return None;

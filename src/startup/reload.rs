@@ -75,7 +75,7 @@ impl Reloader {
         logger::set_level(self.current.log_level);
         memory::fit_into(limit.bytes());
         self.clients.board.set_connections_per_host_limit(self.current.cfg.connections_per_host_limit);
-        self.clients.reloads.publish(self.current.cfg.clone());
+        self.clients.reloads.publish(self.current.clone());
         if changes.iter().any(|change| purging::depends_on(&change.key)) {
             self.purging = None;
             if let Err(error) = self.start_purging(purge::is_unasked(&self.current.cfg, &self.dirs)) {

@@ -81,8 +81,8 @@ impl ClientAcceptor {
         };
         let Some(Ok(peer)) = address.map(SocketAddr::try_from) else { return AcceptOutcome::Gone };
         let host = peer.ip().to_canonical();
-        if let Some(cfg) = self.reloads.take() {
-            self.config.reload(&cfg);
+        if let Some(live) = self.reloads.take() {
+            self.config.reload(&live.cfg);
         }
         if let Err(reason) = self.add_connection(host) {
             self.counters.connections_rejected.increment();
