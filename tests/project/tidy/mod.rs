@@ -111,10 +111,10 @@ fn a_stray_wall_clock_is_found() {
     check("src/peers/peer.rs", "let until = std::time::UNIX_EPOCH + LIMIT;", 1);
     check("src/pipeline/sessions/mod.rs", "let now_ms = self.wall_ms;", 1);
     check("src/pipeline/roles/expiry.rs", "let now_ms = calendar::wall_ms();", 1);
-    check("crates/zab/src/node.rs", "clock_gettime(ClockId::Realtime)", 1);
-    check("crates/zab/src/node.rs", "// wall_ms\nlet name = \"SystemTime\";", 0);
+    check("crates/zab/src/node/mod.rs", "clock_gettime(ClockId::Realtime)", 1);
+    check("crates/zab/src/node/mod.rs", "// wall_ms\nlet name = \"SystemTime\";", 0);
     check("src/pipeline/store/mod.rs", "let time_ms = self.wall_ms;", 0);
-    check("crates/zab/src/node.rs", "#[cfg(test)]\nmod tests {\nuse std::time::SystemTime;", 0);
+    check("crates/zab/src/node/mod.rs", "#[cfg(test)]\nmod tests {\nuse std::time::SystemTime;", 0);
     check("tests/interop/links/votes.rs", "use std::time::SystemTime;", 0);
 }
 
@@ -131,10 +131,10 @@ fn shapes_places_and_sleeps_are_found() {
         rules::wrong_sleep("tests/crash.rs", &format!("// Polled: it tells nobody.\n{sleep}")).len(),
         0
     );
-    assert_eq!(rules::wrong_sleep("crates/storage/src/preparer.rs", sleep).len(), 0);
+    assert_eq!(rules::wrong_sleep("crates/storage/src/log/preparer.rs", sleep).len(), 0);
     assert_eq!(
         rules::wrong_sleep(
-            "crates/storage/src/preparer.rs",
+            "crates/storage/src/log/preparer.rs",
             &format!("#[cfg(test)]\nmod tests {{ {sleep} }}")
         )
         .len(),

@@ -39,7 +39,7 @@ pub fn shared(files: &[(String, String)]) -> Vec<String> {
     for folders in PROGRAMS {
         let mut places: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (path, source) in files {
-            let is_test = path.contains("/tests/") || path.contains("_tests");
+            let is_test = path.contains("/tests/") || path.ends_with("/tests.rs");
             if !is_test && folders.iter().any(|folder| path.starts_with(folder)) {
                 for (line, name) in types(source) {
                     places.entry(name).or_default().push(format!("{path}:{line}"));

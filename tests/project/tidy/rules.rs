@@ -22,14 +22,14 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("src/pipeline/store/mod.rs", "ctime and mtime of transactions"),
     ("src/pipeline/store/keeper.rs", "ctime and mtime of ClickHouse Keeper's writes"),
     ("src/pipeline/store/state.rs", "times of the node that holds the configuration"),
-    ("src/clients/session/activity.rs", "since when a connection stands, for `cons`"),
+    ("src/clients/connection/activity.rs", "since when a connection stands, for `cons`"),
     ("crates/tls/src/credentials.rs", "whether a certificate is valid"),
     ("crates/tls/src/own_keys.rs", "whether a certificate is valid"),
     ("crates/tools/src/secure/authority.rs", "from when a certificate is valid"),
     ("src/startup/serve/data.rs", "a seed, and times of the node that holds the configuration"),
     ("src/startup/logger.rs", "dates of lines"),
     ("src/admin/audit.rs", "dates of lines"),
-    ("src/clients/reporting/session_log.rs", "dates of lines"),
+    ("src/clients/workers/session_log.rs", "dates of lines"),
     ("src/metrics/registry.rs", "when a backup was taken"),
     ("src/admin/feed.rs", "until when a backup is current"),
     ("crates/tools/src/backup/create.rs", "when a backup was taken"),
@@ -104,7 +104,7 @@ pub fn wrong_sleep(path: &str, source: &str) -> Vec<Finding> {
     let is_python = path.ends_with(".py");
     let code = if is_python { source.to_owned() } else { bare(source) };
     let lines: Vec<&str> = source.lines().collect();
-    let whole_file = path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("_tests.rs");
+    let whole_file = path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("/tests.rs");
     let mut in_tests = whole_file;
     let mut findings = Vec::new();
     for (index, line) in code.lines().enumerate() {
