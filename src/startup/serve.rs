@@ -68,7 +68,9 @@ pub enum Ended {
 pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let environment =
         options.cfg.file.as_deref().map_or_else(zkfast_config::Environment::of_process, scripts::environment);
-    run(options, LiveConfig::reread(&options.cfg, &JavaFlags::of(&environment))?)
+    let live = LiveConfig::of(options.cfg.clone(), &JavaFlags::of(&environment));
+    live.cfg.warnings.iter().skip(options.cfg.warnings.len()).for_each(|warning| log::warn!("{warning}"));
+    run(options, live)
 }
 
 /// [`serve`], with the configuration that `options` were derived from.

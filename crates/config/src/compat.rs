@@ -8,7 +8,7 @@ use std::{path::Path, time::Duration};
 
 impl LiveConfig {
     /// Reads the file of `cfg` again, for released functions that get only a `ZooCfg`. `flags` are those that it was read with.
-    pub fn reread(cfg: &ZooCfg, flags: &JavaFlags) -> Result<Self, ConfigError> {
+    pub(crate) fn reread(cfg: &ZooCfg, flags: &JavaFlags) -> Result<Self, ConfigError> {
         let read = match &cfg.file {
             Some(file) => Self::read(file, flags, Some(&cfg.data_dir))?,
             None => Self::standalone(&cfg.data_dir, 0, flags)?,
@@ -18,7 +18,7 @@ impl LiveConfig {
         Ok(live)
     }
 
-    /// As [`Self::reread`]. After an error the result has a warning, keeps history of any age, and fails every comparison.
+    /// Reads the file of `cfg` again. After an error the result has a warning, keeps history of any age, and fails every comparison.
     pub fn of(cfg: ZooCfg, flags: &JavaFlags) -> Self {
         Self::reread(&cfg, flags).unwrap_or_else(|error| {
             let mut unread = Self::new(cfg, Default::default(), Default::default());
