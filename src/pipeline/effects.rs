@@ -5,6 +5,7 @@
 
 use super::replication::handover::followed_leader;
 use crate::{
+    peers::PeerLinks,
     pipeline::{
         Pipeline,
         fatal::{end_process, or_end},
@@ -87,16 +88,15 @@ impl<F: LogDisk> Pipeline<F> {
         let Self { owners, peers, .. } = self;
         let Some(batch) = owners.store.state.finish_batch() else { return };
         owners.store.replication.propose(&owners.context, &batch, |link| {
-            peers.as_mut().expect("only a member has links").send_proposals(link, &batch);
+            peers.as_mut().expect("only a member has links").links.send_proposals(link, &batch);
         });
         self.append(batch);
     }
 
     fn append(&mut self, batch: Proposals) {
-        let Owners { context, log, store, .. } = &mut self.owners;
-        log.append(&batch);
+        self.owners.log.append(&batch);
         if let Some(peers) = &mut self.peers {
-            peers.keep_records(context, &mut store.state, &store.replication, &self.role, batch);
+            peers.keep_records(&mut self.owners, &self.role, batch);
         }
     }
 
@@ -144,7 +144,7 @@ impl<F: LogDisk> Pipeline<F> {
             }
             (Effect::Install { link, zxid }, Some(peers)) => {
                 role.end_suspension(context, clients, "the leader sends a snapshot");
-                peers.receive_snapshot(context, store, link, zxid);
+                peers.receive_snapshot(owners, link, zxid);
             }
 
             // Changes of role.
@@ -170,7 +170,7 @@ impl<F: LogDisk> Pipeline<F> {
                 _ => self.queue_requests(link, [(*request).into()]),
             },
             (Effect::Touched { link, data }, peers) => {
-                if let Some(server) = peers.and_then(|peers| peers.server_at(link)) {
+                if let Some(server) = peers.and_then(|peers| peers.links.server_at(link)) {
                     store.note_report(server, &data);
                 }
                 match role {
@@ -206,7 +206,7 @@ impl<F: LogDisk> Pipeline<F> {
                 let dynamic = store.replication.node().membership().filter(|members| members.is_dynamic());
                 store.reconfig.store(&context.options.dirs.snapshots, &stored, dynamic);
                 if let Some(peers) = peers {
-                    peers.publish_status(context, &store.replication, role);
+                    peers.publish_status(owners, role);
                 }
             }
 
@@ -237,7 +237,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.tick_node();
         self.send_heartbeat();
         let has_received = self.receive_packets();
-        self.with_peers(|peers, owners, _| peers.release_votes(&owners.log, &owners.store.replication));
+        self.with_peers(|peers, owners, _| peers.release_votes(owners));
         self.install_snapshot() || has_received
     }
 
@@ -248,9 +248,9 @@ impl<F: LogDisk> Pipeline<F> {
         }
         self.with_peers(|peers, owners, role| {
             if peers.is_status_stale() {
-                peers.publish_status(&owners.context, &owners.store.replication, role);
+                peers.publish_status(owners, role);
             }
-            peers.flush();
+            peers.links.flush();
         });
     }
 
@@ -261,9 +261,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Once a turn: an observer leaves its leader when the tree has outgrown its memory limit.
     pub(in crate::pipeline) fn watch_capacity(&mut self) {
-        if self.with_peers(|peers, owners, role| {
-            peers.must_stop(&owners.context, &owners.store, role.is_established())
-        }) {
+        if self.with_peers(|peers, owners, role| peers.must_stop(owners, role.is_established())) {
             self.step_integrity(IntegrityEvent::TooLarge);
             self.end_suspension("the tree is too large");
             self.deliver_queued();
@@ -314,7 +312,7 @@ impl<F: LogDisk> Pipeline<F> {
                 && owners.store.replication.node().may_serve_reads()
             {
                 role.serve_reads(owners, waited_ms);
-                peers.publish_status(&owners.context, &owners.store.replication, role);
+                peers.publish_status(owners, role);
             }
             peers.set_next_tick(now_ms + owners.store.replication.node().tick_every_ms());
         });
@@ -322,10 +320,8 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// A leader whose disk takes nothing steps down, if the others can do without it.
     pub(in crate::pipeline) fn watch_disk(&mut self) {
-        let reason = self.with_peers(|peers, owners, role| {
-            let Owners { context, log, store, .. } = owners;
-            peers.disk.reason_to_step_down(context, log, &store.replication, role.is_learner())
-        });
+        let reason =
+            self.with_peers(|peers, owners, role| peers.disk.reason_to_step_down(owners, role.is_learner()));
         if self.role.is_learner() && reason == Some(Trouble::DiskHangs) {
             log::warn!(target: "zkfast::pipeline::member", "leaving the ensemble until the disk of dataLogDir responds. No data is affected");
             self.step(Event::GiveUp { because: Trouble::DiskHangs });
@@ -350,15 +346,14 @@ impl<F: LogDisk> Pipeline<F> {
                 return false;
             }
             // The lease would vouch for touches that the leader never gets.
-            let is_complete = !role.is_learner()
-                || role.take_all_touches(&owners.context, &owners.store.state, &mut owners.clients);
+            let is_complete = !role.is_learner() || role.take_all_touches(owners);
             peers.heartbeats.schedule(&owners.context, (!is_complete).then_some(HEARTBEAT_RETRY_MS));
             is_complete
         });
         if is_due {
             self.step(Event::Heartbeat { at_ms });
             // A single voter is its own quorum.
-            publish_lease(&self.owners.context, &self.owners.store.replication, &self.role);
+            publish_lease(&self.owners, &self.role);
         }
     }
 
@@ -388,7 +383,7 @@ impl<F: LogDisk> Pipeline<F> {
                 event => self.step_deferred(event),
             }
             if is_heartbeat {
-                publish_lease(&self.owners.context, &self.owners.store.replication, &self.role);
+                publish_lease(&self.owners, &self.role);
             }
         }
         self.apply_committed();
@@ -420,7 +415,8 @@ impl<F: LogDisk> Pipeline<F> {
             ReceivedSnapshot::Rejected(_end) => self.deliver_queued(),
             ReceivedSnapshot::Installed(end) => {
                 self.deliver_queued();
-                self.with_peers(|peers, _, _| peers.resume_reads(end));
+                // Let the packets after the snapshot in.
+                self.with_peers(|peers, _, _| peers.links.resume(end));
             }
         }
         true
@@ -442,9 +438,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     fn hand_over_if_slow(&mut self) {
-        let reason = self.with_peers(|peers, owners, _| {
-            peers.slow.reason_to_hand_over(&owners.context, &mut owners.store, owners.log.has_backlog())
-        });
+        let reason = self.with_peers(|peers, owners, _| peers.slow.reason_to_hand_over(owners));
         if let Some(part) = reason {
             log::warn!(
                 target: "zkfast::pipeline::member",
@@ -531,7 +525,7 @@ impl<F: LogDisk> Pipeline<F> {
     fn rebuild_tree(&mut self, config: &TreeConfig) -> bool {
         self.step_integrity(IntegrityEvent::Damaged);
         self.end_suspension("this server rebuilds its tree");
-        self.role.send_batch(&self.owners.context, &self.owners.store, &mut self.owners.clients);
+        self.role.send_batch(&mut self.owners);
         self.flush_links();
         let Owners { context, store, clients, .. } = &mut self.owners;
         store.state.await_snapshot();

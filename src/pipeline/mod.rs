@@ -156,7 +156,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// A member that has only these extensions of the protocol, in place of all.
     pub(crate) fn with_extensions(mut self, extensions: Extensions) -> Self {
-        self.owners.store.replication.set_extensions(extensions);
+        self.owners.store.replication.configure().set_extensions(extensions);
         self
     }
 
@@ -165,7 +165,7 @@ impl<F: LogDisk> Pipeline<F> {
     #[must_use]
     pub fn with_observer_masters(mut self, settings: Option<zkfast_zab::ObserverMasters>) -> Self {
         if let Some(settings) = settings {
-            self.owners.store.replication.set_observer_masters(settings);
+            self.owners.store.replication.configure().set_observer_masters(settings);
         }
         self
     }
@@ -310,7 +310,7 @@ impl<F: LogDisk> Pipeline<F> {
         registry: Arc<MetricsRegistry>,
     ) -> Self {
         if is_enabled {
-            self.owners.store.replication.enable_repairs();
+            self.owners.store.replication.configure().enable_repairs();
         }
         self.integrity = Some(Box::new(Integrity::new(is_enabled, tree, registry)));
         self

@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     metrics::{Doing, activity::TurnMeter},
+    peers::PeerLinks,
     runtime::{
         expectation::{Expectation, LOOK_NS_MAX},
         lanes::{BellEnd, Sleeper},
@@ -72,6 +73,7 @@ pub enum Bell {
 }
 
 /// The scheduling state between turns. Times are milliseconds of the server's clock.
+#[derive(Default)]
 pub(super) struct Schedule {
     next_tick_ms: u64,
     /// Set during shutdown: a member's deadline for the requests in flight.
@@ -92,17 +94,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn new(next_tick_ms: u64) -> Self {
-        Self {
-            next_tick_ms,
-            stop_by_ms: None,
-            hands_over: false,
-            expectation: Expectation::default(),
-            meter: TurnMeter::default(),
-            last_writer: SessionId(0),
-            first_core: 0,
-            is_own_first: false,
-            group: Vec::new(),
-        }
+        Self { next_tick_ms, ..Self::default() }
     }
 }
 
@@ -203,12 +195,10 @@ impl<F: LogDisk> Pipeline<F> {
             return Ok(false);
         }
         let owners = &mut self.owners;
-        is_busy |= owners.clients.fanout.watch_cores(
-            owners.store.state.tree(),
-            owners.store.state.applied_bytes(),
-            owners.context.now_ms,
-        );
-        self.role.take_touches(&owners.context, &owners.store.state, &mut owners.clients);
+        let state = &owners.store.state;
+        is_busy |=
+            owners.clients.fanout.watch_cores(state.tree(), state.applied_bytes(), owners.context.now_ms);
+        self.role.take_touches(owners);
         owners.store.state.watch_helpers(&owners.context);
         if self.awaits_reader() {
             self.wait_for_reader();
@@ -235,7 +225,7 @@ impl<F: LogDisk> Pipeline<F> {
         if matches!(self.role, ServingRole::ReadOnly | ServingRole::Idle) {
             self.owners.clients.fanout.advance_view(self.owners.store.state.last_applied());
         }
-        self.role.send_batch(&self.owners.context, &self.owners.store, &mut self.owners.clients);
+        self.role.send_batch(&mut self.owners);
         // A backlog waits for the write in flight, whose end wakes the pipeline.
         Ok(is_busy || self.owners.log.has_backlog() && !self.is_writing())
     }
@@ -248,18 +238,16 @@ impl<F: LogDisk> Pipeline<F> {
             // After a pause of the process, a session must not expire while its touches wait in a lane. The loop ends
             // when the lanes are empty or the pipeline backs up.
             while !self.is_backed_up() && self.drain_submissions() {}
-            self.role.take_touches(&self.owners.context, &self.owners.store.state, &mut self.owners.clients);
+            self.role.take_touches(&mut self.owners);
             self.owners.clients.sessions.begin_expiry(self.owners.context.clock.now_ms());
         }
         let Self { owners, role, peers, .. } = self;
-        if owners.clients.local.is_some()
-            && role.take_all_touches(&owners.context, &owners.store.state, &mut owners.clients)
-        {
+        if owners.clients.local.is_some() && role.take_all_touches(owners) {
             role.expire_local(&owners.context, &mut owners.clients);
         }
         owners.log.watch_disk(role.is_learner());
         if let Some(peers) = peers {
-            peers.publish_status(&owners.context, &owners.store.replication, role);
+            peers.publish_status(owners, role);
         }
         owners.store.state.publish_metrics();
         if role.is_established() && owners.store.state.snapshots().is_due_again() {
@@ -291,16 +279,11 @@ impl<F: LogDisk> Pipeline<F> {
     fn finish_flush(&mut self) -> Result<bool, LogFailure> {
         let Some(zxid) = self.owners.log.poll(self.owners.context.now_ms)? else { return Ok(false) };
         if let Some(peers) = &mut self.peers {
-            peers.latency.note_durable(
-                &self.owners.context,
-                &self.owners.store.replication,
-                &self.role,
-                zxid,
-            );
+            peers.latency.note_durable(&self.owners, &self.role, zxid);
         }
         self.owners.context.note_milestone(Milestone::Durable, zxid);
         self.step(Event::Durable { epoch: self.owners.store.replication.node().epoch(), zxid });
-        self.role.send_batch(&self.owners.context, &self.owners.store, &mut self.owners.clients);
+        self.role.send_batch(&mut self.owners);
         Ok(true)
     }
 
@@ -310,7 +293,7 @@ impl<F: LogDisk> Pipeline<F> {
         owners.log.append_backlog();
         owners.store.replication.trace_ordered(&owners.context, role.is_leader());
         let Some(peers) = peers else { return owners.log.flush() };
-        if peers.batching.is_flush_due(&owners.context, &owners.log, &owners.store.replication) {
+        if peers.batching.is_flush_due(owners) {
             owners.log.flush()?;
         }
         if role.is_leader() {
@@ -408,7 +391,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.state().prefetch_drafts(group.iter().filter_map(draft_of));
         for submission in &mut group {
             if !self.role.submit_usual(&mut self.owners, core, submission, |link, request| {
-                self.peers.as_mut().expect("only a member has links").send_request(link, request);
+                self.peers.as_mut().expect("only a member has links").links.send_request(link, request);
             }) {
                 self.propose_batch();
                 // Any other will do in its place.
@@ -452,13 +435,7 @@ impl<F: LogDisk> Pipeline<F> {
     pub(super) fn expire_sessions(&mut self) -> bool {
         let is_due =
             self.owners.clients.sessions.is_expiring() && self.role.is_leader() && !self.is_backed_up();
-        if !is_due
-            || !self.role.take_all_touches(
-                &self.owners.context,
-                &self.owners.store.state,
-                &mut self.owners.clients,
-            )
-        {
+        if !is_due || !self.role.take_all_touches(&mut self.owners) {
             return false;
         }
         self.roll_over();
@@ -467,12 +444,7 @@ impl<F: LogDisk> Pipeline<F> {
             && !self.is_backed_up()
             && self.owners.store.replication.node().next_zxid().is_some()
             && let ServingRole::Leader(leader) = &self.role
-            && let Some(more) = leader.expire_next(
-                &self.owners.context,
-                &mut self.owners.log,
-                &mut self.owners.store,
-                &mut self.owners.clients.sessions,
-            )
+            && let Some(more) = leader.expire_next(&mut self.owners)
         {
             self.settle();
             work += more;
@@ -510,13 +482,14 @@ impl<F: LogDisk> Pipeline<F> {
         any || self.reaper.is_searching()
     }
 
+    /// Goes on in the next epoch when a standalone server's counter is used up and nothing is pending. A member steps down
+    /// by itself, for another election.
     fn roll_over(&mut self) {
-        if let ServingRole::Leader(leader) = &self.role {
-            leader.roll_over(
-                &self.owners.context,
-                &self.owners.store.state,
-                &mut self.owners.store.replication,
-            );
+        let store = &mut self.owners.store;
+        let is_standalone = self.role.is_leader() && !self.owners.context.is_member();
+        if is_standalone && store.replication.node().next_zxid().is_none() && store.state.pending_count() == 0
+        {
+            store.replication.begin_next_epoch();
         }
     }
 
@@ -536,7 +509,7 @@ impl<F: LogDisk> Pipeline<F> {
                 self.submit(core, submission);
             }
         }
-        self.role.send_batch(&self.owners.context, &self.owners.store, &mut self.owners.clients);
+        self.role.send_batch(&mut self.owners);
         if let Some(peers) = &mut self.peers {
             peers.pause_reads();
         }

@@ -1,9 +1,7 @@
 //! Batches the log writes of a learner that is catching up: one write every 3 ms or 256 KiB. No client waits for these
 //! writes, and frequent or large writes would delay other users of the disk.
 
-use crate::pipeline::{
-    context::TurnContext, disk::log_writer::LogWriter, options::LogDisk, replication::Replication,
-};
+use crate::pipeline::{options::LogDisk, owners::Owners};
 use zkfast_zab::Role;
 
 /// Between two writes of the log of a learner that catches up, unless [`CATCH_UP_FLUSH_BYTES`] wait.
@@ -31,15 +29,11 @@ impl Batching {
     }
 
     /// Whether the records of the turn are written now.
-    pub(in crate::pipeline) fn is_flush_due<F: LogDisk>(
-        &mut self,
-        context: &TurnContext,
-        log: &LogWriter<F>,
-        replication: &Replication,
-    ) -> bool {
+    pub(in crate::pipeline) fn is_flush_due<F: LogDisk>(&mut self, owners: &Owners<F>) -> bool {
+        let Owners { context, log, store, .. } = owners;
         let (now_ms, buffered) = (context.clock.now_ms(), log.buffered_bytes());
         let catches_up = matches!(
-            replication.node().role(),
+            store.replication.node().role(),
             Role::Following { active: false, .. } | Role::Observing { active: false, .. }
         );
         let at_ms = self.flushed_ms + CATCH_UP_FLUSH_MS;

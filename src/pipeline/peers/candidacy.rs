@@ -10,7 +10,7 @@
 use super::Peers;
 use crate::{
     peers::PeerLinks,
-    pipeline::{disk::log_writer::LogWriter, options::LogDisk, replication::Replication},
+    pipeline::{options::LogDisk, owners::Owners},
 };
 use std::collections::BTreeMap;
 use zkfast_config::limits;
@@ -27,7 +27,7 @@ impl<L: PeerLinks> Peers<L> {
     /// Sends another server this one's vote, now or after the flush.
     pub(super) fn notify<F: LogDisk>(
         &mut self,
-        log: &LogWriter<F>,
+        owners: &Owners<F>,
         to: ServerId,
         notification: Notification,
     ) {
@@ -35,7 +35,7 @@ impl<L: PeerLinks> Peers<L> {
         let stands =
             notification.state == ServerState::Looking && notification.leader == self.options.config.server;
         withheld.remove(&to);
-        if !stands || log.is_all_durable() {
+        if !stands || owners.log.is_all_durable() {
             self.links.notify(to, notification);
         } else if withheld.len() < limits::ELECTION_PEERS_MAX {
             withheld.insert(to, notification);
@@ -43,18 +43,14 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     /// Sends the withheld votes once the log is durable, or drops them if the election is over. Called once a turn.
-    pub(in crate::pipeline) fn release_votes<F: LogDisk>(
-        &mut self,
-        log: &LogWriter<F>,
-        replication: &Replication,
-    ) {
+    pub(in crate::pipeline) fn release_votes<F: LogDisk>(&mut self, owners: &Owners<F>) {
         let withheld = &mut self.candidacy.withheld;
         if withheld.is_empty() {
             return;
         }
-        if replication.node().role() != Role::Looking {
+        if owners.store.replication.node().role() != Role::Looking {
             withheld.clear();
-        } else if log.is_all_durable() {
+        } else if owners.log.is_all_durable() {
             for (to, notification) in std::mem::take(withheld) {
                 self.links.notify(to, notification);
             }

@@ -8,9 +8,7 @@ use super::Peers;
 use crate::{
     peers::PeerLinks,
     pipeline::{
-        context::TurnContext,
-        replication::Replication,
-        store::{ReplicatedStore, votes},
+        context::TurnContext, options::LogDisk, owners::Owners, replication::Replication, store::votes,
     },
 };
 use std::time::Duration;
@@ -69,12 +67,12 @@ impl<L: PeerLinks> Peers<L> {
 
     /// Called once a turn. Returns whether this server must leave its leader now.
     #[inline]
-    pub(in crate::pipeline) fn must_stop(
+    pub(in crate::pipeline) fn must_stop<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        store: &ReplicatedStore,
+        owners: &Owners<F>,
         is_serving: bool,
     ) -> bool {
+        let Owners { context, store, .. } = owners;
         if let Some(source) = self.capacity.deferred {
             self.dial(context, source);
         }

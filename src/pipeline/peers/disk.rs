@@ -7,12 +7,7 @@
 //!
 //! A learner with a hanging disk serves until that memory limit. Then it leaves, so that its clients move to other servers.
 
-use crate::pipeline::{
-    context::TurnContext,
-    disk::log_writer::{LogWriter, PAUSE_MS_MIN},
-    options::LogDisk,
-    replication::Replication,
-};
+use crate::pipeline::{disk::log_writer::PAUSE_MS_MIN, options::LogDisk, owners::Owners};
 use zkfast_wire::Zxid;
 use zkfast_zab::Trouble;
 
@@ -52,14 +47,13 @@ impl DiskWatch {
     /// Returns the disk fault for which the role should end, if any. Called at each tick of `zab`.
     pub(in crate::pipeline) fn reason_to_step_down<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        log: &mut LogWriter<F>,
-        replication: &Replication,
+        owners: &mut Owners<F>,
         is_learner: bool,
     ) -> Option<Trouble> {
+        let Owners { context, log, store, .. } = owners;
         let is_full = log.watch_disk(is_learner);
 
-        let (appended, now_ms) = (replication.node().appended(), context.clock.now_ms());
+        let (appended, now_ms) = (store.replication.node().appended(), context.clock.now_ms());
         let was_paused = now_ms - std::mem::replace(&mut self.checked_ms, now_ms) >= PAUSE_MS_MIN;
         let is_blocked = log.backlog_bytes() > context.budget.unwritten_bytes();
         let limit_ms = match (is_learner, is_blocked) {

@@ -4,7 +4,8 @@ use super::Peers;
 use crate::{
     peers::PeerLinks,
     pipeline::{
-        context::TurnContext, memory::memory_guard::MemoryGuard, replication::Replication, roles::ServingRole,
+        context::TurnContext, memory::memory_guard::MemoryGuard, options::LogDisk, owners::Owners,
+        roles::ServingRole,
     },
 };
 use bytes::BytesMut;
@@ -45,14 +46,10 @@ impl Heartbeats {
 }
 
 /// Shows the client cores the lease, while a role is established.
-pub(in crate::pipeline) fn publish_lease(
-    context: &TurnContext,
-    replication: &Replication,
-    role: &ServingRole,
-) {
+pub(in crate::pipeline) fn publish_lease<F: LogDisk>(owners: &Owners<F>, role: &ServingRole) {
     let assumed = if role.is_leader() { Mutation::LeaseWithoutQuorum } else { Mutation::LeaseWithoutReceipt };
     if role.is_established() && !assumed.is_on() {
-        context.options.pulse.renew(replication.node().lease_ms());
+        owners.context.options.pulse.renew(owners.store.replication.node().lease_ms());
     }
 }
 

@@ -12,6 +12,8 @@ use crate::{
     peers::PeerLinks,
     pipeline::{
         context::{TurnContext, note_since},
+        options::LogDisk,
+        owners::Owners,
         replication::Replication,
         roles::ServingRole,
     },
@@ -114,13 +116,13 @@ impl Latency {
     }
 
     /// Records a voter's ACK latency for the transactions of a completed flush.
-    pub(in crate::pipeline) fn note_durable(
+    pub(in crate::pipeline) fn note_durable<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        replication: &Replication,
+        owners: &Owners<F>,
         role: &ServingRole,
         through: Zxid,
     ) {
+        let (context, replication) = (&owners.context, &owners.store.replication);
         let votes = role.is_leader() || is_follower(replication, role);
         let mut now_ms = None;
         while let Some((Run { first, last }, time_ms)) =
@@ -194,13 +196,8 @@ fn is_follower(replication: &Replication, role: &ServingRole) -> bool {
 }
 
 /// A leader has proposed `count` records with this time in their headers to this server.
-pub(super) fn note_proposals(
-    context: &TurnContext,
-    replication: &Replication,
-    role: &ServingRole,
-    time_ms: i64,
-    count: u64,
-) {
+pub(super) fn note_proposals<F: LogDisk>(owners: &Owners<F>, role: &ServingRole, time_ms: i64, count: u64) {
+    let (context, replication) = (&owners.context, &owners.store.replication);
     if is_follower(replication, role) {
         // It may have been ordered after this turn began.
         let now_ms = if time_ms > context.wall_ms { context.clock.wall_ms() } else { context.wall_ms };

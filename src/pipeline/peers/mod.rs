@@ -36,7 +36,7 @@ use super::{
     owners::Owners,
     replication::Replication,
     roles::ServingRole,
-    store::{ReplicatedStore, state::StateMachine},
+    store::ReplicatedStore,
 };
 use crate::{
     peers::{LinkError, PeerLinks},
@@ -60,9 +60,9 @@ use std::{io, time::Duration};
 use zkfast_mutation::Mutation;
 use zkfast_storage::epochs;
 use zkfast_wire::{
-    Packet, ServerId, Txn, TxnHeader, Zxid,
+    Packet, Txn, TxnHeader, Zxid,
     extension::PeerExtension,
-    quorum::{Batch, BorrowedRequest, Proposals},
+    quorum::{Batch, Proposals},
 };
 use zkfast_zab::{Effect, EpochFile, Event, LinkId, Service, Trouble};
 pub(crate) use {
@@ -101,7 +101,7 @@ struct Timers {
 /// Owns the links to the other servers, and the state that only a member needs.
 pub(super) struct Peers<L> {
     options: MemberOptions,
-    links: L,
+    pub(super) links: L,
     doorbell: Doorbell,
     tasks: BackgroundTasks,
     polling: Polling,
@@ -225,18 +225,6 @@ impl<L: PeerLinks> Peers<L> {
         *event = Event::Down { link: *link };
     }
 
-    pub(super) fn send_proposals(&mut self, link: LinkId, batch: &Proposals) {
-        self.links.send_proposals(link, batch);
-    }
-
-    pub(super) fn send_request(&mut self, link: LinkId, request: BorrowedRequest<'_>) {
-        self.links.send_request(link, request);
-    }
-
-    pub(super) fn flush(&mut self) {
-        self.links.flush();
-    }
-
     /// The links are not read in this turn.
     pub(super) const fn pause_reads(&mut self) {
         (self.polling.is_paused, self.polling.was_paused) = (true, true);
@@ -317,13 +305,12 @@ impl<L: PeerLinks> Peers<L> {
         role: &ServingRole,
         service: Service,
     ) {
-        let (context, replication) = (&owners.context, &owners.store.replication);
-        let now_ms = context.clock.now_ms();
-        publish_lease(context, replication, role);
-        self.divergence.clear(context);
+        let now_ms = owners.context.clock.now_ms();
+        publish_lease(owners, role);
+        self.divergence.clear(&owners.context);
         self.latency.note_in_sync(service, now_ms);
         self.metrics.begin_role(role.is_leader(), now_ms);
-        self.publish_status(context, replication, role);
+        self.publish_status(owners, role);
     }
 
     pub(super) fn begin_election<F: LogDisk>(
@@ -332,17 +319,16 @@ impl<L: PeerLinks> Peers<L> {
         role: &ServingRole,
         because: Trouble,
     ) {
-        let (context, replication) = (&owners.context, &owners.store.replication);
         log::info!("looking for a leader: {because}");
         if because == Trouble::Deposed {
             log::warn!(
                 "replacing the leader: a quorum had no contact with it for leaderTimeout ({} ms). No acknowledged write is lost. \
                  Check the last leader's host and network; if it was only slow, raise leaderTimeout",
-                replication.node().extensions().leader_timeout_ms
+                owners.store.replication.node().extensions().leader_timeout_ms
             );
         }
         self.metrics.searches += 1;
-        self.publish_status(context, replication, role);
+        self.publish_status(owners, role);
     }
 
     pub(super) const fn count_revalidation(&mut self) {
@@ -350,18 +336,16 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     /// Keeps appended records in memory, for learners and until they are applied.
-    pub(super) fn keep_records(
+    pub(super) fn keep_records<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        state: &mut StateMachine,
-        replication: &Replication,
+        owners: &mut Owners<F>,
         role: &ServingRole,
         batch: Proposals,
     ) {
         let time_ms = TxnHeader::time_of(batch.first_record()).unwrap_or_default();
         self.latency.append(&batch, time_ms);
-        if state.receive(&batch) {
-            latency::note_proposals(context, replication, role, time_ms, batch.len() as u64);
+        if owners.store.state.receive(&batch) {
+            latency::note_proposals(owners, role, time_ms, batch.len() as u64);
         }
         self.history.append(batch);
     }
@@ -421,15 +405,9 @@ impl<L: PeerLinks> Peers<L> {
                 self.history.send_informs(&mut self.links, link, first, last)
             }
             Effect::SendHistory { link, after, through, committed } => {
-                let started = self.history.send_history(
-                    context,
-                    log,
-                    &mut self.links,
-                    link,
-                    (after, through),
-                    committed,
-                );
-                self.note_stream(replication, link, started);
+                let started =
+                    self.history.send_history(owners, &mut self.links, link, (after, through), committed);
+                self.note_stream(&mut owners.store.replication, link, started);
             }
             Effect::SendSnapshot { link, zxid } => {
                 self.metrics.snapshots_sent += 1;
@@ -437,9 +415,9 @@ impl<L: PeerLinks> Peers<L> {
                 let started = self.history.send_snapshot(state, &mut self.links, link, zxid);
                 self.note_stream(replication, link, started);
             }
-            Effect::Notify { to, notification } => self.notify(log, to, notification),
+            Effect::Notify { to, notification } => self.notify(owners, to, notification),
             Effect::Refused { leader, theirs, proven } => {
-                self.divergence.record(context, state, replication, leader, (theirs, proven))
+                self.divergence.record(owners, leader, (theirs, proven))
             }
             Effect::ConfigSeen { text } => members::compare_config(&self.options, &text),
             Effect::Uncounted => {
@@ -485,10 +463,6 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    pub(super) fn server_at(&self, link: LinkId) -> Option<ServerId> {
-        self.links.server_at(link)
-    }
-
     /// Closes the link if the thread for its transfer could not start.
     fn note_stream(&mut self, replication: &mut Replication, link: LinkId, started: io::Result<()>) {
         if let Err(error) = started {
@@ -519,12 +493,5 @@ impl<L: PeerLinks> Peers<L> {
         if let committed @ Zxid(1..) = storable(replication, durable) {
             self.proof.store_now(&context.options.dirs.snapshots, committed);
         }
-    }
-}
-
-#[cfg(test)]
-impl<L> Peers<L> {
-    pub(super) const fn links(&mut self) -> &mut L {
-        &mut self.links
     }
 }

@@ -3,7 +3,7 @@
 //! Both tests compare this server with the others, so the leader stays if all are slow. The disk is timed here, and the followers
 //! time the links (`crates/zab/src/learner/probes.rs`).
 
-use crate::pipeline::{context::TurnContext, store::ReplicatedStore};
+use crate::pipeline::{options::LogDisk, owners::Owners};
 use zkfast_wire::Zxid;
 
 /// The disk is slow for a transaction if it takes this long, and this many times as long as the commit by the followers.
@@ -86,12 +86,11 @@ impl SlowLeaderWatch {
     }
 
     /// Returns the slow part of this server, if it should hand over now. Called at each tick of `zab`.
-    pub(in crate::pipeline) fn reason_to_hand_over(
+    pub(in crate::pipeline) fn reason_to_hand_over<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        store: &mut ReplicatedStore,
-        has_backlog: bool,
+        owners: &mut Owners<F>,
     ) -> Option<&'static str> {
+        let Owners { context, log, store, .. } = owners;
         let (node, now_ms) = (store.replication.node(), context.now_ms);
         if now_ms < self.allowed_from_ms || !node.can_hand_over_unnoticed() {
             (self.sample, self.slow_ms) = (None, 0);
@@ -100,7 +99,7 @@ impl SlowLeaderWatch {
         if store.admission.in_flight_bytes() >= LOADED_BYTES {
             self.loaded_until_ms = now_ms + LOADED_MS;
         }
-        if self.rejoins_slowly() && !has_backlog {
+        if self.rejoins_slowly() && !log.has_backlog() {
             self.slow_ms = 0;
         }
         let part = if self.slow_ms >= SLOW_TIMEOUTS * node.extensions().leader_timeout_ms {

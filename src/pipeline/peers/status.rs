@@ -4,7 +4,7 @@ use super::Peers;
 use crate::{
     metrics::snapshot::{LeaderStatus, Mode, QuorumStatus, Spans},
     peers::PeerLinks,
-    pipeline::{context::TurnContext, replication::Replication, roles::ServingRole},
+    pipeline::{options::LogDisk, owners::Owners, roles::ServingRole},
 };
 use zkfast_wire::{Zxid, ensemble::PeerAddress};
 use zkfast_zab::{Membership, Role};
@@ -52,17 +52,16 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     /// Publishes the role for status commands and the links. Called once a tick, and when the role or the learners change.
-    pub(in crate::pipeline) fn publish_status(
+    pub(in crate::pipeline) fn publish_status<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        replication: &Replication,
+        owners: &Owners<F>,
         serving: &ServingRole,
     ) {
-        let (node, now_ms) = (replication.node(), context.clock.now_ms());
+        let (node, now_ms) = (owners.store.replication.node(), owners.context.clock.now_ms());
         let (role, is_served) = (node.role(), serving.is_established());
         self.metrics.is_stale = false;
         self.links.set_leading(serving.is_leader());
-        context.counters.diverged.set(node.has_diverged().into());
+        owners.context.counters.diverged.set(node.has_diverged().into());
         if !is_served && !self.metrics.is_looking {
             self.metrics.is_looking = true;
             self.metrics.looking_ms = now_ms;

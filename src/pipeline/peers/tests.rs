@@ -298,21 +298,10 @@ fn a_leader_steps_down_once_for_each_shortage() {
     let (peers, owners) =
         (fixture.pipeline.peers.as_mut().expect("the fixture is a member"), &mut fixture.pipeline.owners);
     shared.find_space_after(1);
-    assert_eq!(
-        peers.disk.reason_to_step_down(&owners.context, &mut owners.log, &owners.store.replication, false),
-        None,
-        "it is the same shortage"
-    );
-    assert_eq!(
-        peers.disk.reason_to_step_down(&owners.context, &mut owners.log, &owners.store.replication, false),
-        None,
-        "there is space"
-    );
+    assert_eq!(peers.disk.reason_to_step_down(owners, false), None, "it is the same shortage");
+    assert_eq!(peers.disk.reason_to_step_down(owners, false), None, "there is space");
     shared.find_space_after(1);
-    assert_eq!(
-        peers.disk.reason_to_step_down(&owners.context, &mut owners.log, &owners.store.replication, false),
-        Some(Trouble::DiskFull)
-    );
+    assert_eq!(peers.disk.reason_to_step_down(owners, false), Some(Trouble::DiskFull));
 }
 
 /// Danger: at each change of leader, clients that may read alone are served old state for a moment, and disconnected again.

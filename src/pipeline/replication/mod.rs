@@ -11,7 +11,7 @@ use zkfast_wire::{
     Epoch, Zxid,
     quorum::{Batch, Proposals},
 };
-use zkfast_zab::{Effect, Event, Extensions, LinkId, Node, ObserverMasters};
+use zkfast_zab::{Effect, Event, LinkId, Node};
 
 /// The time for `zab`. On a standalone server it decides nothing, so the clock is not read.
 fn now_ms(context: &TurnContext) -> u64 {
@@ -42,12 +42,9 @@ impl Replication {
         &self.node
     }
 
-    pub(super) fn set_extensions(&mut self, extensions: Extensions) {
-        self.node.set_extensions(extensions);
-    }
-
-    pub(super) fn set_observer_masters(&mut self, settings: ObserverMasters) {
-        self.node.set_observer_masters(settings);
+    /// For its settings. Input goes through the other methods, which collect the effects.
+    pub(super) const fn configure(&mut self) -> &mut Node {
+        &mut self.node
     }
 
     /// Delivers an event now. Its effects wait for the effect loop.
@@ -73,10 +70,6 @@ impl Replication {
         input: impl FnOnce(&mut Node, u64, &mut Vec<Effect>) -> T,
     ) -> T {
         input(&mut self.node, context.clock.now_ms(), &mut self.effects)
-    }
-
-    pub(super) fn enable_repairs(&mut self) {
-        self.node.enable_repairs();
     }
 
     /// Queues an event for delivery after the current effects.

@@ -32,10 +32,9 @@ impl ServingRole {
             }
             count += 1;
             self.apply_next(owners, zxid);
-            let Owners { context, store, clients, .. } = owners;
-            if clients.fanout.step_count() >= limits::STEPS_PER_BATCH {
-                context.note_milestone(Milestone::Applied, zxid);
-                self.send_batch(context, store, clients);
+            if owners.clients.fanout.step_count() >= limits::STEPS_PER_BATCH {
+                owners.context.note_milestone(Milestone::Applied, zxid);
+                self.send_batch(owners);
             }
         }
         let Owners { context, log, store, .. } = owners;

@@ -4,13 +4,10 @@ use super::{leader::LeaderRole, learners::Owner};
 use crate::{
     pipeline::{
         context::TurnContext,
-        disk::log_writer::LogWriter,
         options::LogDisk,
+        owners::Owners,
         sessions::{SessionTable, served_clients::ServedClients},
-        store::{
-            ReplicatedStore,
-            state::{Proposal, StateMachine},
-        },
+        store::state::{Proposal, StateMachine},
     },
     runtime::messages::{CloseReason, Touched},
 };
@@ -37,13 +34,8 @@ impl LeaderRole {
 
     /// Deals with the next session whose deadline has passed, if there is one. Returns the work that this took: 1, and 1 for each
     /// ephemeral that is deleted with it.
-    pub(in crate::pipeline) fn expire_next<F: LogDisk>(
-        &self,
-        context: &TurnContext,
-        log: &mut LogWriter<F>,
-        store: &mut ReplicatedStore,
-        sessions: &mut SessionTable,
-    ) -> Option<usize> {
+    pub(in crate::pipeline) fn expire_next<F: LogDisk>(&self, owners: &mut Owners<F>) -> Option<usize> {
+        let Owners { context, log, store, clients: ServedClients { sessions, .. } } = owners;
         let session = sessions.pop_expired()?;
         let timeout_ms = store.state.tree().sessions().timeout_ms(session);
         let now_ms = context.clock.now_ms();

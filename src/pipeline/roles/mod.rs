@@ -116,17 +116,12 @@ impl ServingRole {
     }
 
     /// Sends this turn's batch to every client core, and wakes the affected cores.
-    pub(super) fn send_batch(
-        &mut self,
-        context: &TurnContext,
-        store: &ReplicatedStore,
-        clients: &mut ServedClients,
-    ) {
-        clients.fanout.push_batch(store.state.tree());
+    pub(super) fn send_batch<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        owners.clients.fanout.push_batch(owners.store.state.tree());
         if let Self::Leader(leader) = self {
-            leader.answer_waiting(context, store, clients);
+            leader.answer_waiting(&owners.context, &owners.store, &mut owners.clients);
         }
-        clients.fanout.wake();
+        owners.clients.fanout.wake();
     }
 
     // Changes of role
@@ -144,11 +139,8 @@ impl ServingRole {
             self.end_suspension(context, clients, "this server leads now, with leaderServes=no");
         }
         if store.unshown_members().is_some() {
-            self.end_suspension(
-                context,
-                clients,
-                "the ensemble's configuration has changed without a transaction",
-            );
+            let why = "the ensemble's configuration has changed without a transaction";
+            self.end_suspension(context, clients, why);
         }
         let has_keeper_writes = !store.replication.node().leader_lacks_keeper_writes();
         context.offer_keeper_writes(has_keeper_writes);
@@ -156,11 +148,8 @@ impl ServingRole {
         if !has_keeper_writes
             && matches!(self, Self::Suspended(suspension) if suspension.learner.forwarded.has_keeper_write())
         {
-            self.end_suspension(
-                context,
-                clients,
-                "a ClickHouse Keeper write is under way, and the new leader lacks those",
-            );
+            let why = "a ClickHouse Keeper write is under way, and the new leader lacks those";
+            self.end_suspension(context, clients, why);
         }
         // The heartbeat precedes all client requests, so that the lease is fresh before any is answered.
         store.replication.queue(Event::Heartbeat { at_ms: context.now_ms });

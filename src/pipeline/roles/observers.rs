@@ -12,6 +12,7 @@ use super::{forwarded::Forwarded, learners::Owner, moves};
 use crate::pipeline::{
     context::TurnContext,
     replication::Replication,
+    sessions::requests::own_request,
     store::{ReplicatedStore, state::StateMachine},
 };
 use bytes::Bytes;
@@ -161,11 +162,5 @@ impl ObserversClients {
 
 /// Has the leader order SESSION_MOVED with this session and request number.
 fn moved(session: SessionId, cxid: i32) -> Box<ForwardedRequest> {
-    Box::new(ForwardedRequest {
-        session,
-        cxid,
-        op: ForwardedRequest::MOVED,
-        body: Bytes::new(),
-        identities: Vec::new(),
-    })
+    Box::new(own_request(session, cxid, ForwardedRequest::MOVED, Bytes::new()))
 }

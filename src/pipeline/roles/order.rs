@@ -9,12 +9,8 @@ use crate::{
         context::TurnContext,
         options::LogDisk,
         owners::Owners,
-        replication::Replication,
         sessions::requests::{LaterAnswer, PendingRequest},
-        store::{
-            ReplicatedStore,
-            state::{Proposal, StateMachine},
-        },
+        store::{ReplicatedStore, state::Proposal},
     },
     runtime::messages::{CloseReason, ConnectionId, ReplyAddress, Write},
 };
@@ -54,11 +50,8 @@ impl LeaderRole {
             }
             Err(WriteRefusal::NoSpace) => {
                 owners.context.counters.refused_for_space.increment();
-                self.answer_after_own(
-                    owners,
-                    session,
-                    LaterAnswer::Failed { reply_to, code: ErrorCode::SYSTEM_ERROR },
-                );
+                let answer = LaterAnswer::Failed { reply_to, code: ErrorCode::SYSTEM_ERROR };
+                self.answer_after_own(owners, session, answer);
             }
             Ok(()) => {
                 self.with(owners).order_admitted(
@@ -98,18 +91,5 @@ impl LeaderRole {
     pub(in crate::pipeline) fn reap(&self, context: &TurnContext, store: &mut ReplicatedStore, path: &str) {
         log::debug!("deleting {path:?}, a container without children or a node whose time is over");
         store.propose(context, &Proposal::internal(SessionId(0), &Request::DeleteContainer(path.as_bytes())));
-    }
-
-    /// Goes on in the next epoch when a standalone server's counter is used up and nothing is pending. A member steps down
-    /// by itself, for another election.
-    pub(in crate::pipeline) fn roll_over(
-        &self,
-        context: &TurnContext,
-        state: &StateMachine,
-        replication: &mut Replication,
-    ) {
-        if !context.is_member() && replication.node().next_zxid().is_none() && state.pending_count() == 0 {
-            replication.begin_next_epoch();
-        }
     }
 }

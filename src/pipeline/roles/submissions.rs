@@ -85,7 +85,7 @@ impl ServingRole {
         }
         if matches!(submission, Submission::Gone { .. } | Submission::Closed { .. }) {
             // The connection's earlier touches come by another lane. After its last one they would set its deadline back.
-            self.take_touches(&owners.context, &owners.store.state, &mut owners.clients);
+            self.take_touches(owners);
         }
         let is_served =
             !owners.clients.fanout.awaits_quiet(core) && !matches!(self, Self::Suspended(_) | Self::Idle);
@@ -205,11 +205,8 @@ impl ServingRole {
             PendingRequest::Open { session, connection, timeout_ms } => {
                 // The session gets a new id; no client has seen this one.
                 owners.clients.sessions.forget(session);
-                self.submit(
-                    owners,
-                    connection.core.into(),
-                    Submission::OpenSession { connection, timeout_ms },
-                );
+                let submission = Submission::OpenSession { connection, timeout_ms };
+                self.submit(owners, connection.core.into(), submission);
             }
             PendingRequest::Upgrade { session, timeout_ms } => self.make_global(owners, session, timeout_ms),
             PendingRequest::Resume { session, connection, timeout_ms } => {
@@ -255,44 +252,29 @@ impl ServingRole {
     }
 
     /// Takes the session touches from their lanes, whatever else waits.
-    pub(in crate::pipeline) fn take_touches(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        clients: &mut ServedClients,
-    ) {
-        (0..clients.fanout.core_count()).for_each(|core| self.take_touches_of(context, state, clients, core));
+    pub(in crate::pipeline) fn take_touches<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
+        (0..owners.clients.fanout.core_count()).for_each(|core| self.take_touches_of(owners, core));
     }
 
-    fn take_touches_of(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        clients: &mut ServedClients,
-        core: usize,
-    ) {
+    fn take_touches_of<F: LogDisk>(&mut self, owners: &mut Owners<F>, core: usize) {
+        let Owners { context, store, clients, .. } = owners;
         while let Some(mut touched) = clients.fanout.next_touches(core, || context.clock.now_ms()) {
             touched.retain(|touch| {
                 !touch.is_copy || clients.sessions.connection(touch.session) == Some(touch.connection)
             });
-            self.submit_touches(state, clients, core, touched);
+            self.submit_touches(&store.state, clients, core, touched);
         }
     }
 
     /// Takes the touches, and returns whether no core has more. While the pipeline is paused the lanes fill up and the
     /// cores keep the newest touches. They get one tick to send them.
-    pub(in crate::pipeline) fn take_all_touches(
-        &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        clients: &mut ServedClients,
-    ) -> bool {
-        let (now_ms, tick_ms) = (context.now_ms, context.options.tick_ms);
+    pub(in crate::pipeline) fn take_all_touches<F: LogDisk>(&mut self, owners: &mut Owners<F>) -> bool {
+        let (now_ms, tick_ms) = (owners.context.now_ms, owners.context.options.tick_ms);
         let mut is_all = true;
-        for core in 0..clients.fanout.core_count() {
-            let is_whole = clients.fanout.has_all_touches(core);
-            self.take_touches_of(context, state, clients, core);
-            is_all &= is_whole || !clients.fanout.request_touches(core, now_ms, tick_ms.into());
+        for core in 0..owners.clients.fanout.core_count() {
+            let is_whole = owners.clients.fanout.has_all_touches(core);
+            self.take_touches_of(owners, core);
+            is_all &= is_whole || !owners.clients.fanout.request_touches(core, now_ms, tick_ms.into());
         }
         is_all || Mutation::TouchesUnawaited.is_on()
     }

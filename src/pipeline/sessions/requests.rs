@@ -4,7 +4,7 @@
 //! [`PendingRequest`] holds a request so that it can be resubmitted after a leader change.
 
 use crate::runtime::messages::{ConnectionId, ReplyAddress, Write};
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use zkfast_wire::{
     ErrorCode, OpCode, SessionId, TxnHeader, Xid, jute,
     quorum::{BorrowedRequest, ForwardedRequest},
@@ -14,6 +14,16 @@ use zkfast_wire::{
 pub(in crate::pipeline) fn request_of(write: &Write) -> BorrowedRequest<'_> {
     let Write { asker: reply_to, session, op, body, identities, .. } = write;
     BorrowedRequest { session: *session, cxid: reply_to.xid.0, op: op.to_i32(), body, identities }
+}
+
+/// A request that this server makes itself, so it has no identities.
+pub(in crate::pipeline) fn own_request(
+    session: SessionId,
+    cxid: i32,
+    op: i32,
+    body: Bytes,
+) -> ForwardedRequest {
+    ForwardedRequest { session, cxid, op, body, identities: Vec::new() }
 }
 
 /// An unanswered client request.
@@ -76,14 +86,7 @@ impl PendingRequest {
             Self::Open { session, timeout_ms, .. } | Self::Upgrade { session, timeout_ms } => {
                 let mut body = BytesMut::with_capacity(4);
                 body.put_i32(*timeout_ms);
-                let op = OpCode::CreateSession.to_i32();
-                ForwardedRequest {
-                    session: *session,
-                    cxid: 0,
-                    op,
-                    body: body.freeze(),
-                    identities: Vec::new(),
-                }
+                own_request(*session, 0, OpCode::CreateSession.to_i32(), body.freeze())
             }
             Self::Resume { .. } | Self::Later(_) => {
                 unreachable!("`forward` takes what becomes a transaction")
@@ -142,8 +145,7 @@ impl LaterAnswer {
         let mut body = BytesMut::with_capacity(8);
         jute::put_text(&mut body, "/");
         let session = self.syncs().expect("looked at when it was asked");
-        let (cxid, op) = (self.reply_to().xid.0, ForwardedRequest::SYNC);
-        Box::new(ForwardedRequest { session, cxid, op, body: body.freeze(), identities: Vec::new() })
+        Box::new(own_request(session, self.reply_to().xid.0, ForwardedRequest::SYNC, body.freeze()))
     }
 }
 

@@ -94,15 +94,8 @@ impl ReplicatedStore {
             {
                 let decided =
                     self.reconfig.decide(self.replication.node(), members, (proposal.session, change), zxid);
-                (
-                    self.state.prepare_reconfig(
-                        proposal,
-                        decided.as_deref().map_err(|code| *code),
-                        zxid,
-                        time_ms,
-                    ),
-                    0,
-                )
+                let decided = decided.as_deref().map_err(|code| *code);
+                (self.state.prepare_reconfig(proposal, decided, zxid, time_ms), 0)
             }
             request => {
                 let overhead =

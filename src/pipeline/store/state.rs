@@ -10,6 +10,7 @@ use crate::{
         disk::snapshots::Snapshots,
         fatal::end_process,
         memory::{
+            memory_guard::REFUSAL,
             readers::{HelperWatch, PinWatch, kept_bytes, kept_for_changes},
             reclaim::Reclaimer,
         },
@@ -183,12 +184,7 @@ impl StateMachine {
         prepare: impl FnOnce(&mut Tree, &mut BytesMut),
     ) -> (Bytes, bool) {
         self.reserve(0);
-        let is_refused = self.tree.refuse_if_valid(
-            header,
-            crate::pipeline::memory::memory_guard::REFUSAL,
-            &mut self.arena,
-            prepare,
-        );
+        let is_refused = self.tree.refuse_if_valid(header, REFUSAL, &mut self.arena, prepare);
         (self.propose(header.zxid, proposal), is_refused)
     }
 
@@ -203,11 +199,8 @@ impl StateMachine {
     ) -> Bytes {
         let Proposal { session, cxid: Xid(cxid), op, request, identities, .. } = *proposal;
         let request = request.expect("it was decoded as a reconfig");
-        self.tree.prepare_reconfig(
-            &Ask { session, cxid, zxid, time_ms, op, request, identities },
-            decided,
-            &mut self.arena,
-        );
+        let ask = Ask { session, cxid, zxid, time_ms, op, request, identities };
+        self.tree.prepare_reconfig(&ask, decided, &mut self.arena);
         self.propose(zxid, proposal)
     }
 
@@ -481,11 +474,6 @@ impl StateMachine {
     pub(in crate::pipeline) fn await_snapshot(&mut self) {
         self.snapshots.await_space_check();
         self.snapshots.join();
-    }
-
-    /// The leader's snapshot of so many bytes is the state, and the newest snapshot on disk.
-    pub(in crate::pipeline) fn note_installed(&mut self, zxid: Zxid, bytes: u64) {
-        self.snapshots.adopted(zxid, bytes);
     }
 
     // Memory

@@ -245,7 +245,7 @@ impl Fixture {
     }
 
     pub(in crate::pipeline) fn links(&mut self) -> &mut Links {
-        self.peers().links()
+        &mut self.peers().links
     }
 
     /// Applies the oldest record that was appended, and tells no client.

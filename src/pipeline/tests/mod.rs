@@ -51,11 +51,7 @@ fn a_request_is_taken_or_refused_by_one_check_of_the_disk() {
         assert!(!shared.space_is_low(), "there is space by now");
         assert_eq!(pipeline.owners.context.counters.refused_for_space.get(), 1);
         assert_eq!(pipeline.owners.store.state.pending_count(), 0);
-        pipeline.role.send_batch(
-            &pipeline.owners.context,
-            &pipeline.owners.store,
-            &mut pipeline.owners.clients,
-        );
+        pipeline.role.send_batch(&mut pipeline.owners);
         let deliveries = fixture.take_deliveries();
         assert!(deliveries.len() == 1 && is_refused(&deliveries[0]), "{deliveries:?}");
     };
@@ -131,11 +127,7 @@ fn copy_of_last_touch_counts_only_before_disconnect() {
             true => pipeline.owners.clients.sessions.connect_only(session, connection),
             false => pipeline.owners.clients.sessions.track(session, 40_000, 1100),
         }
-        pipeline.role.take_touches(
-            &pipeline.owners.context,
-            &pipeline.owners.store.state,
-            &mut pipeline.owners.clients,
-        );
+        pipeline.role.take_touches(&mut pipeline.owners);
         let (deadline_ms, _) = pipeline.owners.clients.sessions.deadlines().next().expect("a deadline");
         assert!(expected_ms.contains(&deadline_ms), "{deadline_ms}");
     }

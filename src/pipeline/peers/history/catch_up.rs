@@ -103,7 +103,7 @@ pub(in crate::pipeline) enum ReceivedSnapshot {
     Dropped,
     /// The snapshot fails the divergence rule.
     Rejected(SnapshotEnd),
-    /// The snapshot has replaced the tree. Call [`Peers::resume_reads`] next.
+    /// The snapshot has replaced the tree. Call [`PeerLinks::resume`] next.
     Installed(SnapshotEnd),
 }
 
@@ -226,13 +226,13 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     /// Begins to read the snapshot that follows SNAP, on a thread of its own.
-    pub(in crate::pipeline) fn receive_snapshot(
+    pub(in crate::pipeline) fn receive_snapshot<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        store: &ReplicatedStore,
+        owners: &Owners<F>,
         link: LinkId,
         zxid: Zxid,
     ) {
+        let Owners { context, store, .. } = owners;
         let Some(reader) = self.links.take_image(link) else {
             // Its event Down is on the way.
             return log::info!(
@@ -317,18 +317,13 @@ impl<L: PeerLinks> Peers<L> {
                 SnapshotIndex::new(file.body(), zxid, own).map_err(|error| error.to_string())?,
             ),
         };
-        if !self.divergence.accepts_snapshot(state, replication, &candidate, zxid) {
+        if !self.divergence.accepts_snapshot(store, &candidate, zxid) {
             return Ok(None);
         }
         // The snapshot accounts for all that is known to be committed. Later writes may have been acknowledged too.
         let (committed, applied) = (replication.node().proven(), own.last_applied());
         let drops_writes = committed < applied && candidate.contradiction_of(own, applied).is_some();
         Ok(Some(if drops_writes { committed.min(zxid) } else { zxid }))
-    }
-
-    /// Lets the packets after a snapshot in.
-    pub(in crate::pipeline) fn resume_reads(&mut self, end: SnapshotEnd) {
-        self.links.resume(end);
     }
 
     fn install<F: LogDisk>(
@@ -380,7 +375,7 @@ impl<L: PeerLinks> Peers<L> {
         self.history.replace(zxid);
         replace_tree(&mut store.state, &mut clients.fanout, tree);
         self.reopen_log(log, zxid);
-        store.state.note_installed(zxid, bytes);
+        store.state.snapshots_mut().adopted(zxid, bytes);
         log::info!(
             "installed the leader's snapshot: {} znodes at {zxid}, {bytes} bytes, in {} ms",
             store.state.tree().node_count(),

@@ -3,7 +3,9 @@
 //!
 //! `zab` applies the rule to zxids. Here it is applied to snapshots, and the record is kept.
 
-use crate::pipeline::{context::TurnContext, replication::Replication, store::state::StateMachine};
+use crate::pipeline::{
+    context::TurnContext, options::LogDisk, owners::Owners, replication::Replication, store::ReplicatedStore,
+};
 use zkfast_mutation::Mutation;
 use zkfast_storage::diverged;
 use zkfast_tree::{Contradiction, SnapshotIndex, Tree};
@@ -90,13 +92,12 @@ impl Divergence {
     /// Whether the leader's snapshot may replace this server's state.
     pub(super) fn accepts_snapshot(
         &mut self,
-        state: &StateMachine,
-        replication: &Replication,
+        store: &ReplicatedStore,
         snapshot: &Candidate<'_>,
         zxid: Zxid,
     ) -> bool {
-        let node = replication.node();
-        let check = |committed| objection(state.tree(), snapshot, committed, node.has_diverged());
+        let node = store.replication.node();
+        let check = |committed| objection(store.state.tree(), snapshot, committed, node.has_diverged());
         let objection = match node.pending_repair() {
             _ if matches!(node.health().condition, Condition::Wrong | Condition::Lost) => None,
             Some(Repair::Suspected { trusted, next }) if snapshot.proves_gap(trusted, next) => {
@@ -135,22 +136,21 @@ impl Divergence {
     }
 
     /// Logs why a leader was refused, and the fix. Records a divergence on disk.
-    pub(in crate::pipeline::peers) fn record(
+    pub(in crate::pipeline::peers) fn record<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        state: &StateMachine,
-        replication: &Replication,
+        owners: &Owners<F>,
         leader: ServerId,
         (theirs, committed): (Zxid, Zxid),
     ) {
-        let is_new = replication.node().has_diverged() && !std::mem::replace(&mut self.is_recorded, true);
+        let is_new =
+            owners.store.replication.node().has_diverged() && !std::mem::replace(&mut self.is_recorded, true);
         let reason = match self.rejected.take().filter(|(zxid, _)| *zxid == theirs) {
             Some((_, objection)) => objection.to_string(),
             None => format!(
                 "this server's transactions are committed through {committed}, and that server has them only through {theirs}"
             ),
         };
-        let dirs = &context.options.dirs;
+        let dirs = &owners.context.options.dirs;
         // Logs without the snapshot before them are none to start from.
         let logs = if dirs.is_one() { String::new() } else { format!(" and {}", dirs.logs.display()) };
         let text = format!(
@@ -161,8 +161,8 @@ impl Divergence {
              move {}{logs} aside, and start it again. If this server is right: stop all servers, move the version-2 directories \
              of the others aside, remove the file `diverged` here, start this server, then the others. Keep what you moved until the \
              applications work",
-            state.tree().node_count(),
-            state.tree().last_applied(),
+            owners.store.state.tree().node_count(),
+            owners.store.state.tree().last_applied(),
             dirs.snapshots.display()
         );
         if is_new && let Err(error) = diverged::write(&dirs.snapshots, &text) {

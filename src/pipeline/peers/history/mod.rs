@@ -15,9 +15,8 @@ mod window;
 use crate::{
     peers::PeerLinks,
     pipeline::{
-        context::TurnContext,
-        disk::log_writer::LogWriter,
         options::{LogDisk, MemberOptions},
+        owners::Owners,
         peers::name_of,
         store::state::StateMachine,
     },
@@ -185,13 +184,13 @@ impl History {
     /// Queues the records above `after` through `through`, those up to `committed` with their COMMIT.
     pub(super) fn send_history<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        log: &LogWriter<F>,
+        owners: &Owners<F>,
         links: &mut impl PeerLinks,
         link: LinkId,
         (after, through): (Zxid, Zxid),
         committed: Zxid,
     ) -> io::Result<()> {
+        let Owners { context, log, .. } = owners;
         let reads_joint = self.joining.take() == Some(link) && !self.send_joint(links, link, after);
         let hold = self.purge_mark.hold(after);
         if through == committed {

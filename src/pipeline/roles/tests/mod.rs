@@ -195,7 +195,7 @@ fn readmitted_core_gets_no_duplicate_transactions() {
     assert!(owners.clients.fanout.is_evicted(0));
     pipeline.role.commit(owners, zxid(4));
     pipeline.submit(0, Submission::StartedOver);
-    pipeline.role.send_batch(&pipeline.owners.context, &pipeline.owners.store, &mut pipeline.owners.clients);
+    pipeline.role.send_batch(&mut pipeline.owners);
     assert!(!pipeline.owners.clients.sessions.is_connected(SESSION), "it has closed all connections");
     let deliveries = fixture.take_deliveries();
     let [Delivery::StartOver, Delivery::Serve(reader)] = &deliveries[..] else { panic!("{deliveries:?}") };
@@ -233,7 +233,7 @@ fn requests_on_abandoned_connection_are_dropped() {
         pipeline.submit(0, submission);
     }
     assert_eq!(pipeline.owners.store.state.pending_count(), 1, "it is too late for these");
-    pipeline.role.send_batch(&pipeline.owners.context, &pipeline.owners.store, &mut pipeline.owners.clients);
+    pipeline.role.send_batch(&mut pipeline.owners);
     pipeline.submit(0, write(ReplyAddress { connection: new, ..old }));
     assert_eq!(pipeline.owners.store.state.pending_count(), 2);
     pipeline.submit(0, Submission::Closed { connection: old.connection });
@@ -248,11 +248,7 @@ fn requests_on_abandoned_connection_are_dropped() {
     while fixture.pipeline.owners.store.state.pending_count() > 0 {
         fixture.apply_next();
     }
-    fixture.pipeline.role.send_batch(
-        &fixture.pipeline.owners.context,
-        &fixture.pipeline.owners.store,
-        &mut fixture.pipeline.owners.clients,
-    );
+    fixture.pipeline.role.send_batch(&mut fixture.pipeline.owners);
     assert!(
         matches!(&fixture.take_deliveries()[..], [Delivery::Resumed { .. }]),
         "the sync is never answered"

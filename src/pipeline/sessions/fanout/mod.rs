@@ -44,6 +44,7 @@ const CHECK_MS: u64 = 100;
 const CHECK_MS_MAX: u64 = CHECK_MS + 50;
 
 /// Owns the pipeline's ends of all lanes.
+#[derive(Default)]
 pub(in crate::pipeline) struct Fanout {
     cores: Vec<CorePort>,
     /// Steps of the batch that is being made.
@@ -65,16 +66,8 @@ pub(in crate::pipeline) struct Fanout {
 impl Fanout {
     /// For cores whose readers are at `view`.
     pub(in crate::pipeline) fn new(lanes: Vec<CoreLanes>, view: Zxid) -> Self {
-        Self {
-            cores: lanes.into_iter().map(CorePort::new).collect(),
-            steps: Vec::new(),
-            sent: VecDeque::new(),
-            checked_at: (0, 0),
-            kept_bytes_max: KEPT_BYTES,
-            is_lagging: false,
-            awaits_core: false,
-            idle_view: view,
-        }
+        let cores = lanes.into_iter().map(CorePort::new).collect();
+        Self { cores, kept_bytes_max: KEPT_BYTES, idle_view: view, ..Self::default() }
     }
 
     pub(in crate::pipeline) const fn keep_at_most(&mut self, bytes: u64) {
