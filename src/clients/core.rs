@@ -113,15 +113,8 @@ impl Core {
 
     pub(super) fn commands(&mut self) -> CommandRunner<'_> {
         let Self { context, reader, uplink, connections, watches, replies, workers, .. } = self;
-        CommandRunner {
-            context,
-            reader,
-            uplink,
-            connections,
-            watches,
-            replies,
-            listings: workers.listings_mut(),
-        }
+        let listings = &mut workers.listings;
+        CommandRunner { context, reader, uplink, connections, watches, replies, listings }
     }
 
     /// Which client core this is, from 0.
@@ -319,14 +312,14 @@ impl Core {
             self.replies.continue_list(&self.context.memory, &mut self.reader, &mut self.connections);
         }
         if self.watches.is_freeing() {
-            let is_listing = self.workers.listings().is_collecting();
+            let is_listing = self.workers.listings.is_collecting();
             self.watches.continue_freeing(&self.reader, is_listing, |slot| self.connections.free_slot(slot));
             if !self.watches.is_freeing() {
                 self.context.memory.request_review();
             }
         }
         self.watches.end_turn();
-        if self.workers.listings().is_active() {
+        if self.workers.listings.is_active() {
             self.context.clock.refresh();
             self.commands().continue_listings();
         }
@@ -340,7 +333,7 @@ impl Core {
             || self.replies.list_view().is_some()
             || self.backpressure.awaits_turn()
             || self.watches.is_freeing()
-            || self.workers.listings().is_collecting()
+            || self.workers.listings.is_collecting()
     }
 
     /// Publishes this core's view, so that the tree can free older versions. Call once per turn, with no node borrowed.
@@ -377,7 +370,7 @@ impl Core {
 
     /// Whether much memory was freed since this last returned true.
     pub fn has_freed_much(&mut self) -> bool {
-        self.replies.note_freed(self.workers.listings_mut().take_freed_bytes());
+        self.replies.note_freed(self.workers.listings.take_freed_bytes());
         self.replies.has_freed_much()
     }
 

@@ -132,12 +132,8 @@ impl ClientCore {
         let next_sweep_ms = core.context.config.clock.now_ms() + core.sweep_interval_ms();
         let has_kerberos =
             core.context.config.access.logins.as_ref().is_some_and(|logins| logins.acceptor.is_kerberos());
-        core.workers = Workers::start(
-            index,
-            has_kerberos,
-            BackgroundTasks::new(core.context.config.clock),
-            bell.doorbell(),
-        )?;
+        let tasks = BackgroundTasks::new(core.context.config.clock);
+        core.workers = Workers::start(index, has_kerberos, tasks, bell.doorbell())?;
         Ok(Self {
             reloads: core.context.shared.reloads.clone(),
             core,

@@ -34,12 +34,8 @@ pub(crate) fn count_stages(context: &CoreContext, read_at_ns: u64, step: Option<
     // The pipeline's timestamps may be newer than the cached clock.
     let now_ns = context.config.clock.now_ns();
     let latency_ms = (now_ns / 1_000_000).saturating_sub(read_at_ns / 1_000_000);
-    for (stage, ms) in context.counters.stages.iter().zip(stages_ms(
-        stage_times,
-        step.zxid,
-        latency_ms,
-        now_ns / 1_000_000 + 1,
-    )) {
+    let stages = stages_ms(stage_times, step.zxid, latency_ms, now_ns / 1_000_000 + 1);
+    for (stage, ms) in context.counters.stages.iter().zip(stages) {
         ms.into_iter().for_each(|ms| stage.record(ms));
     }
 }
@@ -76,15 +72,8 @@ pub(crate) fn log_read(
 ) {
     let path = Decoder::new(body).text("path").ok().filter(|path| path.starts_with('/'));
     let path = path.map(|path| path.into_owned());
-    log_slow(
-        context,
-        request_log,
-        connection,
-        op,
-        path,
-        latency_ns,
-        "it waited for what its session asked before, or for this core",
-    );
+    let spans = "it waited for what its session asked before, or for this core";
+    log_slow(context, request_log, connection, op, path, latency_ns, spans);
 }
 
 fn log_slow(

@@ -142,14 +142,11 @@ impl Core {
 
     fn drop_clients(&mut self) {
         self.mode.stop_serving();
-        let ids: Vec<ConnectionId> = self.connections.iter().map(|connection| connection.id).collect();
         // Remove all watches now, including those of closing connections: they are registered in a tree that may be replaced
         // before the sockets close.
         self.watches.clear();
-        for id in ids {
-            if let Some(connection) = self.connections.get(id)
-                && matches!(connection.phase, Phase::Opening { .. } | Phase::Serving)
-            {
+        for connection in self.connections.iter() {
+            if matches!(connection.phase, Phase::Opening { .. } | Phase::Serving) {
                 self.replies.disconnect(connection);
             }
         }
@@ -284,12 +281,8 @@ impl Core {
     fn skipped_by_leader(&mut self, id: ConnectionId) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
         if !connection.is_ending() {
-            answers::close_refused(
-                &self.context,
-                &mut self.backpressure,
-                &mut connection,
-                "the leader did not order what it asked",
-            );
+            let why = "the leader did not order what it asked";
+            answers::close_refused(&self.context, &mut self.backpressure, &mut connection, why);
         }
         self.replies.put_back(&mut self.connections, connection);
     }
@@ -356,6 +349,7 @@ impl Core {
         read_at_ns: u64,
         outcome: Outcome,
     ) {
+        let view = self.reader.view();
         match outcome {
             Outcome::Write(op, answer) => self.answer_write(connection, op, xid, read_at_ns, &answer, None),
             Outcome::Synced(body) => {
@@ -364,23 +358,17 @@ impl Core {
                 let Ok(Request::Sync(path)) = Request::decode(OpCode::Sync, &mut Decoder::new(&body)) else {
                     unreachable!("decoded before it was sent");
                 };
-                self.replies.reply(connection, self.reader.view(), xid, ErrorCode::OK, |out| {
+                self.replies.reply(connection, view, xid, ErrorCode::OK, |out| {
                     jute::put_buffer(out, path.as_deref().map(str::as_bytes));
                 });
-                self.context.note_answer(connection, self.reader.view(), OpCode::Sync, xid, read_at_ns);
+                self.context.note_answer(connection, view, OpCode::Sync, xid, read_at_ns);
             }
             Outcome::Ephemerals(paths) => {
                 self.context.counters.latencies.record_untimed(OpCode::GetEphemerals);
-                self.replies.reply(connection, self.reader.view(), xid, ErrorCode::OK, |out| {
+                self.replies.reply(connection, view, xid, ErrorCode::OK, |out| {
                     reply::put_names(out, paths.iter().map(AsRef::as_ref));
                 });
-                self.context.note_answer(
-                    connection,
-                    self.reader.view(),
-                    OpCode::GetEphemerals,
-                    xid,
-                    read_at_ns,
-                );
+                self.context.note_answer(connection, view, OpCode::GetEphemerals, xid, read_at_ns);
             }
         }
     }
@@ -395,12 +383,8 @@ impl Core {
         step: Option<&Step>,
     ) {
         if says_moved(answer) {
-            return answers::close_refused(
-                &self.context,
-                &mut self.backpressure,
-                connection,
-                "its session has moved to another server",
-            );
+            let why = "its session has moved to another server";
+            return answers::close_refused(&self.context, &mut self.backpressure, connection, why);
         }
         let failure = connection.keeper.as_ref().and_then(|_| keeper::failure_for(connection, answer));
         let answer = failure.as_deref().unwrap_or(answer);

@@ -268,8 +268,7 @@ impl Core {
         }
         if connection.hold.is_overdue() && op.is_some_and(may_be_throttled) {
             self.context.counters.throttled.increment();
-            self.enqueue(connection, header.xid, 0, WaitsFor::Throttled);
-            return self.advance(connection);
+            return self.refuse_in_turn(connection, header.xid, WaitsFor::Throttled);
         }
         // S16: closeSession is the only write that a read-only server accepts.
         if let Some(op) = op
@@ -277,8 +276,7 @@ impl Core {
             && (op == OpCode::Sync || op.is_write() && op != OpCode::CloseSession)
         {
             let refusal = Outcome::Write(op, Answer::Error(ErrorCode::NOT_READ_ONLY));
-            self.enqueue(connection, header.xid, 0, WaitsFor::Answered(refusal));
-            return self.advance(connection);
+            return self.refuse_in_turn(connection, header.xid, WaitsFor::Answered(refusal));
         }
         match op {
             Some(OpCode::Auth) => {
@@ -298,18 +296,13 @@ impl Core {
                 self.take_keeper(connection, header, request);
             }
             Some(op) if op.is_write() => {
-                let body = chunk.share(body_range);
-                self.submit_write(connection, header.xid, op, body);
+                self.submit_write(connection, header.xid, op, chunk.share(body_range))
             }
-            Some(OpCode::Sync) => {
-                let body = chunk.share(body_range);
-                self.submit_sync(connection, header.xid, body);
-            }
+            Some(OpCode::Sync) => self.submit_sync(connection, header.xid, chunk.share(body_range)),
             Some(OpCode::GetEphemerals) => self.submit_ephemerals(connection, header.xid, body),
             Some(op) if op.is_local() => {
                 if !self.answer_at_once(connection, op, header.xid, body) {
-                    let body = chunk.share(body_range);
-                    self.queue_read(connection, header.xid, op, body);
+                    self.queue_read(connection, header.xid, op, chunk.share(body_range));
                 }
             }
             // C25, G37: type 0, a check outside a multi, server-internal operations and unknown opcodes.
@@ -319,24 +312,13 @@ impl Core {
                     connection.name(),
                     header.op
                 );
-                self.enqueue(connection, header.xid, 0, WaitsFor::Refusal);
-                self.advance(connection);
+                self.refuse_in_turn(connection, header.xid, WaitsFor::Refusal);
             }
         }
     }
 
     /// Gives a request its place in the queue.
-    pub(crate) fn enqueue(
-        &mut self,
-        connection: &mut Connection,
-        xid: Xid,
-        body_bytes: usize,
-        waits_for: WaitsFor,
-    ) {
-        self.enqueue_at_cost(connection, xid, body_bytes, cost(body_bytes), waits_for);
-    }
-
-    fn enqueue_at_cost(
+    fn enqueue(
         &mut self,
         connection: &mut Connection,
         xid: Xid,
@@ -371,7 +353,7 @@ impl Core {
         let is_deferred = connection.outstanding.is_empty();
         let is_expensive = is_deferred || !is_plain && demand::of_read(&self.reader, op, &body).is_some();
         let cost = cost(if is_expensive { COST_MAX } else { body.len() });
-        self.enqueue_at_cost(connection, xid, body.len(), cost, WaitsFor::Local(op, body));
+        self.enqueue(connection, xid, body.len(), cost, WaitsFor::Local(op, body));
         if is_deferred {
             self.hold(connection);
         }
@@ -388,7 +370,7 @@ impl Core {
             [_address] => work,
             identities => work + identities.iter().map(|id| id.id.len()).sum::<usize>(),
         };
-        self.enqueue_at_cost(connection, xid, body.len(), cost(work), WaitsFor::Write(op));
+        self.enqueue(connection, xid, body.len(), cost(work), WaitsFor::Write(op));
         if self.context.clock.now_ns() >= connection.next_record_ns && op != OpCode::CloseSession {
             self.context.record_writer(connection, self.reader.view());
         }
@@ -408,7 +390,7 @@ impl Core {
     fn submit_sync(&mut self, connection: &mut Connection, xid: Xid, body: Bytes) {
         match Request::decode(OpCode::Sync, &mut Decoder::new(&body)) {
             Ok(_) => {
-                self.enqueue(connection, xid, body.len(), WaitsFor::Sync(body));
+                self.enqueue(connection, xid, body.len(), cost(body.len()), WaitsFor::Sync(body));
                 let reply_to = ReplyAddress { connection: connection.id, xid };
                 self.uplink.send(Submission::Sync { asker: reply_to, session: connection.session });
             }
@@ -429,7 +411,7 @@ impl Core {
             Some(_) => prefix.map(Cow::into_owned).unwrap_or_default().into_boxed_str(),
         };
         // The answer may be of any length, and cannot wait once the pipeline has made it.
-        self.enqueue_at_cost(connection, xid, body.len(), cost(COST_MAX), WaitsFor::Ephemerals);
+        self.enqueue(connection, xid, body.len(), cost(COST_MAX), WaitsFor::Ephemerals);
         self.uplink.send(Submission::GetEphemerals {
             asker: ReplyAddress { connection: connection.id, xid },
             session: connection.session,
@@ -439,7 +421,13 @@ impl Core {
 
     /// An operation that this core answers itself, after what is outstanding.
     fn answer_in_turn(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
-        self.enqueue(connection, xid, body.len(), WaitsFor::Local(op, body));
+        self.enqueue(connection, xid, body.len(), cost(body.len()), WaitsFor::Local(op, body));
+        self.advance(connection);
+    }
+
+    /// Refuses a request after what is outstanding. Its body is not kept.
+    pub(crate) fn refuse_in_turn(&mut self, connection: &mut Connection, xid: Xid, refusal: WaitsFor) {
+        self.enqueue(connection, xid, 0, cost(0), refusal);
         self.advance(connection);
     }
 
@@ -580,12 +568,9 @@ impl Core {
                 self.replies.put_back(&mut self.connections, connection);
                 continue;
             }
-            let held_ms = connection
-                .hold
-                .release(self.context.clock.now_ns(), self.context.config.protection.throttled_wait_ms);
-            if self.context.config.protection.drops_stale
-                && held_ms > u64::from(connection.timeout_ms.unsigned_abs())
-            {
+            let protection = &self.context.config.protection;
+            let held_ms = connection.hold.release(self.context.clock.now_ns(), protection.throttled_wait_ms);
+            if protection.drops_stale && held_ms > u64::from(connection.timeout_ms.unsigned_abs()) {
                 throttle::drop_stale(&self.context, &mut connection, held_ms);
                 self.replies.put_back(&mut self.connections, connection);
                 continue;
@@ -682,17 +667,13 @@ impl Core {
 
     #[inline]
     pub(crate) fn local_reads(&mut self) -> LocalReads<'_> {
-        LocalReads {
-            context: &self.context,
-            reader: &mut self.reader,
-            watches: &mut self.watches,
-            replies: &mut self.replies,
-        }
+        let Self { context, reader, watches, replies, .. } = self;
+        LocalReads { context, reader, watches, replies }
     }
 
     /// Answers the Kerberos tokens that the worker has verified.
     pub(crate) fn take_verified_tokens(&mut self) {
-        while let Some(verified) = self.workers.kerberos().and_then(|kerberos| kerberos.take()) {
+        while let Some(verified) = self.workers.kerberos.as_ref().and_then(|kerberos| kerberos.take()) {
             let Some(mut connection) = self.connections.borrow(verified.connection) else { continue };
             self.context.clock.refresh();
             if !connection.is_ending() {

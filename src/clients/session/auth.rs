@@ -70,16 +70,12 @@ impl ClientAuthenticator<'_> {
             connection.kill();
             return false;
         };
+        let config = &self.context.config;
         let proved = match (&*request.scheme, request.auth) {
-            ("digest", Some(credentials)) if self.context.config.protection.digest_enabled => {
-                let id = digest_identity(credentials, self.context.config.protection.digest_algorithm);
-                let is_super = self
-                    .context
-                    .config
-                    .access
-                    .super_digest
-                    .iter()
-                    .any(|own| own.as_bytes().ct_eq(id.as_bytes()).into());
+            ("digest", Some(credentials)) if config.protection.digest_enabled => {
+                let id = digest_identity(credentials, config.protection.digest_algorithm);
+                let is_super =
+                    config.access.super_digest.iter().any(|own| own.as_bytes().ct_eq(id.as_bytes()).into());
                 let own = Id { scheme: Cow::Borrowed("digest"), id: Cow::Owned(id) };
                 // A6: a client that knows the password after `superDigest` may do everything.
                 let more = is_super.then_some(Id::new("super", ""));
@@ -87,7 +83,7 @@ impl ClientAuthenticator<'_> {
             }
             // The address is proved already.
             ("ip", _) => Some(Vec::new()),
-            ("ensemble", name) => match self.context.config.protection.ensemble_names.judge(name) {
+            ("ensemble", name) => match config.protection.ensemble_names.judge(name) {
                 NameVerdict::NoScheme => None,
                 NameVerdict::Skipped => {
                     self.context.counters.ensemble_names_skipped.increment();
@@ -100,14 +96,11 @@ impl ClientAuthenticator<'_> {
                 NameVerdict::Wrong => {
                     self.context.counters.ensemble_names_wrong.increment();
                     let name = String::from_utf8_lossy(name.unwrap_or_default());
-                    self.request_log.warn_refused(
-                        self.context.clock.now_ms(),
-                        format_args!(
-                            "Closing {}: it expects the ensemble {:?}.",
-                            connection.name(),
-                            beginning(&name)
-                        ),
-                    );
+                    self.warn(format_args!(
+                        "Closing {}: it expects the ensemble {:?}.",
+                        connection.name(),
+                        beginning(&name)
+                    ));
                     connection.kill();
                     return false;
                 }
@@ -130,25 +123,23 @@ impl ClientAuthenticator<'_> {
             None => format!("authentication failed, scheme {:?}", beginning(&request.scheme)),
         };
         self.context.counters.auth_failed.increment();
-        self.request_log.warn_refused(
-            self.context.clock.now_ms(),
-            format_args!("Closing {}: {reason}.", connection.name()),
-        );
+        self.warn(format_args!("Closing {}: {reason}.", connection.name()));
         self.replies.reply_unordered(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
         throttle::close_after_flush(self.context, self.backpressure, connection);
         false
     }
 
     pub(crate) fn refuse_unauthenticated(&mut self, connection: &mut Connection, header: RequestHeader) {
-        self.request_log.warn_refused(
-            self.context.clock.now_ms(),
-            format_args!(
-                "Closing {}: it has not authenticated, as enforce.auth.schemes asks.",
-                connection.name()
-            ),
-        );
+        self.warn(format_args!(
+            "Closing {}: it has not authenticated, as enforce.auth.schemes asks.",
+            connection.name()
+        ));
         self.replies.reply_unordered(connection, header.xid, ErrorCode::SESSION_CLOSED_REQUIRE_AUTH, |_| {});
         throttle::close_after_flush(self.context, self.backpressure, connection);
+    }
+
+    pub(super) fn warn(&mut self, line: std::fmt::Arguments<'_>) {
+        self.request_log.warn_refused(self.context.clock.now_ms(), line);
     }
 }
 

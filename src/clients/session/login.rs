@@ -39,7 +39,7 @@ impl ClientAuthenticator<'_> {
             LoginStage::Begun(login) => login,
             LoginStage::Verifying => unreachable!("nothing is taken in meanwhile"),
         };
-        let Some(kerberos) = self.workers.kerberos() else {
+        let Some(kerberos) = &self.workers.kerberos else {
             let step = login.step(token);
             return Some(VerifiedToken { connection: connection.id, xid, login, step });
         };
@@ -98,10 +98,7 @@ impl ClientAuthenticator<'_> {
     }
 
     fn warn_failed_login(&mut self, connection: &Connection, reason: &str) {
-        self.request_log.warn_refused(
-            self.context.clock.now_ms(),
-            format_args!("Client {} failed to SASL authenticate: {reason}.", connection.name()),
-        );
+        self.warn(format_args!("Client {} failed to SASL authenticate: {reason}.", connection.name()));
     }
 
     fn reply_token(&mut self, connection: &mut Connection, xid: Xid, code: ErrorCode, token: Option<&[u8]>) {

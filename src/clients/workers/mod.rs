@@ -12,8 +12,9 @@ use std::io;
 /// Without [`Workers::start`] there are no threads, and the core does everything itself.
 #[derive(Default)]
 pub(super) struct Workers {
-    kerberos: Option<KerberosWorker>,
-    listings: Listings,
+    /// `None` unless clients log in with Kerberos.
+    pub(super) kerberos: Option<KerberosWorker>,
+    pub(super) listings: Listings,
 }
 
 impl Workers {
@@ -26,18 +27,5 @@ impl Workers {
     ) -> io::Result<Self> {
         let kerberos = has_kerberos.then(|| KerberosWorker::start(index, bell.clone())).transpose()?;
         Ok(Self { kerberos, listings: Listings::with_threads(tasks, bell) })
-    }
-
-    /// `None` unless clients log in with Kerberos.
-    pub(super) fn kerberos(&self) -> Option<&KerberosWorker> {
-        self.kerberos.as_ref()
-    }
-
-    pub(super) fn listings(&self) -> &Listings {
-        &self.listings
-    }
-
-    pub(super) fn listings_mut(&mut self) -> &mut Listings {
-        &mut self.listings
     }
 }

@@ -52,8 +52,7 @@ impl Core {
         } else {
             refusal(ErrorCode::UNIMPLEMENTED)
         };
-        self.enqueue(connection, xid, 0, waits_for);
-        self.advance(connection);
+        self.refuse_in_turn(connection, xid, waits_for);
     }
 
     /// Fails a request above `jute.maxbuffer`, but keeps its connection. ClickHouse would retry after a MarshallingError.
@@ -75,8 +74,7 @@ impl Core {
         );
         let op = OpCode::from_i32(header.op).filter(|op| op.is_write() && op.is_multi_part());
         let refusal = Outcome::Write(op.unwrap_or(OpCode::Multi), Answer::Error(ErrorCode::BAD_ARGUMENTS));
-        self.enqueue(connection, header.xid, 0, WaitsFor::Answered(refusal));
-        self.advance(connection);
+        self.refuse_in_turn(connection, header.xid, WaitsFor::Answered(refusal));
     }
 
     fn take_keeper_read(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
