@@ -127,9 +127,7 @@ impl Dial {
 
     /// A lookup has ended, perhaps one that this dial waits for.
     pub(super) fn name_found(&mut self, host: &str, found: &Found) {
-        let (these, others): (Vec<HostPort>, Vec<HostPort>) =
-            self.unresolved.drain(..).partition(|wanted| wanted.host == host);
-        self.unresolved = others;
+        let these: Vec<_> = self.unresolved.extract_if(.., |wanted| wanted.host == host).collect();
         for wanted in these {
             self.take_addresses(&wanted, found.clone());
         }

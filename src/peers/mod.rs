@@ -170,12 +170,8 @@ impl Links {
                 options.addresses[&options.me].iter().map(|address| &address.host).collect();
             for host in hosts.into_iter().take(if options.listen_on_all { 1 } else { usize::MAX }) {
                 let address = HostPort { host: host.clone(), port };
-                self.listeners.push(Listener::new(
-                    self.listeners.len(),
-                    Port::Observers,
-                    address,
-                    &self.context,
-                ));
+                let listener = Listener::new(self.listeners.len(), Port::Observers, address, &self.context);
+                self.listeners.push(listener);
             }
         }
     }
@@ -417,7 +413,7 @@ impl PeerLinks for Links {
 
     fn send_proposal(&mut self, link: LinkId, zxid: Zxid, record: &Bytes) {
         let head = wire::proposal_head(zxid, record.len());
-        self.quorum.put(link, 1, &self.context, |outbox| outbox.put_record(head, record));
+        self.quorum.put(link, 1, &self.context, |outbox| outbox.put_records(1, head, record));
     }
 
     fn send_proposals(&mut self, link: LinkId, batch: &wire::Proposals) {
@@ -433,7 +429,7 @@ impl PeerLinks for Links {
 
     fn send_inform(&mut self, link: LinkId, zxid: Zxid, record: &Bytes) {
         let head = wire::inform_head(zxid, record.len());
-        self.quorum.put(link, 1, &self.context, |outbox| outbox.put_record(head, record));
+        self.quorum.put(link, 1, &self.context, |outbox| outbox.put_records(1, head, record));
     }
 
     fn send_acks(&mut self, link: LinkId, first: Zxid, last: Zxid) {

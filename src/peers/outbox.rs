@@ -132,11 +132,6 @@ impl Outbox {
         }
     }
 
-    /// Appends a packet whose data is a record.
-    pub(super) fn put_record(&mut self, head: [u8; quorum::HEAD_BYTES], record: &Bytes) {
-        self.put_records(1, head, record);
-    }
-
     /// Appends `count` packets. `record` has all their bytes, except for the first head and the last tail.
     pub(super) fn put_records(&mut self, count: u64, head: [u8; quorum::HEAD_BYTES], record: &Bytes) {
         if record.len() < SHARED_BYTES_MIN {

@@ -666,10 +666,10 @@ pub(super) fn is_transient(error: &io::Error) -> bool {
 pub(super) fn put_packet(packet: &Packet, outbox: &mut Outbox) {
     match packet {
         Packet::Proposal { zxid, record } => {
-            outbox.put_record(quorum::proposal_head(*zxid, record.len()), record)
+            outbox.put_records(1, quorum::proposal_head(*zxid, record.len()), record)
         }
         Packet::Inform { zxid, record } => {
-            outbox.put_record(quorum::inform_head(*zxid, record.len()), record)
+            outbox.put_records(1, quorum::inform_head(*zxid, record.len()), record)
         }
         heartbeat if heartbeat.is_heartbeat() => {
             let mut bytes = Vec::new();
