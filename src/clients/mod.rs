@@ -27,13 +27,13 @@ pub mod watches;
 mod workers;
 
 pub(crate) use accept::ports::MovablePorts;
-pub use accept::{AcceptThread, ClientInbox, ClientPort};
+pub use accept::{AcceptThread, ClientPort};
 pub use config::{AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, EdgeConfig, RequestReporting};
 pub use connection::Phase;
 #[doc(hidden)]
 pub use connection::framing as keeper_framing;
 pub use limits::admission;
-pub use net::listener::ClientAcceptor;
+pub use net::{inbox::ClientInbox, listener::ClientAcceptor};
 #[doc(hidden)]
 pub use reporting::log_throttle::LogThrottle;
 pub use session::auth::digest_identity;

@@ -12,12 +12,12 @@ mod waiting;
 
 use super::{
     EdgeConfig, EdgeShared,
-    accept::{Accepted, ClientInbox},
     connection::Phase,
     core::Core,
     flow::throttle,
     net::{
         busy_poll::BusyPoller,
+        inbox::{Accepted, ClientInbox},
         linger::{self, Lingering},
         listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
         socket::Socket,

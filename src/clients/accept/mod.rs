@@ -8,12 +8,13 @@
 
 pub(super) mod ports;
 
+use super::net::inbox::{Accepted, ClientInbox};
 use super::net::listener::{ACCEPT_PAUSE_MS, AcceptOutcome, ClientAcceptor, NewSocket};
 use crate::{
     clients::{ClientCore, EdgeConfig, reporting::log_throttle::LogThrottle, session::auth::certified},
-    runtime::{clock::Clock, inquiry::Inquiry, lanes::Doorbell, memory},
+    runtime::{clock::Clock, lanes::Doorbell, memory},
 };
-use crossbeam::queue::{ArrayQueue, SegQueue};
+use crossbeam::queue::SegQueue;
 use ports::MovablePorts;
 use rustix::{
     event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll},
@@ -23,81 +24,17 @@ use std::{
     io,
     net::{IpAddr, SocketAddr, TcpListener},
     os::fd::{AsFd, OwnedFd},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 use zkfast_config::limits;
 use zkfast_tls::{Credentials, Greeted, HandshakeError, Handshakes, Opening, Stream, Told};
-use zkfast_wire::Id;
 
 /// How long a core may leave its new connections where they are, milliseconds. Then others get them.
 const STALL_MS: u64 = 1000;
 
 /// Between two checks of what the cores have taken while their inboxes are not empty, and of a full handshake queue.
 const CHECK_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
-
-/// A connection that was accepted, and is counted.
-#[derive(Debug)]
-pub(crate) struct Accepted {
-    pub(crate) stream: Stream,
-    pub(crate) peer: SocketAddr,
-    pub(crate) host: IpAddr,
-    /// The identities from its certificate.
-    pub(crate) proved: Vec<Id<'static>>,
-}
-
-/// Where a client core finds its new connections.
-#[derive(Clone, Debug)]
-pub struct ClientInbox(Arc<InboxQueues>);
-
-#[derive(Debug)]
-struct InboxQueues {
-    waiting: ArrayQueue<Accepted>,
-    /// Requests from other threads, such as the AdminServer's.
-    inquiries: ArrayQueue<Inquiry>,
-    /// The core has stopped taking connections. It clears this flag when it runs again.
-    is_stalled: AtomicBool,
-}
-
-/// Inquiries that wait for a core at once.
-const INQUIRIES_MAX: usize = 16;
-
-impl Default for ClientInbox {
-    fn default() -> Self {
-        Self(Arc::new(InboxQueues {
-            waiting: ArrayQueue::new(limits::INBOX_SLOTS),
-            inquiries: ArrayQueue::new(INQUIRIES_MAX),
-            is_stalled: AtomicBool::new(false),
-        }))
-    }
-}
-
-impl ClientInbox {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.waiting.is_empty() && self.0.inquiries.is_empty()
-    }
-
-    /// Asks all cores through this one. False if it takes nothing now. Ring it afterwards.
-    pub fn inquire(&self, inquiry: &Inquiry) -> bool {
-        !self.0.is_stalled.load(Relaxed) && self.0.inquiries.push(inquiry.clone()).is_ok()
-    }
-
-    /// The inquiry that has waited longest.
-    pub(crate) fn take_inquiry(&self) -> Option<Inquiry> {
-        self.0.inquiries.pop()
-    }
-
-    /// The connection that has waited longest.
-    pub(crate) fn take(&self) -> Option<Accepted> {
-        if self.0.is_stalled.load(Relaxed) {
-            self.0.is_stalled.store(false, Relaxed);
-        }
-        self.0.waiting.pop()
-    }
-}
 
 /// The accept thread's end of an inbox.
 #[derive(Debug)]

@@ -22,7 +22,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 const PARTS: &[(&str, &str)] = &[
     (
         "clients",
-        "workers config AccessRules ConnectionLimits EdgeConfig output limits connection state EdgeShared reporting watches flow \
+        "workers config AccessRules ConnectionLimits EdgeConfig output limits connection EdgeShared state reporting watches flow \
          session commands core requests eviction net turn ClientCore ClientPort accept",
     ),
     (

@@ -1,0 +1,74 @@
+//! The queues through which other threads pass new connections and inquiries to a client core.
+
+use crate::runtime::inquiry::Inquiry;
+use crossbeam::queue::ArrayQueue;
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+use zkfast_config::limits;
+use zkfast_tls::Stream;
+use zkfast_wire::Id;
+
+/// A connection that was accepted, and is counted.
+#[derive(Debug)]
+pub(crate) struct Accepted {
+    pub(crate) stream: Stream,
+    pub(crate) peer: SocketAddr,
+    pub(crate) host: IpAddr,
+    /// The identities from its certificate.
+    pub(crate) proved: Vec<Id<'static>>,
+}
+
+/// Where a client core finds its new connections.
+#[derive(Clone, Debug)]
+pub struct ClientInbox(pub(crate) Arc<InboxQueues>);
+
+#[derive(Debug)]
+pub(crate) struct InboxQueues {
+    pub(crate) waiting: ArrayQueue<Accepted>,
+    /// Requests from other threads, such as the AdminServer's.
+    inquiries: ArrayQueue<Inquiry>,
+    /// The core has stopped taking connections. It clears this flag when it runs again.
+    pub(crate) is_stalled: AtomicBool,
+}
+
+/// Inquiries that wait for a core at once.
+const INQUIRIES_MAX: usize = 16;
+
+impl Default for ClientInbox {
+    fn default() -> Self {
+        Self(Arc::new(InboxQueues {
+            waiting: ArrayQueue::new(limits::INBOX_SLOTS),
+            inquiries: ArrayQueue::new(INQUIRIES_MAX),
+            is_stalled: AtomicBool::new(false),
+        }))
+    }
+}
+
+impl ClientInbox {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.waiting.is_empty() && self.0.inquiries.is_empty()
+    }
+
+    /// Asks all cores through this one. False if it takes nothing now. Ring it afterwards.
+    pub fn inquire(&self, inquiry: &Inquiry) -> bool {
+        !self.0.is_stalled.load(Relaxed) && self.0.inquiries.push(inquiry.clone()).is_ok()
+    }
+
+    /// The inquiry that has waited longest.
+    pub(crate) fn take_inquiry(&self) -> Option<Inquiry> {
+        self.0.inquiries.pop()
+    }
+
+    /// The connection that has waited longest.
+    pub(crate) fn take(&self) -> Option<Accepted> {
+        if self.0.is_stalled.load(Relaxed) {
+            self.0.is_stalled.store(false, Relaxed);
+        }
+        self.0.waiting.pop()
+    }
+}
