@@ -7,7 +7,7 @@
 use super::{
     Service, commands,
     content::{Answer, BodyReader, Content, json, stream},
-    guard::{HttpCall, HttpCaller, RateLimit},
+    guard::{HttpCall, RateLimit},
     restore::{self, Restored},
 };
 use crate::{
@@ -21,7 +21,7 @@ use http_body_util::BodyExt;
 use hyper::{
     StatusCode,
     body::{Body, Incoming},
-    header::{CONNECTION, HeaderMap, HeaderValue, RETRY_AFTER},
+    header::{CONNECTION, HeaderValue, RETRY_AFTER},
 };
 use std::{
     io::{self, Write},
@@ -103,27 +103,21 @@ pub(super) struct Job {
 impl Job {
     /// # Errors
     /// The answer to a caller who may not.
-    pub(super) async fn admit(
-        service: &Arc<Service>,
-        operation: Audited,
-        headers: &HeaderMap,
-        caller: &HttpCaller,
-    ) -> Result<Self, Box<Answer>> {
-        Self::admit_for(service, operation, None, headers, caller).await
+    pub(super) async fn admit(call: HttpCall<'_>, operation: Audited) -> Result<Self, Box<Answer>> {
+        Self::admit_for(call, operation, None).await
     }
 
     /// [`Self::admit`] for a command that acts on a session.
     pub(super) async fn admit_for(
-        service: &Arc<Service>,
+        call: HttpCall<'_>,
         operation: Audited,
         session: Option<SessionId>,
-        headers: &HeaderMap,
-        caller: &HttpCaller,
     ) -> Result<Self, Box<Answer>> {
-        let identities = service.identities(headers, caller).unwrap_or_default().into();
+        let HttpCall { service, caller, .. } = call;
+        let identities = call.identities().unwrap_or_default().into();
         let client = AuditedClient { identities, address: caller.peer.ip().to_canonical() };
         let job = Self { service: Arc::clone(service), operation, session, client };
-        let Err((status, words)) = service.authorise(operation, headers, caller).await else {
+        let Err((status, words)) = call.authorise(operation).await else {
             return Ok(job);
         };
         let refusal = job.refuse(status, words.to_owned());
@@ -192,9 +186,9 @@ pub(super) async fn detach(name: &str, command: impl Future<Output = Answer> + S
 /// Writes a snapshot now, and sends it unless the parameter `streaming` is false.
 pub(super) async fn snapshot(call: HttpCall<'_>) -> Answer {
     const NAME: &str = "snapshot";
-    let HttpCall { service, headers, caller, query } = call;
+    let HttpCall { service, query, .. } = call;
     let streaming = query.get("streaming").is_none_or(|text| text.eq_ignore_ascii_case("true"));
-    let job = match Job::admit(service, Audited::Snapshot, headers, caller).await {
+    let job = match Job::admit(call, Audited::Snapshot).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
@@ -252,8 +246,8 @@ async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
 /// Takes a snapshot in, and has the process start over with it.
 pub(super) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
     const NAME: &str = "restore";
-    let HttpCall { service, headers, caller, .. } = call;
-    let job = match Job::admit(service, Audited::Restore, headers, caller).await {
+    let service = call.service;
+    let job = match Job::admit(call, Audited::Restore).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
@@ -320,8 +314,7 @@ pub(super) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
 /// Makes the upload the newest snapshot. After an error nothing has changed.
 async fn install(service: &Service, body: Incoming) -> Result<Restored, String> {
     let upload = Upload(service.sources.dirs.snapshots.join(UPLOAD));
-    let idle = Duration::from_millis(service.keys.idle_timeout_ms.into());
-    receive(body, &upload, idle)
+    receive(body, &upload, service.idle_timeout())
         .await
         .map_err(|error| format!("the upload did not arrive whole: {error}"))?;
     let status = service.status(Word::Srvr).await?;

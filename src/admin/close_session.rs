@@ -46,10 +46,10 @@ enum CloseAttempt {
 
 /// `POST /commands/close_session?session=0x100000a`. Answers when the close is committed, and applied on this server.
 pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
-    let HttpCall { service, headers, caller, query } = call;
+    let HttpCall { service, caller, query, .. } = call;
     let session = parse_session(query.get("session").unwrap_or_default());
     let target = session.as_ref().ok().copied();
-    let job = match Job::admit_for(service, Audited::CloseSession, target, headers, caller).await {
+    let job = match Job::admit_for(call, Audited::CloseSession, target).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };

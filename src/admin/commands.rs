@@ -1,5 +1,6 @@
 //! The commands of the AdminServer (rows O89 to O101): a status snapshot of the server in, Apache's fields out. Pure.
 
+pub(super) use crate::metrics::readiness::NOT_SERVING;
 use crate::metrics::{
     catalog::{self, Value as Number, decimal, fractional_ms, whole_ms},
     environment,
@@ -92,9 +93,6 @@ pub const COMMANDS: &[Command] = commands! {
 
 /// Commands that are more than a status snapshot of the server (`backup`).
 pub const BACKUPS: [&str; 2] = ["restore", "snapshot"];
-
-/// Apache's message for a server without a role.
-pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 impl Command {
     /// The command that one of its names stands for.

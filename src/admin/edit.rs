@@ -57,7 +57,7 @@ async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
     if !headers.contains_key(PROOF_OF_ORIGIN) {
         return Err((StatusCode::FORBIDDEN, "A change needs the header X-Console."));
     }
-    let identities = service.as_client(headers, caller)?;
+    let identities = call.client_identities()?;
     let Ok(Ok(data)) = tokio::time::timeout(TIMEOUT, Limited::new(body, DATA_BYTES_MAX).collect()).await
     else {
         return Err((StatusCode::PAYLOAD_TOO_LARGE, "The console takes 64 KiB of data, within 5 seconds."));

@@ -18,7 +18,7 @@ use super::{
     backup::{Job, PIECES},
     commands,
     content::{Answer, BodyReader, Content, json, stream, whole_with},
-    guard::{HttpCaller, RateLimit},
+    guard::{HttpCall, RateLimit},
     query::Query,
 };
 use crate::runtime::{
@@ -91,18 +91,13 @@ fn labelled(content: Content, zxid: Zxid, time_ms: i64) -> Answer {
 }
 
 /// Answers a request for [`SNAPSHOT_PATH`] or [`LOG_PATH`].
-pub(super) async fn answer(
-    service: &Arc<Service>,
-    path: &str,
-    headers: &HeaderMap,
-    caller: &HttpCaller,
-    query: &Query,
-) -> Answer {
+pub(super) async fn answer(call: HttpCall<'_>, path: &str) -> Answer {
+    let HttpCall { service, query, .. } = call;
     let not_serving = || decline(StatusCode::SERVICE_UNAVAILABLE, commands::NOT_SERVING);
     if !service.sources.board.is_serving() {
         return not_serving();
     }
-    let job = match Job::admit(service, Audited::Snapshot, headers, caller).await {
+    let job = match Job::admit(call, Audited::Snapshot).await {
         Ok(job) => job,
         // Apache's status for a server that has just stopped serving.
         Err(answer) if answer.status() == StatusCode::OK => return not_serving(),

@@ -45,25 +45,21 @@ pub type Denial = (StatusCode, &'static str);
 /// The individual permissions. A caller has ALL if it has each of them.
 const EACH: [Perms; 5] = [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN];
 
-impl Service {
+impl HttpCall<'_> {
     /// The identities that the request presents.
     ///
     /// # Errors
     /// It says nothing, or proves nothing.
-    pub(super) fn identities(
-        &self,
-        headers: &HeaderMap,
-        caller: &HttpCaller,
-    ) -> Result<Vec<Id<'static>>, Denial> {
+    pub(super) fn identities(self) -> Result<Vec<Id<'static>>, Denial> {
         let missing = (StatusCode::UNAUTHORIZED, "Auth info is missing for the command");
         let wrong = (StatusCode::UNAUTHORIZED, "Not authenticated");
-        let text = headers.get(AUTHORIZATION).ok_or(missing)?.to_str().map_err(|_| wrong)?;
+        let text = self.headers.get(AUTHORIZATION).ok_or(missing)?.to_str().map_err(|_| wrong)?;
         let mut words = text.split(' ');
         let (scheme, data) = (words.next().unwrap_or_default(), words.next());
         if words.next().is_some() {
             return Err(wrong);
         }
-        (self.sources.identify)(scheme, data.map(str::as_bytes), caller).ok_or(wrong)
+        (self.service.sources.identify)(scheme, data.map(str::as_bytes), self.caller).ok_or(wrong)
     }
 
     /// The identities of a console user. As for a client, these are the address, the certificate and any
@@ -71,20 +67,12 @@ impl Service {
     ///
     /// # Errors
     /// What he says proves nothing, or the server would not serve a client who is no more.
-    pub(super) fn as_client(
-        &self,
-        headers: &HeaderMap,
-        caller: &HttpCaller,
-    ) -> Result<Vec<Id<'static>>, Denial> {
-        let mut all =
-            if headers.contains_key(AUTHORIZATION) { self.identities(headers, caller)? } else { Vec::new() };
-        all.extend(
-            ["ip", "x509"]
-                .into_iter()
-                .filter_map(|scheme| (self.sources.identify)(scheme, None, caller))
-                .flatten(),
-        );
-        let enforced = &self.sources.enforced_schemes;
+    pub(super) fn client_identities(self) -> Result<Vec<Id<'static>>, Denial> {
+        let mut all = if self.headers.contains_key(AUTHORIZATION) { self.identities()? } else { Vec::new() };
+        for scheme in ["ip", "x509"] {
+            all.extend((self.service.sources.identify)(scheme, None, self.caller).unwrap_or_default());
+        }
+        let enforced = &self.service.sources.enforced_schemes;
         if enforced.is_empty()
             || all.iter().any(|id| id.scheme == "super" || enforced.iter().any(|scheme| *scheme == id.scheme))
         {
@@ -97,17 +85,12 @@ impl Service {
     }
 
     /// Whether the caller may run this command.
-    pub(super) async fn authorise(
-        &self,
-        operation: Audited,
-        headers: &HeaderMap,
-        caller: &HttpCaller,
-    ) -> Result<(), Denial> {
-        let is_verified = self.check_root_access(headers, caller).await?;
+    pub(super) async fn authorise(self, operation: Audited) -> Result<(), Denial> {
+        let is_verified = self.check_root_access().await?;
         let disturbs =
             matches!(operation, Audited::Handover | Audited::CloseSession | Audited::ShedConnections);
         // Operators turn snapshots off where strangers reach this port.
-        if disturbs && !self.keys.may_snapshot && !is_verified {
+        if disturbs && !self.service.keys.may_snapshot && !is_verified {
             return Err((
                 StatusCode::FORBIDDEN,
                 "Not authorized: with admin.snapshot.enabled=false, this command needs a super user, a client certificate, or an \
@@ -119,22 +102,18 @@ impl Service {
 
     /// Checks that the caller has all permissions on `/`. Returns whether the caller has also proved an identity that a stranger
     /// could not.
-    pub(super) async fn check_root_access(
-        &self,
-        headers: &HeaderMap,
-        caller: &HttpCaller,
-    ) -> Result<bool, Denial> {
-        if !self.sources.board.is_serving() {
+    pub(super) async fn check_root_access(self) -> Result<bool, Denial> {
+        if !self.service.sources.board.is_serving() {
             // Apache's status for it.
             return Err((StatusCode::OK, NOT_SERVING));
         }
-        let identities = self.identities(headers, caller)?;
-        let Ok(ReadHandle::Reader(reader)) = self.handle(ReadHandleKind::Reader).await else {
+        let identities = self.identities()?;
+        let Ok(ReadHandle::Reader(reader)) = self.service.handle(ReadHandleKind::Reader).await else {
             return Err((StatusCode::INTERNAL_SERVER_ERROR, "Error occurred during auth"));
         };
         let root = reader.node("/").expect("there is always a root");
         // Where clients must authenticate, "anyone" means those who have. The list must name any other caller.
-        let is_stranger = self.as_client(headers, caller).is_err();
+        let is_stranger = self.client_identities().is_err();
         let is_named = |perm| {
             root.acl()
                 .chunks(1)
@@ -144,18 +123,20 @@ impl Service {
             if is_stranger {
                 is_named(perm)
             } else {
-                self.sources.skip_acl || acl::allowed(root.acl(), perm, &identities)
+                self.service.sources.skip_acl || acl::allowed(root.acl(), perm, &identities)
             }
         };
         if !EACH.into_iter().all(may) {
             return Err((StatusCode::FORBIDDEN, "Not authorized"));
         }
         // Any password makes a digest, so a digest alone proves nothing.
-        Ok((caller.is_secure && self.keys.needs_certificate)
+        Ok((self.caller.is_secure && self.service.keys.needs_certificate)
             || identities.iter().any(|id| id.scheme == "super")
             || EACH.into_iter().all(is_named))
     }
+}
 
+impl Service {
     /// Warns once if anybody on another host can take a snapshot or restore one. A member knows the ACL of `/` when it has a leader.
     pub(super) async fn warn_if_open(self: Arc<Self>, address: SocketAddr) {
         let (keys, enforced) = (&self.keys, &self.sources.enforced_schemes);

@@ -1,21 +1,20 @@
 //! The command `handover`: the leader lets another server lead. It is zkfast's own, and takes POST only.
 
-use super::{HttpCaller, Service, TIMEOUT, backup::Job, content::Answer};
+use super::{Service, TIMEOUT, backup::Job, content::Answer, guard::HttpCall};
 use crate::runtime::{audit::Audited, handover::HandoverError};
-use hyper::{HeaderMap, StatusCode};
+use hyper::StatusCode;
 use serde_json::json;
-use std::sync::Arc;
 use tokio::sync::oneshot;
 use zkfast_tools::{installation::known_members, status::cluster};
 use zkfast_wire::ServerId;
 
 /// Answers when this server serves under its successor. A server that does not lead answers with 409.
-pub(super) async fn answer(service: &Arc<Service>, headers: &HeaderMap, caller: &HttpCaller) -> Answer {
-    let job = match Job::admit(service, Audited::Handover, headers, caller).await {
+pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
+    let job = match Job::admit(call, Audited::Handover).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
-    let Some(requests) = &service.context.handover else {
+    let Some(requests) = &call.service.context.handover else {
         return job.fail(StatusCode::NOT_IMPLEMENTED, "this server is standalone".to_owned());
     };
     let (reply, outcome) = oneshot::channel();
@@ -29,7 +28,7 @@ pub(super) async fn answer(service: &Arc<Service>, headers: &HeaderMap, caller: 
         // No warning: tools ask each server in turn.
         Ok(Ok(Err(error @ HandoverError::NotLeader(leader)))) => job.refuse(
             StatusCode::CONFLICT,
-            format!("{error}{}", directions(service, leader).unwrap_or_default()),
+            format!("{error}{}", directions(call.service, leader).unwrap_or_default()),
         ),
         Ok(Ok(Err(error @ HandoverError::NoLeader))) => job.refuse(StatusCode::CONFLICT, error.to_string()),
         Ok(Ok(Err(error))) => job.fail(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),

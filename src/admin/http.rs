@@ -46,32 +46,20 @@ const HANDSHAKE: u8 = 22;
 const REST: Duration = Duration::from_millis(100);
 
 /// Takes connections for ever; each has a place in `room`.
-pub async fn listen(
-    listener: TcpListener,
-    offer: Offer,
-    service: Arc<Service>,
-    idle: Duration,
-    room: Arc<Seats>,
-) {
+pub async fn listen(listener: TcpListener, offer: Offer, service: Arc<Service>, room: Arc<Seats>) {
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
             tokio::time::sleep(REST).await;
             continue;
         };
         let merit = Merit::default();
-        room.take(merit.clone(), serve(stream, peer, offer, Arc::clone(&service), idle, merit)).await;
+        room.take(merit.clone(), serve(stream, peer, offer, Arc::clone(&service), merit)).await;
     }
 }
 
 /// Answers the requests of one connection, until its client is silent, or does not take its answer, for too long.
-async fn serve(
-    stream: TcpStream,
-    peer: SocketAddr,
-    offer: Offer,
-    service: Arc<Service>,
-    idle: Duration,
-    merit: Merit,
-) {
+async fn serve(stream: TcpStream, peer: SocketAddr, offer: Offer, service: Arc<Service>, merit: Merit) {
+    let idle = service.idle_timeout();
     // Without it a client that takes nothing would hold its connection, and its answer, for a quarter of an hour.
     if let Err(error) = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(idle)) {
         log::debug!("a connection over HTTP has no time limit: {error}");
@@ -80,7 +68,7 @@ async fn serve(
     let _ = stream.set_nodelay(true);
     let Ok((local, port)) = stream.local_addr().map(|address| (address.ip(), address.port())) else { return };
     let caller = HttpCaller { peer, is_secure: false, subject: None };
-    let mut connection = HttpConnection { service: &service, offer, caller, local, idle, merit };
+    let mut connection = HttpConnection { service: &service, offer, caller, local, merit };
     let (tls, second_trust, name, rule) = match offer {
         Offer::Everything => {
             let tls = service.sources.credentials.as_ref().map(|own| (own, service.keys.https));
@@ -132,7 +120,6 @@ struct HttpConnection<'a> {
     offer: Offer,
     caller: HttpCaller,
     local: IpAddr,
-    idle: Duration,
     merit: Merit,
 }
 
@@ -151,7 +138,7 @@ impl HttpConnection<'_> {
             .timer(TokioTimer::new())
             // `printf ... | nc` closes its sending side and then waits for the response.
             .half_close(true)
-            .header_read_timeout(self.idle)
+            .header_read_timeout(self.service.idle_timeout())
             .max_buf_size(HEAD_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), answer);
         if let Err(error) = connection.await {
@@ -174,7 +161,7 @@ impl HttpConnection<'_> {
             );
         }
         // Backups and edits need a header that another site's page cannot send.
-        let command = command_of(path, &service.commands).and_then(Command::find);
+        let command = command_of(path, &service.keys.commands).and_then(Command::find);
         let changes = command.is_some_and(|command| command.act() != Act::Tell);
         (is_browser && changes && !service.hosts.is_same_origin(headers)).then_some(
         "This command changes the server, and another site may have asked for it. Follow its link in the list of commands, or \
@@ -186,7 +173,7 @@ impl HttpConnection<'_> {
     async fn answer_sparingly(&self, request: Request<Incoming>) -> Answer {
         let Self { service, offer, .. } = *self;
         let (uri, now) = (request.uri().clone(), Instant::now());
-        let command = command_of(uri.path(), &service.commands).filter(|_| offer == Offer::Everything);
+        let command = command_of(uri.path(), &service.keys.commands).filter(|_| offer == Offer::Everything);
         let is_numbers = uri.path() == "/metrics"
             || matches!(command, Some("monitor" | "mntr" | "server_stats" | "srvr" | "ruok"));
         if !is_numbers || request.method() != Method::GET {
@@ -203,10 +190,11 @@ impl HttpConnection<'_> {
 
 async fn answer(connection: &HttpConnection<'_>, request: Request<Incoming>) -> Answer {
     let HttpConnection { service, offer, ref caller, .. } = *connection;
-    let (query, (head, body)) = (Query::of(&request), request.into_parts());
+    let (head, body) = request.into_parts();
+    let query = Query::parse(head.uri.query().unwrap_or_default());
     let (method, path, headers) = (&head.method, head.uri.path(), &head.headers);
     let command = match offer {
-        Offer::Everything => command_of(path, &service.commands),
+        Offer::Everything => command_of(path, &service.keys.commands),
         Offer::Metrics => None,
     };
     let is_restore = command.is_some_and(|name| ["restore", "rest"].contains(&name));
@@ -234,7 +222,7 @@ async fn answer(connection: &HttpConnection<'_>, request: Request<Incoming>) -> 
     }
     if let (Some(name), &Method::POST) = (action, method) {
         return match name {
-            routes::HANDOVER => handover::answer(service, headers, caller).await,
+            routes::HANDOVER => handover::answer(call).await,
             routes::CLOSE_SESSION => close_session::answer(call).await,
             _ => shed::answer(call, body).await,
         };
@@ -269,19 +257,17 @@ async fn answer(connection: &HttpConnection<'_>, request: Request<Incoming>) -> 
         }
         "/console/tree" if is_edit => return edit::answer(call, body).await,
         "/console/tree" => return tree::answer(call).await,
-        routes::SNAPSHOT_PATH | routes::LOG_PATH => {
-            return feed::answer(service, path, headers, caller, &query).await;
-        }
+        routes::SNAPSHOT_PATH | routes::LOG_PATH => return feed::answer(call, path).await,
         "/console/export" => return export::answer(call).await,
         "/console/busiest" => return console::busiest(&service.sources.board),
         "/console/status" => return console::status(service).await,
         _ => {}
     }
-    if let (None, Some(file)) = (command, console::file(path, &service.commands)) {
+    if let (None, Some(file)) = (command, console::file(path, &service.keys.commands)) {
         return file;
     }
     match command {
-        Some("") => text(StatusCode::OK, "text/html;charset=utf-8", page::links(&service.commands)),
+        Some("") => text(StatusCode::OK, "text/html;charset=utf-8", page::links(&service.keys.commands)),
         Some(routes::SESSIONS) => sessions::answer(call).await,
         Some("snapshot" | "snap") => backup::snapshot(call).await,
         Some(name) => match Command::find(name).filter(|command| command.is_listing()) {
@@ -291,7 +277,7 @@ async fn answer(connection: &HttpConnection<'_>, request: Request<Incoming>) -> 
         None => {
             let words = format!(
                 "there is nothing here; the console is at /, the commands are at {}\n",
-                service.commands
+                service.keys.commands
             );
             text(StatusCode::NOT_FOUND, "text/plain", words)
         }

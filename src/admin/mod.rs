@@ -171,7 +171,6 @@ pub(crate) fn start_in(
     let (stop, stopped) = oneshot::channel::<()>();
     let service = Arc::new(Service {
         sources,
-        commands: keys.commands.clone(),
         keys: keys.clone(),
         paces: Paces::of(keys, context.is_restored),
         hosts: origin::AllowedHosts::new(&keys.allowed_hosts, &context.own_hosts),
@@ -184,7 +183,6 @@ pub(crate) fn start_in(
         session_listing: Mutex::default(),
         stranger_lines: RateLimit::new(Duration::from_secs(1)),
     });
-    let idle = Duration::from_millis(keys.idle_timeout_ms.into());
     for (listener, _) in &ports {
         listener.set_nonblocking(true)?;
     }
@@ -200,7 +198,7 @@ pub(crate) fn start_in(
                 match tokio::net::TcpListener::from_std(listener) {
                     Ok(listener) => {
                         let (service, room) = (Arc::clone(&service), Arc::clone(&room));
-                        drop(tokio::spawn(http::listen(listener, offer, service, idle, room)))
+                        drop(tokio::spawn(http::listen(listener, offer, service, room)))
                     }
                     Err(error) => log::error!("cannot start the HTTP listener: {error}. ZooKeeper clients are not affected; fix the cause and restart"),
                 }
@@ -265,8 +263,6 @@ async fn record(service: Arc<Service>) {
 /// The state that the request handlers share.
 struct Service {
     sources: Sources,
-    /// The URL prefix of the commands.
-    commands: String,
     keys: AdminKeys,
     context: Context,
     hosts: origin::AllowedHosts,
@@ -283,6 +279,11 @@ struct Service {
 }
 
 impl Service {
+    /// How long a connection may be silent.
+    fn idle_timeout(&self) -> Duration {
+        Duration::from_millis(self.keys.idle_timeout_ms.into())
+    }
+
     /// The answer to a command by one of its names.
     async fn command(&self, name: &str, query: &Query) -> Fields {
         let Some(command) = Command::find(name) else {

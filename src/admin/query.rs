@@ -1,17 +1,11 @@
 //! The arguments of a request over HTTP.
 
-use hyper::{Request, body::Incoming};
-
 /// The parsed query string.
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Those of this request.
-    pub fn of(request: &Request<Incoming>) -> Self {
-        Self::parse(request.uri().query().unwrap_or_default())
-    }
-
-    fn parse(text: &str) -> Self {
+    /// Reads what follows the `?` of a URL.
+    pub fn parse(text: &str) -> Self {
         let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
         Self(pairs.map(|(name, value)| (decoded(name), decoded(value))).collect())
     }

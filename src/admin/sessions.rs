@@ -37,9 +37,9 @@ const IDENTITY_CHARS_MAX: usize = 128;
 
 /// `GET /commands/sessions?sort=rate&limit=100`. Identities are not public, so the caller needs all permissions on `/`.
 pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
-    let HttpCall { service, headers, caller, query } = call;
+    let HttpCall { service, query, .. } = call;
     let refuse = |status, words: String| json(status, &refusal(SESSIONS, words));
-    if let Err((status, words)) = service.check_root_access(headers, caller).await {
+    if let Err((status, words)) = call.check_root_access().await {
         return refuse(status, words.to_owned());
     }
     let order = match query.get("sort").map_or(Ok(SessionOrder::default()), str::parse) {

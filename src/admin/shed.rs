@@ -23,8 +23,7 @@ const BODY_BYTES_MAX: usize = 4096;
 
 /// `POST /commands/shed_connections` with the body `{"percentage": 25}`.
 pub(super) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
-    let HttpCall { service, headers, caller, .. } = call;
-    let job = match Job::admit(service, Audited::ShedConnections, headers, caller).await {
+    let job = match Job::admit(call, Audited::ShedConnections).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
@@ -37,7 +36,7 @@ pub(super) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
         Ok(percentage) => percentage,
         Err(words) => return job.fail(StatusCode::BAD_REQUEST, words),
     };
-    let service = Arc::clone(service);
+    let service = Arc::clone(call.service);
     detach(NAMES[0], async move {
         let count = Arc::new(AtomicUsize::new(0));
         if let Err(words) =

@@ -52,14 +52,12 @@ pub(super) struct Visitor {
 
 /// The tree as the caller may see it.
 pub(super) async fn visitor(call: HttpCall<'_>) -> Result<Visitor, (StatusCode, String)> {
-    let HttpCall { service, headers, caller, .. } = call;
-    let identities =
-        service.as_client(headers, caller).map_err(|(status, words)| (status, words.to_owned()))?;
-    match service.handle(ReadHandleKind::Reader).await {
+    let identities = call.client_identities().map_err(|(status, words)| (status, words.to_owned()))?;
+    match call.service.handle(ReadHandleKind::Reader).await {
         Ok(ReadHandle::Reader(mut reader)) => {
             // It may have to wait for a thread.
             reader.rest();
-            Ok(Visitor { reader, identities, skip_acl: service.sources.skip_acl })
+            Ok(Visitor { reader, identities, skip_acl: call.service.sources.skip_acl })
         }
         Ok(_) => unreachable!("a reader was asked for"),
         Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, error)),
