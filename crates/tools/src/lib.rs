@@ -17,6 +17,7 @@ pub mod installation;
 pub mod launch;
 mod manual;
 mod members;
+mod parallel;
 mod secure;
 mod shell;
 pub mod status;

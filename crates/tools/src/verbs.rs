@@ -73,9 +73,9 @@ pub fn run(
             cleanup::run(&config, named_dir, arguments.count as usize, arguments.format.is_json())?;
             Ok(ExitCode::SUCCESS)
         }
-        Verb::Handover(arguments) => crate::admin::handover::run(arguments),
+        Verb::Handover(arguments) => finish(crate::admin::handover::run(arguments)),
         Verb::Members(arguments) => crate::members::run(arguments),
-        Verb::Sessions(arguments) => crate::admin::sessions::run(arguments),
+        Verb::Sessions(arguments) => finish(crate::admin::sessions::run(arguments)),
         Verb::Completions { shell } => {
             manual::completions(CommandLine::command(), *shell).map(|()| ExitCode::SUCCESS)
         }

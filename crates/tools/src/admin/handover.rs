@@ -7,19 +7,15 @@ use super::{
     routes::HANDOVER,
 };
 use crate::{
-    connection::ConnectionOptions,
-    error::{self, ToolError},
-    files::output::Printer,
-    status::cluster_status,
+    connection::ConnectionOptions, error::ToolError, files::output::Printer, status::cluster_status,
 };
 use hyper::StatusCode;
 use std::process::ExitCode;
-use zkfast_config::StartError;
 
 /// # Errors
 /// None of the servers leads, or the leader could not hand over.
-pub(crate) fn run(arguments: &HandoverArguments) -> Result<ExitCode, StartError> {
-    error::finish(hand_over(&arguments.access, true))
+pub(crate) fn run(arguments: &HandoverArguments) -> Result<ExitCode, ToolError> {
+    hand_over(&arguments.access, true)
 }
 
 /// The leader's client address, if the servers were named by their client addresses.

@@ -9,15 +9,15 @@ use super::{
 };
 use crate::{
     connection::ConnectionOptions,
-    error::{self, ToolError},
+    error::ToolError,
     files::output::Printer,
+    parallel::in_parallel,
     status::cluster_status,
     text::table::{printable, render},
 };
 use hyper::StatusCode;
 use serde_json::{Value, json};
-use std::{collections::BTreeSet, process::ExitCode, thread};
-use zkfast_config::StartError;
+use std::{collections::BTreeSet, process::ExitCode};
 use zkfast_wire::SessionId;
 
 /// The exit code of a listing that lacks the connections of some member.
@@ -25,11 +25,11 @@ const INCOMPLETE: u8 = 3;
 
 /// # Errors
 /// No server has answered, or the options are unusable.
-pub(crate) fn run(arguments: &SessionsArguments) -> Result<ExitCode, StartError> {
-    error::finish(match &arguments.verb {
+pub(crate) fn run(arguments: &SessionsArguments) -> Result<ExitCode, ToolError> {
+    match &arguments.verb {
         SessionsVerb::List { sort, limit, access } => list(access, *sort, (*limit).into()),
         SessionsVerb::Close { ids, access } => close(access, ids),
-    })
+    }
 }
 
 /// The members beside `known`, if the servers were named by their client addresses and there are any.
@@ -67,17 +67,12 @@ struct MergedListing {
 impl MergedListing {
     /// Asks all servers at once, because each counts requests for a second.
     fn ask(&mut self, connection: &ConnectionOptions, target: &str) -> Result<(), ToolError> {
-        let remotes = Remote::each(connection)?;
-        thread::scope(|scope| {
-            let asking: Vec<_> =
-                remotes.into_iter().map(|remote| scope.spawn(move || remote.query(target))).collect();
-            for thread in asking {
-                match thread.join().expect("a panic ends the process") {
-                    Ok(reply) => self.add(&reply),
-                    Err(failure) => _ = self.failures.insert(explain(failure)),
-                }
+        for outcome in in_parallel(Remote::each(connection)?, |remote| remote.query(target)) {
+            match outcome {
+                Ok(reply) => self.add(&reply),
+                Err(failure) => _ = self.failures.insert(explain(failure)),
             }
-        });
+        }
         Ok(())
     }
 

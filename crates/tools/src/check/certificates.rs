@@ -70,12 +70,10 @@ pub(super) fn examine(cfg: &ZooCfg) -> (Vec<Diagnosis>, LinkSecurity) {
             Ok(credentials) => {
                 let days =
                     credentials.iter().flat_map(Credentials::days_left).filter(|(_, days)| *days > 0.0);
-                findings.extend(days.map(|(subject, days)| {
-                    Diagnosis::ok(
-                        "certificates",
-                        format!("{subject} is valid for {} more days", days.floor()),
-                    )
-                }));
+                for (subject, days) in days {
+                    let what = format!("{subject} is valid for {} more days", days.floor());
+                    findings.push(Diagnosis::ok("certificates", what));
+                }
             }
             Err(error) => findings.push(Diagnosis::refusal("certificates", error)),
         }

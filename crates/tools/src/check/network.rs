@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     launch::{address, options::ServeOptions},
+    parallel::in_parallel,
     secure::shell_word,
     status::cluster,
 };
@@ -293,13 +294,8 @@ impl Hosts {
         let others = members(cfg).filter(|member| member.id != own.id);
         let addresses =
             others.flat_map(|member| member.addresses.iter().map(move |address| (member, address)));
-        thread::scope(|scope| {
-            let resolved = addresses.filter(|(_, address)| !self.of(address).is_empty());
-            let threads: Vec<_> = resolved
-                .map(|(member, address)| scope.spawn(move || peer(member, address, security)))
-                .collect();
-            threads.into_iter().filter_map(|thread| thread.join().ok()).collect()
-        })
+        let resolved = addresses.filter(|(_, address)| !self.of(address).is_empty());
+        in_parallel(resolved, |(member, address)| peer(member, address, security))
     }
 }
 

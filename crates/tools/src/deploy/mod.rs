@@ -19,6 +19,7 @@ use zkfast_wire::Ensemble;
 
 use crate::{
     installation::config_text,
+    parallel::in_parallel,
     status::{
         cluster::{self, Cluster},
         cluster_status,
@@ -30,7 +31,7 @@ use plan::{Host, HostPlan, Planner};
 use program::Program;
 use rollout::{Report, Rollout, failures};
 use servers::Server;
-use transport::{Failure, Transport, in_parallel};
+use transport::{Failure, Transport};
 use zkfast_config::{StartError, admin};
 
 /// A shell's exit code after Ctrl-C.

@@ -11,9 +11,10 @@ use super::{
     plan::{Host, HostPlan},
     servers::Server,
     steps, survey,
-    transport::{Failure, Transport, in_parallel},
+    transport::{Failure, Transport},
 };
 use crate::{
+    parallel::in_parallel,
     status::{
         cluster::{Cluster, MemberStatus, State, Target},
         cluster_status::DIVERGED,

@@ -17,7 +17,6 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    thread,
     time::{Duration, Instant},
 };
 
@@ -28,7 +27,7 @@ use rustix::{
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::{arguments::EnsembleArguments, servers::Server};
-use crate::{secure::shell_word, text::table::printable};
+use crate::{parallel::in_parallel, secure::shell_word, text::table::printable};
 use zkfast_config::StartError;
 
 /// Reads the script's length, then the script, and leaves the rest of standard input to it. A script that was cut off is not run.
@@ -377,16 +376,4 @@ fn ssh_reason(server: &Server, message: &str) -> String {
         _ => String::new(),
     };
     format!("{}{cure}", message.trim_end_matches('.'))
-}
-
-/// Does `work` for all items at once. The results are in their order.
-pub(super) fn in_parallel<'a, Item: Sync + 'a, Outcome: Send>(
-    items: impl IntoIterator<Item = &'a Item>,
-    work: impl Fn(&'a Item) -> Outcome + Sync,
-) -> Vec<Outcome> {
-    let work = &work;
-    thread::scope(|scope| {
-        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(move || work(item))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("a panic ends the process")).collect()
-    })
 }

@@ -1,5 +1,6 @@
 //! The `zoo.cfg`, the ports and the members of a new ensemble.
 
+use zkfast_config::{Member, PeerAddress};
 use zkfast_wire::{Ensemble, ensemble::HostPort};
 
 use super::{arguments::Ports, servers::Server};
@@ -39,14 +40,8 @@ pub(super) fn new_members(servers: &[Server], chosen: Option<Ports>) -> Ensemble
     let member = |server: &Server| {
         let (host, ports) = (server.host.clone(), ports_of(server, chosen));
         let client = server.ssh.is_none().then(|| HostPort { host: host.clone(), port: ports.client });
-        let address =
-            zkfast_config::PeerAddress { host, quorum_port: ports.quorum, election_port: ports.election };
-        zkfast_config::Member {
-            id: server.id,
-            addresses: vec![address],
-            observer: server.is_observer,
-            client,
-        }
+        let address = PeerAddress { host, quorum_port: ports.quorum, election_port: ports.election };
+        Member { id: server.id, addresses: vec![address], observer: server.is_observer, client }
     };
     Ensemble { members: servers.iter().map(member).collect(), ..Ensemble::default() }
 }

@@ -50,14 +50,8 @@ pub(super) struct LogSpan {
 
 impl std::fmt::Display for LogSpan {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "{} ({}) to {} ({})",
-            self.first.0,
-            time_text(self.first.1),
-            self.last.0,
-            time_text(self.last.1)
-        )
+        let Self { first: (first, first_ms), last: (last, last_ms) } = *self;
+        write!(f, "{first} ({}) to {last} ({})", time_text(first_ms), time_text(last_ms))
     }
 }
 

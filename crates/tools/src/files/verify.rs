@@ -80,11 +80,9 @@ impl Verifier {
             self.findings.push(Finding::damage(&dirs.snapshots, error));
         }
         for file in [EpochFile::Accepted, EpochFile::Current] {
-            self.findings.extend(
-                epochs::read(&dirs.snapshots, file)
-                    .err()
-                    .map(|error| Finding::damage(&dirs.snapshots, error)),
-            );
+            if let Err(error) = epochs::read(&dirs.snapshots, file) {
+                self.findings.push(Finding::damage(&dirs.snapshots, error));
+            }
         }
         self.printer.stage("verifying", Some(place::bytes(snapshots.iter().chain(&logs))));
         let whole: Vec<&NamedFile> =

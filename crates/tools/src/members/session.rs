@@ -83,7 +83,8 @@ impl EnsembleSession {
     pub(super) fn learn(&mut self, ensemble: &Ensemble) {
         let targets = cluster::targets(&self.defaults, ensemble).into_iter();
         let usable = targets.filter(|target| target.is_tls == self.options.tls.is_some());
-        for server in usable.filter_map(|target| address(&target)) {
+        for address in usable.filter_map(|target| target.address) {
+            let server = ServerAddress { host: address.host, port: address.port };
             if !self.servers.contains(&server) {
                 self.servers.push(server);
             }
@@ -172,10 +173,6 @@ impl Drop for EnsembleSession {
     fn drop(&mut self) {
         self.client.iter_mut().for_each(Client::close);
     }
-}
-
-fn address(target: &Target) -> Option<ServerAddress> {
-    target.address.as_ref().map(|address| ServerAddress { host: address.host.clone(), port: address.port })
 }
 
 fn parse(text: &[u8]) -> Result<Ensemble, ToolError> {

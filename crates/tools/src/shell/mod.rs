@@ -3,7 +3,6 @@
 //! One command from the command line, lines from a pipe, or a line editor at a terminal. Commands run on the main thread; a second
 //! thread keeps the session alive and prints watch events between them. What differs from zkCli is listed in docs/reference/shell.md.
 
-mod access;
 mod acl;
 mod commands;
 mod editor;
@@ -68,7 +67,8 @@ pub(crate) fn run(words: &[OsString]) -> Result<ExitCode, StartError> {
         println!("{HELP}\n\nCommands:\n{}", overview());
         return Ok(ExitCode::SUCCESS);
     };
-    let client_options = access::client_options(&options)?;
+    let mut client_options = options.connection.client_options(options.config_dir.as_deref())?;
+    client_options.session = options.session.clone();
     let output = ShellOutput::new(options.is_json, is_zk_cli());
     let shared = SharedShell::new(Shell::new(&options, client_options, output));
     let has_command = !options.command.is_empty();

@@ -4,8 +4,8 @@ use crate::{
     connection::{self, ConnectionOptions},
     text::{format::FormatOption, spelling::closest},
 };
-use std::{ffi::OsString, path::PathBuf};
-use zkfast_client::ConnectString;
+use std::{ffi::OsString, path::PathBuf, time::Duration};
+use zkfast_client::{ConnectString, SessionOptions};
 use zkfast_config::StartError;
 
 /// What `zkfast help cli` prints.
@@ -41,8 +41,7 @@ pub(super) struct ShellOptions {
     /// The server list as the user typed it.
     pub(super) server_text: String,
     pub(super) servers: ConnectString,
-    pub(super) timeout_ms: i32,
-    pub(super) accepts_read_only: bool,
+    pub(super) session: SessionOptions,
     pub(super) waits_for_connection: bool,
     pub(super) connection: ConnectionOptions,
     /// USER:PASSWORD.
@@ -107,17 +106,20 @@ impl ShellOptions {
             }
         }
         let servers = connection.servers()?;
-        let timeout_ms = timeout.parse().ok().filter(|ms| *ms > 0);
+        let timeout_ms = timeout.parse::<i32>().ok().filter(|ms| *ms > 0);
         let timeout_ms =
             timeout_ms.ok_or_else(|| wrong(format!("-timeout {timeout} is not a number of milliseconds")))?;
         if !["text", "json"].contains(&format) {
             return Err(wrong(format!("--output {format} is neither text nor json")));
         }
+        // As in Java, each server gets its share of the session timeout.
+        let timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
+        let share = timeout / u32::try_from(servers.servers.len()).unwrap_or(u32::MAX);
+        let connect_timeout = share.clamp(Duration::from_secs(1), Duration::from_secs(10));
         Ok(Some(Self {
             server_text: connection.server_text(),
             servers,
-            timeout_ms,
-            accepts_read_only,
+            session: SessionOptions { timeout_ms, accepts_read_only, connect_timeout, reply_timeout: None },
             waits_for_connection,
             digest: connection.digest()?,
             connection,

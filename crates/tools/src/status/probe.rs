@@ -142,14 +142,10 @@ pub fn status_json(server: &LocalServer) -> ExitCode {
 }
 
 /// As [`ask`], with the certificate that the port needs.
-fn contact(
-    ClientPort { host, port, is_secure }: &ClientPort,
-    server: &LocalServer,
-) -> Result<Option<String>, String> {
-    match is_secure.then(|| Identity::of(server)).transpose() {
-        Ok(identity) => port.parse().map_or(Ok(None), |port| ask(host, port, identity.as_ref())),
-        Err(error) => Err(format!("No certificate to ask it with: {error}")),
-    }
+fn contact(found: &ClientPort, server: &LocalServer) -> Result<Option<String>, String> {
+    let identity = found.is_secure.then(|| Identity::of(server)).transpose();
+    let identity = identity.map_err(|error| format!("No certificate to ask it with: {error}"))?;
+    found.port.parse().map_or(Ok(None), |port| ask(&found.host, port, identity.as_ref()))
 }
 
 /// The client port, and the messages that `zkServer.sh` prints while it looks for it.
