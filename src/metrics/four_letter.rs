@@ -284,11 +284,8 @@ fn mntr(status: &StatusSnapshot) -> String {
 }
 
 fn envi() -> String {
-    let mut out = "Environment:\n".to_owned();
-    for (name, value) in environment::entries() {
-        let _ = writeln!(out, "{name}={value}");
-    }
-    out
+    let lines = environment::entries().into_iter().map(|(name, value)| format!("{name}={value}\n"));
+    format!("Environment:\n{}", lines.collect::<String>())
 }
 
 fn hash(status: &StatusSnapshot) -> String {

@@ -91,14 +91,8 @@ impl NamespaceCounters {
     fn of(names: Arc<NamespaceTable>) -> Self {
         let (exact_left, picker, filled_ms) = <(Gauge, Picker, Gauge)>::default();
         exact_left.set(EXACT_PER_SECOND);
-        Self {
-            exact_left,
-            picker,
-            filled_ms,
-            started: Instant::now(),
-            names,
-            counts: std::array::from_fn(|_| Default::default()),
-        }
+        let counts = std::array::from_fn(|_| Default::default());
+        Self { exact_left, picker, filled_ms, started: Instant::now(), names, counts }
     }
 
     /// Counters for another core, with the same names.

@@ -468,11 +468,9 @@ impl Totals {
                     *total += read(core);
                 }
             }
-            totals
-                .operation_latencies
-                .iter_mut()
-                .zip(core.latencies.read())
-                .for_each(|(all, one)| all.add(&one));
+            for (all, one) in totals.operation_latencies.iter_mut().zip(core.latencies.read()) {
+                all.add(&one);
+            }
             totals.requests.iter_mut().zip(core.latencies.counts()).for_each(|(all, one)| *all += one);
             totals.stages.iter_mut().zip(&core.stages).for_each(|(all, one)| all.add(&one.read()));
         }
@@ -496,11 +494,9 @@ impl Totals {
         let mut namespaces = self.namespaces.clone();
         for (name, sides) in &mut namespaces {
             let before = earlier.namespaces.get(name).copied().unwrap_or_default();
-            sides
-                .as_flattened_mut()
-                .iter_mut()
-                .zip(before.as_flattened())
-                .for_each(|(now, then)| *now = now.saturating_sub(*then));
+            for (now, then) in sides.as_flattened_mut().iter_mut().zip(before.as_flattened()) {
+                *now = now.saturating_sub(*then);
+            }
         }
         let mut limited = self.limited.clone();
         for (series, count) in &mut limited {
@@ -513,12 +509,6 @@ impl Totals {
             ttl_changes: [0, 1].map(|at| self.ttl_changes[at].saturating_sub(earlier.ttl_changes[at])),
             namespaces,
             limited,
-            client_bytes: self.client_bytes,
-            stored_bytes: self.stored_bytes,
-            turn_max_ms: self.turn_max_ms,
-            extremes: self.extremes,
-            frame_bytes_limit: self.frame_bytes_limit,
-            last_backup_seconds: self.last_backup_seconds,
             read_latency: self.read_latency.since(&earlier.read_latency),
             update_latency: self.update_latency.since(&earlier.update_latency),
             flush_latency: self.flush_latency.since(&earlier.flush_latency),
@@ -532,6 +522,8 @@ impl Totals {
                 .iter()
                 .map(|(name, count)| (name.clone(), count - earlier.quota_refusals.get(name).unwrap_or(&0)))
                 .collect(),
+            // The rest are gauges.
+            ..*self
         }
     }
 
