@@ -1,6 +1,7 @@
 //! Checks that io_uring is available, and explains how to enable it otherwise.
 
 use io_uring::{IoUring, Probe, opcode};
+use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{fs, io, path::Path};
 use zkfast_config::{StartError, limits, log_writes::LogWay};
@@ -72,28 +73,24 @@ fn kernel_too_old(release: &str) -> StartError {
 
 /// Explains why a ring cannot be created. `disabled` is the value of kernel.io_uring_disabled, empty before Linux 6.6.
 fn explain_io_uring(error: &io::Error, disabled: &str, release: &str) -> StartError {
-    const ENOSYS: i32 = rustix::io::Errno::NOSYS.raw_os_error();
-    const EPERM: i32 = rustix::io::Errno::PERM.raw_os_error();
-    const EACCES: i32 = rustix::io::Errno::ACCESS.raw_os_error();
-    const ENOMEM: i32 = rustix::io::Errno::NOMEM.raw_os_error();
     let sandbox = "Remove txnLogWriter=io_uring, and threads write the log; or allow io_uring_setup, io_uring_enter and io_uring_register in its seccomp profile (Docker: \
                    --security-opt seccomp=<profile>, or unconfined to try; systemd: SystemCallFilter=).";
-    match error.raw_os_error() {
-        Some(EPERM | EACCES) if matches!(disabled, "1" | "2") => StartError::new(
+    match Errno::from_io_error(error) {
+        Some(Errno::PERM | Errno::ACCESS) if matches!(disabled, "1" | "2") => StartError::new(
             format!("io_uring is switched off on this machine (kernel.io_uring_disabled is {disabled})"),
             "Remove txnLogWriter=io_uring, and threads write the log; or switch it on: sysctl -w kernel.io_uring_disabled=0 (or 1 with kernel.io_uring_group set to a group of \
              this user).",
         ),
-        Some(EPERM | EACCES) => StartError::new(
+        Some(Errno::PERM | Errno::ACCESS) => StartError::new(
             "io_uring is forbidden to this process, most likely by seccomp in a container",
             sandbox,
         ),
-        Some(ENOSYS) if older_than(release, 5, 8) => kernel_too_old(release),
-        Some(ENOSYS) => StartError::new(
+        Some(Errno::NOSYS) if older_than(release, 5, 8) => kernel_too_old(release),
+        Some(Errno::NOSYS) => StartError::new(
             format!("io_uring is not there, though Linux {release} should have it: a sandbox hides it"),
             sandbox,
         ),
-        Some(ENOMEM) => StartError::new(
+        Some(Errno::NOMEM) => StartError::new(
             "no locked memory is left for io_uring",
             "Raise the limit (ulimit -l, or LimitMEMLOCK= of its service), or stop other users of io_uring of this \
              account.",

@@ -153,7 +153,7 @@ impl RunningServer {
             entrances,
             authentication,
             audit_sender.clone(),
-            purged,
+            Arc::clone(&purged),
             signals,
         )?;
 
@@ -175,7 +175,7 @@ impl RunningServer {
             backup,
             context,
         );
-        let (clients, purged) = (Arc::clone(&cores.shared), Arc::clone(&cores.purged));
+        let clients = Arc::clone(&cores.shared);
         let mut settings = Reloader { current: live, dirs: dirs.clone(), clients, purged, purging: None };
         settings.start_purging(purges_unasked).map_err(StartError::thread)?;
         *reloader.lock().unwrap_or_else(PoisonError::into_inner) = Some(settings);
@@ -249,7 +249,6 @@ struct Cores {
     ports: Arc<MovablePorts>,
     inboxes: Vec<(ClientInbox, Doorbell)>,
     registry: Arc<MetricsRegistry>,
-    purged: Arc<PurgeMark>,
     shared: Arc<EdgeShared>,
     session_log: Option<SessionLog>,
     handover: Arc<HandoverRequests>,
@@ -283,7 +282,7 @@ impl Cores {
         data.snapshots.purges = Some(Arc::clone(&purged));
 
         let count = wiring::client_core_count(options);
-        let plain_port = client_ports::plain_address(&entrances).map_or(0, |address| address.port());
+        let plain_port = client_ports::bound_address(&entrances, false).map_or(0, |address| address.port());
         let registry = Arc::new(MetricsRegistry::new(count, cfg, plain_port));
         let ports = Arc::new(MovablePorts::new(entrances));
         registry.set_start(data.start);
@@ -314,7 +313,7 @@ impl Cores {
             .with_handover_requests(Arc::clone(&handover))
             .with_reloads(shared.reloads.clone())
             .with_integrity(cfg.auto_repair, tree_config, Arc::clone(&wiring.registry));
-        let Wiring { registry, ports, bell, purged, .. } = wiring;
+        let Wiring { registry, ports, bell, .. } = wiring;
         if let Some(signals) = signals {
             signals.show(StatePage {
                 registry: Arc::clone(&registry),
@@ -359,7 +358,6 @@ impl Cores {
             ports,
             inboxes,
             registry,
-            purged,
             shared,
             session_log: Some(session_log),
             handover,

@@ -50,9 +50,7 @@ impl StatePage {
             cores.iter().map(|core| number(core)).sum()
         };
         let mut page = format!("SIGQUIT: what this server does, {} s after its start\n", now_ms / 1000);
-        let mut line = |text: String| {
-            let _ = writeln!(page, "  {text}");
-        };
+        let mut line = |text: String| page += &format!("  {text}\n");
         line(format!(
             "role      {role}{state}{}, epoch {}, last zxid {last}",
             if self.registry.is_serving() { "" } else { ", not serving clients" },

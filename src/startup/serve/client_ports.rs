@@ -32,12 +32,8 @@ pub(super) fn bind(options: &ServeOptions) -> Result<Vec<ClientPort>, StartError
     wanted.map(listen).collect()
 }
 
-/// The address that takes clients without TLS.
-pub(super) fn plain_address(ports: &[ClientPort]) -> Option<SocketAddr> {
-    bound_address(ports, false)
-}
-
-fn bound_address(ports: &[ClientPort], is_secure: bool) -> Option<SocketAddr> {
+/// The address of the TLS port, or of the port that takes plain text.
+pub(super) fn bound_address(ports: &[ClientPort], is_secure: bool) -> Option<SocketAddr> {
     ports.iter().find(|port| (port.opening == Some(Opening::Secure)) == is_secure)?.listener.local_addr().ok()
 }
 

@@ -150,15 +150,14 @@ impl Wiring<'_> {
         };
         let listener = members::listener(&self.options.cfg, settings.me, &self.ports, &self.registry)
             .map_err(StartError::thread)?;
-        Pipeline::member(options, member, links, self.clock, tree, log, lanes, self.bell.clone(), counters)
-            .map(|pipeline| pipeline.with_memory_budget(budget))
-            .map(|pipeline| pipeline.with_health(data.health))
-            .map(|pipeline| pipeline.with_membership(rules, listener))
-            .map(|pipeline| pipeline.with_extensions(settings.keys.extensions))
-            .map(|pipeline| {
-                pipeline.with_observer_masters(settings.keys.observer_master_port.and(Some(masters)))
-            })
-            .map_err(refused)
+        let bell = self.bell.clone();
+        Ok(Pipeline::member(options, member, links, self.clock, tree, log, lanes, bell, counters)
+            .map_err(refused)?
+            .with_memory_budget(budget)
+            .with_health(data.health)
+            .with_membership(rules, listener)
+            .with_extensions(settings.keys.extensions)
+            .with_observer_masters(settings.keys.observer_master_port.and(Some(masters))))
     }
 
     fn pipeline_options(&self, snapshots: SnapshotPolicy) -> PipelineOptions {
