@@ -219,9 +219,10 @@ impl Daemon {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
+    /// Whether this process was started by other means than `start`.
     fn is_in_foreground(&self, pid: i32) -> bool {
         let is_recorded = fs::read_to_string(&self.pid_file).is_ok_and(|text| text.trim().parse() == Ok(pid));
-        !is_recorded && !is_detached(pid)
+        !is_recorded && !words_of(pid).contains(&"--detached".into())
     }
 
     /// Stops and starts the server. A server in the foreground is left running, with exit code 1: its replacement would run outside
@@ -248,18 +249,14 @@ impl Daemon {
                     return ExitCode::SUCCESS;
                 }
             }
-            (Some(pid), Ok(_)) => {
-                println!("no zookeeper to stop (stale file {})", self.pid_file.display());
-                eprintln!("zkfast: nothing was stopped: {}", supervisor::advice(pid, "stop"));
-                return ExitCode::SUCCESS;
-            }
             (None, Ok(text)) => eprintln!(
                 "zkfast: nothing was stopped: '{}' in {} is no process of this server",
                 text.trim(),
                 self.pid_file.display()
             ),
-            (running, Err(_)) => {
-                println!("no zookeeper to stop (could not find file {})", self.pid_file.display());
+            (running, recorded) => {
+                let reason = if recorded.is_ok() { "stale file" } else { "could not find file" };
+                println!("no zookeeper to stop ({reason} {})", self.pid_file.display());
                 if let Some(pid) = running {
                     eprintln!("zkfast: nothing was stopped: {}", supervisor::advice(pid, "stop"));
                 }
@@ -355,11 +352,6 @@ fn terminate(shown: i32) -> io::Result<()> {
 fn has_exited(pid: i32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok();
     status.is_none_or(|status| status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n"))
-}
-
-/// Whether `start` has started this process.
-fn is_detached(pid: i32) -> bool {
-    words_of(pid).contains(&"--detached".into())
 }
 
 /// The command line of a process; empty if there is none.

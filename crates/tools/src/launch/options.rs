@@ -99,8 +99,8 @@ impl ServeOptions {
         let secure_address = cfg.tls.port.map(|port| address::of_secure(&cfg, port)).transpose()?;
         let ensemble = cfg.ensemble_settings();
         let (allowed, usable) = (cpus::allowed_cpus().len(), cpus::usable_cpus());
-        let Cores { count: cores, overprovisioned, notice } =
-            check_cores(arguments.cores.map(usize::from), arguments.overprovisioned, allowed, usable);
+        let overprovisioned = arguments.overprovisioned;
+        let (cores, notice) = check_cores(arguments.cores.map(usize::from), overprovisioned, allowed, usable);
         Ok(Self {
             cores,
             overprovisioned,
@@ -125,30 +125,28 @@ impl ServeOptions {
     }
 }
 
-/// The number of cores to run, whether they are unpinned, and any notice for the operator.
-#[derive(Debug, PartialEq, Eq)]
-struct Cores {
-    count: usize,
+/// The number of cores to run, and any notice for the operator.
+fn check_cores(
+    wanted: Option<usize>,
     overprovisioned: bool,
-    notice: Option<String>,
-}
-
-fn check_cores(wanted: Option<usize>, overprovisioned: bool, allowed: usize, usable: usize) -> Cores {
+    allowed: usize,
+    usable: usize,
+) -> (usize, Option<String>) {
     let most = limits::CLIENT_CORES_MAX + 1;
     let count = wanted.unwrap_or_else(|| usable.clamp(limits::CORES_MIN, CORES_DEFAULT_MAX));
     if overprovisioned && count > most {
         let notice = format!("--cores {count}: started with {most}, the most that a server can use");
-        return Cores { count: most, overprovisioned, notice: Some(notice) };
+        return (most, Some(notice));
     }
-    if overprovisioned || wanted == Some(1) {
-        return Cores { count: count.max(limits::CORES_MIN), overprovisioned, notice: None };
+    if overprovisioned {
+        return (count.max(limits::CORES_MIN), None);
     }
     let given = count.min(usable).min(most).max(limits::CORES_MIN);
     let quota = if usable < allowed { " by its cgroup's quota" } else { "" };
     let notice = (given < count).then(|| {
         format!("--cores {count}: started with {given}, for this process may use {usable} CPUs{quota}")
     });
-    Cores { count: given, overprovisioned, notice }
+    (given, notice)
 }
 
 #[cfg(test)]
@@ -214,27 +212,22 @@ mod tests {
     /// Danger: the command of every example refuses to start on a small machine.
     #[test]
     fn cores_are_limited_to_the_cpus_with_a_notice() {
-        let judge = |wanted, overprovisioned, allowed, usable| {
-            let cores = check_cores(wanted, overprovisioned, allowed, usable);
-            (cores.count, cores.overprovisioned, cores.notice)
-        };
-        let quiet = |count, overprovisioned| (count, overprovisioned, None);
-        assert_eq!(judge(None, false, 2, 2), quiet(2, false));
-        assert_eq!(judge(None, false, 64, 64), quiet(8, false));
-        assert_eq!(judge(Some(4), false, 4, 4), quiet(4, false));
-        assert_eq!(judge(Some(64), true, 2, 2), quiet(64, true));
-        assert_eq!(judge(None, false, 1, 1), quiet(1, false));
-        assert_eq!(judge(Some(1), false, 1, 1), quiet(1, false));
-        let said = |wanted, allowed, usable, count, overprovisioned, words: &[&str]| {
-            let (given, unpinned, notice) = judge(wanted, false, allowed, usable);
+        assert_eq!(check_cores(None, false, 2, 2), (2, None));
+        assert_eq!(check_cores(None, false, 64, 64), (8, None));
+        assert_eq!(check_cores(Some(4), false, 4, 4), (4, None));
+        assert_eq!(check_cores(Some(64), true, 2, 2), (64, None));
+        assert_eq!(check_cores(None, false, 1, 1), (1, None));
+        assert_eq!(check_cores(Some(1), false, 1, 1), (1, None));
+        let said = |wanted, allowed, usable, count, words: &[&str]| {
+            let (given, notice) = check_cores(wanted, false, allowed, usable);
             let notice = notice.expect("a word about it");
-            assert!((given, unpinned) == (count, overprovisioned), "{given} {unpinned}");
+            assert_eq!(given, count);
             assert!(words.iter().all(|word| notice.contains(word)), "{notice}");
         };
-        said(Some(8), 2, 2, 2, false, &["--cores 8: started with 2", "CPUs"]);
-        said(Some(3), 4, 2, 2, false, &["--cores 3: started with 2", "quota"]);
-        said(Some(65), 128, 128, 64, false, &["--cores 65: started with 64"]);
-        said(Some(8), 1, 1, 1, false, &["--cores 8: started with 1"]);
-        assert!(matches!(judge(Some(65), true, 128, 128), (64, true, Some(_))));
+        said(Some(8), 2, 2, 2, &["--cores 8: started with 2", "CPUs"]);
+        said(Some(3), 4, 2, 2, &["--cores 3: started with 2", "quota"]);
+        said(Some(65), 128, 128, 64, &["--cores 65: started with 64"]);
+        said(Some(8), 1, 1, 1, &["--cores 8: started with 1"]);
+        assert!(matches!(check_cores(Some(65), true, 128, 128), (64, Some(_))));
     }
 }
