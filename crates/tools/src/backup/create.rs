@@ -35,7 +35,6 @@ use zkfast_storage::{
     misnamed, proven,
     records::Record,
     snapshot::{InvalidSnapshot, sealed},
-    snapshot_scan,
 };
 use zkfast_tree::Tree;
 use zkfast_wire::{Epoch, TxnHeader, Zxid};
@@ -67,19 +66,14 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
     let mut printer = Printer::new(arguments.format);
     let (writer, last) = match &arguments.from {
         Some(from) => {
-            let dirs = match ToolInput::of(from, arguments.data_log_dir.as_deref())? {
+            let data_log_dir = arguments.data_log_dir.as_deref();
+            let dirs = match ToolInput::of(from, data_log_dir)? {
                 ToolInput::Directories(dirs) => dirs,
                 other => return Err(other.refuse(from, "a data directory")),
             };
             let source = std::path::absolute(&dirs.snapshots).map_err(ToolError::at(from))?;
             let BackupArguments { history, whole_log, .. } = *arguments;
-            let options = CopyOptions {
-                from,
-                data_log_dir: arguments.data_log_dir.as_deref(),
-                history,
-                whole_log,
-                until: None,
-            };
+            let options = CopyOptions { from, data_log_dir, history, whole_log, until: None };
             create(path, &source.to_string_lossy(), |writer| copy_files(&dirs, &options, writer, &printer))?
         }
         None => {
@@ -202,10 +196,7 @@ pub(super) fn copy_files(
     let initial = NamedFile { zxid: Zxid::ZERO, path: dirs.snapshots.join("snapshot.0") };
     let nearest = arguments.until.and_then(|until| {
         let file = snapshots.iter().rfind(|file| file.zxid <= until.min(committed))?;
-        snapshot_scan::check(printer.open_snapshot(&file.path).ok()?)
-            .ok()
-            .filter(|facts| facts.newest <= until)
-            .map(|_| (file, until))
+        (printer.check_snapshot(&file.path).ok()?.newest <= until).then_some((file, until))
     });
     let snapshot = if snapshots.is_empty() && !logs.is_empty() {
         place::check_without_snapshot(dirs, arguments.from).map_err(ToolError::Failed)?;
@@ -280,13 +271,9 @@ fn choose_snapshot<'a>(
     wants_oldest: bool,
     printer: &Printer,
 ) -> Result<&'a NamedFile, ToolError> {
-    let Some(newest) = snapshots.last() else {
-        return Err(no_snapshot(dirs));
-    };
+    let newest = snapshots.last().ok_or_else(|| no_snapshot(dirs))?;
     printer.stage("choosing a snapshot", None);
-    let check = |file: &NamedFile| {
-        printer.open_snapshot(&file.path).map_err(InvalidSnapshot::Io).and_then(snapshot_scan::check)
-    };
+    let check = |file: &NamedFile| printer.check_snapshot(&file.path);
     // Apache leaves half a snapshot if it is killed while it writes one.
     let damage = check(newest).err();
     if damage.is_none() && newest.zxid <= committed && !wants_oldest {

@@ -17,7 +17,6 @@ use zkfast_storage::{
     log_scan::{self, Finding, LogEvent},
     misnamed::FileKind,
     records::Record,
-    snapshot_scan,
 };
 use zkfast_wire::{
     Txn, TxnHeader, Zxid,
@@ -388,9 +387,6 @@ fn newest_snapshot(data_dir: Option<&Path>, log_dir: &Path, printer: &Printer) -
         )));
     }
     printer.stage("checking snapshots", None);
-    let is_whole = |path| printer.open_snapshot(path).is_ok_and(|plain| snapshot_scan::check(plain).is_ok());
-    Ok(snapshots
-        .iter()
-        .rfind(|snapshot| is_whole(&snapshot.path))
-        .map_or(Zxid::ZERO, |snapshot| snapshot.zxid))
+    let whole = snapshots.iter().rfind(|snapshot| printer.check_snapshot(&snapshot.path).is_ok());
+    Ok(whole.map_or(Zxid::ZERO, |snapshot| snapshot.zxid))
 }

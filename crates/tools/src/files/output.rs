@@ -16,7 +16,11 @@ use std::{
     thread::JoinHandle,
     time::Duration,
 };
-use zkfast_storage::{log_scan::Finding, snapshot_scan};
+use zkfast_storage::{
+    log_scan::Finding,
+    snapshot::InvalidSnapshot,
+    snapshot_scan::{self, SnapshotFacts},
+};
 use zkfast_wire::Acl;
 
 /// The progress bar appears only after this delay.
@@ -91,6 +95,11 @@ impl Printer {
     /// The plain bytes of a snapshot file; reading them moves the bar.
     pub(crate) fn open_snapshot(&self, path: &Path) -> io::Result<impl Read + use<>> {
         snapshot_scan::plain(self.bar.wrap_read(File::open(path)?))
+    }
+
+    /// Reads a snapshot file to its end, and verifies it.
+    pub(crate) fn check_snapshot(&self, path: &Path) -> Result<SnapshotFacts, InvalidSnapshot> {
+        snapshot_scan::check(self.open_snapshot(path)?)
     }
 
     pub(crate) fn end_bar(&mut self) {

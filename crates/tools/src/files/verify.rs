@@ -21,7 +21,7 @@ use zkfast_storage::{
     misnamed::{self, FileKind},
     proven,
     snapshot::{InvalidSnapshot, SnapshotFile},
-    snapshot_scan::{self, SnapshotFacts},
+    snapshot_scan::SnapshotFacts,
 };
 use zkfast_tree::Tree;
 use zkfast_wire::{Txn, Zxid};
@@ -133,9 +133,7 @@ impl Verifier {
     }
 
     fn snapshot(&mut self, path: &Path) -> Option<SnapshotFacts> {
-        let checked =
-            self.printer.open_snapshot(path).map_err(InvalidSnapshot::Io).and_then(snapshot_scan::check);
-        checked.inspect_err(|reason| self.invalid(path, reason)).ok()
+        self.printer.check_snapshot(path).inspect_err(|reason| self.invalid(path, reason)).ok()
     }
 
     /// Decodes every record, and applies those after `base` to `tree`. Damage among these leaves no tree.
@@ -206,16 +204,15 @@ impl Verifier {
     }
 
     fn finish(mut self) -> Result<ExitCode, ToolError> {
-        let has_damage = self.findings.iter().any(|finding| finding.is_damage);
-        let result = match (has_damage, self.findings.is_empty()) {
-            (true, _) => "damaged",
-            (false, false) => "warnings",
-            (false, true) => "ok",
-        };
         for finding in &self.findings {
             self.printer.count(finding);
             self.lines.push(format!("{}: {finding}", severity(finding)));
         }
+        let result = match (self.printer.has_damage, self.findings.is_empty()) {
+            (true, _) => "damaged",
+            (false, false) => "warnings",
+            (false, true) => "ok",
+        };
         self.lines.push(format!("result: {result}"));
         let finding = |finding: &Finding| json!({"severity": severity(finding), "file": finding.path.to_string_lossy(), "offset": finding.offset, "message": finding.message});
         put(&mut self.fields, "findings", self.findings.iter().map(finding).collect::<Value>());
