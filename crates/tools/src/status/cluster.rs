@@ -269,10 +269,10 @@ fn client_port(cfg: &ZooCfg, ensemble: &Ensemble, member: &Member) -> Option<(Ho
     };
     // A loopback address of another host would lead to the server on this one.
     let is_reachable = |bound: &str| is_own || !is_loopback(bound) || is_loopback(peer);
-    if let Some(HostPort { host, port }) = member.client.as_ref().filter(|client| is_reachable(&client.host))
-    {
-        return Some((at(if is_any(host) { peer } else { host }, *port), false));
-    }
+    let of_line = |line: Option<&HostPort>| {
+        let HostPort { host, port } = line.filter(|line| is_reachable(&line.host))?;
+        Some(at(if is_any(host) { peer } else { host }, *port))
+    };
     let same_as_here = |port: Option<u16>, bound: Option<&str>| {
         let port = port.filter(|port| *port != 0)?;
         let bound = bound.filter(|bound| !is_any(bound));
@@ -286,13 +286,13 @@ fn client_port(cfg: &ZooCfg, ensemble: &Ensemble, member: &Member) -> Option<(Ho
         (!shares_host && bound.is_none_or(is_reachable)).then(|| at(peer, port))
     };
     let plain = same_as_here(cfg.client_port, cfg.client_host.as_deref()).filter(|_| member.client.is_none());
-    if let Some(HostPort { host, port }) =
-        cfg.member.tls.secure_ports.get(member.id).filter(|line| is_reachable(&line.host))
-    {
-        return Some((at(if is_any(host) { peer } else { host }, *port), true));
-    }
-    let secure = || same_as_here(cfg.tls.port, cfg.tls.host.as_deref());
-    plain.map(|address| (address, false)).or_else(|| Some((secure()?, true)))
+    let by_preference = [
+        (of_line(member.client.as_ref()), false),
+        (of_line(cfg.member.tls.secure_ports.get(member.id)), true),
+        (plain, false),
+        (same_as_here(cfg.tls.port, cfg.tls.host.as_deref()), true),
+    ];
+    by_preference.into_iter().find_map(|(address, is_tls)| Some((address?, is_tls)))
 }
 
 fn peer_host(member: &Member) -> &str {

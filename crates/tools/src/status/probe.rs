@@ -98,33 +98,30 @@ pub fn status(server: &LocalServer) -> ExitCode {
     for note in notes {
         println!("{note}");
     }
-    let Some(ClientPort { host, port, is_secure }) = found else {
+    let Some(found @ ClientPort { host, port, is_secure }) = &found else {
         println!("Unable to find either secure or unsecure client port in any configs. Terminating.");
         return ExitCode::FAILURE;
     };
     println!("Client port found: {port}. Client address: {host}. Client SSL: {is_secure}.");
-    let asked = contact(&ClientPort { host, port, is_secure }, server);
-    let Ok(answer) = asked.inspect_err(|why| println!("Error contacting service. {why}")) else {
-        return ExitCode::FAILURE;
-    };
-    match answer.as_deref().and_then(|text| text.lines().find(|line| line.contains("Mode"))) {
-        Some(mode) => {
-            println!("{}", mode.trim());
-            ExitCode::SUCCESS
-        }
-        None => {
-            // Scripts look for Apache's first sentence.
-            if answer.is_some_and(|text| cluster::parse(&text) == State::NotServing) {
+    let problem = match contact(found, server).map(Option::unwrap_or_default) {
+        Err(reason) => reason,
+        Ok(answer) => match answer.lines().find(|line| line.contains("Mode")) {
+            Some(mode) => {
+                println!("{}", mode.trim());
+                return ExitCode::SUCCESS;
+            }
+            None if cluster::parse(&answer) == State::NotServing => {
                 eprintln!(
                     "The server runs but serves no clients. Its log says why; zkfast status --cluster shows the others."
                 );
-                println!("Error contacting service. It is running, but has no quorum or is still starting.");
-            } else {
-                println!("Error contacting service. It is probably not running.");
+                "It is running, but has no quorum or is still starting.".to_owned()
             }
-            ExitCode::FAILURE
-        }
-    }
+            None => "It is probably not running.".to_owned(),
+        },
+    };
+    // Scripts look for Apache's first sentence.
+    println!("Error contacting service. {problem}");
+    ExitCode::FAILURE
 }
 
 /// As [`status`], but prints one JSON object.
@@ -141,24 +138,14 @@ pub fn status_json(server: &LocalServer) -> ExitCode {
     if state.serving().is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// As [`ask`], with the certificate that the port needs.
-fn contact(found: &ClientPort, server: &LocalServer) -> Result<Option<String>, String> {
-    let identity = found.is_secure.then(|| Identity::of(server)).transpose();
-    let identity = identity.map_err(|error| format!("No certificate to ask it with: {error}"))?;
-    found.port.parse().map_or(Ok(None), |port| ask(&found.host, port, identity.as_ref()))
-}
-
 /// The client port, and the messages that `zkServer.sh` prints while it looks for it.
 fn find(lines: &Lines, arguments: &Arguments) -> (Vec<&'static str>, Option<ClientPort>) {
     let mut notes = Vec::new();
-    let plain = |host: String, port: String| Some(ClientPort { host, port, is_secure: false });
     let own_host = arguments.client_address.map(|address| address.to_string());
     let host = own_host.as_deref().or(lines.get("clientPortAddress")).unwrap_or("localhost").to_owned();
-    if let Some(port) = arguments.client_port {
-        return (notes, plain(host, port.to_string()));
-    }
-    if let Some(port) = lines.get("clientPort").filter(|port| is_number(port)) {
-        return (notes, plain(host, port.to_owned()));
+    let configured = lines.get("clientPort").filter(|port| is_number(port)).map(str::to_owned);
+    if let Some(port) = arguments.client_port.map(|port| port.to_string()).or(configured) {
+        return (notes, Some(ClientPort { host, port, is_secure: false }));
     }
     let data_dir = arguments.data_dir.as_deref().or(lines.get("dataDir").map(Path::new));
     match data_dir.and_then(|dir| my_id::read(dir).ok().flatten()) {
@@ -166,19 +153,17 @@ fn find(lines: &Lines, arguments: &Arguments) -> (Vec<&'static str>, Option<Clie
             .push("myid could not be determined, will not able to locate clientPort in the server configs."),
         Some(id) => {
             let key = format!("server.{id}");
-            let mut client = client_part(lines, &key);
+            let mut client = client_part(lines, &key, &host);
             if client.is_none() {
                 notes.push("Client port not found in static config file. Looking in dynamic config file.");
                 let dynamic =
                     lines.get("dynamicConfigFile").and_then(|name| Lines::read(Path::new(name)).ok());
-                client = dynamic.and_then(|dynamic| client_part(&dynamic, &key));
+                client = dynamic.and_then(|dynamic| client_part(&dynamic, &key, &host));
             }
-            match client {
-                Some((own, port, is_secure)) => {
-                    return (notes, Some(ClientPort { host: own.unwrap_or(host), port, is_secure }));
-                }
-                None => notes.push("Client port not found in the server configs"),
+            if client.is_some() {
+                return (notes, client);
             }
+            notes.push("Client port not found in the server configs");
         }
     }
     notes.push("Client port not found. Looking for secureClientPort in the static config.");
@@ -190,39 +175,38 @@ fn find(lines: &Lines, arguments: &Arguments) -> (Vec<&'static str>, Option<Clie
     (notes, secure)
 }
 
-/// The first port for clients in a server line: its host, if it has one, its number, and whether it is the TLS port.
-fn client_part(lines: &Lines, key: &str) -> Option<(Option<String>, String, bool)> {
+/// The first port for clients in a server line. `default_host` applies if the line names no host for it.
+fn client_part(lines: &Lines, key: &str, default_host: &str) -> Option<ClientPort> {
     let mut parts = lines.get(key)?.split(';').skip(1).map(str::trim).zip([false, true]);
     let (client, is_secure) = parts.find(|(part, _)| !part.is_empty())?;
     let (host, port) = client.rsplit_once(':').map_or((None, client), |(host, port)| (Some(host), port));
-    Some((host.map(|host| host.trim_matches(['[', ']']).to_owned()), port.to_owned(), is_secure))
+    let host = host.map_or(default_host, |host| host.trim_matches(['[', ']']));
+    Some(ClientPort { host: host.to_owned(), port: port.to_owned(), is_secure })
 }
 
 fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// The reply to `srvr`; `None` if there is no reply. `identity` is set if the server uses TLS.
+/// The reply to `srvr`; `None` if there is no reply. A TLS port is asked with the certificate that it needs.
 ///
 /// # Errors
-/// Somebody listens, and TLS fails: why, and what to do.
-fn ask(host: &str, port: u16, identity: Option<&Identity>) -> Result<Option<String>, String> {
+/// There is no certificate, or somebody listens and TLS fails: why, and what to do.
+fn contact(found: &ClientPort, server: &LocalServer) -> Result<Option<String>, String> {
+    let identity = found.is_secure.then(|| Identity::of(server)).transpose();
+    let identity = identity.map_err(|error| format!("No certificate to ask it with: {error}"))?;
+    let Ok(port) = found.port.parse::<u16>() else { return Ok(None) };
     let mut failure = None;
     // A name may stand for several addresses, of which the server listens on one.
-    let answer = (host, port).to_socket_addrs().into_iter().flatten().find_map(|address| {
+    let answer = (found.host.as_str(), port).to_socket_addrs().into_iter().flatten().find_map(|address| {
         let stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
         stream.set_read_timeout(Some(TIMEOUT)).ok()?;
         stream.set_write_timeout(Some(TIMEOUT)).ok()?;
-        if let Some(identity) = identity {
-            let explain = |error| {
-                format!(
-                    "A server listens on {address}, but TLS with it failed: {error}. {}",
-                    identity.advice()
-                )
-            };
-            return identity.ask(stream).map_err(|error| failure = Some(explain(error))).ok();
-        }
-        srvr(stream, None).ok()
+        let Some(identity) = &identity else { return srvr(stream, None).ok() };
+        let advice = identity.advice();
+        let explain =
+            |error| format!("A server listens on {address}, but TLS with it failed: {error}. {advice}");
+        identity.ask(stream).map_err(|error| failure = Some(explain(error))).ok()
     });
     failure.filter(|_| answer.is_none()).map_or(Ok(answer), Err)
 }
