@@ -96,8 +96,7 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         return set_recursively(shell, path, &acl, version);
     }
     let stat = shell.client().set_acl(path, &acl, version).at(path)?;
-    shell.output.json(|| json!({ "path": path, "stat": stat_json(&stat) }))?;
-    shell.output.stat(&stat, invocation.has("s"))
+    shell.output.node_stat(path, &stat, invocation.has("s"))
 }
 
 /// As zkCli does, changes a node before it lists it: the new ACL may be what allows that. Goes on after a refused change.

@@ -1,27 +1,34 @@
 //! Why a command failed, in zkCli's words (`CliWrapperException`, `KeeperException`).
 
 use serde_json::{Value, json};
-use std::{fmt, io};
+use std::io;
 use zkfast_client::{ClientError, ConnectionError};
 use zkfast_wire::ErrorCode;
 
 pub(super) type CommandResult = Result<(), CommandError>;
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum CommandError {
     /// The whole message.
+    #[error("{0}")]
     Invalid(String),
     /// The arguments do not fit the command.
+    #[error("Wrong arguments")]
     Usage,
     /// A request about this path failed. The path may be empty.
+    #[error("{}", request_failure(.0, .1))]
     Request(ClientError, String),
     /// There is no such command: the whole message.
+    #[error("{0}")]
     Unknown(String),
     /// The command has printed what went wrong.
+    #[error("Failed")]
     Reported,
     /// Ctrl-C.
+    #[error("Interrupted")]
     Interrupted,
     /// Standard output cannot be written. The shell ends.
+    #[error("Cannot write the output: {0}")]
     Output(io::Error),
 }
 
@@ -159,33 +166,20 @@ fn advice(attempts: &[(String, ConnectionError)]) -> &'static str {
     }
 }
 
-impl fmt::Display for CommandError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (error, path) = match self {
-            Self::Invalid(message) | Self::Unknown(message) => return f.write_str(message),
-            Self::Usage => return f.write_str("Wrong arguments"),
-            Self::Reported => return f.write_str("Failed"),
-            Self::Interrupted => return f.write_str("Interrupted"),
-            Self::Output(error) => return write!(f, "Cannot write the output: {error}"),
-            Self::Request(error, path) => (error, path),
-        };
-        let lost = keeper("ConnectionLoss", path);
-        match error {
-            ClientError::Refused(code) => f.write_str(&refusal(*code, path)),
-            ClientError::Connection(ConnectionError::SessionExpired) => {
-                f.write_str(&keeper_message(ErrorCode::SESSION_EXPIRED, path))
-            }
-            ClientError::Connection(cause @ ConnectionError::AuthFailed(_)) => {
-                write!(f, "{}\nzkfast: {cause}.", keeper_message(ErrorCode::AUTH_FAILED, path))
-            }
-            ClientError::Connection(cause) => write!(
-                f,
-                "{lost}\nzkfast: {cause}. A write may or may not have been applied; servers also close the connection on a \
-                 request larger than their jute.maxbuffer."
-            ),
-            ClientError::Unreachable(attempts) => write!(f, "{lost}\nzkfast: {error}. {}", advice(attempts)),
-            ClientError::NotConnected => f.write_str("Not connected"),
-            other => other.fmt(f),
+fn request_failure(error: &ClientError, path: &str) -> String {
+    let lost = keeper("ConnectionLoss", path);
+    match error {
+        ClientError::Refused(code) => refusal(*code, path),
+        ClientError::Connection(ConnectionError::SessionExpired) => refusal(ErrorCode::SESSION_EXPIRED, path),
+        ClientError::Connection(cause @ ConnectionError::AuthFailed(_)) => {
+            format!("{}\nzkfast: {cause}.", refusal(ErrorCode::AUTH_FAILED, path))
         }
+        ClientError::Connection(cause) => format!(
+            "{lost}\nzkfast: {cause}. A write may or may not have been applied; servers also close the connection on a \
+             request larger than their jute.maxbuffer."
+        ),
+        ClientError::Unreachable(attempts) => format!("{lost}\nzkfast: {error}. {}", advice(attempts)),
+        ClientError::NotConnected => "Not connected".to_owned(),
+        other => other.to_string(),
     }
 }

@@ -20,7 +20,7 @@ use std::{
     io::{self, Read},
 };
 use zkfast_client::{ClientError, CreateMode};
-use zkfast_wire::{Acl, ErrorCode, Stat};
+use zkfast_wire::{Acl, ErrorCode};
 
 /// The longest time to live, which has 40 bits in a node's `ephemeralOwner` (`EphemeralType`).
 const TTL_MS_MAX: i64 = (1 << 40) - 1;
@@ -197,12 +197,7 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         return transaction.push(path, QueuedOperation::Set { data, version, prints_stat });
     }
     let stat = shell.client().set(path, Some(&data), version).at(path)?;
-    report_stat(shell, path, &stat, prints_stat)
-}
-
-pub(super) fn report_stat(shell: &mut Shell, path: &str, stat: &Stat, prints_stat: bool) -> CommandResult {
-    shell.output.json(|| json!({ "path": path, "stat": stat_json(stat) }))?;
-    shell.output.stat(stat, prints_stat)
+    shell.output.node_stat(path, &stat, prints_stat)
 }
 
 pub(super) fn ls(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
@@ -220,7 +215,7 @@ pub(super) fn stat(shell: &mut Shell, invocation: &Invocation) -> CommandResult 
     let (path, watch) = (invocation.path(), wants_watch(shell, invocation, "stat", "[-w]"));
     let stat = shell.client().exists(path, watch).at(path)?;
     let stat = stat.ok_or_else(|| CommandError::refused(ErrorCode::NO_NODE, path))?;
-    report_stat(shell, path, &stat, true)
+    shell.output.node_stat(path, &stat, true)
 }
 
 pub(super) fn sync(shell: &mut Shell, invocation: &Invocation) -> CommandResult {

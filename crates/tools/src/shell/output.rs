@@ -64,6 +64,12 @@ impl ShellOutput {
         if is_wanted { self.text(&stat_text(stat)) } else { Ok(()) }
     }
 
+    /// A result that is only a stat. JSON format always has it.
+    pub(super) fn node_stat(&mut self, path: &str, stat: &Stat, is_wanted: bool) -> CommandResult {
+        self.json(|| json!({ "path": path, "stat": stat_json(stat) }))?;
+        self.stat(stat, is_wanted)
+    }
+
     /// A remark on standard error, after all output so far.
     pub(super) fn note(&mut self, text: &str) {
         self.error_line(text, || json!({ "note": text }));

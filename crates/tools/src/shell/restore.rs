@@ -136,10 +136,9 @@ fn execute(
         signals::deferred(shell, |shell| apply(shell, &mut plan, invocation.has("undo")))?;
     }
 
-    let created = plan.writes.iter().filter(|node| matches!(node.change, NodeChange::Create(_))).count();
-    let removed = plan.writes.iter().filter(|node| node.change == NodeChange::Delete).count();
-    let changed =
-        plan.writes.iter().filter(|node| node.change != NodeChange::NONE).count() - created - removed;
+    let created = plan.count(|change| matches!(change, NodeChange::Create(_)));
+    let removed = plan.count(|change| change == NodeChange::Delete);
+    let changed = plan.count(|change| change != NodeChange::NONE) - created - removed;
     let deleted = plan.deletions.len() + removed;
     let kept = plan.kept.len() + if invocation.has("undo") { plan.conflicts.len() } else { 0 };
     shell.output.text_note(&format!(
@@ -220,11 +219,7 @@ fn preview(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
 
 /// A TTL of 0 creates nothing, and a server checks for the feature before it checks the value (`PrepRequestProcessor`).
 fn require_ttl_support(shell: &Shell, plan: &RestorePlan<'_>) -> CommandResult {
-    let count = plan
-        .writes
-        .iter()
-        .filter(|node| matches!(node.change, NodeChange::Create(CreateMode::Ttl(_))))
-        .count();
+    let count = plan.count(|change| matches!(change, NodeChange::Create(CreateMode::Ttl(_))));
     let probe = CreateMode::Ttl(0).request("/", None, &[Acl::OPEN]);
     if count > 0 && shell.client().call(probe).at("")?.code == ErrorCode::UNIMPLEMENTED {
         return Err(CommandError::invalid(format!(

@@ -110,6 +110,11 @@ impl<'a> RestorePlan<'a> {
         Self { rules, identity: ShellIdentity::of(shell), ..Self::default() }
     }
 
+    /// The number of writes whose change `is_counted`.
+    pub(super) fn count(&self, is_counted: impl Fn(NodeChange) -> bool) -> usize {
+        self.writes.iter().filter(|node| is_counted(node.change)).count()
+    }
+
     /// The writes that make `root` on the server equal to `top`, without deleting anything.
     pub(super) fn new(
         shell: &Shell,

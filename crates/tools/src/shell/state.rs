@@ -233,15 +233,17 @@ impl Shell {
 
     pub(super) fn print_events(&mut self) -> CommandResult {
         while let Some(event) = { self.client().take_event() } {
-            if let Some(text) = self.event_text(&event) {
-                self.output.line(&text)?;
-            }
+            self.print_event(&event)?;
         }
         Ok(())
     }
 
+    pub(super) fn print_event(&mut self, event: &ClientEvent) -> CommandResult {
+        self.event_text(event).map_or(Ok(()), |text| self.output.line(&text))
+    }
+
     /// `None` for an event that is not shown. Without zkCli's banner, the expected start and end of a session are not shown.
-    pub(super) fn event_text(&mut self, event: &ClientEvent) -> Option<String> {
+    fn event_text(&mut self, event: &ClientEvent) -> Option<String> {
         let is_news = match event {
             ClientEvent::State(ClientState::Disconnected) => {
                 self.session.has_been_disconnected = true;

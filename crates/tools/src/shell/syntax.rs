@@ -45,9 +45,9 @@ impl Invocation {
             let option = known.iter().find(|option| option.trim_end_matches(':') == name)?;
             Some((option.trim_end_matches(':'), option.ends_with(':')))
         };
-        let is_option = |word: &str| {
-            word.strip_prefix('-').is_some_and(|rest| find(rest).or_else(|| find(rest.get(..1)?)).is_some())
-        };
+        let find_leading = |text: &str| find(text).or_else(|| find(text.get(..1)?));
+        let is_value =
+            |word: &&String| *word != "--" && word.strip_prefix('-').and_then(find_leading).is_none();
         let mut parsed = Self::default();
         let mut words = words.iter().peekable();
         while let Some(word) = words.next() {
@@ -73,7 +73,7 @@ impl Invocation {
             }
             // A whole name, or letters in a row of which the last may have its value attached.
             while !rest.is_empty() {
-                let (name, takes_value) = find(rest).or_else(|| find(rest.get(..1)?)).ok_or_else(unknown)?;
+                let (name, takes_value) = find_leading(rest).ok_or_else(unknown)?;
                 rest = &rest[name.len()..];
                 let value = match takes_value {
                     false => None,
@@ -81,12 +81,7 @@ impl Invocation {
                     true => {
                         let missing =
                             || CommandError::invalid(format!("Missing argument for option: {name}"));
-                        Some(
-                            words
-                                .next_if(|next| !is_option(next) && *next != "--")
-                                .ok_or_else(missing)?
-                                .clone(),
-                        )
+                        Some(words.next_if(is_value).ok_or_else(missing)?.clone())
                     }
                 };
                 parsed.options.push((name, value));

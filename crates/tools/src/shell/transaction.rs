@@ -57,7 +57,7 @@ pub(super) fn commit(shell: &mut Shell, _: &Invocation) -> CommandResult {
                 nodes::report_created(shell, created, *mode)?;
             }
             (QueuedOperation::Set { prints_stat, .. }, MultiResult::DataSet(stat)) => {
-                nodes::report_stat(shell, path, &stat, *prints_stat)?;
+                shell.output.node_stat(path, &stat, *prints_stat)?;
             }
             _ => {}
         }

@@ -39,14 +39,10 @@ pub(super) fn accident<'a>(
         })
     }
     let kind = invocation.value("only");
-    let Some(zxids) = invocation.value("undo") else {
-        let is_misused = kind.is_some() || invocation.has("by") || invocation.has("force");
-        return if is_misused {
-            Err(CommandError::invalid("-only, -by and -force need -undo."))
-        } else {
-            Ok(None)
-        };
-    };
+    if !invocation.has("undo") && ["only", "by", "force"].iter().any(|name| invocation.has(name)) {
+        return Err(CommandError::invalid("-only, -by and -force need -undo."));
+    }
+    let Some(zxids) = invocation.value("undo") else { return Ok(None) };
     if kind.is_some_and(|kind| !KINDS.contains(&kind)) {
         return Err(CommandError::invalid(format!("-only takes one of: {}.", KINDS.join(", "))));
     }
@@ -199,12 +195,10 @@ pub(super) fn plan<'a>(
             plan.low_counters.push((path.to_owned(), counter));
             counter = children.counter;
         }
-        let acl = &node
-            .before
-            .as_ref()
-            .filter(|_| matches!(change, NodeChange::Finish { .. }))
-            .unwrap_or(target)
-            .acl;
+        let acl = match (change, &node.before) {
+            (NodeChange::Finish { .. }, Some(before)) => &before.acl,
+            _ => &target.acl,
+        };
         let needed = |is_needed: bool, perms| if is_needed { perms } else { Perms(0) };
         let for_children =
             needed(children.created > 0, Perms::CREATE).or(needed(children.deleted > 0, Perms::DELETE));

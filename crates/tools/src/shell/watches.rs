@@ -61,14 +61,11 @@ pub(super) fn follow(shell: &mut Shell, invocation: &Invocation) -> CommandResul
     let late: Vec<_> = std::iter::from_fn(|| client.take_event()).collect();
     drop(client);
     for event in late {
-        let is_own = match &event {
-            ClientEvent::Node { path, .. } | ClientEvent::WatchRemoved(_, path) => {
-                path::relative(root, path).is_some()
-            }
-            _ => false,
-        };
-        if let Some(text) = shell.event_text(&event).filter(|_| !is_own) {
-            shell.output.line(&text)?;
+        match &event {
+            // These belong to the watch that has just ended.
+            ClientEvent::Node { path, .. } | ClientEvent::WatchRemoved(_, path)
+                if path::relative(root, path).is_some() => {}
+            other => shell.print_event(other)?,
         }
     }
     match outcome {
@@ -106,11 +103,7 @@ fn print_changes(shell: &mut Shell, root: &str, mut count: u64) -> CommandResult
                 return Err(CommandError::refused(ErrorCode::SESSION_EXPIRED, root));
             }
             ClientEvent::State(_) => return Err(ClientError::NotConnected).at(root),
-            other => {
-                if let Some(text) = shell.event_text(other) {
-                    shell.output.line(&text)?;
-                }
-            }
+            other => shell.print_event(other)?,
         }
     }
     Ok(())
