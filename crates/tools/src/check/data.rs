@@ -152,11 +152,8 @@ fn damaged_log(cfg: &ZooCfg, base: Zxid, is_running: bool) -> Option<Diagnosis> 
     }
     let cure =
         "Run zkfast verify on this zoo.cfg, and see docs/runbooks.md before you start or restart the server.";
-    Some(if is_running {
-        Diagnosis::warning("data", what, cure)
-    } else {
-        Diagnosis::error("data", what, cure)
-    })
+    let severity = if is_running { Severity::Warning } else { Severity::Error };
+    Some(Diagnosis { severity, ..Diagnosis::warning("data", what, cure) })
 }
 
 /// Damage prevents the start only of a server that cannot fetch the data from a peer.

@@ -43,11 +43,8 @@ pub(crate) fn run(arguments: &CheckArguments, config: &Path) -> ExitCode {
     let server = Arguments { config: Some(config.to_owned()), config_file: None, ..arguments.server.clone() };
     let (mut values, findings) = examine(&server, config, arguments.production);
     values.retain(|value| arguments.all || !value.is_minor);
-    table::print(&if arguments.format.is_json() {
-        as_json(&values, &findings)
-    } else {
-        as_text(&values, &findings)
-    });
+    let render = if arguments.format.is_json() { as_json } else { as_text };
+    table::print(&render(&values, &findings));
     let fails_at = if arguments.strict { Severity::Warning } else { Severity::Error };
     if findings.iter().any(|finding| finding.severity >= fails_at) {
         ExitCode::FAILURE

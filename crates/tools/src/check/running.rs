@@ -63,14 +63,12 @@ pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path) {
         // The files have the same problem, or will have one after a restart.
         let is_reported = findings.iter().any(|own| own.what.ends_with(what));
         if !is_reported && (wants_checklist || topic != production::TOPIC) {
-            let problem = if found["severity"] == Severity::Error.name() {
-                Diagnosis::error
-            } else {
-                Diagnosis::warning
-            };
-            findings.push(match found["severity"] == Severity::Ok.name() {
-                true => Diagnosis::ok(topic, what),
-                false => problem(topic, format!("{PREFIX}{what}"), cure),
+            findings.push(match found["severity"].as_str().unwrap_or_default() {
+                name if name == Severity::Ok.name() => Diagnosis::ok(topic, what),
+                name if name == Severity::Error.name() => {
+                    Diagnosis::error(topic, format!("{PREFIX}{what}"), cure)
+                }
+                _ => Diagnosis::warning(topic, format!("{PREFIX}{what}"), cure),
             });
         }
     }

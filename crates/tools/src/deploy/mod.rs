@@ -131,9 +131,7 @@ fn carry_out(
     }
     skipped.iter().for_each(|(server, failure)| print(&format!("Skipping {server}: {failure}\n")));
     if action == Action::Stop {
-        let row =
-            |host: &Host| (host.clone(), if host.is_running() { "stop" } else { "does not run" }.to_owned());
-        show_plan(hosts.iter().map(row));
+        show_plan(hosts.iter().map(|host| (host, if host.is_running() { "stop" } else { "does not run" })));
         if !arguments.dry_run {
             rollout.stop()?;
         }
@@ -169,15 +167,11 @@ fn carry_out(
             (false, true) => vec!["runs already"],
             _ => [change.steps(), vec![if rolls { "restart" } else { "start" }]].concat(),
         };
-        (change.host.clone(), words.join(", "))
+        (change.host, words.join(", "))
     }));
-    let differs = |host: &Host| {
-        host.found
-            .checksum
-            .as_ref()
-            .is_some_and(|sum| programs.iter().all(|program| program.checksum != *sum))
-    };
-    if action == Action::Start && hosts.iter().any(differs) {
+    let mut installed = hosts.iter().filter_map(|host| host.found.checksum.as_ref());
+    let differs = |sum: &String| programs.iter().all(|program| program.checksum != *sum);
+    if action == Action::Start && installed.any(differs) {
         print("Hosts keep their program, which is not this one. zkfast ensemble upgrade replaces it.\n");
     }
     if arguments.dry_run {
@@ -239,8 +233,9 @@ fn refusal_to_roll(now: &Cluster) -> Option<String> {
         .then(|| "this ensemble loses its quorum when one server restarts. Stop all servers, and repeat this command.".to_owned())
 }
 
-fn show_plan(rows: impl Iterator<Item = (Host, String)>) {
-    let rows: Vec<_> = rows.map(|(host, steps)| [host.server.to_string(), host.found.dir, steps]).collect();
+fn show_plan<'a>(rows: impl Iterator<Item = (&'a Host, impl Into<String>)>) {
+    let rows: Vec<_> =
+        rows.map(|(host, steps)| [host.server.to_string(), host.found.dir.clone(), steps.into()]).collect();
     print(&format!("Plan\n{}", table::render("  ", &rows)));
 }
 

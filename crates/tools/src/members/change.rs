@@ -156,10 +156,8 @@ impl MemberChange<'_> {
                  there. --force takes it as it is"
             )));
         }
-        if let Some(id) = wanted.members.iter().map(|new| new.id).find(|id| {
-            let is_moved = wanted.member(*id).is_some_and(|new| plan::same_server(before, new).is_none());
-            is_moved && self.before.serves(*id) && !after.serves(*id)
-        }) {
+        let moved = wanted.members.iter().filter(|new| plan::same_server(before, new).is_none());
+        if let Some(id) = moved.map(|new| new.id).find(|id| self.before.serves(*id) && !after.serves(*id)) {
             return Err(unchanged(&format!(
                 "server {id} still runs on its old host. Stop it first, or give the new server another id"
             )));

@@ -102,7 +102,8 @@ fn new_key() -> Result<KeyPair, StartError> {
 pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     subject: String,
-    certificate: String,
+    /// The CA's own certificate, in PEM.
+    pub(super) certificate: String,
 }
 
 impl Authority {
@@ -133,15 +134,10 @@ impl Authority {
         let certificate =
             folder.provide(&own_file, false, || Ok(own.self_signed(&key).map_err(unmade)?.pem()))?;
         let bytes = CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| foreign())?;
-        if !bytes.windows(subject.len()).any(|window| window == subject.as_bytes()) {
+        if memchr::memmem::find(&bytes, subject.as_bytes()).is_none() {
             return Err(foreign());
         }
         Ok(Self { issuer: Issuer::new(own, key), subject, certificate })
-    }
-
-    /// The CA's own certificate, in PEM.
-    pub(super) fn certificate(&self) -> &str {
-        &self.certificate
     }
 
     /// Gives the server `name` a file whose certificate names all `hosts`. One that lacks some is replaced, and keeps its other names.
@@ -161,7 +157,7 @@ impl Authority {
             return folder.provide(&file, true, || self.issue(name, hosts, days)).map(drop);
         };
         let (path, list) = (folder.path(&file), added.join(", "));
-        if !old.windows(self.subject.len()).any(|window| window == self.subject.as_bytes()) {
+        if memchr::memmem::find(&old, self.subject.as_bytes()).is_none() {
             eprintln!(
                 "kept {path}, which does not name {list}: it is of another authority. Remove it to get a new one"
             );

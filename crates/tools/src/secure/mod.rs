@@ -5,13 +5,12 @@
 
 mod authority;
 
-use crate::arguments::SecureArguments;
+use crate::{arguments::SecureArguments, text::table};
 use authority::{Authority, Folder};
 use rustls::pki_types::ServerName;
 use serde_json::json;
 use std::{
     collections::BTreeSet,
-    io::Write,
     net::{IpAddr, ToSocketAddrs},
     path::Path,
 };
@@ -48,7 +47,7 @@ pub(crate) fn run(arguments: &SecureArguments, config: &Path, is_json: bool) -> 
     let folder = Folder::open(&arguments.out.clone().unwrap_or_else(|| config.with_file_name("tls")))?;
     let (servers, clients) = (Authority::open(&folder, "ca")?, Authority::open(&folder, "ca-clients")?);
     // A server shows its own certificate when `status` asks it.
-    folder.provide("trusted.pem", false, || Ok([servers.certificate(), clients.certificate()].concat()))?;
+    folder.provide("trusted.pem", false, || Ok(servers.certificate.clone() + &clients.certificate))?;
     let holders = holders(cfg, &arguments.name);
     for Holder { name, hosts, .. } in &holders {
         servers.certify(&folder, name, hosts, arguments.days)?;
@@ -65,7 +64,7 @@ pub(crate) fn run(arguments: &SecureArguments, config: &Path, is_json: bool) -> 
         holders.iter().map(lines).collect::<String>() + &client_lines(&holders, cfg, &ca, &cert)
     };
     // Ignore a closed pipe: running the command again prints the instructions again.
-    let _ = std::io::stdout().write_all(text.as_bytes());
+    table::print(&text);
     Ok(())
 }
 

@@ -32,7 +32,7 @@ mod writer;
 pub(crate) use commands::overview;
 pub(crate) use options::HELP;
 
-use crate::installation::scripts::Script;
+use crate::{installation::scripts::Script, text::table};
 use error::CommandError;
 use options::ShellOptions;
 use output::ShellOutput;
@@ -118,10 +118,8 @@ fn greet(shell: &mut Shell, has_command: bool, is_terminal: bool) -> Result<(), 
 
 /// Runs the lines of standard input as they arrive.
 fn run_script(shared: &SharedShell, stops_on_error: bool) {
-    shared.keep_alive(|text| {
-        // Ignore write errors: the next command detects a closed standard output.
-        let _ = io::Write::write_all(&mut io::stdout(), text.as_bytes());
-    });
+    // Ignore write errors: the next command detects a closed standard output.
+    shared.keep_alive(|text| table::print(&text));
     let mut input = io::stdin().lock();
     for number in 1_u64.. {
         let mut line = Vec::new();
