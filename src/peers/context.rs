@@ -9,6 +9,7 @@ use super::{
     purpose::DialOwner,
     threads::Threads,
 };
+use rustix::event::epoll::EventFlags;
 use std::{collections::BTreeMap, io, os::fd::AsFd, sync::Arc, time::Instant};
 use zkfast_config::limits;
 use zkfast_wire::ServerId;
@@ -56,7 +57,7 @@ impl LinkContext {
     pub(super) fn new(options: LinkOptions) -> io::Result<Self> {
         let mut poller = Poller::new()?;
         let waker = Waker::new()?;
-        let token = poller.add(waker.event(), true, false)?;
+        let token = poller.add(waker.event(), EventFlags::IN)?;
         let threads = Threads::like_this_one();
         Ok(Self {
             authenticator: PeerAuthenticator::new(Arc::clone(&options.security), threads, waker.clone()),
@@ -75,15 +76,15 @@ impl LinkContext {
 
     /// Registers a descriptor: a connection attempt until it is writable, any other for reading.
     pub(super) fn watch(&mut self, fd: impl AsFd, place: SocketOwner) -> io::Result<Token> {
-        let is_connecting = matches!(place, SocketOwner::Dial(_));
-        let token = self.poller.add(fd, !is_connecting, is_connecting)?;
+        let flags = match place {
+            SocketOwner::Dial(_) => EventFlags::OUT,
+            // Each write is reported once, so that nobody has to read it.
+            SocketOwner::Bell => EventFlags::IN | EventFlags::ET,
+            _ => EventFlags::IN,
+        };
+        let token = self.poller.add(fd, flags)?;
         self.places.insert(token, place);
         Ok(token)
-    }
-
-    pub(super) fn watch_bell(&mut self, bell: impl AsFd) -> io::Result<()> {
-        self.places.insert(self.poller.add_bell(bell)?, SocketOwner::Bell);
-        Ok(())
     }
 
     pub(super) fn unwatch(&mut self, fd: impl AsFd, token: Token) {

@@ -307,7 +307,7 @@ impl Listener {
         let State::Paused(socket, token, _) = std::mem::replace(&mut self.state, State::LookingUp) else {
             return;
         };
-        self.state = match context.poller.add_again(&socket, token, false) {
+        self.state = match context.poller.add_again(&socket, token) {
             Ok(()) => State::Listening(socket, token),
             Err(_) => State::Paused(socket, token, context.now + ACCEPT_PAUSE),
         };

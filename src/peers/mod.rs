@@ -111,7 +111,7 @@ impl Links {
         };
         let bell = bell.as_fd().try_clone_to_owned().map_err(LinkError::Poll)?;
         let mut context = LinkContext::new(options).map_err(LinkError::Poll)?;
-        context.watch_bell(&bell).map_err(LinkError::Poll)?;
+        context.watch(&bell, SocketOwner::Bell).map_err(LinkError::Poll)?;
         let mut listeners = Self::listen(&own, &mut context)?;
         open_up(&mut listeners, &mut context)?;
         let mut election = ElectionPort::default();

@@ -43,26 +43,17 @@ impl Poller {
         Ok(Self { epoll, ready: Vec::with_capacity(READY_MAX), token_next: 0 })
     }
 
-    /// Waits for `fd` to become readable, or writable where asked for.
-    pub(super) fn add(&mut self, fd: impl AsFd, readable: bool, writable: bool) -> io::Result<Token> {
-        self.add_with(fd, flags(readable, writable))
-    }
-
-    /// Reports each write to `fd` once, so that nobody has to read it.
-    pub(super) fn add_bell(&mut self, fd: impl AsFd) -> io::Result<Token> {
-        self.add_with(fd, epoll::EventFlags::IN | epoll::EventFlags::ET)
-    }
-
-    fn add_with(&mut self, fd: impl AsFd, flags: epoll::EventFlags) -> io::Result<Token> {
+    /// Registers `fd` for these events.
+    pub(super) fn add(&mut self, fd: impl AsFd, flags: epoll::EventFlags) -> io::Result<Token> {
         let token = Token(self.token_next);
         self.token_next += 1;
         epoll::add(&self.epoll, fd, epoll::EventData::new_u64(token.0), flags)?;
         Ok(token)
     }
 
-    /// Re-registers a descriptor under its old token after [`remove`](Self::remove).
-    pub(super) fn add_again(&self, fd: impl AsFd, token: Token, writable: bool) -> io::Result<()> {
-        Ok(epoll::add(&self.epoll, fd, epoll::EventData::new_u64(token.0), flags(true, writable))?)
+    /// Re-registers a descriptor for reading, under its old token, after [`remove`](Self::remove).
+    pub(super) fn add_again(&self, fd: impl AsFd, token: Token) -> io::Result<()> {
+        Ok(epoll::add(&self.epoll, fd, epoll::EventData::new_u64(token.0), epoll::EventFlags::IN)?)
     }
 
     pub(super) fn change(
@@ -72,7 +63,10 @@ impl Poller {
         readable: bool,
         writable: bool,
     ) -> io::Result<()> {
-        Ok(epoll::modify(&self.epoll, fd, epoll::EventData::new_u64(token.0), flags(readable, writable))?)
+        let mut flags = epoll::EventFlags::empty();
+        flags.set(epoll::EventFlags::IN, readable);
+        flags.set(epoll::EventFlags::OUT, writable);
+        Ok(epoll::modify(&self.epoll, fd, epoll::EventData::new_u64(token.0), flags)?)
     }
 
     pub(super) fn remove(&self, fd: impl AsFd) {
@@ -109,13 +103,6 @@ impl Ready {
             writable: broken || flags.contains(epoll::EventFlags::OUT),
         }
     }
-}
-
-fn flags(readable: bool, writable: bool) -> epoll::EventFlags {
-    let mut flags = epoll::EventFlags::empty();
-    flags.set(epoll::EventFlags::IN, readable);
-    flags.set(epoll::EventFlags::OUT, writable);
-    flags
 }
 
 /// Ends the pipeline's sleep, from any thread.

@@ -543,7 +543,7 @@ impl QuorumPort {
         let id = end.link();
         let behind = end.release();
         let Some(link) = self.links.get_mut(&id) else { return };
-        if let Err(error) = context.poller.add_again(&*link.stream, link.token, false) {
+        if let Err(error) = context.poller.add_again(&*link.stream, link.token) {
             return self.fall(id, &LinkTrouble::Broken(error), context);
         }
         link.incoming = Incoming::Packets;
