@@ -34,9 +34,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 enum State {
     /// Bound but refusing connections: the state of an election port until the quorum port is bound too.
     Reserved(Socket),
-    Listening(TcpListener, Token),
-    /// Accepting failed for lack of file descriptors and is paused until the given time.
-    Paused(TcpListener, Token, Instant),
+    /// Accepting is paused after it has failed for lack of file descriptors.
+    Listening { socket: TcpListener, token: Token, paused_until: Option<Instant> },
     /// Another try is due.
     Waiting(Instant),
     /// Its own name is being looked up.
@@ -47,7 +46,6 @@ pub(super) struct Listener {
     pub(super) port: Port,
     index: usize,
     address: HostPort,
-    on_all: bool,
     state: State,
     failures: u32,
     /// The last failure logged, so that it is not logged twice.
@@ -63,7 +61,6 @@ impl Listener {
             port,
             index,
             address,
-            on_all: context.options.listen_on_all,
             state: State::Waiting(context.now),
             failures: 0,
             last_complaint: String::new(),
@@ -82,7 +79,7 @@ impl Listener {
         context: &mut LinkContext,
     ) -> Result<Self, LinkError> {
         let mut listener = Self::new(index, port, address, context);
-        let found = if listener.on_all {
+        let found = if context.options.listen_on_all {
             Ok(vec![Ipv6Addr::UNSPECIFIED.into()])
         } else {
             context.lookups.ask_and_wait(&listener.address.host, OWN_NAME_LIMIT)
@@ -96,32 +93,29 @@ impl Listener {
     }
 
     pub(super) fn is_bound(&self) -> bool {
-        matches!(self.state, State::Reserved(_) | State::Listening(..) | State::Paused(..))
+        matches!(self.state, State::Reserved(_) | State::Listening { .. })
     }
 
     /// When to look again.
     pub(super) fn look_at(&self) -> Option<Instant> {
         match self.state {
-            State::Waiting(at) | State::Paused(_, _, at) => Some(at),
-            State::Reserved(_) | State::Listening(..) | State::LookingUp => None,
+            State::Waiting(at) => Some(at),
+            State::Listening { paused_until, .. } => paused_until,
+            State::Reserved(_) | State::LookingUp => None,
         }
     }
 
     /// Tries again where that is due.
     pub(super) fn tend(&mut self, context: &mut LinkContext) -> Result<(), LinkError> {
-        match &self.state {
-            State::Waiting(at) if context.now >= *at => {}
-            State::Paused(_, _, at) if context.now >= *at => {
-                self.listen_again(context);
-                return Ok(());
-            }
-            State::Waiting(_)
-            | State::Reserved(_)
-            | State::Paused(..)
-            | State::Listening(..)
-            | State::LookingUp => return Ok(()),
+        if self.look_at().is_none_or(|at| context.now < at) {
+            return Ok(());
         }
-        if self.on_all {
+        if let State::Listening { socket, token, paused_until } = &mut self.state {
+            let watched = context.poller.add_again(socket, *token);
+            *paused_until = watched.is_err().then_some(context.now + ACCEPT_PAUSE);
+            return Ok(());
+        }
+        if context.options.listen_on_all {
             return self.bind(&Ok(vec![Ipv6Addr::UNSPECIFIED.into()]), context);
         }
         match context.lookups.ask(&self.address.host) {
@@ -189,7 +183,7 @@ impl Listener {
             Ok((socket, token)) => {
                 let at = socket.local_addr().map_or(self.address.to_string(), |address| address.to_string());
                 log::info!("listening on {at} for {}", self.port.purpose());
-                self.state = State::Listening(socket, token);
+                self.state = State::Listening { socket, token, paused_until: None };
                 self.failures = 0;
                 self.last_complaint.clear();
                 self.remind_at = None;
@@ -267,7 +261,7 @@ impl Listener {
         context: &mut LinkContext,
         mut take: impl FnMut(TcpStream, SocketAddr, &mut LinkContext),
     ) {
-        let State::Listening(socket, _) = &self.state else { return };
+        let State::Listening { socket, paused_until: pause @ None, .. } = &mut self.state else { return };
         for _ in 0..limits::LINK_ACCEPTS_PER_TURN {
             match socket.accept() {
                 Ok((stream, address)) => {
@@ -288,33 +282,18 @@ impl Listener {
                         log::error!("cannot accept {} on {}: {error}", self.port.purpose(), self.address);
                         self.last_complaint = words;
                     }
-                    return self.pause_accepting(context);
+                    // A listener with connections in its backlog stays "ready": without a pause this would be reported
+                    // without end.
+                    context.poller.remove(&*socket);
+                    *pause = Some(context.now + ACCEPT_PAUSE);
+                    return;
                 }
             }
         }
     }
 
-    /// A listener with connections in its backlog stays "ready": without a pause this would be reported
-    /// without end.
-    fn pause_accepting(&mut self, context: &mut LinkContext) {
-        if let State::Listening(socket, token) = std::mem::replace(&mut self.state, State::LookingUp) {
-            context.poller.remove(&socket);
-            self.state = State::Paused(socket, token, context.now + ACCEPT_PAUSE);
-        }
-    }
-
-    fn listen_again(&mut self, context: &mut LinkContext) {
-        let State::Paused(socket, token, _) = std::mem::replace(&mut self.state, State::LookingUp) else {
-            return;
-        };
-        self.state = match context.poller.add_again(&socket, token) {
-            Ok(()) => State::Listening(socket, token),
-            Err(_) => State::Paused(socket, token, context.now + ACCEPT_PAUSE),
-        };
-    }
-
     pub(super) fn close(self, context: &mut LinkContext) {
-        if let State::Listening(socket, token) | State::Paused(socket, token, _) = self.state {
+        if let State::Listening { socket, token, .. } = self.state {
             context.unwatch(&socket, token);
         }
     }

@@ -112,8 +112,7 @@ impl Links {
         let bell = bell.as_fd().try_clone_to_owned().map_err(LinkError::Poll)?;
         let mut context = LinkContext::new(options).map_err(LinkError::Poll)?;
         context.watch(&bell, SocketOwner::Bell).map_err(LinkError::Poll)?;
-        let mut listeners = Self::listen(&own, &mut context)?;
-        open_up(&mut listeners, &mut context)?;
+        let listeners = Self::listen(&own, &mut context)?;
         let mut election = ElectionPort::default();
         election.configure(&context);
         Ok(Self {
@@ -198,6 +197,7 @@ impl Links {
                 listeners.push(Listener::open(listeners.len(), port, host, context)?);
             }
         }
+        open_up(&mut listeners, context)?;
         Ok(listeners)
     }
 
@@ -311,7 +311,6 @@ impl Links {
                 listener.close(&mut self.context);
             }
             self.listeners = Self::listen(&own, &mut self.context)?;
-            open_up(&mut self.listeners, &mut self.context)?;
         }
         Ok(())
     }
