@@ -247,7 +247,7 @@ impl Dial {
         self.failure = Some(DialFailure::Connect(address, error.to_string()));
     }
 
-    /// Cancels all attempts in progress.
+    /// Cancels all attempts in progress. Drop the dial afterwards.
     pub(super) fn cancel(&mut self, context: &mut LinkContext) {
         for attempt in self.attempts.drain(..) {
             context.unwatch(&attempt.socket, attempt.token);
@@ -255,8 +255,6 @@ impl Dial {
         if let Some(proof) = self.proof.take() {
             context.authenticator.cancel(proof);
         }
-        self.candidates.clear();
-        self.unresolved.clear();
     }
 }
 

@@ -18,7 +18,7 @@ use super::{
     quorum::is_transient,
 };
 use crate::metrics::links::{LinkTroubles, PeerMetrics};
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use std::{
     collections::BTreeMap,
     io::{Read, Write},
@@ -29,7 +29,7 @@ use zkfast_config::{
     limits,
 };
 use zkfast_tls::quorum::security::Errand;
-use zkfast_wire::{Notification, ServerId, vote::Greeting};
+use zkfast_wire::{Notification, ServerId, frame, vote::Greeting};
 use zkfast_zab::Event;
 
 /// A connection younger than this is not closed because its peer knocks: both have dialled at the same moment, and the
@@ -79,14 +79,12 @@ impl ElectionPort {
         let mut message = Vec::with_capacity(
             4 + Notification::HEAD_BYTES + notification.config.as_ref().map_or(0, Bytes::len),
         );
-        message.put_i32(0);
-        notification.encode(&mut message);
-        let length = message.len() - 4;
+        frame::write(&mut message, |out| notification.encode(out));
+        let length = message.len() - frame::LENGTH_BYTES;
         if length > Notification::MESSAGE_BYTES_MAX {
             log::error!("a vote of {length} bytes is longer than the election port takes: not sent");
             return;
         }
-        message[..4].copy_from_slice(&(length as i32).to_be_bytes());
         let Some(peer) = self.peers.get_mut(&to) else {
             log::debug!("server {to} is unknown and has no connection: nothing to send it a vote by");
             return;
@@ -182,14 +180,11 @@ impl ElectionPort {
             }
             return;
         }
-        if !self.peers.contains_key(&id) {
-            if self.peers.len() >= limits::ELECTION_PEERS_MAX {
-                self.troubles.refused += 1;
-                return;
-            }
-            self.peers.insert(id, Peer::new(id));
+        if !self.peers.contains_key(&id) && self.peers.len() >= limits::ELECTION_PEERS_MAX {
+            self.troubles.refused += 1;
+            return;
         }
-        let peer = self.peers.get_mut(&id).expect("inserted above");
+        let peer = self.peers.entry(id).or_insert_with(|| Peer::new(id));
         peer.announced = greeting.addresses.iter().filter_map(|address| address_told(address)).collect();
         // A server without an id counts as larger than all: it has Long.MAX_VALUE on the wire.
         if id > me || greeting.server.is_none() {
@@ -380,7 +375,7 @@ impl ElectionPort {
         let address = opened.address;
         // A new socket accepts 2 KB without blocking; otherwise it is unusable.
         match (&*opened.stream).write_all(&greeting) {
-            Ok(()) => peer.knocked(context.now),
+            Ok(()) => peer.dial_again(context),
             Err(error) => self.dial_failed(id, &DialFailure::Connect(address, error.to_string()), context),
         }
     }

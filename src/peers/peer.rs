@@ -11,7 +11,7 @@ use std::{
 };
 use zkfast_config::ensemble::HostPort;
 use zkfast_tls::SharedStream;
-use zkfast_wire::{Notification, ServerId};
+use zkfast_wire::{Notification, ServerId, frame};
 
 /// The least time between two dials of one peer, whatever the protocol requests: notifications come in bursts.
 const DIAL_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -182,18 +182,16 @@ impl Peer {
         connection.inbox.extend_from_slice(read);
         let mut at = 0;
         let checked = loop {
-            let rest = &connection.inbox[at..];
-            let Some((length, rest)) = rest.split_first_chunk::<4>() else { break Ok(()) };
-            let length = i32::from_be_bytes(*length);
-            let bytes = match usize::try_from(length) {
-                Ok(bytes @ 1..=Notification::MESSAGE_BYTES_MAX) => bytes,
-                _ => break Err(length),
+            let message = match frame::cut(&connection.inbox[at..], Notification::MESSAGE_BYTES_MAX) {
+                Ok(None) => break Ok(()),
+                Ok(Some([])) => break Err(0),
+                Ok(Some(message)) => message,
+                Err(error) => break Err(error.length),
             };
-            let Some(message) = rest.get(..bytes) else { break Ok(()) };
             take(Bytes::copy_from_slice(message));
             self.pause = DIAL_PAUSE_MIN;
             self.traffic.packets_received += 1;
-            at += 4 + bytes;
+            at += frame::LENGTH_BYTES + message.len();
         };
         connection.inbox.drain(..at);
         if connection.inbox.is_empty() {
@@ -246,12 +244,6 @@ impl Peer {
         // The one with the larger id opens the connection; the other one leaves it a little time to do so.
         let pause = if context.options.me > self.id { self.pause } else { self.pause.max(ANSWER_PAUSE) };
         self.retry_at = Some(context.now + pause);
-        self.pause = (self.pause * 2).min(DIAL_PAUSE_MAX);
-    }
-
-    /// Records that this server has requested a connection; the peer will dial back.
-    pub(super) fn knocked(&mut self, now: Instant) {
-        self.retry_at = Some(now + ANSWER_PAUSE.max(self.pause));
         self.pause = (self.pause * 2).min(DIAL_PAUSE_MAX);
     }
 
