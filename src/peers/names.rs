@@ -78,21 +78,16 @@ impl Lookups {
         if self.running.len() >= limits::LOOKUPS_MAX {
             return Some(Err("too many lookups hang".to_owned()));
         }
-        let (names, finished, waker) =
-            (Arc::clone(&self.names), Arc::clone(&self.finished), self.waker.clone());
-        let name = host.to_owned();
-        let started = self.threads.start("lookup", move || {
-            let found = look_up(&*names, &name);
+        let (finished, waker) = (Arc::clone(&self.finished), self.waker.clone());
+        let started = self.start(host, move |name, found| {
             finished.lock().unwrap_or_else(PoisonError::into_inner).push((name, found));
             waker.wake();
         });
-        match started {
-            Ok(()) => {
-                self.running.insert(host.to_owned());
-                None
-            }
-            Err(error) => Some(Err(format!("no thread for the lookup: {error}"))),
+        if let Err(reason) = started {
+            return Some(Err(reason));
         }
+        self.running.insert(host.to_owned());
+        None
     }
 
     /// A blocking lookup, for server startup.
@@ -101,13 +96,20 @@ impl Lookups {
             return Ok(vec![address]);
         }
         let (sender, receiver) = mpsc::channel();
-        let (names, name) = (Arc::clone(&self.names), host.to_owned());
-        self.threads
-            .start("lookup", move || {
-                let _ = sender.send(look_up(&*names, &name));
-            })
-            .map_err(|error| format!("no thread for the lookup: {error}"))?;
+        self.start(host, move |_, found| _ = sender.send(found))?;
         receiver.recv_timeout(limit).unwrap_or_else(|_| Err(format!("'{host}' is still being looked up")))
+    }
+
+    fn start(&self, host: &str, report: impl FnOnce(String, Found) + Send + 'static) -> Result<(), String> {
+        let (names, host) = (Arc::clone(&self.names), host.to_owned());
+        let work = move || {
+            let found = match names.addresses(&host) {
+                Ok(addresses) if addresses.is_empty() => Err(format!("'{host}' has no address")),
+                found => found.map_err(|error| format!("'{host}' does not resolve: {error}")),
+            };
+            report(host, found);
+        };
+        self.threads.start("lookup", work).map_err(|error| format!("no thread for the lookup: {error}"))
     }
 
     /// The result of the last successful lookup of a member's host.
@@ -136,12 +138,4 @@ pub(super) fn in_zone(host: &HostPort, address: IpAddr) -> SocketAddr {
     // An IP literal needs no resolver, only the interface index from the kernel.
     let zoned = has_zone.then(|| (host.host.as_str(), host.port).to_socket_addrs().ok()?.next());
     zoned.flatten().unwrap_or(SocketAddr::new(address, host.port))
-}
-
-fn look_up(names: &dyn Names, host: &str) -> Found {
-    match names.addresses(host) {
-        Ok(addresses) if addresses.is_empty() => Err(format!("'{host}' has no address")),
-        Ok(addresses) => Ok(addresses),
-        Err(error) => Err(format!("'{host}' does not resolve: {error}")),
-    }
 }

@@ -74,23 +74,20 @@ struct WakeAtEnd(Waker);
 
 impl Producer {
     fn run(self, mut source: Source) {
-        loop {
+        let last = loop {
             let mut piece = Vec::with_capacity(limits::STREAM_PIECE_BYTES);
             let more = match source(&mut piece) {
                 Ok(more) => more,
-                Err(error) => {
-                    self.send(Err(error));
-                    return;
-                }
+                Err(error) => break Err(error),
             };
             if !piece.is_empty() && !self.send(Ok(Produced::Piece(piece.into()))) {
                 return;
             }
             if !more {
-                self.send(Ok(Produced::End));
-                return;
+                break Ok(Produced::End);
             }
-        }
+        };
+        self.send(last);
     }
 
     /// Returns false if the receiver was dropped.
