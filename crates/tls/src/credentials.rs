@@ -8,7 +8,7 @@ use crate::{
     hosts::{HostCheck, MemberHosts, names_any},
     identity::{hosts::is_named, names, pkix::TlsRole, x509::Certificate},
     own_keys::OwnKeys,
-    provider::provider,
+    provider::{provider, versions},
     revocations::Revocations,
     stores::{self, Store, StoreError},
     suites,
@@ -20,7 +20,6 @@ use rustls::{
     client::Resumption,
     server::{NoServerSessionStorage, danger::ClientCertVerifier},
     sign::CertifiedKey,
-    version::{TLS12, TLS13},
 };
 use std::{
     fs,
@@ -183,7 +182,8 @@ impl Credentials {
 
     fn verifier(&self, loaded: &Loaded, host: Option<HostCheck>) -> Option<Verifier> {
         let is_needed = self.keys.client_auth == ClientAuth::Need;
-        Some(Verifier { trust: loaded.trust.clone()?, is_needed, host, refusal: Some(OnceLock::new()) })
+        let trust = loaded.trust.clone()?;
+        Some(Verifier { trust, is_needed, host, checks_name: false, refusal: Some(OnceLock::new()) })
     }
 
     fn server_config(
@@ -256,8 +256,7 @@ fn marks(keys: &TlsKeys) -> Vec<Option<Mark>> {
 
 fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<Loaded, ConfigError> {
     let prefix = keys.prefix;
-    let versions = [keys.speaks_1_3.then_some(&TLS13), keys.speaks_1_2.then_some(&TLS12)];
-    let versions: Vec<_> = versions.into_iter().flatten().collect();
+    let versions = versions(keys);
     let mut provider = provider();
     if let Some(names) = &keys.cipher_suites {
         let (known, unknown) = suites::named(names);

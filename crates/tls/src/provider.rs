@@ -7,7 +7,7 @@ use crate::{
 use p521::ecdsa::signature::Signer as _;
 use ring::rand::{SecureRandom, SystemRandom};
 use rustls::{
-    Error, NamedGroup, PeerMisbehaved, SignatureAlgorithm, SignatureScheme,
+    Error, NamedGroup, PeerMisbehaved, SignatureAlgorithm, SignatureScheme, SupportedProtocolVersion,
     crypto::{
         ActiveKeyExchange, CryptoProvider, SharedSecret, SupportedKxGroup,
         ring::{
@@ -17,8 +17,10 @@ use rustls::{
     },
     pki_types::PrivateKeyDer,
     sign::{Signer, SigningKey},
+    version::{TLS12, TLS13},
 };
 use std::sync::Arc;
+use zkfast_config::tls::TlsKeys;
 
 /// Bytes of a secret on P-521.
 const P521_BYTES: usize = 66;
@@ -32,6 +34,11 @@ pub(crate) fn provider() -> CryptoProvider {
     // Fastest first: a P-384 key exchange takes as long as the rest of a handshake. With TLS 1.2, Java presents a P-521
     // certificate only to a peer that offers that group.
     CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1, &P521Group], ..provider }
+}
+
+/// The enabled versions of TLS.
+pub(crate) fn versions(keys: &TlsKeys) -> Vec<&'static SupportedProtocolVersion> {
+    [keys.speaks_1_3.then_some(&TLS13), keys.speaks_1_2.then_some(&TLS12)].into_iter().flatten().collect()
 }
 
 /// A signer for `key`; `None` unless that is the private half of `public`.

@@ -5,8 +5,11 @@
 
 use crate::{
     algorithms::SCHEMES,
-    hosts::HostCheck,
-    identity::pkix::{Defect, Rejection, TlsRole},
+    hosts::{HostCheck, not_named},
+    identity::{
+        hosts::is_named,
+        pkix::{Defect, Rejection, TlsRole},
+    },
     trust::{self, Trust},
 };
 use rustls::{
@@ -23,8 +26,10 @@ pub(crate) struct Verifier {
     pub(crate) trust: Arc<Trust>,
     /// A client without a certificate is refused.
     pub(crate) is_needed: bool,
-    /// `None` where a certificate may name any host.
+    /// `None` where the peer's address is not checked.
     pub(crate) host: Option<HostCheck>,
+    /// A server's certificate must have the name that rustls was given for the connection.
+    pub(crate) checks_name: bool,
     /// Why the peer was rejected. `None` in a verifier that connections share: its errors carry the message, and its alert is
     /// always certificate_unknown, as in Java.
     pub(crate) refusal: Option<OnceLock<Rejection>>,
@@ -139,11 +144,17 @@ impl ServerCertVerifier for Verifier {
         &self,
         certificate: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
+        name: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify(certificate, others, TlsRole::Server, now).map(|()| ServerCertVerified::assertion())
+        self.verify(certificate, others, TlsRole::Server, now)?;
+        let host = name.to_str().into_owned();
+        if !self.checks_name || trust::parse(certificate).is_ok_and(|fields| is_named(&fields, &host)) {
+            return Ok(ServerCertVerified::assertion());
+        }
+        let reason = std::io::Error::other(format!("the server's certificate {}", not_named(&[host])));
+        Err(CertificateError::Other(OtherError(Arc::new(reason))).into())
     }
 
     handshake_signatures!();
