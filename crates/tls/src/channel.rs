@@ -4,14 +4,10 @@
 //! Handshake messages that span records are joined by rustls, in a buffer of its own of 64 KiB at most.
 
 use crate::{messages::MessageCursor, verifier::Verifier};
-use rustls::{
-    ClientConfig, ClientConnection, Connection, Error, InvalidMessage, ServerConfig, ServerConnection,
-    pki_types::CertificateDer,
-};
+use rustls::{Connection, Error, InvalidMessage, pki_types::CertificateDer};
 use std::{
     fmt,
     io::{self, BufRead, Write},
-    net::IpAddr,
     sync::Arc,
 };
 
@@ -64,21 +60,8 @@ impl fmt::Debug for Channel {
 }
 
 impl Channel {
-    /// A server's side, before the first byte.
-    pub(crate) fn accept(config: Arc<ServerConfig>, verifier: Option<Arc<Verifier>>) -> Result<Self, Error> {
-        Ok(Self::new(ServerConnection::new(config)?.into(), verifier))
-    }
-
-    /// The client side of a connection to `address`. The client sends first, so start the handshake with empty input.
-    pub(crate) fn call(
-        config: Arc<ClientConfig>,
-        verifier: Arc<Verifier>,
-        address: IpAddr,
-    ) -> Result<Self, Error> {
-        Ok(Self::new(ClientConnection::new(config, address.into())?.into(), Some(verifier)))
-    }
-
-    fn new(mut connection: Connection, verifier: Option<Arc<Verifier>>) -> Self {
+    /// A channel before its first byte.
+    pub(crate) fn new(mut connection: Connection, verifier: Option<Arc<Verifier>>) -> Self {
         // `seal` is given a bounded piece, and takes all of it out again.
         connection.set_buffer_limit(None);
         let (partial, early, unsent, messages) = Default::default();

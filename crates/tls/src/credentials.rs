@@ -4,6 +4,7 @@
 //! most once a second. If they are unusable, the reason is logged and the previous credentials stay in use.
 
 use crate::{
+    channel::Channel,
     either::EitherStore,
     hosts::{HostCheck, MemberHosts, names_any},
     identity::{hosts::is_named, names, pkix::TlsRole, x509::Certificate},
@@ -16,7 +17,7 @@ use crate::{
     verifier::Verifier,
 };
 use rustls::{
-    ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier,
+    ClientConfig, ClientConnection, ConfigBuilder, Error, ServerConfig, ServerConnection, WantsVerifier,
     client::Resumption,
     server::{NoServerSessionStorage, danger::ClientCertVerifier},
     sign::CertifiedKey,
@@ -155,13 +156,6 @@ impl Credentials {
         self.server_config(&loaded, verifier)
     }
 
-    /// The same for one connection, with the verifier that will know why its peer is refused.
-    pub(crate) fn for_caller(&self, host: Option<HostCheck>) -> (Arc<ServerConfig>, Option<Arc<Verifier>>) {
-        let loaded = self.loaded();
-        let verifier = self.verifier(&loaded, host).map(Arc::new);
-        (self.server_config(&loaded, verifier.clone()), verifier)
-    }
-
     /// The same for one connection whose peer may also be one that `other` trusts; `None` unless both have a trust store.
     pub fn or_trusted_by(&self, other: &Self) -> Option<(Arc<ServerConfig>, Arc<EitherStore>)> {
         let loaded = self.loaded();
@@ -170,14 +164,25 @@ impl Credentials {
         Some((self.server_config(&loaded, Some(either.clone())), either))
     }
 
-    /// The same for one that this server opens; `None` without a trust store.
-    pub(crate) fn for_call(&self, host: Option<HostCheck>) -> Option<(Arc<ClientConfig>, Arc<Verifier>)> {
+    /// The server side of one connection, with a verifier that will know why its peer is refused.
+    pub(crate) fn accept(&self, host: Option<HostCheck>) -> Result<Channel, Error> {
         let loaded = self.loaded();
-        let verifier = Arc::new(self.verifier(&loaded, host)?);
+        let verifier = self.verifier(&loaded, host).map(Arc::new);
+        let config = self.server_config(&loaded, verifier.clone());
+        Ok(Channel::new(ServerConnection::new(config)?.into(), verifier))
+    }
+
+    /// The client side of a connection to `address`, which was dialled as one of `hosts`. The client sends first, so start the
+    /// handshake with empty input.
+    pub(crate) fn call(&self, address: IpAddr, hosts: &[String]) -> Result<Channel, Error> {
+        let loaded = self.loaded();
+        let host = self.keys.hosts.of_called.then(|| self.host_check(address, hosts));
+        let verifier = self.verifier(&loaded, host).map(Arc::new);
+        let verifier = verifier.ok_or_else(|| Error::General("there is no trust store".to_owned()))?;
         let builder = loaded.calling.clone().dangerous().with_custom_certificate_verifier(verifier.clone());
         let mut config = builder.with_client_cert_resolver(loaded.own.clone());
         config.resumption = Resumption::disabled();
-        Some((Arc::new(config), verifier))
+        Ok(Channel::new(ClientConnection::new(Arc::new(config), address.into())?.into(), Some(verifier)))
     }
 
     fn verifier(&self, loaded: &Loaded, host: Option<HostCheck>) -> Option<Verifier> {

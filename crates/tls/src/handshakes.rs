@@ -134,7 +134,6 @@ impl<G: Send + 'static> Handshakes<G> {
     /// If the system has no thread or file descriptor left.
     pub fn start(credentials: Credentials, detection: Duration, told: &Told<G>) -> io::Result<Self> {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-        let credentials = Arc::new(credentials);
         let mut queues = Vec::new();
         for index in 0..(cpus / 2).clamp(1, THREADS_MAX) {
             let queue = Arc::new(WorkQueue {
@@ -148,7 +147,7 @@ impl<G: Send + 'static> Handshakes<G> {
             epoll::add(&epoll, &queue.bell, EventData::new_u64(BELL), EventFlags::IN)?;
             let host = HandshakeThread {
                 queue: Arc::clone(&queue),
-                credentials: Arc::clone(&credentials),
+                credentials: credentials.clone(),
                 detection,
                 told: Arc::clone(told),
                 epoll,
@@ -232,7 +231,7 @@ struct Caller<G> {
 /// One thread.
 struct HandshakeThread<G> {
     queue: Arc<WorkQueue<G>>,
-    credentials: Arc<Credentials>,
+    credentials: Credentials,
     detection: Duration,
     told: Told<G>,
     epoll: OwnedFd,
@@ -443,8 +442,7 @@ impl<G> Caller<G> {
             let checks = credentials.keys().hosts;
             let check = || host_check(&self.socket, credentials).ok_or(HandshakeError::Gone);
             let host = (checks.of_callers && !checks.looks_up).then(check).transpose()?;
-            let (config, verifier) = credentials.for_caller(host);
-            let channel = Channel::accept(config, verifier).map_err(HandshakeError::Refused)?;
+            let channel = credentials.accept(host).map_err(HandshakeError::Refused)?;
             self.channel = Some(Box::new(channel));
             self.timeout = TIMEOUT;
         }

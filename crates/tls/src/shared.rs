@@ -137,8 +137,8 @@ impl SharedStream {
     /// As [`Self::read_by`], or with a [`HandshakeError`] in it.
     pub fn accept_tls(&self, credentials: &Credentials, deadline: Instant) -> io::Result<Vec<u8>> {
         let host = credentials.host_check(self.socket.peer_addr()?.ip(), &[]);
-        let (config, verifier) = credentials.for_caller(credentials.keys().hosts.of_callers.then_some(host));
-        self.shake(Channel::accept(config, verifier).map_err(refused)?, deadline)
+        let channel = credentials.accept(credentials.keys().hosts.of_callers.then_some(host));
+        self.shake(channel.map_err(refused)?, deadline)
     }
 
     /// Performs the client side of a handshake with a server that was dialled as one of `hosts`.
@@ -151,11 +151,8 @@ impl SharedStream {
         hosts: &[String],
         deadline: Instant,
     ) -> io::Result<Vec<u8>> {
-        let host = credentials.host_check(self.socket.peer_addr()?.ip(), hosts);
-        let address = host.address;
-        let call = credentials.for_call(credentials.keys().hosts.of_called.then_some(host));
-        let (config, verifier) = call.ok_or_else(|| io::Error::other("there is no trust store"))?;
-        self.shake(Channel::call(config, verifier, address).map_err(refused)?, deadline)
+        let channel = credentials.call(self.socket.peer_addr()?.ip(), hosts);
+        self.shake(channel.map_err(refused)?, deadline)
     }
 
     fn shake(&self, mut channel: Channel, deadline: Instant) -> io::Result<Vec<u8>> {
