@@ -372,24 +372,21 @@ fn nobody_trusted(store: &StoreKeys, found: &Store) -> ConfigError {
              PEM file."
         }
     };
-    let what = format!("the store of {}.location has no trusted certificate", store.name);
-    ConfigError::new(what, cure).at(Some(&store.location), None)
+    stores::unusable(store, "has no trusted certificate", cure)
 }
 
 fn open(store: &StoreKeys) -> Result<Store, ConfigError> {
     let password = match &store.password_path {
         None => store.password.reveal().to_owned(),
-        Some(path) => password_in(path).map_err(|error| {
-            let what = format!("the file of {}.passwordPath cannot be read: {error}", store.name);
-            ConfigError::new(what, "Check the path, and that the user of the server may read it.")
-                .at(Some(path), None)
+        Some(path) => password_in(path).map_err(StoreError::Unreadable).map_err(|error| {
+            let what = format!("the file of {}.passwordPath {error}", store.name);
+            ConfigError::new(what, error.cure()).at(Some(path), None)
         })?,
     };
     stores::read(&store.location, &password).map_err(|error| match error {
         StoreError::WrongPassword if password.ends_with(char::is_whitespace) => {
-            let what = format!("the store of {}.location {error}, which ends in white space", store.name);
             let cure = "In the file of passwordPath all but the last line feed counts: remove a carriage return or an empty line.";
-            ConfigError::new(what, cure).at(Some(&store.location), None)
+            stores::unusable(store, &format!("{error}, which ends in white space"), cure)
         }
         _ => error.of(store),
     })

@@ -12,7 +12,7 @@ use crate::{
         x509::Certificate,
     },
     provider::signing_key,
-    stores::{KeyEntry, StoreError},
+    stores::{self, KeyEntry, StoreError},
     verifier,
 };
 use rustls::{
@@ -68,11 +68,8 @@ impl OwnKeys {
         }
         let keys = Self(keys);
         if keys.0.is_empty() || must_be_valid && !keys.has_valid() {
-            return Err(errors.next().unwrap_or_else(|| {
-                let what = format!("the store of {}.location has no private key", store.name);
-                let cure = "Put the server's key and its certificate into it; a trust store has none.";
-                ConfigError::new(what, cure).at(Some(&store.location), None)
-            }));
+            let cure = "Put the server's key and its certificate into it; a trust store has none.";
+            return Err(errors.next().unwrap_or_else(|| stores::unusable(store, "has no private key", cure)));
         }
         let outcome = match keys.has_valid() {
             true => "TLS uses another key of the store than this one",

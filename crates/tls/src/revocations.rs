@@ -15,7 +15,7 @@ use crate::{
         pkix::{Defect, Profile, Rejection},
         x509::{X509Extension, bits, moment},
     },
-    stores::STORE_BYTES_MAX,
+    stores::{STORE_BYTES_MAX, StoreError},
 };
 use rustls::pki_types::{CertificateRevocationListDer, pem::PemObject};
 use std::{collections::HashSet, fs::File, io::Read, path::Path, sync::OnceLock};
@@ -73,14 +73,8 @@ impl Revocations {
             ConfigError::new(format!("the file of {key} {what}"), cure).at(Some(path), None)
         };
         let mut bytes = Vec::new();
-        File::open(path).and_then(|file| file.take(STORE_BYTES_MAX + 1).read_to_end(&mut bytes)).map_err(
-            |error| {
-                refused(
-                    format!("cannot be read: {error}"),
-                    "Check the path, and that the user of the server may read it.",
-                )
-            },
-        )?;
+        let read = File::open(path).and_then(|file| file.take(STORE_BYTES_MAX + 1).read_to_end(&mut bytes));
+        read.map_err(StoreError::Unreadable).map_err(|error| refused(error.to_string(), error.cure()))?;
         let cure = "Put the newest full list of each authority into it, in PEM, or one list in DER.";
         Ok(Self { lists: parse(&bytes).map_err(|what| refused(what, cure))?, key })
     }
@@ -119,7 +113,7 @@ impl Revocations {
 
 fn parse(bytes: &[u8]) -> Result<Vec<RevocationList>, String> {
     if bytes.len() as u64 > STORE_BYTES_MAX {
-        return Err(format!("has more than {} MiB", STORE_BYTES_MAX >> 20));
+        return Err(StoreError::TooLarge.to_string());
     }
     let blocks: Result<Vec<_>, _> = match bytes {
         [0x30, ..] => Ok(vec![bytes.into()]),

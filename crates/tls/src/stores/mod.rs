@@ -71,12 +71,11 @@ pub(crate) enum StoreError {
 impl StoreError {
     /// Converts to a configuration error with the store's file, its configuration key and the fix.
     pub(crate) fn of(&self, store: &StoreKeys) -> ConfigError {
-        ConfigError::new(format!("the store of {}.location {self}", store.name), self.cure())
-            .at(Some(&store.location), None)
+        unusable(store, &self.to_string(), self.cure())
     }
 
     /// A suggested fix for the operator.
-    fn cure(&self) -> &'static str {
+    pub(crate) fn cure(&self) -> &'static str {
         match self {
             Self::Unreadable(_) => "Check the path, and that the user of the server may read it.",
             Self::TooLarge | Self::UnknownKind | Self::Malformed(_) => {
@@ -95,6 +94,12 @@ impl StoreError {
             }
         }
     }
+}
+
+/// An error with the store's file. `rest` continues a sentence that begins with the store.
+pub(crate) fn unusable(store: &StoreKeys, rest: &str, cure: &'static str) -> ConfigError {
+    let what = format!("the store of {}.location {rest}", store.name);
+    ConfigError::new(what, cure).at(Some(&store.location), None)
 }
 
 /// Reads the store at `path`.
