@@ -147,10 +147,8 @@ impl RevocationList {
             let mut entry = entries.open(tag::SEQUENCE)?;
             serials.insert(unsigned(entry.content(tag::INTEGER)?).to_vec());
             let _date = entry.next()?;
-            if X509Extension::all(entry.open(tag::SEQUENCE).unwrap_or(none))?
-                .iter()
-                .any(|extension| extension.is_critical)
-            {
+            let extensions = X509Extension::all(entry.open(tag::SEQUENCE).unwrap_or(none))?;
+            if extensions.iter().any(|extension| extension.is_critical) {
                 return None;
             }
         }

@@ -50,30 +50,29 @@ pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
     if *expected != *seal {
         return Err(StoreError::WrongPassword);
     }
-    let mut rest = Rest(entries);
-    let (_magic, version, count) =
-        (rest.number(), rest.number().ok_or_else(malformed)?, rest.number().ok_or_else(malformed)?);
+    parse_entries(Rest(entries), &password).ok_or_else(malformed)
+}
+
+fn parse_entries(mut rest: Rest<'_>, password: &[u8]) -> Option<Store> {
+    let (_magic, version, count) = (rest.number()?, rest.number()?, rest.number()?);
     let mut store = Store::default();
     for _ in 0..count {
-        let kind = rest.number().ok_or_else(malformed)?;
-        let alias = rest.text().ok_or_else(malformed)?;
-        let _date = rest.take(8).ok_or_else(malformed)?;
+        let (kind, alias, _date) = (rest.number()?, rest.text()?, rest.take(8)?);
         match kind {
             1 => {
-                let key = private_key(rest.bytes().ok_or_else(malformed)?, &password)
+                let key = private_key(rest.bytes()?, password)
                     .map(|key| PrivatePkcs8KeyDer::from(key).into())
                     .ok_or_else(|| StoreError::WrongKeyPassword(alias.clone()));
-                let length = rest.number().ok_or_else(malformed)?;
-                let chain: Option<Vec<_>> = (0..length).map(|_| rest.certificate(version)).collect();
-                let chain = chain.ok_or_else(malformed)?;
+                let length = rest.number()?;
+                let chain = (0..length).map(|_| rest.certificate(version)).collect::<Option<Vec<_>>>()?;
                 store.trusted.extend(chain.first().cloned());
                 store.keys.push(KeyEntry { alias, key, chain });
             }
-            2 => store.trusted.push(rest.certificate(version).ok_or_else(malformed)?),
-            _ => return Err(malformed()),
+            2 => store.trusted.push(rest.certificate(version)?),
+            _ => return None,
         }
     }
-    Ok(store)
+    Some(store)
 }
 
 /// A key, XORed with a chain of digests that begins with password and salt. `None` if the password is not that of the key.

@@ -40,13 +40,10 @@ pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
             "RSA PRIVATE KEY" => keys.push((label, der().map(|der| PrivateKeyDer::Pkcs1(der.into())))),
             "EC PRIVATE KEY" => keys.push((label, der().map(|der| PrivateKeyDer::Sec1(der.into())))),
             "ENCRYPTED PRIVATE KEY" => {
-                let key =
-                    der().and_then(|der| decipher::private_key(&der, password)).map_err(
-                        |error| match error {
-                            StoreError::UnknownCipher(name) => StoreError::UnknownPemCipher(name),
-                            other => other,
-                        },
-                    );
+                let key = match der().and_then(|der| decipher::private_key(&der, password)) {
+                    Err(StoreError::UnknownCipher(name)) => Err(StoreError::UnknownPemCipher(name)),
+                    other => other,
+                };
                 keys.push((label, key.map(|key| PrivateKeyDer::Pkcs8(key.into()))));
             }
             // Skip EC parameters, certificate requests and CRLs.
