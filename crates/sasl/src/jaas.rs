@@ -2,6 +2,7 @@
 //!
 //! Any word of such a file may be a password, or a piece of one: errors name the line, and quote nothing.
 
+use crate::java_regex::octal;
 use std::{collections::BTreeMap, fmt, iter::Peekable, str::Chars};
 
 /// A JAAS file.
@@ -271,11 +272,7 @@ impl Scanner<'_> {
             'r' => '\r',
             't' => '\t',
             'v' => '\x0b',
-            first @ '0'..='7' => {
-                let digits = std::iter::from_fn(|| self.letters.next_if(|digit| digit.is_digit(8)));
-                let digits = digits.take(if first <= '3' { 2 } else { 1 });
-                digits.fold(first as u8 - b'0', |value, digit| value * 8 + (digit as u8 - b'0')).into()
-            }
+            first @ '0'..='7' => octal(first, &mut self.letters)?,
             other => other,
         })
     }

@@ -67,7 +67,7 @@ fn escape(chars: &mut Peekable<Chars<'_>>, out: &mut String) -> Option<()> {
         },
         _ => {
             match first {
-                '0' => literal(octal(chars)?, out),
+                '0' => literal(octal(chars.next()?, chars)?, out),
                 'c' => literal(char::from_u32(u32::from(chars.next()?) ^ 64)?, out),
                 _ if first.is_ascii_alphanumeric() => out.extend(['\\', first]),
                 _ => literal(first, out),
@@ -78,9 +78,9 @@ fn escape(chars: &mut Peekable<Chars<'_>>, out: &mut String) -> Option<()> {
     write!(out, "[{}{members}]", if first.is_ascii_uppercase() { "^" } else { "" }).ok()
 }
 
-/// Up to three digits, and at most 0o377.
-fn octal(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
-    let mut value = chars.next()?.to_digit(8)?;
+/// An octal escape that begins with `first`: up to three digits, and at most 0o377.
+pub(crate) fn octal(first: char, chars: &mut Peekable<Chars<'_>>) -> Option<char> {
+    let mut value = first.to_digit(8)?;
     for _ in 0..if value < 4 { 2 } else { 1 } {
         let Some(digit) = chars.next_if(|digit| digit.is_digit(8)) else { break };
         value = value * 8 + digit.to_digit(8)?;
