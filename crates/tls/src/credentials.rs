@@ -4,11 +4,12 @@
 //! most once a second. If they are unusable, the reason is logged and the previous credentials stay in use.
 
 use crate::{
+    channel::Channel,
     either::EitherStore,
     hosts::{HostCheck, MemberHosts, names_any},
     identity::{hosts::is_named, names, pkix::TlsRole, x509::Certificate},
     own_keys::OwnKeys,
-    provider::provider,
+    provider::{provider, versions},
     revocations::Revocations,
     stores::{self, Store, StoreError},
     suites,
@@ -16,11 +17,10 @@ use crate::{
     verifier::Verifier,
 };
 use rustls::{
-    ClientConfig, ConfigBuilder, ServerConfig, WantsVerifier,
+    ClientConfig, ClientConnection, ConfigBuilder, Error, ServerConfig, ServerConnection, WantsVerifier,
     client::Resumption,
     server::{NoServerSessionStorage, danger::ClientCertVerifier},
     sign::CertifiedKey,
-    version::{TLS12, TLS13},
 };
 use std::{
     fs,
@@ -156,13 +156,6 @@ impl Credentials {
         self.server_config(&loaded, verifier)
     }
 
-    /// The same for one connection, with the verifier that will know why its peer is refused.
-    pub(crate) fn for_caller(&self, host: Option<HostCheck>) -> (Arc<ServerConfig>, Option<Arc<Verifier>>) {
-        let loaded = self.loaded();
-        let verifier = self.verifier(&loaded, host).map(Arc::new);
-        (self.server_config(&loaded, verifier.clone()), verifier)
-    }
-
     /// The same for one connection whose peer may also be one that `other` trusts; `None` unless both have a trust store.
     pub fn or_trusted_by(&self, other: &Self) -> Option<(Arc<ServerConfig>, Arc<EitherStore>)> {
         let loaded = self.loaded();
@@ -171,19 +164,31 @@ impl Credentials {
         Some((self.server_config(&loaded, Some(either.clone())), either))
     }
 
-    /// The same for one that this server opens; `None` without a trust store.
-    pub(crate) fn for_call(&self, host: Option<HostCheck>) -> Option<(Arc<ClientConfig>, Arc<Verifier>)> {
+    /// The server side of one connection, with a verifier that will know why its peer is refused.
+    pub(crate) fn accept(&self, host: Option<HostCheck>) -> Result<Channel, Error> {
         let loaded = self.loaded();
-        let verifier = Arc::new(self.verifier(&loaded, host)?);
+        let verifier = self.verifier(&loaded, host).map(Arc::new);
+        let config = self.server_config(&loaded, verifier.clone());
+        Ok(Channel::new(ServerConnection::new(config)?.into(), verifier))
+    }
+
+    /// The client side of a connection to `address`, which was dialled as one of `hosts`. The client sends first, so start the
+    /// handshake with empty input.
+    pub(crate) fn call(&self, address: IpAddr, hosts: &[String]) -> Result<Channel, Error> {
+        let loaded = self.loaded();
+        let host = self.keys.hosts.of_called.then(|| self.host_check(address, hosts));
+        let verifier = self.verifier(&loaded, host).map(Arc::new);
+        let verifier = verifier.ok_or_else(|| Error::General("there is no trust store".to_owned()))?;
         let builder = loaded.calling.clone().dangerous().with_custom_certificate_verifier(verifier.clone());
         let mut config = builder.with_client_cert_resolver(loaded.own.clone());
         config.resumption = Resumption::disabled();
-        Some((Arc::new(config), verifier))
+        Ok(Channel::new(ClientConnection::new(Arc::new(config), address.into())?.into(), Some(verifier)))
     }
 
     fn verifier(&self, loaded: &Loaded, host: Option<HostCheck>) -> Option<Verifier> {
         let is_needed = self.keys.client_auth == ClientAuth::Need;
-        Some(Verifier { trust: loaded.trust.clone()?, is_needed, host, refusal: Some(OnceLock::new()) })
+        let trust = loaded.trust.clone()?;
+        Some(Verifier { trust, is_needed, host, checks_name: false, refusal: Some(OnceLock::new()) })
     }
 
     fn server_config(
@@ -256,8 +261,7 @@ fn marks(keys: &TlsKeys) -> Vec<Option<Mark>> {
 
 fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<Loaded, ConfigError> {
     let prefix = keys.prefix;
-    let versions = [keys.speaks_1_3.then_some(&TLS13), keys.speaks_1_2.then_some(&TLS12)];
-    let versions: Vec<_> = versions.into_iter().flatten().collect();
+    let versions = versions(keys);
     let mut provider = provider();
     if let Some(names) = &keys.cipher_suites {
         let (known, unknown) = suites::named(names);
@@ -368,24 +372,21 @@ fn nobody_trusted(store: &StoreKeys, found: &Store) -> ConfigError {
              PEM file."
         }
     };
-    let what = format!("the store of {}.location has no trusted certificate", store.name);
-    ConfigError::new(what, cure).at(Some(&store.location), None)
+    stores::unusable(store, "has no trusted certificate", cure)
 }
 
 fn open(store: &StoreKeys) -> Result<Store, ConfigError> {
     let password = match &store.password_path {
         None => store.password.reveal().to_owned(),
-        Some(path) => password_in(path).map_err(|error| {
-            let what = format!("the file of {}.passwordPath cannot be read: {error}", store.name);
-            ConfigError::new(what, "Check the path, and that the user of the server may read it.")
-                .at(Some(path), None)
+        Some(path) => password_in(path).map_err(StoreError::Unreadable).map_err(|error| {
+            let what = format!("the file of {}.passwordPath {error}", store.name);
+            ConfigError::new(what, error.cure()).at(Some(path), None)
         })?,
     };
     stores::read(&store.location, &password).map_err(|error| match error {
         StoreError::WrongPassword if password.ends_with(char::is_whitespace) => {
-            let what = format!("the store of {}.location {error}, which ends in white space", store.name);
             let cure = "In the file of passwordPath all but the last line feed counts: remove a carriage return or an empty line.";
-            ConfigError::new(what, cure).at(Some(&store.location), None)
+            stores::unusable(store, &format!("{error}, which ends in white space"), cure)
         }
         _ => error.of(store),
     })
