@@ -76,18 +76,18 @@ impl QuorumTls {
         Ok(tls)
     }
 
-    /// The `ssl.quorum.*` settings for a port. `asker` is the key that enables TLS on it, and `client_auth` is its policy for
+    /// The `ssl.quorum.*` settings for a port. `enabled_by` is the key that enables TLS on it, and `client_auth` is its policy for
     /// client certificates.
     ///
     /// # Errors
     /// If one of them is malformed, or a store that is needed is not named.
-    pub fn keys_for(&self, asker: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
+    pub fn keys_for(&self, enabled_by: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
         let keys = TlsKeys { client_auth, ..self.keys.clone()? };
-        keys.check_key_store(asker)?;
+        keys.check_key_store(enabled_by)?;
         if client_auth != ClientAuth::None && keys.trust_store.is_none() {
             return Err(ConfigError::new(
                 format!(
-                    "{asker} needs ssl.quorum.trustStore.location, which says whose certificates are trusted"
+                    "{enabled_by} needs ssl.quorum.trustStore.location, which says whose certificates are trusted"
                 ),
                 "Name the file with the certificate of their authority.",
             ));
@@ -101,8 +101,8 @@ impl QuorumTls {
     /// # Errors
     /// As [`Self::keys_for`].
     #[doc(hidden)]
-    pub fn keys_for_admin(&self, asker: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
-        let keys = self.keys_for(asker, client_auth)?;
+    pub fn keys_for_admin(&self, enabled_by: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
+        let keys = self.keys_for(enabled_by, client_auth)?;
         Ok(if self.lists_versions { keys } else { TlsKeys { speaks_1_2: true, speaks_1_3: true, ..keys } })
     }
 

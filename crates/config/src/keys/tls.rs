@@ -285,14 +285,14 @@ impl TlsKeys {
         self.prefix == QUORUM_PREFIX
     }
 
-    /// Checks that a key store is configured. `asker` is the key that enables TLS.
-    pub(crate) fn check_key_store(&self, asker: &str) -> Result<(), ConfigError> {
+    /// Checks that a key store is configured. `enabled_by` is the key that enables TLS.
+    pub(crate) fn check_key_store(&self, enabled_by: &str) -> Result<(), ConfigError> {
         if self.key_store.is_some() {
             return Ok(());
         }
         let name = format!("{}keyStore.location", self.prefix);
         Err(ConfigError::new(
-            format!("{asker} asks for TLS, and {name} is not set"),
+            format!("{enabled_by} asks for TLS, and {name} is not set"),
             format!("Name the file with the server's key and certificate: {name}=/etc/zookeeper/server.p12."),
         ))
     }
@@ -324,16 +324,16 @@ impl TlsKeys {
     /// Checks the settings that TLS for clients requires.
     fn check_for_clients(&self, set: &KeyReader) -> Result<(), ConfigError> {
         let key = |name: &str| format!("{}{name}", self.prefix);
-        let asker = [SECURE_PORT.name, UNIFIED.name];
-        let asker = asker.into_iter().find(|key| set.text(key).is_some()).unwrap_or_default();
-        self.check_key_store(asker).map_err(|error| set.blame(asker, error))?;
+        let candidates = [SECURE_PORT.name, UNIFIED.name];
+        let enabled_by = candidates.into_iter().find(|key| set.text(key).is_some()).unwrap_or_default();
+        self.check_key_store(enabled_by).map_err(|error| set.blame(enabled_by, error))?;
         if self.client_auth != ClientAuth::None && self.trust_store.is_none() {
             let (name, auth) = (key("trustStore.location"), key("clientAuth"));
             let what =
                 format!("clients are asked for certificates, and {name} does not say whose are trusted");
             let cure = format!("Set {name}, or {auth}=none if clients need no certificate.");
             if self.client_auth == ClientAuth::Need {
-                return Err(set.error(asker, what, cure));
+                return Err(set.error(enabled_by, what, cure));
             }
             set.warn(None, format!("{what}; no certificate counts. {cure}"));
         }
