@@ -30,19 +30,5 @@ pub fn digest_identity(credentials: &[u8], algorithm: DigestAlgorithm) -> String
 
 /// The identity under each algorithm, because a server does not tell clients which one it uses.
 pub fn possible_identities(credentials: &[u8]) -> [String; 11] {
-    use DigestAlgorithm::*;
-    [
-        Sha1,
-        Sha224,
-        Sha256,
-        Sha384,
-        Sha512,
-        Sha512To224,
-        Sha512To256,
-        Sha3To224,
-        Sha3To256,
-        Sha3To384,
-        Sha3To512,
-    ]
-    .map(|algorithm| digest_identity(credentials, algorithm))
+    DigestAlgorithm::ALL.map(|(algorithm, _)| digest_identity(credentials, algorithm))
 }

@@ -63,22 +63,25 @@ pub enum DigestAlgorithm {
 }
 
 impl DigestAlgorithm {
+    /// Every algorithm, with Java's names for it.
+    pub(crate) const ALL: [(Self, &[&str]); 11] = [
+        (Self::Sha1, &["SHA", "SHA1", "SHA-1"]),
+        (Self::Sha224, &["SHA224", "SHA-224"]),
+        (Self::Sha256, &["SHA256", "SHA-256"]),
+        (Self::Sha384, &["SHA384", "SHA-384"]),
+        (Self::Sha512, &["SHA512", "SHA-512"]),
+        (Self::Sha512To224, &["SHA512/224", "SHA-512/224"]),
+        (Self::Sha512To256, &["SHA512/256", "SHA-512/256"]),
+        (Self::Sha3To224, &["SHA3-224"]),
+        (Self::Sha3To256, &["SHA3-256"]),
+        (Self::Sha3To384, &["SHA3-384"]),
+        (Self::Sha3To512, &["SHA3-512"]),
+    ];
+
     /// Parses one of Java's names for the algorithm.
     fn parse(name: &str) -> Option<Self> {
-        Some(match name.to_ascii_uppercase().as_str() {
-            "SHA" | "SHA1" | "SHA-1" => Self::Sha1,
-            "SHA224" | "SHA-224" => Self::Sha224,
-            "SHA256" | "SHA-256" => Self::Sha256,
-            "SHA384" | "SHA-384" => Self::Sha384,
-            "SHA512" | "SHA-512" => Self::Sha512,
-            "SHA512/224" | "SHA-512/224" => Self::Sha512To224,
-            "SHA512/256" | "SHA-512/256" => Self::Sha512To256,
-            "SHA3-224" => Self::Sha3To224,
-            "SHA3-256" => Self::Sha3To256,
-            "SHA3-384" => Self::Sha3To384,
-            "SHA3-512" => Self::Sha3To512,
-            _ => return None,
-        })
+        let is_meant = |known: &&str| known.eq_ignore_ascii_case(name);
+        Self::ALL.into_iter().find_map(|(algorithm, names)| names.iter().any(is_meant).then_some(algorithm))
     }
 }
 
