@@ -18,10 +18,15 @@ mod parse;
 pub mod protection;
 pub mod purging;
 pub mod quorum_security;
+pub mod reports;
 pub(crate) mod row;
+pub mod sasl;
 pub mod server;
 pub mod storage;
+pub mod tls;
+pub mod whitelist;
 
+use ignored::{FILE_KEYS, JAVA_PROPERTIES, PROPERTIES};
 use row::KeyRow;
 use std::sync::LazyLock;
 
@@ -51,32 +56,20 @@ pub fn reloads(key: &str) -> bool {
     rows().any(|row| row.reloads && row.name == key)
 }
 
-/// The keys of one way, as they are written in `zoo.cfg`. A name that ends in `*` matches by prefix, and the first match wins.
-fn table(way: Way) -> &'static [(String, Treatment)] {
-    type Table = Vec<(String, Treatment)>;
-    fn join(way: Way, ignored: &[(&str, Treatment)]) -> Table {
-        let obeyed = rows().flat_map(|row| row.names(way)).map(|name| (name, Treatment::Obeyed));
-        obeyed.chain(ignored.iter().map(|(name, treatment)| ((*name).to_owned(), *treatment))).collect()
+/// The keys as they are written in `zoo.cfg`. A name that ends in `*` matches by prefix, and the first match of a way wins.
+static TABLE: LazyLock<Vec<(String, Treatment, Way)>> = LazyLock::new(|| {
+    let mut table = Vec::new();
+    for (way, others) in [(Way::File, FILE_KEYS), (Way::Either, PROPERTIES), (Way::Flag, JAVA_PROPERTIES)] {
+        table.extend(rows().flat_map(|row| row.names(way)).map(|name| (name, Treatment::Obeyed, way)));
+        table.extend(others.iter().map(|(name, treatment)| ((*name).to_owned(), *treatment, way)));
     }
-    static FILE: LazyLock<Table> = LazyLock::new(|| join(Way::File, ignored::FILE_KEYS));
-    static EITHER: LazyLock<Table> = LazyLock::new(|| join(Way::Either, ignored::PROPERTIES));
-    static FLAG: LazyLock<Table> = LazyLock::new(|| join(Way::Flag, ignored::JAVA_PROPERTIES));
-    match way {
-        Way::File => FILE.as_slice(),
-        Way::Either => EITHER.as_slice(),
-        Way::Flag => FLAG.as_slice(),
-    }
-}
+    table
+});
 
 /// Every known key; `*` is not expanded.
 pub fn all() -> impl Iterator<Item = (&'static str, Treatment, Way)> {
-    let of = |way| table(way).iter().map(move |(name, treatment)| (name.as_str(), *treatment, way));
-    [Way::File, Way::Either, Way::Flag].into_iter().flat_map(of)
+    TABLE.iter().map(|(name, treatment, way)| (name.as_str(), *treatment, *way))
 }
-pub mod reports;
-pub mod sasl;
-pub mod tls;
-pub mod whitelist;
 
 /// The way zkfast treats a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -154,7 +147,7 @@ fn find(key: &str, way: Way) -> Option<(Treatment, Way)> {
         [start @ .., b'*'] => key.as_bytes().starts_with(start),
         _ => key == name,
     };
-    table(way).iter().find(|(name, _)| is_meant(name)).map(|(_, treatment)| (*treatment, way))
+    all().find(|(name, _, own)| *own == way && is_meant(name)).map(|(_, treatment, _)| (treatment, way))
 }
 
 /// The known key that `key` was probably meant to be: equal but for case, prefix or one or two letters.
