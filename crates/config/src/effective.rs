@@ -33,7 +33,7 @@ pub fn values(live: &LiveConfig) -> Vec<EffectiveValue> {
         let is_listed = keys::rows().any(|row| row.is_listed && row.name == key);
         add(key.to_owned(), key, value, "default".to_owned(), !is_listed);
     }
-    let idle = set.idle.iter().map(|(setting, _)| (setting, false));
+    let idle = set.idle.iter().map(|setting| (setting, false));
     for (Setting { key, value, origin, treatment }, is_read) in set.all().map(|one| (one, true)).chain(idle) {
         let place = match (origin, set.file.as_deref().and_then(Path::file_name)) {
             (Origin::Line(line), Some(name)) => format!("{}:{line}", name.display()),

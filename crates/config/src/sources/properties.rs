@@ -83,9 +83,6 @@ pub(crate) fn escaped(value: &str) -> String {
     value.encode_utf16().map(unit).collect()
 }
 
-/// The warning text for a finding of [`not_a_value`].
-pub(crate) const NOT_MEANT: &str = "is taken for a part of the value, as with Apache";
-
 /// The part of a value that was probably not intended: this format has no trailing comments and no quotes.
 pub(crate) fn not_a_value(value: &str) -> Option<&'static str> {
     let is_quoted = |quote: char| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);

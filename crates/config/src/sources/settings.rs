@@ -58,7 +58,7 @@ pub(crate) struct Settings {
     pub(crate) file: Option<PathBuf>,
     by_key: BTreeMap<String, Setting>,
     /// Settings without effect: they are set only in a source from which Apache does not read them.
-    pub(crate) idle: Vec<(Setting, Way)>,
+    pub(crate) idle: Vec<Setting>,
     /// The warnings about keys that are set twice.
     pub(crate) repeats: Vec<ConfigWarning>,
 }
@@ -83,7 +83,7 @@ impl Settings {
             if let Some(key) = name.strip_prefix("zookeeper.") {
                 let setting = flag(key, name, value, place, known(key));
                 match keys::in_flag(key) {
-                    Some((_, Way::File)) => set.idle.push((setting, Way::File)),
+                    Some((_, Way::File)) => set.idle.push(setting),
                     _ => set.take(setting),
                 }
             } else if let Some(treatment) = keys::in_java(name) {
@@ -96,14 +96,14 @@ impl Settings {
             let (key, value, origin) = (key.clone(), value.clone(), Origin::Line(*line));
             let setting = Setting { key, value, origin, treatment };
             match known {
-                Some((_, Way::Flag)) => set.idle.push((setting, Way::Flag)),
+                Some((_, Way::Flag)) => set.idle.push(setting),
                 _ => set.take(setting),
             }
         }
         for (name, value, place) in flags.iter().filter(|(name, ..)| *name == keys::FRAME_LIMIT) {
             set.take(flag(name, name, value, place, known(name)));
         }
-        set.idle.retain(|(setting, _)| !set.by_key.contains_key(&setting.key));
+        set.idle.retain(|setting| !set.by_key.contains_key(&setting.key));
         set
     }
 
@@ -161,8 +161,7 @@ impl Settings {
 
     /// Attaches the location where `key` is set to `error`.
     pub(crate) fn blame(&self, key: &str, error: ConfigError) -> ConfigError {
-        let idle =
-            || self.idle.iter().find(|(setting, _)| setting.key == key).map(|(setting, _)| &setting.origin);
+        let idle = || self.idle.iter().find(|setting| setting.key == key).map(|setting| &setting.origin);
         match self.origin(key).or_else(idle) {
             Some(Origin::Flag { place, .. }) => error.at(Some(place), None),
             Some(Origin::Line(line)) => error.at(self.file.as_deref(), Some(*line)),
@@ -195,7 +194,7 @@ impl Settings {
     /// A warning for every setting that will not do what it says.
     pub(crate) fn ineffective(&self) -> Vec<ConfigWarning> {
         let mut warnings = Vec::new();
-        let idle = self.idle.iter().map(|(setting, way)| (setting, Some(*way)));
+        let idle = self.idle.iter().map(|setting| (setting, Some(&setting.origin)));
         for (setting, idle) in self.all().map(|setting| (setting, None)).chain(idle) {
             let Setting { key, value, treatment, .. } = setting;
             let mut warn =
@@ -206,7 +205,8 @@ impl Settings {
                 warn(WarningKind::Value, text);
             }
             if let Some(piece) = properties::not_a_value(value).filter(|_| idle.is_none()) {
-                warn(WarningKind::StrayText, &format!(": {piece} {}.", properties::NOT_MEANT));
+                let text = format!(": {piece} is taken for a part of the value, as with Apache.");
+                warn(WarningKind::StrayText, &text);
             }
             let text = match (treatment, idle) {
                 (Some(Treatment::Absent { harmless, .. }), _) if value.eq_ignore_ascii_case(harmless) => {
@@ -221,11 +221,11 @@ impl Settings {
                 {
                     format!(" means false, as with Apache; write {key}=true.")
                 }
-                (Some(Treatment::Moot), _) | (Some(Treatment::Obeyed), None | Some(Way::Either)) => continue,
-                (Some(Treatment::Obeyed), Some(Way::Flag)) => {
+                (Some(Treatment::Moot), _) | (Some(Treatment::Obeyed), None) => continue,
+                (Some(Treatment::Obeyed), Some(Origin::Line(_))) => {
                     format!(" has no effect in a file, as with Apache; put -D{key}={value} into JVMFLAGS.")
                 }
-                (Some(Treatment::Obeyed), Some(Way::File)) => {
+                (Some(Treatment::Obeyed), Some(Origin::Flag { .. })) => {
                     format!(" has no effect as a flag, as with Apache; write {key}={value} into zoo.cfg.")
                 }
                 (None, _) => ": unknown key, it has no effect.".to_owned(),
