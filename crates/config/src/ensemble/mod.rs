@@ -110,19 +110,21 @@ fn weightless_outsiders(ensemble: &Ensemble) -> Vec<ServerId> {
     ensemble.groups.keys().filter(|id| !ensemble.weights.contains_key(id)).copied().collect()
 }
 
+/// The quorum port and the election port of each of a member's addresses.
+fn peer_ports(member: &Member) -> impl Iterator<Item = (&PeerAddress, u16)> {
+    member.addresses.iter().flat_map(|peer| [(peer, peer.quorum_port), (peer, peer.election_port)])
+}
+
 /// Describes two servers that name one host and port, which at most one of them can have. Returns the first of them too.
 fn shared_address(ensemble: &Ensemble) -> Option<(ServerId, String)> {
     let mut owners = BTreeMap::new();
     for member in &ensemble.members {
-        for address in &member.addresses {
-            for port in [address.quorum_port, address.election_port] {
-                let owner = *owners.entry((address.canonical_host(), port)).or_insert(member.id);
-                if owner != member.id {
-                    let shared = HostPort { host: address.host.clone(), port };
-                    let text =
-                        format!("server.{owner} and server.{} have the same address {shared}", member.id);
-                    return Some((owner, text));
-                }
+        for (address, port) in peer_ports(member) {
+            let owner = *owners.entry((address.canonical_host(), port)).or_insert(member.id);
+            if owner != member.id {
+                let shared = HostPort { host: address.host.clone(), port };
+                let text = format!("server.{owner} and server.{} have the same address {shared}", member.id);
+                return Some((owner, text));
             }
         }
     }

@@ -3,7 +3,9 @@
 //! Every member, Apache's too, must be able to read and use an accepted configuration. Two servers with the same address are
 //! therefore rejected even where Apache does not check: on loopback, and in a full member list.
 
-use super::{Ensemble, HostPort, Member, SecurePorts, settle, shared_address, take, weightless_outsiders};
+use super::{
+    Ensemble, HostPort, Member, SecurePorts, peer_ports, settle, shared_address, take, weightless_outsiders,
+};
 use crate::{
     sources::properties,
     zoo_cfg::{is_any, literal},
@@ -192,20 +194,14 @@ impl ReconfigRules {
 }
 
 fn addresses(member: &Member, secure: &SecurePorts) -> impl Iterator<Item = HostPort> {
-    let ports = member.addresses.iter().flat_map(|address| {
-        [address.quorum_port, address.election_port].map(|port| HostPort { host: address.host.clone(), port })
-    });
+    let ports = peer_ports(member).map(|(address, port)| HostPort { host: address.host.clone(), port });
     ports.chain(member.client.clone()).chain(secure.get(member.id).cloned())
 }
 
 /// Apache keeps a server's quorum addresses and its election addresses in two sets, and fails if their sizes differ.
 fn repeats_an_address(member: &Member) -> bool {
     let mut seen = BTreeSet::new();
-    member.addresses.iter().any(|address| {
-        [address.quorum_port, address.election_port]
-            .into_iter()
-            .any(|port| !seen.insert((address.canonical_host(), port)))
-    })
+    peer_ports(member).any(|(address, port)| !seen.insert((address.canonical_host(), port)))
 }
 
 /// Whether the line has a wildcard for its host. In Docker each server's own line often has.
