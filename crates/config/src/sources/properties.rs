@@ -126,15 +126,12 @@ fn ends_in_continuation(bytes: &[u8]) -> bool {
 /// Key and value of a logical line, both still escaped.
 fn split(line: &[u8]) -> (&[u8], &[u8]) {
     let mut escaped = false;
-    let mut end = line.len();
-    for (index, byte) in line.iter().enumerate() {
-        if !escaped && (is_white(*byte) || matches!(byte, b'=' | b':')) {
-            end = index;
-            break;
-        }
+    let end = line.iter().position(|byte| {
+        let is_separator = !escaped && (is_white(*byte) || matches!(byte, b'=' | b':'));
         escaped = *byte == b'\\' && !escaped;
-    }
-    let (key, rest) = line.split_at(end);
+        is_separator
+    });
+    let (key, rest) = line.split_at(end.unwrap_or(line.len()));
     let rest = skip_white(rest);
     let value = match rest.first() {
         Some(b'=' | b':') => skip_white(&rest[1..]),

@@ -39,9 +39,8 @@ pub fn assign(script: &str, variables: &mut BTreeMap<String, String>) -> Vec<Pas
         if reader.rest.is_empty() {
             break;
         }
-        let start = (reader.rest, reader.line);
         if depth == 0 {
-            begun = start;
+            begun = (reader.rest, reader.line);
         }
         let statement = reader.statement(variables);
         depth += statement.opens;
@@ -198,12 +197,11 @@ impl<'a> Reader<'a> {
         self.advance(dash);
         self.advance_while(|char| [' ', '\t'].contains(&char));
         let end = self.word(variables).text;
-        let mut is_over = false;
-        let mut is_inside = false;
-        while !self.rest.is_empty() && !is_over {
-            let line = self.advance(self.rest.find('\n').map_or(self.rest.len(), |at| at + 1));
-            is_over = is_inside && line.trim() == end;
-            is_inside = true;
+        for (index, line) in self.rest.split_inclusive('\n').enumerate() {
+            self.advance(line.len());
+            if index > 0 && line.trim() == end {
+                break;
+            }
         }
     }
 
@@ -242,10 +240,7 @@ impl<'a> Reader<'a> {
                     }
                     self.advance(escaped.map_or(0, char::len_utf8));
                 }
-                _ => {
-                    text.push(next);
-                    self.advance(next.len_utf8());
-                }
+                _ => text += self.advance(next.len_utf8()),
             }
         }
         Word { raw: &start[..start.len() - self.rest.len()], text }
@@ -282,8 +277,9 @@ impl<'a> Reader<'a> {
             inner.find(|char: char| char != '_' && !char.is_ascii_alphanumeric()).unwrap_or(inner.len());
         let (name, rest) = inner.split_at(end);
         let found = variables.get(name).filter(|value| !rest.starts_with(':') || !value.is_empty());
-        let other = |skipped: usize| {
-            let mut inside = Reader { rest: &rest[skipped..], line: 0 };
+        let operation = rest.trim_start_matches(':');
+        let operand = || {
+            let mut inside = Reader { rest: &operation[1..], line: 0 };
             let mut text = String::new();
             while !inside.rest.is_empty() {
                 text += &inside.word(variables).text;
@@ -292,13 +288,11 @@ impl<'a> Reader<'a> {
             }
             text
         };
-        match rest.trim_start_matches(':').chars().next() {
+        match operation.chars().next() {
             _ if !is_name(name) => UNKNOWN.to_string(),
             None if rest.is_empty() => value(name),
-            Some('-' | '=') => {
-                found.cloned().unwrap_or_else(|| other(rest.find(['-', '=']).map_or(0, |at| at + 1)))
-            }
-            Some('+') => found.map_or(String::new(), |_| other(rest.find('+').map_or(0, |at| at + 1))),
+            Some('-' | '=') => found.cloned().unwrap_or_else(operand),
+            Some('+') => found.map_or(String::new(), |_| operand()),
             _ => UNKNOWN.to_string(),
         }
     }
