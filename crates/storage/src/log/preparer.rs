@@ -448,19 +448,16 @@ impl<D: Directory> Preparer<D> {
                     self.shared.may_grow.store(false, Ordering::Relaxed);
                     self.stage = Stage::Absent { not_before: None };
                 }
-                true
             }
             Request::Replace { segment, bytes } => {
                 let unnamed = self.deleted.take().expect("only a deleted segment is replaced");
                 self.to_copy = Some((segment, bytes));
                 self.name(unnamed);
-                true
             }
             Request::Trim { segment, bytes } => {
                 // Zeros after the last record are harmless, so a failure to cut them is too; a failure to sync is
                 // not, but all records in it were durable before.
                 let _ = self.directory.trim(&segment.file, bytes);
-                true
             }
             Request::Stop { unused } => {
                 if let Some(sequence) = unused {
@@ -472,9 +469,10 @@ impl<D: Directory> Preparer<D> {
                         let _ = self.directory.remove(&prepared_name(sequence));
                     }
                 }
-                false
+                return false;
             }
         }
+        true
     }
 
     /// The size of the next segment, after a log of `before_bytes`. `most` is the limit beside a small tree.
@@ -543,6 +541,15 @@ impl<D: Directory> Preparer<D> {
         self.shared.space_is_low.store(true, Ordering::Relaxed);
         self.stage = Stage::Absent { not_before: Some(now + SPACE_RETRY) };
         Step::Idle { again: Some(SPACE_RETRY) }
+    }
+
+    /// Handles a failed `action` on the next segment. On a full disk the segment is created again later; other errors are fatal.
+    fn abandon(&mut self, now: Instant, sequence: u64, action: &'static str, error: io::Error) -> Step {
+        if is_full(&error) && self.directory.remove(&prepared_name(sequence)).is_ok() {
+            return self.give_way(now);
+        }
+        self.fail(action, prepared_name(sequence), error);
+        Step::Idle { again: None }
     }
 
     /// One small piece of the work on the next segment.
@@ -617,16 +624,7 @@ impl<D: Directory> Preparer<D> {
                         // Three quarters of the disk's time are for flushes, unless they may have to wait for this.
                         Step::More { pause: if may_lack_zeros { now.elapsed() * 3 } else { Duration::ZERO } }
                     }
-                    Err(error)
-                        if is_full(&error)
-                            && self.directory.remove(&prepared_name(segment.sequence)).is_ok() =>
-                    {
-                        self.give_way(now)
-                    }
-                    Err(error) => {
-                        self.fail("write zeros to", prepared_name(segment.sequence), error);
-                        Step::Idle { again: None }
-                    }
+                    Err(error) => self.abandon(now, segment.sequence, "write zeros to", error),
                 }
             }
             Stage::HandedOver { sequence } => {
@@ -640,11 +638,7 @@ impl<D: Directory> Preparer<D> {
         // Zeros become initialised extents with this sync; without it the first flushes pay for it, which is better
         // than making a writer that is already out of space wait.
         if !is_wanted && let Err(error) = self.directory.sync(&segment.file) {
-            if is_full(&error) && self.directory.remove(&prepared_name(segment.sequence)).is_ok() {
-                return self.give_way(now);
-            }
-            self.fail("sync", prepared_name(segment.sequence), error);
-            return Step::Idle { again: None };
+            return self.abandon(now, segment.sequence, "sync", error);
         }
         self.shared.wanted.store(false, Ordering::Relaxed);
         self.stage = Stage::HandedOver { sequence: segment.sequence };
