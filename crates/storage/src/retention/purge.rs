@@ -149,8 +149,7 @@ impl Purger {
         }
         // The server's check of its files reports a directory that cannot be listed.
         let snapshots = dirs.snapshots().unwrap_or_default();
-        let snapshot_bytes =
-            snapshots.last().and_then(|file| file.path.metadata().ok()).map_or(0, |file| file.len());
+        let snapshot_bytes = total_bytes(snapshots.last());
         let is_short = |directory: &Path, divisor: u64| {
             rustix::fs::statvfs(directory).is_ok_and(|disk| {
                 let log_bytes = (disk.f_blocks / 8).saturating_mul(disk.f_frsize);
@@ -265,6 +264,10 @@ fn purge_by(
     Ok(outcome)
 }
 
+fn total_bytes<'a>(files: impl IntoIterator<Item = &'a NamedFile>) -> u64 {
+    files.into_iter().filter_map(|file| file.path.metadata().ok()).map(|file| file.len()).sum()
+}
+
 fn free_bytes(directory: &Path) -> u64 {
     rustix::fs::statvfs(directory).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
 }
@@ -279,9 +282,7 @@ impl HistoryAllowance {
     /// Whether `files` are kept. They became history when `successor` was written.
     fn takes<'a>(&mut self, successor: &Path, files: impl Iterator<Item = &'a NamedFile>) -> bool {
         let written = successor.metadata().and_then(|file| file.modified());
-        let left = self
-            .bytes
-            .checked_sub(files.filter_map(|file| file.path.metadata().ok()).map(|file| file.len()).sum());
+        let left = self.bytes.checked_sub(total_bytes(files));
         self.bytes = left.unwrap_or(0);
         left.is_some() && written.is_ok_and(|time| time.elapsed().unwrap_or_default() < self.age)
     }
@@ -316,8 +317,7 @@ impl DataDirs {
 fn log_floor(logs: &[NamedFile], oldest_snapshot: Zxid, hold: Option<Zxid>, free_bytes: u64) -> Zxid {
     let Some(hold) = hold.filter(|hold| *hold < oldest_snapshot) else { return oldest_snapshot };
     let held = &logs[first_log_after(logs, hold)..first_log_after(logs, oldest_snapshot)];
-    let held_bytes: u64 =
-        held.iter().filter_map(|log| fs::metadata(&log.path).ok()).map(|file| file.len()).sum();
+    let held_bytes = total_bytes(held);
     if held_bytes <= free_bytes {
         return hold;
     }
