@@ -94,36 +94,28 @@ pub fn read(directory: &Path, file: EpochFile) -> Result<Option<Epoch>, EpochErr
 /// [`EpochError::Io`]: the old number is still there.
 pub fn write(directory: &Path, file: EpochFile, epoch: Epoch) -> Result<(), EpochError> {
     let text = epoch.0.to_string();
-    watched::change(directory, file.name(), Some(&text), || match replace(directory, file, &text) {
-        Err(EpochError::Io { source, .. }) if is_full(&source) => overwrite(directory, file, &text),
-        outcome => outcome,
-    })
-}
-
-fn replace(directory: &Path, file: EpochFile, text: &str) -> Result<(), EpochError> {
-    small_file::replace(directory, file.name(), text).map_err(|error| EpochError::Io {
-        action: error.action,
-        path: directory.join(file.name()),
-        source: error.source,
-    })
+    let failed = |action, source| EpochError::Io { action, path: directory.join(file.name()), source };
+    let write = || match small_file::replace(directory, file.name(), &text) {
+        Err(error) if is_full(&error.source) => {
+            overwrite(directory, file, &text).map_err(|source| failed("write", source))
+        }
+        outcome => outcome.map_err(|error| failed(error.action, error.source)),
+    };
+    watched::change(directory, file.name(), Some(&text), write)
 }
 
 /// A full disk need not cost a server its vote: a number of as many digits is written over the old one. Both lie in one
 /// sector, which is on the medium as a whole or not at all.
-fn overwrite(directory: &Path, file: EpochFile, text: &str) -> Result<(), EpochError> {
+fn overwrite(directory: &Path, file: EpochFile, text: &str) -> io::Result<()> {
     let path = directory.join(file.name());
-    let temporary = directory.join(format!("{}.tmp", file.name()));
-    let write = || {
-        if fs::metadata(&path)?.len() != text.len() as u64 {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        // Empty, or half of a number.
-        let _ = fs::remove_file(&temporary);
-        let mut out = File::options().write(true).open(&path)?;
-        out.write_all(text.as_bytes())?;
-        out.sync_all()
-    };
-    write().map_err(|source| EpochError::Io { action: "write", path: path.clone(), source })
+    if fs::metadata(&path)?.len() != text.len() as u64 {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+    // Empty, or half of a number.
+    let _ = fs::remove_file(path.with_added_extension("tmp"));
+    let mut out = File::options().write(true).open(&path)?;
+    out.write_all(text.as_bytes())?;
+    out.sync_all()
 }
 
 #[cfg(test)]
