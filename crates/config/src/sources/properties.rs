@@ -83,9 +83,6 @@ pub(crate) fn escaped(value: &str) -> String {
     value.encode_utf16().map(unit).collect()
 }
 
-/// The warning text for a finding of [`not_a_value`].
-pub(crate) const NOT_MEANT: &str = "is taken for a part of the value, as with Apache";
-
 /// The part of a value that was probably not intended: this format has no trailing comments and no quotes.
 pub(crate) fn not_a_value(value: &str) -> Option<&'static str> {
     let is_quoted = |quote: char| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
@@ -129,15 +126,12 @@ fn ends_in_continuation(bytes: &[u8]) -> bool {
 /// Key and value of a logical line, both still escaped.
 fn split(line: &[u8]) -> (&[u8], &[u8]) {
     let mut escaped = false;
-    let mut end = line.len();
-    for (index, byte) in line.iter().enumerate() {
-        if !escaped && (is_white(*byte) || matches!(byte, b'=' | b':')) {
-            end = index;
-            break;
-        }
+    let end = line.iter().position(|byte| {
+        let is_separator = !escaped && (is_white(*byte) || matches!(byte, b'=' | b':'));
         escaped = *byte == b'\\' && !escaped;
-    }
-    let (key, rest) = line.split_at(end);
+        is_separator
+    });
+    let (key, rest) = line.split_at(end.unwrap_or(line.len()));
     let rest = skip_white(rest);
     let value = match rest.first() {
         Some(b'=' | b':') => skip_white(&rest[1..]),
