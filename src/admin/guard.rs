@@ -2,6 +2,7 @@
 //! (O102, O103).
 
 use super::{Service, commands::NOT_SERVING, query::Query};
+use crate::metrics::mutex::locked;
 use crate::runtime::{
     audit::Audited,
     read_handle::{ReadHandle, ReadHandleKind},
@@ -9,7 +10,7 @@ use crate::runtime::{
 use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use zkfast_config::admin::Https;
@@ -211,13 +212,13 @@ impl RateLimit {
 
     /// The time until the next event is allowed; zero if it is allowed now.
     pub fn wait(&self, now: Instant) -> Duration {
-        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *locked(&self.last);
         last.map_or(Duration::ZERO, |last| self.interval.saturating_sub(now.duration_since(last)))
     }
 
     /// Whether an event is allowed now. If so, records it.
     pub fn allows(&self, now: Instant) -> bool {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = locked(&self.last);
         let is_due = last.is_none_or(|last| now.duration_since(last) >= self.interval);
         if is_due {
             *last = Some(now);

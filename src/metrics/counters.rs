@@ -4,14 +4,15 @@
 //! aligned so that no two cores write to one cache line (128 bytes: adjacent lines are fetched in pairs).
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 
 pub use super::atomics::{Counter, Gauge};
 use super::{
     activity::Activity,
     histogram::Histogram,
     limited::LimitedClients,
+    mutex::locked,
     namespaces::NamespaceCounters,
     operations::OperationLatencies,
     sampling::{PickedRequests, Picker},
@@ -70,13 +71,13 @@ pub struct NamedCounters(Mutex<BTreeMap<String, u64>>);
 impl NamedCounters {
     /// Adds to each of these.
     pub fn add(&self, more: BTreeMap<String, u64>) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = locked(&self.0);
         more.into_iter().for_each(|(name, count)| *counts.entry(name).or_default() += count);
     }
 
     /// The numbers now, from any thread.
     pub fn read(&self) -> BTreeMap<String, u64> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.0).clone()
     }
 }
 

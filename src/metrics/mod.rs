@@ -16,6 +16,7 @@ pub(crate) mod keeper;
 pub(crate) mod limited;
 pub mod links;
 mod memory;
+pub(crate) mod mutex;
 pub(crate) mod namespaces;
 pub mod operations;
 pub mod prometheus;

@@ -1,8 +1,8 @@
 //! Whether a new client could open a session, as each event loop reports it. `/readyz` shows the result.
 
-use super::MetricsRegistry;
+use super::{MetricsRegistry, mutex::locked};
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::{Duration, Instant},
 };
 
@@ -19,11 +19,11 @@ pub(crate) struct ReadinessReport(Mutex<Option<(Instant, Option<&'static str>)>>
 impl ReadinessReport {
     /// `obstacle` is why no session can be opened. Call it several times in [`STALL_MS`].
     pub(crate) fn report(&self, obstacle: Option<&'static str>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), obstacle));
+        *locked(&self.0) = Some((Instant::now(), obstacle));
     }
 
     fn obstacle(&self, unreported: Option<&'static str>) -> Option<&'static str> {
-        match *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        match *locked(&self.0) {
             Some((at, None)) if at.elapsed() >= Duration::from_millis(STALL_MS) => {
                 Some("A thread of this server is stalled")
             }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use zkfast_wire::{ServerId, Zxid};
@@ -17,6 +17,7 @@ use super::environment;
 use super::events::EnsembleEvents;
 use super::four_letter::Word;
 use super::keeper::KeeperOffer;
+use super::mutex::locked;
 use super::namespaces::NamespaceCounters;
 use super::sampling::Busiest;
 use super::snapshot::{
@@ -141,12 +142,12 @@ impl MetricsRegistry {
             };
             *by_core.entry(core).or_default() += cpu_ms;
         }
-        *self.core_cpu_ms.lock().unwrap_or_else(PoisonError::into_inner) = by_core;
+        *locked(&self.core_cpu_ms) = by_core;
     }
 
     /// Sets the days until each certificate of one kind of port expires.
     pub(crate) fn set_certificate_days(&self, port: &'static str, days: BTreeMap<String, f64>) {
-        self.certificate_days.lock().unwrap_or_else(PoisonError::into_inner).insert(port, days);
+        locked(&self.certificate_days).insert(port, days);
     }
 
     /// The plain port or the TLS port has moved.
@@ -172,17 +173,17 @@ impl MetricsRegistry {
 
     /// Sets the space of the data directories.
     pub(crate) fn set_disks(&self, disks: Vec<DiskSpace>) {
-        *self.disks.lock().unwrap_or_else(PoisonError::into_inner) = disks;
+        *locked(&self.disks) = disks;
     }
 
     /// The ensemble events. The pipeline takes this lock once a tick: hold it for no more than a moment.
     pub(crate) fn events(&self) -> MutexGuard<'_, EnsembleEvents> {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.events)
     }
 
     /// The role, or `looking`.
     pub(crate) fn server_state(&self) -> &'static str {
-        match &*self.quorum.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*locked(&self.quorum) {
             Some((mode, quorum)) => server_state(*mode, Some(quorum)),
             None => Mode::Standalone.name(),
         }
@@ -226,16 +227,16 @@ impl MetricsRegistry {
     /// Shows the role of a member of an ensemble.
     pub fn set_quorum(&self, mode: Mode, status: QuorumStatus) {
         self.events().note_role(Instant::now(), mode, &status);
-        *self.quorum.lock().unwrap_or_else(PoisonError::into_inner) = Some((mode, status));
+        *locked(&self.quorum) = Some((mode, status));
     }
 
     /// Why this member serves no clients, if an operator may have to act.
     pub(crate) fn notice(&self) -> Option<String> {
-        self.notice.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.notice).clone()
     }
 
     pub(crate) fn set_notice(&self, notice: Option<String>) {
-        *self.notice.lock().unwrap_or_else(PoisonError::into_inner) = notice;
+        *locked(&self.notice) = notice;
     }
 
     /// The counters of all client cores.
@@ -251,7 +252,7 @@ impl MetricsRegistry {
     /// The numbers that `word` prints. Lists stay empty (see [`Word::needs`]).
     pub fn status(&self, word: Word) -> StatusSnapshot {
         let sum = |gauge: fn(&CoreCounters) -> u64| self.cores.iter().map(|core| gauge(core)).sum();
-        let marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let marks = locked(&self.marks).clone();
         let directory_bytes = match word {
             Word::Conf | Word::Dirs => (
                 environment::directory_bytes(&self.settings.data_dir),
@@ -259,15 +260,15 @@ impl MetricsRegistry {
             ),
             _ => (0, 0),
         };
-        let quorum = self.quorum.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let core_cpu_ms = self.core_cpu_ms.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let certificate_days = self.certificate_days.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let quorum = locked(&self.quorum).clone();
+        let core_cpu_ms = locked(&self.core_cpu_ms).clone();
+        let certificate_days = locked(&self.certificate_days).clone();
         let cores = self.cores[..self.cores.len() - 1].iter().map(|core| CoreStatus {
             connections: core.connections.get(),
             outstanding: core.outstanding.get(),
             received: core.packets_received.get(),
         });
-        let disks = self.disks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let disks = locked(&self.disks).clone();
         let leader_changes = self.events().leader_changes();
         StatusSnapshot {
             disks,
@@ -322,7 +323,7 @@ impl MetricsRegistry {
 
     /// `srst`: counts from here on (row O78).
     pub fn reset(&self) {
-        let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marks = locked(&self.marks);
         *marks = self.totals();
         for core in &self.cores {
             core.latencies.reset_extremes();

@@ -1,8 +1,9 @@
 //! The two clocks: a monotonic clock for deadlines, and the wall clock for ctime and mtime (R16).
 
+use crate::metrics::mutex::locked;
 use std::{
     sync::{
-        Condvar, Mutex, MutexGuard, PoisonError,
+        Condvar, Mutex, PoisonError,
         atomic::{AtomicI64, AtomicU64, Ordering},
     },
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -63,17 +64,13 @@ impl ManualTime {
     }
 
     fn set_work(&self, work: BesideWork) {
-        *self.work() = work;
+        *locked(&self.work) = work;
         self.work_changes.notify_all();
-    }
-
-    fn work(&self) -> MutexGuard<'_, BesideWork> {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Called by a background thread before its work. Blocks during a simulated hang, then returns whether to run the work.
     pub(super) fn may_work(&self) -> bool {
-        let mut work = self.work();
+        let mut work = locked(&self.work);
         while *work == BesideWork::Hangs {
             work = self.work_changes.wait(work).unwrap_or_else(PoisonError::into_inner);
         }
@@ -82,7 +79,7 @@ impl ManualTime {
 
     /// Whether background work runs synchronously.
     pub(super) fn is_work_instant(&self) -> bool {
-        *self.work() == BesideWork::TakesNoTime
+        *locked(&self.work) == BesideWork::TakesNoTime
     }
 
     /// Steps only the wall clock, forward or back, in milliseconds.

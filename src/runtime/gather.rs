@@ -8,12 +8,13 @@
 use super::{reply_address::ConnectionId, session_scan::OperatorTask};
 use crate::metrics::{
     four_letter::Word,
+    mutex::locked,
     snapshot::{ConnectionStatus, QuotaStatus, SessionsDump, StatusSnapshot},
     watch_list::WatchListing,
 };
 use std::fmt;
 use std::sync::{
-    Arc, Mutex, PoisonError,
+    Arc, Mutex,
     atomic::{AtomicIsize, AtomicUsize, Ordering},
 };
 use zkfast_wire::{SessionId, Zxid};
@@ -104,7 +105,7 @@ impl Gather {
 
     /// Adds what the pipeline knows of sessions, for `dump`, before it hands the collector round.
     pub fn add_sessions(&self, dump: SessionsDump) {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner).sessions_dump = dump;
+        locked(&self.rows).sessions_dump = dump;
     }
 
     /// Limits the memory of a listing.
@@ -137,32 +138,32 @@ if count == 0 { return "Truncated: the list of watches does not fit within memor
 
     /// Adds quota limits and usage for `mntr`, as seen by the core that received the command.
     pub fn add_quotas(&self, quotas: Vec<QuotaStatus>) {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner).quotas = quotas;
+        locked(&self.rows).quotas = quotas;
     }
 
     /// Adds the digests that the pipeline remembers, for `hash`, before it hands the collector round.
     pub fn add_digests(&self, digests: Vec<(Zxid, i64)>) {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner).digests = digests;
+        locked(&self.rows).digests = digests;
     }
 
     /// Adds a core's watches, before that core calls [`Self::add`].
     pub(crate) fn add_watches(&self, watches: WatchListing) {
-        self.watches.lock().unwrap_or_else(PoisonError::into_inner).append(watches);
+        locked(&self.watches).append(watches);
     }
 
     /// Takes the watches without converting them. [`Self::fill`] would make a string of each.
     pub(crate) fn take_watches(&self) -> WatchListing {
-        std::mem::take(&mut self.watches.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut locked(&self.watches))
     }
 
     /// The number of lines in its answer, roughly.
     pub(crate) fn row_count(&self) -> usize {
-        let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let rows = locked(&self.rows);
         let dump = &rows.sessions_dump;
         let sessions =
             dump.expiring.iter().map(|(_, sessions)| sessions.len()).chain(dump.global.iter().map(Vec::len));
         let ephemerals = dump.ephemerals.iter().map(|(_, paths)| paths.len());
-        let watches = self.watches.lock().unwrap_or_else(PoisonError::into_inner).len();
+        let watches = locked(&self.watches).len();
         rows.connections.len() + sessions.chain(ephemerals).sum::<usize>() + watches
     }
 
@@ -174,7 +175,7 @@ if count == 0 { return "Truncated: the list of watches does not fit within memor
     /// Adds a core's rows; each core calls this exactly once. True for the last, which then sends the collector back.
     pub fn add(&self, mut rows: Rows) -> bool {
         {
-            let mut all = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = locked(&self.rows);
             all.connections.append(&mut rows.connections);
             all.watches.append(&mut rows.watches);
         }
@@ -183,7 +184,7 @@ if count == 0 { return "Truncated: the list of watches does not fit within memor
 
     /// Moves the rows into a status snapshot. Called once, when the collector has come back.
     pub fn fill(&self, status: &mut StatusSnapshot) {
-        let rows = std::mem::take(&mut *self.rows.lock().unwrap_or_else(PoisonError::into_inner));
+        let rows = std::mem::take(&mut *locked(&self.rows));
         status.connections = rows.connections;
         status.watches = rows.watches;
         status.watches.append(&mut self.take_watches().rows().into_lists());

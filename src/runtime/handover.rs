@@ -1,9 +1,7 @@
 //! An operator's request that the leader hand over: from the AdminServer to the pipeline, and the outcome back.
 
-use std::{
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use crate::metrics::mutex::locked;
+use std::{fmt, sync::Mutex};
 use zkfast_wire::ServerId;
 
 /// Why no other server has taken over.
@@ -35,18 +33,14 @@ pub(crate) struct HandoverRequests(Mutex<Vec<HandoverReply>>);
 impl HandoverRequests {
     /// Beyond the bound `reply` is dropped without a call.
     pub(crate) fn push(&self, reply: HandoverReply) {
-        let mut requests = self.lock();
+        let mut requests = locked(&self.0);
         if requests.len() < REQUESTS_MAX {
             requests.push(reply);
         }
     }
 
     pub(crate) fn take(&self) -> Vec<HandoverReply> {
-        std::mem::take(&mut self.lock())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<HandoverReply>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut locked(&self.0))
     }
 }
 

@@ -3,10 +3,8 @@
 //! The request travels through a client core to the pipeline, which owns the tree and answers with a handle. Reading then costs
 //! neither of them anything, but old versions are kept while the handle exists: drop it soon.
 
-use std::{
-    fmt,
-    sync::{Mutex, PoisonError},
-};
+use crate::metrics::mutex::locked;
+use std::{fmt, sync::Mutex};
 use zkfast_tree::{Reader, SnapshotWriter};
 use zkfast_wire::Zxid;
 
@@ -58,13 +56,13 @@ impl ReadHandleRequest {
 
     /// Answers; `None` while this server has no state to show.
     pub fn lend(&self, handle: Option<ReadHandle>) {
-        *self.lent.lock().unwrap_or_else(PoisonError::into_inner) = handle;
+        *locked(&self.lent) = handle;
         (self.wake)();
     }
 
     /// The answer, once.
     pub fn take(&self) -> Option<ReadHandle> {
-        self.lent.lock().unwrap_or_else(PoisonError::into_inner).take()
+        locked(&self.lent).take()
     }
 }
 

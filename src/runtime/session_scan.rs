@@ -4,11 +4,12 @@
 //! The AdminServer requests a listing one [`ScanPiece`] at a time. The cores and the pipeline keep no state between two pieces.
 
 use super::reply_address::ConnectionId;
+use crate::metrics::mutex::locked;
 use std::{
     net::SocketAddr,
     ops::Range,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
 };
@@ -89,6 +90,6 @@ impl ScanPiece {
     }
 
     pub(crate) fn rows(&self) -> MutexGuard<'_, Vec<ScannedSession>> {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.rows)
     }
 }

@@ -5,6 +5,7 @@ use super::logger;
 use crate::{
     admin::purge::{self, Purging},
     clients::EdgeShared,
+    metrics::mutex::locked,
     runtime::memory,
 };
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ use std::{
     error::Error,
     io::{self, Write},
     os::unix::net::UnixListener,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     thread,
     time::Duration,
 };
@@ -123,11 +124,7 @@ pub(super) fn listen(
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 fn with_reloader<T>(shared: &SharedReloader, act: impl FnOnce(&mut Reloader) -> Outcome<T>) -> Outcome<T> {
-    act(shared
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .as_mut()
-        .ok_or("the server is starting or stopping")?)
+    act(locked(shared).as_mut().ok_or("the server is starting or stopping")?)
 }
 
 fn serve(

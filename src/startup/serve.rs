@@ -23,7 +23,7 @@ use crate::{
         AcceptThread, ClientAcceptor, ClientInbox, ClientPort, EdgeConfig, EdgeShared, MovablePorts,
         SessionLog, reveals_secret,
     },
-    metrics::MetricsRegistry,
+    metrics::{MetricsRegistry, mutex::locked},
     pipeline::StopFlag,
     runtime::{
         audit::AuditSender,
@@ -37,7 +37,7 @@ use crate::{
 };
 use signal_hook::consts::SIGXFSZ;
 use std::{
-    sync::{Arc, PoisonError, mpsc},
+    sync::{Arc, mpsc},
     thread::JoinHandle,
     time::{Duration, Instant},
 };
@@ -178,7 +178,7 @@ impl RunningServer {
         let clients = Arc::clone(&cores.shared);
         let mut settings = Reloader { current: live, dirs: dirs.clone(), clients, purged, purging: None };
         settings.start_purging(purges_unasked).map_err(StartError::thread)?;
-        *reloader.lock().unwrap_or_else(PoisonError::into_inner) = Some(settings);
+        *locked(&reloader) = Some(settings);
         cores.announce(options, &dirs, started);
         if let Some(audit) = &mut audit {
             audit.started();
@@ -204,7 +204,7 @@ impl RunningServer {
         if let Some(audit) = &self.audit {
             audit.stops();
         }
-        *self.reloader.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *locked(&self.reloader) = None;
         // After a restore the AdminServer still has to send the response.
         let admin = self.admin.filter(|_| matches!(cause, StopCause::Restored(_)));
         self.cores.stop()?;

@@ -3,12 +3,13 @@
 
 use crate::metrics::{
     histogram::Reading,
+    mutex::locked,
     snapshot::{StatusSnapshot, Totals},
 };
 use serde_json::{Value, json};
 use std::{
     collections::VecDeque,
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::{Duration, Instant},
 };
 
@@ -48,7 +49,7 @@ struct Recorder {
 impl Recording {
     /// Adds a sample. `totals` are of the whole run, whatever `srst` says.
     pub fn note(&self, now: Instant, totals: Totals, status: &StatusSnapshot) {
-        let mut recorder = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorder = locked(&self.0);
         if let Some((then, before)) = &recorder.last {
             let between = totals.since(before);
             let seconds = now.duration_since(*then).as_secs_f64().max(0.001);
@@ -71,7 +72,7 @@ impl Recording {
 
     /// All of them as the page wants them, and the newest.
     pub fn read(&self) -> (Value, Sample) {
-        let recorder = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let recorder = locked(&self.0);
         let column = |value: fn(&Sample) -> Value| {
             recorder.samples.iter().map(|(_, sample)| value(sample)).collect::<Value>()
         };

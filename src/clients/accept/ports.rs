@@ -3,12 +3,12 @@
 //! Shutting a listener down wakes the accept thread, which then looks here for its successor. The lock is held from before that
 //! until the successor is in place, so a listener that is found shut down here means that the server stops.
 
-use crate::clients::ClientPort;
+use crate::{clients::ClientPort, metrics::mutex::locked};
 use rustix::net::{Shutdown, listen, shutdown, sockopt::socket_acceptconn};
 use std::{
     io,
     net::{SocketAddr, TcpListener},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 use zkfast_config::limits;
 
@@ -20,30 +20,26 @@ impl MovablePorts {
         Self(Mutex::new(ports))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<ClientPort>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn current(&self) -> Vec<ClientPort> {
-        self.lock().clone()
+        locked(&self.0).clone()
     }
 
     /// The ports, unless they were closed.
     pub(crate) fn open(&self) -> Option<Vec<ClientPort>> {
-        let ports = self.lock();
+        let ports = locked(&self.0);
         are_open(&ports).then(|| ports.clone())
     }
 
     /// New clients are refused from now on, and the accept thread ends.
     pub(crate) fn close(&self) {
-        for port in self.lock().iter() {
+        for port in locked(&self.0).iter() {
             let _ = shutdown(&port.listener, Shutdown::Both);
         }
     }
 
     /// Closes the listener at `address`, unless it is the only one. Returns whether it did.
     pub(crate) fn remove(&self, address: SocketAddr) -> bool {
-        let mut ports = self.lock();
+        let mut ports = locked(&self.0);
         let at = ports.iter().position(|port| port.listener.local_addr().is_ok_and(|own| own == address));
         ports.len() > 1 && at.is_some_and(|at| shutdown(ports.remove(at).listener, Shutdown::Both).is_ok())
     }
@@ -60,7 +56,7 @@ impl MovablePorts {
         overlap: bool,
         bind: impl FnOnce() -> io::Result<TcpListener>,
     ) -> io::Result<()> {
-        let mut ports = self.lock();
+        let mut ports = locked(&self.0);
         let is_open = are_open(&ports);
         let port =
             ports.iter_mut().find(|port| is_open && port.listener.local_addr().is_ok_and(|own| own == old));
