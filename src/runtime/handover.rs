@@ -1,7 +1,7 @@
 //! An operator's request that the leader hand over: from the AdminServer to the pipeline, and the outcome back.
 
 use crate::metrics::mutex::locked;
-use std::{fmt, sync::Mutex};
+use std::sync::Mutex;
 use zkfast_wire::ServerId;
 
 /// Why no other server has taken over.
@@ -41,11 +41,5 @@ impl HandoverRequests {
 
     pub(crate) fn take(&self) -> Vec<HandoverReply> {
         std::mem::take(&mut locked(&self.0))
-    }
-}
-
-impl fmt::Debug for HandoverRequests {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HandoverRequests").finish_non_exhaustive()
     }
 }
