@@ -4,7 +4,7 @@
 //! and pending lines are written then; the queue determines how the cores behave meanwhile.
 
 use crate::{
-    metrics::environment,
+    metrics::environment::user_name,
     runtime::{
         audit::{AuditEvent, AuditOrder, AuditReceiver, AuditResult, AuditSender, Audited, audit_lane},
         memory,
@@ -54,7 +54,7 @@ impl AuditLog {
         let (sender, receiver) = audit_lane(limits::AUDIT_LINES);
         let (end, ended) = mpsc::channel::<()>();
         let mut writer =
-            AuditWriter { path, file, text: Vec::new(), date: String::new(), server: server_name() };
+            AuditWriter { path, file, text: Vec::new(), date: String::new(), server: user_name() };
         thread::Builder::new().name("audit".to_owned()).spawn(move || {
             memory::stay_small();
             writer.run(&receiver);
@@ -97,12 +97,6 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
-/// The user name that Apache logs for the server's own actions.
-fn server_name() -> String {
-    let entries = environment::entries().into_iter();
-    entries.filter(|(name, _)| *name == "user.name").map(|(_, value)| value).collect()
-}
-
 struct AuditWriter {
     path: PathBuf,
     file: File,
@@ -110,7 +104,7 @@ struct AuditWriter {
     text: Vec<u8>,
     /// The formatted timestamp of the current batch of lines.
     date: String,
-    /// The account of this process.
+    /// The account of this process, which Apache logs for the server's own actions.
     server: String,
 }
 

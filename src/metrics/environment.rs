@@ -12,7 +12,6 @@ const NOT_APPLICABLE: &str = "<NA>";
 
 /// The lines of `envi` after its title, in Apache's order (row O80). kazoo reads `zookeeper.version` here.
 pub fn entries() -> Vec<(&'static str, String)> {
-    let kernel = |name: &str| read(&format!("/proc/sys/kernel/{name}")).trim().to_owned();
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let memory = read("/proc/meminfo");
     let megabytes = |name: &str| format!("{}MB", kib(&memory, name) / 1024);
@@ -33,7 +32,7 @@ pub fn entries() -> Vec<(&'static str, String)> {
         ("os.name", "Linux".to_owned()),
         ("os.arch", architecture.to_owned()),
         ("os.version", kernel("osrelease")),
-        ("user.name", std::env::var("USER").unwrap_or_else(|_| user_name())),
+        ("user.name", user_name()),
         ("user.home", variable("HOME")),
         ("user.dir", std::env::current_dir().map_or(String::new(), |dir| dir.display().to_string())),
         ("os.memory.free", megabytes("MemAvailable:")),
@@ -44,6 +43,11 @@ pub fn entries() -> Vec<(&'static str, String)> {
         ("jvm.memory.max", megabytes("MemTotal:")),
         ("jvm.memory.total", megabytes("MemTotal:")),
     ]
+}
+
+/// The value of the sysctl `kernel.NAME`; empty if it cannot be read.
+pub(crate) fn kernel(name: &str) -> String {
+    read(&format!("/proc/sys/kernel/{name}")).trim().to_owned()
 }
 
 fn read(path: &str) -> String {
@@ -57,10 +61,11 @@ fn kib(text: &str, name: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// The name of the account that runs the server, where no variable says it: services and containers often have none.
+/// The name of the account that runs the server: `USER`, or else from /etc/passwd, as services and containers often lack it.
 /// `?`, as in Java, for a user without a name.
-fn user_name() -> String {
-    name_of(rustix::process::geteuid().as_raw(), &read("/etc/passwd")).unwrap_or("?").to_owned()
+pub(crate) fn user_name() -> String {
+    let user = rustix::process::geteuid().as_raw();
+    std::env::var("USER").unwrap_or_else(|_| name_of(user, &read("/etc/passwd")).unwrap_or("?").to_owned())
 }
 
 /// The name of a user in the text of /etc/passwd.

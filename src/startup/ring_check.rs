@@ -1,9 +1,10 @@
 //! Checks that io_uring is available, and explains how to enable it otherwise.
 
+use crate::metrics::environment::kernel;
 use io_uring::{IoUring, Probe, opcode};
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::{fs, io, path::Path};
+use std::io;
 use zkfast_config::{StartError, limits, log_writes::LogWay};
 
 /// The way to write the log: the `wanted` one, or threads with a warning if that is io_uring and no ring can be created.
@@ -44,24 +45,16 @@ fn check_memlock(bytes: u64) -> Result<(), StartError> {
 
 /// Opens a small ring and asks it for the operations that the log needs.
 fn io_uring_works() -> Result<(), StartError> {
+    let release = kernel("osrelease");
     let ring = zkfast_storage::ring::check_seccomp()
         .and_then(|()| IoUring::new(8))
-        .map_err(|error| explain_io_uring(&error, &kernel("io_uring_disabled"), &release()))?;
+        .map_err(|error| explain_io_uring(&error, &kernel("io_uring_disabled"), &release))?;
     let mut probe = Probe::new();
     let known = ring.submitter().register_probe(&mut probe).is_ok()
         && [opcode::Write::CODE, opcode::WriteFixed::CODE, opcode::Fsync::CODE]
             .iter()
             .all(|code| probe.is_supported(*code));
-    if known { Ok(()) } else { Err(kernel_too_old(&release())) }
-}
-
-fn kernel(name: &str) -> String {
-    fs::read_to_string(Path::new("/proc/sys/kernel").join(name))
-        .map_or(String::new(), |text| text.trim().to_owned())
-}
-
-fn release() -> String {
-    kernel("osrelease")
+    if known { Ok(()) } else { Err(kernel_too_old(&release)) }
 }
 
 fn kernel_too_old(release: &str) -> StartError {
