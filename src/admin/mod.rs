@@ -31,7 +31,7 @@ use crate::{
     metrics::{
         MetricsRegistry, StatusSnapshot, catalog,
         environment::directory_bytes,
-        four_letter::{Act, Needs, Word},
+        four_letter::{Act, Word},
         prometheus,
     },
     runtime::{
@@ -325,9 +325,7 @@ impl Service {
 
     /// The rows of the cores, if `word` needs any and this server has a role.
     async fn gather(&self, word: Word) -> Result<Option<Arc<Gather>>, String> {
-        let asks =
-            word.needs() != Needs::Numbers || word.act() == Act::ResetConnections || word == Word::Mntr;
-        if asks && self.sources.board.is_serving() {
+        if (word.needs_cores() || word == Word::Mntr) && self.sources.board.is_serving() {
             self.ask_cores(word, None).await.map(Some)
         } else {
             Ok(None)

@@ -135,6 +135,11 @@ impl Word {
             _ => Act::Tell,
         }
     }
+
+    /// Whether the word needs rows, or an action, of each core.
+    pub(crate) fn needs_cores(self) -> bool {
+        self.needs() != Needs::Numbers || self.act() == Act::ResetConnections
+    }
 }
 
 /// Are these bytes a word, and not the length of a first packet? As a length each would be above a gigabyte.

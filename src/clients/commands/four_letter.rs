@@ -40,20 +40,6 @@ impl CommandRunner<'_> {
     /// Answers a four-letter command; `rest` is the input after it. A command that needs rows from all cores is answered later.
     pub(crate) fn answer_command(&mut self, connection: &mut Connection, word: [u8; 4], rest: &[u8]) {
         self.context.counters.packets_received.increment();
-        if Word::parse(&word).map(Word::act) == Some(Act::SetTraceMask)
-            && self.context.config.whitelist.allows("stmk")
-        {
-            // Apache checks once for the eight bytes of the mask (O87).
-            let Some(mask) = rest.first_chunk() else {
-                log::warn!("{} sent stmk without a mask of 8 bytes after it; closed.", connection.peer);
-                return connection.kill();
-            };
-            self.context.registry().set_trace_mask(i64::from_be_bytes(*mask));
-        }
-        self.run_command(connection, word)
-    }
-
-    fn run_command(&mut self, connection: &mut Connection, word: [u8; 4]) {
         let Some(word) = Word::parse(&word) else {
             log::warn!(
                 "{} begins with {:?}, which is neither a ZooKeeper client nor a four-letter command; closed.",
@@ -63,9 +49,17 @@ impl CommandRunner<'_> {
             self.context.counters.unsuccessful_handshakes.increment();
             return connection.kill();
         };
-        log::debug!("{} asks {}.", connection.peer, word.text());
         let is_allowed = self.context.config.whitelist.allows(word.text());
-        if is_allowed && needs_cores(word) && self.context.registry().is_serving() {
+        if is_allowed && word.act() == Act::SetTraceMask {
+            // Apache checks once for the eight bytes of the mask (O87).
+            let Some(mask) = rest.first_chunk() else {
+                log::warn!("{} sent stmk without a mask of 8 bytes after it; closed.", connection.peer);
+                return connection.kill();
+            };
+            self.context.registry().set_trace_mask(i64::from_be_bytes(*mask));
+        }
+        log::debug!("{} asks {}.", connection.peer, word.text());
+        if is_allowed && word.needs_cores() && self.context.registry().is_serving() {
             let inquirer = Inquirer::Connection(connection.id);
             let gather = Gather::new(word, inquirer, self.context.config.client_cores);
             connection.phase = Phase::Collecting;
@@ -87,7 +81,7 @@ impl CommandRunner<'_> {
 
     /// Handles a command from another thread, such as the AdminServer's.
     pub(crate) fn inquire(&mut self, gather: Arc<Gather>) {
-        if needs_cores(gather.word()) {
+        if gather.word().needs_cores() {
             return self.begin_gather(gather);
         }
         if gather.word() == Word::Mntr && self.reader.is_awake() {
@@ -218,11 +212,6 @@ fn quotas(reader: &Reader) -> Vec<QuotaStatus> {
     quotas
         .map(|(namespace, NamespaceQuota { limit, usage })| QuotaStatus { namespace, limit, usage })
         .collect()
-}
-
-/// Whether a command needs rows, or an action, of each core.
-fn needs_cores(word: Word) -> bool {
-    word.needs() != Needs::Numbers || word.act() == Act::ResetConnections
 }
 
 fn status(connection: &Connection) -> ConnectionStatus {
