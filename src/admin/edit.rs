@@ -10,10 +10,7 @@ use super::{
     guard::{Denial, HttpCall},
     tree::DATA_BYTES_MAX,
 };
-use crate::runtime::{
-    inquiry::{Inquiry, LocalConnection},
-    read_handle::{ReadHandle, ReadHandleKind},
-};
+use crate::runtime::inquiry::{Inquiry, LocalConnection};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http_body_util::{BodyExt, Limited};
 use hyper::{StatusCode, body::Incoming, header::AUTHORIZATION};
@@ -94,9 +91,7 @@ async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
 
 /// A new node gets the ACL of its parent: an open one would be a hole in a protected tree.
 async fn acl_above(service: &Service, path: &str) -> Result<Vec<Acl<'static>>, Denial> {
-    let Ok(ReadHandle::Reader(reader)) = service.handle(ReadHandleKind::Reader).await else {
-        return Err((StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING));
-    };
+    let reader = service.reader().await.map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING))?;
     let parent = path.rsplit_once('/').map(|(parent, _)| parent).filter(|parent| !parent.is_empty());
     Ok(reader.node(parent.unwrap_or("/")).ok_or(NO_NODE)?.acl().to_vec())
 }

@@ -2,11 +2,7 @@
 //! (O102, O103).
 
 use super::{Service, commands::NOT_SERVING, query::Query};
-use crate::metrics::mutex::locked;
-use crate::runtime::{
-    audit::Audited,
-    read_handle::{ReadHandle, ReadHandleKind},
-};
+use crate::{metrics::mutex::locked, runtime::audit::Audited};
 use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
 use std::{
     net::SocketAddr,
@@ -109,7 +105,7 @@ impl HttpCall<'_> {
             return Err((StatusCode::OK, NOT_SERVING));
         }
         let identities = self.identities()?;
-        let Ok(ReadHandle::Reader(reader)) = self.service.handle(ReadHandleKind::Reader).await else {
+        let Ok(reader) = self.service.reader().await else {
             return Err((StatusCode::INTERNAL_SERVER_ERROR, "Error occurred during auth"));
         };
         let root = reader.node("/").expect("there is always a root");
@@ -157,7 +153,7 @@ impl Service {
         }
         let is_open = loop {
             if self.sources.board.is_serving()
-                && let Ok(ReadHandle::Reader(reader)) = self.handle(ReadHandleKind::Reader).await
+                && let Ok(reader) = self.reader().await
             {
                 let root = reader.node("/").expect("there is always a root");
                 break EACH.into_iter().all(|perm| acl::allowed(root.acl(), perm, &[]));

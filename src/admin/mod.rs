@@ -62,6 +62,7 @@ use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
 use zkfast_config::{AdminKeys, ZooCfg, admin::Https, calendar};
 use zkfast_storage::DataDirs;
 use zkfast_tls::Credentials;
+use zkfast_tree::Reader;
 use zkfast_wire::Zxid;
 
 /// How long the cores, or the disk, may take to answer.
@@ -363,6 +364,14 @@ impl Service {
             return Err(format!("the server has not answered within {} s", TIMEOUT.as_secs()));
         }
         handle_request.take().ok_or_else(|| commands::NOT_SERVING.to_owned())
+    }
+
+    /// A reader of individual nodes.
+    async fn reader(&self) -> Result<Reader, String> {
+        match self.handle(ReadHandleKind::Reader).await? {
+            ReadHandle::Reader(reader) => Ok(reader),
+            _ => unreachable!("a reader was asked for"),
+        }
     }
 
     /// The files in the server's directories.

@@ -8,7 +8,6 @@ use super::{
     content::{Answer, json},
     guard::{Denial, HttpCall},
 };
-use crate::runtime::read_handle::{ReadHandle, ReadHandleKind};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::StatusCode;
 use serde_json::{Value, json as value};
@@ -53,15 +52,10 @@ pub(super) struct Visitor {
 /// The tree as the caller may see it.
 pub(super) async fn visitor(call: HttpCall<'_>) -> Result<Visitor, (StatusCode, String)> {
     let identities = call.client_identities().map_err(|(status, words)| (status, words.to_owned()))?;
-    match call.service.handle(ReadHandleKind::Reader).await {
-        Ok(ReadHandle::Reader(mut reader)) => {
-            // It may have to wait for a thread.
-            reader.rest();
-            Ok(Visitor { reader, identities, skip_acl: call.service.sources.skip_acl })
-        }
-        Ok(_) => unreachable!("a reader was asked for"),
-        Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, error)),
-    }
+    let mut reader = call.service.reader().await.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error))?;
+    // It may have to wait for a thread.
+    reader.rest();
+    Ok(Visitor { reader, identities, skip_acl: call.service.sources.skip_acl })
 }
 
 /// `/console/tree?path=/a&after=NAME&find=TEXT&deep=true`.
