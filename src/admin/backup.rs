@@ -251,19 +251,16 @@ pub(super) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
-    let refusal = if !service.keys.may_restore {
-        Some((StatusCode::SERVICE_UNAVAILABLE, "admin.restore.enabled is false"))
-    } else if service.sources.backup.is_member {
+    if !service.keys.may_restore {
+        return job.fail(StatusCode::SERVICE_UNAVAILABLE, "admin.restore.enabled is false".to_owned());
+    }
+    if service.sources.backup.is_member {
         let words = "this server is a member of an ensemble, whose others would have another history; \
                      zkfast restore makes the data directories of an ensemble";
-        Some((StatusCode::SERVICE_UNAVAILABLE, words))
-    } else if body.is_end_stream() {
-        Some((StatusCode::BAD_REQUEST, "there is no snapshot in the request"))
-    } else {
-        None
-    };
-    if let Some((status, words)) = refusal {
-        return job.fail(status, words.to_owned());
+        return job.fail(StatusCode::SERVICE_UNAVAILABLE, words.to_owned());
+    }
+    if body.is_end_stream() {
+        return job.fail(StatusCode::BAD_REQUEST, "there is no snapshot in the request".to_owned());
     }
     let (counters, wait) = (service.sources.board.backup(), service.paces.restore.wait(Instant::now()));
     if !wait.is_zero() {

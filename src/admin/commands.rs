@@ -400,10 +400,8 @@ fn voting_view(facts: &Facts<'_>) -> Value {
 
 fn zab_state(facts: &Facts<'_>) -> Value {
     let status = facts.picture;
-    let own = status.quorum.as_ref().map(|quorum| (quorum, members(quorum)));
-    let Some((quorum, member)) =
-        own.as_ref().and_then(|(quorum, members)| Some((quorum, members.member(status.settings.server_id)?)))
-    else {
+    let members = status.quorum.as_ref().map(members).unwrap_or_default();
+    let (Some(quorum), Some(member)) = (&status.quorum, members.member(status.settings.server_id)) else {
         return json!({ "voting": false, "zabstate": "" });
     };
     let address = |port: fn(&PeerAddress) -> u16| {

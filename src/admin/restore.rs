@@ -7,7 +7,7 @@
 //! The state is written as a snapshot beside the others. From then on it is the newest, with every older log below it, so that a
 //! crash at any moment leaves the old state or the new one. Then the process starts over (`command`).
 
-use std::{fmt, path::Path};
+use std::path::Path;
 use zkfast_storage::{
     DataDirs,
     misnamed::FileKind,
@@ -53,12 +53,11 @@ pub fn restore(
     options: SnapshotOptions,
     last: Zxid,
 ) -> Result<Restored, String> {
-    let words = |error: &dyn fmt::Display| error.to_string();
     if let Ok(Some(FileKind::Backup)) = FileKind::of(upload) {
         return Err("this is a file of zkfast backup, not a snapshot: give it to zkfast restore".to_owned());
     }
-    let file = SnapshotFile::open_nameless(upload).map_err(|error| words(&error))?;
-    let mut tree = file.load_nameless(config).map_err(|error| words(&error))?;
+    let file = SnapshotFile::open_nameless(upload).map_err(|error| error.to_string())?;
+    let mut tree = file.load_nameless(config).map_err(|error| error.to_string())?;
     drop(file);
     let zxid = tree.last_applied();
     let highest = last.epoch().max(zxid.epoch());
