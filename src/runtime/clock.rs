@@ -70,11 +70,8 @@ impl ManualTime {
 
     /// Called by a background thread before its work. Blocks during a simulated hang, then returns whether to run the work.
     pub(super) fn may_work(&self) -> bool {
-        let mut work = locked(&self.work);
-        while *work == BesideWork::Hangs {
-            work = self.work_changes.wait(work).unwrap_or_else(PoisonError::into_inner);
-        }
-        *work == BesideWork::TakesNoTime
+        let work = self.work_changes.wait_while(locked(&self.work), |work| *work == BesideWork::Hangs);
+        *work.unwrap_or_else(PoisonError::into_inner) == BesideWork::TakesNoTime
     }
 
     /// Whether background work runs synchronously.
