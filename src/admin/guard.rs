@@ -2,14 +2,11 @@
 //! (O102, O103).
 
 use super::{Service, commands::NOT_SERVING, query::Query};
-use crate::runtime::{
-    audit::Audited,
-    read_handle::{ReadHandle, ReadHandleKind},
-};
+use crate::{metrics::mutex::locked, runtime::audit::Audited};
 use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use zkfast_config::admin::Https;
@@ -108,7 +105,7 @@ impl HttpCall<'_> {
             return Err((StatusCode::OK, NOT_SERVING));
         }
         let identities = self.identities()?;
-        let Ok(ReadHandle::Reader(reader)) = self.service.handle(ReadHandleKind::Reader).await else {
+        let Ok(reader) = self.service.reader().await else {
             return Err((StatusCode::INTERNAL_SERVER_ERROR, "Error occurred during auth"));
         };
         let root = reader.node("/").expect("there is always a root");
@@ -156,7 +153,7 @@ impl Service {
         }
         let is_open = loop {
             if self.sources.board.is_serving()
-                && let Ok(ReadHandle::Reader(reader)) = self.handle(ReadHandleKind::Reader).await
+                && let Ok(reader) = self.reader().await
             {
                 let root = reader.node("/").expect("there is always a root");
                 break EACH.into_iter().all(|perm| acl::allowed(root.acl(), perm, &[]));
@@ -211,13 +208,13 @@ impl RateLimit {
 
     /// The time until the next event is allowed; zero if it is allowed now.
     pub fn wait(&self, now: Instant) -> Duration {
-        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *locked(&self.last);
         last.map_or(Duration::ZERO, |last| self.interval.saturating_sub(now.duration_since(last)))
     }
 
     /// Whether an event is allowed now. If so, records it.
     pub fn allows(&self, now: Instant) -> bool {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = locked(&self.last);
         let is_due = last.is_none_or(|last| now.duration_since(last) >= self.interval);
         if is_due {
             *last = Some(now);

@@ -31,7 +31,7 @@ use crate::{
     metrics::{
         MetricsRegistry, StatusSnapshot, catalog,
         environment::directory_bytes,
-        four_letter::{Act, Needs, Word},
+        four_letter::{Act, Word},
         prometheus,
     },
     runtime::{
@@ -62,6 +62,7 @@ use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
 use zkfast_config::{AdminKeys, ZooCfg, admin::Https, calendar};
 use zkfast_storage::DataDirs;
 use zkfast_tls::Credentials;
+use zkfast_tree::Reader;
 use zkfast_wire::Zxid;
 
 /// How long the cores, or the disk, may take to answer.
@@ -325,9 +326,7 @@ impl Service {
 
     /// The rows of the cores, if `word` needs any and this server has a role.
     async fn gather(&self, word: Word) -> Result<Option<Arc<Gather>>, String> {
-        let asks =
-            word.needs() != Needs::Numbers || word.act() == Act::ResetConnections || word == Word::Mntr;
-        if asks && self.sources.board.is_serving() {
+        if (word.needs_cores() || word == Word::Mntr) && self.sources.board.is_serving() {
             self.ask_cores(word, None).await.map(Some)
         } else {
             Ok(None)
@@ -365,6 +364,14 @@ impl Service {
             return Err(format!("the server has not answered within {} s", TIMEOUT.as_secs()));
         }
         handle_request.take().ok_or_else(|| commands::NOT_SERVING.to_owned())
+    }
+
+    /// A reader of individual nodes.
+    async fn reader(&self) -> Result<Reader, String> {
+        match self.handle(ReadHandleKind::Reader).await? {
+            ReadHandle::Reader(reader) => Ok(reader),
+            _ => unreachable!("a reader was asked for"),
+        }
     }
 
     /// The files in the server's directories.
