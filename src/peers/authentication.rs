@@ -4,7 +4,8 @@
 //! outgoing handshakes use separate threads, so unknown peers cannot block outgoing connections. Threads are started on demand
 //! and then kept.
 
-use super::{options::LinkOptions, poller::Waker, purpose::DialOwner, threads::Threads};
+use super::{options::LinkOptions, poller::Waker, purpose::DialOwner};
+use crate::runtime::placement::Everywhere;
 use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
 use std::{
     cmp::Reverse,
@@ -100,7 +101,7 @@ impl Crew {
 
 pub(super) struct PeerAuthenticator {
     security: Arc<LinkSecurity>,
-    threads: Threads,
+    threads: Everywhere,
     waker: Waker,
     callers: BTreeMap<HandshakeId, (Port, Opened)>,
     calls: BTreeMap<HandshakeId, (DialOwner, Opened)>,
@@ -115,7 +116,7 @@ pub(super) struct PeerAuthenticator {
 }
 
 impl PeerAuthenticator {
-    pub(super) fn new(security: Arc<LinkSecurity>, threads: Threads, waker: Waker) -> Self {
+    pub(super) fn new(security: Arc<LinkSecurity>, threads: Everywhere, waker: Waker) -> Self {
         Self {
             security,
             threads,
@@ -190,7 +191,7 @@ impl PeerAuthenticator {
                 findings: self.findings.0.clone(),
                 waker: self.waker.clone(),
             };
-            self.threads.start("peer-proof", move || prover.run())?;
+            self.threads.spawn("peer-proof", move || prover.run())?;
             crew.threads += 1;
         }
         self.last += 1;

@@ -7,8 +7,8 @@ use super::{
     options::LinkOptions,
     poller::{Poller, Token, Waker},
     purpose::DialOwner,
-    threads::Threads,
 };
+use crate::runtime::placement::Everywhere;
 use rustix::event::epoll::EventFlags;
 use std::{collections::BTreeMap, io, os::fd::AsFd, sync::Arc, time::Instant};
 use zkfast_config::limits;
@@ -40,7 +40,7 @@ pub(super) struct LinkContext {
     places: BTreeMap<Token, SocketOwner>,
     pub(super) lookups: Lookups,
     pub(super) authenticator: PeerAuthenticator,
-    pub(super) threads: Threads,
+    pub(super) threads: Everywhere,
     pub(super) waker: Waker,
     /// When this turn began.
     pub(super) now: Instant,
@@ -58,7 +58,7 @@ impl LinkContext {
         let mut poller = Poller::new()?;
         let waker = Waker::new()?;
         let token = poller.add(waker.event(), EventFlags::IN)?;
-        let threads = Threads::like_this_one();
+        let threads = Everywhere::like_this_thread();
         Ok(Self {
             authenticator: PeerAuthenticator::new(Arc::clone(&options.security), threads, waker.clone()),
             lookups: Lookups::new(options.names.clone(), threads, waker.clone()),

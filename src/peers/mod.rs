@@ -37,7 +37,6 @@ mod purpose;
 mod quorum;
 mod snapshot;
 mod stream;
-mod threads;
 
 pub(crate) use names::Ipv6First;
 pub use names::{Names, SystemNames};

@@ -4,7 +4,8 @@
 //! an ordinary failure of a dial: in a cluster that is being started it is the rule. While the resolver fails or hangs, dials use
 //! the last addresses that it returned.
 
-use super::{poller::Waker, threads::Threads};
+use super::poller::Waker;
+use crate::runtime::placement::Everywhere;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -54,7 +55,7 @@ pub(super) type Found = Result<Vec<IpAddr>, String>;
 
 pub(super) struct Lookups {
     names: Arc<dyn Names>,
-    threads: Threads,
+    threads: Everywhere,
     waker: Waker,
     running: BTreeSet<String>,
     last_good: BTreeMap<String, Vec<IpAddr>>,
@@ -62,7 +63,7 @@ pub(super) struct Lookups {
 }
 
 impl Lookups {
-    pub(super) fn new(names: Arc<dyn Names>, threads: Threads, waker: Waker) -> Self {
+    pub(super) fn new(names: Arc<dyn Names>, threads: Everywhere, waker: Waker) -> Self {
         let (running, last_good, finished) = Default::default();
         Self { names, threads, waker, running, last_good, finished }
     }
@@ -109,7 +110,10 @@ impl Lookups {
             };
             report(host, found);
         };
-        self.threads.start("lookup", work).map_err(|error| format!("no thread for the lookup: {error}"))
+        self.threads
+            .spawn("lookup", work)
+            .map(drop)
+            .map_err(|error| format!("no thread for the lookup: {error}"))
     }
 
     /// The result of the last successful lookup of a member's host.

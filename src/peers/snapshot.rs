@@ -2,7 +2,7 @@
 //! while the pipeline leaves that socket alone.
 //!
 //! The ends cannot be misused: [`SnapshotReader`] gives the bytes of the snapshot and nothing after it; its
-//! [`finish`](ImageReader::finish) gives an [`SnapshotEnd`], and only
+//! [`finish`](SnapshotReader::finish) gives a [`SnapshotEnd`], and only
 //! [`PeerLinks::resume`](super::PeerLinks::resume) with that lets the packets after the snapshot in. Dropping either closes the
 //! link.
 

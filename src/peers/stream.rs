@@ -1,7 +1,8 @@
 //! Data that is streamed to a learner: history from log files, the snapshot of the tree. A thread reads or encodes it into
 //! a bounded channel; it is sent in the link's order.
 
-use super::{poller::Waker, threads::Threads};
+use super::poller::Waker;
+use crate::runtime::placement::Everywhere;
 use bytes::Bytes;
 use std::{
     io,
@@ -32,12 +33,12 @@ pub(super) struct StreamEnd {
 }
 
 /// Starts to read.
-pub(super) fn start(source: Source, threads: &Threads, waker: &Waker) -> io::Result<StreamEnd> {
+pub(super) fn start(source: Source, threads: &Everywhere, waker: &Waker) -> io::Result<StreamEnd> {
     let (sender, items) = sync_channel(limits::STREAM_PIECES);
     let starved = Arc::new(AtomicBool::new(false));
     let producer = Producer { sender, starved: Arc::clone(&starved), waker: WakeAtEnd(waker.clone()) };
     // At a lower priority, a learner would never catch up with the writes on a busy host.
-    threads.start("stream", move || producer.run(source))?;
+    threads.spawn("stream", move || producer.run(source))?;
     Ok(StreamEnd { items, starved })
 }
 

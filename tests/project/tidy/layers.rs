@@ -10,7 +10,7 @@ use super::{
 const LAYERS: &[(&str, &[&str])] = &[
     ("metrics", &[]),
     ("runtime", &["metrics"]),
-    ("peers", &["metrics"]),
+    ("peers", &["runtime", "metrics"]),
     ("clients", &["runtime", "metrics"]),
     ("pipeline", &["peers", "runtime", "metrics"]),
     ("admin", &["runtime", "metrics"]),
