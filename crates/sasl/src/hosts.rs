@@ -1,17 +1,19 @@
-//! The name that a host has in its principal, where a configuration calls it by an alias or an address.
+//! DNS lookups for the host names in principals and certificates.
 
 use std::net::{IpAddr, ToSocketAddrs};
 
 /// The name of the first address of `host`, IPv4 before IPv6, if that name resolves to the address again (Java's
 /// `InetAddress.getCanonicalHostName`). Blocks while the resolver is asked.
 pub fn canonical_host(host: &str) -> Option<String> {
-    let address = addresses(host).min_by_key(IpAddr::is_ipv6)?;
-    let name = dns_lookup::lookup_addr(&address).ok()?;
-    // The owner of an address can publish any reverse DNS name, so confirm it with a forward lookup.
-    let is_confirmed = addresses(&name).any(|found| found == address);
-    is_confirmed.then_some(name)
+    name_of(addresses(host).min_by_key(IpAddr::is_ipv6)?)
 }
 
-fn addresses(host: &str) -> impl Iterator<Item = IpAddr> {
+/// The forward-confirmed reverse DNS name: the owner of an address can publish any name, so it must resolve back to the address.
+pub fn name_of(address: IpAddr) -> Option<String> {
+    dns_lookup::lookup_addr(&address).ok().filter(|name| addresses(name).any(|found| found == address))
+}
+
+/// Empty if the lookup fails.
+pub fn addresses(host: &str) -> impl Iterator<Item = IpAddr> {
     (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip().to_canonical())
 }

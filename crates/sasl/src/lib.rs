@@ -13,7 +13,8 @@ mod digest;
 mod directives;
 #[allow(unsafe_code)]
 mod gss;
-mod hosts;
+#[doc(hidden)]
+pub mod hosts;
 mod initiator;
 mod jaas;
 mod java_regex;

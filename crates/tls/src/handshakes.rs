@@ -11,7 +11,7 @@ use crate::{
     hosts::{self, HostCheck},
     identity::x509::Certificate,
     reasons::reason,
-    stream::{Stream, WATCHED},
+    stream::{self, Descriptor, Stream, WATCHED},
 };
 use crossbeam::queue::ArrayQueue;
 use rustix::{
@@ -21,7 +21,7 @@ use rustix::{
         eventfd,
     },
     io::Errno,
-    net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown},
+    net::{RecvFlags, Shutdown, recv, shutdown},
 };
 use rustls::Error;
 use std::{
@@ -477,15 +477,6 @@ impl<G> Caller<G> {
     /// Sends as much pending output as the socket accepts. False if the connection is broken.
     fn push(&mut self) -> bool {
         let Some(channel) = &mut self.channel else { return true };
-        if channel.unsent.is_empty() {
-            return true;
-        }
-        match send(&self.socket, &channel.unsent, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
-            Ok(count) => {
-                channel.unsent.drain(..count);
-                true
-            }
-            Err(error) => matches!(error, Errno::AGAIN | Errno::INTR),
-        }
+        channel.unsent.is_empty() || stream::push(&mut Descriptor::new(&self.socket), channel)
     }
 }

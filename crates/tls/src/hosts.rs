@@ -8,7 +8,8 @@ use crate::{
     },
     trust,
 };
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
+use zkfast_sasl::hosts::{addresses, name_of};
 
 /// The host that a certificate must name.
 #[derive(Debug)]
@@ -76,13 +77,4 @@ pub(crate) fn not_named(hosts: &[String]) -> String {
         "does not name {}: add that to its subjectAltName (zkfast secure --name HOST)",
         hosts.join(" or ")
     )
-}
-
-/// The forward-confirmed reverse DNS name: the owner of an address can publish any name, so it must resolve back to the address.
-fn name_of(address: IpAddr) -> Option<String> {
-    dns_lookup::lookup_addr(&address).ok().filter(|name| addresses(name).any(|found| found == address))
-}
-
-pub(crate) fn addresses(host: &str) -> impl Iterator<Item = IpAddr> {
-    (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip().to_canonical())
 }

@@ -4,13 +4,14 @@
 //! provides the threads.
 
 use super::{exchange::Exchange, login::PeerLogins, port::Port};
-use crate::{Credentials, hosts::addresses, identity::pkix::TlsRole};
+use crate::{Credentials, identity::pkix::TlsRole};
 use std::{
     fmt, io,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 use zkfast_config::{ConfigError, ZooCfg, ensemble::SaslStage, tls::ClientAuth, zoo_cfg::is_any};
+use zkfast_sasl::hosts::addresses;
 use zkfast_wire::vote::Greeting;
 
 /// TLS between servers.
