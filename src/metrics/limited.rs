@@ -2,9 +2,10 @@
 //!
 //! Clients choose their names, so each thread keeps only the [`SERIES_MAX`] counters that it used last.
 
+use super::mutex::locked;
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
 };
 use zkfast_wire::Id;
 
@@ -56,7 +57,7 @@ impl LimitedClients {
     /// Adds `count` for the client with these identities. Returns its name.
     pub(crate) fn add(&self, how: Limited, identities: &[Id<'_>], count: u64) -> String {
         let series = (how, client_name(identities));
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = locked(&self.0);
         let before = all.iter().position(|(known, _)| *known == series).and_then(|at| all.remove(at));
         all.truncate(SERIES_MAX - 1);
         all.push_front((series.clone(), before.map_or(0, |(_, count)| count) + count));
@@ -64,7 +65,7 @@ impl LimitedClients {
     }
 
     pub(super) fn add_to(&self, totals: &mut BTreeMap<LimitedSeries, u64>) {
-        for (series, count) in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for (series, count) in locked(&self.0).iter() {
             *totals.entry(series.clone()).or_default() += count;
         }
     }

@@ -3,11 +3,12 @@
 //! An unsampled request costs one decrement. The intervals are random, so that a cyclic workload is not always sampled at the
 //! same point of its cycle.
 
+use super::mutex::locked;
 use std::{
     collections::{HashMap, VecDeque},
     net::SocketAddr,
     sync::{
-        Mutex, PoisonError,
+        Mutex,
         atomic::{AtomicU32, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -138,7 +139,7 @@ impl Busiest {
     ) -> Self {
         let (mut paths, mut sessions) = (HashMap::new(), HashMap::new());
         for core in cores {
-            let picks = core.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let picks = locked(&core.0).clone();
             let begin = if picks.len() == PICKS_MAX { picks[0].at } else { started };
             let window = now.duration_since(begin).clamp(Duration::from_millis(1), WINDOW);
             let rate = f64::from(ONE_IN) / window.as_secs_f64();

@@ -5,12 +5,13 @@
 //! the last addresses that it returned.
 
 use super::poller::Waker;
+use crate::metrics::mutex::locked;
 use crate::runtime::placement::Everywhere;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, SocketAddr, ToSocketAddrs},
-    sync::{Arc, Mutex, PoisonError, mpsc},
+    sync::{Arc, Mutex, mpsc},
     time::Duration,
 };
 use zkfast_config::{ensemble::HostPort, limits};
@@ -81,7 +82,7 @@ impl Lookups {
         }
         let (finished, waker) = (Arc::clone(&self.finished), self.waker.clone());
         let started = self.start(host, move |name, found| {
-            finished.lock().unwrap_or_else(PoisonError::into_inner).push((name, found));
+            locked(&finished).push((name, found));
             waker.wake();
         });
         if let Err(reason) = started {
@@ -126,7 +127,7 @@ impl Lookups {
         if self.running.is_empty() {
             return Vec::new();
         }
-        let finished = std::mem::take(&mut *self.finished.lock().unwrap_or_else(PoisonError::into_inner));
+        let finished = std::mem::take(&mut *locked(&self.finished));
         for (host, found) in &finished {
             self.running.remove(host);
             self.last_good.extend(found.iter().map(|addresses| (host.clone(), addresses.clone())));

@@ -14,6 +14,7 @@ use super::{
     snapshot::{GivenUp, SnapshotEnd, SnapshotReader},
     stream::{self, Source},
 };
+use crate::metrics::mutex::locked;
 use crate::metrics::{
     histogram::Histogram,
     links::{LinkMetrics, LinkTroubles, Traffic},
@@ -24,7 +25,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Read},
     net::{SocketAddr, TcpStream},
-    sync::{Arc, PoisonError},
+    sync::Arc,
     time::Instant,
 };
 use zkfast_config::{ensemble::HostPort, limits};
@@ -424,7 +425,7 @@ impl QuorumPort {
         for id in std::mem::take(&mut self.starved) {
             self.mark_dirty(id);
         }
-        let given_up = std::mem::take(&mut *self.given_up.lock().unwrap_or_else(PoisonError::into_inner));
+        let given_up = std::mem::take(&mut *locked(&self.given_up));
         for (id, reason) in given_up {
             self.fall(id, &LinkTrouble::Image(reason), context);
         }

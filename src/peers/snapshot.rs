@@ -7,10 +7,11 @@
 //! link.
 
 use super::poller::Waker;
+use crate::metrics::mutex::locked;
 use bytes::Bytes;
 use std::{
     io::{self, Read},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use zkfast_tls::SharedStream;
@@ -47,7 +48,7 @@ impl Drop for Hold {
             stream.close();
         }
         let reason = std::mem::take(&mut self.reason);
-        self.given_up.lock().unwrap_or_else(PoisonError::into_inner).push((self.link, reason));
+        locked(&self.given_up).push((self.link, reason));
         self.waker.wake();
     }
 }

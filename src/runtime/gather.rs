@@ -128,7 +128,9 @@ impl Gather {
     pub(crate) fn truncation_notice(&self) -> Option<String> {
         let count = self.omitted_ephemerals.load(Ordering::Relaxed);
         (self.left_bytes.load(Ordering::Relaxed) < 0).then(|| {
-if count == 0 { return "Truncated: the list of watches does not fit within memoryLimit.".to_owned(); }
+            if count == 0 {
+                return "Truncated: the list of watches does not fit within memoryLimit.".to_owned();
+            }
             format!(
                 "Truncated: {count} ephemeral znodes are omitted to stay within memoryLimit. Run `zkfast sessions list` for \
                  the number in each session."

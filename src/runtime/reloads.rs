@@ -1,7 +1,8 @@
 //! Passes a reloaded configuration to the threads that have their own copies of settings.
 
+use crate::metrics::mutex::locked;
 use std::sync::{
-    Arc, Mutex, PoisonError,
+    Arc, Mutex,
     atomic::{AtomicU64, Ordering},
 };
 use zkfast_config::LiveConfig;
@@ -21,7 +22,7 @@ struct NewestConfig {
 
 impl Reloads {
     pub(crate) fn publish(&self, cfg: LiveConfig) {
-        *self.newest.cfg.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(cfg));
+        *locked(&self.newest.cfg) = Some(Arc::new(cfg));
         self.newest.version.fetch_add(1, Ordering::Release);
     }
 
@@ -32,6 +33,6 @@ impl Reloads {
         if std::mem::replace(&mut self.seen, version) == version {
             return None;
         }
-        self.newest.cfg.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.newest.cfg).clone()
     }
 }

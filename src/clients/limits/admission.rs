@@ -3,8 +3,9 @@
 //!
 //! The client cores share one token bucket. Only handshakes take its lock, and only if the throttle is enabled.
 
+use crate::metrics::mutex::locked;
 use fastrand::Rng;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use zkfast_config::protection::ConnectionThrottle;
 
 /// The bucket.
@@ -39,7 +40,7 @@ impl Admission {
         if rules.tokens == 0 {
             return true;
         }
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = locked(&self.bucket);
         let elapsed_ms = i64::try_from(now_ms.saturating_sub(bucket.filled_ms)).unwrap_or(i64::MAX);
         if elapsed_ms > rules.fill_time_ms {
             let refill = elapsed_ms.saturating_mul(rules.fill_count) / rules.fill_time_ms;

@@ -1,10 +1,11 @@
 //! The schedules with which `rate_limit` spaces the requests of each client.
 
+use crate::metrics::mutex::locked;
 use std::{
     collections::HashMap,
     num::NonZeroU32,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -31,7 +32,7 @@ pub(crate) struct Schedules(Mutex<HashMap<(String, String), Arc<RequestSchedule>
 
 impl Schedules {
     pub(crate) fn of(&self, client: &Id<'_>, now_ns: u64) -> Arc<RequestSchedule> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = locked(&self.0);
         if all.len() == all.capacity() {
             // A schedule outlives its connections until it has run out, so that reconnecting gains nothing.
             all.retain(|_, schedule| Arc::strong_count(schedule) > 1 || schedule.0.load(Relaxed) > now_ns);

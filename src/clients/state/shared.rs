@@ -7,13 +7,14 @@ use crate::{
         limits::{admission::Admission, schedule::Schedules},
     },
     metrics::MetricsRegistry,
+    metrics::mutex::locked,
     runtime::{gather::Gather, lease::Lease, reloads::Reloads},
 };
 use std::{
     collections::HashMap,
     net::IpAddr,
     sync::{
-        Arc, Mutex, PoisonError, Weak,
+        Arc, Mutex, Weak,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -99,7 +100,7 @@ impl EdgeShared {
 
     /// Whether `gather` may begin: the server makes one listing of watches or sessions at a time. It ends when it is dropped.
     pub(crate) fn begin_listing(&self, gather: &Arc<Gather>, now_ms: u64) -> bool {
-        let mut last = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = locked(&self.listing);
         let may_begin = last.0.strong_count() == 0 || now_ms >= last.1 + LISTING_MS_MAX;
         if may_begin {
             *last = (Arc::downgrade(gather), now_ms);
@@ -120,7 +121,7 @@ impl EdgeShared {
 
     /// Whether `host` may connect, given whether memory is low.
     pub(crate) fn has_memory_for(&self, host: IpAddr, is_low: bool) -> bool {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = locked(&self.counts);
         counts.before_shortage = if is_low { counts.before_shortage.min(counts.all) } else { counts.all };
         counts.all < counts.before_shortage + SPARE_CONNECTIONS
             || counts.by_host.get(&host).is_none_or(|own| *own < SPARE_PER_HOST)
@@ -128,7 +129,7 @@ impl EdgeShared {
 
     /// Why new connections are refused, apart from the limit for each address.
     pub(crate) fn obstacle(&self, limits: ConnectionLimits, is_low: bool) -> Option<&'static str> {
-        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = locked(&self.counts);
         if (1..=counts.all).contains(&limits.total) || counts.all >= limits.by_files {
             return Some("This server has reached maxCnxns or its limit on open files");
         }
@@ -138,7 +139,7 @@ impl EdgeShared {
 
     /// Counts a connection from `host` in, unless a limit is reached.
     pub(crate) fn add_connection(&self, host: IpAddr, limits: ConnectionLimits) -> Result<(), Refused> {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = locked(&self.counts);
         if limits.total > 0 && counts.all >= limits.total {
             return Err(Refused::All(counts.all));
         }
@@ -156,7 +157,7 @@ impl EdgeShared {
 
     /// Assigns a connection to the least loaded core for which `may` is true, or of all cores if there is none.
     pub(crate) fn assign_core(&self, cores: usize, may: impl Fn(usize) -> bool) -> usize {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = locked(&self.counts);
         counts.by_core.resize(cores, 0);
         let fewest = |core: &usize| (!may(*core), counts.by_core[*core]);
         let core = (0..cores).min_by_key(fewest).expect("there is one client core at least");
@@ -166,13 +167,13 @@ impl EdgeShared {
 
     /// A connection has left its client core.
     pub(crate) fn release_core(&self, core: usize) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = locked(&self.counts);
         counts.by_core[core] -= 1;
     }
 
     /// Stops counting a closed connection.
     pub(crate) fn remove_connection(&self, host: IpAddr) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = locked(&self.counts);
         counts.all -= 1;
         let here = counts.by_host.get_mut(&host).expect("each connection was counted");
         *here -= 1;

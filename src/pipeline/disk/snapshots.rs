@@ -2,13 +2,14 @@
 
 use crate::{
     metrics::PipelineCounters,
+    metrics::mutex::locked,
     pipeline::options::SnapshotPolicy,
     runtime::{
         background::{BackgroundTask, BackgroundTasks},
         clock::Clock,
     },
 };
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use zkfast_mutation::Mutation;
 use zkfast_storage::{
     DataDirs,
@@ -412,7 +413,7 @@ fn age_ms(dirs: &DataDirs, zxid: Zxid) -> Option<u64> {
 
 /// Purges the files that the new snapshot supersedes. A failure only costs disk space until the next purge.
 fn purge(purger: &Mutex<Purger>) {
-    match purger.lock().unwrap_or_else(PoisonError::into_inner).purge() {
+    match locked(purger).purge() {
         Ok(purged) => {
             for invalid in &purged.invalid {
                 log::warn!(
@@ -427,7 +428,7 @@ fn purge(purger: &Mutex<Purger>) {
 }
 
 fn make_room(purger: &Mutex<Purger>) {
-    match purger.lock().unwrap_or_else(PoisonError::into_inner).make_room() {
+    match locked(purger).make_room() {
         Ok(removed) if removed.is_empty() => {}
         Ok(removed) => log::warn!(
             "purge: the disk is nearly full, so old history was removed early: {removed:?}. The current data is not affected. \
