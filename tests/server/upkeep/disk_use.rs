@@ -211,3 +211,17 @@ fn copies_are_removed_in_order_as_the_disk_fills() {
     }
     server.client(10_000).create("/b", b"", 0).expect("create");
 }
+
+/// Danger: the originals that `log repair` saved count as the oldest copy of a self-repair, and are removed.
+#[test]
+fn self_repair_removes_only_its_own_copies() {
+    let home = support::directory();
+    let dirs = zkfast_storage::DataDirs { snapshots: home.path().into(), logs: home.path().into() };
+    fs::create_dir(home.path().join("before-repair-1")).expect("a folder");
+    for epoch in 1..=4 {
+        zkfast_storage::rebuild::keep_copy(&dirs, zkfast_wire::Zxid(epoch << 32)).expect("a copy");
+    }
+    let (_, mut names) = taken(home.path());
+    names.sort();
+    assert_eq!(names, ["1", "200000000", "300000000", "400000000"].map(|end| format!("before-repair-{end}")));
+}

@@ -148,9 +148,9 @@ pub fn keep_copy(dirs: &DataDirs, last: Zxid) -> io::Result<()> {
         }
         sync_names(&folder)?;
         let zxid_of = |name: &str| i64::from_str_radix(name.strip_prefix(COPY_PREFIX)?, 16).ok().map(Zxid);
-        for old in
-            list(directory, zxid_of)?.iter().rev().filter(|copy| copy.path != folder).skip(COPIES_MAX - 1)
-        {
+        // `log repair` numbers its folders from 1, which looks like a zxid of epoch 0. They may hold the only copy of a log.
+        let is_older_copy = |copy: &&NamedFile| copy.path != folder && copy.zxid.epoch().0 > 0;
+        for old in list(directory, zxid_of)?.iter().rev().filter(is_older_copy).skip(COPIES_MAX - 1) {
             fs::remove_dir_all(&old.path)?;
         }
         sync_names(directory)?;
