@@ -5,8 +5,7 @@
 //! the last addresses that it returned.
 
 use super::poller::Waker;
-use crate::metrics::mutex::locked;
-use crate::runtime::placement::Everywhere;
+use crate::{metrics::mutex::locked, runtime::placement::Everywhere};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,

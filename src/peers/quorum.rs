@@ -14,10 +14,10 @@ use super::{
     snapshot::{GivenUp, SnapshotEnd, SnapshotReader},
     stream::{self, Source},
 };
-use crate::metrics::mutex::locked;
 use crate::metrics::{
     histogram::Histogram,
     links::{LinkMetrics, LinkTroubles, Traffic},
+    mutex::locked,
     snapshot::LearnerStatus,
 };
 use bytes::Bytes;

@@ -2,19 +2,10 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
-use zkfast_wire::{Acl, Perms};
+use zkfast_wire::Acl;
 
 pub(crate) const FORMAT: &str = "zkfast-export";
 pub(crate) const VERSION: u64 = 1;
-
-/// Permissions as zkCli writes them, in its order.
-pub(crate) const LETTERS: [(char, Perms); 5] = [
-    ('c', Perms::CREATE),
-    ('d', Perms::DELETE),
-    ('r', Perms::READ),
-    ('w', Perms::WRITE),
-    ('a', Perms::ADMIN),
-];
 
 /// The first line.
 pub fn header(root: &str) -> Value {
@@ -42,10 +33,6 @@ pub(crate) fn node_json(path: &str, data: Option<&[u8]>) -> Value {
 }
 
 pub(crate) fn acl_json(acl: &[Acl<'_>]) -> Value {
-    let entry = |entry: &Acl<'_>| json!({ "scheme": entry.id.scheme, "id": entry.id.id, "perms": letters(entry.perms) });
+    let entry = |entry: &Acl<'_>| json!({ "scheme": entry.id.scheme, "id": entry.id.id, "perms": entry.perms.letters() });
     acl.iter().map(entry).collect()
-}
-
-pub(crate) fn letters(perms: Perms) -> String {
-    LETTERS.iter().filter(|(_, bit)| perms.any(*bit)).map(|(letter, _)| letter).collect()
 }

@@ -21,6 +21,15 @@ impl Perms {
     pub const ADMIN: Self = Self(16);
     /// All five.
     pub const ALL: Self = Self(31);
+    #[doc(hidden)]
+    pub const LETTERS: [(char, Self); 5] =
+        [('c', Self::CREATE), ('d', Self::DELETE), ('r', Self::READ), ('w', Self::WRITE), ('a', Self::ADMIN)];
+
+    /// As zkCli writes them, in its order.
+    #[doc(hidden)]
+    pub fn letters(self) -> String {
+        Self::LETTERS.iter().filter(|(_, bit)| self.any(*bit)).map(|(letter, _)| letter).collect()
+    }
 
     /// Whether any bit of `wanted` is granted (A14).
     pub const fn any(self, wanted: Self) -> bool {

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use zkfast_config::limits;
 use zkfast_tree::{Answer, Change, ChangeKind, MultiAnswer};
 use zkfast_wire::{
-    Acl, Decoder, ErrorCode, OpCode, Perms, Request, Xid,
+    Acl, Decoder, ErrorCode, OpCode, Request, Xid,
     keeper::{Extension, KeeperRequest},
     not_a_write,
     op::AuditAs,
@@ -210,13 +210,5 @@ fn describe(event: &mut AuditEvent, request: &Request<'_>) -> bool {
 
 /// As Apache writes an entry (`ZKUtil.aclToString`), with nothing between two of them.
 fn acl_text(acl: &Acl<'_>) -> String {
-    let letters = [
-        (Perms::CREATE, 'c'),
-        (Perms::DELETE, 'd'),
-        (Perms::READ, 'r'),
-        (Perms::WRITE, 'w'),
-        (Perms::ADMIN, 'a'),
-    ];
-    let perms = letters.iter().filter(|(perm, _)| acl.perms.any(*perm)).map(|(_, letter)| *letter);
-    format!("{}:{}:{}", acl.id.scheme, acl.id.id, perms.collect::<String>())
+    format!("{}:{}:{}", acl.id.scheme, acl.id.id, acl.perms.letters())
 }

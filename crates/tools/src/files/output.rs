@@ -1,7 +1,7 @@
 //! What the tools print: results on standard output, as text or JSON; warnings and a progress bar on standard error.
 
 use super::WARNINGS;
-use crate::{error::ToolError, export_format::letters, text::format::FormatOption};
+use crate::{error::ToolError, text::format::FormatOption};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use serde_json::{Map, Value};
@@ -203,7 +203,8 @@ pub(super) fn put(fields: &mut JsonFields, name: &str, value: impl Into<Value>) 
 
 /// As the shell's `setAcl` takes it.
 pub(super) fn acl_text(acl: &[Acl<'_>]) -> String {
-    let entry =
-        |acl: &Acl<'_>| format!("{}:{}:{}", escaped(&acl.id.scheme), escaped(&acl.id.id), letters(acl.perms));
+    let entry = |acl: &Acl<'_>| {
+        format!("{}:{}:{}", escaped(&acl.id.scheme), escaped(&acl.id.id), acl.perms.letters())
+    };
     acl.iter().map(entry).collect::<Vec<_>>().join(",")
 }

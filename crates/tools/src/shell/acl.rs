@@ -6,7 +6,7 @@ use super::{
     state::Shell,
     syntax::Invocation,
 };
-use crate::export_format::{LETTERS, acl_json, letters};
+use crate::export_format::acl_json;
 use serde_json::{Value, json};
 use zkfast_client::path;
 use zkfast_wire::{Acl, ErrorCode, Id, Perms, Request, request::SetAclRequest};
@@ -15,7 +15,7 @@ use zkfast_wire::{Acl, ErrorCode, Id, Perms, Request, request::SetAclRequest};
 const BATCH: usize = 256;
 
 fn permission(letter: char) -> Option<Perms> {
-    LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, bit)| *bit)
+    Perms::LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, bit)| *bit)
 }
 
 /// Reads `scheme:id:perms,...`. As zkCli does, it leaves out what it cannot read and says so (`AclParser`).
@@ -78,7 +78,7 @@ pub(super) fn get(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
             "'{},'{}\n: {}",
             jute_text(&id.scheme),
             jute_text(&id.id),
-            letters(*perms)
+            perms.letters()
         ))?;
     }
     shell.output.json(|| json!({ "path": path, "acl": acl_json(&acl), "stat": stat_json(&stat) }))?;

@@ -3,7 +3,7 @@
 //! That entry names one SASL or digest login. It never names an address or a certificate, which other clients may share.
 
 use super::{error::CommandError, state::Shell};
-use crate::{export_format::letters, files::output::escaped};
+use crate::files::output::escaped;
 use std::cell::OnceCell;
 use zkfast_config::digest::possible_identities;
 use zkfast_tree::acl::allowed;
@@ -76,6 +76,6 @@ pub(super) fn login_needed(path: &str, acl: &[Acl<'_>], perms: Perms, alternativ
     CommandError::invalid(format!(
         "Insufficient permission: this command needs '{}' on {path}. Nothing was changed. Log in as {holders}a super user{alternative}. \
          For a digest login, use --digest-file or addauth.",
-        letters(perms)
+        perms.letters()
     ))
 }

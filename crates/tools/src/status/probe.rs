@@ -91,8 +91,7 @@ impl Identity {
     }
 }
 
-/// Prints the client port and the server's mode. Exit code 0 if the server reports a mode, else 1. `load` reads the whole
-/// configuration, which is needed only for a TLS-only server.
+/// Prints the client port and the server's mode. Exit code 0 if the server reports a mode, else 1.
 pub fn status(server: &LocalServer) -> ExitCode {
     let (notes, found) = find(&server.lines, &server.arguments);
     for note in notes {
