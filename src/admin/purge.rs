@@ -69,12 +69,6 @@ pub fn start(
 fn purge_once(dirs: &DataDirs, kept: usize, mark: &PurgeMark) {
     match purge(dirs, kept, mark) {
         Ok(purged) => {
-            for invalid in &purged.invalid {
-                log::warn!(
-                    "purge: {} is not a valid snapshot: it is kept, and not counted among those to retain. Check it with 'zkfast verify', and remove it if it is damaged",
-                    invalid.display()
-                );
-            }
             for removed in &purged.removed {
                 log::info!("purge: removed {}", removed.display());
             }

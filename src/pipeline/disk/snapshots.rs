@@ -414,15 +414,7 @@ fn age_ms(dirs: &DataDirs, zxid: Zxid) -> Option<u64> {
 /// Purges the files that the new snapshot supersedes. A failure only costs disk space until the next purge.
 fn purge(purger: &Mutex<Purger>) {
     match locked(purger).purge() {
-        Ok(purged) => {
-            for invalid in &purged.invalid {
-                log::warn!(
-                    "purge: {} is not a valid snapshot: it is kept, and not counted among those to retain. Check it with 'zkfast verify', and remove it if it is damaged",
-                    invalid.display()
-                );
-            }
-            log::debug!("purge: removed {:?}", purged.removed);
-        }
+        Ok(purged) => log::debug!("purge: removed {:?}", purged.removed),
         Err(error) => log::error!("purge: {error}. It is tried again after the next snapshot."),
     }
 }

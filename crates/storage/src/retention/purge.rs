@@ -98,7 +98,7 @@ impl PurgeMark {
 pub struct Purged {
     /// Removed snapshots and logs, oldest first.
     pub removed: Vec<PathBuf>,
-    /// Snapshots that failed the check, newest first: to be logged as a warning.
+    /// Snapshots that failed the check, newest first.
     pub invalid: Vec<PathBuf>,
 }
 
@@ -134,9 +134,8 @@ impl Purger {
     /// # Errors
     /// [`PurgeError`].
     pub fn purge(&mut self) -> Result<Purged, PurgeError> {
-        self.mark
-            .default_purging()
-            .map_or_else(|| Ok(Purged::default()), |history| self.keep(KEPT_MIN, history))
+        let Some(history) = self.mark.default_purging() else { return Ok(Purged::default()) };
+        self.keep(KEPT_MIN, history).inspect(warn_of_invalid)
     }
 
     /// Removes old history while a disk lacks space for the next snapshot and the logs until then. The newest verified snapshot and
@@ -194,7 +193,16 @@ impl Purger {
 /// [`PurgeError`].
 pub fn purge(dirs: &DataDirs, kept: usize, mark: &PurgeMark) -> Result<Purged, PurgeError> {
     let history = locked(&mark.rule).1;
-    purge_by(dirs, (kept.max(KEPT_MIN), history), mark, is_whole_uncached)
+    purge_by(dirs, (kept.max(KEPT_MIN), history), mark, is_whole_uncached).inspect(warn_of_invalid)
+}
+
+fn warn_of_invalid(purged: &Purged) {
+    for invalid in &purged.invalid {
+        log::warn!(
+            "purge: {} is not a valid snapshot: it is kept, and not counted among those to retain. Check it with 'zkfast verify', and remove it if it is damaged",
+            invalid.display()
+        );
+    }
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PurgeError {
