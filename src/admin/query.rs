@@ -21,18 +21,14 @@ fn decoded(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, behind)) = rest.split_first() {
-        let digits =
-            behind.get(..2).filter(|_| *first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
-        match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &behind[2..];
-            }
-            None => {
-                bytes.push(if *first == b'+' { b' ' } else { *first });
-                rest = behind;
-            }
-        }
+        let digit = |at: usize| char::from(*behind.get(at)?).to_digit(16);
+        let (byte, digits) = match (*first, digit(0), digit(1)) {
+            (b'%', Some(high), Some(low)) => ((high * 16 + low) as u8, 2),
+            (b'+', ..) => (b' ', 0),
+            (other, ..) => (other, 0),
+        };
+        bytes.push(byte);
+        rest = &behind[digits..];
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
@@ -43,10 +39,10 @@ mod tests {
 
     #[test]
     fn queries_are_read_as_forms_send_them() {
-        let query = Query::parse("path=%2Fa%2F%C3%A4+b&x=%zz%&path=second&alone");
+        let query = Query::parse("path=%2Fa%2F%C3%A4+b&x=%zz%+5%&path=second&alone");
         assert_eq!(
             (query.get("path"), query.get("x"), query.get("alone")),
-            (Some("/a/ä b"), Some("%zz%"), None)
+            (Some("/a/ä b"), Some("%zz% 5%"), None)
         );
     }
 }
