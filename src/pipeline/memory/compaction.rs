@@ -5,16 +5,16 @@
 //! has grown. A pass runs in idle turns, and keeps pace with the writes in busy ones.
 //!
 //! The pipeline cannot use the gaps in another thread's pages at all: those of a recovered or received tree, or those of the standby
-//! thread. A page is empty only at the end of a pass, so each pass empties only one of [`WINDOWS`] parts of them. If the limit
-//! does not hold the tree twice, that begins at once. It waits while a pinned reader retains old versions: they cannot be moved, so
-//! their pages would stay beside the copies.
+//! thread. A page is empty only at the end of a pass, so the tree exists twice until then. If the limit does not allow that, each
+//! pass empties only one of [`WINDOWS`] parts of these pages, and the passes begin at once. Emptying waits while a pinned reader
+//! retains old versions: they cannot be moved, so their pages would stay beside the copies.
 
 use crate::runtime::memory::{self, PageUse, ResidentSize};
 use std::cell::Cell;
 use zkfast_config::MemoryBudget;
 use zkfast_tree::Tree;
 
-/// While a pass empties foreign pages, a 16th of the tree exists twice.
+/// While a pass empties one window of foreign pages, a 16th of the tree exists twice.
 const WINDOWS: usize = 16;
 
 /// A window consists of address ranges of 512 KiB, the largest page that holds several blocks.
@@ -76,6 +76,8 @@ struct Run {
     passes: usize,
     has_seen_foreign: bool,
     was_pinned: bool,
+    /// This pass empties all windows. A pass takes about 1 s per million znodes, whatever it moves.
+    has_room: bool,
     /// Bytes of transactions within which a pass must end.
     span_bytes: u64,
     owed_steps: u64,
@@ -147,7 +149,8 @@ impl Compactor {
             usage.tree >> 20,
             usage.resident >> 20
         );
-        self.run = Some(Run { span_bytes: span_bytes(usage, budget), ..Run::default() });
+        let has_room = !usage.is_crowded(budget);
+        self.run = Some(Run { span_bytes: span_bytes(usage, budget), has_room, ..Run::default() });
         self.applied_bytes = applied_bytes;
     }
 
@@ -174,7 +177,8 @@ impl Compactor {
             PageUse::Sparse => true,
             PageUse::Foreign => {
                 run.has_seen_foreign = true;
-                !run.was_pinned && (block.as_ptr().addr() >> WINDOW_SHIFT) % WINDOWS == self.window
+                let window = (block.as_ptr().addr() >> WINDOW_SHIFT) % WINDOWS;
+                !run.was_pinned && (run.has_room || window == self.window)
             }
         });
         run.owed_steps = run.owed_steps.saturating_sub(done.steps as u64);
@@ -202,7 +206,8 @@ impl Compactor {
         } else if has_grown || self.is_new_tree && usage.is_crowded(budget) {
             // Until the last of these passes, each write leaves a gap that cannot be used.
             let span_bytes = span_bytes(usage, budget) / 4;
-            self.run = Some(Run { passes: passes + 1, span_bytes, ..Run::default() });
+            let has_room = !usage.is_crowded(budget);
+            self.run = Some(Run { passes: passes + 1, span_bytes, has_room, ..Run::default() });
         }
     }
 }

@@ -73,3 +73,26 @@ fn fragmented_memory_is_compacted() {
     assert!(server.stop().success());
     assert!(!std::fs::read_to_string(log).expect("a log").contains("ERROR"));
 }
+
+/// Danger: after a restart, 16 passes over the whole tree slow the writes down, although there is room to move it in one.
+#[test]
+fn recovered_tree_is_compacted_in_few_passes() {
+    const COUNT: usize = 20_000;
+    let (home, value) = (support::directory(), [7; 10_000]);
+    let settings = Settings::with(&[TIMEOUT_LINE, "forceSync=no", "memoryLimit=1000m", "logLevel=debug"]);
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let create = |at| (OpCode::Create, client::create(&format!("/{at}"), Some(&value), &[Acl::OPEN], 0));
+    pipeline(&mut server.client(TIMEOUT_MS), 50, (0..COUNT).map(create)).expect("creates");
+    assert!(server.stop().success());
+
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let loaded_kib = server.resident_kib();
+    // Each page keeps some of its values.
+    let set = |at| (OpCode::SetData, client::set(&format!("/{at}"), Some(&value), -1));
+    let sets = (0..COUNT).filter(|at| at % 4 != 0).map(set);
+    pipeline(&mut server.client(TIMEOUT_MS), 50, sets).expect("sets");
+    server.await_log(&["compacted the tree"]);
+    support::await_that("the old pages are freed", || server.resident_kib() < loaded_kib + 70_000);
+    let log = server.log_text();
+    assert!(log.matches("compacted the tree").count() <= 4, "{log}");
+}
