@@ -214,7 +214,8 @@ impl MeteredGroup {
             thread::sleep(IDLE_PERIOD);
             let (cpu, disk) = self.usage()?;
             if cpu - cpu_before < IDLE_CPU_NS && disk - disk_before < IDLE_DISK_BYTES {
-                return Ok(());
+                // Apache does not flush its snapshots, so the kernel would write them during the other side's measurement.
+                return Ok(rustix::fs::syncfs(fs::File::open(self.directory.path())?)?);
             }
             let name = self.group.make.name();
             ensure!(began.elapsed() < IDLE_TIMEOUT, "{name} is still busy {IDLE_TIMEOUT:?} after a load");
