@@ -206,10 +206,10 @@ pub const ROWS: &[Row] = &[
     tmpfs(three(row("tmpfs-three-set-64x16", "set", 64, 16, 4.0, 0.0, 0.0))),
     tmpfs(three(row("tmpfs-three-set-1x1", "set", 1, 1, 1.0, 0.0, 0.0))),
     tmpfs(three(of("tmpfs-three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.5))),
-    beside_limit(row("limit-get-1000x1", "get", 1000, 1, 0.5, 0.0, 0.0)),
-    beside_limit(row("limit-mix-1000x1", "get=70,set=30", 1000, 1, 0.35, 0.0, 0.0)),
-    beside_etcd(row("etcd-put-64x16", "set", 64, 16, 0.0, 0.0, 4.0)),
-    beside_etcd(row("etcd-get-64x16", "get", 64, 16, 0.0, 0.0, 4.0)),
+    beside_limit(row("limit-get-1000x1", "get", 1000, 1, 0.6, 0.0, 0.0)),
+    beside_limit(row("limit-mix-1000x1", "get=70,set=30", 1000, 1, 0.48, 0.0, 0.0)),
+    beside_etcd(row("etcd-put-64x16", "set", 64, 16, 0.0, 0.0, 16.0)),
+    beside_etcd(row("etcd-get-64x16", "get", 64, 16, 0.0, 0.0, 40.0)),
 ];
 
 /// Lengths of a measurement.
