@@ -2,12 +2,11 @@
 //!
 //! The first touch of fresh memory is a page fault, and the kernel clears a huge page in it: 0.1 ms on bare metal, 5 to 7
 //! ms on a virtual machine whose host has to find the memory first. The pipeline would stall on it, every few thousand
-//! creates. So a thread touches the memory after the newest node: allocators hand out fresh memory in the order of
-//! addresses. If this one does otherwise, or is ahead of the thread, the fault happens where it happened before; nothing
-//! else depends on it. The prefaulted range is at most `AHEAD_MAX` huge pages, and one while the tree does not grow.
+//! creates. So the tree's heap maps its next region early, and a thread touches it. If the pipeline gets
+//! there first, it takes the fault itself; nothing else depends on the thread.
 //!
-//! Freed memory is needed again soon: the allocator keeps it for `KEPT_MS` before the kernel gets it back. Otherwise the
-//! same pages are cleared again and again, and no huge page stays whole.
+//! Buffers and large values come from mimalloc. Their memory is needed again soon, so mimalloc keeps it for
+//! `KEPT_MS` before the kernel gets it back. Otherwise the same pages are cleared again and again.
 //!
 //! `unsafe` here: calls of madvise, with addresses that may belong to anybody, and of the allocator.
 
@@ -15,7 +14,6 @@ use super::placement::Everywhere;
 use rustix::mm::{Advice, madvise};
 use std::{
     cell::Cell,
-    collections::{BTreeSet, VecDeque},
     ffi::c_void,
     fs::File,
     io,
@@ -25,16 +23,8 @@ use std::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread,
-    time::{Duration, Instant},
 };
-use zkfast_tree::{Block, GrowthListener};
-
-/// Stretches that are made ready ahead of the newest node at most: 4 MiB, 15,000 znodes of the usual size. With twice as many
-/// creates are no faster, and a million znodes take 10 MB more.
-const AHEAD_MAX: usize = 2;
-
-/// A tree that enters so many stretches within this time grows fast.
-const RECENTLY: Duration = Duration::from_secs(1);
+use zkfast_tree::GrowthListener;
 
 /// How long freed memory is kept; mimalloc's default is 10. While a tree grew by 200,000 znodes a second, pages came
 /// and went 25 times as often with that (docs/internals/design-decisions.md, "Memory").
@@ -42,9 +32,6 @@ const KEPT_MS: std::ffi::c_long = 1000;
 
 /// `mi_option_purge_delay` of mimalloc 2, for which libmimalloc-sys has no name: the option behind this one.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = libmimalloc_sys::mi_option_eager_commit_delay + 1;
-
-/// `mi_option_generic_collect` of mimalloc 2: after so many slow allocations, a thread visits all its pages.
-const COLLECT_INTERVAL: libmimalloc_sys::mi_option_t = libmimalloc_sys::mi_option_max_segment_reclaim + 15;
 
 /// Whether another program owns the process, and with it the allocator and the heap.
 static IS_EMBEDDED: AtomicBool = AtomicBool::new(false);
@@ -89,34 +76,10 @@ fn work(newest: &AtomicUsize) {
         return;
     }
     stay_small();
-    let mut seen = 0;
-    // No stretch is touched twice. The allocator may have returned it to the kernel since, and would not return it again.
-    let mut done = BTreeSet::new();
-    let mut entered = VecDeque::new();
     loop {
-        let at = newest.load(Ordering::Relaxed);
-        if at == seen {
-            thread::park();
-            continue;
-        }
-        seen = at;
-        let now = Instant::now();
-        entered.push_back(now);
-        while entered.len() > AHEAD_MAX || entered.front().is_some_and(|&then| now - then > RECENTLY) {
-            entered.pop_front();
-        }
-        done.insert(at);
-        for stretch in at + 1..=at + entered.len() {
-            if done.contains(&stretch) {
-                continue;
-            }
-            if !touch(stretch) {
-                break;
-            }
-            done.insert(stretch);
-            if newest.load(Ordering::Relaxed) != at {
-                break;
-            }
+        match newest.swap(0, Ordering::Relaxed) {
+            0 => thread::park(),
+            stretch => _ = touch(stretch),
         }
     }
 }
@@ -189,52 +152,16 @@ pub(crate) fn note_handed_over(bytes: usize) {
     }
 }
 
-/// Where the allocator has put a block.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum PageUse {
-    /// In a well-used page of this thread, or in memory of another allocator.
-    Dense,
-    /// In a page of this thread that is at most 85 % used.
-    Sparse,
-    /// In a page of another thread, or of one that has ended. This thread cannot use the gaps there.
-    Foreign,
-}
-
-impl PageUse {
-    pub(crate) fn of(block: Block<'_>) -> Self {
-        let start = block.as_ptr().cast::<c_void>();
-        // SAFETY: the first call accepts any address. If it is mimalloc's, `Block` says that it is the start of a live block, which
-        // keeps its segment and its page alive. The page's heap is read atomically. Its counters are read only if that heap is this
-        // thread's, and no other thread writes them then.
-        unsafe {
-            let heap = libmimalloc_sys::mi_heap_get_default();
-            if !libmimalloc_sys::mi_is_in_heap_region(start) {
-                Self::Dense
-            } else if !libmimalloc_sys::mi_heap_contains_block(heap, start) {
-                Self::Foreign
-            } else if libmimalloc_sys::mi_unsafe_heap_page_is_under_utilized(heap, start.cast_mut(), 85) {
-                Self::Sparse
-            } else {
-                Self::Dense
-            }
-        }
-    }
-}
-
 /// Below this memory limit the server does without huge pages, bytes. Partly used ones cost tens of megabytes.
 const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 1 << 30;
 
 /// Suits the process to its memory limit, before it allocates much.
 pub(crate) fn fit_into(limit_bytes: Option<u64>) {
-    // No thread takes over the pages of one that has ended, such as those of a recovered tree. A sleeping thread would never give
+    // No thread takes over the pages of one that has ended, such as those of recovered ACLs. A sleeping thread would never give
     // them back; without an owner, `give_back` frees them once they are empty.
     // SAFETY: as in `keep_freed`.
     unsafe { libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_max_segment_reclaim, 0) }
     let is_small = limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_BYTES_MIN);
-    // At the default of 10,000, the visits take 8 % of the CPU time of sets among 10 million znodes. With much memory, it is enough
-    // that the pipeline calls `give_back`.
-    // SAFETY: as in `keep_freed`.
-    unsafe { libmimalloc_sys::mi_option_set(COLLECT_INTERVAL, if is_small { 10_000 } else { 1_000_000 }) }
     // With larger base pages, as on some Arm kernels, a huge page has 32 or 512 MiB, and each thread would hold one.
     if is_small || rustix::param::page_size() > 4096 {
         // Where the kernel refuses, the limit is reached a little sooner.
@@ -289,15 +216,6 @@ mod tests {
         assert_eq!(kept_ms(), 10, "mimalloc's default");
         keep_freed();
         assert_eq!(kept_ms(), KEPT_MS);
-    }
-
-    #[test]
-    fn a_large_server_visits_its_pages_rarely() {
-        // SAFETY: it reads one aligned word of the allocator's, which nobody else writes meanwhile.
-        let interval = || unsafe { libmimalloc_sys::mi_option_get(COLLECT_INTERVAL) };
-        assert_eq!(interval(), 10_000, "mimalloc's default");
-        fit_into(None);
-        assert_eq!(interval(), 1_000_000);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Compaction: the writer copies records out of half-empty allocator pages while readers continue.
+//! Compaction: the writer copies records out of sparse parts of the heap while readers continue.
 //!
 //! A copy replaces its original in every link, and the original is freed like any unlinked record: after all readers have passed
 //! a quiescent point. No view changes, so compaction needs no zxid.
@@ -15,6 +15,8 @@
 
 use crate::{
     NodeRef, Znodes,
+    heap::Heap,
+    prefetch::prefetch_bytes,
     records::{NEWEST, Slot},
     retired::Unlinked,
     table::SHARDS,
@@ -30,7 +32,10 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 /// Copying so many bytes costs as much as looking at one entry of the table.
 const BYTES_PER_STEP: usize = 512;
 
-/// The start of a block from the global allocator, which stays allocated during `'a`.
+/// The slot of the entry this far ahead is prefetched.
+const PREFETCHED_AHEAD: usize = 16;
+
+/// The start of a record, which stays allocated during `'a`.
 #[derive(Clone, Copy)]
 pub struct Block<'a>(*const u8, PhantomData<&'a ()>);
 
@@ -39,7 +44,7 @@ impl Block<'_> {
         Self(record.cast(), PhantomData)
     }
 
-    /// The address, for questions to the allocator.
+    /// The address.
     pub fn as_ptr(self) -> *const u8 {
         self.0
     }
@@ -63,15 +68,52 @@ pub(crate) struct Cursor {
     entry: usize,
     /// The originals that may not be freed yet: their bytes, and the epoch of the last move.
     waiting: (usize, u64),
+    /// [`Znodes::defragment`] has visited all znodes, and waits until the last originals are freed.
+    is_ending: bool,
 }
 
 impl Znodes {
+    /// Begins a pass of [`defragment`](Self::defragment), if that can free at least `bytes_min` bytes.
+    pub fn begin_defragment(&mut self, bytes_min: u64) -> bool {
+        self.cursor = Cursor { waiting: self.cursor.waiting, ..Cursor::default() };
+        let is_worthwhile = self.heap().begin_drain() as u64 >= bytes_min;
+        if !is_worthwhile {
+            self.heap().end_drain();
+        }
+        is_worthwhile
+    }
+
+    /// As [`compact`](Self::compact), for the records that the heap chose when the pass began. The pass is
+    /// over only when their originals are freed, so that no new record lands beside them.
+    pub fn defragment(&mut self, steps_max: usize, moved: impl FnMut(NodeRef<'_>)) -> Compacted {
+        let mut done = Compacted::default();
+        if !self.cursor.is_ending {
+            done = self.continue_pass(steps_max, |heap, block| heap.is_draining(block.0.addr()), moved);
+            self.cursor.is_ending = done.is_pass_over;
+        }
+        done.is_pass_over = self.cursor.is_ending && self.retirement.has_freed(self.cursor.waiting.1);
+        if done.is_pass_over {
+            self.cursor.is_ending = false;
+            self.heap().end_drain();
+        }
+        done
+    }
+
     /// Continues the pass over all znodes for about `steps_max` short steps, and moves each record for which `is_misplaced` holds.
     /// Calls `moved` for each znode whose slot has moved. [`reclaim`](Self::reclaim) frees the originals.
     pub fn compact(
         &mut self,
         steps_max: usize,
         mut is_misplaced: impl FnMut(Block<'_>) -> bool,
+        moved: impl FnMut(NodeRef<'_>),
+    ) -> Compacted {
+        self.continue_pass(steps_max, |_, block| is_misplaced(block), moved)
+    }
+
+    fn continue_pass(
+        &mut self,
+        steps_max: usize,
+        mut is_misplaced: impl FnMut(&Heap, Block<'_>) -> bool,
         mut moved: impl FnMut(NodeRef<'_>),
     ) -> Compacted {
         self.sort_new_children();
@@ -86,6 +128,10 @@ impl Znodes {
             done.steps += 1;
             let Cursor { shard, entry, .. } = self.cursor;
             self.cursor.entry += 1;
+            // SAFETY: this is the writer.
+            if let Some(Some(ahead)) = unsafe { self.shared.table.slot_at(shard, entry + PREFETCHED_AHEAD) } {
+                prefetch_bytes(ahead.as_ptr(), size_of::<Slot>());
+            }
             // SAFETY: this is the writer.
             match unsafe { self.shared.table.slot_at(shard, entry) } {
                 Some(Some(slot)) => {
@@ -115,27 +161,36 @@ impl Znodes {
     fn move_records(
         &mut self,
         pointer: NonNull<Slot>,
-        is_misplaced: &mut impl FnMut(Block<'_>) -> bool,
+        is_misplaced: &mut impl FnMut(&Heap, Block<'_>) -> bool,
         done: &mut Compacted,
     ) -> Option<NonNull<Slot>> {
         // SAFETY: a slot in the table is valid, and nothing is freed here.
         let slot = unsafe { pointer.as_ref() };
-        if slot.is_deleted() || !self.retirement.has_released_history_of(slot) {
+        let heap = &self.retirement.heap;
+        let child_stat = slot.child_stat_head();
+        let moves_version = is_misplaced(heap, Block::of(slot.head()));
+        let moves_child_stat = !child_stat.is_null() && is_misplaced(heap, Block::of(child_stat));
+        let moves_slot = !slot.parent().is_null() && is_misplaced(heap, Block::of(pointer.as_ptr()));
+        // The check of the history comes last, because it reads the version: a cache miss.
+        if !(moves_version || moves_child_stat || moves_slot)
+            || slot.is_deleted()
+            || !self.retirement.has_released_history_of(slot)
+        {
             return None;
         }
-        if is_misplaced(Block::of(slot.head())) {
+        if moves_version {
             // SAFETY: this is the writer, and no retired record names the head as its successor.
-            let (original, bytes) = unsafe { slot.move_version() };
+            let (original, bytes) = unsafe { slot.move_version(self.heap()) };
             self.retirement.retire_unlinked(Unlinked::Version(original), &self.shared);
             done.bytes += bytes;
         }
-        if !slot.child_stat_head().is_null() && is_misplaced(Block::of(slot.child_stat_head())) {
+        if moves_child_stat {
             // SAFETY: as for the version, and there is a child stat.
-            let (original, bytes) = unsafe { slot.move_child_stat() };
+            let (original, bytes) = unsafe { slot.move_child_stat(self.heap()) };
             self.retirement.retire_unlinked(Unlinked::ChildStat(original), &self.shared);
             done.bytes += bytes;
         }
-        if slot.parent().is_null() || !is_misplaced(Block::of(pointer.as_ptr())) {
+        if !moves_slot {
             return None;
         }
         // SAFETY: this is the writer. The list includes the deleted children that are still linked.
@@ -144,21 +199,22 @@ impl Znodes {
         (children <= CHILDREN_MAX).then(|| {
             done.bytes += slot.bytes();
             // SAFETY: this is the writer. The slot is linked, is not the root, and no retired record names it.
-            unsafe { Slot::move_linked(pointer) }
+            unsafe { Slot::move_linked(self.heap(), pointer) }
         })
     }
 
     fn move_run(
         &mut self,
         shard: usize,
-        is_misplaced: &mut impl FnMut(Block<'_>) -> bool,
+        is_misplaced: &mut impl FnMut(&Heap, Block<'_>) -> bool,
         done: &mut Compacted,
     ) {
         let run = self.shared.table.run_of(shard);
-        if !run.is_empty() && is_misplaced(Block::of(run.cast::<u64>())) {
+        if !run.is_empty() && is_misplaced(self.heap(), Block::of(run.cast::<u64>())) {
             done.bytes += run.len() * size_of::<u64>();
             // SAFETY: this is the writer, with its own `fill`, and the shard has a run.
-            let original = unsafe { self.shared.table.renew(&mut self.fill, shard, 0) };
+            let original =
+                unsafe { self.shared.table.renew(&mut self.retirement.heap, &mut self.fill, shard, 0) };
             self.retirement.retire_run(original, &self.shared);
         }
     }

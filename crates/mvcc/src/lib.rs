@@ -7,8 +7,8 @@
 //! reader, and every method that lets memory be freed takes `&mut`. Misuse panics or returns the wrong node, but cannot
 //! corrupt memory. The crate is internal to zkfast: only the items that `zkfast-tree` exports are stable.
 //!
-//! `records` has the memory layout, `table` maps paths to slots, `protocol` tracks the readers, `retired` frees memory,
-//! `compact` moves records, and `order` sorts siblings.
+//! `records` and `version` have the memory layout, `heap` allocates, `table` maps paths to slots, `protocol`
+//! tracks the readers, `retired` frees records, `compact` moves them, and `order` sorts siblings.
 //!
 //! A general-purpose map is too slow: a set costs 6-12 us in a persistent map and 2-3 us in a lock-free map with a chain per
 //! key. The goal here is well below 1.5 us.
@@ -18,6 +18,7 @@
 mod acl;
 mod compact;
 mod growth;
+mod heap;
 mod lookup;
 mod node;
 mod order;
@@ -29,10 +30,12 @@ mod records;
 mod retired;
 mod table;
 mod text;
+mod version;
 
 pub use acl::{AclList, NodeAcl, OPEN_LIST};
 pub use compact::{Block, Compacted};
 pub use growth::GrowthListener;
+pub use heap::{HeapUsage, Release};
 pub use lookup::{Key, PathHasher};
 pub use node::NodeRef;
 pub use owner::{CONTAINER_OWNER, Owner, TTL_MS_MAX};
@@ -43,8 +46,8 @@ pub use text::share_text;
 
 use acl::AclBytes;
 use compact::Cursor;
-use growth::Growth;
-use records::{ALL_VIEWS, Changed, ChildStat, NEWEST, Slot, Version};
+use heap::Heap;
+use records::{ALL_VIEWS, ChildStat, Creation, NEWEST, Slot};
 use retired::{Leftovers, Retirement};
 use std::{
     ptr::NonNull,
@@ -54,6 +57,7 @@ use std::{
     },
 };
 use table::{Fill, Table};
+use version::{Changed, Version};
 use zkfast_wire::{StatPersisted, Zxid};
 
 const ROOT: &str = "/";
@@ -71,7 +75,7 @@ struct Shared {
     epoch: AtomicU64,
     root: AtomicPtr<Slot>,
     /// Filled when the writer is dropped before the readers. Never on the request path.
-    leftovers: Mutex<Leftovers>,
+    leftovers: Mutex<Option<Leftovers>>,
 }
 
 impl Shared {
@@ -102,10 +106,9 @@ impl Drop for Shared {
             Ok(leftovers) => std::mem::take(leftovers),
             Err(poisoned) => std::mem::take(poisoned.into_inner()),
         };
-        // SAFETY: the last owner is dropped: neither writer nor reader is left.
-        unsafe {
-            self.table.free_all();
-            leftovers.free();
+        if let Some(leftovers) = leftovers {
+            // SAFETY: the last owner is dropped: neither writer nor reader is left.
+            unsafe { leftovers.free(&mut self.table) };
         }
     }
 }
@@ -128,7 +131,6 @@ pub struct Znodes {
     last_change: Zxid,
     count: usize,
     acl_bytes: AclBytes,
-    growth: Growth,
     cursor: Cursor,
     unsorted: Vec<order::Unsorted>,
 }
@@ -151,21 +153,40 @@ impl Znodes {
         let mut znodes = Self {
             shared: Arc::new(shared),
             fill,
-            retirement: Retirement::new(),
+            retirement: Retirement::new(Heap::new(growth)),
             newest: Zxid::ZERO,
             last_change: Zxid::ZERO,
             count: 0,
             acl_bytes: AclBytes::default(),
-            growth: Growth::new(growth),
             cursor: Cursor::default(),
             unsorted: Vec::new(),
         };
-        let key = znodes.key(ROOT);
-        let head = Version::allocate(ALL_VIEWS, None, None, Some(&[]));
-        let root = Slot::allocate(key.path, std::ptr::null_mut(), Zxid::ZERO, true, 0, Owner::Nobody, head);
-        znodes.shared.root.store(root.as_ptr(), Ordering::Release);
-        znodes.index(key.hash, root);
+        znodes.add_root(&StatPersisted::default(), None, Some(&[]));
         znodes
+    }
+
+    fn add_root(&mut self, stat: &StatPersisted, acl: NodeAcl, data: Option<&[u8]>) {
+        let heap = self.heap();
+        let head = Version::allocate(heap, ALL_VIEWS, acl, Changed::of(stat), data);
+        let root =
+            Slot::allocate(heap, ROOT, std::ptr::null_mut(), Creation::loaded(stat, Owner::Nobody), head);
+        self.shared.root.store(root.as_ptr(), Ordering::Release);
+        self.index(self.key(ROOT).hash, root);
+    }
+
+    #[inline(always)]
+    fn heap(&mut self) -> &mut Heap {
+        &mut self.retirement.heap
+    }
+
+    /// The memory of the records and of the path table.
+    pub fn heap_usage(&self) -> HeapUsage {
+        self.retirement.heap.usage()
+    }
+
+    /// Returns the free memory of at most `regions_max` regions of 2 MiB to the kernel. Returns their number.
+    pub fn release_memory(&mut self, release: Release, regions_max: usize) -> usize {
+        self.heap().release(release, regions_max)
     }
 
     /// Number of nodes, the root counted once.
@@ -258,14 +279,21 @@ impl Znodes {
     pub fn resize_table(&mut self, count: usize) {
         for shard in (0..table::SHARDS).filter(|shard| !self.shared.table.run_of(*shard).is_empty()) {
             // SAFETY: this is the writer, with its own `fill`, and the shard has a run.
-            let run = unsafe { self.shared.table.renew(&mut self.fill, shard, count / table::SHARDS) };
+            let run = unsafe {
+                self.shared.table.renew(
+                    &mut self.retirement.heap,
+                    &mut self.fill,
+                    shard,
+                    count / table::SHARDS,
+                )
+            };
             self.retirement.retire_run(run, &self.shared);
         }
     }
 
     fn index(&mut self, hash: u64, slot: NonNull<Slot>) {
         // SAFETY: this is the writer, with its own `fill`.
-        let old = unsafe { self.shared.table.insert(&mut self.fill, hash, slot) };
+        let old = unsafe { self.shared.table.insert(&mut self.retirement.heap, &mut self.fill, hash, slot) };
         if let Some(run) = old {
             self.retirement.retire_run(run, &self.shared);
         }
@@ -275,7 +303,7 @@ impl Znodes {
 
 impl Drop for Znodes {
     fn drop(&mut self) {
-        let leftovers = self.retirement.take_leftovers();
+        let leftovers = Some(self.retirement.take_leftovers());
         match self.shared.leftovers.lock() {
             Ok(mut shared) => *shared = leftovers,
             Err(mut poisoned) => **poisoned.get_mut() = leftovers,
@@ -332,11 +360,9 @@ impl<'a> NodeMut<'a> {
         self.znodes.begin_change(zxid);
         let head = self.slot().head();
         // SAFETY: the head of a chain is valid.
-        let (acl, aversion) = unsafe {
-            (Version::node_acl(head), Version::changed(head).map_or(0, |changed| changed.aversion))
-        };
+        let (acl, aversion) = unsafe { (Version::node_acl(head), Version::changed(head).aversion) };
         let changed = Changed { mzxid: zxid.0, mtime_ms, version, aversion };
-        self.push_version(Version::allocate(zxid.0, acl, Some(changed), data));
+        self.push_version(zxid, acl, changed, data);
     }
 
     /// Replaces the data and nothing else of the stat, from `zxid` on. For nodes that the server maintains.
@@ -345,7 +371,7 @@ impl<'a> NodeMut<'a> {
         let head = self.slot().head();
         // SAFETY: the head of a chain is valid.
         let (acl, changed) = unsafe { (Version::node_acl(head), Version::changed(head)) };
-        self.push_version(Version::allocate(zxid.0, acl, changed, Some(data)));
+        self.push_version(zxid, acl, changed, Some(data));
     }
 
     /// Replaces the data, mtime and mzxid of a system node, from the view `appears` on.
@@ -354,11 +380,9 @@ impl<'a> NodeMut<'a> {
         self.znodes.begin_change(appears);
         let head = self.slot().head();
         // SAFETY: the head of a chain is valid.
-        let (acl, aversion) = unsafe {
-            (Version::node_acl(head), Version::changed(head).map_or(0, |changed| changed.aversion))
-        };
+        let (acl, aversion) = unsafe { (Version::node_acl(head), Version::changed(head).aversion) };
         let changed = Changed { mzxid: mzxid.0, mtime_ms, version: -1, aversion };
-        self.push_version(Version::allocate(appears.0, acl, Some(changed), Some(data)));
+        self.push_version(appears, acl, changed, Some(data));
     }
 
     /// Replaces the ACL, from `zxid` on.
@@ -366,19 +390,10 @@ impl<'a> NodeMut<'a> {
         self.znodes.begin_change(zxid);
         self.uncount_acl();
         self.znodes.acl_bytes.add(acl.as_deref());
-        let slot = self.slot();
-        let head = slot.head();
+        let head = self.slot().head();
         // SAFETY: the head of a chain is valid, and stays so until the new one is in front of it.
-        let version = unsafe {
-            let changed = Version::changed(head).unwrap_or(Changed {
-                mzxid: slot.czxid().0,
-                mtime_ms: slot.ctime_ms(),
-                version: 0,
-                aversion: 0,
-            });
-            Version::allocate(zxid.0, acl, Some(Changed { aversion, ..changed }), Version::data(head))
-        };
-        self.push_version(version);
+        let (changed, data) = unsafe { (Version::changed(head), Version::data(head)) };
+        self.push_version(zxid, acl, Changed { aversion, ..changed }, data);
     }
 
     #[inline]
@@ -388,7 +403,8 @@ impl<'a> NodeMut<'a> {
     }
 
     #[inline(always)]
-    fn push_version(&mut self, version: NonNull<Version>) {
+    fn push_version(&mut self, zxid: Zxid, acl: NodeAcl, changed: Changed, data: Option<&[u8]>) {
+        let version = Version::allocate(self.znodes.heap(), zxid.0, acl, changed, data);
         let older = self.slot().push_version(version);
         self.znodes.retirement.retire_version(self.slot, older, version);
     }
@@ -405,15 +421,15 @@ impl<'a> NodeMut<'a> {
         if zxid > self.znodes.newest.0 && unsafe { slot.as_ref().amend_child_stat(zxid, children, count) } {
             return;
         }
-        let child_stat = Box::new(ChildStat {
+        let child_stat = ChildStat {
             zxid,
             older: AtomicPtr::default(),
             cversion: children.cversion,
             children: count,
             pzxid: children.pzxid.0,
-        });
+        };
         // SAFETY: the slot is this node's or its parent's: linked, so valid.
-        let (older, child_stat) = unsafe { slot.as_ref() }.push_child_stat(child_stat);
+        let (older, child_stat) = unsafe { slot.as_ref() }.push_child_stat(self.znodes.heap(), child_stat);
         if !older.is_null() {
             self.znodes.retirement.retire_child_stat(slot, older, child_stat);
         }
@@ -425,9 +441,11 @@ impl<'a> NodeMut<'a> {
         let zxid = new_node.czxid;
         self.znodes.retirement.note_allocated(key.path.len() + new_node.data.map_or(0, <[u8]>::len));
         self.znodes.acl_bytes.add(new_node.acl.as_deref());
-        let head = Version::allocate(zxid.0, new_node.acl, None, new_node.data);
-        let parent = self.slot.as_ptr();
-        let child = Slot::allocate(key.path, parent, zxid, false, new_node.ctime_ms, new_node.owner, head);
+        let NewNode { czxid, ctime_ms, owner, acl, data } = new_node;
+        let heap = self.znodes.heap();
+        let head = Version::allocate(heap, zxid.0, acl, Changed::initial(czxid, ctime_ms), data);
+        let creation = Creation { czxid, ctime_ms, owner, is_loaded: false };
+        let child = Slot::allocate(heap, key.path, self.slot.as_ptr(), creation, head);
         let count = self.node().child_count() + 1;
         self.push_child_stat(self.slot, zxid.0, children, count);
         self.link(key.hash, child);
@@ -447,9 +465,9 @@ impl<'a> NodeMut<'a> {
     ) -> NodeMut<'_> {
         self.count_loaded_child();
         self.znodes.acl_bytes.add(acl.as_deref());
-        let head = Version::allocate(ALL_VIEWS, acl, changed_of(stat), data);
-        let parent = self.slot.as_ptr();
-        let child = Slot::allocate(key.path, parent, stat.czxid, true, stat.ctime_ms, owner, head);
+        let heap = self.znodes.heap();
+        let head = Version::allocate(heap, ALL_VIEWS, acl, Changed::of(stat), data);
+        let child = Slot::allocate(heap, key.path, self.slot.as_ptr(), Creation::loaded(stat, owner), head);
         self.link(key.hash, child);
         let mut child = NodeMut { znodes: self.znodes, slot: child };
         child.load_counters(stat);
@@ -490,19 +508,14 @@ impl<'a> NodeMut<'a> {
         assert!(znodes.reader_count() == 0, "nobody reads a tree that is being built");
         let old = self.slot;
         let key = znodes.key(ROOT);
-        let head = Version::allocate(ALL_VIEWS, acl, changed_of(stat), data);
-        let nobody = Owner::Nobody;
-        let root =
-            Slot::allocate(key.path, std::ptr::null_mut(), stat.czxid, true, stat.ctime_ms, nobody, head);
         // SAFETY: this is the writer, and no reader, child or retired record refers to the old root.
         unsafe {
             znodes.shared.table.remove(&mut znodes.fill, key.hash, old);
-            Slot::free(old.as_ptr());
+            Slot::free(znodes.heap(), old.as_ptr());
         }
         znodes.count = 0;
-        znodes.shared.root.store(root.as_ptr(), Ordering::Release);
-        znodes.index(key.hash, root);
-        NodeMut { znodes, slot: root }.load_counters(stat);
+        znodes.add_root(stat, acl, data);
+        znodes.root_mut().load_counters(stat);
     }
 
     fn link(&mut self, hash: u64, child: NonNull<Slot>) {
@@ -514,7 +527,6 @@ impl<'a> NodeMut<'a> {
             }
         }
         self.znodes.index(hash, child);
-        self.znodes.growth.note(child);
     }
 
     /// Deletes the node, from `zxid` on, and gives its parent a new pzxid. It has no children and is not the root.
@@ -537,16 +549,4 @@ impl<'a> NodeMut<'a> {
         }
         self.znodes.retirement.retire_slot(self.slot, is_in_table);
     }
-}
-
-/// The mutable fields of a stat, unless they still have their initial values.
-fn changed_of(stat: &StatPersisted) -> Option<Changed> {
-    let changed = Changed {
-        mzxid: stat.mzxid.0,
-        mtime_ms: stat.mtime_ms,
-        version: stat.version,
-        aversion: stat.aversion,
-    };
-    let fresh = Changed { mzxid: stat.czxid.0, mtime_ms: stat.ctime_ms, version: 0, aversion: 0 };
-    (changed != fresh).then_some(changed)
 }

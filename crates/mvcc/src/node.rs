@@ -2,7 +2,8 @@
 
 use crate::{
     AclList, Children, Owner, ROOT,
-    records::{self, ChildStat, Slot, Version},
+    records::{self, ChildStat, Slot},
+    version::Version,
 };
 use bytes::BufMut;
 use std::{marker::PhantomData, ptr::NonNull};
@@ -131,14 +132,14 @@ impl<'a> NodeRef<'a> {
     #[inline]
     pub fn version(&self) -> i32 {
         // SAFETY: guaranteed by the caller of `new`.
-        unsafe { Version::changed(self.version) }.map_or(0, |changed| changed.version)
+        unsafe { Version::changed(self.version) }.version
     }
 
     /// The ACL version.
     #[inline]
     pub fn aversion(&self) -> i32 {
         // SAFETY: guaranteed by the caller of `new`.
-        unsafe { Version::changed(self.version) }.map_or(0, |changed| changed.aversion)
+        unsafe { Version::changed(self.version) }.aversion
     }
 
     /// Whether the node is persistent, ephemeral, a container or a TTL node.

@@ -1,11 +1,14 @@
 //! Records are fetched into the caches ahead of their use.
 
-use crate::{Bookmark, NodeRef, Shared, Znodes};
+use crate::{Bookmark, NodeRef, Shared, Znodes, version::Version};
+
+const LINE_BYTES: usize = 64;
 
 /// Look-ups prepared side by side: about as many misses as a core can have under way.
 const PREFETCH_MAX: usize = 32;
 
 /// Prefetches the line at `address`, which may be anything.
+#[inline(always)]
 pub(crate) fn prefetch<T>(address: *const T) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
     // SAFETY: a prefetch reads nothing and cannot fault.
@@ -14,6 +17,24 @@ pub(crate) fn prefetch<T>(address: *const T) {
     }
     #[cfg(not(all(target_arch = "x86_64", not(miri))))]
     let _ = address;
+}
+
+/// The same for every line of a range that is not empty.
+#[inline(always)]
+pub(crate) fn prefetch_bytes<T>(start: *const T, bytes: usize) {
+    let end = start.wrapping_byte_add(bytes);
+    let mut line = start.map_addr(|address| address & !(LINE_BYTES - 1));
+    while line < end {
+        prefetch(line);
+        line = line.wrapping_byte_add(LINE_BYTES);
+    }
+}
+
+/// The same for a version without its data, which may lie across two lines.
+#[inline(always)]
+pub(crate) fn prefetch_header(version: *const Version) {
+    prefetch(version);
+    prefetch(version.wrapping_add(1).wrapping_byte_sub(1));
 }
 
 /// The same for the lines of a slot or a version of ordinary length. Not for null, which costs a walk of the page tables each time.
@@ -50,7 +71,7 @@ impl Znodes {
     pub fn prefetch_version(&self, bookmark: Bookmark) {
         if let Some(slot) = bookmark.slot(&self.fill) {
             // SAFETY: a slot in the table is valid.
-            prefetch(unsafe { slot.as_ref() }.head());
+            prefetch_header(unsafe { slot.as_ref() }.head());
         }
     }
 }

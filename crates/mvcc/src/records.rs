@@ -2,37 +2,28 @@
 //!
 //! ```text
 //! Slot  84 bytes + path        one incarnation of a path, from its creation to its deletion; 8 more if it has an owner
-//!   head ------> Version       28 bytes + data, or 56 + data once it was set: newest first
+//!   head ------> Version       40 bytes + data: newest first
 //!                  older ----> Version ...
 //!   child_stat -> ChildStat    32 bytes: what child creations and deletions change; null while there was none
 //!   first_child, next, previous, parent: siblings are a list, so a child costs the same under 10 or 100,000
 //! ```
-//! A parent's counters are not in its `Version`, so a create does not copy the parent's data. A node that was never
-//! set has no mzxid, mtime, version and aversion of its own: they follow from its creation, which saves 28 bytes on
-//! almost every node of a real tree.
+//! A parent's counters are not in its `Version`, so a create does not copy the parent's data.
 //!
-//! Sizes: a node of a 24-byte path and 100 bytes of data takes 112 + 128 bytes here and about 10 in the path table.
+//! Sizes: a node of a 24-byte path and 100 bytes of data takes 112 + 144 bytes here and about 10 in the path table.
 //!
 //! # Access rules
 //! The writer alone creates, links, unlinks and frees. What readers can reach is immutable after it was linked, or
 //! atomic, or (`previous`) never read by them. A record is freed only when no reader can reach it any more: see
 //! [`super::retired`].
 
-use crate::{
-    acl::{AclList, NodeAcl, OPEN_LIST},
-    owner::Owner,
-};
+use crate::{heap::Heap, owner::Owner, version::Version};
 use std::{
-    alloc::{Layout, alloc, dealloc, handle_alloc_error},
     cell::UnsafeCell,
     mem::offset_of,
     ptr::{self, NonNull},
-    sync::{
-        Arc,
-        atomic::{AtomicI64, AtomicPtr, AtomicU32, Ordering},
-    },
+    sync::atomic::{AtomicI64, AtomicPtr, AtomicU32, Ordering},
 };
-use zkfast_wire::{Acl, SessionId, StatPersisted, Zxid};
+use zkfast_wire::{SessionId, StatPersisted, Zxid};
 
 /// `deleted_at` of a node that is not deleted.
 pub(crate) const NOT_DELETED: i64 = i64::MAX;
@@ -75,41 +66,22 @@ pub(crate) struct Slot {
 const PATH_OFFSET: usize = offset_of!(Slot, crc) + size_of::<AtomicU32>();
 const _: () = assert!(PATH_OFFSET == 84);
 
-/// Data and ACL from one transaction on. The data's bytes follow the struct.
-#[repr(C)]
-pub(crate) struct Version {
-    /// The transaction that made it, or [`ALL_VIEWS`].
-    zxid: i64,
-    older: AtomicPtr<Version>,
-    /// An `Arc` turned into a pointer; null for the open list.
-    acl: *const AclList,
-    /// Bytes of data, [`CHANGED`] and [`NULL`].
-    length_and_flags: u32,
-    changed: ChangedSpace,
+/// The fields of a slot that its creation fixes.
+#[derive(Clone, Copy)]
+pub(crate) struct Creation {
+    pub(crate) czxid: Zxid,
+    pub(crate) ctime_ms: i64,
+    pub(crate) owner: Owner,
+    /// The node came from a snapshot, and no view is too old for it.
+    pub(crate) is_loaded: bool,
 }
 
-/// Where [`Changed`] lies in a version that has one. Zero-sized: a version without it is shorter.
-#[repr(C)]
-struct ChangedSpace([Changed; 0]);
-
-/// The stat fields that setData and setACL change.
-#[repr(C)]
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Changed {
-    pub(crate) mzxid: i64,
-    pub(crate) mtime_ms: i64,
-    pub(crate) version: i32,
-    pub(crate) aversion: i32,
+impl Creation {
+    #[inline]
+    pub(crate) const fn loaded(stat: &StatPersisted, owner: Owner) -> Self {
+        Self { czxid: stat.czxid, ctime_ms: stat.ctime_ms, owner, is_loaded: true }
+    }
 }
-
-const CHANGED: u32 = 1 << 31;
-const NULL: u32 = 1 << 30;
-const LENGTH: u32 = NULL - 1;
-
-const DATA_OFFSET_FRESH: usize = offset_of!(Version, length_and_flags) + 4;
-const CHANGED_OFFSET: usize = offset_of!(Version, changed);
-const DATA_OFFSET_CHANGED: usize = CHANGED_OFFSET + size_of::<Changed>();
-const _: () = assert!(DATA_OFFSET_FRESH == 28 && CHANGED_OFFSET == 32 && DATA_OFFSET_CHANGED == 56);
 
 /// The stat fields that the creation or deletion of a child changes.
 pub(crate) struct ChildStat {
@@ -126,55 +98,56 @@ pub(crate) trait Chained: Sized {
     fn older(&self) -> &AtomicPtr<Self>;
 }
 
-impl Chained for Version {
-    fn older(&self) -> &AtomicPtr<Self> {
-        &self.older
-    }
-}
-
 impl Chained for ChildStat {
     fn older(&self) -> &AtomicPtr<Self> {
         &self.older
     }
 }
 
-/// Allocates `layout`, which is never empty here.
-#[inline]
-fn allocate(layout: Layout) -> NonNull<u8> {
-    assert!(layout.size() > 0);
-    // SAFETY: the size is not zero.
-    let memory = unsafe { alloc(layout) };
-    NonNull::new(memory).unwrap_or_else(|| handle_alloc_error(layout))
+impl ChildStat {
+    /// Moves the child stat into the heap.
+    #[inline]
+    pub(crate) fn allocate(self, heap: &mut Heap) -> NonNull<Self> {
+        let block = heap.allocate(size_of::<Self>()).cast();
+        // SAFETY: the block is ours alone, aligned to 8, and as long as the struct.
+        unsafe { block.write(self) };
+        block
+    }
+
+    /// # Safety
+    /// `child_stat` came from [`ChildStat::allocate`] with this heap, is freed once, and is unreachable.
+    #[inline]
+    pub(crate) unsafe fn free(heap: &mut Heap, child_stat: *mut Self) {
+        // SAFETY: guaranteed by the caller.
+        unsafe { heap.free(child_stat, size_of::<Self>()) };
+    }
 }
 
 impl Slot {
     #[inline]
-    fn layout(path_bytes: usize, flags: u32) -> Layout {
+    fn block_bytes(path_bytes: usize, flags: u32) -> usize {
         let owner_bytes = if flags & OWNED == 0 { 0 } else { size_of::<i64>() };
-        // At least as long as the struct, so that a reference to it is valid.
-        let bytes = (PATH_OFFSET + path_bytes + owner_bytes).max(size_of::<Self>());
-        Layout::from_size_align(bytes, SLOT_ALIGN).expect("a path is shorter than 1 GiB")
+        // The heap aligns a block of such a size. It is also at least as long as the struct.
+        (PATH_OFFSET + path_bytes + owner_bytes).next_multiple_of(SLOT_ALIGN)
     }
 
     /// A slot that is not linked anywhere yet.
     #[inline]
     pub(crate) fn allocate(
+        heap: &mut Heap,
         path: &str,
         parent: *mut Self,
-        czxid: Zxid,
-        loaded: bool,
-        ctime_ms: i64,
-        owner: Owner,
+        Creation { czxid, ctime_ms, owner, is_loaded }: Creation,
         head: NonNull<Version>,
     ) -> NonNull<Self> {
         assert!(path.len() < OWNED as usize);
         let stored_owner = owner.encode();
         let mut name_offset_and_flags =
             path.bytes().rposition(|byte| byte == b'/').map_or(0, |slash| slash + 1) as u32;
-        name_offset_and_flags |= if loaded { LOADED } else { 0 };
+        name_offset_and_flags |= if is_loaded { LOADED } else { 0 };
         name_offset_and_flags |= if matches!(owner, Owner::Session(_)) { EPHEMERAL } else { 0 };
         name_offset_and_flags |= if stored_owner == 0 { 0 } else { OWNED };
-        let slot = allocate(Self::layout(path.len(), name_offset_and_flags)).cast::<Self>();
+        let slot = heap.allocate(Self::block_bytes(path.len(), name_offset_and_flags)).cast::<Self>();
         let value = Self {
             path_bytes: path.len() as u32,
             name_offset_and_flags,
@@ -206,15 +179,15 @@ impl Slot {
     ///
     /// # Safety
     /// `slot` came from [`Slot::allocate`], is freed once, and nobody can reach it or its newest records any more.
-    pub(crate) unsafe fn free(slot: *mut Self) {
+    pub(crate) unsafe fn free(heap: &mut Heap, slot: *mut Self) {
         // SAFETY: the caller guarantees that all three records are valid and ours alone.
         unsafe {
-            Version::free((*slot).head.load(Ordering::Relaxed));
+            Version::free(heap, (*slot).head.load(Ordering::Relaxed));
             let child_stat = (*slot).child_stat.load(Ordering::Relaxed);
             if !child_stat.is_null() {
-                drop(Box::from_raw(child_stat));
+                ChildStat::free(heap, child_stat);
             }
-            Self::free_moved(slot);
+            Self::free_moved(heap, slot);
         }
     }
 
@@ -223,16 +196,14 @@ impl Slot {
     /// # Safety
     /// `slot` came from [`Slot::allocate`], is freed once, and nobody can reach it any more.
     #[inline]
-    pub(crate) unsafe fn free_moved(slot: *mut Self) {
-        // SAFETY: guaranteed by the caller; this is the layout that it was allocated with.
-        unsafe {
-            dealloc(slot.cast(), Self::layout((*slot).path_bytes as usize, (*slot).name_offset_and_flags))
-        }
+    pub(crate) unsafe fn free_moved(heap: &mut Heap, slot: *mut Self) {
+        // SAFETY: guaranteed by the caller; this is the size that it was allocated with.
+        unsafe { heap.free(slot, (*slot).bytes()) }
     }
 
     /// The size of the slot's block.
     pub(crate) fn bytes(&self) -> usize {
-        Self::layout(self.path_bytes as usize, self.name_offset_and_flags).size()
+        Self::block_bytes(self.path_bytes as usize, self.name_offset_and_flags)
     }
 
     /// Whether this slot, which is `top` or lies below it, lies below it. Addresses cannot tell: either may have been moved.
@@ -256,13 +227,13 @@ impl Slot {
     ///
     /// # Safety
     /// Called by the writer on a linked slot. Only the slot points to that version.
-    pub(crate) unsafe fn move_version(&self) -> (*mut Version, usize) {
+    pub(crate) unsafe fn move_version(&self, heap: &mut Heap) -> (*mut Version, usize) {
         let head = self.head();
         // SAFETY: the head of a chain is valid, and the copy is not shared before the last store.
         unsafe {
             let (acl, changed) = (Version::node_acl(head), Version::changed(head));
-            let copy = Version::allocate((*head).zxid, acl, changed, Version::data(head));
-            copy.as_ref().older.store((*head).older.load(Ordering::Relaxed), Ordering::Relaxed);
+            let copy = Version::allocate(heap, (*head).zxid(), acl, changed, Version::data(head));
+            copy.as_ref().older().store((*head).older().load(Ordering::Relaxed), Ordering::Relaxed);
             self.head.store(copy.as_ptr(), Ordering::Release);
             (head, (*head).bytes())
         }
@@ -272,12 +243,12 @@ impl Slot {
     ///
     /// # Safety
     /// As for [`Slot::move_version`], and the slot has a child stat.
-    pub(crate) unsafe fn move_child_stat(&self) -> (*mut ChildStat, usize) {
+    pub(crate) unsafe fn move_child_stat(&self, heap: &mut Heap) -> (*mut ChildStat, usize) {
         let head = self.child_stat_head();
         // SAFETY: the head of a chain is valid.
         let original = unsafe { &*head };
         let older = AtomicPtr::new(original.older.load(Ordering::Relaxed));
-        self.child_stat.store(Box::into_raw(Box::new(ChildStat { older, ..*original })), Ordering::Release);
+        self.child_stat.store(ChildStat { older, ..*original }.allocate(heap).as_ptr(), Ordering::Release);
         (head, size_of::<ChildStat>())
     }
 
@@ -285,14 +256,15 @@ impl Slot {
     ///
     /// # Safety
     /// Called by the writer. The slot is linked, not deleted and not the root. The caller replaces it in the table.
-    pub(crate) unsafe fn move_linked(slot: NonNull<Self>) -> NonNull<Self> {
+    pub(crate) unsafe fn move_linked(heap: &mut Heap, slot: NonNull<Self>) -> NonNull<Self> {
         // SAFETY: a linked slot, its parent, its neighbours and its children are valid, and `previous` is the writer's own. The
         // copy is complete before the first Release store shares it.
         unsafe {
             let (old, path, owner) = (slot.as_ref(), Self::path(slot.as_ptr()), Self::owner(slot.as_ptr()));
             let (head, is_loaded) =
                 (NonNull::new_unchecked(old.head()), old.name_offset_and_flags & LOADED != 0);
-            let copy = Self::allocate(path, old.parent(), old.czxid(), is_loaded, old.ctime_ms, owner, head);
+            let creation = Creation { czxid: old.czxid(), ctime_ms: old.ctime_ms, owner, is_loaded };
+            let copy = Self::allocate(heap, path, old.parent(), creation, head);
             let (new, previous) = (copy.as_ref(), *old.previous.get());
             new.set_crc(old.crc());
             new.child_stat.store(old.child_stat_head(), Ordering::Relaxed);
@@ -343,11 +315,6 @@ impl Slot {
     #[inline]
     pub(crate) fn czxid(&self) -> Zxid {
         Zxid(self.czxid)
-    }
-
-    #[inline]
-    pub(crate) fn ctime_ms(&self) -> i64 {
-        self.ctime_ms
     }
 
     /// The owner in the stored form.
@@ -431,16 +398,20 @@ impl Slot {
     pub(crate) fn push_version(&self, version: NonNull<Version>) -> *mut Version {
         let older = self.head.load(Ordering::Relaxed);
         // SAFETY: `version` was just allocated and is not shared yet.
-        unsafe { version.as_ref() }.older.store(older, Ordering::Relaxed);
+        unsafe { version.as_ref() }.older().store(older, Ordering::Relaxed);
         self.head.store(version.as_ptr(), Ordering::Release);
         older
     }
 
     /// Puts `child stat` in front of the chain; returns what it supersedes, which may be null.
-    pub(crate) fn push_child_stat(&self, child_stat: Box<ChildStat>) -> (*mut ChildStat, *mut ChildStat) {
+    pub(crate) fn push_child_stat(
+        &self,
+        heap: &mut Heap,
+        child_stat: ChildStat,
+    ) -> (*mut ChildStat, *mut ChildStat) {
         let older = self.child_stat.load(Ordering::Relaxed);
         child_stat.older.store(older, Ordering::Relaxed);
-        let child_stat = Box::into_raw(child_stat);
+        let child_stat = child_stat.allocate(heap).as_ptr();
         self.child_stat.store(child_stat, Ordering::Release);
         (older, child_stat)
     }
@@ -555,8 +526,8 @@ impl Slot {
         let mut version = self.head();
         // SAFETY: guaranteed by the caller.
         unsafe {
-            while !version.is_null() && (*version).zxid > view {
-                version = (*version).older.load(Ordering::Acquire);
+            while !version.is_null() && (*version).is_after(view) {
+                version = (*version).older().load(Ordering::Acquire);
             }
         }
         version
@@ -598,154 +569,6 @@ impl Slot {
     }
 }
 
-impl Version {
-    #[inline]
-    fn layout(length_and_flags: u32) -> Layout {
-        let data_offset =
-            if length_and_flags & CHANGED == 0 { DATA_OFFSET_FRESH } else { DATA_OFFSET_CHANGED };
-        // At least as long as the struct, so that a reference to it is valid.
-        let bytes = (data_offset + (length_and_flags & LENGTH) as usize).max(size_of::<Self>());
-        Layout::from_size_align(bytes, align_of::<Self>()).expect("data is shorter than 1 GiB")
-    }
-
-    /// A version that is not linked anywhere yet. Without `changed`, the stat follows from the node's creation.
-    #[inline(always)]
-    pub(crate) fn allocate(
-        zxid: i64,
-        acl: NodeAcl,
-        changed: Option<Changed>,
-        data: Option<&[u8]>,
-    ) -> NonNull<Self> {
-        let bytes = data.unwrap_or_default();
-        assert!(bytes.len() <= LENGTH as usize, "data is bounded by jute.maxbuffer");
-        let mut length_and_flags = bytes.len() as u32;
-        length_and_flags |= if data.is_none() { NULL } else { 0 };
-        length_and_flags |= if changed.is_some() { CHANGED } else { 0 };
-        let version = allocate(Self::layout(length_and_flags)).cast::<Self>();
-        let value = Self {
-            zxid,
-            older: AtomicPtr::new(ptr::null_mut()),
-            acl: acl.map_or(ptr::null(), Arc::into_raw),
-            length_and_flags,
-            changed: ChangedSpace([]),
-        };
-        // SAFETY: the memory is ours alone, aligned, and `layout` made space for all three parts. The struct's padding
-        // may overlap the data, so the data is written last.
-        unsafe {
-            version.write(value);
-            let start = version.as_ptr().cast::<u8>();
-            let data_offset = match changed {
-                None => DATA_OFFSET_FRESH,
-                Some(changed) => {
-                    start.add(CHANGED_OFFSET).cast::<Changed>().write(changed);
-                    DATA_OFFSET_CHANGED
-                }
-            };
-            ptr::copy_nonoverlapping(bytes.as_ptr(), start.add(data_offset), bytes.len());
-        }
-        version
-    }
-
-    /// Frees a version.
-    ///
-    /// # Safety
-    /// `version` came from [`Version::allocate`], is freed once, and nobody can reach it any more.
-    pub(crate) unsafe fn free(version: *mut Self) {
-        // SAFETY: guaranteed by the caller; the pointer of the list came from `Arc::into_raw`.
-        unsafe {
-            if !(*version).acl.is_null() {
-                drop(Arc::from_raw((*version).acl));
-            }
-            let layout = Self::layout((*version).length_and_flags);
-            dealloc(version.cast(), layout);
-        }
-    }
-
-    #[inline]
-    pub(crate) fn zxid(&self) -> i64 {
-        self.zxid
-    }
-
-    /// The size of the version's block.
-    pub(crate) fn bytes(&self) -> usize {
-        Self::layout(self.length_and_flags).size()
-    }
-
-    #[inline]
-    pub(crate) fn data_bytes(&self) -> usize {
-        (self.length_and_flags & LENGTH) as usize
-    }
-
-    /// The data.
-    ///
-    /// # Safety
-    /// `version` came from [`Version::allocate`] and is not freed during `'a`.
-    #[inline]
-    pub(crate) unsafe fn data<'a>(version: *const Self) -> Option<&'a [u8]> {
-        // SAFETY: the data follows in the same allocation, is never written after `allocate`, and has this length.
-        unsafe {
-            let flags = (*version).length_and_flags;
-            if flags & NULL != 0 {
-                return None;
-            }
-            let offset = if flags & CHANGED == 0 { DATA_OFFSET_FRESH } else { DATA_OFFSET_CHANGED };
-            Some(std::slice::from_raw_parts(version.cast::<u8>().add(offset), (flags & LENGTH) as usize))
-        }
-    }
-
-    /// The changed stat fields, if the node was changed after its creation.
-    ///
-    /// # Safety
-    /// `version` came from [`Version::allocate`] and is not freed.
-    #[inline]
-    pub(crate) unsafe fn changed(version: *const Self) -> Option<Changed> {
-        // SAFETY: a version with the flag has the struct at this place.
-        unsafe {
-            if (*version).length_and_flags & CHANGED == 0 {
-                return None;
-            }
-            Some(version.cast::<u8>().add(CHANGED_OFFSET).cast::<Changed>().read())
-        }
-    }
-
-    /// The entries of the ACL.
-    ///
-    /// # Safety
-    /// `version` came from [`Version::allocate`] and is not freed during `'a`.
-    #[inline]
-    pub(crate) unsafe fn acl<'a>(version: *const Self) -> &'a [Acl<'static>] {
-        // SAFETY: a version owns its list.
-        unsafe { (*version).acl.as_ref() }.map_or(&OPEN_LIST, |list| &list.entries)
-    }
-
-    /// The shared list itself.
-    ///
-    /// # Safety
-    /// `version` came from [`Version::allocate`] and is not freed during `'a`.
-    #[inline]
-    pub(crate) unsafe fn acl_list<'a>(version: *const Self) -> Option<&'a AclList> {
-        // SAFETY: a version owns its list.
-        unsafe { (*version).acl.as_ref() }
-    }
-
-    /// Another owner of the list.
-    ///
-    /// # Safety
-    /// `version` came from [`Version::allocate`] and is not freed.
-    #[inline]
-    pub(crate) unsafe fn node_acl(version: *const Self) -> NodeAcl {
-        // SAFETY: the pointer came from `Arc::into_raw` and the version holds one count.
-        unsafe {
-            let acl = (*version).acl;
-            if acl.is_null() {
-                return None;
-            }
-            Arc::increment_strong_count(acl);
-            Some(Arc::from_raw(acl))
-        }
-    }
-}
-
 /// Puts a stat together.
 ///
 /// # Safety
@@ -759,8 +582,6 @@ pub(crate) unsafe fn persisted(
     // SAFETY: guaranteed by the caller.
     let (changed, child_stat, ephemeral_owner, slot) =
         unsafe { (Version::changed(version), child_stat.as_ref(), Slot::stored_owner(slot), &*slot) };
-    let changed =
-        changed.unwrap_or(Changed { mzxid: slot.czxid, mtime_ms: slot.ctime_ms, version: 0, aversion: 0 });
     StatPersisted {
         czxid: slot.czxid(),
         mzxid: Zxid(changed.mzxid),

@@ -21,10 +21,12 @@
 
 use crate::{
     Shared,
-    prefetch::prefetch,
+    heap::Heap,
+    prefetch::{prefetch, prefetch_header},
     protocol::ReaderList,
-    records::{Chained, ChildStat, NEWEST, Slot, Version},
+    records::{Chained, ChildStat, NEWEST, Slot},
     table::{Fill, OldRun, Table},
+    version::Version,
 };
 use std::{collections::VecDeque, ptr::NonNull, sync::atomic::Ordering};
 
@@ -134,7 +136,7 @@ impl Retired {
     #[inline]
     fn prefetch(&self) {
         match &self.record {
-            Record::Version(version) => prefetch(version.record),
+            Record::Version(version) => prefetch_header(version.record),
             Record::ChildStat(child_stat) => prefetch(child_stat.record),
             Record::Slot { .. } => prefetch(self.slot.as_ptr()),
         }
@@ -154,6 +156,8 @@ pub(crate) enum Unlinked {
 /// The writer's queues of garbage. `kept` followed by `retired` is in the order of retirement, and so of `until`.
 pub(crate) struct Retirement {
     pub(crate) readers: ReaderList,
+    /// Holds all records, and takes the garbage back.
+    pub(crate) heap: Heap,
     /// Records that a pinned reader saw when they were examined.
     kept: VecDeque<Retired>,
     /// Records to be examined.
@@ -174,8 +178,9 @@ pub(crate) struct Retirement {
 }
 
 impl Retirement {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(heap: Heap) -> Self {
         Self {
+            heap,
             readers: ReaderList::new(),
             kept: VecDeque::new(),
             retired: VecDeque::new(),
@@ -250,7 +255,7 @@ impl Retirement {
         if self.readers.count() == 0 {
             // While a snapshot is loaded, the old runs would add up to 4 times the table.
             // SAFETY: the writer has removed the run from the table, and there is no reader.
-            unsafe { Table::free(run) };
+            unsafe { Table::free(&mut self.heap, run) };
             return;
         }
         self.retire_unlinked(Unlinked::Run(run), shared);
@@ -338,7 +343,7 @@ impl Retirement {
         {
             left -= 1;
             // SAFETY: it was unlinked in an epoch that every reader has left at a quiescent point.
-            unsafe { unlinked.free() };
+            unsafe { unlinked.free(&mut self.heap) };
         }
         // The oldest record always meets the order rule. When the only pin ends, this loop releases all of `kept`.
         while left > 0
@@ -379,13 +384,15 @@ impl Retirement {
     fn release(&mut self, Retired { until, slot, record }: Retired, shared: &Shared, fill: &mut [Fill]) {
         let is_unreachable = self.readers.pin_below(until).is_none();
         let unlinked = match record {
-            // SAFETY: every view is at least `until`, so readers stop at a newer version, and the Acquire loads of their views
-            // order their earlier reads before this. By the order rule no older version is left, so the writer never follows the
-            // dangling `older` pointer either.
-            Record::Version(version) if is_unreachable => return unsafe { Version::free(version.record) },
+            Record::Version(version) if is_unreachable => {
+                // SAFETY: every view is at least `until`, so readers stop at a newer version, and the Acquire
+                // loads of their views order their earlier reads before this. By the order rule no older
+                // version is left, so the writer never follows the dangling `older` pointer either.
+                return unsafe { Version::free(&mut self.heap, version.record) };
+            }
             Record::ChildStat(child_stat) if is_unreachable => {
                 // SAFETY: as for a version.
-                return drop(unsafe { Box::from_raw(child_stat.record) });
+                return unsafe { ChildStat::free(&mut self.heap, child_stat.record) };
             }
             Record::Version(version) => {
                 // SAFETY: the slot is valid by the order rule. Only the oldest record of a chain is freed without unlinking.
@@ -405,7 +412,7 @@ impl Retirement {
                         shared.table.remove(fill, hash, slot);
                     }
                     slot.as_ref().unlink();
-                    shared.table.shrink_if_sparse(fill, hash)
+                    shared.table.shrink_if_sparse(&mut self.heap, fill, hash)
                 };
                 if let Some(run) = sparse {
                     self.retire_run(run, shared);
@@ -416,7 +423,7 @@ impl Retirement {
         self.retire_unlinked(unlinked, shared);
     }
 
-    /// Removes all garbage, except slots that will be freed with the table.
+    /// Removes the heap and all garbage, except slots that will be freed with the table.
     pub(crate) fn take_leftovers(&mut self) -> Leftovers {
         let mut records: Vec<Unlinked> = self.unlinked.drain(..).map(|(_, unlinked)| unlinked).collect();
         for retired in self.retired.drain(..).chain(self.kept.drain(..)) {
@@ -427,24 +434,28 @@ impl Retirement {
                 Record::Slot { is_in_table: false } => records.push(Unlinked::Slot(retired.slot)),
             }
         }
-        Leftovers(records)
+        Leftovers { records, heap: std::mem::replace(&mut self.heap, Heap::new(None)) }
     }
 }
 
-/// Retired records that outlive the writer, because readers do.
-#[derive(Default)]
-pub(crate) struct Leftovers(Vec<Unlinked>);
+/// The heap and the retired records, which outlive the writer because readers do.
+pub(crate) struct Leftovers {
+    records: Vec<Unlinked>,
+    heap: Heap,
+}
 
 impl Leftovers {
-    /// Frees them.
+    /// Frees them, and the table's records. Records own ACLs and large values outside the heap.
     ///
     /// # Safety
-    /// There is no reader any more.
-    pub(crate) unsafe fn free(self) {
-        for record in self.0 {
-            // SAFETY: guaranteed by the caller.
-            unsafe { record.free() };
+    /// The table belongs to the same store, which has no reader any more.
+    pub(crate) unsafe fn free(mut self, table: &mut Table) {
+        // SAFETY: guaranteed by the caller.
+        unsafe {
+            table.free_all(&mut self.heap);
+            self.records.into_iter().for_each(|record| record.free(&mut self.heap));
         }
+        debug_assert!(self.heap.usage().used_bytes == 0 || std::thread::panicking(), "no record is leaked");
     }
 }
 
@@ -454,15 +465,15 @@ unsafe impl Send for Leftovers {}
 impl Unlinked {
     /// # Safety
     /// Nobody can reach the record any more.
-    unsafe fn free(self) {
+    unsafe fn free(self, heap: &mut Heap) {
         // SAFETY: guaranteed by the caller; each record is in one list, once.
         unsafe {
             match self {
-                Self::Version(version) => Version::free(version),
-                Self::ChildStat(child_stat) => drop(Box::from_raw(child_stat)),
-                Self::Slot(slot) => Slot::free(slot.as_ptr()),
-                Self::MovedSlot(slot) => Slot::free_moved(slot.as_ptr()),
-                Self::Run(run) => Table::free(run),
+                Self::Version(version) => Version::free(heap, version),
+                Self::ChildStat(child_stat) => ChildStat::free(heap, child_stat),
+                Self::Slot(slot) => Slot::free(heap, slot.as_ptr()),
+                Self::MovedSlot(slot) => Slot::free_moved(heap, slot.as_ptr()),
+                Self::Run(run) => Table::free(heap, run),
             }
         }
     }

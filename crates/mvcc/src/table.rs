@@ -9,9 +9,11 @@
 //! its run, and a superseded run is freed only after every reader passed a quiescent point (see [`super::retired`]).
 //! Several incarnations of a path may stand in a shard; the reader's view picks the one that it sees.
 
-use crate::records::{SLOT_ALIGN, Slot};
+use crate::{
+    heap::Heap,
+    records::{SLOT_ALIGN, Slot},
+};
 use std::{
-    alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error},
     ptr::{self, NonNull},
     sync::atomic::{AtomicU64, Ordering},
 };
@@ -140,9 +142,8 @@ fn tag_of(entry: u64) -> u64 {
     entry & ((1 << TAG_BITS) - 1)
 }
 
-/// A run as it is used: a slice of atomic words.
-fn run_layout(units: usize) -> Layout {
-    Layout::array::<AtomicU64>(units * UNIT).expect("a run has at most 2^20 entries")
+const fn run_bytes(units: usize) -> usize {
+    units * UNIT * size_of::<AtomicU64>()
 }
 
 #[inline]
@@ -251,7 +252,13 @@ impl Table {
     ///
     /// # Safety
     /// Called by the writer, with its `fill`.
-    pub(crate) unsafe fn insert(&self, fill: &mut [Fill], hash: u64, slot: NonNull<Slot>) -> Option<OldRun> {
+    pub(crate) unsafe fn insert(
+        &self,
+        heap: &mut Heap,
+        fill: &mut [Fill],
+        hash: u64,
+        slot: NonNull<Slot>,
+    ) -> Option<OldRun> {
         let Place { shard, tag } = place(hash);
         let fill = &mut fill[shard];
         let mut run = self.runs[shard].load(Ordering::Relaxed);
@@ -260,7 +267,7 @@ impl Table {
         // At most seven eighths are used, so that a probe ends soon and always.
         if (fill.used as usize + 1) * 8 > units * UNIT * 7 {
             // SAFETY: the writer alone replaces runs.
-            let grown = unsafe { Self::grow(run, fill.live as usize) };
+            let grown = unsafe { Self::grow(heap, run, fill.live as usize) };
             fill.used = fill.live;
             self.runs[shard].store(grown, Ordering::Release);
             old = (run != 0).then_some(OldRun(run));
@@ -326,23 +333,34 @@ impl Table {
     ///
     /// # Safety
     /// Called by the writer, with its `fill`.
-    pub(crate) unsafe fn shrink_if_sparse(&self, fill: &mut [Fill], hash: u64) -> Option<OldRun> {
+    pub(crate) unsafe fn shrink_if_sparse(
+        &self,
+        heap: &mut Heap,
+        fill: &mut [Fill],
+        hash: u64,
+    ) -> Option<OldRun> {
         let shard = place(hash).shard;
         let units = self.run_of(shard).len() / UNIT;
         let is_sparse = units > UNITS_KEPT && fill[shard].live as usize * 8 <= units * UNIT;
         // SAFETY: guaranteed by the caller; the shard has a run.
-        is_sparse.then(|| unsafe { self.renew(fill, shard, 0) })
+        is_sparse.then(|| unsafe { self.renew(heap, fill, shard, 0) })
     }
 
     /// Replaces a shard's run by a new one that suits its entries, or `expected` ones if those are more. Returns the run to free later.
     ///
     /// # Safety
     /// Called by the writer, with its `fill`; the shard has a run.
-    pub(crate) unsafe fn renew(&self, fill: &mut [Fill], shard: usize, expected: usize) -> OldRun {
+    pub(crate) unsafe fn renew(
+        &self,
+        heap: &mut Heap,
+        fill: &mut [Fill],
+        shard: usize,
+        expected: usize,
+    ) -> OldRun {
         let (fill, run) = (&mut fill[shard], self.runs[shard].load(Ordering::Relaxed));
         // SAFETY: the writer alone replaces runs, and the current one is valid.
         self.runs[shard]
-            .store(unsafe { Self::grow(run, expected.max(fill.live as usize)) }, Ordering::Release);
+            .store(unsafe { Self::grow(heap, run, expected.max(fill.live as usize)) }, Ordering::Release);
         fill.used = fill.live;
         OldRun(run)
     }
@@ -387,15 +405,12 @@ impl Table {
     ///
     /// # Safety
     /// `run` is 0 or valid.
-    unsafe fn grow(run: u64, live: usize) -> u64 {
+    unsafe fn grow(heap: &mut Heap, run: u64, live: usize) -> u64 {
         let units = ((live + 1) * 16 / 11 / UNIT + 1).max(1);
         assert!(units <= 0xffff, "a tree of 900 million znodes is beyond this table");
-        let layout = run_layout(units);
-        // SAFETY: the size is not zero; zeros are EMPTY.
-        let start = unsafe { alloc_zeroed(layout) }.cast::<AtomicU64>();
-        if start.is_null() {
-            handle_alloc_error(layout);
-        }
+        let start = heap.allocate(run_bytes(units)).as_ptr();
+        // SAFETY: the block is ours alone and has this length; zeros are EMPTY.
+        unsafe { start.write_bytes(0, run_bytes(units)) };
         let address = start.expose_provenance() as u64;
         assert!(address < 1 << 48, "user space is 48 bits wide");
         let grown = address << 16 | units as u64;
@@ -422,17 +437,17 @@ impl Table {
     ///
     /// # Safety
     /// No reader can be probing it any more.
-    pub(crate) unsafe fn free(run: OldRun) {
+    pub(crate) unsafe fn free(heap: &mut Heap, run: OldRun) {
         let (start, units) = run_parts(run.0);
-        // SAFETY: the run was allocated with this layout and is freed once: `OldRun` is not Copy.
-        unsafe { dealloc(start.cast(), run_layout(units)) };
+        // SAFETY: the run was allocated with this size and is freed once: `OldRun` is not Copy.
+        unsafe { heap.free(start, run_bytes(units)) };
     }
 
     /// Frees every run and every slot in it.
     ///
     /// # Safety
     /// Nobody uses the table any more.
-    pub(crate) unsafe fn free_all(&mut self) {
+    pub(crate) unsafe fn free_all(&mut self, heap: &mut Heap) {
         for shard in &mut self.runs {
             let run = std::mem::take(shard.get_mut());
             if run == 0 {
@@ -443,10 +458,10 @@ impl Table {
                 for entry in entries(run) {
                     let entry = entry.load(Ordering::Relaxed);
                     if entry != EMPTY && entry != TOMBSTONE {
-                        Slot::free(slot_of(entry));
+                        Slot::free(heap, slot_of(entry));
                     }
                 }
-                Self::free(OldRun(run));
+                Self::free(heap, OldRun(run));
             }
         }
     }

@@ -4,7 +4,7 @@
 
 use fastrand::Rng;
 use std::{collections::BTreeMap, sync::Arc};
-use zkfast_mvcc::{AclList, Bookmark, Children, NewNode, NodeRef, Owner, ZnodeReader, Znodes};
+use zkfast_mvcc::{AclList, Bookmark, Children, NewNode, NodeRef, Owner, Release, ZnodeReader, Znodes};
 use zkfast_wire::{Acl, SessionId, StatPersisted, Zxid};
 
 #[derive(Clone, PartialEq, Debug)]
@@ -414,4 +414,101 @@ fn change_below_the_finished_zxid_panics() {
     let mut store = Znodes::new(1, None);
     store.finish(Zxid(2));
     store.root_mut().rewrite_data(Zxid(1), b"");
+}
+
+/// A store with `count` children of the root, as a snapshot describes them.
+fn loaded(count: usize, data: &[u8]) -> Znodes {
+    let mut store = Znodes::new(1, None);
+    for path in (0..count).map(|number| format!("/{number}")) {
+        let key = store.key(&path);
+        store.root_mut().load_child(key, &StatPersisted::default(), Owner::Nobody, None, Some(data));
+    }
+    store
+}
+
+/// Danger: a fuzzy snapshot's znode, whose mzxid is ahead of the view, has no visible version.
+#[test]
+fn loaded_znode_keeps_its_stat_at_every_view() {
+    for (aversion, data) in [(0, None), (0, Some(vec![1; 3])), (-1, None), (5, Some(vec![1; 200_000]))] {
+        let stat = StatPersisted { mzxid: Zxid(9), mtime_ms: 8, version: 7, aversion, ..Default::default() };
+        let mut store = Znodes::new(1, None);
+        let key = store.key("/a");
+        store.root_mut().load_child(key, &stat, Owner::Nobody, None, data.as_deref());
+        assert!(store.compact(usize::MAX, |_| true, |_| {}).is_pass_over);
+        let pin = store.reading(true, None);
+        store.node_mut(key).unwrap().set_data(Zxid(1), 1, 1, None);
+        store.finish(Zxid(1));
+        store.settle();
+        assert_eq!(Node::of(pin.node(key).unwrap()), Node { data, acl: None, stat });
+    }
+}
+
+/// Danger: a set needs a larger block than it frees, or cannot use the memory that another thread allocated.
+#[test]
+fn overwriting_a_loaded_store_needs_no_more_memory() {
+    const COUNT: usize = 30_000;
+    let mut store = std::thread::spawn(|| loaded(COUNT, &[7; 400])).join().unwrap();
+    let (before, mut random) = (store.heap_usage(), Rng::with_seed(1));
+    for zxid in (1..).map(Zxid).take(2 * COUNT) {
+        let path = format!("/{}", random.usize(..COUNT));
+        store.node_mut(store.key(&path)).unwrap().set_data(zxid, 1, 1, Some(&[8; 400]));
+        store.finish(zxid);
+    }
+    store.settle();
+    assert_eq!(store.heap_usage().used_bytes, before.used_bytes);
+    assert!(store.heap_usage().free_bytes <= before.free_bytes + (2 << 20));
+}
+
+/// Danger: a few survivors keep all memory, or a region is unmapped while a reader is on an original in it.
+#[test]
+fn defragmentation_returns_memory_once_readers_have_moved_on() {
+    const COUNT: usize = 30_000;
+    let mut store = loaded(COUNT, &[7; 400]);
+    for path in (0..COUNT).filter(|number| number % 30 != 0).map(|number| format!("/{number}")) {
+        store.node_mut(store.key(&path)).unwrap().delete(Zxid(1), Children { cversion: 0, pzxid: Zxid(1) });
+    }
+    store.finish(Zxid(1));
+    store.settle();
+    let step = |store: &mut Znodes| {
+        store.settle();
+        let is_over = store.defragment(10_000, |_| {}).is_pass_over;
+        store.release_memory(Release::Pages, usize::MAX);
+        is_over
+    };
+    let mut reader = store.reading(false, None);
+    let survivors = Vec::from_iter(reader.root().descendants());
+    assert!(store.begin_defragment(10 << 20));
+    assert!(!(0..100).any(|_| step(&mut store)));
+    assert!(survivors.iter().all(|node| node.data() == Some(&[7; 400])));
+    assert!(store.heap_usage().free_bytes > 10 << 20);
+
+    reader.idle();
+    assert!((0..100).any(|_| step(&mut store)));
+    assert!(store.heap_usage().free_bytes < 1 << 20, "{:?}", store.heap_usage());
+    assert!(!store.begin_defragment(1 << 20));
+    assert!(reader.activate());
+    assert_eq!(reader.root().descendants().filter(|node| node.data() == Some(&[7; 400])).count(), COUNT / 30);
+}
+
+/// Danger: the store's own heap hides errors from AddressSanitizer. A child process makes one.
+#[test]
+#[cfg(asan)]
+#[allow(unsafe_code)]
+fn sanitizer_reports_a_use_after_free() {
+    if std::env::var_os("ZKFAST_USE_AFTER_FREE").is_some() {
+        let mut store = loaded(1, &[7; 100]);
+        let key = store.key("/0");
+        let stale = store.node(key).unwrap().data().unwrap().as_ptr();
+        // The second set would get the freed block, if there were no quarantine.
+        for zxid in [1, 2].map(Zxid) {
+            store.node_mut(key).unwrap().set_data(zxid, 1, 1, Some(&[8; 100]));
+            store.finish(zxid);
+            store.settle();
+        }
+        // SAFETY: none. The sanitizer ends the process before this read.
+        return println!("{}", unsafe { stale.read_volatile() });
+    }
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    let output = child.arg("sanitizer_reports").env("ZKFAST_USE_AFTER_FREE", "1").output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("AddressSanitizer: use-after-poison"));
 }

@@ -64,7 +64,7 @@ pub use snapshot_index::SnapshotIndex;
 #[doc(hidden)]
 pub use watch::PrefixHasher;
 #[doc(hidden)]
-pub use zkfast_mvcc::{Block, Pin};
+pub use zkfast_mvcc::{Block, HeapUsage, Pin, Release};
 pub use zkfast_mvcc::{GrowthListener, NodeRef};
 
 use acl::{AclRules, AclTable};
@@ -104,7 +104,7 @@ pub struct TreeConfig {
     pub record_bytes_max: usize,
     /// Which ACL schemes exist.
     pub acl_rules: AclRules,
-    /// An optional listener for the memory addresses of new nodes.
+    /// An optional listener for the memory that the tree will use next.
     pub growth: Option<GrowthListener>,
 }
 
@@ -311,6 +311,7 @@ impl Tree {
     /// Frees at once every old version that no reader needs. Takes as long as it takes: for the end of recovery, measurements and tests.
     pub fn settle(&mut self) {
         self.znodes.settle();
+        self.znodes.release_memory(Release::Regions, usize::MAX);
     }
 
     /// Cores besides `known` that may have a watch on something that changed: OR of their bits. To be called after the batch was pushed to every lane.

@@ -5,7 +5,7 @@
 
 use crate::{Change, Reader, Tree, acl::acl_bytes, overlay::PendingZnode, path, watch::InterestBooks};
 use hashbrown::{HashMap, HashSet};
-use zkfast_mvcc::{Block, Compacted, Owner, Pin};
+use zkfast_mvcc::{Block, Compacted, HeapUsage, Owner, Pin, Release};
 use zkfast_wire::{Acl, Request, not_a_write, system_write};
 
 /// A znode besides its path and data: its slot, its version, its entry in the path table, and what the allocator rounds up.
@@ -20,6 +20,9 @@ const CLOSING_BYTES: u64 = size_of::<Change>() as u64 + 40;
 
 /// A session in the tables of the tree and of the pipeline.
 const SESSION_BYTES: u64 = 160;
+
+/// A step of compaction moves a slot, a version and a child stat at most.
+const RECORDS_PER_STEP: usize = 3;
 
 /// The counts from which the memory of a tree is estimated, apart from its ACLs.
 #[doc(hidden)]
@@ -84,14 +87,37 @@ impl Tree {
     /// Copies the records for which `is_misplaced` holds to new memory, in about `steps_max` short steps. Readers notice nothing.
     #[doc(hidden)]
     pub fn compact(&mut self, steps_max: usize, is_misplaced: impl FnMut(Block<'_>) -> bool) -> Compacted {
-        let done = self.znodes.compact(steps_max, is_misplaced, |node| {
-            // This copy of the path was allocated with the slot, so its page is as empty.
-            self.owned.remove(node.owner(), node.path());
-            self.owned.insert(node.owner(), node.path());
-        });
-        // A step moves up to three records.
-        self.znodes.reclaim(3 * steps_max);
+        let done = self
+            .znodes
+            .compact(steps_max, is_misplaced, |node| self.owned.reallocate(node.owner(), node.path()));
+        self.znodes.reclaim(RECORDS_PER_STEP * steps_max);
         done
+    }
+
+    /// Begins a pass of [`defragment`](Self::defragment), if that can free at least `bytes_min` bytes.
+    #[doc(hidden)]
+    pub fn begin_defragment(&mut self, bytes_min: u64) -> bool {
+        self.znodes.begin_defragment(bytes_min)
+    }
+
+    /// As [`compact`](Self::compact), for the records in the sparsest parts of the heap.
+    #[doc(hidden)]
+    pub fn defragment(&mut self, steps_max: usize) -> Compacted {
+        let done = self.znodes.defragment(steps_max, |node| self.owned.reallocate(node.owner(), node.path()));
+        self.znodes.reclaim(RECORDS_PER_STEP * steps_max);
+        done
+    }
+
+    /// The memory that this server's znodes and their old versions take. ACLs and sessions are not included.
+    #[doc(hidden)]
+    pub fn heap_usage(&self) -> HeapUsage {
+        self.znodes.heap_usage()
+    }
+
+    /// Returns the free memory of at most `regions_max` regions of 2 MiB to the kernel. Returns their number.
+    #[doc(hidden)]
+    pub fn release_memory(&mut self, release: Release, regions_max: usize) -> usize {
+        self.znodes.release_memory(release, regions_max)
     }
 
     /// Whether the request would make the tree larger, after the prepared transactions. A request that fails because a znode

@@ -54,6 +54,13 @@ impl Owned {
         self.path_bytes -= usize::from(was_there) * path.len();
     }
 
+    /// Copies a path whose znode compaction has moved. Both were allocated at the same time, so the path's
+    /// page is probably as sparse.
+    pub(crate) fn reallocate(&mut self, owner: Owner, path: &str) {
+        self.remove(owner, path);
+        self.insert(owner, path);
+    }
+
     /// Removes the ephemerals of a session, and returns them in path order.
     pub(crate) fn take(&mut self, session: SessionId) -> impl Iterator<Item = Box<str>> + use<> {
         let paths = self.ephemerals.remove(&session).unwrap_or_default();

@@ -1,35 +1,25 @@
 //! Decides when and how fast the tree is compacted, like Redis's active defragmentation.
 //!
-//! Deletes leave allocator pages half empty, and values of another size cannot use the gaps. A *pass* moves the records out of such
-//! pages, after which the pages go back to the kernel. The *overhead* of the process, its size less the tree's, starts a pass when it
-//! has grown. A pass runs in idle turns, and keeps pace with the writes in busy ones.
-//!
-//! The pipeline cannot use the gaps in another thread's pages at all: those of a recovered or received tree, or those of the standby
-//! thread. A page is empty only at the end of a pass, so the tree exists twice until then. If the limit does not allow that, each
-//! pass empties only one of [`WINDOWS`] parts of these pages, and the passes begin at once. Emptying waits while a pinned reader
-//! retains old versions: they cannot be moved, so their pages would stay beside the copies.
+//! Deletes leave gaps in the tree's heap, which values of another size cannot use. A *pass* moves records
+//! together, so that whole regions can go back to the kernel. A *run* of passes begins when the heap's free
+//! memory has grown by more than the *slack*. It works in idle turns, and keeps pace with the writes in busy
+//! ones. Far from the memory limit, the slack covers the gaps that a snapshot leaves: the next one uses them.
 
-use crate::runtime::memory::{self, PageUse, ResidentSize};
+use crate::runtime::memory::{self, ResidentSize};
 use std::cell::Cell;
 use zkfast_config::MemoryBudget;
-use zkfast_tree::Tree;
+use zkfast_tree::{Release, Tree};
 
-/// While a pass empties one window of foreign pages, a 16th of the tree exists twice.
-const WINDOWS: usize = 16;
-
-/// A window consists of address ranges of 512 KiB, the largest page that holds several blocks.
-const WINDOW_SHIFT: u32 = 19;
-
-/// Steps of [`Tree::compact`] in an idle turn: about 100 microseconds.
+/// Steps of [`Tree::defragment`] in an idle turn: about 100 microseconds.
 const IDLE_STEPS: u64 = 512;
 
 /// And in a busy turn at most. Writes wait while more are owed.
 const BUSY_STEPS: u64 = 4096;
 
-/// The overhead of a server whose tree is compact, bytes.
-const USUAL_OVERHEAD_BYTES: i64 = 16 << 20;
+/// One pass fills the gaps, and the next gathers the free pages. The others move records that were in use.
+const PASSES_MAX: usize = 4;
 
-/// Far from the memory limit, the overhead may always grow by so many bytes.
+/// Far from the memory limit, the slack is at least so many bytes.
 const SLACK_BYTES: u64 = 32 << 20;
 
 /// A measurement of the process, in bytes.
@@ -38,46 +28,49 @@ pub(in crate::pipeline) struct Usage {
     pub(in crate::pipeline) resident: u64,
     /// The estimate of the tree, with the old versions that are kept for pinned readers.
     pub(in crate::pipeline) tree: u64,
+    /// The free memory in the tree's heap.
+    pub(in crate::pipeline) free: u64,
+    /// Whether readers retain more than a few old versions, which cannot be moved.
     pub(in crate::pipeline) is_pinned: bool,
 }
 
 impl Usage {
-    pub(in crate::pipeline) fn of(resident: &ResidentSize, tree: &Tree) -> Self {
+    pub(in crate::pipeline) fn of(resident: u64, tree: &Tree) -> Self {
         let pinned = tree.pins().map(|pin| pin.retained_bytes()).max().unwrap_or(0);
-        Self { resident: resident.bytes(), tree: tree.memory_bytes() + pinned, is_pinned: is_pinned(tree) }
+        let free = tree.heap_usage().free_bytes;
+        Self { resident, tree: tree.memory_bytes() + pinned, free, is_pinned: pinned > 4096 }
     }
 
-    /// Negative if the estimate of the tree is too high.
+    /// The memory outside the tree's heap. Negative if the estimate of the tree is too high.
     pub(in crate::pipeline) const fn overhead(self) -> i64 {
-        self.resident as i64 - self.tree as i64
+        self.resident as i64 - (self.tree + self.free) as i64
     }
 
-    /// Whether the process would come close to its limit if the tree existed twice.
-    const fn is_crowded(self, budget: MemoryBudget) -> bool {
-        self.resident + self.tree > budget.resident_high_bytes()
-    }
-
-    /// By how much the overhead may grow before the tree is compacted.
-    fn slack(self, budget: MemoryBudget) -> u64 {
+    /// By how much free memory may grow before the server reduces it.
+    pub(in crate::pipeline) fn slack(self, budget: MemoryBudget) -> u64 {
         let limit = budget.limit_bytes().unwrap_or(u64::MAX);
-        let free = budget.resident_high_bytes().saturating_sub(self.resident);
-        (self.tree / 2).max(SLACK_BYTES).min(free).max((limit / 32).min(SLACK_BYTES))
+        // The heap's free memory may fill the space up to the high mark.
+        let space = (budget.resident_high_bytes() + self.free).saturating_sub(self.resident);
+        (self.tree / 2).max(SLACK_BYTES).min(space).max((limit / 32).min(SLACK_BYTES))
     }
-}
 
-/// Whether readers retain more than a few old versions.
-fn is_pinned(tree: &Tree) -> bool {
-    tree.pins().any(|pin| pin.retained_bytes() > 4096)
+    /// A pass visits every znode, so it must free at least this much.
+    fn gain_min(self, budget: MemoryBudget) -> u64 {
+        self.slack(budget) / 8
+    }
+
+    /// Huge pages are split only close to the memory limit.
+    pub(in crate::pipeline) fn release(self, budget: MemoryBudget) -> Release {
+        let is_needed = self.resident >= budget.resident_high_bytes() && self.free >= self.gain_min(budget);
+        if is_needed { Release::Pages } else { Release::Regions }
+    }
 }
 
 /// A series of passes in progress.
 #[derive(Debug, Default)]
 struct Run {
+    /// Including the current one.
     passes: usize,
-    has_seen_foreign: bool,
-    was_pinned: bool,
-    /// This pass empties all windows. A pass takes about 1 s per million znodes, whatever it moves.
-    has_room: bool,
     /// Bytes of transactions within which a pass must end.
     span_bytes: u64,
     owed_steps: u64,
@@ -85,40 +78,20 @@ struct Run {
 }
 
 /// Byte counts of transactions are sums of [`kept_bytes`](crate::pipeline::memory::readers::kept_bytes).
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::pipeline) struct Compactor {
     run: Option<Run>,
-    window: usize,
-    /// The least overhead since the tree was last compact. Compaction cannot reduce the part that watches and buffers take.
-    least_overhead: i64,
-    /// No run has completed since the tree was loaded, perhaps by another thread.
-    is_new_tree: bool,
-    /// The overhead after a pass that had to leave foreign pages to a pinned reader.
-    pinned_overhead: Option<i64>,
+    /// The least free memory since the last run, which could not reduce it.
+    least_free: u64,
+    /// A pinned reader may have kept the last run from freeing more.
+    was_pinned: bool,
     /// The transactions that had been applied at the last step.
     applied_bytes: u64,
-}
-
-impl Default for Compactor {
-    fn default() -> Self {
-        Self {
-            run: None,
-            window: 0,
-            least_overhead: USUAL_OVERHEAD_BYTES,
-            is_new_tree: true,
-            pinned_overhead: None,
-            applied_bytes: 0,
-        }
-    }
 }
 
 impl Compactor {
     pub(in crate::pipeline) const fn is_running(&self) -> bool {
         self.run.is_some()
-    }
-
-    pub(in crate::pipeline) const fn note_new_tree(&mut self) {
-        self.is_new_tree = true;
     }
 
     /// Whether writes must wait for compaction.
@@ -133,25 +106,39 @@ impl Compactor {
         budget: MemoryBudget,
         applied_bytes: u64,
     ) -> bool {
-        self.least_overhead = self.least_overhead.min(usage.overhead());
+        if self.is_running() {
+            self.was_pinned |= usage.is_pinned;
+            return false;
+        }
+        if !usage.is_pinned && std::mem::take(&mut self.was_pinned) {
+            self.least_free = 0;
+        }
+        self.least_free = self.least_free.min(usage.free);
         let slack = usage.slack(budget);
         let is_tight =
             usage.resident >= budget.resident_full_bytes() && applied_bytes - self.applied_bytes >= 2 * slack;
-        self.pinned_overhead.take_if(|_| !usage.is_pinned);
-        let has_grown = usage.overhead() - self.pinned_overhead.unwrap_or(self.least_overhead) > slack as i64;
-        let is_foreign = self.is_new_tree && usage.is_crowded(budget) && !usage.is_pinned;
-        !self.is_running() && (is_tight || has_grown || is_foreign)
+        is_tight || usage.free - self.least_free > slack
     }
 
-    pub(in crate::pipeline) fn begin(&mut self, usage: Usage, budget: MemoryBudget, applied_bytes: u64) {
-        log::debug!(
-            "compacting the tree: it takes {} MiB, the process {} MiB",
-            usage.tree >> 20,
-            usage.resident >> 20
-        );
-        let has_room = !usage.is_crowded(budget);
-        self.run = Some(Run { span_bytes: span_bytes(usage, budget), has_room, ..Run::default() });
+    /// Begins a run, or its next pass. Ends the run if a pass would free too little.
+    pub(in crate::pipeline) fn begin_pass(
+        &mut self,
+        tree: &mut Tree,
+        usage: Usage,
+        budget: MemoryBudget,
+        applied_bytes: u64,
+    ) {
+        let passes = self.run.take().map_or(0, |run| run.passes);
         self.applied_bytes = applied_bytes;
+        self.least_free = usage.free;
+        self.was_pinned |= usage.is_pinned;
+        if passes < PASSES_MAX && tree.begin_defragment(usage.gain_min(budget)) {
+            log_usage("compacting", usage);
+            let span_bytes = span_bytes(usage, budget);
+            self.run = Some(Run { passes: passes + 1, span_bytes, ..Run::default() });
+        } else if passes > 0 {
+            log_usage("compacted", usage);
+        }
     }
 
     /// Does a turn's share of the run, if there is one. Returns whether there was progress, and whether a pass has ended.
@@ -171,69 +158,46 @@ impl Compactor {
         if steps == 0 {
             return (false, false);
         }
-        run.was_pinned |= is_pinned(tree);
-        let done = tree.compact(steps as usize, |block| match PageUse::of(block) {
-            PageUse::Dense => false,
-            PageUse::Sparse => true,
-            PageUse::Foreign => {
-                run.has_seen_foreign = true;
-                let window = (block.as_ptr().addr() >> WINDOW_SHIFT) % WINDOWS;
-                !run.was_pinned && (run.has_room || window == self.window)
-            }
-        });
+        let done = tree.defragment(steps as usize);
         run.owed_steps = run.owed_steps.saturating_sub(done.steps as u64);
         // Writes do not wait while compaction itself waits for a reader.
         run.is_behind = run.owed_steps > BUSY_STEPS && done.steps > 0;
         (done.steps > 0, done.is_pass_over)
     }
+}
 
-    /// Called after a pass, once its pages are given back: decides whether another follows.
-    pub(in crate::pipeline) fn end_pass(&mut self, usage: Usage, budget: MemoryBudget) {
-        let Some(Run { passes, has_seen_foreign, was_pinned, .. }) = self.run.take() else { return };
-        log::debug!(
-            "compacted the tree: it takes {} MiB, the process {} MiB",
-            usage.tree >> 20,
-            usage.resident >> 20
-        );
-        if has_seen_foreign && was_pinned {
-            self.pinned_overhead = Some(usage.overhead());
-            return;
-        }
-        self.window = (self.window + 1) % WINDOWS;
-        let has_grown = usage.overhead() - self.least_overhead > usage.slack(budget) as i64 / 2;
-        if !has_seen_foreign || passes + 1 == WINDOWS {
-            (self.least_overhead, self.is_new_tree) = (usage.overhead(), false);
-        } else if has_grown || self.is_new_tree && usage.is_crowded(budget) {
-            // Until the last of these passes, each write leaves a gap that cannot be used.
-            let span_bytes = span_bytes(usage, budget) / 4;
-            let has_room = !usage.is_crowded(budget);
-            self.run = Some(Run { passes: passes + 1, span_bytes, has_room, ..Run::default() });
-        }
-    }
+fn log_usage(action: &str, usage: Usage) {
+    log::debug!(
+        "{action} the tree: it takes {} MiB, the process {} MiB",
+        usage.tree >> 20,
+        usage.resident >> 20
+    );
 }
 
 /// The closer the process is to its limit, the sooner a pass must end.
 fn span_bytes(usage: Usage, budget: MemoryBudget) -> u64 {
-    let Some(limit) = budget.limit_bytes() else { return usage.slack(budget) };
-    (limit.saturating_sub(usage.resident) / 4).max(limit / 128).min(usage.slack(budget))
+    let relaxed = (usage.tree / 2).max(SLACK_BYTES);
+    let Some(limit) = budget.limit_bytes() else { return relaxed };
+    (limit.saturating_sub(usage.resident) / 4).max(limit / 128).min(relaxed)
 }
 
 /// Has each replay of the log compact its tree, so that a server can recover what it could serve.
 pub(crate) fn compact_during_replays(budget: MemoryBudget) {
-    thread_local!(static LEAST_OVERHEAD: Cell<i64> = const { Cell::new(USUAL_OVERHEAD_BYTES) });
+    thread_local!(static LEAST_EXCESS: Cell<i64> = const { Cell::new(0) });
     let Some(resident) = ResidentSize::open() else { return };
+    let excess = |usage: Usage| usage.overhead() + usage.free as i64;
     zkfast_storage::upkeep::install(move |tree| {
-        let usage = Usage::of(&resident, tree);
-        LEAST_OVERHEAD.set(LEAST_OVERHEAD.get().min(usage.overhead()));
-        let has_grown = usage.overhead() - LEAST_OVERHEAD.get() > usage.slack(budget) as i64;
+        let usage = Usage::of(resident.bytes(), tree);
+        LEAST_EXCESS.set(LEAST_EXCESS.get().min(excess(usage)));
+        let has_grown = excess(usage) - LEAST_EXCESS.get() > usage.slack(budget) as i64;
         if has_grown && usage.resident >= budget.resident_high_bytes() {
-            // The tree has no readers yet, so each step makes progress.
-            while !tree
-                .compact(BUSY_STEPS as usize, |block| PageUse::of(block) == PageUse::Sparse)
-                .is_pass_over
-            {}
+            if tree.begin_defragment(usage.gain_min(budget)) {
+                // The tree has no readers yet, so each step makes progress.
+                while !tree.defragment(BUSY_STEPS as usize).is_pass_over {}
+            }
+            tree.release_memory(usage.release(budget), usize::MAX);
             memory::give_back();
-            LEAST_OVERHEAD.set(Usage::of(&resident, tree).overhead());
+            LEAST_EXCESS.set(excess(Usage::of(resident.bytes(), tree)));
         }
     });
 }

@@ -13,10 +13,13 @@ use crate::{
     },
 };
 use zkfast_config::MemoryBudget;
-use zkfast_tree::Tree;
+use zkfast_tree::{Release, Tree};
 
 /// Steps of [`Tree::reclaim`] in one turn. They delay a request by about 100 microseconds.
 const STEPS_PER_TURN: usize = 1024;
+
+/// Regions of the tree's heap that go back to the kernel in one turn. With small pages, each takes 0.2 ms.
+const REGIONS_PER_TURN: usize = 8;
 
 /// Between two rounds, milliseconds. Readers move on in the meantime.
 const PAUSE_MS: u64 = 50;
@@ -94,6 +97,10 @@ pub(in crate::pipeline) struct Reclaimer {
     next_measurement: (u64, u64),
     /// The least overhead of the process since memory was given back, and when that was.
     trimmed: (i64, u64),
+    /// The tree's free memory is going back to the kernel, some in each turn.
+    releasing: Option<Release>,
+    /// The writes have ended, so the gaps that they left will not be used soon.
+    has_become_quiet: bool,
     compactor: Compactor,
     throttle: GrowthThrottle,
 }
@@ -103,9 +110,9 @@ impl Reclaimer {
         Self { resident: ResidentSize::open(), ..Self::default() }
     }
 
-    /// The tree was replaced by one that another thread may have built.
-    pub(in crate::pipeline) const fn note_new_tree(&mut self) {
-        self.compactor.note_new_tree();
+    /// The tree was replaced.
+    pub(in crate::pipeline) fn note_new_tree(&mut self) {
+        self.compactor = Compactor::default();
     }
 
     /// Whether writes must wait for compaction, or for memory to be released.
@@ -121,7 +128,7 @@ impl Reclaimer {
         applied_bytes: u64,
         is_settled: bool,
     ) -> bool {
-        if self.compactor.is_running() {
+        if self.compactor.is_running() || self.releasing.is_some() {
             self.compact(context, tree, applied_bytes, false);
         }
         let (at_ms, at_bytes) = self.next_measurement;
@@ -136,9 +143,10 @@ impl Reclaimer {
     fn usage(&self, context: &TurnContext, tree: &Tree) -> Usage {
         // A simulation must not depend on the size of the process that runs it.
         let resident = self.resident.as_ref().filter(|_| context.clock.manual_time().is_none());
-        let usage = resident.map_or_else(Usage::default, |resident| Usage::of(resident, tree));
-        context.counters.memory.used_bytes.set(context.budget.limit_bytes().map_or(0, |_| usage.resident));
-        usage
+        let resident = resident.map_or(0, ResidentSize::bytes);
+        context.counters.memory.used_bytes.set(context.budget.limit_bytes().map_or(0, |_| resident));
+        // In a host program, the size of the process is not the server's.
+        Usage::of(if memory::is_left_to_host() { 0 } else { resident }, tree)
     }
 
     #[cold]
@@ -149,31 +157,43 @@ impl Reclaimer {
         context.counters.memory.pinned_bytes.set(tree.pins().map(|pin| pin.retained_bytes()).sum());
         let usage = self.usage(context, tree);
         self.trimmed.0 = self.trimmed.0.min(usage.overhead());
-        // In a host program, neither the size of the process nor the allocator is the server's.
-        let is_fragmented = !memory::is_left_to_host() && self.compactor.is_due(usage, budget, applied_bytes);
-        if !memory::is_left_to_host() {
-            self.throttle.note_usage(usage, budget, now_ms);
-        }
+        self.throttle.note_usage(usage, budget, now_ms);
         if self.throttle.is_paused() {
             // Writes wait anyway, so giving memory back need not be rationed.
             self.next_give_back_ms = 0;
         }
         // Each thread's allocator retains freed memory.
-        let has_excess = is_fragmented || usage.overhead() - self.trimmed.0 > (limit / 32) as i64;
+        let excess_max = usage.slack(budget).min(limit / 32);
+        let has_excess = usage.resident > 0 && usage.overhead() - self.trimmed.0 > excess_max as i64;
         let is_urgent = has_excess && now_ms >= self.trimmed.1 + TRIM_MS
             || usage.resident >= budget.resident_high_bytes();
         if self.give_back(tree, is_urgent, is_settled, context.clock) {
-            let usage = self.usage(context, tree);
-            self.trimmed = (usage.overhead(), now_ms);
-            if is_fragmented && self.compactor.is_due(usage, budget, applied_bytes) {
-                self.compactor.begin(usage, budget, applied_bytes);
-            }
-        } else if is_fragmented && is_urgent {
-            self.compactor.begin(usage, budget, applied_bytes);
+            self.trimmed = (self.usage(context, tree).overhead(), now_ms);
+            self.begin_release(tree, usage.release(budget));
+        }
+        let is_quiet = !self.compactor.is_running() && std::mem::take(&mut self.has_become_quiet);
+        if self.compactor.is_due(usage, budget, applied_bytes) || is_quiet {
+            self.begin_pass(context, tree, applied_bytes);
         }
     }
 
-    /// A turn's share of compaction; whether there was progress.
+    fn begin_release(&mut self, tree: &mut Tree, release: Release) {
+        self.releasing = self.releasing.max(Some(release));
+        self.continue_release(tree);
+    }
+
+    fn continue_release(&mut self, tree: &mut Tree) {
+        self.releasing.take_if(|release| tree.release_memory(*release, REGIONS_PER_TURN) < REGIONS_PER_TURN);
+    }
+
+    /// Releases the memory that is free already, and compacts the tree if that frees enough more.
+    fn begin_pass(&mut self, context: &TurnContext, tree: &mut Tree, applied_bytes: u64) {
+        self.begin_release(tree, self.usage(context, tree).release(context.budget));
+        let usage = self.usage(context, tree);
+        self.compactor.begin_pass(tree, usage, context.budget, applied_bytes);
+    }
+
+    /// A turn's share of compaction, and of releasing the tree's free memory; whether there was progress.
     pub(in crate::pipeline) fn compact(
         &mut self,
         context: &TurnContext,
@@ -183,12 +203,11 @@ impl Reclaimer {
     ) -> bool {
         let (has_progress, is_pass_over) = self.compactor.step(tree, applied_bytes, is_idle);
         if is_pass_over {
-            memory::give_back_everywhere();
-            self.compactor.end_pass(self.usage(context, tree), context.budget);
-            // The last originals are given back when the server is idle.
-            self.freed_bytes = GIVE_BACK_BYTES;
+            self.begin_pass(context, tree, applied_bytes);
+        } else {
+            self.continue_release(tree);
         }
-        has_progress
+        has_progress || is_pass_over || self.releasing.is_some()
     }
 
     /// In a turn that had nothing else to do. `applied_bytes` counts all transactions since the start. `is_settled`: no
@@ -215,6 +234,7 @@ impl Reclaimer {
             self.active_ms = now_ms;
         } else if self.freed_bytes >= GIVE_BACK_BYTES && now_ms >= self.active_ms + QUIET_MS {
             self.freed_bytes = 0;
+            self.has_become_quiet = true;
             release(tree, is_settled);
         }
         self.next_round_ms = now_ms + PAUSE_MS;
@@ -271,7 +291,7 @@ mod tests {
     fn only_growth_near_the_limit_pauses_writes() {
         let mut throttle = GrowthThrottle::default();
         let mut is_paused = |resident_mib: u64, tree_mib: u64, now_ms| {
-            let usage = Usage { resident: resident_mib << 20, tree: tree_mib << 20, is_pinned: false };
+            let usage = Usage { resident: resident_mib << 20, tree: tree_mib << 20, ..Usage::default() };
             throttle.note_usage(usage, MemoryBudget::of(256 << 20), now_ms);
             throttle.expire(now_ms);
             throttle.is_paused()

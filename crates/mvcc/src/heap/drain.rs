@@ -1,0 +1,109 @@
+//! Chooses the spans that a pass of [compaction](crate::compact) empties. They serve no allocation meanwhile.
+//!
+//! A span is drained only if its records fit into free memory that the heap already has, so a pass needs no
+//! second copy of the tree. The sparsest regions are drained first, so that they can be returned whole.
+
+use super::{
+    Class, Heap, Span,
+    classes::CLASSES,
+    region::{PAGE_BYTES, REGION_PAGES},
+};
+
+impl Heap {
+    /// Begins to drain spans. Returns the number of bytes that will be free once they are empty. Takes about
+    /// 0.3 ms per GiB.
+    pub(crate) fn begin_drain(&mut self) -> usize {
+        self.end_drain();
+        self.draining = vec![false; self.spans.len()];
+        let in_use = self.pages.regions().filter(|(_, region)| !region.is_empty());
+        let mut regions: Vec<_> = in_use.map(|(index, region)| (index, region.idle_pages())).collect();
+        regions.sort_by_cached_key(|(index, _)| {
+            let used_bytes =
+                |(_, span, class): (_, &Span, &Class)| usize::from(span.used) * class.block_bytes;
+            self.kept_spans(*index).map(used_bytes).sum::<usize>()
+        });
+        let pages = self.drain_into_free_blocks(&regions) + self.drain_into_free_pages(&regions);
+        pages * PAGE_BYTES
+    }
+
+    /// Lets the spans that could not be emptied serve allocations again.
+    pub(crate) fn end_drain(&mut self) {
+        self.empty_caches();
+        for (page, is_draining) in std::mem::take(&mut self.draining).into_iter().enumerate() {
+            if is_draining && self.spans[page].is_some() {
+                self.open_span(page);
+            }
+        }
+        self.pages.reopen();
+    }
+
+    /// Whether the block at this address should move. Does not read the block.
+    #[inline]
+    pub(crate) fn is_draining(&self, address: usize) -> bool {
+        self.pages.page_of(address).is_some_and(|page| self.is_page_draining(page))
+    }
+
+    #[inline]
+    pub(super) fn is_page_draining(&self, page: usize) -> bool {
+        self.draining.get(page) == Some(&true)
+    }
+
+    pub(super) fn mark_draining(&mut self, first_page: usize, count: usize, is_draining: bool) {
+        if let Some(marks) = self.draining.get_mut(first_page..first_page + count) {
+            marks.fill(is_draining);
+        }
+    }
+
+    /// The spans of a region that are not being drained, with their first pages.
+    fn kept_spans(&self, region: usize) -> impl Iterator<Item = (usize, &Span, &Class)> {
+        (region * REGION_PAGES..(region + 1) * REGION_PAGES).filter_map(|page| {
+            let span = self.spans[page].as_ref().filter(|_| !self.draining[page])?;
+            Some((page, span, &self.classes[usize::from(span.class)]))
+        })
+    }
+
+    /// Returns the span's number of pages.
+    fn drain_span(&mut self, first_page: usize) -> usize {
+        let count = self.span_mut(first_page).1.span_pages;
+        self.close_span(first_page);
+        self.mark_draining(first_page, count, true);
+        count
+    }
+
+    /// Drains the spans whose records fit into other spans. Returns the number of pages that this frees.
+    fn drain_into_free_blocks(&mut self, regions: &[(usize, usize)]) -> usize {
+        let spans = || regions.iter().flat_map(|(region, _)| self.kept_spans(*region));
+        let mut free_blocks = [0; CLASSES];
+        for (_, span, class) in spans() {
+            free_blocks[usize::from(span.class)] += usize::from(class.span_blocks - span.used);
+        }
+        let mut chosen = Vec::new();
+        for (first_page, span, class) in spans() {
+            // The span's own free blocks are lost, and each of its records takes another.
+            let free = &mut free_blocks[usize::from(span.class)];
+            if let Some(left) = free.checked_sub(class.span_blocks.into()) {
+                *free = left;
+                chosen.push(first_page);
+            }
+        }
+        chosen.into_iter().map(|first_page| self.drain_span(first_page)).sum()
+    }
+
+    /// Drains the regions whose remaining spans fit into other regions. `regions` has the index and the idle
+    /// pages of each. Returns the number of idle pages that this gathers into empty regions.
+    fn drain_into_free_pages(&mut self, regions: &[(usize, usize)]) -> usize {
+        let idle_pages: usize = regions.iter().map(|(_, idle_pages)| idle_pages).sum();
+        let mut left = idle_pages;
+        for &(region, own_idle_pages) in regions {
+            let kept_pages: usize = self.kept_spans(region).map(|(.., class)| class.span_pages).sum();
+            let Some(rest) = left.checked_sub(own_idle_pages + kept_pages) else { break };
+            left = rest;
+            self.pages.close(region);
+            let kept: Vec<_> = self.kept_spans(region).map(|(first_page, ..)| first_page).collect();
+            for first_page in kept {
+                self.drain_span(first_page);
+            }
+        }
+        idle_pages - left
+    }
+}

@@ -1,0 +1,225 @@
+//! A version: a znode's data, ACL and mutable stat fields from one transaction on.
+//!
+//! ```text
+//! Version  40 bytes | data | Extension, 12 bytes, rarely
+//! ```
+//! A version has the same size whether it was created, set or loaded. So a set of equal length takes a block
+//! of the size that it frees, and overwriting a tree does not make it grow. The access rules of
+//! [`crate::records`] apply.
+
+use crate::{
+    acl::{AclList, NodeAcl, OPEN_LIST},
+    heap::Heap,
+    records::{ALL_VIEWS, Chained},
+};
+use std::{
+    ptr::{self, NonNull},
+    sync::{Arc, atomic::AtomicPtr},
+};
+use zkfast_wire::{Acl, StatPersisted, Zxid};
+
+/// The data's bytes follow the struct.
+#[repr(C)]
+pub(crate) struct Version {
+    /// The first view that sees it, unless it is [`LOADED`]. Also the mzxid, unless it is [`EXTENDED`].
+    zxid: i64,
+    older: AtomicPtr<Version>,
+    /// An `Arc` turned into a pointer; null for the open list.
+    acl: *const AclList,
+    mtime_ms: i64,
+    version: i32,
+    /// Bytes of data, and the flags below.
+    length_and_flags: u32,
+}
+
+const _: () = assert!(size_of::<Version>() == 40);
+
+/// An [`Extension`] follows the data.
+const EXTENDED: u32 = 1 << 31;
+/// The version came from a snapshot, and no view is too old for it.
+const LOADED: u32 = 1 << 30;
+const LENGTH: u32 = LOADED - 1;
+
+/// The fields that only a znode whose ACL was set, or one that the server maintains, needs.
+#[repr(C, packed)]
+#[derive(Clone, Copy)]
+struct Extension {
+    mzxid: i64,
+    aversion: i32,
+}
+
+/// In place of a length: the data is null.
+const NULL: u32 = LENGTH;
+
+/// The stat fields that setData and setACL change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Changed {
+    pub(crate) mzxid: i64,
+    pub(crate) mtime_ms: i64,
+    pub(crate) version: i32,
+    pub(crate) aversion: i32,
+}
+
+impl Changed {
+    /// The fields of a new znode.
+    #[inline]
+    pub(crate) const fn initial(czxid: Zxid, ctime_ms: i64) -> Self {
+        Self { mzxid: czxid.0, mtime_ms: ctime_ms, version: 0, aversion: 0 }
+    }
+
+    #[inline]
+    pub(crate) const fn of(stat: &StatPersisted) -> Self {
+        Self { mzxid: stat.mzxid.0, mtime_ms: stat.mtime_ms, version: stat.version, aversion: stat.aversion }
+    }
+}
+
+impl Chained for Version {
+    fn older(&self) -> &AtomicPtr<Self> {
+        &self.older
+    }
+}
+
+#[inline(always)]
+const fn block_bytes(data_bytes: usize, is_extended: bool) -> usize {
+    size_of::<Version>() + data_bytes + if is_extended { size_of::<Extension>() } else { 0 }
+}
+
+impl Version {
+    /// A version for the views from `first_view` on, which is not linked anywhere yet.
+    #[inline(always)]
+    pub(crate) fn allocate(
+        heap: &mut Heap,
+        first_view: i64,
+        acl: NodeAcl,
+        Changed { mzxid, mtime_ms, version, aversion }: Changed,
+        data: Option<&[u8]>,
+    ) -> NonNull<Self> {
+        let bytes = data.unwrap_or_default();
+        assert!(bytes.len() < NULL as usize, "data is bounded by jute.maxbuffer");
+        let is_loaded = first_view == ALL_VIEWS;
+        let zxid = if is_loaded { mzxid } else { first_view };
+        let is_extended = zxid != mzxid || aversion != 0;
+        let mut length_and_flags = data.map_or(NULL, |data| data.len() as u32);
+        length_and_flags |= if is_loaded { LOADED } else { 0 };
+        length_and_flags |= if is_extended { EXTENDED } else { 0 };
+        let acl = acl.map_or(ptr::null(), Arc::into_raw);
+        let block = heap.allocate(block_bytes(bytes.len(), is_extended)).cast::<Self>();
+        // SAFETY: the block is ours alone, aligned to 8, and has space for all three parts.
+        unsafe {
+            block.write(Self { zxid, older: AtomicPtr::default(), acl, mtime_ms, version, length_and_flags });
+            let data_start = block.add(1).cast::<u8>();
+            if is_extended {
+                data_start.add(bytes.len()).cast::<Extension>().write(Extension { mzxid, aversion });
+            }
+            ptr::copy_nonoverlapping(bytes.as_ptr(), data_start.as_ptr(), bytes.len());
+        }
+        block
+    }
+
+    /// Frees a version.
+    ///
+    /// # Safety
+    /// `version` came from [`Version::allocate`] with this heap, is freed once, and is unreachable.
+    #[inline(always)]
+    pub(crate) unsafe fn free(heap: &mut Heap, version: *mut Self) {
+        // SAFETY: guaranteed by the caller; the pointer of the list came from `Arc::into_raw`.
+        unsafe {
+            if !(*version).acl.is_null() {
+                drop(Arc::from_raw((*version).acl));
+            }
+            heap.free(version, (*version).bytes());
+        }
+    }
+
+    /// The transaction that made it, or [`ALL_VIEWS`].
+    #[inline]
+    pub(crate) fn zxid(&self) -> i64 {
+        if self.length_and_flags & LOADED == 0 { self.zxid } else { ALL_VIEWS }
+    }
+
+    /// Whether `view` is too old for this version.
+    #[inline(always)]
+    pub(crate) fn is_after(&self, view: i64) -> bool {
+        self.zxid > view && self.length_and_flags & LOADED == 0
+    }
+
+    /// The size of the version's block.
+    #[inline(always)]
+    pub(crate) fn bytes(&self) -> usize {
+        block_bytes(self.data_bytes(), self.length_and_flags & EXTENDED != 0)
+    }
+
+    #[inline(always)]
+    fn length(&self) -> Option<usize> {
+        let length = self.length_and_flags & LENGTH;
+        (length != NULL).then_some(length as usize)
+    }
+
+    #[inline(always)]
+    pub(crate) fn data_bytes(&self) -> usize {
+        self.length().unwrap_or(0)
+    }
+
+    /// The data.
+    ///
+    /// # Safety
+    /// `version` came from [`Version::allocate`] and is not freed during `'a`.
+    #[inline]
+    pub(crate) unsafe fn data<'a>(version: *const Self) -> Option<&'a [u8]> {
+        // SAFETY: the data follows in the same block, is never written after `allocate`, and has this length.
+        unsafe { Some(std::slice::from_raw_parts(version.add(1).cast(), (*version).length()?)) }
+    }
+
+    /// The mutable stat fields.
+    ///
+    /// # Safety
+    /// `version` came from [`Version::allocate`] and is not freed.
+    #[inline(always)]
+    pub(crate) unsafe fn changed(version: *const Self) -> Changed {
+        // SAFETY: guaranteed by the caller.
+        let header = unsafe { &*version };
+        let Extension { mzxid, aversion } = match header.length_and_flags & EXTENDED {
+            0 => Extension { mzxid: header.zxid, aversion: 0 },
+            // SAFETY: a version with the flag has the extension after its data.
+            _ => unsafe { version.add(1).byte_add(header.data_bytes()).cast::<Extension>().read() },
+        };
+        Changed { mzxid, mtime_ms: header.mtime_ms, version: header.version, aversion }
+    }
+
+    /// The entries of the ACL.
+    ///
+    /// # Safety
+    /// `version` came from [`Version::allocate`] and is not freed during `'a`.
+    #[inline]
+    pub(crate) unsafe fn acl<'a>(version: *const Self) -> &'a [Acl<'static>] {
+        // SAFETY: a version owns its list.
+        unsafe { (*version).acl.as_ref() }.map_or(&OPEN_LIST, |list| &list.entries)
+    }
+
+    /// The shared list itself.
+    ///
+    /// # Safety
+    /// `version` came from [`Version::allocate`] and is not freed during `'a`.
+    #[inline]
+    pub(crate) unsafe fn acl_list<'a>(version: *const Self) -> Option<&'a AclList> {
+        // SAFETY: a version owns its list.
+        unsafe { (*version).acl.as_ref() }
+    }
+
+    /// Another owner of the list.
+    ///
+    /// # Safety
+    /// `version` came from [`Version::allocate`] and is not freed.
+    #[inline]
+    pub(crate) unsafe fn node_acl(version: *const Self) -> NodeAcl {
+        // SAFETY: the pointer came from `Arc::into_raw` and the version holds one count.
+        unsafe {
+            let acl = (*version).acl;
+            if acl.is_null() {
+                return None;
+            }
+            Arc::increment_strong_count(acl);
+            Some(Arc::from_raw(acl))
+        }
+    }
+}
