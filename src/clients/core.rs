@@ -48,7 +48,7 @@ pub struct Core {
     pub(super) replies: ReplyWriter,
     pub(super) request_log: RequestLog,
     pub(super) workers: Workers,
-    /// The fixed costs and the buffers of all connections at the last review, bytes.
+    /// The fixed costs and the buffers of all connections, and the backlog, at the last review, bytes.
     pub(super) measured_bytes: usize,
 }
 
@@ -133,7 +133,9 @@ impl Core {
         let now_ms = self.context.clock.now_ms();
         self.context.counters.connections.increment();
         self.context.memory.note_traffic(super::connection::CONNECTION_BYTES);
-        self.connections.insert(|id| Connection::accepted(id, peer, now_ms))
+        let id = self.connections.insert(|id| Connection::accepted(id, peer, now_ms));
+        self.watches.audience.reset(id.slot);
+        id
     }
 
     /// Marks a new connection as secure, and adds the identities from its certificate.
@@ -278,7 +280,7 @@ impl Core {
         !self.is_stopping() && self.connections.get(id).is_some_and(|connection| connection.wants_input())
     }
 
-    /// Whether [`Self::drain`] has work to do.
+    /// Whether [`Self::drain`] has work to do, or [`Self::end_turn`] has a backlog to deliver.
     pub fn has_deliveries(&self) -> bool {
         self.downlink.has_news()
     }
@@ -295,6 +297,9 @@ impl Core {
 
     /// Retries held connections, continues long work and wakes the pipeline. Call before flushing the sockets.
     pub fn end_turn(&mut self) {
+        if !self.downlink.backlog.is_empty() {
+            self.catch_up();
+        }
         self.uplink.pump();
         self.update_charge(0);
         self.backpressure.begin_releases();

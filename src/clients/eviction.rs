@@ -113,6 +113,7 @@ impl Core {
             Holder { id: connection.id, bytes, weight, measured_bytes, lasting_bytes, age_ms }
         }));
         self.measured_bytes = holders.iter().map(|holder| holder.measured_bytes).sum();
+        self.measured_bytes += self.downlink.backlog.copied_bytes();
         let counters = &self.context.counters;
         counters.socket_memory_bytes.set(buffered_bytes as u64);
         let watch_bytes = self.watches.bytes();

@@ -49,7 +49,7 @@ const READS_PER_TURN: usize = 2;
 /// Sockets that are flushed or closed between two readings of the clock.
 const FLUSHES_PER_CHECK: usize = 128;
 
-/// All requests wait while events are written over several turns. Sending after each of those would lengthen that wait.
+/// All requests wait while the lane is interrupted. Sending after each such turn would lengthen that wait.
 const EVENT_TURNS_PER_FLUSH: usize = 8;
 
 /// Epoll tokens that are not connection ids.
@@ -100,7 +100,7 @@ pub struct ClientCore {
     has_work_left: bool,
     /// More watchers have an event to send than the last turn flushed.
     has_unflushed_events: bool,
-    /// Consecutive turns that have left events unwritten.
+    /// Consecutive turns that have left the lane interrupted.
     event_turns: usize,
     poller: BusyPoller,
     meter: TurnMeter,

@@ -181,6 +181,20 @@ impl Outstanding {
             .any(|waiting| matches!(waiting.waits_for, WaitsFor::Write(_) | WaitsFor::Answered(_)))
     }
 
+    /// Whether a reply would be wrong if it were written after the view has passed the queued writes. A read
+    /// must not show a write that follows it (S18), and the reply to a reconfig is read from the tree.
+    pub(crate) fn needs_views(&self) -> bool {
+        let mut has_read = false;
+        for waiting in &self.queue {
+            match waiting.waits_for {
+                WaitsFor::Local(..) | WaitsFor::LocalAs(_) => has_read = true,
+                WaitsFor::Write(op) if has_read || op == OpCode::Reconfig => return true,
+                _ => {}
+            }
+        }
+        false
+    }
+
     /// The request at `position` has its answer, made of what it waited for; it is kept until its turn.
     pub fn keep(&mut self, position: usize, outcome: impl FnOnce(WaitsFor) -> Outcome) {
         let waiting = &mut self.queue[position];

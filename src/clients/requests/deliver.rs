@@ -7,7 +7,9 @@
 //! - An event precedes every reply that shows its change (W16), including the reply to the write itself (W17).
 //! - A watch that is set between two transactions of a batch fires for the second (W18).
 //!
-//! Events that exceed the budget of a turn continue in the next. Meanwhile the core sends output and checks leases, but answers no request.
+//! Events that exceed the budget of a turn interrupt the lane, and continue in the next turn. Meanwhile the
+//! core sends output and checks leases, but answers no request. A large transaction would take many such
+//! turns, so `catch_up` sets it aside.
 
 use super::{
     answers::{self, Completion},
@@ -23,15 +25,15 @@ use crate::{
         flow::throttle,
         reporting::{slow, traffic},
         session::sweep::{NO_LEASE, has_lease},
-        state::{downlink::BatchRest, mode::ServingMode},
-        watches::events::EventFanout,
+        state::{backlog::Owed, downlink::BatchRest, mode::ServingMode},
+        watches::{audience::Recipients, events::EventFanout},
     },
     runtime::messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step, Submission, says_moved},
 };
 use zkfast_config::limits;
 use zkfast_mutation::Mutation;
 use zkfast_tree::{Answer, Reader};
-use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid, jute, reply};
+use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid, Zxid, jute, reply};
 
 impl Core {
     /// Handles the deliveries in the lane. Returns whether there were any.
@@ -51,8 +53,8 @@ impl Core {
             return false;
         }
         self.context.clock.refresh();
-        if let Some(rest) = self.downlink.rest.take() {
-            self.deliver_batch(rest);
+        if self.downlink.rest.is_some() {
+            self.continue_batch();
         }
         // Bounded by the lane's capacity. Later deliveries wait for the next turn.
         for _ in 0..limits::COMMIT_LANE_SLOTS {
@@ -60,42 +62,94 @@ impl Core {
                 break;
             }
             let Some(delivery) = self.downlink.pop() else { break };
-            match delivery {
-                Delivery::Batch(batch) => {
-                    self.backpressure.share.note_commits(&batch.steps, self.context.clock.now_ns());
-                    self.deliver_batch(BatchRest { batch, step: 0, change: 0 });
-                }
-                Delivery::Resumed { connection, session, timeout_ms } => {
-                    self.resumed(connection, session, timeout_ms);
-                }
-                Delivery::Refused { connection } => self.session_opener().refuse_resume(connection),
-                Delivery::Synced { asker: reply_to } => self.complete(reply_to, Completion::Synced),
-                Delivery::Ephemerals { asker: reply_to, paths } => {
-                    self.complete(reply_to, Completion::Ephemerals(paths));
-                }
-                Delivery::Failed { asker: reply_to, code } => {
-                    self.complete(reply_to, Completion::Write(&Answer::Error(code), None));
-                }
-                Delivery::Close { connection, reason } => self.close_at_once(connection, reason),
-                Delivery::Serve(reader) => self.begin_serving(*reader, ServingMode::ReadWrite),
-                Delivery::ServeReadOnly(reader) => self.begin_serving(*reader, ServingMode::ReadOnly),
-                Delivery::NotReadOnly { connection } => self.session_opener().refuse_read_only(connection),
-                Delivery::LocalClosed { asker: reply_to, session } => {
-                    self.complete(reply_to, Completion::Write(&Answer::SessionClosed, None));
-                    self.session_ended(session, Some(reply_to.connection));
-                }
-                Delivery::StopServing => self.stop_serving(),
-                Delivery::View(view) => self.reader.set_view(view),
-                Delivery::Tree(reader) => {
-                    self.take_reader(*reader);
-                }
-                Delivery::StartOver => self.start_over(),
-                Delivery::Gather(gather) => self.commands().add_rows(gather),
-                Delivery::Gathered(gather) => self.commands().answer_gathered(gather),
-                Delivery::Stop => self.mode.enter(ServingMode::Stopping),
+            self.audit_delivery(&delivery);
+            let view = self.reader.view();
+            if !self.downlink.backlog.is_empty() && self.defers(&delivery) {
+                self.downlink.backlog.push(Owed::Delivery { view, delivery });
+            } else {
+                self.deliver(delivery, view);
             }
         }
         true
+    }
+
+    #[cold]
+    fn continue_batch(&mut self) {
+        if self.downlink.backlog.blocks_lane() {
+            return;
+        }
+        let Some(mut rest) = self.downlink.rest.take() else { return };
+        if rest.is_set_aside {
+            self.note_set_aside(&mut rest);
+        }
+        if rest.is_set_aside {
+            self.downlink.rest = Some(rest);
+        } else {
+            self.deliver_batch(rest);
+        }
+    }
+
+    /// Writes are audited in the order of the lane, even if their replies wait in the backlog.
+    fn audit_delivery(&mut self, delivery: &Delivery) {
+        let Some(audit) = self.request_log.audit() else { return };
+        match delivery {
+            Delivery::Failed { asker: reply_to, code } => {
+                audit.answered(*reply_to, &Answer::Error(*code), None)
+            }
+            Delivery::LocalClosed { asker: reply_to, .. } => {
+                audit.answered(*reply_to, &Answer::SessionClosed, None)
+            }
+            _ => {}
+        }
+    }
+
+    /// As [`Self::audit_delivery`], for a transaction.
+    fn audit_step(&mut self, step: &Step) {
+        if let Some(audit) = self.request_log.audit()
+            && let Some((reply_to, answer)) = &step.answer
+            && reply_to.connection.core == self.connections.core()
+        {
+            audit.answered(*reply_to, answer, Some(step));
+        }
+    }
+
+    /// Handles one delivery, which arrived at `view`.
+    #[inline(always)]
+    pub(super) fn deliver(&mut self, delivery: Delivery, view: Zxid) {
+        match delivery {
+            Delivery::Batch(batch) => {
+                self.backpressure.share.note_commits(&batch.steps, self.context.clock.now_ns());
+                self.deliver_batch(BatchRest::new(batch, 0, 0));
+            }
+            Delivery::Resumed { connection, session, timeout_ms } => {
+                self.resumed(connection, session, timeout_ms);
+            }
+            Delivery::Refused { connection } => self.session_opener().refuse_resume(connection),
+            Delivery::Synced { asker: reply_to } => self.complete(reply_to, view, Completion::Synced),
+            Delivery::Ephemerals { asker: reply_to, paths } => {
+                self.complete(reply_to, view, Completion::Ephemerals(paths));
+            }
+            Delivery::Failed { asker: reply_to, code } => {
+                self.complete(reply_to, view, Completion::Write(&Answer::Error(code), None));
+            }
+            Delivery::Close { connection, reason } => self.close_at_once(connection, reason),
+            Delivery::Serve(reader) => self.begin_serving(*reader, ServingMode::ReadWrite),
+            Delivery::ServeReadOnly(reader) => self.begin_serving(*reader, ServingMode::ReadOnly),
+            Delivery::NotReadOnly { connection } => self.session_opener().refuse_read_only(connection),
+            Delivery::LocalClosed { asker: reply_to, session } => {
+                self.complete(reply_to, view, Completion::Write(&Answer::SessionClosed, None));
+                self.session_ended(session, Some(reply_to.connection));
+            }
+            Delivery::StopServing => self.stop_serving(),
+            Delivery::View(view) => self.reader.set_view(view),
+            Delivery::Tree(reader) => {
+                self.take_reader(*reader);
+            }
+            Delivery::StartOver => self.start_over(),
+            Delivery::Gather(gather) => self.commands().add_rows(gather),
+            Delivery::Gathered(gather) => self.commands().answer_gathered(gather),
+            Delivery::Stop => self.mode.enter(ServingMode::Stopping),
+        }
     }
 
     /// A member of an ensemble has a role, or serves reads because it found none.
@@ -129,6 +183,12 @@ impl Core {
     /// An evicted core must not read the tree, so it discards the deliveries that would.
     pub(crate) fn start_over_evicted(&mut self) {
         self.downlink.rest = None;
+        while let Some(owed) = self.downlink.backlog.pop() {
+            if matches!(owed, Owed::Delivery { delivery: Delivery::Stop, .. }) {
+                self.mode.enter(ServingMode::Stopping);
+            }
+        }
+        self.end_backlog();
         while let Some(delivery) = self.downlink.pop() {
             match delivery {
                 Delivery::Gather(gather) => self.commands().add_rows(gather),
@@ -172,7 +232,7 @@ impl Core {
         Some(first + skipped?)
     }
 
-    fn deliver_batch(&mut self, BatchRest { batch, step: mut next, mut change }: BatchRest) {
+    fn deliver_batch(&mut self, BatchRest { batch, step: mut next, mut change, .. }: BatchRest) {
         while let Some(index) = if change > 0 { Some(next) } else { self.next_own_step(&batch.steps, next) } {
             let step = &batch.steps[index];
             next = index + 1;
@@ -180,20 +240,20 @@ impl Core {
             let fired = std::mem::take(&mut change);
             if !self.watches.is_empty()
                 && !Mutation::EventsLast.is_on()
+                && let work = self.watches.work_left()
                 && let change = self.fire_watches(step, fired)
                 && change < step.changes.len()
             {
-                self.downlink.rest = Some(BatchRest { batch, step: index, change });
-                return;
+                return self.interrupt(BatchRest::new(batch, index, change), work);
             }
-            if let Some((reply_to, answer)) = &step.answer
-                && reply_to.connection.core == self.index()
-            {
-                self.answer_step(*reply_to, answer, step);
-            }
-            if let Some(session) = step.closed_session {
-                let closed_by = step.answer.as_ref().map(|(reply_to, _)| reply_to.connection);
-                self.session_ended(session, closed_by);
+            self.audit_step(step);
+            if self.downlink.backlog.is_empty() {
+                self.finish_step(step);
+            } else {
+                self.finish_or_defer(&batch, index);
+                if self.downlink.backlog.blocks_lane() {
+                    return self.interrupt(BatchRest::new(batch, next, 0), 0);
+                }
             }
             if Mutation::EventsLast.is_on() {
                 self.fire_watches(step, 0);
@@ -204,18 +264,40 @@ impl Core {
 
     /// Fires the changes from index `first` on. Returns the index at which it stopped.
     fn fire_watches(&mut self, step: &Step, first: usize) -> usize {
-        let Self { context, reader, connections, watches, replies, .. } = self;
-        first
-            + EventFanout { context, reader, connections, watches, replies }
-                .fire_changes(&step.changes[first..], step.zxid)
+        let end = first + self.fanout(Recipients::Current).fire_changes(&step.changes[first..], step.zxid);
+        if self.watches.take_owes_events() {
+            let round = self.watches.audience.round();
+            self.downlink.backlog.push_copy(step.zxid, &step.changes[first..end], round);
+        }
+        end
     }
 
+    pub(super) fn fanout(&mut self, recipients: Recipients) -> EventFanout<'_> {
+        let Self { context, reader, connections, watches, replies, .. } = self;
+        EventFanout { context, reader, connections, watches, replies, recipients }
+    }
+
+    /// The part of a transaction that follows its events.
+    #[inline(always)]
+    pub(super) fn finish_step(&mut self, step: &Step) {
+        if let Some((reply_to, answer)) = &step.answer
+            && reply_to.connection.core == self.index()
+        {
+            self.answer_step(*reply_to, answer, step);
+        }
+        if let Some(session) = step.closed_session {
+            let closed_by = step.answer.as_ref().map(|(reply_to, _)| reply_to.connection);
+            self.session_ended(session, closed_by);
+        }
+    }
+
+    #[inline(always)]
     fn answer_step(&mut self, reply_to: ReplyAddress, answer: &Answer, step: &Step) {
         match (answer, step.opened_session) {
             (Answer::SessionCreated { timeout_ms }, Some(session)) => {
                 self.session_established(reply_to.connection, session, *timeout_ms);
             }
-            _ => self.complete(reply_to, Completion::Write(answer, Some(step))),
+            _ => self.complete(reply_to, step.zxid, Completion::Write(answer, Some(step))),
         }
     }
 
@@ -304,10 +386,8 @@ impl Core {
     }
 
     /// Writes the pipeline's answer if its request is at the head of the queue. Otherwise stores it in the queue.
-    fn complete(&mut self, reply_to: ReplyAddress, completion: Completion<'_>) {
-        if let (Some(audit), Completion::Write(answer, step)) = (self.request_log.audit(), &completion) {
-            audit.answered(reply_to, answer, *step);
-        }
+    /// The reply carries `view`, up to which the connection has all of its events.
+    fn complete(&mut self, reply_to: ReplyAddress, view: Zxid, completion: Completion<'_>) {
         let Some(mut connection) = self.connections.borrow(reply_to.connection) else { return };
         if connection.is_ending() {
             return self.replies.put_back(&mut self.connections, connection);
@@ -325,11 +405,18 @@ impl Core {
                     .expect("found at the head");
                 match (waiting.waits_for, completion) {
                     (WaitsFor::Write(op), Completion::Write(answer, step)) => {
-                        self.answer_write(&mut connection, op, waiting.xid, waiting.read_at_ns, answer, step);
+                        self.answer_write(
+                            &mut connection,
+                            view,
+                            op,
+                            (waiting.xid, waiting.read_at_ns),
+                            answer,
+                            step,
+                        );
                     }
                     (waits_for, completion) => {
                         let outcome = completion.keep(waits_for);
-                        self.answer_outcome(&mut connection, waiting.xid, waiting.read_at_ns, outcome);
+                        self.answer_outcome(&mut connection, view, waiting.xid, waiting.read_at_ns, outcome);
                     }
                 }
                 self.advance(&mut connection);
@@ -345,13 +432,15 @@ impl Core {
     pub(crate) fn answer_outcome(
         &mut self,
         connection: &mut Connection,
+        view: Zxid,
         xid: Xid,
         read_at_ns: u64,
         outcome: Outcome,
     ) {
-        let view = self.reader.view();
         match outcome {
-            Outcome::Write(op, answer) => self.answer_write(connection, op, xid, read_at_ns, &answer, None),
+            Outcome::Write(op, answer) => {
+                self.answer_write(connection, view, op, (xid, read_at_ns), &answer, None)
+            }
             Outcome::Synced(body) => {
                 self.context.counters.latencies.record_untimed(OpCode::Sync);
                 // The path is echoed as it came, null included.
@@ -376,9 +465,9 @@ impl Core {
     fn answer_write(
         &mut self,
         connection: &mut Connection,
+        view: Zxid,
         mut op: OpCode,
-        xid: Xid,
-        read_at_ns: u64,
+        (xid, read_at_ns): (Xid, u64),
         answer: &Answer,
         step: Option<&Step>,
     ) {
@@ -395,12 +484,11 @@ impl Core {
         if op == OpCode::Reconfig && code == ErrorCode::OK {
             answers::answer_reconfig(&self.reader, &mut self.replies, connection, xid);
         } else if op == OpCode::KEEPER {
-            op = keeper::answer_write(&mut self.replies, connection, self.reader.view(), xid, answer);
+            op = keeper::answer_write(&mut self.replies, connection, view, xid, answer);
         } else {
-            self.replies
-                .reply(connection, self.reader.view(), xid, code, |out| answers::put_answer(out, op, answer));
+            self.replies.reply(connection, view, xid, code, |out| answers::put_answer(out, op, answer));
         }
-        let latency_ns = self.context.note_answer(connection, self.reader.view(), op, xid, read_at_ns);
+        let latency_ns = self.context.note_answer(connection, view, op, xid, read_at_ns);
         match code {
             ErrorCode::OK => self.context.counters.latencies.record(op, latency_ns),
             _ => self.context.counters.latencies.record_failed(op, latency_ns),

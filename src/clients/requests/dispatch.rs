@@ -133,9 +133,10 @@ impl Core {
 
     /// Whether one more request of `connection` may be taken in now. `bytes` begin with it.
     #[inline]
-    fn may_take(&self, connection: &Connection, bytes: &[u8]) -> bool {
+    fn may_take(&mut self, connection: &Connection, bytes: &[u8]) -> bool {
         if !self.uplink.has_room()
-            || self.downlink.is_lagging()
+            || self.downlink.may_delay()
+                && (self.downlink.is_lagging() || self.watches.is_behind(connection.id))
             || connection.output.len() >= self.context.memory.pause_bytes()
             || matches!(connection.login, LoginStage::Verifying)
         {
@@ -450,6 +451,9 @@ impl Core {
                 WaitsFor::LocalAs(kept) => Some((kept.0, &kept.1)),
                 WaitsFor::Refusal | WaitsFor::Throttled | WaitsFor::Answered(_) => None,
             };
+            if self.watches.is_behind(connection.id) {
+                return self.hold(connection);
+            }
             if let Some((op, body)) = read {
                 self.update_charge(connection.output.tail_bytes());
                 let is_paused = connection.output.len() >= self.context.memory.pause_bytes();
@@ -482,7 +486,13 @@ impl Core {
                     }
                 }
                 WaitsFor::Answered(outcome) => {
-                    self.answer_outcome(connection, waiting.xid, waiting.read_at_ns, outcome);
+                    self.answer_outcome(
+                        connection,
+                        self.reader.view(),
+                        waiting.xid,
+                        waiting.read_at_ns,
+                        outcome,
+                    );
                 }
                 WaitsFor::Throttled => {
                     let code = keeper::code_for(connection, ErrorCode::THROTTLED_OP);

@@ -2,6 +2,7 @@
 
 pub(super) mod answers;
 pub(super) mod batch;
+mod catch_up;
 mod deliver;
 pub(super) mod demand;
 mod dispatch;

@@ -1,5 +1,6 @@
 //! A client core's lane from the pipeline. Detects when the core lags behind the other cores.
 
+use super::backlog::Backlog;
 use crate::runtime::{
     lanes::LaneReceiver,
     messages::{CommitBatch, Delivery},
@@ -13,6 +14,14 @@ pub(crate) struct BatchRest {
     pub(crate) batch: Arc<CommitBatch>,
     pub(crate) step: usize,
     pub(crate) change: usize,
+    /// The step's events are in the backlog, and its changes from `change` on are yet to be noted.
+    pub(crate) is_set_aside: bool,
+}
+
+impl BatchRest {
+    pub(crate) fn new(batch: Arc<CommitBatch>, step: usize, change: usize) -> Self {
+        Self { batch, step, change, is_set_aside: false }
+    }
 }
 
 /// A client core's end of its lane of deliveries.
@@ -20,13 +29,15 @@ pub(crate) struct BatchRest {
 pub(crate) struct Downlink {
     lane: LaneReceiver<Delivery>,
     is_lagging: bool,
+    may_delay: bool,
     /// It precedes the lane.
     pub(crate) rest: Option<BatchRest>,
+    pub(crate) backlog: Backlog,
 }
 
 impl Downlink {
     pub(crate) fn new(lane: LaneReceiver<Delivery>) -> Self {
-        Self { lane, is_lagging: false, rest: None }
+        Self { lane, is_lagging: false, may_delay: false, rest: None, backlog: Backlog::default() }
     }
 
     pub(crate) fn pop(&self) -> Option<Delivery> {
@@ -38,7 +49,7 @@ impl Downlink {
     }
 
     pub(crate) fn is_interrupted(&self) -> bool {
-        self.rest.is_some()
+        self.rest.is_some() || self.backlog.blocks_lane()
     }
 
     /// Whether the lane holds all that the pipeline has delivered to any core.
@@ -49,6 +60,12 @@ impl Downlink {
     /// The lane was drained. `was_whole` is what [`Self::is_whole`] returned before that.
     pub(crate) fn note_drained(&mut self, was_whole: bool) {
         self.is_lagging = !was_whole && !Mutation::BehindUnnoticed.is_on() || self.is_interrupted();
+        self.may_delay = self.is_lagging || !self.backlog.is_empty();
+    }
+
+    /// Whether the last drain was incomplete or left a backlog. Each request tests only this flag.
+    pub(crate) fn may_delay(&self) -> bool {
+        self.may_delay
     }
 
     /// Whether the last drain was incomplete: clients of other cores may have seen more than this core's view shows.
@@ -56,8 +73,8 @@ impl Downlink {
         self.is_lagging
     }
 
-    /// Whether a drain would change anything.
+    /// Whether a turn would change anything.
     pub(crate) fn has_news(&self) -> bool {
-        !self.is_empty() || self.is_lagging && self.lane.is_whole()
+        !self.is_empty() || !self.backlog.is_empty() || self.is_lagging && self.lane.is_whole()
     }
 }

@@ -1,5 +1,6 @@
 //! What a client core keeps beside its connections: its clock, lanes, memory ledger and unsent replies.
 
+pub(super) mod backlog;
 pub(super) mod cached_clock;
 pub(super) mod context;
 pub(super) mod downlink;

@@ -310,6 +310,7 @@ impl ReplyWriter {
 
     /// Writes the same `count` events to several connections, one call each. `shared` begins as `None`; they are stored there
     /// for the first connection that has too much output for a copy. `watchers` are the slots of all of them.
+    /// The caller schedules the flush.
     pub(crate) fn write_events(
         &mut self,
         connection: &mut Connection,
@@ -330,7 +331,6 @@ impl ReplyWriter {
         connection.output.note_event();
         connection.stats.sent += count;
         self.counters.packets_sent.add(count);
-        self.mark_notified(connection);
     }
 
     /// Ends [`Connections::borrow`]: accounts for the connection's new output, and schedules its flush or close.

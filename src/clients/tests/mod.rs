@@ -25,6 +25,7 @@ use zkfast_wire::{
 };
 
 mod budgets;
+mod bystanders;
 mod keeper_framing;
 mod lingering;
 mod story;

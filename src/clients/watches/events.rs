@@ -1,6 +1,6 @@
 //! Sends watch events to the connections that watch a changed node and may read it.
 
-use super::registry::WatchRegistry;
+use super::{audience::Recipients, registry::WatchRegistry};
 use crate::clients::{
     connection::Connections,
     state::{context::CoreContext, reply_writer::ReplyWriter},
@@ -26,6 +26,7 @@ pub(crate) struct EventFanout<'a> {
     pub(crate) connections: &'a mut Connections,
     pub(crate) watches: &'a mut WatchRegistry,
     pub(crate) replies: &'a mut ReplyWriter,
+    pub(crate) recipients: Recipients,
 }
 
 impl EventFanout<'_> {
@@ -38,17 +39,33 @@ impl EventFanout<'_> {
             && let Some(change) = changes.get(count)
         {
             count += 1;
-            let (own, changes_children) = match change.kind {
-                ChangeKind::Created => (EventKind::NodeCreated, true),
-                ChangeKind::Deleted => (EventKind::NodeDeleted, true),
-                ChangeKind::DataChanged => (EventKind::NodeDataChanged, false),
-            };
+            let (own, parent) = events_of(change);
             self.fire(&change.path, own, change.acl.as_deref(), &mut scope);
-            if changes_children && let Some(parent) = parent_of(&change.path) {
+            if let Some(parent) = parent {
                 self.fire(parent, EventKind::NodeChildrenChanged, change.parent_acl.as_deref(), &mut scope);
             }
         }
         self.deliver_run(scope.acl);
+        count
+    }
+
+    /// As [`Self::fire_changes`], but only notes the watched paths, without visiting their watchers.
+    pub(crate) fn note_changes(&mut self, changes: &[Change]) -> usize {
+        let mut last_parent = None;
+        let mut count = 0;
+        while self.watches.work_left() > 0
+            && let Some(change) = changes.get(count)
+        {
+            count += 1;
+            let (own, parent) = events_of(change);
+            self.watches.note(&change.path, own);
+            if parent != last_parent
+                && let Some(parent) = parent
+            {
+                self.watches.note(parent, EventKind::NodeChildrenChanged);
+            }
+            last_parent = parent;
+        }
         count
     }
 
@@ -61,7 +78,7 @@ impl EventFanout<'_> {
             may_join && kind != EventKind::NodeChildrenChanged && !self.watches.is_watched(path);
         let parent = is_plain_child.then(|| parent_of(path)).flatten();
         if parent.is_none() || parent != scope.parent {
-            if !self.watches.fire(self.reader, path, kind) {
+            if !self.watches.fire(self.reader, path, kind, self.recipients) {
                 return;
             }
             if !may_join || !self.watches.has_watchers_of_run() {
@@ -84,6 +101,10 @@ impl EventFanout<'_> {
                     |acl| self.context.config.access.allows(acl, Perms::READ, &connection.identities);
                 if !connection.is_ending() && acl.is_none_or(may_read) {
                     self.replies.write_events(connection, events, &run.watchers, &mut shared);
+                    // The backlog schedules its own flushes.
+                    if matches!(self.recipients, Recipients::Current) {
+                        self.replies.mark_notified(connection);
+                    }
                     receivers += 1;
                 }
             }
@@ -95,6 +116,16 @@ impl EventFanout<'_> {
                 counter.add(receivers * count);
             }
         });
+    }
+}
+
+/// The event on the changed node, and the parent whose children have changed.
+#[inline]
+fn events_of(change: &Change) -> (EventKind, Option<&str>) {
+    match change.kind {
+        ChangeKind::Created => (EventKind::NodeCreated, parent_of(&change.path)),
+        ChangeKind::Deleted => (EventKind::NodeDeleted, parent_of(&change.path)),
+        ChangeKind::DataChanged => (EventKind::NodeDataChanged, None),
     }
 }
 

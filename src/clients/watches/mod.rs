@@ -8,6 +8,7 @@
 //! The table registers its paths with the tree *before* the caller reads (see [`Interests`]), so that the
 //! pipeline wakes this core for a change that comes later, and this core sees every change that came before.
 
+pub(super) mod audience;
 mod chunks;
 pub(super) mod events;
 mod modes;
@@ -194,46 +195,96 @@ impl WatchTable {
         interests: &mut impl Interests,
         notified: &mut Vec<u32>,
     ) {
+        self.fire_for(path, kind, interests, notified, |_, _| true);
+    }
+
+    /// As [`Self::fire`], for the slots that `admits` accepts. The watches of other slots stay.
+    fn fire_for(
+        &mut self,
+        path: &str,
+        kind: EventKind,
+        interests: &mut impl Interests,
+        notified: &mut Vec<u32>,
+        mut admits: impl FnMut(&Self, u32) -> bool,
+    ) {
         if self.is_empty() {
             return;
         }
         self.begin_event();
-        let (concerned, consumed) = match kind {
-            EventKind::NodeCreated | EventKind::NodeDataChanged => {
-                (Modes::DATA.or(Modes::PERSISTENT).or(Modes::RECURSIVE), Modes::DATA)
-            }
-            EventKind::NodeDeleted => (Modes::ALL, Modes::DATA.or(Modes::CHILD)),
-            EventKind::NodeChildrenChanged => (Modes::CHILD.or(Modes::PERSISTENT), Modes::CHILD),
-        };
         if let Some(index) = self.find_path(path) {
-            self.fire_path(index, concerned, consumed, interests, notified);
+            self.fire_path(index, Modes::triggered_by(kind), interests, notified, &mut admits);
         }
-        if self.recursive_paths > 0 && kind != EventKind::NodeChildrenChanged {
+        if self.reaches_ancestors(kind) {
             let hasher = self.hasher.clone();
             for (ancestor, hash) in hasher.ancestors(path) {
-                let is_recursive_on_it = |index: &u32| {
-                    self.below[*index] != RecursiveCount::None && *self.paths[*index] == *ancestor
-                };
-                if let Some(index) = self.by_path.find(hash, is_recursive_on_it).copied() {
-                    self.fire_path(index, Modes::RECURSIVE, Modes(0), interests, notified);
+                if let Some(index) = self.find_recursive(ancestor, hash) {
+                    self.fire_path(index, Modes::RECURSIVE, interests, notified, &mut admits);
                 }
             }
         }
+    }
+
+    /// Passes to `found` the index of each path that [`Self::fire`] would visit, with the triggered modes.
+    fn find_triggered(&self, path: &str, kind: EventKind, mut found: impl FnMut(u32, Modes)) {
+        if let Some(index) = self.find_path(path) {
+            found(index, Modes::triggered_by(kind));
+        }
+        if self.reaches_ancestors(kind) {
+            for (ancestor, hash) in self.hasher.ancestors(path) {
+                if let Some(index) = self.find_recursive(ancestor, hash) {
+                    found(index, Modes::RECURSIVE);
+                }
+            }
+        }
+    }
+
+    fn reaches_ancestors(&self, kind: EventKind) -> bool {
+        self.recursive_paths > 0 && kind != EventKind::NodeChildrenChanged
+    }
+
+    /// The index of a path that has recursive watches.
+    #[inline]
+    fn find_recursive(&self, path: &str, hash: u64) -> Option<u32> {
+        let is_match =
+            |index: &u32| self.below[*index] != RecursiveCount::None && *self.paths[*index] == *path;
+        self.by_path.find(hash, is_match).copied()
+    }
+
+    /// Whether `slot` watches one of `paths` in one of its modes. Their indices may be out of use by now.
+    /// Walks the smaller of the two sets, and adds its steps to `lookups`.
+    fn watches_any(&self, slot: u32, paths: &HashMap<u32, Modes>, lookups: &mut usize) -> bool {
+        if paths.len() < self.count_of(slot) {
+            return paths.iter().any(|(path, modes)| {
+                *lookups += 1;
+                let watch = self.firsts.get(*path).and_then(|_| self.find_pair(slot, *path));
+                watch.is_some_and(|index| self.states[index].modes().any(*modes))
+            });
+        }
+        let mut index = self.watchers.get(slot as usize).map_or(NONE, |watcher| watcher.first);
+        while let Some(watch) = self.watches.get(index) {
+            *lookups += 1;
+            if paths.get(&watch.path).is_some_and(|modes| self.states[index].modes().any(*modes)) {
+                return true;
+            }
+            index = watch.next_of_slot;
+        }
+        false
     }
 
     fn fire_path(
         &mut self,
         path: u32,
         concerned: Modes,
-        consumed: Modes,
         interests: &mut impl Interests,
         notified: &mut Vec<u32>,
+        admits: &mut impl FnMut(&Self, u32) -> bool,
     ) {
+        let consumed = concerned.without(Modes::PERSISTENT.or(Modes::RECURSIVE));
         let mut index = self.firsts[path];
         while index != NONE {
             let Watch { slot, next_of_path, .. } = self.watches[index];
             let modes = self.states[index].modes();
-            if modes.any(concerned) {
+            if modes.any(concerned) && admits(self, slot) {
                 let watcher = &mut self.watchers[slot as usize];
                 if watcher.notified_at != self.event {
                     watcher.notified_at = self.event;
@@ -288,13 +339,13 @@ impl WatchTable {
     }
 
     /// One step towards a table without vacant memory: frees the last record or path, or moves it to a vacant place. Returns the
-    /// work done, which is 0 at the end. Indices of paths change.
-    pub(super) fn shrink(&mut self) -> usize {
+    /// work done, which is 0 at the end. Indices of paths change: `moved` gets the old and the new one.
+    pub(super) fn shrink(&mut self, moved: impl FnOnce(u32, u32)) -> usize {
         if self.free_watches.len() > 0 {
             let last = last_of(&self.watches);
             let (Watch { slot, path, .. }, modes) = (&self.watches[last], self.states[last].modes());
             if !modes.is_empty() {
-                return self.add_again(*path, &[(*slot, modes)]);
+                return self.add_again(*path, &[(*slot, modes)], moved);
             }
             self.watches.pop();
             self.states.pop();
@@ -303,7 +354,7 @@ impl WatchTable {
             let last = last_of(&self.paths);
             if self.firsts[last] != NONE {
                 let watchers = Vec::from_iter(self.watchers_at(last).1);
-                return self.add_again(last, &watchers);
+                return self.add_again(last, &watchers, moved);
             }
             self.paths.pop();
             self.firsts.pop();
@@ -316,15 +367,18 @@ impl WatchTable {
     }
 
     /// Removes watches and adds them again, which gives them the lowest places. Returns the work done.
-    fn add_again(&mut self, path: u32, watchers: &[(u32, Modes)]) -> usize {
+    fn add_again(&mut self, index: u32, watchers: &[(u32, Modes)], moved: impl FnOnce(u32, u32)) -> usize {
         struct Unchanged;
         impl Interests for Unchanged {
             fn watch(&mut self, _: &str, _: bool) {}
             fn unwatch(&mut self, _: &str, _: bool) {}
         }
-        let path = self.paths[path].clone();
+        let path = self.paths[index].clone();
         watchers.iter().for_each(|(slot, modes)| _ = self.remove(*slot, &path, *modes, &mut Unchanged));
         watchers.iter().for_each(|(slot, modes)| self.add(*slot, &path, *modes, &mut Unchanged));
+        // The newest watch of a connection is the first of its chain.
+        let newest = self.watchers[watchers[0].0 as usize].first;
+        moved(index, self.watches[newest].path);
         watchers.len() * (2 + path.len() / 256)
     }
 

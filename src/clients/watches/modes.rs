@@ -1,6 +1,6 @@
 //! A set of watch modes.
 
-use zkfast_wire::watch::WatcherKind;
+use zkfast_wire::{EventKind, watch::WatcherKind};
 
 /// In which ways a connection watches a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +41,15 @@ impl Modes {
     /// watch is among the data watches alone, as with 3.9; with 3.8 it was in both.
     pub(super) const fn tables(self) -> usize {
         self.any(Self::DATA_TABLE) as usize + self.any(Self::CHILD_TABLE) as usize
+    }
+
+    /// The modes that an event on the watched path triggers.
+    pub(super) const fn triggered_by(kind: EventKind) -> Self {
+        match kind {
+            EventKind::NodeCreated | EventKind::NodeDataChanged => Self::DATA_TABLE,
+            EventKind::NodeDeleted => Self::ALL,
+            EventKind::NodeChildrenChanged => Self::CHILD_TABLE,
+        }
     }
 
     /// The modes that removeWatches and checkWatches mean by `kind` (W24).

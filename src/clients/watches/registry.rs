@@ -1,6 +1,9 @@
 //! Keeps a client core's watch table consistent with the tree's interest masks and the watch count metric.
 
-use super::{Interests, Modes, WatchTable};
+use super::{
+    Interests, Modes, WatchTable,
+    audience::{Audience, Recipients},
+};
 use crate::{
     clients::{connection::Connection, reporting::log_throttle::LogThrottle, state::context::CoreContext},
     metrics::{
@@ -27,6 +30,9 @@ const VACANT_BYTES_MAX: usize = 1 << 20;
 /// Writing an event to so many connections costs as much as removing one watch.
 const WATCHERS_PER_WORK: usize = 16;
 
+/// The same for leaving out the watches of so many connections, each of which may miss the CPU's cache.
+const SKIPS_PER_WORK: usize = 4;
+
 /// Consecutive events that go to the same connections, which get them in one step each.
 #[derive(Debug, Default)]
 pub(crate) struct EventRun {
@@ -51,6 +57,9 @@ pub(crate) struct WatchRegistry {
     /// The slots of the connections that watch for the last event.
     watchers: Vec<u32>,
     run: EventRun,
+    pub(crate) audience: Audience,
+    /// An event has left out a connection that is behind.
+    owes_events: bool,
     /// The slots of closed connections that have watches left. They are not used again before those are gone.
     closing: VecDeque<u32>,
     is_shrinking: bool,
@@ -69,6 +78,8 @@ impl WatchRegistry {
             refusals: LogThrottle::default(),
             watchers: Vec::new(),
             run: EventRun::default(),
+            audience: Audience::default(),
+            owes_events: false,
             closing: VecDeque::new(),
             is_shrinking: false,
             work: 0,
@@ -121,13 +132,42 @@ impl WatchRegistry {
         limits::WATCHES_PER_TURN.saturating_sub(self.work)
     }
 
+    /// Gives the rest of this turn a budget of its own.
+    pub(crate) fn set_work_left(&mut self, work: usize) {
+        self.work = limits::WATCHES_PER_TURN - work;
+    }
+
     pub(crate) fn end_turn(&mut self) {
         self.work = 0;
+        self.audience.end_turn();
+    }
+
+    fn has_backlog(&self) -> bool {
+        self.audience.round() > 0
+    }
+
+    /// Whether the backlog may have something for the connection.
+    #[inline]
+    pub(crate) fn is_behind(&mut self, id: ConnectionId) -> bool {
+        self.has_backlog() && self.audience.is_behind(&self.table, id.slot)
+    }
+
+    /// Notes an event of a transaction that was set aside.
+    pub(crate) fn note(&mut self, path: &str, kind: EventKind) {
+        self.work += 1;
+        self.audience.note(&self.table, path, kind);
+    }
+
+    /// Whether an event since the last call has left out a connection that is behind.
+    pub(crate) fn take_owes_events(&mut self) -> bool {
+        std::mem::take(&mut self.owes_events)
     }
 
     /// Begins to free the table's vacant memory, if that exceeds `spare_bytes`.
     pub(crate) fn compact(&mut self, spare_bytes: usize) {
-        self.is_shrinking |= self.table.vacant_bytes() > spare_bytes.min(VACANT_BYTES_MAX);
+        // Shrinking would move the very watches that a backlog is about to remove.
+        let bytes_max = if self.has_backlog() { spare_bytes } else { spare_bytes.min(VACANT_BYTES_MAX) };
+        self.is_shrinking |= self.table.vacant_bytes() > bytes_max;
     }
 
     /// Returns whether there was such a watch.
@@ -174,7 +214,7 @@ impl WatchRegistry {
             }
         }
         while left > 0 && self.is_shrinking && !is_listing {
-            let work = self.table.shrink();
+            let work = self.table.shrink(|source, target| self.audience.move_path(source, target));
             (left, self.is_shrinking) = (left.saturating_sub(work), work > 0);
         }
         self.publish_count();
@@ -240,12 +280,41 @@ impl WatchRegistry {
     }
 
     /// Triggers the watches for one event. Returns whether there are any.
-    pub(crate) fn fire(&mut self, reader: &Reader, path: &str, kind: EventKind) -> bool {
+    pub(crate) fn fire(
+        &mut self,
+        reader: &Reader,
+        path: &str,
+        kind: EventKind,
+        recipients: Recipients,
+    ) -> bool {
         self.watchers.clear();
         let before = self.table.len();
-        self.table.fire(path, kind, &mut TreeInterests { reader, core: self.core }, &mut self.watchers);
+        let interests = &mut TreeInterests { reader, core: self.core };
+        if self.has_backlog() {
+            self.fire_for(interests, path, kind, recipients);
+        } else {
+            self.table.fire(path, kind, interests, &mut self.watchers);
+        }
         self.work += 1 + before - self.table.len() + self.watchers.len() / WATCHERS_PER_WORK;
         !self.watchers.is_empty()
+    }
+
+    #[inline(never)]
+    fn fire_for(
+        &mut self,
+        interests: &mut TreeInterests<'_>,
+        path: &str,
+        kind: EventKind,
+        recipients: Recipients,
+    ) {
+        let mut skipped = 0;
+        self.table.fire_for(path, kind, interests, &mut self.watchers, |table, slot| {
+            let is_admitted = self.audience.admits(table, slot, recipients);
+            skipped += usize::from(!is_admitted);
+            is_admitted
+        });
+        self.work += skipped / SKIPS_PER_WORK;
+        self.owes_events |= skipped > 0 && matches!(recipients, Recipients::Current);
     }
 
     /// Whether that event has the watchers of the present run.

@@ -91,7 +91,7 @@ fn emptied_large_table_frees_memory() {
             found.sort_by_key(|slot| u32::from(*slot != 3));
             assert_eq!(found, expected, "round {round}");
         }
-        while table.shrink() > 0 {}
+        while table.shrink(|_, _| {}) > 0 {}
         assert_eq!((table.len(), table.watches.len(), table.paths.len()), (1, 1, 1));
         table.remove_connection(3, &mut noted);
         assert!(table.is_empty() && noted.0.is_empty());
@@ -170,7 +170,7 @@ fn table_matches_naive_model() {
                 assert_eq!(found, expected.into_iter().collect::<Vec<_>>(), "{path} {kind:?}");
             }
         }
-        (0..draw(3)).for_each(|_| _ = table.shrink());
+        (0..draw(3)).for_each(|_| _ = table.shrink(|_, _| {}));
         naive.retain(|_, bits| *bits != 0);
         assert_eq!(table.len(), naive.len());
         let tables = |bits: &u8| usize::from(bits & 13 != 0) + usize::from(bits & 6 != 0);

@@ -1,0 +1,134 @@
+//! Decides which connections are behind the core's view while there is a backlog (`requests/catch_up.rs`).
+//!
+//! Each large transaction begins a round, in which a connection is behind until a check has cleared it. The
+//! check runs when the connection is about to get a reply or an event. Finding all watchers in advance would
+//! take a cache miss for each of millions of watches.
+
+use super::{Modes, WatchTable};
+use crate::clients::state::backlog::Round;
+use hashbrown::HashMap;
+use zkfast_config::limits;
+use zkfast_wire::EventKind;
+
+/// The most lookups of one check, a few milliseconds. After as many, a turn begins no more checks.
+const LOOKUPS_MAX: usize = 4 * limits::WATCHES_PER_TURN;
+
+/// The connections for which watches fire.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Recipients {
+    /// Those that are not behind. Without a backlog, these are all.
+    Current,
+    /// Those that were behind in this round.
+    Behind(Round),
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Standing {
+    /// The backlog has nothing for the connection from this round or an earlier one.
+    cleared_in: Round,
+    /// The connection is behind until the backlog is empty.
+    stays_behind: bool,
+}
+
+/// The standing of each connection. The default value is for an empty backlog.
+#[derive(Debug, Default)]
+pub(crate) struct Audience {
+    round: Round,
+    /// By slot.
+    standings: Vec<Standing>,
+    /// The modes that the large transactions trigger, by index of the watched path. If an index is used
+    /// again, a connection may wait without need.
+    triggered: HashMap<u32, Modes>,
+    /// The lookups of this turn.
+    lookups: usize,
+}
+
+impl Audience {
+    pub(crate) fn round(&self) -> Round {
+        self.round
+    }
+
+    /// Puts all connections behind. No check may run until each event has been passed to [`Self::note`].
+    pub(crate) fn begin_round(&mut self) {
+        self.round += 1;
+    }
+
+    /// Notes the watched paths that an event of a large transaction triggers.
+    pub(super) fn note(&mut self, table: &WatchTable, path: &str, kind: EventKind) {
+        table.find_triggered(path, kind, |index, modes| self.add_triggered(index, modes));
+    }
+
+    /// The table has given a path another index.
+    pub(super) fn move_path(&mut self, source: u32, target: u32) {
+        if let Some(modes) = self.triggered.remove(&source) {
+            self.add_triggered(target, modes);
+        }
+    }
+
+    fn add_triggered(&mut self, index: u32, modes: Modes) {
+        let known = self.triggered.entry(index).or_insert(modes);
+        *known = known.or(modes);
+    }
+
+    /// Whether the backlog may have something for the connection.
+    #[cold]
+    pub(super) fn is_behind(&mut self, table: &WatchTable, slot: u32) -> bool {
+        let standing = *self.standing(slot);
+        if standing.cleared_in == self.round {
+            return false;
+        }
+        if standing.stays_behind {
+            return true;
+        }
+        let lookups = table.count_of(slot).min(self.triggered.len());
+        if lookups > 0 && self.lookups.max(lookups) > LOOKUPS_MAX {
+            return true;
+        }
+        let is_concerned = table.watches_any(slot, &self.triggered, &mut self.lookups);
+        if is_concerned {
+            self.keep_behind(slot);
+        } else {
+            self.standing(slot).cleared_in = self.round;
+        }
+        is_concerned
+    }
+
+    /// Whether a connection's watch fires now. The caller adds an event that is left out for
+    /// [`Recipients::Current`] to the backlog.
+    pub(super) fn admits(&mut self, table: &WatchTable, slot: u32, recipients: Recipients) -> bool {
+        match recipients {
+            Recipients::Behind(round) => self.standing(slot).cleared_in < round,
+            Recipients::Current => {
+                let is_behind = self.is_behind(table, slot);
+                if is_behind {
+                    self.keep_behind(slot);
+                }
+                !is_behind
+            }
+        }
+    }
+
+    /// The backlog has something for this connection, so no check may clear it.
+    pub(crate) fn keep_behind(&mut self, slot: u32) {
+        assert!(self.standing(slot).cleared_in < self.round, "only a new round puts a connection behind");
+        self.standing(slot).stays_behind = true;
+    }
+
+    /// A new connection has this slot.
+    pub(crate) fn reset(&mut self, slot: u32) {
+        if let Some(standing) = self.standings.get_mut(slot as usize) {
+            *standing = Standing::default();
+        }
+    }
+
+    pub(super) fn end_turn(&mut self) {
+        self.lookups = 0;
+    }
+
+    fn standing(&mut self, slot: u32) -> &mut Standing {
+        if self.standings.len() <= slot as usize {
+            self.standings.resize(slot as usize + 1, Standing::default());
+        }
+        &mut self.standings[slot as usize]
+    }
+}
