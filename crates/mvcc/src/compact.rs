@@ -16,7 +16,7 @@
 use crate::{
     NodeRef, Znodes,
     heap::Heap,
-    prefetch::prefetch_bytes,
+    prefetch::{prefetch, prefetch_rest},
     records::{NEWEST, Slot},
     retired::Unlinked,
     table::SHARDS,
@@ -130,7 +130,8 @@ impl Znodes {
             self.cursor.entry += 1;
             // SAFETY: this is the writer.
             if let Some(Some(ahead)) = unsafe { self.shared.table.slot_at(shard, entry + PREFETCHED_AHEAD) } {
-                prefetch_bytes(ahead.as_ptr(), size_of::<Slot>());
+                prefetch(ahead.as_ptr());
+                prefetch_rest(ahead.as_ptr(), size_of::<Slot>());
             }
             // SAFETY: this is the writer.
             match unsafe { self.shared.table.slot_at(shard, entry) } {

@@ -16,6 +16,7 @@
 #![doc(hidden)]
 
 mod acl;
+mod chunked;
 mod compact;
 mod growth;
 mod heap;
@@ -39,6 +40,7 @@ pub use heap::{HeapUsage, Release};
 pub use lookup::{Key, PathHasher};
 pub use node::NodeRef;
 pub use owner::{CONTAINER_OWNER, Owner, TTL_MS_MAX};
+pub use prefetch::prefetch;
 pub use protocol::Pin;
 pub use reader::ZnodeReader;
 pub use table::Bookmark;

@@ -36,6 +36,11 @@ impl<'a> NodeRef<'a> {
     }
 
     #[inline]
+    pub(crate) const fn view(&self) -> i64 {
+        self.view
+    }
+
+    #[inline]
     fn child_stat(&self) -> *const ChildStat {
         // SAFETY: guaranteed by the caller of `new`.
         unsafe { self.slot().child_stat_at(self.view) }

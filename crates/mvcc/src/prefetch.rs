@@ -1,15 +1,23 @@
 //! Records are fetched into the caches ahead of their use.
+//!
+//! Records are prefetched in groups, each stage in a tight loop of its own. A prefetch that misses the TLB
+//! blocks the CPU until the page tables are walked, which takes over 100 ns in a virtual machine. These walks
+//! overlap only if few instructions lie between them, so a single prefetch ahead of each write saves little.
 
-use crate::{Bookmark, NodeRef, Shared, Znodes, version::Version};
+use crate::{Bookmark, NodeRef, Shared, Znodes, records::Slot, version::Version};
+use std::ptr;
 
 const LINE_BYTES: usize = 64;
 
 /// Look-ups prepared side by side: about as many misses as a core can have under way.
 const PREFETCH_MAX: usize = 32;
 
-/// Prefetches the line at `address`, which may be anything.
+/// The part of a record that is prefetched at most. The CPU prefetches the rest of a longer copy by itself.
+pub(crate) const PREFETCHED_BYTES_MAX: usize = 1024;
+
+/// Prefetches the line at `address`, which may be anything. Null costs a walk of the page tables each time.
 #[inline(always)]
-pub(crate) fn prefetch<T>(address: *const T) {
+pub fn prefetch<T>(address: *const T) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
     // SAFETY: a prefetch reads nothing and cannot fault.
     unsafe {
@@ -19,15 +27,24 @@ pub(crate) fn prefetch<T>(address: *const T) {
     let _ = address;
 }
 
-/// The same for every line of a range that is not empty.
+/// The same for the lines of a range, except the first.
 #[inline(always)]
-pub(crate) fn prefetch_bytes<T>(start: *const T, bytes: usize) {
-    let end = start.wrapping_byte_add(bytes);
-    let mut line = start.map_addr(|address| address & !(LINE_BYTES - 1));
-    while line < end {
-        prefetch(line);
-        line = line.wrapping_byte_add(LINE_BYTES);
+pub(crate) fn prefetch_rest<T>(start: *const T, bytes: usize) {
+    // The number of iterations does not depend on the address, so the CPU predicts it.
+    let mut last = start.wrapping_byte_add(bytes - 1);
+    loop {
+        prefetch(last);
+        last = last.wrapping_byte_sub(LINE_BYTES);
+        if last <= start {
+            return;
+        }
     }
+}
+
+/// The same for a slot with a path of ordinary length, or a version with a short value.
+#[inline(always)]
+fn prefetch_record<T>(record: *const T) {
+    [0, 64, 128].into_iter().for_each(|offset| prefetch(record.wrapping_byte_add(offset)));
 }
 
 /// The same for a version without its data, which may lie across two lines.
@@ -37,24 +54,79 @@ pub(crate) fn prefetch_header(version: *const Version) {
     prefetch(version.wrapping_add(1).wrapping_byte_sub(1));
 }
 
-/// The same for the lines of a slot or a version of ordinary length. Not for null, which costs a walk of the page tables each time.
-#[inline]
-fn prefetch_record<T>(record: *const T) {
-    if !record.is_null() {
-        [0, 64, 128].into_iter().for_each(|offset| prefetch(record.wrapping_byte_add(offset)));
+/// Fills `buffer` with the next items, and returns the filled part.
+#[inline(always)]
+fn gather<T>(buffer: &mut [T], mut items: impl Iterator<Item = T>) -> &[T] {
+    let mut count = 0;
+    while count < buffer.len()
+        && let Some(item) = items.next()
+    {
+        buffer[count] = item;
+        count += 1;
+    }
+    &buffer[..count]
+}
+
+/// How much of a version its user needs.
+#[derive(Clone, Copy)]
+pub(crate) enum Wanted {
+    Stat,
+    Data,
+}
+
+/// Prefetches slots, and then their newest records.
+///
+/// # Safety
+/// The slots are valid.
+#[inline(always)]
+unsafe fn prefetch_nodes(slots: impl Iterator<Item = *mut Slot>, wanted: Wanted) {
+    let mut buffer = [ptr::null_mut(); PREFETCH_MAX];
+    let slots = gather(&mut buffer, slots);
+    slots.iter().for_each(|slot| prefetch_record(*slot));
+    for slot in slots {
+        // SAFETY: guaranteed by the caller.
+        let slot = unsafe { &**slot };
+        match wanted {
+            Wanted::Stat => prefetch_header(slot.head()),
+            Wanted::Data => prefetch_record(slot.head()),
+        }
+        if !slot.child_stat_head().is_null() {
+            prefetch(slot.child_stat_head());
+        }
     }
 }
 
 impl Znodes {
     /// Prefetches the nodes of these paths.
     pub fn prefetch<P: AsRef<[u8]>>(&self, paths: impl IntoIterator<Item = P>) {
-        self.prefetch_hashes(paths.into_iter().map(|path| self.shared.hash(path.as_ref())));
+        self.prefetch_hashes(paths.into_iter().map(|path| self.hash(path.as_ref())));
     }
 
-    /// The same for paths whose hashes are known.
+    /// The hash of a path that need not be text.
+    #[inline]
+    pub fn hash(&self, path: &[u8]) -> u64 {
+        self.shared.hash(path)
+    }
+
+    /// Prefetches the nodes of the paths with these hashes.
     pub fn prefetch_hashes(&self, hashes: impl Iterator<Item = u64>) {
         // SAFETY: this is the writer.
-        unsafe { self.shared.prefetch(hashes) }
+        unsafe { self.shared.prefetch(hashes, Wanted::Stat) }
+    }
+
+    /// Prefetches up to 32 nodes that were found before. For a hash without a valid bookmark, only its place
+    /// in the table is prefetched.
+    #[inline(never)]
+    pub fn prefetch_marked(&self, nodes: impl Iterator<Item = (u64, Option<Bookmark>)>) {
+        let slots = nodes.filter_map(|(hash, bookmark)| {
+            let slot = bookmark.and_then(|bookmark| bookmark.slot(&self.fill));
+            if slot.is_none() {
+                self.shared.table.prefetch_entry(hash);
+            }
+            Some(slot?.as_ptr())
+        });
+        // SAFETY: a slot in the table is valid.
+        unsafe { prefetch_nodes(slots, Wanted::Stat) }
     }
 
     /// Fetches a slot that was found before, or else the place of its path in the table.
@@ -66,24 +138,34 @@ impl Znodes {
         }
     }
 
-    /// Fetches the stat in the newest version of a node whose slot has been fetched.
+    /// Fetches the stat in the newest version of a node.
     #[inline]
     pub fn prefetch_version(&self, bookmark: Bookmark) {
-        if let Some(slot) = bookmark.slot(&self.fill) {
-            // SAFETY: a slot in the table is valid.
-            prefetch_header(unsafe { slot.as_ref() }.head());
-        }
+        self.prefetch_marked([(0, Some(bookmark))].into_iter());
     }
 }
 
 impl NodeRef<'_> {
-    /// Prefetches the newest versions of the next siblings, for a walk. Returns their number.
+    /// Prefetches the data of the next siblings, for a walk. Returns their number.
     #[doc(hidden)]
     #[inline]
     pub fn prefetch_siblings(&self) -> usize {
         // SAFETY: what a reader reaches between two quiescent points is valid until the second.
         let slots = std::iter::successors(Some(self.slot()), |slot| unsafe { slot.next().as_ref() });
-        slots.skip(1).take(PREFETCH_MAX / 2).inspect(|slot| prefetch_record(slot.head())).count()
+        let mut buffer = [ptr::null_mut(); PREFETCH_MAX / 2];
+        let heads = gather(&mut buffer, slots.skip(1).map(Slot::head));
+        heads.iter().for_each(|head| prefetch_header(*head));
+        for &head in heads {
+            // SAFETY: the head of a slot that this reader has reached is valid too.
+            let version = unsafe { &*head };
+            // The older version is not read here, and probably has a similar length.
+            let seen = if version.is_after(self.view()) { version.older_address() } else { head };
+            if !seen.is_null() {
+                prefetch(seen);
+                prefetch_rest(seen, version.bytes().min(PREFETCHED_BYTES_MAX));
+            }
+        }
+        heads.len()
     }
 }
 
@@ -94,30 +176,18 @@ impl Shared {
     ///
     /// # Safety
     /// The caller is the writer, or a reader between two quiescent points.
-    pub(crate) unsafe fn prefetch(&self, mut hashes: impl Iterator<Item = u64>) {
-        while let Some(first) = hashes.next() {
-            let mut group = [(0, std::ptr::null_mut()); PREFETCH_MAX];
-            let mut count = 0;
-            for ((hash, _), next) in group.iter_mut().zip(std::iter::once(first).chain(hashes.by_ref())) {
-                *hash = next;
-                self.table.prefetch_entry(*hash);
-                count += 1;
+    #[inline]
+    pub(crate) unsafe fn prefetch(&self, mut hashes: impl Iterator<Item = u64>, wanted: Wanted) {
+        let mut buffer = [0; PREFETCH_MAX];
+        while let group @ [_, ..] = gather(&mut buffer, hashes.by_ref()) {
+            group.iter().for_each(|hash| self.table.prefetch_entry(*hash));
+            // SAFETY: guaranteed by the caller. A slot is freed only after it left the table and every reader
+            // then passed a quiescent point.
+            unsafe {
+                let slots = group.iter().map(|hash| self.table.first_candidate(*hash));
+                prefetch_nodes(slots.filter(|slot| !slot.is_null()), wanted);
             }
-            for (hash, slot) in &mut group[..count] {
-                // SAFETY: guaranteed by the caller.
-                *slot = unsafe { self.table.first_candidate(*hash) };
-                prefetch_record(*slot);
-            }
-            for (_, slot) in &group[..count] {
-                // SAFETY: a slot is freed only after it left the table and every reader then passed a quiescent point.
-                if let Some(slot) = unsafe { slot.as_ref() } {
-                    prefetch_record(slot.head());
-                    if !slot.child_stat_head().is_null() {
-                        prefetch(slot.child_stat_head());
-                    }
-                }
-            }
-            if count < PREFETCH_MAX {
+            if group.len() < PREFETCH_MAX {
                 return;
             }
         }

@@ -26,6 +26,8 @@ pub(crate) struct ReaderCell {
     epoch: AtomicU64,
     is_dropped: AtomicBool,
     is_pinned: bool,
+    /// Numbers the pins of a store from 1. `None` for other readers, and once the numbers are used up.
+    pin_id: Option<u32>,
     /// The bytes of the old records that this pin sees. Only the writer changes it.
     retained_bytes: AtomicU64,
     is_optional: AtomicBool,
@@ -70,6 +72,11 @@ impl ReaderCell {
     #[inline]
     pub(crate) fn is_pinned(&self) -> bool {
         self.is_pinned
+    }
+
+    #[inline]
+    pub(crate) fn pin_id(&self) -> Option<u32> {
+        self.pin_id
     }
 
     pub(crate) fn make_optional(&self) {
@@ -124,15 +131,22 @@ impl Pin<'_> {
 /// The writer's list of readers, and their state at the last [`scan`](Self::scan).
 pub(crate) struct ReaderList {
     cells: Vec<Arc<ReaderCell>>,
-    /// The views of the pinned readers, in ascending order.
-    pins: Vec<i64>,
+    /// The views of the pinned readers, in ascending order, and their ids.
+    pins: Vec<(i64, Option<u32>)>,
+    unused_pin_ids: std::ops::Range<u32>,
     view_floor: i64,
     epoch_floor: u64,
 }
 
 impl ReaderList {
     pub(crate) fn new() -> Self {
-        Self { cells: Vec::new(), pins: Vec::new(), view_floor: i64::MIN, epoch_floor: 0 }
+        Self {
+            cells: Vec::new(),
+            pins: Vec::new(),
+            unused_pin_ids: 1..u32::MAX,
+            view_floor: i64::MIN,
+            epoch_floor: 0,
+        }
     }
 
     /// Adds an active reader at the newest view.
@@ -148,12 +162,13 @@ impl ReaderList {
             epoch: AtomicU64::new(epoch.load(Ordering::Relaxed)),
             is_dropped: AtomicBool::new(false),
             is_pinned,
+            pin_id: if is_pinned { self.unused_pin_ids.next() } else { None },
             retained_bytes: AtomicU64::new(0),
             is_optional: AtomicBool::new(false),
             is_cancelled: AtomicBool::new(false),
             core,
         });
-        self.pins.extend(is_pinned.then_some(newest));
+        self.pins.extend(is_pinned.then_some((newest, cell.pin_id)));
         self.cells.push(cell.clone());
         cell
     }
@@ -181,7 +196,7 @@ impl ReaderList {
             }
             let (may_read, view) = (cell.may_read(), cell.view.load(Ordering::Acquire));
             match (may_read, cell.is_pinned) {
-                (true, true) => self.pins.push(view),
+                (true, true) => self.pins.push((view, cell.pin_id)),
                 (true, false) => self.view_floor = self.view_floor.min(view),
                 (false, true) => ended_pin = ended_pin.min(view),
                 (false, false) => {}
@@ -213,7 +228,14 @@ impl ReaderList {
     /// The highest pinned view below `view`.
     #[inline]
     pub(crate) fn pin_below(&self, view: i64) -> Option<i64> {
-        self.pins.iter().copied().rfind(|pin| *pin < view)
+        self.pins.iter().map(|(pin, _)| *pin).rfind(|pin| *pin < view)
+    }
+
+    /// The id of the pin below `view`, if there is exactly one.
+    #[inline]
+    pub(crate) fn only_pin_below(&self, view: i64) -> Option<u32> {
+        let mut below = self.pins.iter().filter(|(pin, _)| *pin < view);
+        below.next()?.1.filter(|_| below.next().is_none())
     }
 
     /// The pinned readers that have neither ended nor been cancelled.

@@ -3,7 +3,7 @@
 //! A reader can *hold* an older view beside its own, to list many children in pieces while its view advances. It publishes the
 //! lower of the two, so the writer treats it as a reader that lags.
 
-use crate::{Key, NodeRef, Shared, node::first_visible, protocol::ReaderCell};
+use crate::{Key, NodeRef, Shared, node::first_visible, prefetch::Wanted, protocol::ReaderCell};
 use std::{
     marker::PhantomData,
     ptr::NonNull,
@@ -94,6 +94,15 @@ impl ZnodeReader {
         self.cell.publish(self.lowest_view().0, &self.shared.epoch);
     }
 
+    /// Declares that this pinned reader will not read the node again, so that the writer need not keep its
+    /// data. A later look-up of the node may panic. A walk can still continue below and after it.
+    #[inline]
+    pub fn pass(&self, node: NodeRef<'_>) {
+        if let Some(id) = self.cell.pin_id() {
+            node.slot().mark_passed(id);
+        }
+    }
+
     /// `path` with its hash.
     #[inline]
     pub fn key<'a>(&self, path: &'a str) -> Key<'a> {
@@ -124,7 +133,7 @@ impl ZnodeReader {
     pub fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
         if self.is_active {
             // SAFETY: no quiescent point passes while `self` is borrowed.
-            unsafe { self.shared.prefetch(paths.map(|path| self.shared.hash(path))) }
+            unsafe { self.shared.prefetch(paths.map(|path| self.shared.hash(path)), Wanted::Data) }
         }
     }
 

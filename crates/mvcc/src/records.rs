@@ -1,7 +1,7 @@
 //! The records that znodes are made of, as they lie in memory.
 //!
 //! ```text
-//! Slot  84 bytes + path        one incarnation of a path, from its creation to its deletion; 8 more if it has an owner
+//! Slot  88 bytes + path        one incarnation of a path, from its creation to its deletion; 8 more if it has an owner
 //!   head ------> Version       40 bytes + data: newest first
 //!                  older ----> Version ...
 //!   child_stat -> ChildStat    32 bytes: what child creations and deletions change; null while there was none
@@ -19,7 +19,6 @@
 use crate::{heap::Heap, owner::Owner, version::Version};
 use std::{
     cell::UnsafeCell,
-    mem::offset_of,
     ptr::{self, NonNull},
     sync::atomic::{AtomicI64, AtomicPtr, AtomicU32, Ordering},
 };
@@ -41,7 +40,7 @@ const EPHEMERAL: u32 = 1 << 30;
 /// Bit of `name_offset` that marks a node whose stored owner is not 0: it lies after the path.
 const OWNED: u32 = 1 << 29;
 
-/// One incarnation of a path. The path's bytes follow `crc`, and those of the owner follow the path.
+/// One incarnation of a path. The path's bytes follow the struct, and those of the owner follow the path.
 #[repr(C)]
 pub(crate) struct Slot {
     path_bytes: u32,
@@ -60,11 +59,12 @@ pub(crate) struct Slot {
     ctime_ms: i64,
     /// The node's term in the tree's digest. Only the writer uses it.
     crc: AtomicU32,
+    /// The last pinned reader that has [passed](crate::ZnodeReader::pass) the node, or 0.
+    passed_by: AtomicU32,
 }
 
-/// The padding at the end of the struct belongs to the path.
-const PATH_OFFSET: usize = offset_of!(Slot, crc) + size_of::<AtomicU32>();
-const _: () = assert!(PATH_OFFSET == 84);
+const PATH_OFFSET: usize = size_of::<Slot>();
+const _: () = assert!(PATH_OFFSET == 88);
 
 /// The fields of a slot that its creation fixes.
 #[derive(Clone, Copy)]
@@ -127,7 +127,7 @@ impl Slot {
     #[inline]
     fn block_bytes(path_bytes: usize, flags: u32) -> usize {
         let owner_bytes = if flags & OWNED == 0 { 0 } else { size_of::<i64>() };
-        // The heap aligns a block of such a size. It is also at least as long as the struct.
+        // The heap aligns a block of such a size.
         (PATH_OFFSET + path_bytes + owner_bytes).next_multiple_of(SLOT_ALIGN)
     }
 
@@ -161,9 +161,10 @@ impl Slot {
             parent: AtomicPtr::new(parent),
             ctime_ms,
             crc: AtomicU32::new(0),
+            passed_by: AtomicU32::new(0),
         };
         // SAFETY: the memory is ours alone, aligned for Slot (16 >= 8) and as long as the struct, and as the path and
-        // the owner after `crc`. The struct's padding overlaps the path, so the path is written last.
+        // the owner after it.
         unsafe {
             slot.write(value);
             let start = slot.as_ptr().cast::<u8>().add(PATH_OFFSET);
@@ -355,6 +356,17 @@ impl Slot {
     #[inline]
     pub(crate) fn set_crc(&self, crc: u32) {
         self.crc.store(crc, Ordering::Relaxed);
+    }
+
+    /// Release: the reader has found its version before the writer unlinks that.
+    #[inline]
+    pub(crate) fn mark_passed(&self, pin_id: u32) {
+        self.passed_by.store(pin_id, Ordering::Release);
+    }
+
+    #[inline]
+    pub(crate) fn is_passed_by(&self, pin_id: u32) -> bool {
+        self.passed_by.load(Ordering::Acquire) == pin_id
     }
 
     #[inline]

@@ -15,20 +15,31 @@
 //! deleted, and kept for the snapshot. 4. The snapshot ends. 5. `/a` is deleted and freed. 6. The backup ends, and unlinking
 //! `/a/b` writes to the freed `/a`.
 //!
+//! # Passed versions
+//! A snapshot reads each znode once. A version is released although a pin sees it, if that pin has passed its
+//! znode and no other pin is old enough to see it. Its chain then ends before it. By the order rule, an
+//! older version is left only if it is kept for the same pin, and that is later freed without unlinking.
+//!
 //! # Bounds
 //! A pin retains only the tree at its view, however many writes and other pins it outlasts. Each transaction does collection
 //! work in proportion to what it retires and allocates. An idle writer does the rest ([`Retirement::reclaim`]).
 
 use crate::{
     Shared,
+    chunked::ChunkedQueue,
     heap::Heap,
-    prefetch::{prefetch, prefetch_header},
+    prefetch::{prefetch, prefetch_header, prefetch_rest},
     protocol::ReaderList,
     records::{Chained, ChildStat, NEWEST, Slot},
     table::{Fill, OldRun, Table},
     version::Version,
 };
-use std::{collections::VecDeque, ptr::NonNull, sync::atomic::Ordering};
+use std::{
+    collections::VecDeque,
+    num::NonZeroU32,
+    ptr::{self, NonNull},
+    sync::atomic::Ordering,
+};
 
 /// Retired records, or transactions that retire none, between two scans of the readers. A scan fetches one cache line per core.
 const SCAN_INTERVAL: usize = 64;
@@ -44,8 +55,8 @@ const BYTES_PER_MOVE: usize = 64;
 const BYTES_PER_SCAN_STEP: usize = 4096;
 /// Entries that an empty queue keeps memory for.
 const QUEUE_CAPACITY_KEPT: usize = 1 << 14;
-/// Prefetch distance in the queue. A record was last touched when it was retired, thousands of records ago.
-const PREFETCHED_AHEAD: usize = 16;
+/// Records that are prefetched together. They were last touched when they were retired, long ago.
+const PREFETCHED_TOGETHER: usize = 16;
 
 /// A record that was superseded or deleted. It is valid until it is released.
 struct Retired {
@@ -60,9 +71,12 @@ struct Retired {
 const _: () = assert!(size_of::<Retired>() == 40);
 
 enum Record {
-    Version(Superseded<Version>),
+    /// With [`Version::plain_bytes`], so that the version can be freed without a cache miss.
+    Version(Superseded<Version>, Option<NonZeroU32>),
     ChildStat(Superseded<ChildStat>),
-    Slot { is_in_table: bool },
+    Slot {
+        is_in_table: bool,
+    },
 }
 
 struct Superseded<T> {
@@ -73,18 +87,21 @@ struct Superseded<T> {
 }
 
 impl<T: Chained> Superseded<T> {
-    /// Removes the record from the chain that starts at `head`.
+    /// Removes the record from the chain that starts at `head`. With `ends_chain`, its link is not copied:
+    /// that may dangle, and a reader that has passed the record could follow it.
     ///
     /// # Safety
     /// Called once, by the writer. The chain is valid from `head` to the record.
-    unsafe fn unlink(&self, head: *mut T) {
+    unsafe fn unlink(&self, head: *mut T, ends_chain: bool) {
         let mut newer = self.successor.map_or(head, NonNull::as_ptr);
         // SAFETY: guaranteed by the caller. A successor is examined after its record, so it is still in the chain.
         unsafe {
             while (*newer).older().load(Ordering::Relaxed) != self.record {
                 newer = (*newer).older().load(Ordering::Relaxed);
             }
-            (*newer).older().store((*self.record).older().load(Ordering::Relaxed), Ordering::Release);
+            let older =
+                if ends_chain { ptr::null_mut() } else { (*self.record).older().load(Ordering::Relaxed) };
+            (*newer).older().store(older, Ordering::Release);
         }
     }
 }
@@ -96,7 +113,7 @@ impl Retired {
         // SAFETY: the record has not been released.
         unsafe {
             match &self.record {
-                Record::Version(version) => (*version.record).zxid(),
+                Record::Version(version, _) => (*version.record).zxid(),
                 Record::ChildStat(child_stat) => (*child_stat.record).zxid,
                 Record::Slot { .. } => self.slot.as_ref().visible_from(),
             }
@@ -108,6 +125,15 @@ impl Retired {
         readers.pin_below(self.until).is_some_and(|pin| self.first_view() <= pin)
     }
 
+    /// The record, if it is a version that its only pin has passed.
+    #[inline]
+    fn passed_version(&self, readers: &ReaderList) -> Option<&Superseded<Version>> {
+        let Record::Version(version, _) = &self.record else { return None };
+        let pin_id = readers.only_pin_below(self.until)?;
+        // SAFETY: the slot is valid by the order rule.
+        unsafe { self.slot.as_ref() }.is_passed_by(pin_id).then_some(version)
+    }
+
     /// Adds the record's memory to the pins that see it if `sign` is 1, or subtracts it if `sign` is -1.
     fn charge(&self, readers: &ReaderList, sign: i64) {
         // SAFETY: the record has not been released, and a deleted slot owns its newest version.
@@ -116,7 +142,7 @@ impl Retired {
                 (*version).bytes() + Version::acl_list(version).map_or(0, |list| list.unused_bytes() as usize)
             };
             match &self.record {
-                Record::Version(version) => of_version(version.record),
+                Record::Version(version, _) => of_version(version.record),
                 Record::ChildStat(_) => size_of::<ChildStat>(),
                 Record::Slot { .. } => self.slot.as_ref().bytes() + of_version(self.slot.as_ref().head()),
             }
@@ -126,17 +152,25 @@ impl Retired {
 
     fn without_successor(mut self) -> Self {
         match &mut self.record {
-            Record::Version(version) => version.successor = None,
+            Record::Version(version, _) => version.successor = None,
             Record::ChildStat(child_stat) => child_stat.successor = None,
             Record::Slot { .. } => {}
         }
         self
     }
 
-    #[inline]
-    fn prefetch(&self) {
+    /// Prefetches the memory that examining and releasing the record will touch.
+    #[inline(always)]
+    fn prefetch(&self, has_pins: bool) {
         match &self.record {
-            Record::Version(version) => prefetch_header(version.record),
+            Record::Version(version, _) if has_pins => {
+                prefetch_header(version.record);
+                prefetch(self.slot.as_ptr());
+                prefetch_rest(self.slot.as_ptr(), size_of::<Slot>());
+                version.successor.inspect(|successor| prefetch(successor.as_ptr()));
+            }
+            Record::Version(_, Some(_)) => {}
+            Record::Version(version, None) => prefetch_header(version.record),
             Record::ChildStat(child_stat) => prefetch(child_stat.record),
             Record::Slot { .. } => prefetch(self.slot.as_ptr()),
         }
@@ -159,7 +193,7 @@ pub(crate) struct Retirement {
     /// Holds all records, and takes the garbage back.
     pub(crate) heap: Heap,
     /// Records that a pinned reader saw when they were examined.
-    kept: VecDeque<Retired>,
+    kept: ChunkedQueue<Retired>,
     /// Records to be examined.
     retired: VecDeque<Retired>,
     /// With the epoch in which they were unlinked, in that order.
@@ -182,7 +216,7 @@ impl Retirement {
         Self {
             heap,
             readers: ReaderList::new(),
-            kept: VecDeque::new(),
+            kept: ChunkedQueue::new(),
             retired: VecDeque::new(),
             unlinked: VecDeque::new(),
             ended_pin: i64::MAX,
@@ -231,7 +265,9 @@ impl Retirement {
     ) {
         // SAFETY: the successor is linked, so it is valid.
         self.allocated += unsafe { successor.as_ref() }.data_bytes();
-        let record = Record::Version(Superseded { record, successor: Some(successor) });
+        // SAFETY: the record was the head until now.
+        let plain_bytes = unsafe { (*record).plain_bytes() };
+        let record = Record::Version(Superseded { record, successor: Some(successor) }, plain_bytes);
         self.retired.push_back(Retired { until: self.until, slot, record });
     }
 
@@ -277,7 +313,7 @@ impl Retirement {
     /// An older record is reachable from the head until it is released, and its `until` is at most the head's zxid + 1. The queues
     /// are in the order of `until`.
     pub(crate) fn has_released_history_of(&self, slot: &Slot) -> bool {
-        let oldest = self.kept.front().or(self.retired.front()).map(|oldest| oldest.until);
+        let oldest = self.kept.iter().next().or(self.retired.front()).map(|oldest| oldest.until);
         let is_alone = |has_older: bool, zxid: i64| {
             !has_older || oldest.is_none_or(|until| zxid.saturating_add(1) < until)
         };
@@ -315,7 +351,6 @@ impl Retirement {
         let moves = self.free_some(limit, shared, fill);
         if self.waiting() < QUEUE_CAPACITY_KEPT / 2 {
             self.retired.shrink_to(QUEUE_CAPACITY_KEPT);
-            self.kept.shrink_to(QUEUE_CAPACITY_KEPT);
             self.unlinked.shrink_to(QUEUE_CAPACITY_KEPT);
         }
         moves
@@ -337,6 +372,7 @@ impl Retirement {
     /// Makes at most `limit` moves, and returns their number. A loop runs only if the loops before it have finished.
     fn free_some(&mut self, limit: usize, shared: &Shared, fill: &mut [Fill]) -> usize {
         let mut left = limit;
+        let has_pins = self.readers.pin_below(i64::MAX).is_some();
         while left > 0
             && let Some((_, unlinked)) =
                 self.unlinked.pop_front_if(|(epoch, _)| *epoch < self.readers.epoch_floor())
@@ -350,6 +386,9 @@ impl Retirement {
             && let Some(oldest) = self.kept.pop_front_if(|oldest| !oldest.is_pinned(&self.readers))
         {
             left -= 1;
+            if self.kept.len().is_multiple_of(PREFETCHED_TOGETHER) {
+                self.kept.iter().take(PREFETCHED_TOGETHER).for_each(|next| next.prefetch(has_pins));
+            }
             self.release(oldest, shared, fill);
         }
         while left > 0 {
@@ -365,14 +404,18 @@ impl Retirement {
             && let Some(next) = self.retired.pop_front_if(|next| next.until <= self.readers.view_floor())
         {
             left -= 1;
-            if let Some(ahead) = self.retired.get(PREFETCHED_AHEAD) {
-                ahead.prefetch();
+            if self.retired.len().is_multiple_of(PREFETCHED_TOGETHER) {
+                self.retired.iter().take(PREFETCHED_TOGETHER).for_each(|next| next.prefetch(has_pins));
             }
-            if next.is_pinned(&self.readers) {
+            if !next.is_pinned(&self.readers) {
+                self.release(next, shared, fill);
+            } else if let Some(version) = next.passed_version(&self.readers) {
+                // SAFETY: the slot is valid by the order rule; for its chain, see "Passed versions" above.
+                unsafe { version.unlink(next.slot.as_ref().head(), true) };
+                self.retire_unlinked(Unlinked::Version(version.record), shared);
+            } else {
                 next.charge(&self.readers, 1);
                 self.kept.push_back(next.without_successor());
-            } else {
-                self.release(next, shared, fill);
             }
         }
         self.waited = self.waiting();
@@ -384,24 +427,29 @@ impl Retirement {
     fn release(&mut self, Retired { until, slot, record }: Retired, shared: &Shared, fill: &mut [Fill]) {
         let is_unreachable = self.readers.pin_below(until).is_none();
         let unlinked = match record {
-            Record::Version(version) if is_unreachable => {
+            Record::Version(version, plain_bytes) if is_unreachable => {
                 // SAFETY: every view is at least `until`, so readers stop at a newer version, and the Acquire
                 // loads of their views order their earlier reads before this. By the order rule no older
                 // version is left, so the writer never follows the dangling `older` pointer either.
-                return unsafe { Version::free(&mut self.heap, version.record) };
+                return unsafe {
+                    match plain_bytes {
+                        Some(bytes) => self.heap.free(version.record, bytes.get() as usize),
+                        None => Version::free(&mut self.heap, version.record),
+                    }
+                };
             }
             Record::ChildStat(child_stat) if is_unreachable => {
                 // SAFETY: as for a version.
                 return unsafe { ChildStat::free(&mut self.heap, child_stat.record) };
             }
-            Record::Version(version) => {
+            Record::Version(version, _) => {
                 // SAFETY: the slot is valid by the order rule. Only the oldest record of a chain is freed without unlinking.
-                unsafe { version.unlink(slot.as_ref().head()) };
+                unsafe { version.unlink(slot.as_ref().head(), false) };
                 Unlinked::Version(version.record)
             }
             Record::ChildStat(child_stat) => {
                 // SAFETY: as for a version.
-                unsafe { child_stat.unlink(slot.as_ref().child_stat_head()) };
+                unsafe { child_stat.unlink(slot.as_ref().child_stat_head(), false) };
                 Unlinked::ChildStat(child_stat.record)
             }
             Record::Slot { is_in_table } => {
@@ -426,9 +474,9 @@ impl Retirement {
     /// Removes the heap and all garbage, except slots that will be freed with the table.
     pub(crate) fn take_leftovers(&mut self) -> Leftovers {
         let mut records: Vec<Unlinked> = self.unlinked.drain(..).map(|(_, unlinked)| unlinked).collect();
-        for retired in self.retired.drain(..).chain(self.kept.drain(..)) {
+        for retired in self.retired.drain(..).chain(std::iter::from_fn(|| self.kept.pop_front_if(|_| true))) {
             match retired.record {
-                Record::Version(version) => records.push(Unlinked::Version(version.record)),
+                Record::Version(version, _) => records.push(Unlinked::Version(version.record)),
                 Record::ChildStat(child_stat) => records.push(Unlinked::ChildStat(child_stat.record)),
                 Record::Slot { is_in_table: true } => {}
                 Record::Slot { is_in_table: false } => records.push(Unlinked::Slot(retired.slot)),

@@ -236,7 +236,7 @@ impl Table {
         // SAFETY: runs are freed only after a quiescent point of every reader.
         let entries = unsafe { entries(run) };
         let home = home(tag, entries.len());
-        for entry in entries[home..].iter().take(UNIT) {
+        for entry in entries[home..].iter().take(4 * UNIT) {
             let entry = entry.load(Ordering::Acquire);
             if entry == EMPTY {
                 break;

@@ -13,8 +13,12 @@ use crate::{
     records::{ALL_VIEWS, Chained},
 };
 use std::{
+    num::NonZeroU32,
     ptr::{self, NonNull},
-    sync::{Arc, atomic::AtomicPtr},
+    sync::{
+        Arc,
+        atomic::{AtomicPtr, Ordering},
+    },
 };
 use zkfast_wire::{Acl, StatPersisted, Zxid};
 
@@ -141,6 +145,18 @@ impl Version {
     #[inline(always)]
     pub(crate) fn is_after(&self, view: i64) -> bool {
         self.zxid > view && self.length_and_flags & LOADED == 0
+    }
+
+    /// The next older version, which may be freed: for prefetching alone.
+    #[inline]
+    pub(crate) fn older_address(&self) -> *const Self {
+        self.older.load(Ordering::Relaxed)
+    }
+
+    /// The size of the version's block, if freeing that block is all that [`Version::free`] would do.
+    #[inline(always)]
+    pub(crate) fn plain_bytes(&self) -> Option<NonZeroU32> {
+        NonZeroU32::new(self.bytes() as u32).filter(|_| self.acl.is_null())
     }
 
     /// The size of the version's block.

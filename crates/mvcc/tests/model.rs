@@ -223,6 +223,27 @@ impl Reader {
         assert_eq!(compared(nodes.into_iter().chain([root]), &model), Vec::from_iter(model.keys().copied()));
     }
 
+    /// Reads each node once and passes it, as a snapshot does, while the writer continues.
+    fn walk_once(mut self, writer: &mut Writer) {
+        let (mut next, mut paths) = (Some("/".to_owned()), Vec::new());
+        while let Some(path) = next {
+            assert!(self.handle.activate());
+            let node = self.handle.node_named(path.as_bytes()).unwrap();
+            if !node.is_root() {
+                self.handle.pass(node);
+            }
+            writer.random_transaction();
+            assert_eq!(Node::of(node), *writer.at(self.handle.view())[&*path]);
+            next = node.next_in_walk(self.handle.root()).map(|node| node.path().to_owned());
+            node.prefetch_siblings();
+            paths.push(path);
+            self.handle.idle();
+            writer.random_transaction();
+        }
+        paths.sort_unstable();
+        assert!(paths.iter().eq(writer.at(self.handle.view()).keys()));
+    }
+
     fn advance(&mut self, view: Zxid, held: Option<Zxid>) {
         self.held = held;
         self.handle.hold(held);
@@ -276,6 +297,7 @@ fn run(seed: u64) {
                 assert!(writer.store.evict(reader.core));
                 assert!(!readers.remove(index).handle.activate());
             }
+            4 => readers.remove(random.usize(..=index)).walk_once(&mut writer),
             2 => reader.read_during_writes(&mut writer),
             3 if random.u8(..4) == 0 => check_garbage(&mut writer, &mut readers),
             _ => {
@@ -398,6 +420,44 @@ fn each_pin_is_charged_for_what_it_retains_and_can_be_cancelled() {
     pins[0].idle();
     assert_eq!((retained_kib(&mut store), store.waiting()), (vec![200, 0], 1));
     assert!(!pins[0].activate());
+}
+
+/// Danger: a snapshot retains what it has written already, or another pin loses a version that it needs.
+#[test]
+fn passed_version_is_kept_only_for_other_pins() {
+    for (has_other_pin, is_passed, kept) in [(false, true, 0), (false, false, 1), (true, true, 1)] {
+        let mut store = loaded(1, b"old");
+        let key = store.key("/0");
+        let ended = store.reading(true, None);
+        ended.pass(ended.node(key).unwrap());
+        drop(ended);
+        let mut pins = vec![store.reading(true, None)];
+        pins.extend(has_other_pin.then(|| store.reading(true, None)));
+        if is_passed {
+            pins[0].pass(pins[0].node(key).unwrap());
+        }
+        pins.iter_mut().for_each(ZnodeReader::idle);
+        store.node_mut(key).unwrap().set_data(Zxid(1), 1, 1, None);
+        store.finish(Zxid(1));
+        store.settle();
+        assert_eq!(store.waiting(), kept);
+    }
+}
+
+/// Danger: a reader that breaks its promise follows the link to a version that was freed long ago.
+#[test]
+#[should_panic = "a visible node has a version"]
+fn reading_a_passed_node_again_panics() {
+    let mut writer = Writer::new(1);
+    let change = |writer: &mut Writer| {
+        writer.transaction(|writer| writer.put("/a"));
+        writer.store.settle();
+    };
+    (0..2).for_each(|_| change(&mut writer));
+    let pin = writer.store.reading(true, None);
+    pin.pass(pin.node_named(b"/a").unwrap());
+    change(&mut writer);
+    pin.node_named(b"/a");
 }
 
 #[test]

@@ -240,15 +240,20 @@ impl Tree {
     /// of a batch before its first request is prepared; on a tree of a million znodes it takes most of the waiting for
     /// memory out of each (docs/internals/design-decisions.md, "Lists, counts and watches"). Has no other effect.
     pub fn prefetch<P: AsRef<[u8]>>(&self, paths: impl IntoIterator<Item = P>) {
-        self.znodes.prefetch(paths);
+        self.prefetch_hashes(paths.into_iter().map(|path| self.znodes.hash(path.as_ref())));
     }
 
     /// The same for drafts. The znodes of a multi are fetched when it is prepared.
     pub fn prefetch_drafts<'d>(&self, drafts: impl Iterator<Item = &'d Draft>) {
-        self.znodes.prefetch_hashes(drafts.filter_map(|draft| match &draft.parts {
+        self.prefetch_hashes(drafts.filter_map(|draft| match &draft.parts {
             Parts::One(part, _) => Some(part.hash),
             Parts::Multi(_) => None,
         }));
+    }
+
+    #[inline(always)]
+    fn prefetch_hashes(&self, hashes: impl Iterator<Item = u64>) {
+        self.znodes.prefetch_hashes(hashes.inspect(|hash| self.overlay.prefetch(*hash)));
     }
 
     /// The sessions of the database.

@@ -131,6 +131,8 @@ pub(crate) struct Overlay {
     popped: u64,
     /// The number of the newest entry.
     pushed: u64,
+    /// The number of the last entry that [`next_group`](Self::next_group) has returned.
+    grouped: u64,
     /// Prepared creations and closings of sessions: true while the session lives.
     sessions: HashMap<SessionId, (Zxid, bool)>,
     session_order: VecDeque<(Zxid, SessionId)>,
@@ -224,13 +226,25 @@ impl Overlay {
     /// The oldest entry.
     #[inline(always)]
     pub(crate) fn oldest(&self) -> Option<&Entry> {
-        self.upcoming(0)
+        Some(&self.ring.get(self.place(self.popped + 1))?.as_ref()?.entry)
     }
 
-    /// The entry that has `count` older ones. `count` is below [`CAPACITY_MIN`].
+    /// Up to `count` of the oldest entries, unless an earlier call has returned the oldest one.
     #[inline(always)]
-    pub(crate) fn upcoming(&self, count: u64) -> Option<&Entry> {
-        Some(&self.ring.get(self.place(self.popped + 1 + count))?.as_ref()?.entry)
+    pub(crate) fn next_group(&mut self, count: u64) -> Option<impl Iterator<Item = &Entry>> {
+        if self.popped < self.grouped {
+            return None;
+        }
+        self.grouped = self.pushed.min(self.popped + count);
+        Some((self.popped..self.grouped).map(|before| &self.at(before + 1).entry))
+    }
+
+    /// Prefetches the start of the chain for this hash.
+    #[inline(always)]
+    pub(crate) fn prefetch(&self, hash: u64) {
+        if let Some(chain) = self.chains.get(self.chain(hash)) {
+            zkfast_mvcc::prefetch(chain);
+        }
     }
 
     /// Takes the oldest entry out, which is being applied.

@@ -14,8 +14,8 @@ use crate::{
 };
 use zkfast_wire::{OpCode, TxnHeader, Zxid, txn::TxnDigest};
 
-/// The znode of the entry this far ahead is fetched into the caches; at half the distance, its newest version.
-const PREFETCHED_AHEAD: u64 = 8;
+/// The znodes of so many entries are fetched into the caches together.
+const PREFETCHED_TOGETHER: u64 = 32;
 
 impl Tree {
     /// Whether this is the oldest prepared transaction, and can be applied by [`apply_plan`](Self::apply_plan).
@@ -161,13 +161,8 @@ impl Tree {
 
     #[inline(always)]
     fn next_entry(&mut self, context: TxnContext<'_>) -> Entry {
-        if let Some(ahead) = self.overlay.upcoming(PREFETCHED_AHEAD) {
-            self.znodes.prefetch_slot(ahead.hash, ahead.pending.bookmark);
-        }
-        if let Some(bookmark) =
-            self.overlay.upcoming(PREFETCHED_AHEAD / 2).and_then(|ahead| ahead.pending.bookmark)
-        {
-            self.znodes.prefetch_version(bookmark);
+        if let Some(group) = self.overlay.next_group(PREFETCHED_TOGETHER) {
+            self.znodes.prefetch_marked(group.map(|entry| (entry.hash, entry.pending.bookmark)));
         }
         let entry = self.overlay.pop();
         assert!(entry.zxid == context.zxid, "a plan has an entry for each change");

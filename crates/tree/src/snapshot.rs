@@ -173,6 +173,10 @@ impl SnapshotWriter {
             put_node(&node, out);
             count += 1;
             sum = sum.wrapping_add(node_digest(&node));
+            // Each chunk looks up the root.
+            if !node.is_root() {
+                self.reading.pass(node);
+            }
             match node.next_in_walk(root) {
                 Some(next) => node = next,
                 None => {

@@ -9,6 +9,7 @@ const BLOCK_BYTES_MIN: usize = 32;
 const SPAN_PAGES_MAX: usize = 8;
 /// A span holds at least so many blocks, unless it has [`SPAN_PAGES_MAX`] pages.
 const SPAN_BLOCKS_MIN: usize = 8;
+pub(super) const SPAN_BLOCKS_MAX: usize = PAGE_BYTES / BLOCK_BYTES_MIN;
 
 /// Up to this size, a table gives the class.
 const TABLE_BYTES_MAX: usize = 2048;

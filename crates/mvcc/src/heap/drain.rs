@@ -4,23 +4,21 @@
 //! second copy of the tree. The sparsest regions are drained first, so that they can be returned whole.
 
 use super::{
-    Class, Heap, Span,
-    classes::CLASSES,
+    Heap, Span,
+    classes::{CLASSES, class_of, span_pages},
     region::{PAGE_BYTES, REGION_PAGES},
 };
 
 impl Heap {
-    /// Begins to drain spans. Returns the number of bytes that will be free once they are empty. Takes about
-    /// 0.3 ms per GiB.
+    /// Begins to drain spans. Returns the number of bytes that will be free once they are empty. Visits every
+    /// span, but no record.
     pub(crate) fn begin_drain(&mut self) -> usize {
         self.end_drain();
         self.draining = vec![false; self.spans.len()];
         let in_use = self.pages.regions().filter(|(_, region)| !region.is_empty());
         let mut regions: Vec<_> = in_use.map(|(index, region)| (index, region.idle_pages())).collect();
         regions.sort_by_cached_key(|(index, _)| {
-            let used_bytes =
-                |(_, span, class): (_, &Span, &Class)| usize::from(span.used) * class.block_bytes;
-            self.kept_spans(*index).map(used_bytes).sum::<usize>()
+            self.kept_spans(*index).map(|(_, span)| span.used() * span.block_bytes()).sum::<usize>()
         });
         let pages = self.drain_into_free_blocks(&regions) + self.drain_into_free_pages(&regions);
         pages * PAGE_BYTES
@@ -55,16 +53,16 @@ impl Heap {
     }
 
     /// The spans of a region that are not being drained, with their first pages.
-    fn kept_spans(&self, region: usize) -> impl Iterator<Item = (usize, &Span, &Class)> {
+    fn kept_spans(&self, region: usize) -> impl Iterator<Item = (usize, &Span)> {
         (region * REGION_PAGES..(region + 1) * REGION_PAGES).filter_map(|page| {
-            let span = self.spans[page].as_ref().filter(|_| !self.draining[page])?;
-            Some((page, span, &self.classes[usize::from(span.class)]))
+            let span = self.spans[page].as_deref().filter(|_| !self.draining[page])?;
+            Some((page, span))
         })
     }
 
     /// Returns the span's number of pages.
     fn drain_span(&mut self, first_page: usize) -> usize {
-        let count = self.span_mut(first_page).1.span_pages;
+        let count = span_pages(self.span_mut(first_page).0.block_bytes());
         self.close_span(first_page);
         self.mark_draining(first_page, count, true);
         count
@@ -74,14 +72,14 @@ impl Heap {
     fn drain_into_free_blocks(&mut self, regions: &[(usize, usize)]) -> usize {
         let spans = || regions.iter().flat_map(|(region, _)| self.kept_spans(*region));
         let mut free_blocks = [0; CLASSES];
-        for (_, span, class) in spans() {
-            free_blocks[usize::from(span.class)] += usize::from(class.span_blocks - span.used);
+        for (_, span) in spans() {
+            free_blocks[class_of(span.block_bytes())] += span.capacity() - span.used();
         }
         let mut chosen = Vec::new();
-        for (first_page, span, class) in spans() {
+        for (first_page, span) in spans() {
             // The span's own free blocks are lost, and each of its records takes another.
-            let free = &mut free_blocks[usize::from(span.class)];
-            if let Some(left) = free.checked_sub(class.span_blocks.into()) {
+            let free = &mut free_blocks[class_of(span.block_bytes())];
+            if let Some(left) = free.checked_sub(span.capacity()) {
                 *free = left;
                 chosen.push(first_page);
             }
@@ -95,11 +93,12 @@ impl Heap {
         let idle_pages: usize = regions.iter().map(|(_, idle_pages)| idle_pages).sum();
         let mut left = idle_pages;
         for &(region, own_idle_pages) in regions {
-            let kept_pages: usize = self.kept_spans(region).map(|(.., class)| class.span_pages).sum();
+            let kept_pages: usize =
+                self.kept_spans(region).map(|(_, span)| span_pages(span.block_bytes())).sum();
             let Some(rest) = left.checked_sub(own_idle_pages + kept_pages) else { break };
             left = rest;
             self.pages.close(region);
-            let kept: Vec<_> = self.kept_spans(region).map(|(first_page, ..)| first_page).collect();
+            let kept: Vec<_> = self.kept_spans(region).map(|(first_page, _)| first_page).collect();
             for first_page in kept {
                 self.drain_span(first_page);
             }

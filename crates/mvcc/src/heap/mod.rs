@@ -15,24 +15,30 @@ mod drain;
 mod pages;
 mod region;
 mod sanitizer;
+mod span;
 #[cfg(test)]
 mod tests;
 
-use crate::{GrowthListener, prefetch::prefetch_bytes};
+use crate::{
+    GrowthListener,
+    prefetch::{PREFETCHED_BYTES_MAX, prefetch, prefetch_rest},
+};
 use classes::{BLOCK_BYTES, CLASSES, class_of, span_pages};
 use pages::Pages;
 use region::PAGE_BYTES;
+use span::Span;
 use std::{
     alloc::{Layout, alloc, dealloc, handle_alloc_error},
     ptr::NonNull,
 };
 
 /// A class caches freed blocks up to both limits. Old versions are freed in bursts, as the readers advance.
-const CACHED_BLOCKS_MAX: usize = 1024;
-const CACHED_BYTES_MAX: usize = 256 << 10;
+const CACHED_BLOCKS_MAX: usize = 2048;
+const CACHED_BYTES_MAX: usize = 512 << 10;
 
-/// The part of the next block that is prefetched. The CPU prefetches the rest of a longer copy by itself.
-const PREFETCHED_BYTES_MAX: usize = 1024;
+/// Blocks are prefetched together up to both limits.
+const READY_BLOCKS_MAX: usize = 16;
+const READY_BYTES_MAX: usize = 8 << 10;
 
 /// The memory of a store's records, in bytes. These are counts, not estimates.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -54,43 +60,26 @@ pub enum Release {
     Pages,
 }
 
-/// The start of a free block in a span: the next free block.
-type Link = Option<NonNull<u8>>;
-
-struct Span {
-    /// The list of freed blocks.
-    freed: Link,
-    /// The first block that was never allocated.
-    fresh: NonNull<u8>,
-    /// The blocks that are allocated or cached.
-    used: u16,
-    class: u8,
-    /// The position in its class's `open`, while it is there.
-    position: u32,
-}
-
+#[derive(Default)]
 struct Class {
+    /// The next blocks to allocate, which are prefetched.
+    ready: Vec<NonNull<u8>>,
     /// Recently freed blocks. A set takes the block that another set has freed, without touching a span.
     cache: Vec<NonNull<u8>>,
     cached_max: usize,
     block_bytes: usize,
     /// The spans that have free blocks and are not being drained.
     open: Vec<usize>,
-    span_pages: usize,
-    span_blocks: u16,
 }
 
 impl Class {
     fn new(block_bytes: usize) -> Self {
-        let span_pages = span_pages(block_bytes);
-        Self {
-            cache: Vec::new(),
-            cached_max: CACHED_BLOCKS_MAX.min(CACHED_BYTES_MAX / block_bytes),
-            block_bytes,
-            open: Vec::new(),
-            span_pages,
-            span_blocks: (span_pages * PAGE_BYTES / block_bytes) as u16,
-        }
+        let cached_max = CACHED_BLOCKS_MAX.min(CACHED_BYTES_MAX / block_bytes);
+        Self { cached_max, block_bytes, ..Self::default() }
+    }
+
+    const fn cached_bytes(&self) -> usize {
+        (self.ready.len() + self.cache.len()) * self.block_bytes
     }
 }
 
@@ -98,11 +87,11 @@ impl Class {
 pub(crate) struct Heap {
     classes: Box<[Class; CLASSES]>,
     /// By the index of their first page.
-    spans: Vec<Option<Span>>,
+    spans: Vec<Option<Box<Span>>>,
     pages: Pages,
     /// By page index: whether compaction is emptying the page's span. Empty between two passes.
     draining: Vec<bool>,
-    /// The blocks that have left their spans: allocated and cached ones.
+    /// The blocks that have left their spans: allocated, ready and cached ones.
     taken_bytes: usize,
     /// The records in the global allocator.
     large_bytes: usize,
@@ -125,8 +114,7 @@ impl Heap {
     }
 
     pub(crate) fn usage(&self) -> HeapUsage {
-        let cached_bytes: usize =
-            self.classes.iter().map(|class| class.cache.len() * class.block_bytes).sum();
+        let cached_bytes: usize = self.classes.iter().map(Class::cached_bytes).sum();
         let block_bytes = self.taken_bytes - cached_bytes;
         HeapUsage {
             used_bytes: (block_bytes + self.large_bytes) as u64,
@@ -137,19 +125,10 @@ impl Heap {
     /// Uninitialized memory, aligned to 16 if `bytes` is a multiple of 16, and otherwise to 8.
     #[inline(always)]
     pub(crate) fn allocate(&mut self, bytes: usize) -> NonNull<u8> {
-        // A cached block may lie in a span that is being drained. Under the sanitizer the cache is a
-        // quarantine, because a block that is reused at once would hide a use after free.
-        if !cfg!(asan)
-            && self.draining.is_empty()
-            && let Some(class) = self.classes.get_mut(class_of(bytes))
-            && let Some(block) = class.cache.pop()
-        {
-            if let Some(next) = class.cache.last() {
-                prefetch_bytes(next.as_ptr(), bytes.min(PREFETCHED_BYTES_MAX));
-            }
-            return block;
-        }
-        self.allocate_uncached(bytes)
+        let ready = self.classes.get_mut(class_of(bytes)).and_then(|class| class.ready.pop());
+        let block = ready.unwrap_or_else(|| self.refill_and_allocate(bytes));
+        sanitizer::unpoison(block, bytes);
+        block
     }
 
     /// # Safety
@@ -180,30 +159,45 @@ impl Heap {
     }
 
     #[inline(never)]
-    fn allocate_uncached(&mut self, bytes: usize) -> NonNull<u8> {
+    fn refill_and_allocate(&mut self, bytes: usize) -> NonNull<u8> {
         let index = class_of(bytes);
-        let Some(class) = self.classes.get(index) else { return self.allocate_large(bytes) };
-        let first_page = class.open.last().copied().unwrap_or_else(|| self.add_span(index));
-        let class = &mut self.classes[index];
-        let span = self.spans[first_page].as_mut().expect("an open span exists");
-        let block = span.freed.unwrap_or(span.fresh);
-        sanitizer::unpoison(block, bytes.max(size_of::<Link>()));
-        // SAFETY: a freed block begins with its link. An open span without freed blocks has a fresh one.
-        unsafe {
-            match span.freed {
-                Some(_) => span.freed = block.cast::<Link>().read(),
-                None => span.fresh = block.add(class.block_bytes),
-            }
+        if index == CLASSES {
+            return self.allocate_large(bytes);
         }
-        span.used += 1;
-        self.taken_bytes += class.block_bytes;
-        if span.used == class.span_blocks {
-            class.open.pop();
+        if !self.draining.is_empty() {
+            // A cached block may lie in a span that is being drained.
+            self.shrink_cache(index, 0);
         }
-        if let Some(next) = class.open.last().and_then(|first_page| self.spans[*first_page].as_ref()?.freed) {
-            prefetch_bytes(next.as_ptr(), bytes.min(PREFETCHED_BYTES_MAX));
+        let Class { ready, cache, block_bytes, .. } = &mut self.classes[index];
+        let count = (READY_BYTES_MAX / *block_bytes).clamp(1, READY_BLOCKS_MAX);
+        // Under the sanitizer the cache is a quarantine: a block that is reused would hide a use after free.
+        if cache.is_empty() || cfg!(asan) {
+            self.take_from_spans(index, count);
+        } else {
+            ready.extend(cache.drain(cache.len().saturating_sub(count)..));
         }
-        block
+        let ready = &mut self.classes[index].ready;
+        ready.iter().for_each(|block| prefetch(block.as_ptr()));
+        ready.iter().for_each(|block| prefetch_rest(block.as_ptr(), bytes.min(PREFETCHED_BYTES_MAX)));
+        ready.pop().expect("at least one block was taken")
+    }
+
+    /// Makes between 1 and `count` blocks ready in a class that has none.
+    fn take_from_spans(&mut self, class: usize, count: usize) {
+        if self.classes[class].open.is_empty() {
+            self.add_span(BLOCK_BYTES[class]);
+        }
+        let Class { ready, open, block_bytes, .. } = &mut self.classes[class];
+        while ready.len() < count
+            && let Some(&first_page) = open.last()
+        {
+            let span = self.spans[first_page].as_mut().expect("an open span exists");
+            span.take(count - ready.len(), ready);
+            open.pop_if(|_| span.is_full());
+        }
+        // Siblings then lie in ascending order, which the CPU prefetches during a walk.
+        ready.reverse();
+        self.taken_bytes += ready.len() * *block_bytes;
     }
 
     #[cold]
@@ -215,25 +209,25 @@ impl Heap {
     }
 
     #[cold]
-    fn add_span(&mut self, class: usize) -> usize {
-        let (first_page, fresh) = self.pages.allocate(self.classes[class].span_pages);
+    fn add_span(&mut self, block_bytes: usize) {
+        let pages = span_pages(block_bytes);
+        let (first_page, start) = self.pages.allocate(pages);
         self.spans.resize_with(self.pages.index_limit(), || None);
-        self.spans[first_page] = Some(Span { freed: None, fresh, used: 0, class: class as u8, position: 0 });
+        self.spans[first_page] = Some(Box::new(Span::new(start, pages * PAGE_BYTES, block_bytes)));
         self.open_span(first_page);
-        first_page
     }
 
     fn span_mut(&mut self, first_page: usize) -> (&mut Span, &mut Class) {
         let span = self.spans[first_page].as_mut().expect("a span begins at this page");
-        let class = &mut self.classes[usize::from(span.class)];
+        let class = &mut self.classes[class_of(span.block_bytes())];
         (span, class)
     }
 
     /// Lets a span serve allocations, unless it is full.
     fn open_span(&mut self, first_page: usize) {
         let (span, class) = self.span_mut(first_page);
-        if span.used < class.span_blocks {
-            span.position = class.open.len() as u32;
+        if !span.is_full() {
+            span.position = class.open.len();
             class.open.push(first_page);
         }
     }
@@ -241,47 +235,49 @@ impl Heap {
     /// Stops a span from serving allocations, if it does.
     fn close_span(&mut self, first_page: usize) {
         let (&mut Span { position, .. }, class) = self.span_mut(first_page);
-        if class.open.get(position as usize) != Some(&first_page) {
+        if class.open.get(position) != Some(&first_page) {
             return;
         }
-        class.open.swap_remove(position as usize);
-        if let Some(&moved) = class.open.get(position as usize) {
+        class.open.swap_remove(position);
+        if let Some(&moved) = class.open.get(position) {
             self.span_mut(moved).0.position = position;
         }
     }
 
     fn empty_caches(&mut self) {
-        (0..CLASSES).for_each(|class| self.shrink_cache(class, 0));
+        for class in 0..CLASSES {
+            let Class { ready, cache, .. } = &mut self.classes[class];
+            cache.append(ready);
+            self.shrink_cache(class, 0);
+        }
     }
 
     /// Returns the cached blocks of a class to their spans, except the newest `kept`.
     #[inline(never)]
     fn shrink_cache(&mut self, class: usize, kept: usize) {
         let mut cache = std::mem::take(&mut self.classes[class].cache);
-        let span_pages = self.classes[class].span_pages;
+        let pages = span_pages(BLOCK_BYTES[class]);
         for block in cache.drain(..cache.len() - kept) {
-            let page = self.pages.page_of(block.addr().get()).expect("a block lies in a region");
-            self.return_to_span(block, page & !(span_pages - 1));
+            self.return_to_span(block, pages);
         }
         self.classes[class].cache = cache;
     }
 
     #[inline]
-    fn return_to_span(&mut self, block: NonNull<u8>, first_page: usize) {
-        let (span, &mut Class { block_bytes, span_pages, span_blocks, .. }) = self.span_mut(first_page);
-        sanitizer::unpoison(block, size_of::<Link>());
-        // SAFETY: a cached block is unreachable, aligned, and longer than a link.
-        unsafe { block.cast::<Link>().write(span.freed.replace(block)) };
-        sanitizer::poison(block, size_of::<Link>());
-        span.used -= 1;
-        if span.used == 0 {
+    fn return_to_span(&mut self, block: NonNull<u8>, span_pages: usize) {
+        let page = self.pages.page_of(block.addr().get()).expect("a block lies in a region");
+        let first_page = page & !(span_pages - 1);
+        let span = self.spans[first_page].as_mut().expect("a block lies in a span");
+        let was_full = span.is_full();
+        span.put_back(block);
+        self.taken_bytes -= span.block_bytes();
+        if span.used() == 0 {
             self.close_span(first_page);
             self.spans[first_page] = None;
             self.pages.free(first_page, span_pages);
             self.mark_draining(first_page, span_pages, false);
-        } else if span.used + 1 == span_blocks && !self.is_page_draining(first_page) {
+        } else if was_full && !self.is_page_draining(first_page) {
             self.open_span(first_page);
         }
-        self.taken_bytes -= block_bytes;
     }
 }
