@@ -15,6 +15,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 TOOLS = REPOSITORY / "target/tools"
 APACHE_JARS = f"{TOOLS}/apache/lib/*:/usr/share/java/zookeeper.jar:/usr/share/java/zookeeper-jute.jar"
 APACHE_JARS = ":".join(filter(None, [os.environ.get("ZKFAST_APACHE_CLASS_PATH"), APACHE_JARS]))
+APACHE_MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 FAILURES = (OSError, HTTPException)
 # The servers end with the first process of their PID namespace.
 UNSHARE = ["unshare", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]
@@ -27,7 +28,15 @@ def zkfast(program: str, cores: int = 2) -> list[str]:
 
 
 def apache(*java: str) -> list[str]:
-    return [*java, "-cp", APACHE_JARS, "org.apache.zookeeper.server.quorum.QuorumPeerMain"]
+    return [*java, "-cp", APACHE_JARS, APACHE_MAIN]
+
+
+def apache_3_9_jars() -> list[Path]:
+    """The directory 3.9 has only the libraries that differ from those of the newest Apache."""
+    newest = (TOOLS / "apache/lib").iterdir()
+    shared = [jar for jar in newest if not jar.name.startswith(("zookeeper", "jetty"))]
+    by_name = {jar.name: jar for jar in [*shared, *(TOOLS / "apache/3.9").iterdir()]}
+    return list(by_name.values())
 
 
 def write_properties(path: str, properties: dict[str, object]) -> str:
