@@ -5,6 +5,7 @@
 //! `tests/ensemble/guide.rs` the guide to an ensemble.
 
 mod commands;
+mod compare;
 mod generated;
 mod long;
 mod page;

@@ -157,12 +157,16 @@ fn build_site(site: &Path, script: &str) {
     program("bin/sudo", SUDO);
     program("absent/nc", NC);
     program("bin/python3", &format!("#!/bin/sh\nexec '{}' \"$@\"\n", script::python().display()));
+    program("checkout/target/release/loadgen", &loadgen_script());
+}
+
+/// A shell script that runs this test program as `loadgen`.
+pub fn loadgen_script() -> String {
     let this = std::env::current_exe().expect("this program");
-    let loadgen = format!(
+    format!(
         "#!/bin/bash\nexport {LOADGEN_WORDS}=\"$(printf '%s\\n' \"$@\")\"\nexec '{}' --exact docs::session::loadgen --nocapture\n",
         this.display()
-    );
-    program("checkout/target/release/loadgen", &loadgen);
+    )
 }
 
 /// Starts what the test has built.
