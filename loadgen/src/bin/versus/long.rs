@@ -3,7 +3,7 @@
 use crate::{
     metered::{MeteredGroup, WriteCost},
     records,
-    rows::{Compared, Goal, Lengths, NO_SLOWER, Row, RowKind, RowLoad, settings_of},
+    rows::{Compared, Goal, Lengths, NO_FLOOR, Row, RowKind, RowLoad, settings_of},
     servers::Make,
     table::{self, Spread, verdict},
 };
@@ -149,7 +149,7 @@ impl LongRun<'_> {
         *kept = Some(sides);
         let znodes = show_count(settings_of(&arguments)?.plan.keys.count);
         let title = format!("{}, {znodes} znodes, {:?}", table::title(&row), self.lengths.measure);
-        let goal = if matches!(self.makes[0], Make::Zkfast { .. }) { NO_SLOWER } else { row.goal };
+        let goal = if matches!(self.makes[0], Make::Zkfast { .. }) { NO_FLOOR } else { row.goal };
         let (lines, mut reached) = table::show_row(&title, &Row { goal, ..row }, self.names, &compared);
         let [[first_rate, first_cpu], [rate, cpu]] = costs.map(|cost| cost.overall());
         let [rate, cpu] = [rate / first_rate, first_cpu / cpu].map(three_digits);

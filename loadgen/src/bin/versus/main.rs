@@ -235,7 +235,7 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
             head = true;
         }
         table::record(names, &compared);
-        let goal = if matches!(makes[0], Make::Zkfast { .. }) { rows::NO_SLOWER } else { row.goal };
+        let goal = if matches!(makes[0], Make::Zkfast { .. }) { rows::NO_FLOOR } else { row.goal };
         let (lines, row_reached) =
             table::show_row(&table::title(row), &Row { goal, ..*row }, names, &compared);
         print!("{lines}");

@@ -110,8 +110,8 @@ pub struct Goal {
     pub cpu: f64,
 }
 
-/// The goal of every load beside an earlier build: two runs of one build differ by up to 15 %.
-pub const NO_SLOWER: Goal = Goal { rate: 0.85, p99: 0.0, cpu: 0.0 };
+/// The goal beside an earlier build. Alternating runs are too noisy for a floor; use `benches/compare`.
+pub const NO_FLOOR: Goal = Goal { rate: 0.0, p99: 0.0, cpu: 0.0 };
 
 const fn row(
     id: &'static str,
