@@ -155,15 +155,19 @@ pub(crate) fn note_handed_over(bytes: usize) {
 /// Below this memory limit the server does without huge pages, bytes. Partly used ones cost tens of megabytes.
 const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 1 << 30;
 
+/// Whether a server with this memory limit does without huge pages.
+pub(crate) fn is_small(limit_bytes: Option<u64>) -> bool {
+    limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_BYTES_MIN)
+}
+
 /// Suits the process to its memory limit, before it allocates much.
 pub(crate) fn fit_into(limit_bytes: Option<u64>) {
     // No thread takes over the pages of one that has ended, such as those of recovered ACLs. A sleeping thread would never give
     // them back; without an owner, `give_back` frees them once they are empty.
     // SAFETY: as in `keep_freed`.
     unsafe { libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_max_segment_reclaim, 0) }
-    let is_small = limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_BYTES_MIN);
     // With larger base pages, as on some Arm kernels, a huge page has 32 or 512 MiB, and each thread would hold one.
-    if is_small || rustix::param::page_size() > 4096 {
+    if is_small(limit_bytes) || rustix::param::page_size() > 4096 {
         // Where the kernel refuses, the limit is reached a little sooner.
         let _ = rustix::thread::disable_transparent_huge_pages(true);
     }

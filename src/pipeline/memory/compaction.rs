@@ -41,9 +41,9 @@ impl Usage {
         Self { resident, tree: tree.memory_bytes() + pinned, free, is_pinned: pinned > 4096 }
     }
 
-    /// The memory outside the tree's heap. Negative if the estimate of the tree is too high.
+    /// Negative if the estimate of the tree is too high.
     pub(in crate::pipeline) const fn overhead(self) -> i64 {
-        self.resident as i64 - (self.tree + self.free) as i64
+        self.resident as i64 - self.tree as i64
     }
 
     /// By how much free memory may grow before the server reduces it.
@@ -59,10 +59,10 @@ impl Usage {
         self.slack(budget) / 8
     }
 
-    /// Huge pages are split only close to the memory limit.
+    /// Huge pages are split only close to the memory limit. A small server has none.
     pub(in crate::pipeline) fn release(self, budget: MemoryBudget) -> Release {
         let is_needed = self.resident >= budget.resident_high_bytes() && self.free >= self.gain_min(budget);
-        if is_needed { Release::Pages } else { Release::Regions }
+        if is_needed || memory::is_small(budget.limit_bytes()) { Release::Pages } else { Release::Regions }
     }
 }
 
@@ -183,13 +183,12 @@ fn span_bytes(usage: Usage, budget: MemoryBudget) -> u64 {
 
 /// Has each replay of the log compact its tree, so that a server can recover what it could serve.
 pub(crate) fn compact_during_replays(budget: MemoryBudget) {
-    thread_local!(static LEAST_EXCESS: Cell<i64> = const { Cell::new(0) });
+    thread_local!(static LEAST_OVERHEAD: Cell<i64> = const { Cell::new(0) });
     let Some(resident) = ResidentSize::open() else { return };
-    let excess = |usage: Usage| usage.overhead() + usage.free as i64;
     zkfast_storage::upkeep::install(move |tree| {
         let usage = Usage::of(resident.bytes(), tree);
-        LEAST_EXCESS.set(LEAST_EXCESS.get().min(excess(usage)));
-        let has_grown = excess(usage) - LEAST_EXCESS.get() > usage.slack(budget) as i64;
+        LEAST_OVERHEAD.set(LEAST_OVERHEAD.get().min(usage.overhead()));
+        let has_grown = usage.overhead() - LEAST_OVERHEAD.get() > usage.slack(budget) as i64;
         if has_grown && usage.resident >= budget.resident_high_bytes() {
             if tree.begin_defragment(usage.gain_min(budget)) {
                 // The tree has no readers yet, so each step makes progress.
@@ -197,7 +196,45 @@ pub(crate) fn compact_during_replays(budget: MemoryBudget) {
             }
             tree.release_memory(usage.release(budget), usize::MAX);
             memory::give_back();
-            LEAST_EXCESS.set(excess(Usage::of(resident.bytes(), tree)));
+            LEAST_OVERHEAD.set(Usage::of(resident.bytes(), tree).overhead());
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: each snapshot of a large tree is followed by a pass and by split huge pages; or free memory is
+    /// kept although the server is about to reach its limit.
+    #[test]
+    fn gaps_are_tolerated_only_while_memory_is_plentiful() {
+        for (limit_mib, tree_mib, free_mib, is_due, release) in [
+            (24_000, 600, 250, false, Release::Regions),
+            (1300, 600, 250, false, Release::Regions),
+            (1100, 600, 250, true, Release::Pages),
+            (2048, 1530, 2, false, Release::Regions),
+            (24_000, 300, 300, true, Release::Regions),
+            (24_000, 1, 20, false, Release::Regions),
+            (256, 100, 20, false, Release::Pages),
+        ] {
+            let budget = MemoryBudget::of(limit_mib << 20);
+            let (tree, free) = (tree_mib << 20, free_mib << 20);
+            let usage = Usage { resident: tree + free + (50 << 20), tree, free, is_pinned: false };
+            let decided = (Compactor::default().is_due(usage, budget, 0), usage.release(budget));
+            assert_eq!(decided, (is_due, release), "{limit_mib} {tree_mib} {free_mib}");
+        }
+    }
+
+    /// Danger: passes repeat for gaps that cannot be closed, or none follows the reader that prevented it.
+    #[test]
+    fn futile_run_is_repeated_only_after_its_pin_has_ended() {
+        let (mut compactor, mut tree) = (Compactor::default(), Tree::new(Default::default()));
+        for is_pinned in [true, false] {
+            let usage = Usage { free: 100 << 20, is_pinned, ..Usage::default() };
+            assert!(compactor.is_due(usage, MemoryBudget::UNLIMITED, 0));
+            compactor.begin_pass(&mut tree, usage, MemoryBudget::UNLIMITED, 0);
+            assert!(!compactor.is_running() && !compactor.is_due(usage, MemoryBudget::UNLIMITED, 0));
+        }
+    }
 }

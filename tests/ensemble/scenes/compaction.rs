@@ -74,25 +74,44 @@ fn fragmented_memory_is_compacted() {
     assert!(!std::fs::read_to_string(log).expect("a log").contains("ERROR"));
 }
 
-/// Danger: after a restart, 16 passes over the whole tree slow the writes down, although there is room to move it in one.
+/// The resident memory that the server has allowed the kernel to put on huge pages. Whether the kernel has
+/// done so depends on the machine.
+fn advised_huge_kib(server: &Server) -> u64 {
+    let smaps = std::fs::read_to_string(format!("/proc/{}/smaps", server.pid())).expect("smaps");
+    let sizes = smaps.lines().filter_map(|line| line.strip_prefix("Anonymous:")?.strip_suffix("kB"));
+    let flags = smaps.lines().filter(|line| line.starts_with("VmFlags:"));
+    let advised = sizes.zip(flags).filter(|(_, flags)| flags.contains(" hg"));
+    advised.map(|(kib, _)| kib.trim().parse::<u64>().expect("a size")).sum()
+}
+
+/// Danger: sets make a recovered tree grow, or take its huge pages; or scattered znodes keep all memory after
+/// a mass delete.
 #[test]
-fn recovered_tree_is_compacted_in_few_passes() {
-    const COUNT: usize = 20_000;
-    let (home, value) = (support::directory(), [7; 10_000]);
-    let settings = Settings::with(&[TIMEOUT_LINE, "forceSync=no", "memoryLimit=1000m", "logLevel=debug"]);
+fn recovered_tree_keeps_its_size_under_sets_and_shrinks_after_deletes() {
+    const COUNT: usize = 100_000;
+    let (home, value) = (support::directory(), [7; 2000]);
+    // A snapshot would retain old versions.
+    let lines = [TIMEOUT_LINE, "forceSync=no", "memoryLimit=0", "txnLogSizeLimitInKb=1000000"];
+    let settings = Settings::with(&lines);
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     let create = |at| (OpCode::Create, client::create(&format!("/{at}"), Some(&value), &[Acl::OPEN], 0));
-    pipeline(&mut server.client(TIMEOUT_MS), 50, (0..COUNT).map(create)).expect("creates");
+    pipeline(&mut server.client(TIMEOUT_MS), 4, multis((0..COUNT).map(create).collect(), 50))
+        .expect("creates");
     assert!(server.stop().success());
 
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
-    let loaded_kib = server.resident_kib();
-    // Each page keeps some of its values.
-    let set = |at| (OpCode::SetData, client::set(&format!("/{at}"), Some(&value), -1));
-    let sets = (0..COUNT).filter(|at| at % 4 != 0).map(set);
-    pipeline(&mut server.client(TIMEOUT_MS), 50, sets).expect("sets");
-    server.await_log(&["compacted the tree"]);
-    support::await_that("the old pages are freed", || server.resident_kib() < loaded_kib + 70_000);
-    let log = server.log_text();
-    assert!(log.matches("compacted the tree").count() <= 4, "{log}");
+    let (mut client, mut dice) = (server.client(TIMEOUT_MS), Dice::new(1));
+    let loaded_kib = server.status_kib("RssAnon:");
+    for _ in 0..10 {
+        let set = |_| (OpCode::SetData, client::set(&format!("/{}", dice.below(COUNT)), Some(&value), -1));
+        pipeline(&mut client, 4, multis((0..COUNT / 10).map(set).collect(), 50)).expect("sets");
+        let kib = server.status_kib("RssAnon:");
+        assert!(kib < loaded_kib * 115 / 100, "{kib} KiB, after {loaded_kib}");
+    }
+    if std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists() {
+        assert!(advised_huge_kib(&server) > loaded_kib * 80 / 100);
+    }
+    thin_out(&mut client, "", COUNT);
+    support::await_that("the memory is returned", || server.status_kib("RssAnon:") < loaded_kib / 3);
+    assert_eq!(client.get("/20", false).expect("a survivor").0, Some(value.to_vec()));
 }
