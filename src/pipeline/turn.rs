@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 use zkfast_config::limits;
 use zkfast_mutation::Mutation;
 use zkfast_storage::LogFailure;
-use zkfast_tree::{Draft, Tree};
+use zkfast_tree::{Draft, Tree, prefetch_bytes};
 use zkfast_wire::{OpCode, SessionId, Zxid};
 use zkfast_zab::{Event, ROLLOVER_MARGIN, SUSPENSION_MS_MAX};
 
@@ -381,6 +381,9 @@ impl<F: LogDisk> Pipeline<F> {
             && let Some(submission) = self.owners.clients.fanout.next_submission(core)
         {
             work += work_of_submission(self.state(), &submission);
+            if let Submission::Write(write) = &submission {
+                prefetch_bytes(&write.body);
+            }
             group.push(submission);
         }
         if let Some(Submission::Write(write)) = group.last()

@@ -40,7 +40,7 @@ pub use heap::{HeapUsage, Release};
 pub use lookup::{Key, PathHasher};
 pub use node::NodeRef;
 pub use owner::{CONTAINER_OWNER, Owner, TTL_MS_MAX};
-pub use prefetch::prefetch;
+pub use prefetch::{prefetch, prefetch_bytes, prefetch_next_read, prefetch_next_write};
 pub use protocol::Pin;
 pub use reader::ZnodeReader;
 pub use table::Bookmark;

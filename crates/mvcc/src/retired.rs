@@ -28,7 +28,7 @@ use crate::{
     Shared,
     chunked::ChunkedQueue,
     heap::Heap,
-    prefetch::{prefetch, prefetch_header, prefetch_rest},
+    prefetch::{prefetch, prefetch_header, prefetch_next_write, prefetch_rest},
     protocol::ReaderList,
     records::{Chained, ChildStat, NEWEST, Slot},
     table::{Fill, OldRun, Table},
@@ -268,7 +268,8 @@ impl Retirement {
         // SAFETY: the record was the head until now.
         let plain_bytes = unsafe { (*record).plain_bytes() };
         let record = Record::Version(Superseded { record, successor: Some(successor) }, plain_bytes);
-        self.retired.push_back(Retired { until: self.until, slot, record });
+        let entry = self.retired.push_back_mut(Retired { until: self.until, slot, record });
+        prefetch_next_write(entry);
     }
 
     #[inline]

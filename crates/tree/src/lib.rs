@@ -64,7 +64,9 @@ pub use snapshot_index::SnapshotIndex;
 #[doc(hidden)]
 pub use watch::PrefixHasher;
 #[doc(hidden)]
-pub use zkfast_mvcc::{Block, HeapUsage, Pin, Release};
+pub use zkfast_mvcc::{
+    Block, HeapUsage, Pin, Release, prefetch_bytes, prefetch_next_read, prefetch_next_write,
+};
 pub use zkfast_mvcc::{GrowthListener, NodeRef};
 
 use acl::{AclRules, AclTable};

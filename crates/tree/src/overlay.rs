@@ -208,6 +208,7 @@ impl Overlay {
         let older = std::mem::replace(&mut self.chains[chain], self.pushed);
         // The place is free. An assignment would build the entry elsewhere first, in case the drop of the old value panics.
         std::mem::forget(self.ring[place].replace(Linked { entry, older }));
+        zkfast_mvcc::prefetch_next_write(&self.ring[place]);
     }
 
     #[cold]

@@ -176,9 +176,10 @@ impl Snapshots {
             return false;
         }
         let least = self.log_file_bytes().min(self.last_bytes());
-        self.running.as_ref().is_none_or(BackgroundTask::is_finished)
-            && self.log_bytes
-                >= least.saturating_mul(LOG_PER_SNAPSHOT_MAX).min(least.saturating_add(self.room_bytes))
+        // 250 to 300 %. Otherwise members that once took a snapshot together would always do so.
+        let percent = 100 * LOG_PER_SNAPSHOT_MAX - (LOG_FILE_PERCENT.end - self.log_file_percent) / 2;
+        let due_bytes = (least.saturating_mul(percent) / 100).min(least.saturating_add(self.room_bytes));
+        self.running.as_ref().is_none_or(BackgroundTask::is_finished) && self.log_bytes >= due_bytes
     }
 
     /// Notes how far the disk lets one log file grow.
@@ -508,6 +509,29 @@ mod tests {
                 snapshots.allows_new_log()
             });
             assert!(expected.contains(&allowed.count()), "{expected:?}");
+        }
+    }
+
+    /// Danger: under sustained writes, all members write each snapshot at the same zxid.
+    #[test]
+    fn latest_start_of_a_snapshot_is_random() {
+        let data = tempfile::tempdir().unwrap();
+        let policy = SnapshotPolicy {
+            transactions: 10,
+            awaits_growth: true,
+            loaded_bytes: 1000,
+            ..SnapshotPolicy::default()
+        };
+        let dirs = DataDirs::new(data.path(), None);
+        let mut snapshots = Snapshots::new(policy, dirs, Zxid::ZERO, Arc::default(), Clock::start());
+        snapshots.note_spare_bytes(u64::MAX);
+        for (log_bytes, expected) in [(2499, 0..=0), (2750, 350..=650), (3000, 1000..=1000)] {
+            let due = (0..1000).filter(|_| {
+                snapshots.draw();
+                snapshots.count(100, log_bytes);
+                snapshots.is_due()
+            });
+            assert!(expected.contains(&due.count()), "{log_bytes}");
         }
     }
 

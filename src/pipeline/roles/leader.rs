@@ -242,7 +242,8 @@ impl LeaderRole {
                 None,
             );
             work += work_of(op, bytes);
-            if bytes > GROUPED_BODY_BYTES_MAX {
+            // The next learner's znodes are not prefetched yet.
+            if bytes > GROUPED_BODY_BYTES_MAX || self.learners.requests.is_new_turn() {
                 break;
             }
         }

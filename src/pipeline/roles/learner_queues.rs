@@ -8,6 +8,9 @@ use zkfast_zab::LinkId;
 /// The work after which the next learner has its turn ([`work_of`]).
 const WORK_PER_TURN: usize = 32;
 
+/// An emptied queue with space for more requests is freed.
+const SPARE_CAPACITY_MAX: usize = 1024;
+
 /// A request forwarded by a learner.
 #[derive(Debug)]
 pub(super) struct LearnerRequest {
@@ -38,6 +41,8 @@ pub(super) struct LearnerQueues {
     /// The work taken from the first queue in its current turn.
     work: usize,
     bytes: usize,
+    /// Emptied queues. Under load each queue empties many times a second, and growing a new one copies it.
+    spares: Vec<VecDeque<LearnerRequest>>,
 }
 
 pub(super) fn work_of_forwarded(request: &BatchedRequest) -> usize {
@@ -54,7 +59,11 @@ impl LearnerQueues {
         self.bytes += bytes_of(&queued);
         match self.queues.iter_mut().find(|queue| queue[0].link == queued.link) {
             Some(queue) => queue.push_back(queued),
-            None => self.queues.push_back(VecDeque::from([queued])),
+            None => {
+                let mut queue = self.spares.pop().unwrap_or_default();
+                queue.push_back(queued);
+                self.queues.push_back(queue);
+            }
         }
     }
 
@@ -71,13 +80,24 @@ impl LearnerQueues {
         self.bytes -= bytes_of(&queued);
         self.work += work_of_forwarded(&queued.request);
         if queue.is_empty() {
-            self.queues.pop_front();
+            self.recycle_current();
             self.work = 0;
         } else if self.work >= WORK_PER_TURN {
             self.queues.rotate_left(1);
             self.work = 0;
         }
         Some(queued)
+    }
+
+    fn recycle_current(&mut self) {
+        let emptied = self.queues.pop_front();
+        self.spares.extend(emptied.filter(|queue| queue.capacity() <= SPARE_CAPACITY_MAX));
+    }
+
+    /// Whether the next request is the first of a learner's turn.
+    #[inline]
+    pub(super) const fn is_new_turn(&self) -> bool {
+        self.work == 0
     }
 
     /// The memory of all queued requests.

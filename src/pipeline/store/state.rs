@@ -21,7 +21,8 @@ use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
 use zkfast_config::limits;
 use zkfast_tree::{
-    Answer, Applied, ApplyError, Ask, Changes, Draft, Reader, SnapshotWriter, Tree, quota::Exceeded,
+    Answer, Applied, ApplyError, Ask, Changes, Draft, Reader, SnapshotWriter, Tree, prefetch_next_read,
+    prefetch_next_write, quota::Exceeded,
 };
 use zkfast_wire::{
     ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid,
@@ -233,7 +234,9 @@ impl StateMachine {
             body.len() + RECORD_EXTRA_BYTES,
             #[inline(always)]
             |out| {
+                let start = out.len();
                 self.tree.prepare_draft(header, draft, body, identities, out);
+                prefetch_next_write(&out[start..]);
             },
         )
     }
@@ -368,6 +371,7 @@ impl StateMachine {
     fn apply_oldest(&mut self) -> Applied {
         let batch = self.pending.oldest().expect("what is committed was proposed");
         let (zxid, record) = (batch.first(), batch.first_record());
+        prefetch_next_read(record);
         let applied =
             self.tree.apply_within(batch.buffer(), record).unwrap_or_else(|error| unappliable(zxid, &error));
         assert!(applied.header.zxid == zxid, "applied out of order");
@@ -393,6 +397,7 @@ impl StateMachine {
     ) {
         let batch = self.pending.oldest().expect("what is committed was proposed");
         let (zxid, record) = (batch.first(), batch.first_record());
+        prefetch_next_read(record);
         let header = match has_plan {
             true => self.tree.apply_plan(record, answer, changes),
             false => self

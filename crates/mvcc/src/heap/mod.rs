@@ -21,7 +21,7 @@ mod tests;
 
 use crate::{
     GrowthListener,
-    prefetch::{PREFETCHED_BYTES_MAX, prefetch, prefetch_rest},
+    prefetch::{prefetch, prefetch_rest},
 };
 use classes::{BLOCK_BYTES, CLASSES, class_of, span_pages};
 use pages::Pages;
@@ -178,7 +178,7 @@ impl Heap {
         }
         let ready = &mut self.classes[index].ready;
         ready.iter().for_each(|block| prefetch(block.as_ptr()));
-        ready.iter().for_each(|block| prefetch_rest(block.as_ptr(), bytes.min(PREFETCHED_BYTES_MAX)));
+        ready.iter().for_each(|block| prefetch_rest(block.as_ptr(), bytes));
         ready.pop().expect("at least one block was taken")
     }
 

@@ -113,6 +113,7 @@ impl Half {
     pub fn append(&mut self, transaction: &[u8]) -> usize {
         assert!(self.fits(transaction.len()), "the caller asks for room before it appends");
         let bytes = put_record_with_slack(&mut self.map[self.filled_bytes..], transaction);
+        zkfast_tree::prefetch_next_write(&self.map[self.filled_bytes..][..bytes]);
         self.filled_bytes += bytes;
         bytes
     }

@@ -8,6 +8,9 @@ use crate::{Id, SessionId, Zxid};
 use bytes::{Buf, Bytes};
 use std::sync::Arc;
 
+/// The rest of the input may be other packets, so a batch reserves space for only so many requests.
+const REQUESTS_RESERVED_MAX: usize = 64;
+
 /// One or more packets of the broadcast phase.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Batch {
@@ -108,6 +111,10 @@ fn decode_requests(bytes: &Bytes, data_bytes_max: usize) -> Option<(Batch, usize
                 identities.into()
             }
         };
+        if requests.is_empty() {
+            // Neighbouring requests usually have similar lengths.
+            requests.reserve((bytes.len() / (bytes.len() - tail.len())).min(REQUESTS_RESERVED_MAX));
+        }
         let mut head = &head[..];
         let (session, cxid, op) = (SessionId(head.get_i64()), head.get_i32(), head.get_i32());
         requests.push(BatchedRequest { session, cxid, op, body: bytes.slice_ref(body), identities });

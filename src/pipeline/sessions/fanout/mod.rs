@@ -26,7 +26,7 @@ use std::{
 };
 use zkfast_config::MemoryBudget;
 use zkfast_mutation::Mutation;
-use zkfast_tree::{Answer, Changes, Tree};
+use zkfast_tree::{Answer, Changes, Tree, prefetch_next_write};
 use zkfast_wire::Zxid;
 
 /// Memory that is kept for a core that lags or is stalled, without a memory limit; bytes.
@@ -230,7 +230,9 @@ impl Fanout {
             opened_session: None,
             closed_session: None,
         });
-        self.steps.last_mut().expect("just added")
+        let step = self.steps.last_mut().expect("just added");
+        prefetch_next_write(step);
+        step
     }
 
     pub(in crate::pipeline) fn step_count(&self) -> usize {
