@@ -21,6 +21,7 @@ mod provider;
 pub mod quorum;
 mod reasons;
 mod revocations;
+mod scratch;
 mod shared;
 mod stores;
 mod stream;

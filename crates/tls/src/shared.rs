@@ -8,6 +8,7 @@ use crate::{
     Credentials, HandshakeError, Received, Sent,
     channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_AT_ONCE, SEALED_BYTES_MAX},
     handshakes::HANDSHAKE,
+    scratch::Scratch,
     stream::{Descriptor, open, push, seal},
 };
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -25,7 +26,7 @@ const WRITE_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
     /// Where the slices of a write are put together, so that they share records.
-    static GATHERED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static GATHERED: RefCell<Scratch> = RefCell::new(Scratch::new(SEALED_AT_ONCE));
 }
 
 /// One connection with another server.
@@ -230,13 +231,13 @@ impl Write for &SharedStream {
         let mut taken = 0;
         GATHERED.with_borrow_mut(|gathered| {
             while pieces.peek().is_some() && taken < WRITE_BYTES_MAX {
-                gathered.clear();
-                while let Some(piece) = pieces.next_if(|piece| gathered.len() + piece.len() <= SEALED_AT_ONCE)
-                {
-                    gathered.extend_from_slice(piece);
+                let mut length = 0;
+                while let Some(piece) = pieces.next_if(|piece| length + piece.len() <= SEALED_AT_ONCE) {
+                    gathered[length..][..piece.len()].copy_from_slice(piece);
+                    length += piece.len();
                 }
                 // A chunk of this size is accepted entirely or not at all.
-                match seal(&mut socket, &mut channel, gathered) {
+                match seal(&mut socket, &mut channel, &gathered[..length]) {
                     Sent::Bytes(0) if taken == 0 => return Err(ErrorKind::WouldBlock.into()),
                     Sent::Bytes(0) => break,
                     Sent::Bytes(count) => taken += count,

@@ -7,6 +7,7 @@
 use crate::{
     channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_BYTES_MAX},
     reasons::reason,
+    scratch::Scratch,
 };
 use rustix::{
     event::{PollFd, PollFlags, Timespec, epoll::EventFlags, poll},
@@ -24,7 +25,7 @@ pub const WATCHED: EventFlags =
 
 thread_local! {
     /// The record buffer shared by all TLS connections of a thread.
-    static RECORDS: RefCell<Box<[u8]>> = RefCell::new(vec![0; SEALED_BYTES_MAX].into_boxed_slice());
+    static RECORDS: RefCell<Scratch> = RefCell::new(Scratch::new(SEALED_BYTES_MAX));
 }
 
 /// One connection.
