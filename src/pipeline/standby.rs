@@ -3,8 +3,8 @@
 //! The active thread performs short log writes itself while the disk is fast, because passing them to another thread costs more than most
 //! writes (docs/internals/design-decisions.md, "Log writes"). But a disk can hang for seconds, so the thread parks the pipeline
 //! in the [`Handoff`] before each write or io_uring submission. Usually it takes the pipeline back afterwards. If the
-//! standby thread has taken over, it returns the pipeline at one of its own writes: only the thread that allocated
-//! a buffer or a large value can use its memory again.
+//! standby thread has taken over, it returns the pipeline at one of its own writes: only the thread that
+//! allocated a buffer or a large value can use its memory again.
 //!
 //! Without the standby: 1. A follower's disk hangs, and blocks its pipeline. 2. Its client cores still answer pings.
 //! 3. The leader receives no touches and expires the sessions, so a second client gets a lock while the first is still

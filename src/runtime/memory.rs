@@ -162,8 +162,8 @@ pub(crate) fn is_small(limit_bytes: Option<u64>) -> bool {
 
 /// Suits the process to its memory limit, before it allocates much.
 pub(crate) fn fit_into(limit_bytes: Option<u64>) {
-    // No thread takes over the pages of one that has ended, such as those of recovered ACLs. A sleeping thread would never give
-    // them back; without an owner, `give_back` frees them once they are empty.
+    // No thread takes over the pages of one that has ended, such as those of recovered ACLs. A sleeping
+    // thread would never give them back; without an owner, `give_back` frees them once they are empty.
     // SAFETY: as in `keep_freed`.
     unsafe { libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_max_segment_reclaim, 0) }
     // With larger base pages, as on some Arm kernels, a huge page has 32 or 512 MiB, and each thread would hold one.

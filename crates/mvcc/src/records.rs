@@ -1,7 +1,7 @@
 //! The records that znodes are made of, as they lie in memory.
 //!
 //! ```text
-//! Slot  88 bytes + path        one incarnation of a path, from its creation to its deletion; 8 more if it has an owner
+//! Slot  88 bytes + path        one incarnation of a path, from its creation to its deletion
 //!   head ------> Version       40 bytes + data: newest first
 //!                  older ----> Version ...
 //!   child_stat -> ChildStat    32 bytes: what child creations and deletions change; null while there was none
@@ -9,7 +9,8 @@
 //! ```
 //! A parent's counters are not in its `Version`, so a create does not copy the parent's data.
 //!
-//! Sizes: a node of a 24-byte path and 100 bytes of data takes 112 + 144 bytes here and about 10 in the path table.
+//! Sizes: a node of a 24-byte path and 100 bytes of data takes 112 + 144 bytes here and about 10 in the path
+//! table. An owner adds 8 bytes to a slot.
 //!
 //! # Access rules
 //! The writer alone creates, links, unlinks and frees. What readers can reach is immutable after it was linked, or

@@ -203,6 +203,8 @@ impl Reclaimer {
     ) -> bool {
         let (has_progress, is_pass_over) = self.compactor.step(tree, applied_bytes, is_idle);
         if is_pass_over {
+            // The pass has also moved the paths of ephemerals, which are outside the heap.
+            memory::give_back_everywhere();
             self.begin_pass(context, tree, applied_bytes);
         } else {
             self.continue_release(tree);

@@ -3,11 +3,10 @@
 use super::region::PAGE_BYTES;
 
 /// The largest block. A larger record gets pages of its own from mimalloc, and needs no compaction.
-pub(super) const BLOCK_BYTES_MAX: usize = 128 << 10;
+pub(super) const BLOCK_BYTES_MAX: usize = 64 << 10;
 const BLOCK_BYTES_MIN: usize = 32;
 
-const SPAN_PAGES_MAX: usize = 8;
-/// A span holds at least so many blocks, unless it has [`SPAN_PAGES_MAX`] pages.
+/// A span holds at least so many blocks.
 const SPAN_BLOCKS_MIN: usize = 8;
 pub(super) const SPAN_BLOCKS_MAX: usize = PAGE_BYTES / BLOCK_BYTES_MIN;
 
@@ -62,8 +61,7 @@ const fn next_size(bytes: usize) -> usize {
 
 /// The pages in a span of such blocks: a power of two.
 pub(super) const fn span_pages(block_bytes: usize) -> usize {
-    let pages = (block_bytes * SPAN_BLOCKS_MIN).div_ceil(PAGE_BYTES).next_power_of_two();
-    if pages < SPAN_PAGES_MAX { pages } else { SPAN_PAGES_MAX }
+    (block_bytes * SPAN_BLOCKS_MIN).div_ceil(PAGE_BYTES).next_power_of_two()
 }
 
 /// The smallest class that holds `bytes`, or [`CLASSES`] above [`BLOCK_BYTES_MAX`].
@@ -86,7 +84,7 @@ mod tests {
         for bytes in BLOCK_BYTES_MIN..=BLOCK_BYTES_MAX {
             assert_eq!(class_of(bytes), search(bytes));
             let block_bytes = BLOCK_BYTES[class_of(bytes)];
-            assert!((bytes..bytes + bytes / 4 + 16).contains(&block_bytes), "{bytes} in {block_bytes}");
+            assert!((bytes..bytes + bytes / 6 + 16).contains(&block_bytes), "{bytes} in {block_bytes}");
             assert!(block_bytes.is_multiple_of(if bytes.is_multiple_of(16) { 16 } else { 8 }));
         }
         assert_eq!(class_of(BLOCK_BYTES_MAX + 1), CLASSES);

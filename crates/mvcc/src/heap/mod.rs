@@ -8,7 +8,7 @@
 //! ```
 //! A general allocator returns parts of huge pages to the kernel, and one thread cannot use the gaps in
 //! another thread's pages. This heap returns whole regions, and only on request. [`drain`] chooses the spans
-//! that compaction empties. Records above 128 KiB come from the global allocator.
+//! that compaction empties. Records above 64 KiB come from the global allocator.
 
 mod classes;
 mod drain;
