@@ -332,7 +332,7 @@ pub struct NewNode<'a> {
     pub owner: Owner,
     /// The initial ACL.
     pub acl: NodeAcl,
-    /// The initial data, shorter than 1 GiB.
+    /// The initial data, shorter than 500 MiB.
     pub data: Option<&'a [u8]>,
 }
 

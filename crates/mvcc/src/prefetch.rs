@@ -4,7 +4,11 @@
 //! blocks the CPU until the page tables are walked, which takes over 100 ns in a virtual machine. These walks
 //! overlap only if few instructions lie between them, so a single prefetch ahead of each write saves little.
 
-use crate::{Bookmark, NodeRef, Shared, Znodes, records::Slot, version::Version};
+use crate::{
+    Bookmark, NodeRef, Shared, Znodes,
+    records::Slot,
+    version::{DATA_OFFSET_MAX, Version},
+};
 use std::ptr;
 
 const LINE_BYTES: usize = 64;
@@ -95,7 +99,7 @@ fn prefetch_record<T>(record: *const T) {
 #[inline(always)]
 pub(crate) fn prefetch_header(version: *const Version) {
     prefetch(version);
-    prefetch(version.wrapping_add(1).wrapping_byte_sub(1));
+    prefetch(version.wrapping_byte_add(DATA_OFFSET_MAX - 1));
 }
 
 /// Fills `buffer` with the next items, and returns the filled part.

@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! Slot  88 bytes + path        one incarnation of a path, from its creation to its deletion
-//!   head ------> Version       40 bytes + data: newest first
+//!   head ------> Version       32 bytes + data: newest first
 //!                  older ----> Version ...
 //!   child_stat -> ChildStat    32 bytes: what child creations and deletions change; null while there was none
 //!   first_child, next, previous, parent: siblings are a list, so a child costs the same under 10 or 100,000
 //! ```
 //! A parent's counters are not in its `Version`, so a create does not copy the parent's data.
 //!
-//! Sizes: a node of a 24-byte path and 100 bytes of data takes 112 + 144 bytes here and about 10 in the path
+//! Sizes: a node of a 24-byte path and 100 bytes of data takes 112 + 136 bytes here and about 10 in the path
 //! table. An owner adds 8 bytes to a slot.
 //!
 //! # Access rules

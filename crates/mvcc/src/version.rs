@@ -1,7 +1,7 @@
 //! A version: a znode's data, ACL and mutable stat fields from one transaction on.
 //!
 //! ```text
-//! Version  40 bytes | data | Extension, 12 bytes, rarely
+//! Version, 32 bytes | AclPointer, 8 bytes, unless the ACL is open | data | Extension, 12 bytes, rarely
 //! ```
 //! A version has the same size whether it was created, set or loaded. So a set of equal length takes a block
 //! of the size that it frees, and overwriting a tree does not make it grow. The access rules of
@@ -22,27 +22,33 @@ use std::{
 };
 use zkfast_wire::{Acl, StatPersisted, Zxid};
 
-/// The data's bytes follow the struct.
+/// The header of a version's block.
 #[repr(C)]
 pub(crate) struct Version {
     /// The first view that sees it, unless it is [`LOADED`]. Also the mzxid, unless it is [`EXTENDED`].
     zxid: i64,
     older: AtomicPtr<Version>,
-    /// An `Arc` turned into a pointer; null for the open list.
-    acl: *const AclList,
     mtime_ms: i64,
     version: i32,
     /// Bytes of data, and the flags below.
     length_and_flags: u32,
 }
 
-const _: () = assert!(size_of::<Version>() == 40);
+const _: () = assert!(size_of::<Version>() == 32);
+
+/// An `Arc` turned into a pointer.
+type AclPointer = *const AclList;
+
+/// The most bytes before the data.
+pub(crate) const DATA_OFFSET_MAX: usize = data_offset(HAS_ACL);
 
 /// An [`Extension`] follows the data.
 const EXTENDED: u32 = 1 << 31;
 /// The version came from a snapshot, and no view is too old for it.
 const LOADED: u32 = 1 << 30;
-const LENGTH: u32 = LOADED - 1;
+/// An [`AclPointer`] precedes the data.
+const HAS_ACL: u32 = 1 << 29;
+const LENGTH: u32 = HAS_ACL - 1;
 
 /// The fields that only a znode whose ACL was set, or one that the server maintains, needs.
 #[repr(C, packed)]
@@ -84,8 +90,13 @@ impl Chained for Version {
 }
 
 #[inline(always)]
-const fn block_bytes(data_bytes: usize, is_extended: bool) -> usize {
-    size_of::<Version>() + data_bytes + if is_extended { size_of::<Extension>() } else { 0 }
+const fn data_offset(flags: u32) -> usize {
+    size_of::<Version>() + if flags & HAS_ACL == 0 { 0 } else { size_of::<AclPointer>() }
+}
+
+#[inline(always)]
+const fn block_bytes(data_bytes: usize, flags: u32) -> usize {
+    data_offset(flags) + data_bytes + if flags & EXTENDED == 0 { 0 } else { size_of::<Extension>() }
 }
 
 impl Version {
@@ -106,12 +117,15 @@ impl Version {
         let mut length_and_flags = data.map_or(NULL, |data| data.len() as u32);
         length_and_flags |= if is_loaded { LOADED } else { 0 };
         length_and_flags |= if is_extended { EXTENDED } else { 0 };
-        let acl = acl.map_or(ptr::null(), Arc::into_raw);
-        let block = heap.allocate(block_bytes(bytes.len(), is_extended)).cast::<Self>();
-        // SAFETY: the block is ours alone, aligned to 8, and has space for all three parts.
+        length_and_flags |= if acl.is_some() { HAS_ACL } else { 0 };
+        let block = heap.allocate(block_bytes(bytes.len(), length_and_flags)).cast::<Self>();
+        // SAFETY: the block is ours alone, aligned to 8, and has space for all parts.
         unsafe {
-            block.write(Self { zxid, older: AtomicPtr::default(), acl, mtime_ms, version, length_and_flags });
-            let data_start = block.add(1).cast::<u8>();
+            block.write(Self { zxid, older: AtomicPtr::default(), mtime_ms, version, length_and_flags });
+            if let Some(list) = acl {
+                block.add(1).cast::<AclPointer>().write(Arc::into_raw(list));
+            }
+            let data_start = block.cast::<u8>().add(data_offset(length_and_flags));
             if is_extended {
                 data_start.add(bytes.len()).cast::<Extension>().write(Extension { mzxid, aversion });
             }
@@ -128,8 +142,8 @@ impl Version {
     pub(crate) unsafe fn free(heap: &mut Heap, version: *mut Self) {
         // SAFETY: guaranteed by the caller; the pointer of the list came from `Arc::into_raw`.
         unsafe {
-            if !(*version).acl.is_null() {
-                drop(Arc::from_raw((*version).acl));
+            if let Some(list) = Self::acl_pointer(version) {
+                drop(Arc::from_raw(list));
             }
             heap.free(version, (*version).bytes());
         }
@@ -156,13 +170,13 @@ impl Version {
     /// The size of the version's block, if freeing that block is all that [`Version::free`] would do.
     #[inline(always)]
     pub(crate) fn plain_bytes(&self) -> Option<NonZeroU32> {
-        NonZeroU32::new(self.bytes() as u32).filter(|_| self.acl.is_null())
+        NonZeroU32::new(self.bytes() as u32).filter(|_| self.length_and_flags & HAS_ACL == 0)
     }
 
     /// The size of the version's block.
     #[inline(always)]
     pub(crate) fn bytes(&self) -> usize {
-        block_bytes(self.data_bytes(), self.length_and_flags & EXTENDED != 0)
+        block_bytes(self.data_bytes(), self.length_and_flags)
     }
 
     #[inline(always)]
@@ -183,7 +197,10 @@ impl Version {
     #[inline]
     pub(crate) unsafe fn data<'a>(version: *const Self) -> Option<&'a [u8]> {
         // SAFETY: the data follows in the same block, is never written after `allocate`, and has this length.
-        unsafe { Some(std::slice::from_raw_parts(version.add(1).cast(), (*version).length()?)) }
+        unsafe {
+            let start = version.cast::<u8>().add(data_offset((*version).length_and_flags));
+            Some(std::slice::from_raw_parts(start, (*version).length()?))
+        }
     }
 
     /// The mutable stat fields.
@@ -197,9 +214,21 @@ impl Version {
         let Extension { mzxid, aversion } = match header.length_and_flags & EXTENDED {
             0 => Extension { mzxid: header.zxid, aversion: 0 },
             // SAFETY: a version with the flag has the extension after its data.
-            _ => unsafe { version.add(1).byte_add(header.data_bytes()).cast::<Extension>().read() },
+            _ => unsafe { version.byte_add(header.bytes()).cast::<Extension>().sub(1).read() },
         };
         Changed { mzxid, mtime_ms: header.mtime_ms, version: header.version, aversion }
+    }
+
+    /// `None` for the open list.
+    ///
+    /// # Safety
+    /// `version` came from [`Version::allocate`] and is not freed.
+    #[inline(always)]
+    unsafe fn acl_pointer(version: *const Self) -> Option<AclPointer> {
+        // SAFETY: a version with the flag has the pointer after its header.
+        unsafe {
+            ((*version).length_and_flags & HAS_ACL != 0).then(|| version.add(1).cast::<AclPointer>().read())
+        }
     }
 
     /// The entries of the ACL.
@@ -209,7 +238,7 @@ impl Version {
     #[inline]
     pub(crate) unsafe fn acl<'a>(version: *const Self) -> &'a [Acl<'static>] {
         // SAFETY: a version owns its list.
-        unsafe { (*version).acl.as_ref() }.map_or(&OPEN_LIST, |list| &list.entries)
+        unsafe { Self::acl_list(version) }.map_or(&OPEN_LIST, |list| &list.entries)
     }
 
     /// The shared list itself.
@@ -219,7 +248,7 @@ impl Version {
     #[inline]
     pub(crate) unsafe fn acl_list<'a>(version: *const Self) -> Option<&'a AclList> {
         // SAFETY: a version owns its list.
-        unsafe { (*version).acl.as_ref() }
+        unsafe { Some(&*Self::acl_pointer(version)?) }
     }
 
     /// Another owner of the list.
@@ -230,10 +259,7 @@ impl Version {
     pub(crate) unsafe fn node_acl(version: *const Self) -> NodeAcl {
         // SAFETY: the pointer came from `Arc::into_raw` and the version holds one count.
         unsafe {
-            let acl = (*version).acl;
-            if acl.is_null() {
-                return None;
-            }
+            let acl = Self::acl_pointer(version)?;
             Arc::increment_strong_count(acl);
             Some(Arc::from_raw(acl))
         }

@@ -519,6 +519,13 @@ fn overwriting_a_loaded_store_needs_no_more_memory() {
     assert!(store.heap_usage().free_bytes <= before.free_bytes + (2 << 20));
 }
 
+/// Danger: the table leaves garbage in each size class that its shards grow through.
+#[test]
+fn growing_store_leaves_little_free_memory() {
+    let usage = loaded(1_000_000, &[]).heap_usage();
+    assert!(usage.free_bytes < 5 << 20, "{usage:?}");
+}
+
 /// Danger: a few survivors keep all memory, or a region is unmapped while a reader is on an original in it.
 #[test]
 fn defragmentation_returns_memory_once_readers_have_moved_on() {

@@ -48,8 +48,8 @@ static CLASS_OF_WORDS: [u8; TABLE_BYTES_MAX / 8 + 1] = {
 
 const fn next_size(bytes: usize) -> usize {
     match bytes {
-        ..128 => bytes + 8,
-        128..512 => bytes + 16,
+        ..256 => bytes + 8,
+        256..512 => bytes + 16,
         _ => {
             // About 8 % more, and then a share of the space that would be left at the end of a span.
             let wanted = bytes + bytes / 12;

@@ -211,6 +211,10 @@ impl Heap {
     #[cold]
     fn add_span(&mut self, block_bytes: usize) {
         let pages = span_pages(block_bytes);
+        if !self.pages.has_gap(pages) {
+            // A few cached blocks can hold many spans of a class that is not in use any more.
+            self.empty_caches();
+        }
         let (first_page, start) = self.pages.allocate(pages);
         self.spans.resize_with(self.pages.index_limit(), || None);
         self.spans[first_page] = Some(Box::new(Span::new(start, pages * PAGE_BYTES, block_bytes)));

@@ -84,6 +84,11 @@ impl Pages {
         self.change(first / REGION_PAGES, |region| region.put_back(first % REGION_PAGES, count));
     }
 
+    /// Whether a region that is already in use has `count` free pages.
+    pub(super) fn has_gap(&self, count: usize) -> bool {
+        self.fullest_with(count).is_some_and(|index| !self.region(index).is_empty())
+    }
+
     fn fullest_with(&self, free_pages: usize) -> Option<usize> {
         self.open.range((free_pages, 0)..).next().map(|(_, index)| *index)
     }
