@@ -15,8 +15,8 @@
 
 use crate::{
     NodeRef, Znodes,
+    cache_lines::{prefetch, prefetch_rest},
     heap::Heap,
-    prefetch::{prefetch, prefetch_rest},
     records::{NEWEST, Slot},
     retired::Unlinked,
     table::SHARDS,

@@ -16,6 +16,7 @@
 #![doc(hidden)]
 
 mod acl;
+mod cache_lines;
 mod chunked;
 mod compact;
 mod growth;
@@ -34,13 +35,13 @@ mod text;
 mod version;
 
 pub use acl::{AclList, NodeAcl, OPEN_LIST};
+pub use cache_lines::{prefetch, prefetch_bytes, prefetch_next_read, prefetch_next_write};
 pub use compact::{Block, Compacted};
 pub use growth::GrowthListener;
 pub use heap::{HeapUsage, Release};
 pub use lookup::{Key, PathHasher};
 pub use node::NodeRef;
 pub use owner::{CONTAINER_OWNER, Owner, TTL_MS_MAX};
-pub use prefetch::{prefetch, prefetch_bytes, prefetch_next_read, prefetch_next_write};
 pub use protocol::Pin;
 pub use reader::ZnodeReader;
 pub use table::Bookmark;
@@ -49,7 +50,7 @@ pub use text::share_text;
 use acl::AclBytes;
 use compact::Cursor;
 use heap::Heap;
-use records::{ALL_VIEWS, ChildStat, Creation, NEWEST, Slot};
+use records::{ChildStat, Creation, NEWEST, Slot};
 use retired::{Leftovers, Retirement};
 use std::{
     ptr::NonNull,
@@ -59,7 +60,7 @@ use std::{
     },
 };
 use table::{Fill, Table};
-use version::{Changed, Version};
+use version::{ALL_VIEWS, Changed, Version};
 use zkfast_wire::{StatPersisted, Zxid};
 
 const ROOT: &str = "/";

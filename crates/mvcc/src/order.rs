@@ -4,10 +4,7 @@
 //! A new child is appended to its siblings. Only a multi or a snapshot can add children in another order. These children are
 //! sorted once, before any view sees them: an insertion in place would make a large multi quadratic.
 
-use crate::{
-    Znodes,
-    records::{ALL_VIEWS, Slot},
-};
+use crate::{Znodes, records::Slot, version::ALL_VIEWS};
 use std::ptr::NonNull;
 
 /// A parent whose last children are out of order, and the first view that sees those children.

@@ -17,7 +17,11 @@
 //! atomic, or (`previous`) never read by them. A record is freed only when no reader can reach it any more: see
 //! [`super::retired`].
 
-use crate::{heap::Heap, owner::Owner, version::Version};
+use crate::{
+    heap::Heap,
+    owner::Owner,
+    version::{ALL_VIEWS, Version},
+};
 use std::{
     cell::UnsafeCell,
     ptr::{self, NonNull},
@@ -29,8 +33,6 @@ use zkfast_wire::{SessionId, StatPersisted, Zxid};
 pub(crate) const NOT_DELETED: i64 = i64::MAX;
 /// The view of the writer itself: whatever is newest.
 pub(crate) const NEWEST: i64 = i64::MAX - 1;
-/// The zxid of what came from a snapshot: visible to every view.
-pub(crate) const ALL_VIEWS: i64 = i64::MIN;
 
 /// Slots lie on 16-byte boundaries: the path table keeps hash bits where an address has zeros.
 pub(crate) const SLOT_ALIGN: usize = 16;
@@ -97,6 +99,12 @@ pub(crate) struct ChildStat {
 pub(crate) trait Chained: Sized {
     /// The link to the next older record. It may dangle once no view can follow it.
     fn older(&self) -> &AtomicPtr<Self>;
+}
+
+impl Chained for Version {
+    fn older(&self) -> &AtomicPtr<Self> {
+        &self.older
+    }
 }
 
 impl Chained for ChildStat {

@@ -26,9 +26,10 @@
 
 use crate::{
     Shared,
+    cache_lines::{prefetch, prefetch_next_write, prefetch_rest},
     chunked::ChunkedQueue,
     heap::Heap,
-    prefetch::{prefetch, prefetch_header, prefetch_next_write, prefetch_rest},
+    prefetch::prefetch_header,
     protocol::ReaderList,
     records::{Chained, ChildStat, NEWEST, Slot},
     table::{Fill, OldRun, Table},

@@ -217,8 +217,8 @@ impl Table {
         if units != 0 {
             let home = start.wrapping_add(home(tag, units * UNIT));
             // A probe for a missing path runs to an empty entry, usually in the next cache line.
-            crate::prefetch::prefetch(home);
-            crate::prefetch::prefetch(home.wrapping_add(UNIT / 2));
+            crate::cache_lines::prefetch(home);
+            crate::cache_lines::prefetch(home.wrapping_add(UNIT / 2));
         }
     }
 

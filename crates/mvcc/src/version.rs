@@ -10,7 +10,6 @@
 use crate::{
     acl::{AclList, NodeAcl, OPEN_LIST},
     heap::Heap,
-    records::{ALL_VIEWS, Chained},
 };
 use std::{
     num::NonZeroU32,
@@ -22,12 +21,15 @@ use std::{
 };
 use zkfast_wire::{Acl, StatPersisted, Zxid};
 
+/// The zxid of what came from a snapshot: visible to every view.
+pub(crate) const ALL_VIEWS: i64 = i64::MIN;
+
 /// The header of a version's block.
 #[repr(C)]
 pub(crate) struct Version {
     /// The first view that sees it, unless it is [`LOADED`]. Also the mzxid, unless it is [`EXTENDED`].
     zxid: i64,
-    older: AtomicPtr<Version>,
+    pub(crate) older: AtomicPtr<Version>,
     mtime_ms: i64,
     version: i32,
     /// Bytes of data, and the flags below.
@@ -80,12 +82,6 @@ impl Changed {
     #[inline]
     pub(crate) const fn of(stat: &StatPersisted) -> Self {
         Self { mzxid: stat.mzxid.0, mtime_ms: stat.mtime_ms, version: stat.version, aversion: stat.aversion }
-    }
-}
-
-impl Chained for Version {
-    fn older(&self) -> &AtomicPtr<Self> {
-        &self.older
     }
 }
 

@@ -12,10 +12,10 @@ use crate::{
     clients::{
         core::Core,
         state::{
-            backlog::{Backlog, Owed, OwedChanges, Round},
+            backlog::{EventBacklog, Owed, OwedChanges, Round},
             downlink::BatchRest,
         },
-        watches::audience::{Audience, Recipients},
+        watches::audience::{EventAudience, Recipients},
     },
     runtime::messages::{CloseReason, CommitBatch, ConnectionId, Delivery},
 };
@@ -192,7 +192,7 @@ impl Core {
 
     /// From now on no connection is behind.
     pub(super) fn end_backlog(&mut self) {
-        self.downlink.backlog = Backlog::default();
-        self.watches.audience = Audience::default();
+        self.downlink.backlog = EventBacklog::default();
+        self.watches.audience = EventAudience::default();
     }
 }

@@ -45,14 +45,14 @@ pub(crate) enum Owed {
 
 /// The entries, in the order of the lane.
 #[derive(Debug, Default)]
-pub(crate) struct Backlog {
+pub(crate) struct EventBacklog {
     entries: VecDeque<Owed>,
     copied_bytes: usize,
     blocks_lane: bool,
     turns: usize,
 }
 
-impl Backlog {
+impl EventBacklog {
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

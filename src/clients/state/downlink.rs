@@ -1,6 +1,6 @@
 //! A client core's lane from the pipeline. Detects when the core lags behind the other cores.
 
-use super::backlog::Backlog;
+use super::backlog::EventBacklog;
 use crate::runtime::{
     lanes::LaneReceiver,
     messages::{CommitBatch, Delivery},
@@ -32,12 +32,12 @@ pub(crate) struct Downlink {
     may_delay: bool,
     /// It precedes the lane.
     pub(crate) rest: Option<BatchRest>,
-    pub(crate) backlog: Backlog,
+    pub(crate) backlog: EventBacklog,
 }
 
 impl Downlink {
     pub(crate) fn new(lane: LaneReceiver<Delivery>) -> Self {
-        Self { lane, is_lagging: false, may_delay: false, rest: None, backlog: Backlog::default() }
+        Self { lane, is_lagging: false, may_delay: false, rest: None, backlog: EventBacklog::default() }
     }
 
     pub(crate) fn pop(&self) -> Option<Delivery> {

@@ -32,7 +32,7 @@ struct Standing {
 
 /// The standing of each connection. The default value is for an empty backlog.
 #[derive(Debug, Default)]
-pub(crate) struct Audience {
+pub(crate) struct EventAudience {
     round: Round,
     /// By slot.
     standings: Vec<Standing>,
@@ -43,7 +43,7 @@ pub(crate) struct Audience {
     lookups: usize,
 }
 
-impl Audience {
+impl EventAudience {
     pub(crate) fn round(&self) -> Round {
         self.round
     }

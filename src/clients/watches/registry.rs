@@ -2,7 +2,7 @@
 
 use super::{
     Interests, Modes, WatchTable,
-    audience::{Audience, Recipients},
+    audience::{EventAudience, Recipients},
 };
 use crate::{
     clients::{connection::Connection, reporting::log_throttle::LogThrottle, state::context::CoreContext},
@@ -57,7 +57,7 @@ pub(crate) struct WatchRegistry {
     /// The slots of the connections that watch for the last event.
     watchers: Vec<u32>,
     run: EventRun,
-    pub(crate) audience: Audience,
+    pub(crate) audience: EventAudience,
     /// An event has left out a connection that is behind.
     owes_events: bool,
     /// The slots of closed connections that have watches left. They are not used again before those are gone.
@@ -78,7 +78,7 @@ impl WatchRegistry {
             refusals: LogThrottle::default(),
             watchers: Vec::new(),
             run: EventRun::default(),
-            audience: Audience::default(),
+            audience: EventAudience::default(),
             owes_events: false,
             closing: VecDeque::new(),
             is_shrinking: false,

@@ -4,7 +4,7 @@
 //! second copy of the tree. The sparsest regions are drained first, so that they can be returned whole.
 
 use super::{
-    Heap, Span,
+    BlockSpan, Heap,
     classes::{CLASSES, class_of, span_pages},
     region::{PAGE_BYTES, REGION_PAGES},
 };
@@ -53,7 +53,7 @@ impl Heap {
     }
 
     /// The spans of a region that are not being drained, with their first pages.
-    fn kept_spans(&self, region: usize) -> impl Iterator<Item = (usize, &Span)> {
+    fn kept_spans(&self, region: usize) -> impl Iterator<Item = (usize, &BlockSpan)> {
         (region * REGION_PAGES..(region + 1) * REGION_PAGES).filter_map(|page| {
             let span = self.spans[page].as_deref().filter(|_| !self.draining[page])?;
             Some((page, span))

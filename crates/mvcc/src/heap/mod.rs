@@ -21,12 +21,12 @@ mod tests;
 
 use crate::{
     GrowthListener,
-    prefetch::{prefetch, prefetch_rest},
+    cache_lines::{prefetch, prefetch_rest},
 };
 use classes::{BLOCK_BYTES, CLASSES, class_of, span_pages};
 use pages::Pages;
 use region::PAGE_BYTES;
-use span::Span;
+use span::BlockSpan;
 use std::{
     alloc::{Layout, alloc, dealloc, handle_alloc_error},
     ptr::NonNull,
@@ -87,7 +87,7 @@ impl Class {
 pub(crate) struct Heap {
     classes: Box<[Class; CLASSES]>,
     /// By the index of their first page.
-    spans: Vec<Option<Box<Span>>>,
+    spans: Vec<Option<Box<BlockSpan>>>,
     pages: Pages,
     /// By page index: whether compaction is emptying the page's span. Empty between two passes.
     draining: Vec<bool>,
@@ -217,11 +217,11 @@ impl Heap {
         }
         let (first_page, start) = self.pages.allocate(pages);
         self.spans.resize_with(self.pages.index_limit(), || None);
-        self.spans[first_page] = Some(Box::new(Span::new(start, pages * PAGE_BYTES, block_bytes)));
+        self.spans[first_page] = Some(Box::new(BlockSpan::new(start, pages * PAGE_BYTES, block_bytes)));
         self.open_span(first_page);
     }
 
-    fn span_mut(&mut self, first_page: usize) -> (&mut Span, &mut Class) {
+    fn span_mut(&mut self, first_page: usize) -> (&mut BlockSpan, &mut Class) {
         let span = self.spans[first_page].as_mut().expect("a span begins at this page");
         let class = &mut self.classes[class_of(span.block_bytes())];
         (span, class)
@@ -238,7 +238,7 @@ impl Heap {
 
     /// Stops a span from serving allocations, if it does.
     fn close_span(&mut self, first_page: usize) {
-        let (&mut Span { position, .. }, class) = self.span_mut(first_page);
+        let (&mut BlockSpan { position, .. }, class) = self.span_mut(first_page);
         if class.open.get(position) != Some(&first_page) {
             return;
         }

@@ -10,7 +10,7 @@ const WORD_BITS: usize = u64::BITS as usize;
 
 /// In this order, the fields that a span of large blocks needs are adjacent.
 #[repr(C)]
-pub(super) struct Span {
+pub(super) struct BlockSpan {
     start: NonNull<u8>,
     block_bytes: u32,
     capacity: u16,
@@ -21,7 +21,7 @@ pub(super) struct Span {
     taken: [u64; SPAN_BLOCKS_MAX / WORD_BITS],
 }
 
-impl Span {
+impl BlockSpan {
     pub(super) fn new(start: NonNull<u8>, bytes: usize, block_bytes: usize) -> Self {
         let capacity = bytes / block_bytes;
         assert!((2..=SPAN_BLOCKS_MAX).contains(&capacity));
