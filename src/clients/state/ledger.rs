@@ -258,9 +258,11 @@ impl MemoryAccount {
         fits
     }
 
-    /// As [`Self::reserve`], for a request. The kernel buffers the requests that wait, so many large ones leave room for that.
+    /// As [`Self::reserve`], for a request. Many large ones leave room for the memory that they cause before
+    /// it is measured: the kernel's buffers, the copies on the way to the log, and old versions.
     pub(crate) fn reserve_request(&self, connection: &mut Connection, bytes: usize, accepted: usize) -> bool {
-        let spare = accepted.min(2 * self.margin_bytes());
+        let copies = 3 * self.budget.in_flight_bytes() + self.budget.old_version_bytes();
+        let spare = accepted.min(2 * self.margin_bytes() + copies);
         if self.free.get() < spare as isize && self.overdue_bytes(connection) == 0 {
             self.note_waiting(connection, bytes);
             return false;
