@@ -21,13 +21,16 @@ pub fn is_named(certificate: &Certificate<'_>, host: &str) -> bool {
 
 fn is_among(entries: Elements<'_>, common_name: Option<&[u8]>, host: &str) -> bool {
     let mut entries = entries.filter(|entry| [NAME, ADDRESS].contains(&entry.tag)).peekable();
+    // A final dot only turns off the resolver's search list. Certificates rarely have it (RFC 6066, 3).
+    let is_host =
+        |pattern| fits(pattern, host) || host.strip_suffix('.').is_some_and(|name| fits(pattern, name));
     if entries.peek().is_none() {
-        return common_name.is_some_and(|pattern| fits(pattern, host));
+        return common_name.is_some_and(is_host);
     }
     entries.any(|entry| match host.parse() {
         Ok(IpAddr::V4(address)) => entry.tag == ADDRESS && entry.content == address.octets(),
         Ok(IpAddr::V6(address)) => entry.tag == ADDRESS && entry.content == address.octets(),
-        Err(_) => entry.tag == NAME && fits(entry.content, host),
+        Err(_) => entry.tag == NAME && is_host(entry.content),
     })
 }
 
@@ -53,6 +56,11 @@ mod tests {
             (NAME, b"zoo1.example", "zoo1.example.org", false),
             (NAME, b"*.example", "zoo1.example", true),
             (NAME, b"*.example", "a.zoo1.example", false),
+            (NAME, b"zoo1.example", "zoo1.example.", true),
+            (NAME, b"zoo1.example.", "zoo1.example.", true),
+            (NAME, b"zoo1.example", "zoo1.example..", false),
+            (NAME, b"*.example", "zoo1.example.", true),
+            (MAIL, b"zoo1", "common.", true),
             (NAME, b"*.example", "example", false),
             (NAME, b"zoo*.example", "zoo2.example", true),
             (NAME, b"ab*ba", "aba", false),
