@@ -223,7 +223,7 @@ fn format_line(now: SystemTime, my_id: &str, shape: Shape, record: &Record<'_>) 
 /// Escapes a message, so that a client's text cannot forge a log line or control a terminal.
 fn indented(message: &str) -> String {
     let mut text = String::with_capacity(message.len());
-    for char in message.chars() {
+    for char in zkfast_config::error::legible(message).chars() {
         match char {
             '\n' => text.push_str("\n\t"),
             _ if char.is_control() && char != '\t' => text.extend(char.escape_default()),

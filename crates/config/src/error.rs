@@ -18,6 +18,21 @@ pub struct ConfigError {
     pub cure: String,
 }
 
+/// Writes the invisible characters outside ASCII as `\uXXXX`, as in `zoo.cfg`. A path in UTF-8 often has some
+/// after it was read as ISO 8859-1.
+#[doc(hidden)]
+pub fn legible(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for char in text.chars() {
+        if !char.is_ascii() && (char.is_control() || char.is_whitespace() || char == '\u{ad}') {
+            shown += &format!("\\u{:04x}", u32::from(char));
+        } else {
+            shown.push(char);
+        }
+    }
+    shown
+}
+
 /// A likely typing mistake in the configuration, with its warning.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
@@ -98,7 +113,7 @@ impl ConfigError {
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}. {}", self.located(), self.cure)
+        f.write_str(&legible(&format!("{}. {}", self.located(), self.cure)))
     }
 }
 

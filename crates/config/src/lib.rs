@@ -34,6 +34,8 @@ pub use java_flags::JavaFlags;
 pub use keys::keeper::KeeperKeys;
 pub use keys::{admin, client, log_writes, protection, reports::ReportKeys, sasl, tls, whitelist};
 pub use memory::{MemoryBudget, MemoryLimit};
+#[doc(hidden)]
+pub use sources::spaced_path;
 pub use sources::{encoding, environment, java_flags, my_id, properties};
 pub use start_error::StartError;
 pub use whitelist::Whitelist;

@@ -108,7 +108,7 @@ impl StartError {
 
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.", self.what.trim_end_matches('.'))?;
+        write!(f, "{}.", crate::error::legible(self.what.trim_end_matches('.')))?;
         if self.cure.is_empty() { Ok(()) } else { write!(f, " {}", self.cure) }
     }
 }

@@ -4,6 +4,7 @@
 
 mod backups;
 mod point_in_time;
+mod spaced_paths;
 mod starts;
 mod tool;
 mod tools;

@@ -1,13 +1,16 @@
 //! The keys of the data directories, the transaction log and snapshots.
 
-use super::parse::{Checked, boolean, int, long, non_empty, or_warn, switch, yes_or_no};
+use super::parse::{Checked, boolean, int, long, or_warn, switch, yes_or_no};
 use super::row::{EITHER, FILE, KeyReader, rows};
-use crate::limits;
+use crate::{
+    limits,
+    sources::{properties::escaped, spaced_path},
+};
 use std::path::{Path, PathBuf};
 
 rows! {
-    DATA_DIR: Option<PathBuf> = FILE "dataDir", non_empty();
-    LOG_DIR: Option<PathBuf> = FILE "dataLogDir", non_empty(), listed;
+    DATA_DIR: Option<PathBuf> = FILE "dataDir", directory();
+    LOG_DIR: Option<PathBuf> = FILE "dataLogDir", directory(), listed;
     CREATE_DATA_DIR: bool = EITHER "datadir.autocreate", boolean(true);
     CREATE_DATABASE: bool = EITHER "db.autocreate", boolean(true);
     SNAP_COUNT: u32 = EITHER "snapCount", int(100_000, 2), listed_as "automatic";
@@ -21,6 +24,24 @@ rows! {
     AUTO_REPAIR: bool = EITHER "autoRepair", or_warn(switch, true);
 }
 
+fn directory(set: &KeyReader, key: &str) -> Option<PathBuf> {
+    set.text(key).map(spaced_path::resolve).filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
+/// Reports a directory that only an earlier release would have chosen. Fails if Apache's has data too.
+fn check_spaces(set: &KeyReader, key: &str, used: &Path) -> Checked<()> {
+    let is_trimmed = |value: &&str| value.trim() != *value && used == Path::new(value.trim());
+    let Some(value) = set.text(key).filter(is_trimmed) else { return Ok(()) };
+    let (apaches, trimmed) = (escaped(value), escaped(value.trim()));
+    let problem = format!("for Apache, {key} is {apaches}, but zkfast up to 0.3.0 has used {trimmed}");
+    if spaced_path::is_ambiguous(value) {
+        let fix = "Compare them with zkfast verify, and move the wrong one aside.";
+        return Err(set.error(key, format!("{problem}, and both directories have data"), fix));
+    }
+    set.warn(key, format!("{problem}. That data stays in use. Before a rollback, set {key}={trimmed}"));
+    Ok(())
+}
+
 /// `dataDir`, unless `data_dir` replaces it, and `dataLogDir`.
 pub(crate) fn directories(set: &KeyReader, data_dir: Option<&Path>) -> Checked<(PathBuf, PathBuf)> {
     let missing = || set.missing(DATA_DIR.name, "Add a line such as dataDir=/var/lib/zookeeper.");
@@ -28,6 +49,7 @@ pub(crate) fn directories(set: &KeyReader, data_dir: Option<&Path>) -> Checked<(
     let log_dir = set.get(LOG_DIR).unwrap_or_else(|| data_dir.clone());
     set.show_default(LOG_DIR.name, log_dir.display());
     for (key, dir) in [(DATA_DIR.name, &data_dir), (LOG_DIR.name, &log_dir)] {
+        check_spaces(set, key, dir)?;
         if dir.is_relative() && set.text(key).is_some() {
             set.warn(key, format!("{key}={} is relative to the working directory.", dir.display()));
         }

@@ -8,3 +8,5 @@ pub mod properties;
 pub(crate) mod secrets;
 pub(crate) mod settings;
 pub(crate) mod shell;
+#[doc(hidden)]
+pub mod spaced_path;

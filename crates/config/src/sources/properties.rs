@@ -4,7 +4,7 @@
 //! odd number of backslashes continues on the next one, whose leading white space is dropped; `\t \n \r \f \uXXXX` are
 //! escapes and any other escaped character stands for itself. Bytes are ISO 8859-1, not UTF-8.
 
-use crate::sources::encoding;
+use crate::sources::{encoding, spaced_path};
 
 /// One `key=value` of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,9 +47,22 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, MalformedEscape> {
         let (key, value) = split(&logical);
         let key = unescape(key).ok_or(MalformedEscape { line })?;
         let value = unescape(value).ok_or(MalformedEscape { line })?;
-        properties.push(Property { key: key.trim().to_owned(), value: value.trim().to_owned(), line });
+        let key = trim(&key).trim();
+        properties.push(Property { key: key.to_owned(), value: trim_value(key, &value).to_owned(), line });
     }
     Ok(properties)
+}
+
+/// Java's `String.trim`. Rust's also removes U+00A0 and U+0085, the last bytes of many UTF-8 characters.
+fn trim(text: &str) -> &str {
+    text.trim_matches(|char| char <= ' ')
+}
+
+/// Around an ASCII value, such as a number, a no-break space is a mistake that can be forgiven. Apache would
+/// refuse most such values, but it creates a data directory with that name.
+fn trim_value<'a>(key: &str, value: &'a str) -> &'a str {
+    let value = trim(value);
+    if value.trim().is_ascii() && !spaced_path::KEYS.contains(&key) { value.trim() } else { value }
 }
 
 /// The file without the properties whose keys are unwanted, in ISO 8859-1. It ends so that another line can follow.
@@ -202,6 +215,14 @@ mod tests {
         check("server.1=host:2888:3888;2181", &[("server.1", "host:2888:3888;2181")]);
         check("dataDir=C\\:\\\\data", &[("dataDir", "C:\\data")]);
         check("a=1\n# \\\nb=2", &[("a", "1"), ("b", "2")]);
+    }
+
+    /// Danger: the last byte of a path or a password is taken for white space.
+    #[test]
+    fn values_are_trimmed_as_by_java() {
+        check("a=/加 \nb=x\u{1a}", &[("a", "/\u{e5}\u{8a}\u{a0}"), ("b", "x")]);
+        check("a=Å", &[("a", "\u{c3}\u{85}")]);
+        check("dataDir=/d\\u00a0\ntickTime\\u00a0=9\\u00a0", &[("dataDir", "/d\u{a0}"), ("tickTime", "9")]);
     }
 
     #[test]

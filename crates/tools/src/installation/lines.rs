@@ -4,6 +4,7 @@ use std::path::Path;
 use zkfast_config::{
     StartError,
     properties::{self, Property},
+    spaced_path,
 };
 
 /// The lines of a configuration file, not validated: a command must work on a file that the server would refuse.
@@ -32,6 +33,8 @@ impl Lines {
     /// The value of `key`, `None` if it is missing or empty.
     pub fn get(&self, key: &str) -> Option<&str> {
         let found = self.properties.iter().rev().find(|property| property.key == key)?;
-        Some(found.value.as_str()).filter(|value| !value.is_empty())
+        let value =
+            if spaced_path::KEYS.contains(&key) { spaced_path::resolve(&found.value) } else { &found.value };
+        Some(value).filter(|value| !value.is_empty())
     }
 }

@@ -191,7 +191,7 @@ pub(crate) fn property(text: &str) -> String {
 
 /// Text as one word for a shell.
 pub(crate) fn shell_word(text: &str) -> String {
-    if text.contains(char::is_control) {
+    if text.contains(char::is_control) || zkfast_config::error::legible(text) != text {
         return format!("$'{}'", text.as_bytes().escape_ascii());
     }
     let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-:".contains(letter));
