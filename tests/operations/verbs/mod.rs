@@ -213,3 +213,17 @@ fn a_start_that_fails_is_not_called_started() {
 
     script::run(&mut support::zkfast(&["start", "/nowhere/zoo.cfg"])).fails(1, "/nowhere/zoo.cfg");
 }
+
+/// Danger: a script reads STOPPED, and copies or deletes the files of a server that still runs.
+#[test]
+fn stop_reports_a_server_that_does_not_end() {
+    let site = Daemon::standalone();
+    succeeds(&site, Kind::Zkfast, "start");
+    let pid = site.pid().expect("a server");
+    let shell = |command: &str| script::run(Command::new("sh").args(["-c", command])).ok();
+    shell(&format!("kill -STOP {pid}"));
+    let Ran { out, err, .. } = site.verb(Kind::Zkfast, "stop");
+    assert_eq!((last_line(&out), site.pid()), ("Stopping zookeeper ... FAILED TO STOP", Some(pid)));
+    shell(err.split_once("run: ").expect(&err).1);
+    await_that("the server has ended", || !is_running(pid));
+}

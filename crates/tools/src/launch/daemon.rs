@@ -243,7 +243,7 @@ impl Daemon {
             // A server in the foreground is left to its supervisor.
             (Some(pid), _) if !self.is_in_foreground(pid) => {
                 if let Err(error) = terminate(pid) {
-                    // Keep the PID file for a user who has permission to stop the server.
+                    // Keep the PID file for the next attempt.
                     println!("FAILED TO STOP");
                     eprintln!("zkfast: cannot stop process {pid}: {error}");
                     return ExitCode::SUCCESS;
@@ -328,7 +328,7 @@ impl Daemon {
     }
 }
 
-/// Sends SIGTERM and waits for the process to exit. Prints a message if it has not exited in time.
+/// Sends SIGTERM and waits for the process to exit. Fails if it has not exited in time.
 fn terminate(shown: i32) -> io::Result<()> {
     // PIDs of 0 and below address process groups.
     let Some(pid) = Pid::from_raw(shown).filter(|_| shown > 0) else { return Ok(()) };
@@ -340,8 +340,11 @@ fn terminate(shown: i32) -> io::Result<()> {
     let deadline = Instant::now() + STOP_WAIT;
     while !has_exited(shown) {
         if Instant::now() > deadline {
-            eprintln!("zkfast: process {shown} has not ended {} s after SIGTERM", STOP_WAIT.as_secs());
-            break;
+            return Err(io::Error::other(format!(
+                "it has not ended {} s after SIGTERM, and may still be writing a snapshot. To end it without \
+                 losing an acknowledged write, run: kill -9 {shown}",
+                STOP_WAIT.as_secs()
+            )));
         }
         std::thread::sleep(Duration::from_millis(5));
     }
