@@ -3,7 +3,10 @@
 use crate::{blocking::Client, error::ClientError, session::Response};
 use zkfast_wire::{
     Decoder, Request, Stat, Zxid,
-    keeper::{Extension, FEATURE_FLAGS_PATH, Features, Filter, KeeperOperation, KeeperReply, KeeperRequest},
+    keeper::{
+        Extension, FEATURE_FLAGS_PATH, Features, Filter, KeeperOperation, KeeperReply, KeeperRequest,
+        ZOOKEEPER_ERRORS_PATH,
+    },
     request::PathWatch,
 };
 
@@ -20,8 +23,12 @@ impl Client {
     #[doc(hidden)]
     pub fn enable_keeper_operations(&mut self) {
         if self.state().is_connected() && self.keeper_features.is_none() {
+            let choice = Request::Exists(PathWatch { path: ZOOKEEPER_ERRORS_PATH.into(), watch: false });
+            let choice = self.submit_verbatim(&choice);
             let read = Request::GetData(PathWatch { path: FEATURE_FLAGS_PATH.into(), watch: false });
             let pending = self.submit_verbatim(&read);
+            // The reply is NoNode, and a lost connection fails the next request too.
+            let _ = self.wait(choice);
             self.keeper_features = Some(match self.wait(pending).and_then(|response| response.data()) {
                 // A stored znode with this path, perhaps imported from a Keeper, says nothing about this server.
                 Ok((Some(flags), stat)) if stat.czxid == Zxid::ZERO => Features::from_bytes(&flags),

@@ -15,6 +15,11 @@ use std::{borrow::Cow, ops::RangeInclusive};
 /// The node with a server's [`Features`]. A connection that has read it gets Keeper's form of multiRead.
 pub const FEATURE_FLAGS_PATH: &str = "/keeper/feature_flags";
 
+/// A client that has requested this path keeps ZooKeeper's errors, although it reads the feature flags. The
+/// path does not exist, so the request is harmless on any other server.
+#[doc(hidden)]
+pub const ZOOKEEPER_ERRORS_PATH: &str = "/keeper/zookeeper_errors";
+
 /// The numbers of the operations in [`Extension`].
 pub const OPERATION_NUMBERS: RangeInclusive<i32> = 500..=507;
 

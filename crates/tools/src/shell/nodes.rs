@@ -162,6 +162,10 @@ pub(super) fn get(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     if is_raw && ["s", "b", "x"].iter().any(|name| invocation.has(name)) {
         return Err(CommandError::invalid("-raw cannot be combined with -s, -b or -x."));
     }
+    if path.starts_with("/keeper/") {
+        // The server would otherwise take this shell for ClickHouse, and send it Keeper's error codes.
+        shell.client().enable_keeper_operations();
+    }
     let (data, stat) = shell.client().get(path, watch).at(path)?;
     if is_raw {
         return shell.output.raw(&data.unwrap_or_default());

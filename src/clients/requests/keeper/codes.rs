@@ -12,7 +12,7 @@ const OPERATION_TIMEOUT: ErrorCode = ErrorCode(-7);
 /// The code to send on this connection in place of `code`.
 pub(in crate::clients) fn code_for(connection: &Connection, code: ErrorCode) -> ErrorCode {
     match code {
-        _ if !connection.keeper.as_ref().is_some_and(|client| client.has_requested_flags) => code,
+        _ if !connection.needs_keeper_errors() => code,
         ErrorCode::QUOTA_EXCEEDED => OUT_OF_MEMORY,
         ErrorCode::THROTTLED_OP => OPERATION_TIMEOUT,
         ErrorCode::EPHEMERAL_ON_LOCAL_SESSION

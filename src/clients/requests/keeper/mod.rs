@@ -24,7 +24,7 @@ use zkfast_wire::{
 /// The longest frame that does not close the connection, bytes. Above `jute.maxbuffer`, only a multiRead is executed.
 pub(super) fn frame_bytes_limit(context: &CoreContext, connection: &Connection) -> usize {
     // ClickHouse 25.8 and 26.3 send such frames without reading `/keeper/max_request_size`.
-    if connection.keeper_features() == Features::NONE {
+    if connection.keeper_features() == Features::NONE || !connection.needs_keeper_errors() {
         context.config.frame_bytes_limit
     } else {
         context.config.keeper_request_bytes(context.registry())

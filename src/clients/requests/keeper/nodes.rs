@@ -6,13 +6,15 @@
 
 use crate::{
     clients::{
-        connection::Connection,
+        connection::{Connection, keeper_client::KnownErrors},
         state::{context::CoreContext, reply_writer::ReplyWriter},
     },
     metrics::keeper::API_VERSION,
 };
 use zkfast_tree::{NodeRef, Reader};
-use zkfast_wire::{Decoder, ErrorCode, OpCode, Perms, Request, Stat, Xid, reply};
+use zkfast_wire::{
+    Decoder, ErrorCode, OpCode, Perms, Request, Stat, Xid, keeper::ZOOKEEPER_ERRORS_PATH, reply,
+};
 
 /// The start of each virtual node's path.
 pub(super) const PREFIX: &str = "/keeper/";
@@ -39,6 +41,9 @@ pub(super) fn answer(
     else {
         return false;
     };
+    if read.path == ZOOKEEPER_ERRORS_PATH {
+        connection.keeper.get_or_insert_default().errors = Some(KnownErrors::ZooKeeper);
+    }
     let (config, offer) = (&context.config, context.registry().keeper());
     let features = offer.features();
     let (name, stored) = (read.path.strip_prefix(PREFIX), reader.node(&read.path));
@@ -57,7 +62,8 @@ pub(super) fn answer(
     };
     if shows_flags && op == OpCode::GetData {
         let client = connection.keeper.get_or_insert_default();
-        (client.offered, client.has_requested_flags) = (client.offered.with(features), true);
+        client.offered = client.offered.with(features);
+        client.errors.get_or_insert(KnownErrors::Keeper);
     }
     // With the extensions off, a copy must still be replaced: by no flags.
     if !offer.is_enabled() && stored.is_none() {

@@ -144,3 +144,17 @@ fn import_leaves_out_system_nodes_and_opens_empty_acls() {
         assert_eq!(bench.run("getAcl /keepers").ok(), "'world,'anyone\n: cdrwa\n");
     }
 }
+
+/// Danger: after a command that has read Keeper's feature flags, the server sends Keeper's error codes.
+#[test]
+fn errors_do_not_depend_on_earlier_commands() {
+    let bench = Bench::of(Kind::Zkfast, &Settings::with(&["enforceQuota=true"]));
+    let first = bench.script("create /q\nsetquota -N 1 /q\ncreate /q/a\n");
+    let alone = bench.run("create /q/a");
+    let message = alone.err.lines().last().expect("a message");
+    assert!(message.contains("Quota") && first.err.contains(message), "{first:?} {alone:?}");
+    for earlier in ["ls -R /", "create /d\ndeleteall /d", "get /keeper/feature_flags"] {
+        let later = bench.script(&format!("{earlier}\ncreate /q/a\n"));
+        assert!(later.err.contains(message), "{later:?}");
+    }
+}
