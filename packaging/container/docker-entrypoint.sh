@@ -57,6 +57,23 @@ write() {
 [ -f "$ZOO_CONF_DIR/zoo.cfg" ] || configuration | write "$ZOO_CONF_DIR/zoo.cfg"
 [ -f "$ZOO_DATA_DIR/myid" ] || printf '%s\n' "${ZOO_MY_ID:-1}" | write "$ZOO_DATA_DIR/myid"
 
+# The value of the key $1 in zoo.cfg.
+setting() { tr -d '\r' < "$ZOO_CONF_DIR/zoo.cfg" | sed -n "s/^ *$1 *[=:] *\(.*[^ ]\) *$/\1/p" | tail -n 1; }
+
+# Whether the directory $1 is on a mount that the next container gets too. An anonymous volume is not.
+is_persistent() {
+    existing=$1
+    while [ ! -e "$existing" ]; do existing=$(dirname -- "$existing"); done
+    findmnt --noheadings --raw --output TARGET,FSROOT --target "$existing" | tail -n 1 |
+        grep -qvE '^/ |/volumes/([^/]+/)?[0-9a-f]{64}(/_data)?$'
+}
+
+data=$(setting dataDir) logs=$(setting dataLogDir)
+if [ -n "$data" ] && [ -n "$logs" ] && is_persistent "$data" && ! is_persistent "$logs"; then
+    printf '%s %s\n' "docker-entrypoint.sh: warning: $data is on a mounted volume, but the transaction log in" \
+        "$logs is not. If this container is killed and replaced, writes are lost. Mount a volume at $logs too." >&2
+fi
+
 # The AdminServer of the official image listens on all addresses. zkfast's default, loopback, is out of reach of a published port.
 # Any other source of this setting overrides the variable; a line in zoo.cfg would do so with a warning.
 if ! grep -q '^[^#]*admin\.serverAddress' "$ZOO_CONF_DIR/zoo.cfg"; then

@@ -37,6 +37,7 @@ use crate::{
 };
 use context::TurnContext;
 use disk::log_writer::LogWriter;
+pub(crate) use disk::needed_log::store_needed_log;
 pub use disk::snapshots::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS};
 pub(crate) use memory::compaction::compact_during_replays;
 use memory::memory_guard::MemoryGuard;

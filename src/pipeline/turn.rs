@@ -281,6 +281,7 @@ impl<F: LogDisk> Pipeline<F> {
         if let Some(peers) = &mut self.peers {
             peers.latency.note_durable(&self.owners, &self.role, zxid);
         }
+        self.files.record_needed_log(&mut self.owners.log, &self.owners.store.state);
         self.owners.context.note_milestone(Milestone::Durable, zxid);
         self.step(Event::Durable { epoch: self.owners.store.replication.node().epoch(), zxid });
         self.role.send_batch(&mut self.owners);

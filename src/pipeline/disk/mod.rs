@@ -2,4 +2,5 @@
 
 mod log_files;
 pub(super) mod log_writer;
+pub(super) mod needed_log;
 pub(super) mod snapshots;

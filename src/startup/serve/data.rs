@@ -2,7 +2,9 @@
 
 use crate::{
     metrics::snapshot::StartStatus,
-    pipeline::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy, StartHealth},
+    pipeline::{
+        REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy, StartHealth, store_committed, store_needed_log,
+    },
     runtime::{lanes::Doorbell, memory},
     startup::{
         health::{self, HealthRules},
@@ -12,7 +14,7 @@ use crate::{
 use std::{io::ErrorKind, path::Path, sync::Arc};
 use zkfast_config::{StartError, calendar, limits, log_writes::LogWriteKeys, zoo_cfg::ZooCfg};
 use zkfast_storage::{
-    DataDirs, LogConfig, TxnLog, proven,
+    DataDirs, LogConfig, TxnLog, needed_log, proven,
     recovery::{self, Recovered, RecoveryOptions},
     replay::GapCause,
     snapshot::SnapshotOptions,
@@ -20,7 +22,7 @@ use zkfast_storage::{
 use zkfast_tools::{
     installation::known_members,
     launch::{
-        directories::{refused, snapshot_options},
+        directories::{check_needed_log, refused, snapshot_options},
         options::ServeOptions,
     },
 };
@@ -58,6 +60,11 @@ pub(super) fn open(
 ) -> Result<OpenedData, StartError> {
     let cfg = &options.cfg;
     known_members::check_standalone(cfg)?;
+    check_needed_log(cfg, dirs)?;
+    if options.ensemble.is_some() || dirs.snapshots().is_ok_and(|snapshots| snapshots.is_empty()) {
+        // The record is outdated. Beside the first snapshot of a reset directory, it would look like a loss.
+        needed_log::clear(&dirs.snapshots).map_err(refused)?;
+    }
     let growth = start_prefaulting();
     let initialize = dirs.initialize_file();
     let is_vouched = cfg.create_database || initialize.try_exists().unwrap_or(false);
@@ -88,13 +95,8 @@ pub(super) fn open(
         thread.map_err(StartError::thread)?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })?;
     remove_initialize_file(&initialize)?;
-    if options.ensemble.is_none()
-        && let Err(error) = proven::write(&dirs.snapshots, proven::ALL)
-    {
-        log::warn!(
-            "cannot store the last committed zxid in {}: {error}. No data is affected",
-            dirs.snapshots.display()
-        );
+    if options.ensemble.is_none() {
+        mark_standalone(dirs, &recovered);
     }
 
     let member = match &options.ensemble {
@@ -152,6 +154,13 @@ pub(super) fn open(
         start,
         member,
     })
+}
+
+/// Records that the whole log is committed, and whether the next start needs it.
+fn mark_standalone(dirs: &DataDirs, recovered: &Recovered) {
+    store_committed(&dirs.snapshots, proven::ALL);
+    let needed = dirs.logs().unwrap_or_default().pop().filter(|_| recovered.replayed.records > 0);
+    store_needed_log(&dirs.snapshots, needed.map_or(Zxid::ZERO, |log| log.zxid));
 }
 
 /// Starts the thread that pre-faults memory for a growing tree. The server works without it.

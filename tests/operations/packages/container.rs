@@ -121,3 +121,24 @@ fn compose_services_form_an_ensemble() {
         .env("entry_point", packaging("container/docker-entrypoint.sh"));
     script::transcript(services.current_dir(home.path()));
 }
+
+/// Danger: only `/data` is mounted, as in many tutorials, and nobody notices until the log is gone.
+#[test]
+fn entry_point_warns_of_a_log_outside_the_mounts() {
+    if !support::skip::is_root_to("mount volumes") {
+        return;
+    }
+    let anonymous = "3f".repeat(32);
+    for (data, logs, warns) in
+        [("zk", &*anonymous, true), ("zk", "zklog", false), (&anonymous, &anonymous, false)]
+    {
+        let root = support::directory();
+        let mounts = r#"mkdir -p "volumes/$1/_data" "volumes/$2/_data" && mount --bind "volumes/$1/_data" data &&
+            mount --bind "volumes/$2/_data" datalog && "$0" true"#;
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", mounts]).arg(packaging("container/docker-entrypoint.sh"));
+        command.args([data, logs]).envs(image_variables(root.path())).current_dir(root.path());
+        let ran = script::run(&mut command).expect(0, &[]);
+        assert_eq!(ran.err.contains("Mount a volume at"), warns, "{data} {logs}: {ran:?}");
+    }
+}

@@ -2,6 +2,7 @@
 
 mod deleted_files;
 mod disk_use;
+mod lost_log;
 mod memory_use;
 
 use crate::busy_machine::{LONG_SESSION_MS, long_sessions};

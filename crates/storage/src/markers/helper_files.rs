@@ -6,7 +6,7 @@
 use super::{
     epochs::EpochFile,
     lock::{DirectoryLock, LOCK_NAME},
-    member_lines, origin, proven, small_file,
+    member_lines, needed_log, origin, proven, small_file,
     watched::{HelperFile, WATCHED, locked},
 };
 use crate::{
@@ -20,10 +20,11 @@ use std::{
 };
 
 /// In the order in which they are recreated: a `currentEpoch` above the accepted one would stop a start.
-const NAMES: [&str; 6] = [
+const NAMES: [&str; 7] = [
     EpochFile::Accepted.name(),
     EpochFile::Current.name(),
     proven::NAME,
+    needed_log::NAME,
     member_lines::NAME,
     member_lines::START_NAME,
     origin::NAME,

@@ -15,7 +15,7 @@ use crate::{
         place::{self, ToolInput},
         point::time_text,
         tree_config,
-        verify::missing_end,
+        verify::{lost_log, missing_end},
     },
 };
 use hyper::StatusCode;
@@ -256,7 +256,8 @@ pub(super) fn copy_files(
              They may have been acknowledged to clients; --whole-log takes them"
         ));
     }
-    if let Some(finding) = missing_end(dirs, stored, last).filter(|_| left_out == 0 && last <= end) {
+    let missing = missing_end(dirs, stored, last).or_else(|| lost_log(dirs));
+    if let Some(finding) = missing.filter(|_| left_out == 0 && last <= end) {
         printer.note(format_args!("warning: {finding}"));
     }
     writer.commit(None)?;

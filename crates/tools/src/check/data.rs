@@ -2,6 +2,7 @@
 //! `zkfast verify` reads the older files too, and builds the tree.
 
 use super::diagnosis::{Diagnosis, Severity};
+use crate::launch::directories::check_needed_log;
 use crate::{installation::known_members, secure::shell_word, text::table::printable};
 use std::fs::File;
 use zkfast_config::ZooCfg;
@@ -94,6 +95,10 @@ pub(super) fn refused_files(cfg: &ZooCfg) -> Vec<Diagnosis> {
 /// Verifies checksums in the order of a recovery: from the newest snapshot back to the first valid one, and then the logs after it.
 pub(super) fn snapshots_and_logs(cfg: &ZooCfg, is_running: bool) -> Option<Diagnosis> {
     let dirs = dirs(cfg);
+    // A running server replaces a deleted log by a snapshot.
+    if !is_running && let Err(refusal) = check_needed_log(cfg, &dirs) {
+        return Some(Diagnosis::error("data", refusal.to_string(), ""));
+    }
     // With a separate dataLogDir, the logs may have outlived the whole dataDir.
     let snapshots = if dirs.snapshots.try_exists().ok()? { dirs.snapshots().ok()? } else { Vec::new() };
     if snapshots.is_empty() {

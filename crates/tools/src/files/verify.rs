@@ -19,7 +19,7 @@ use zkfast_storage::{
     epochs::{self, EpochFile},
     log_scan::{self, Finding, LogEvent},
     misnamed::{self, FileKind},
-    proven,
+    needed_log, proven,
     snapshot::{InvalidSnapshot, SnapshotFile},
     snapshot_scan::SnapshotFacts,
 };
@@ -102,6 +102,7 @@ impl Verifier {
             }
         }
         self.logs(&logs, base, &mut tree);
+        self.findings.extend(lost_log(dirs));
         if logs.is_empty() {
             self.lines.push("If the server has a dataLogDir, name it with --data-log-dir.".to_owned());
         }
@@ -222,7 +223,13 @@ impl Verifier {
     }
 }
 
-/// Only `committedZxid`, which is `committed`, shows that the newest log is gone. A follower may have been killed before it had logged
+/// The log that a standalone server would refuse to start without.
+pub(crate) fn lost_log(dirs: &DataDirs) -> Option<Finding> {
+    let log = needed_log::find_lost(dirs)?;
+    Some(Finding::damage(&log, "this log is missing, and no snapshot has its acknowledged writes"))
+}
+
+/// On a member, only `committedZxid`, which is `committed`, shows that the newest log is gone. A follower may have been killed before it had logged
 /// all that it knew to be committed, so this is no proof of damage.
 pub(crate) fn missing_end(dirs: &DataDirs, committed: Zxid, last: Zxid) -> Option<Finding> {
     // Counter 0 is the start of an epoch, not a transaction.

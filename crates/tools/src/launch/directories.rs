@@ -1,11 +1,12 @@
 //! Creates and locks the data directories.
 
+use crate::{installation::lines::Lines, secure::shell_word};
 use std::{fmt, path::Path};
 use zkfast_config::{StartError, zoo_cfg::ZooCfg};
 use zkfast_storage::{
     DataDirs,
     lock::{DirectoryLock, LockError, await_last_writes},
-    misnamed,
+    misnamed, needed_log,
     snapshot::SnapshotOptions,
 };
 
@@ -30,6 +31,26 @@ pub fn claim(cfg: &ZooCfg) -> Result<(DataDirs, Vec<DirectoryLock>), StartError>
     }
     await_last_writes(&dirs.logs);
     Ok((dirs, locks))
+}
+
+/// Refuses the directories of a standalone server that has lost a log.
+#[doc(hidden)]
+pub fn check_needed_log(cfg: &ZooCfg, dirs: &DataDirs) -> Result<(), StartError> {
+    let Some(log) = needed_log::find_lost(dirs).filter(|_| !cfg.is_distributed()) else { return Ok(()) };
+    let word = |path: &Path| shell_word(&std::path::absolute(path).unwrap_or(path.into()).to_string_lossy());
+    let mut words = Vec::from_iter(cfg.file.as_deref().map(word));
+    let lines = cfg.file.as_deref().and_then(|file| Lines::read(file).ok());
+    if lines.as_ref().and_then(|lines| lines.get("dataDir")) != cfg.data_dir.to_str() {
+        words.extend(["--data-dir".to_owned(), word(&cfg.data_dir)]);
+    }
+    Err(StartError::data_directory(
+        format!("{} is missing, and no snapshot has its acknowledged writes", log.display()),
+        format!(
+            "Check dataLogDir and its volume, or restore a backup. To continue without those writes, run: \
+             zkfast members accept-loss {}",
+            words.join(" ")
+        ),
+    ))
 }
 
 /// Warns if `key` names a `version-2` that has data. `used` is the directory that the server reads.

@@ -50,7 +50,8 @@ pub(super) enum MembersVerb {
     },
     /// Make this stopped server the only voter, after a permanent loss of quorum. Acknowledged writes may be lost.
     Recover(RecoverArguments),
-    /// Let an ensemble that waits for lost data elect a leader. Run it on one voter. Acknowledged writes may be lost.
+    /// Let a waiting ensemble elect a leader, or a standalone server start without its lost log. Acknowledged
+    /// writes may be lost.
     AcceptLoss(LocalMember),
 }
 

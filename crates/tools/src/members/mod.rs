@@ -3,6 +3,7 @@
 //!
 //! [`plan`] decides and explains, [`session`] talks to the servers, [`change`] takes the steps.
 
+mod accept_loss;
 pub(crate) mod arguments;
 mod change;
 mod plan;
@@ -26,7 +27,7 @@ use zkfast_config::StartError;
 pub(crate) fn run(arguments: &MembersArguments) -> Result<ExitCode, StartError> {
     let (request, options) = match &arguments.verb {
         MembersVerb::Recover(arguments) => return recover::run(arguments),
-        MembersVerb::AcceptLoss(member) => return recover::accept_loss(member),
+        MembersVerb::AcceptLoss(member) => return accept_loss::run(member),
         MembersVerb::List { access, format } => return error::finish(list(access, format.is_json())),
         MembersVerb::Add { lines, options } => (MemberRequest::Add(lines), options),
         MembersVerb::Promote { ids, options } => (MemberRequest::Promote(ids), options),

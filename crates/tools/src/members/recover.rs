@@ -23,7 +23,6 @@ use crate::{
     text::table::{print, printable},
 };
 use std::{
-    fmt::Display,
     fs,
     io::{self, IsTerminal},
     path::{Path, PathBuf},
@@ -34,7 +33,7 @@ use zkfast_config::{JavaFlags, StartError, ZooCfg, ensemble::files::MemberFiles}
 use zkfast_storage::{
     DataDirs, data_dirs, diverged,
     epochs::{self, EpochFile},
-    member_lines, member_state, proven,
+    member_lines, proven,
     recovery::{self, Recovered, RecoveryOptions},
     restore, snapshot,
 };
@@ -43,12 +42,12 @@ use zkfast_wire::{
     Ensemble, Epoch, ServerId, Zxid,
     ensemble::{HostPort, Member},
 };
-use zkfast_zab::{Health, new_history_epoch};
+use zkfast_zab::new_history_epoch;
 
 /// How long a connection to another member's election port may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-const UNCHANGED: &str = "Nothing was changed.";
+pub(super) const UNCHANGED: &str = "Nothing was changed.";
 
 /// What the stopped server's files hold.
 struct Survivor {
@@ -64,7 +63,7 @@ struct Survivor {
     epoch: Epoch,
 }
 
-fn load(arguments: &LocalMember) -> Result<(PathBuf, ZooCfg), StartError> {
+pub(super) fn load(arguments: &LocalMember) -> Result<(PathBuf, ZooCfg), StartError> {
     let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
     let file = search::find_config(&Arguments { config, config_file, ..Arguments::default() })?;
     let flags = scripts::server_flags(&file);
@@ -73,35 +72,39 @@ fn load(arguments: &LocalMember) -> Result<(PathBuf, ZooCfg), StartError> {
     Ok((file, cfg))
 }
 
-/// `zkfast members accept-loss`, for a quorum that runs but has too few intact members.
-pub(super) fn accept_loss(member: &LocalMember) -> Result<ExitCode, StartError> {
-    let cfg = load(member)?.1;
-    let dirs = DataDirs::new(&cfg.data_dir, None);
-    let directory = &dirs.snapshots;
-    let accept = || {
-        // A stopped voter has not examined its files yet. The consent lasts until it has joined a leader.
-        if cfg.is_distributed()
-            && cfg.ensemble.voters().any(|voter| Some(voter.id) == cfg.server_id)
-            && member_state::read(directory).is_none()
-            && let Ok(_locked) = restore::RestoreTarget::open(dirs.clone())
-        {
-            member_state::write(directory, Some(&Health::INTACT.to_string()))?;
-            data_dirs::give_to_owner_of(&fs::metadata(directory)?, &directory.join(member_state::NAME))?;
-        }
-        member_state::accept_loss(directory)
+/// Recovers the tree of a stopped server.
+pub(super) fn load_data(cfg: &ZooCfg, dirs: &DataDirs) -> Result<Recovered, StartError> {
+    let tree =
+        TreeConfig { extended_types: cfg.extended_types, has_digests: cfg.digest_enabled, ..tree_config() };
+    let options = RecoveryOptions {
+        trusts_empty: cfg.trust_empty_snapshot,
+        doubts_empty: true,
+        ..RecoveryOptions::default()
     };
-    accept().map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => StartError::new(
-            format!("the server with the data in {} is not recovering", directory.display()),
-            "Nothing was changed. Run this command on a server that `zkfast status --cluster` names for it.",
-        ),
-        _ => StartError::new(format!("cannot write to {}: {error}", directory.display()), UNCHANGED),
-    })?;
-    print(
-        "This server votes again within 1 s, or when it starts. Writes that the other running servers lack are lost.\n\
-         Check the result with: zkfast status --cluster\n",
-    );
-    Ok(ExitCode::SUCCESS)
+    recovery::recover(dirs, &tree, &options).map_err(|error| StartError::new(error.to_string(), UNCHANGED))
+}
+
+/// The highest of `known` and the epochs in the epoch files.
+pub(super) fn highest_epoch(dirs: &DataDirs, known: Epoch) -> Result<Epoch, StartError> {
+    [EpochFile::Accepted, EpochFile::Current].into_iter().try_fold(known, |highest, file| match epochs::read(
+        &dirs.snapshots,
+        file,
+    ) {
+        Ok(stored) => Ok(highest.max(stored.unwrap_or(highest))),
+        Err(error) => Err(StartError::new(error.to_string(), UNCHANGED)),
+    })
+}
+
+/// Step 2: stores `tree`, without its sessions, as the start of the epoch of `first`.
+pub(super) fn begin_history(cfg: &ZooCfg, dirs: &DataDirs, tree: &mut Tree, first: Zxid) -> io::Result<()> {
+    restore::end_sessions(tree, first).map_err(io::Error::other)?;
+    let owner = fs::metadata(&dirs.snapshots)?;
+    for file in [EpochFile::Accepted, EpochFile::Current] {
+        epochs::write(&dirs.snapshots, file, first.epoch()).map_err(io::Error::other)?;
+        data_dirs::give_to_owner_of(&owner, &dirs.snapshots.join(file.name()))?;
+    }
+    let written = snapshot::write(tree.snapshot(), dirs, directories::snapshot_options(cfg));
+    data_dirs::give_to_owner_of(&owner, &written.map_err(|error| error.source)?.path)
 }
 
 pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> {
@@ -151,18 +154,7 @@ pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> 
 
 impl Survivor {
     fn read(cfg: &ZooCfg, me: ServerId, dirs: &DataDirs) -> Result<Self, StartError> {
-        let refused = |error: &dyn Display| StartError::new(error.to_string(), UNCHANGED);
-        let tree = TreeConfig {
-            extended_types: cfg.extended_types,
-            has_digests: cfg.digest_enabled,
-            ..tree_config()
-        };
-        let options = RecoveryOptions {
-            trusts_empty: cfg.trust_empty_snapshot,
-            doubts_empty: true,
-            ..RecoveryOptions::default()
-        };
-        let recovered = recovery::recover(dirs, &tree, &options).map_err(|error| refused(&error))?;
+        let recovered = load_data(cfg, dirs)?;
         if recovered.last == Zxid::ZERO {
             return Err(StartError::new(
                 format!("{} has no data", dirs.snapshots.display()),
@@ -191,10 +183,7 @@ impl Survivor {
         }
         known.members.sort_by_key(|member| member.id);
         known.members.dedup_by_key(|member| member.id);
-        for file in [EpochFile::Accepted, EpochFile::Current] {
-            let stored = epochs::read(&dirs.snapshots, file).map_err(|error| refused(&error))?;
-            epoch = stored.map_or(epoch, |stored| stored.max(epoch));
-        }
+        let epoch = highest_epoch(dirs, epoch)?;
         let Recovered { last, tree, .. } = recovered;
         Ok(Self { me, known, members, last, committed: proven::read(&dirs.snapshots).min(last), tree, epoch })
     }
@@ -353,18 +342,10 @@ fn write(
 
     let (directory, first) = (&dirs.snapshots, Zxid(alone.version));
     let mut store = || {
-        restore::end_sessions(tree, first).map_err(io::Error::other)?;
-        let owner = fs::metadata(directory)?;
-        let give = |name: &Path| data_dirs::give_to_owner_of(&owner, &directory.join(name));
-        for file in [EpochFile::Accepted, EpochFile::Current] {
-            epochs::write(directory, file, first.epoch()).map_err(io::Error::other)?;
-            give(file.name().as_ref())?;
-        }
-        let written = snapshot::write(tree.snapshot(), dirs, directories::snapshot_options(cfg));
-        give(written.map_err(|error| error.source)?.path.file_name().unwrap_or_default().as_ref())?;
+        begin_history(cfg, dirs, tree, first)?;
         diverged::remove(directory)?;
         member_lines::write(directory, alone)?;
-        give(member_lines::NAME.as_ref())
+        data_dirs::give_to_owner_of(&fs::metadata(directory)?, &directory.join(member_lines::NAME))
     };
     store().map_err(named(directory))?;
 

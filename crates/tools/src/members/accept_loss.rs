@@ -1,0 +1,111 @@
+//! `zkfast members accept-loss`: lets a server continue without writes that may have been acknowledged.
+//!
+//! A member finds the consent in its file `memberState`. On a standalone server that has lost its log, this
+//! command begins the new history itself.
+
+use super::{
+    arguments::LocalMember,
+    recover::{UNCHANGED, begin_history, highest_epoch, load, load_data},
+};
+use crate::{
+    arguments::Arguments,
+    installation::{lines::Lines, search},
+    launch::directories,
+    text::table::print,
+};
+use std::{fs, io, path::Path, process::ExitCode};
+use zkfast_config::{JavaFlags, StartError, ZooCfg};
+use zkfast_storage::{
+    DataDirs, data_dirs, diverged, member_state, needed_log, recovery::Recovered, restore::RestoreTarget,
+};
+use zkfast_wire::Zxid;
+use zkfast_zab::{Health, new_history_epoch};
+
+pub(super) fn run(member: &LocalMember) -> Result<ExitCode, StartError> {
+    let cfg = load_configuration(member)?;
+    let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
+    if !cfg.is_distributed() && needed_log::find_lost(&dirs).is_some() {
+        continue_without_log(&cfg, dirs)?;
+    } else {
+        store_consent(&cfg)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A standalone server may have no configuration file. The search may then find another server's.
+fn load_configuration(member: &LocalMember) -> Result<ZooCfg, StartError> {
+    match member {
+        LocalMember { config: None, config_file: None, data_dir: Some(directory) }
+            if needed_log::find_lost(&DataDirs::new(directory, None)).is_some()
+                && !is_configured(directory) =>
+        {
+            Ok(ZooCfg { extended_types: true, ..ZooCfg::standalone(directory, 0, &JavaFlags::default())? })
+        }
+        _ => Ok(load(member)?.1),
+    }
+}
+
+/// Whether the search finds a file with this `dataDir`. Its `dataLogDir` may have the log.
+fn is_configured(directory: &Path) -> bool {
+    let lines = search::locate_config(&Arguments::default()).and_then(|file| Lines::read(&file));
+    let named = lines.ok().and_then(|lines| fs::canonicalize(lines.get("dataDir")?).ok());
+    named == fs::canonicalize(directory).ok()
+}
+
+/// Begins a new epoch without sessions, for the reasons that `recover` gives.
+fn continue_without_log(cfg: &ZooCfg, dirs: DataDirs) -> Result<(), StartError> {
+    let directory = dirs.snapshots.clone();
+    let failed = |error: io::Error| {
+        StartError::new(
+            format!("cannot change {}: {error}", directory.display()),
+            "Run this command again, with the server stopped, as a user who may write there.",
+        )
+    };
+    // This creates a missing log directory for the owner of the data.
+    drop(RestoreTarget::open(dirs).map_err(failed)?);
+    let (dirs, _locks) = directories::claim(cfg)?;
+    let Recovered { mut tree, last, .. } = load_data(cfg, &dirs)?;
+    let known = highest_epoch(&dirs, last.max(needed_log::read(&directory)).epoch())?;
+    let epoch = new_history_epoch(known)
+        .ok_or_else(|| StartError::new(format!("epoch {} is the last one", known.0), UNCHANGED))?;
+    begin_history(cfg, &dirs, &mut tree, Zxid::new(epoch, 1)).map_err(failed)?;
+    needed_log::clear(&directory).map_err(failed)?;
+    print(&format!(
+        "The data through zxid {last} is kept. Later writes are lost, and all sessions have expired.\n\
+         Start the server.\n"
+    ));
+    Ok(())
+}
+
+fn store_consent(cfg: &ZooCfg) -> Result<(), StartError> {
+    let dirs = DataDirs::new(&cfg.data_dir, None);
+    let directory = &dirs.snapshots;
+    if cfg.is_distributed() && directory.join(diverged::NAME).exists() {
+        let problem = format!("this command does not help this server, because {}", diverged::REASON);
+        return Err(StartError::new(problem, UNCHANGED));
+    }
+    let accept = || {
+        // A stopped voter has not examined its files yet. The consent lasts until it has joined a leader.
+        if cfg.is_distributed()
+            && cfg.ensemble.voters().any(|voter| Some(voter.id) == cfg.server_id)
+            && member_state::read(directory).is_none()
+            && let Ok(_locked) = RestoreTarget::open(dirs.clone())
+        {
+            member_state::write(directory, Some(&Health::INTACT.to_string()))?;
+            data_dirs::give_to_owner_of(&fs::metadata(directory)?, &directory.join(member_state::NAME))?;
+        }
+        member_state::accept_loss(directory)
+    };
+    accept().map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => StartError::new(
+            format!("the server with the data in {} is not recovering", directory.display()),
+            "Nothing was changed. Run this command on a server that `zkfast status --cluster` names for it.",
+        ),
+        _ => StartError::new(format!("cannot write to {}: {error}", directory.display()), UNCHANGED),
+    })?;
+    print(
+        "This server votes again within 1 s, or when it starts. Writes that the other running servers lack \
+         are lost.\nCheck the result with: zkfast status --cluster\n",
+    );
+    Ok(())
+}
