@@ -31,6 +31,7 @@ part_seeds() {
         ZKFAST_STREAMS=40 ZKFAST_STREAM_OPERATIONS=400 ZKFAST_ENSEMBLE_STREAMS=16 ZKFAST_EXHAUSTIVE=long \
         long_tests 3 simulators:: fuzz:: model:: against_naive:: quotas:: rules:: unit::zkfast_{tree,wire,zab}:: \
         interop::{differential,tls::matrix,tls::records,drop_in::member_lines}:: || status=1
+    with ZKFAST_TURNS_SEEDS=5000 "ZKFAST_TURNS_FROM=$ZKFAST_SEED" long_tests 1 guarantees_survive_an_operator || status=1
     with ZKFAST_FUZZ_FRAMES=50000 long_tests 1 logins:: || status=1
     "$target/debug/examples/sim" --from "$ZKFAST_SEED" --seeds 2000 || status=1
     return $status

@@ -231,7 +231,8 @@ impl MetricsRegistry {
     }
 
     /// Why this member serves no clients, if an operator may have to act.
-    pub(crate) fn notice(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn notice(&self) -> Option<String> {
         locked(&self.notice).clone()
     }
 

@@ -9,6 +9,7 @@ use crate::{
 };
 use std::{
     net::{Ipv4Addr, TcpListener},
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 use support::{
@@ -321,13 +322,31 @@ fn without_a_master_observers_learn_from_the_leader() {
     let port = server::free_port();
     let hosts = (1..=3).map(|host| (Ipv4Addr::new(127, 0, 0, host), port));
     let squatters: Vec<_> = hosts.map(|address| TcpListener::bind(address).expect("a free port")).collect();
-    for squatter in squatters {
-        // Ends with the test's process; it closes whatever comes.
-        std::thread::spawn(move || squatter.incoming().take(1000).for_each(drop));
-    }
-    let cluster = Cluster::start(&[OURS; 5], with_masters(Shape::default(), port));
-    await_master(&cluster, cluster.leader());
+    let is_released = AtomicBool::new(false);
+    let cluster = std::thread::scope(|scope| {
+        let _release = support::SetOnDrop(&is_released);
+        squatters.iter().for_each(|squatter| squatter.set_nonblocking(true).expect("a socket"));
+        scope.spawn(|| {
+            await_that("the ports are released", || {
+                squatters.iter().for_each(|squatter| drop(squatter.accept()));
+                is_released.load(Ordering::Relaxed)
+            });
+        });
+        let shape = Shape::with(&["admin.enableServer=true", "admin.serverPort=0"]);
+        let cluster = Cluster::start(&[OURS; 5], with_masters(shape, port));
+        await_master(&cluster, cluster.leader());
+        cluster
+    });
     cluster.server(0).await_log(&["for observers", "observerMasterPort"]);
+
+    cluster.server(3).await_log(&["No observer master is reachable", "zkfast handover"]);
+    let mut client = cluster.server(3).client(LONG_SESSION_MS);
+    drop(squatters);
+    assert!(hand_over(&cluster.server(cluster.leader()).admin_address().to_string(), "").0);
+    await_that("the observer has a master", || {
+        master_of(&cluster, 3).is_some_and(|master| master != cluster.leader())
+    });
+    client.set("/", b"", -1).expect("the same connection");
 }
 
 /// Danger: the leader holds the port without using it, so that the follower on its host cannot be a master.

@@ -3,7 +3,7 @@
 use crate::LONG_SESSION_MS;
 use std::{collections::BTreeSet, fs, path::Path};
 use support::{
-    Kind, Ran, await_that,
+    Kind, Ran, Server, Settings, await_that,
     cluster::{Cluster, Shape},
     naive_log, script,
 };
@@ -146,6 +146,8 @@ fn accept_loss_ends_the_wait() {
         check_all_have(&cluster, 10);
         cluster.launch(2);
         cluster.server(2).await_log(&["not following server"]);
+        await_that("the divergence is recorded", || dirs(&cluster, 2).snapshots.join("diverged").exists());
+        run(&cluster, 2, &["members", "accept-loss"]).fails(1, "Diverged members");
     }
 }
 
@@ -359,4 +361,55 @@ fn empty_members_wait_beside_apache_and_are_refilled_by_it() {
     check_waits(&cluster, 1, "Waiting for server 3");
     cluster.launch(2);
     check_all_have(&cluster, 10);
+}
+
+/// Danger: the command that the log names succeeds, and no leader appears.
+#[test]
+fn accept_loss_unites_hosts_that_ran_standalone() {
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape(&[]));
+    for index in 0..3 {
+        fs::create_dir_all(cluster.home(index)).expect("a directory");
+        let server = Server::start(Kind::Zkfast, cluster.home(index), &Settings::default());
+        server.client(LONG_SESSION_MS).create(&format!("/of-{index}"), b"", 0).expect("a znode");
+        server.stop();
+    }
+    (0..3).for_each(|index| cluster.launch(index));
+    let named = support::await_ok("a server offers to give up its data", || {
+        let advice =
+            |index| format!("this server's data, run `zkfast members accept-loss` on server {}", index + 1);
+        (0..3).find(|index| cluster.log_text(*index).contains(&advice(*index))).ok_or(())
+    });
+    run(&cluster, named, &["members", "accept-loss"]).ok();
+    cluster.await_modes("two servers serve", |modes| modes.iter().flatten().count() == 2);
+    let mut client = cluster.server(named).client(LONG_SESSION_MS);
+    assert_eq!(client.children("/", false).expect("a list").0.len(), 2);
+    assert!(client.exists(&format!("/of-{named}"), false).is_err());
+    cluster.server(named).await_log(&["before the repair are kept"]);
+}
+
+#[test]
+fn advice_leads_to_an_empty_tree_if_all_snapshots_are_damaged() {
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape(&[]));
+    write(&cluster, 3);
+    for index in 0..3 {
+        cluster.stop(index);
+        dirs(&cluster, index)
+            .snapshots()
+            .expect("snapshots")
+            .iter()
+            .for_each(|file| flip_bit(&file.path, 40));
+    }
+    (0..3).for_each(|index| cluster.launch(index));
+    cluster.server(0).await_log(&["EMPTY tree, stop this server, move its version-2 directories aside"]);
+    assert!(!cluster.log_text(0).contains("accept-loss"));
+    cluster.stop(0);
+    wipe(&cluster, 0);
+    cluster.launch(0);
+    check_waits(
+        &cluster,
+        0,
+        "EMPTY tree, run `zkfast members accept-loss` on server 1 or server 2 or server 3",
+    );
+    run(&cluster, 0, &["members", "accept-loss"]).ok();
+    check_all_have(&cluster, 0);
 }

@@ -28,6 +28,8 @@ pub struct StartHealth {
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct HealthWatch {
     stored: Option<Health>,
+    /// The file exists although the member may be intact, so that `accept-loss` can append to it.
+    invites_consent: bool,
     logged_consent_ms: Option<i64>,
     next_check_ms: u64,
     wait: Option<ElectionWait>,
@@ -44,7 +46,12 @@ impl HealthWatch {
         if self.stored == Some(health) {
             return Ok(());
         }
-        store_health(&context.options.dirs.snapshots, health)?;
+        let directory = &context.options.dirs.snapshots;
+        if self.invites_consent {
+            member_state::write(directory, Some(&health.to_string()))?;
+        } else {
+            store_health(directory, health)?;
+        }
         self.stored = Some(health);
         if health.consent_ms.is_some()
             && std::mem::replace(&mut self.logged_consent_ms, health.consent_ms) != health.consent_ms
@@ -70,7 +77,7 @@ impl HealthWatch {
     ) {
         let is_due = context.now_ms >= self.next_check_ms;
         if is_due
-            && !replication.node().health().is_plain()
+            && (self.invites_consent || !replication.node().health().is_plain())
             && let Some(consent_ms) = member_state::consent_ms(&context.options.dirs.snapshots)
         {
             replication
@@ -78,6 +85,10 @@ impl HealthWatch {
             self.stored = None;
         }
         let node = replication.node();
+        if self.invites_consent != node.refuses_candidates() {
+            self.invites_consent = node.refuses_candidates();
+            self.stored = None;
+        }
         // A failure is retried, and ends the process when the next epoch depends on it.
         let _ = self.store(context, node.health());
         if !is_due {
@@ -105,6 +116,9 @@ fn explain(wait: &ElectionWait) -> String {
     let running: Vec<_> = wait.absent.iter().copied().filter(|id| !wait.down.contains(id)).collect();
     let is_lost = wait.absent.is_empty() && wait.refused.is_empty();
     let offer = match wait.would_lose_all {
+        _ if !wait.refused.is_empty() => {
+            "To choose the data that stays, see docs/runbooks.md, \"Diverged members\". To give up this server's data"
+        }
         true => "No connected server has usable data. To continue with an EMPTY tree",
         false => "To continue without those writes",
     };
@@ -115,6 +129,7 @@ fn explain(wait: &ElectionWait) -> String {
         about(&wait.down, " and ", "Start {}"),
         about(&running, " and ", "Check the log of {} (connected, but not voting)"),
         is_lost.then(|| "No intact server has all writes that may have been acknowledged. Repair the files or restore a backup".to_owned()),
+        wait.needs_tree.then(|| format!("{offer}, stop this server, move its version-2 directories aside, and start it")),
         about(&wait.may_accept_loss, " or ", &format!("{offer}, run `zkfast members accept-loss` on {{}}")),
     ];
     sentences.into_iter().flatten().collect::<Vec<_>>().join(". ")

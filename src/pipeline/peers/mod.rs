@@ -308,6 +308,13 @@ impl<L: PeerLinks> Peers<L> {
         let now_ms = owners.context.clock.now_ms();
         publish_lease(owners, role);
         self.divergence.clear(&owners.context);
+        if owners.store.replication.node().has_fallen_back_to_leader() {
+            log::warn!(
+                "No observer master is reachable, so this observer replicates from the leader until the next \
+                 leader change. No data is affected. Open observerMasterPort on the followers, and then run \
+                 `zkfast handover`, which disconnects no client"
+            );
+        }
         self.latency.note_in_sync(service, now_ms);
         self.metrics.begin_role(role.is_leader(), now_ms);
         self.publish_status(owners, role);

@@ -46,6 +46,26 @@ fn check_cut(mut fixture: Fixture, last: u32) {
     assert!(recovered.tree.node(&format!("/{}", last + 1)).is_none());
 }
 
+/// Danger: each leader change leaves a folder for ever, or a purge removes the last copy of a write.
+#[test]
+fn only_uncommitted_cuts_are_purged_with_the_history() {
+    for has_accepted_loss in [false, true] {
+        let mut fixture = Fixture::new(10);
+        if has_accepted_loss {
+            fixture.pipeline.owners.store.replication.configure().accept_loss(0, &mut Vec::new());
+        }
+        cut(&mut fixture, zxid(5));
+        let mut tree = zkfast_tree::Tree::new(TreeConfig::default());
+        let is_kept = [6, 11, 12, 13].map(|counter| {
+            tree.set_last_applied(zxid(counter));
+            snapshot::write(tree.snapshot(), &fixture.dirs, SnapshotOptions::default()).expect("a disk");
+            purge::purge(&fixture.dirs, 3, &purge::PurgeMark::default()).expect("a disk");
+            fixture.dirs.logs.join("cut-10000000a").exists()
+        });
+        assert_eq!(is_kept, [true, true, true, has_accepted_loss]);
+    }
+}
+
 /// Q53, ZOOKEEPER-1549. Danger: a snapshot of what was cut off brings it back with the next start.
 #[test]
 fn truncation_removes_later_snapshots() {

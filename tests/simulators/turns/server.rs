@@ -316,6 +316,11 @@ impl Server {
         self.registry.is_serving()
     }
 
+    /// Why it waits, as its log and `status` say.
+    pub fn notice(&self) -> Option<String> {
+        self.registry.notice()
+    }
+
     pub fn leads(&self) -> bool {
         self.is_serving() && self.registry.status(Word::Ruok).mode == Mode::Leader
     }

@@ -244,11 +244,6 @@ impl World {
         (std::mem::replace(&mut wire.down, rest), wire.is_closed)
     }
 
-    /// The reply to a four-letter command, once it is complete.
-    pub fn receive_text(&self, wire: usize) -> Option<String> {
-        self.wires[wire].is_closed.then(|| String::from_utf8_lossy(&self.wires[wire].down).into_owned())
-    }
-
     /// The client turns to another connection. What it has sent over this one still arrives.
     pub fn leave(&mut self, wire: usize) {
         self.wires[wire].is_left = true;

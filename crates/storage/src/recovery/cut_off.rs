@@ -1,10 +1,11 @@
 //! `cut-ZXID`: a copy of the data that a member discarded at its leader's request, named after the last
 //! transaction that it had.
 //!
-//! Usually these are a few proposals that were never acknowledged to a client. But where most servers lost their disks it may
-//! be the last copy of acknowledged writes, and a member cannot always detect that (`zab/PROTOCOL.md`,
-//! "What is never discarded"). Nothing reads these folders, and only a nearly full disk has them purged. Their files have Apache's
-//! formats. With `forceSync=no`, such a folder also receives a log that a power cut has left with a hole.
+//! Usually these are a few proposals that were never acknowledged to a client. Such a folder has the file
+//! `uncommitted`, and is purged with the history. Any other may hold the last copy of acknowledged writes
+//! (`zab/PROTOCOL.md`, "What is never discarded"), and is purged only on a nearly full disk. Nothing reads
+//! these folders, and their files have Apache's formats. With `forceSync=no`, such a folder also receives a
+//! log that a power cut has left with a hole.
 
 use crate::{
     DataDirs,
@@ -24,6 +25,8 @@ use std::{
 use zkfast_wire::Zxid;
 
 pub(crate) const PREFIX: &str = "cut-";
+
+const UNCOMMITTED: &str = "uncommitted";
 
 /// The name of the folder for a history that ended with `last`.
 pub fn folder(last: Zxid) -> String {
@@ -65,6 +68,18 @@ pub fn save(dirs: &DataDirs, kept: Zxid, last: Zxid) -> io::Result<()> {
         io::copy(&mut source.take((cursor.offset() - begin) as u64), &mut file)?;
         file.sync_all()
     })
+}
+
+/// Lets purges remove the copy that [`save`] has made of a history that ended with `last`.
+pub fn mark_uncommitted(dirs: &DataDirs, last: Zxid) {
+    for directory in dirs.distinct() {
+        // A directory may have no such folder. After any other failure, the folder merely stays longer.
+        let _ = fs::write(directory.join(folder(last)).join(UNCOMMITTED), "");
+    }
+}
+
+pub(crate) fn is_uncommitted(folder: &Path) -> bool {
+    folder.join(UNCOMMITTED).exists()
 }
 
 /// Whether the damage at `offset` of a log is what a power cut leaves with `forceSync=no`: an unwritten sector in the last log.

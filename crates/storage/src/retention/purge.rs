@@ -253,6 +253,9 @@ fn purge_by(
     let Some(oldest_kept) = oldest_kept else {
         return Ok(outcome);
     };
+    remove_folders(dirs, cut_off::PREFIX, &mut outcome.removed, |folder, _| {
+        folder.zxid < oldest_kept && cut_off::is_uncommitted(&folder.path)
+    })?;
     let floor = log_floor(&logs, oldest_kept, mark.oldest_hold(), free_bytes(&dirs.logs));
     mark.raise(floor);
     // Remove snapshots first, so that an interruption leaves extra logs and never too few.

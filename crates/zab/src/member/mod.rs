@@ -17,7 +17,7 @@ use crate::{
         DataTrust,
         ballot::{Ballot, Electorate},
         health::{Condition, Health},
-        refused::{EXCUSED, EXCUSED_OF_OWN_LEADER},
+        refused::{EXCUSED, EXCUSED_OF_OWN_LEADER, RefusedLeaders},
         repair::{Repair, Repairs},
     },
 };
@@ -120,8 +120,21 @@ impl Replica {
             // helped to elect may be the outsider itself.
             self.trust.has_diverged |= self.voting.vote().peer_epoch == epoch;
             step.effects.push(Effect::Refused { leader, theirs, proven: self.history.proven() });
+            self.apply_consent();
         }
         Trouble::CommittedAtStake
+    }
+
+    /// With an operator's consent on this member, gives up the data for which it has refused candidates. Its
+    /// tree then counts as wrong: any leader replaces it, and it leads only if no other data is left.
+    pub(crate) fn apply_consent(&mut self) {
+        if self.trust.health.consent_ms.is_some() && self.trust.refuses_candidates() {
+            if self.trust.condition() != Condition::Lost {
+                self.trust.set(Condition::Wrong, self.history.durable().max(self.trust.health.last));
+            }
+            self.trust.refused = RefusedLeaders::default();
+            self.history.forget_commits();
+        }
     }
 
     /// The ensemble has this server's history.
@@ -132,10 +145,11 @@ impl Replica {
 
     /// Whether equal zxids may stand for different transactions here and at the leader, so that only a snapshot can be checked:
     /// after a divergence, during a repair, and where this server's whole history is from its time as a standalone server.
+    /// currentEpoch does not show that, because a candidate stores it before any follower has its history.
     pub(crate) fn distrusts_zxids(&self) -> bool {
         self.trust.has_diverged
             || self.repairs.pending().is_some()
-            || self.epochs.current() == Epoch(0) && self.history.appended() > Zxid::ZERO
+            || self.history.appended().epoch() == Epoch(0) && self.history.appended() > Zxid::ZERO
     }
 
     /// A notification shows that its sender runs. A voter's own candidature also shows which epoch's history it holds.

@@ -160,6 +160,15 @@ impl Node {
         learner.master()
     }
 
+    /// Whether this observer learns from its leader, although there are followers that should serve it.
+    #[doc(hidden)]
+    pub fn has_fallen_back_to_leader(&self) -> bool {
+        let State::Member(member, MemberState::Learning(learner)) = &self.state else { return false };
+        let has_masters = member.masters.is_some() && member.members.voters().len() > 1;
+        let is_observer = learner.observes() && !member.members.takes_part(member.config.server);
+        has_masters && is_observer && learner.master().is_none()
+    }
+
     /// On a learner: whether its leader records session moves, and takes
     /// [`ForwardedRequest::MOVED`](zkfast_wire::quorum::ForwardedRequest::MOVED).
     pub fn has_recording_leader(&self) -> bool {

@@ -6,6 +6,7 @@ use crate::{
     election::Vote,
     extensions::capabilities::Capabilities,
     member::Replica,
+    membership::RECOVERY_EPOCH_GAP,
     trust::health::{Condition, Health},
 };
 use zkfast_mutation::Mutation;
@@ -27,6 +28,8 @@ pub struct ElectionWait {
     pub may_accept_loss: Vec<ServerId>,
     /// That consent would give up all znodes.
     pub would_lose_all: bool,
+    /// A quorum runs, but none of its members can load a tree, so consent alone does not end the wait.
+    pub needs_tree: bool,
 }
 
 #[doc(hidden)]
@@ -82,15 +85,39 @@ impl Node {
 
     /// The same with the calendar time of the consent, which other voters compare with [their own](Self::set_idle_since).
     pub fn accept_loss_at(&mut self, consent_ms: i64, now_ms: u64, effects: &mut Vec<Effect>) -> bool {
+        let is_refusing = self.refuses_candidates();
         let State::Member(member, state) = &mut self.state else { return false };
         let health = &mut member.trust.health;
         // A suspect with a leader goes on acknowledging writes, which no earlier consent covers.
-        let waits = health.condition.is_recovering() || matches!(state, MemberState::Looking(_));
+        let waits =
+            is_refusing || health.condition.is_recovering() || matches!(state, MemberState::Looking(_));
         let is_new = waits && health.consent_ms.replace(consent_ms) != Some(consent_ms);
-        if let (true, MemberState::Looking(looking)) = (is_new, state) {
-            next_round(member, looking, &mut Step { now_ms, effects });
+        if !is_new {
+            return false;
         }
-        is_new
+        member.apply_consent();
+        let step = &mut Step { now_ms, effects };
+        match state {
+            MemberState::Looking(looking) => next_round(member, looking, step),
+            _ if is_refusing => leave(member, state, Trouble::NeedsSnapshot, step),
+            MemberState::Leading(_) | MemberState::Learning(_) => {}
+        }
+        true
+    }
+
+    /// Whether this member refuses candidates because they lack its commits. Consent on it ends that.
+    pub fn refuses_candidates(&self) -> bool {
+        let State::Member(member, state) = &self.state else { return false };
+        !is_serving(state) && member.trust.refuses_candidates()
+    }
+
+    /// Whether the transactions that this member's new leader lacks were merely proposed, as far as the member
+    /// can tell. After a loss or a restore, they may have been acknowledged.
+    pub fn discards_only_proposals(&self) -> bool {
+        let State::Member(member, _) = &self.state else { return false };
+        let last = member.history.appended().epoch();
+        let has_skipped_epochs = member.epochs.accepted().0 - last.0 >= RECOVERY_EPOCH_GAP / 2;
+        member.trust.health.is_plain() && !member.distrusts_zxids() && !has_skipped_epochs
     }
 
     /// In place of [`Event::Truncated`](crate::Event::Truncated): the files are damaged.
@@ -114,16 +141,21 @@ impl Node {
                     .filter(|voter| test(voter, electorate.present.get(voter))),
             )
         };
-        let has_quorum = electorate.is_quorum(|_, _| true);
-        let may_accept =
-            |health: &Health| has_quorum && !health.condition.is_intact() && health.consent_ms.is_none();
+        let can_elect = electorate.is_quorum(|_, _| true) && electorate.has_tree();
+        let may_accept = |voter: ServerId, health: &Health| match member.trust.refuses_candidates() {
+            true => voter == member.config.server,
+            false => !health.condition.is_intact() && health.consent_ms.is_none(),
+        };
         let wait = ElectionWait {
             recovering: voters(&|_, health| health.is_some_and(|health| !health.condition.is_intact())),
             absent: voters(&|_, health| health.is_none()),
             down: voters(&|voter, health| health.is_none() && !member.voting.peers_up().contains(voter)),
             refused: member.trust.refused.leaders(),
-            may_accept_loss: voters(&|_, health| health.is_some_and(may_accept)),
+            may_accept_loss: voters(&|voter, health| {
+                can_elect && health.is_some_and(|health| may_accept(*voter, health))
+            }),
             would_lose_all: !electorate.has_data(),
+            needs_tree: electorate.is_quorum(|_, _| true) && !electorate.has_tree(),
         };
         let lacks_data = !wait.recovering.is_empty()
             && !electorate.is_nothing_lost()
@@ -134,6 +166,14 @@ impl Node {
     /// Whether the learner on `link` ignores a PING during its synchronisation. Apache's does not.
     pub fn is_zkfast_learner(&self, link: LinkId) -> bool {
         self.progress_at(link).is_some_and(|learner| learner.capabilities.has(Capabilities::ZKFAST))
+    }
+}
+
+fn is_serving(state: &MemberState) -> bool {
+    match state {
+        MemberState::Looking(_) => false,
+        MemberState::Leading(leading) => leading.is_established(),
+        MemberState::Learning(learner) => learner.is_active(),
     }
 }
 

@@ -94,6 +94,11 @@ impl Electorate<'_> {
         self.are_all(|_| true) && self.best(|_| true) >= Some(self.owed())
     }
 
+    /// Whether any of them could lead, given consent.
+    pub(crate) fn has_tree(&self) -> bool {
+        self.present.values().any(|health| health.condition != Condition::Lost)
+    }
+
     /// Whether any of them could lead with more than an empty tree, given consent.
     pub(crate) fn has_data(&self) -> bool {
         self.best(|_| true).is_some_and(|best| best.last > Zxid::ZERO)

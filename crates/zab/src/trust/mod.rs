@@ -63,6 +63,11 @@ impl DataTrust {
         self.promises_above = None;
     }
 
+    /// Whether this member's own commits keep it from following the candidates that win.
+    pub(crate) fn refuses_candidates(&self) -> bool {
+        !self.has_diverged && !self.refused.leaders().is_empty()
+    }
+
     /// This member holds the history of its leader's epoch.
     pub(crate) const fn note_synchronised(&mut self) {
         (self.needs_snapshot, self.health.consent_ms, self.idle_since_ms) = (false, None, None);

@@ -2,7 +2,9 @@
 //! read-only mode and accepts losses: in any order, while machines, disks and networks fail.
 //!
 //! [`steps`] has the operator's steps, [`site`] runs the ensemble and its client, and [`promises`] knows which writes must survive.
+//! Each run ends with an operator who follows the servers' [`advice`], also where no guarantee is left.
 
+mod advice;
 mod promises;
 mod site;
 mod steps;
@@ -18,12 +20,18 @@ fn play(plan: &Plan, voters: usize, steps: &[Step]) -> Result<usize, String> {
         let mut covered = 0;
         for step in [Check].iter().chain(steps).chain(&[Check, StartAll { gap_ms: 2000 }, FollowAdvice]) {
             log::info!("operator: {step:?}");
-            step.take(&mut site);
-            if site.promises.are_void() {
+            // A mistake on several hosts is completed.
+            if site.promises.are_void() && !matches!(step, RunStandalone { .. } | Damage(..)) {
                 break;
             }
-            covered += 1;
+            site.must_serve_anyway = matches!(step, RunStandalone { .. });
+            step.take(&mut site);
+            covered += usize::from(!site.promises.are_void());
         }
+        site.must_serve_anyway = true;
+        let gap_ms = site.world.random.below(2) * 1000;
+        StartAll { gap_ms }.take(&mut site);
+        advice::follow_until_served(&mut site);
         covered
     })
 }
@@ -73,15 +81,21 @@ fn guarantees_survive_an_operator() {
     assert!(planned < 1000 || covered > planned * 2 / 3, "most runs end in a case that has no guarantee");
 }
 
-/// Plays the steps with several schedules and without other faults. Servers are numbered from 0.
+/// Checks a story to all of which the guarantees apply.
 fn check_story(voters: usize, steps: &[&[Step]]) {
     let steps = steps.concat();
+    check_schedules(voters, &steps, steps.len() + 4);
+}
+
+/// Plays the steps with several schedules and without other faults. Servers are numbered from 0.
+fn check_schedules(voters: usize, steps: &[Step], covered_min: usize) {
     setting("ZKFAST_TURNS_SEED").into_iter().for_each(|_| story::tell());
     for seed in seeds(20) {
         let mut plan =
             Plan { left_out: left_out(), faults: Vec::new(), ..Plan::from_seed(seed).with_operator() };
         plan.shape.first_members = None;
-        assert_eq!(play(&plan, voters, &steps), Ok(steps.len() + 4), "ZKFAST_TURNS_SEED={seed}");
+        let covered = play(&plan, voters, steps).map(|covered| covered.min(covered_min));
+        assert_eq!(covered, Ok(covered_min), "ZKFAST_TURNS_SEED={seed}");
     }
 }
 
@@ -149,4 +163,22 @@ fn old_consent_does_not_cover_later_writes() {
 #[test]
 fn empty_server_leaves_read_only_mode_when_it_meets_data() {
     check_story(3, &[&[StopAll, Wipe(0), EnableReadOnly(0), Start(0), Wait, Start(1), Wait]]);
+}
+
+#[test]
+fn advice_unites_hosts_that_ran_standalone() {
+    for voters in [3, 5] {
+        check_schedules(
+            voters,
+            &Vec::from_iter((0..voters).map(|host| RunStandalone { host, writes: true })),
+            1,
+        );
+    }
+}
+
+#[test]
+fn advice_ends_the_wait_when_all_servers_are_damaged() {
+    for kind in FileDamage::ALL {
+        check_schedules(3, &[0, 1, 2].map(|host| Damage(host, kind)), 1);
+    }
 }

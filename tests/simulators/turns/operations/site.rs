@@ -2,12 +2,12 @@
 
 use super::promises::{self, Promises, history};
 use crate::turns::{operator, plan::Plan, server::Server, store, world::World};
-use zkfast_storage::epochs::EpochFile;
+use zkfast_storage::{diverged, epochs::EpochFile, member_state};
 use zkfast_wire::{
     ConnectRequest, Ensemble, ErrorCode, ReplyHeader, Request, SessionId, Xid, Zxid, frame,
     request::SetDataRequest,
 };
-use zkfast_zab::RECOVERY_EPOCH_GAP;
+use zkfast_zab::{Health, RECOVERY_EPOCH_GAP};
 
 /// An intact, connected quorum serves within this time, which is shorter than syncLimit.
 pub const SERVICE_MS: u64 = 7000;
@@ -32,6 +32,8 @@ pub struct Site {
     pub backup: tempfile::TempDir,
     /// The plan's faults strike.
     pub has_faults: bool,
+    /// The run goes on although the guarantees about data are void.
+    pub must_serve_anyway: bool,
     writes: u8,
 }
 
@@ -41,14 +43,25 @@ impl Site {
         world.hosts.iter_mut().for_each(|host| host.lines = Some(lines(voters)));
         (voters..world.hosts.len()).for_each(|host| world.halt(host));
         let backup = tempfile::tempdir_in(world.dirs(0).snapshots.with_file_name("")).expect("room");
-        let mut site =
-            Self { world, promises: Promises::default(), voters, backup, has_faults: false, writes: 0 };
+        let mut site = Self {
+            world,
+            promises: Promises::default(),
+            voters,
+            backup,
+            has_faults: false,
+            must_serve_anyway: false,
+            writes: 0,
+        };
         site.require_all();
         site.world.terminate(0);
         store::copy_files(&site.world.dirs(0).snapshots, site.backup.path());
         site.world.resume(0, false);
         site.require_all();
         site
+    }
+
+    pub const fn is_over(&self) -> bool {
+        self.promises.are_void() && !self.must_serve_anyway
     }
 
     /// Runs until `result` has one, or `limit_ms` have passed.
@@ -58,7 +71,7 @@ impl Site {
         mut result: impl FnMut(&mut Self) -> Option<T>,
     ) -> Option<T> {
         let deadline_ms = self.world.now_ms + limit_ms;
-        while self.world.now_ms < deadline_ms && !self.promises.are_void() {
+        while self.world.now_ms < deadline_ms && !self.is_over() {
             if self.has_faults {
                 self.world.disturb();
             }
@@ -170,7 +183,7 @@ impl Site {
     pub fn require_service(&mut self, message: &str) {
         self.heal();
         let is_served = self.await_some(SERVICE_MS, Self::write).is_some();
-        assert!(is_served || self.promises.are_void(), "{message}: {:?}", self.advice());
+        assert!(is_served || self.is_over(), "{message}: {:?}", self.advice());
     }
 
     /// Every server that has all voters in its lines returns to service. As with Apache, any other may not know the leader.
@@ -184,23 +197,34 @@ impl Site {
         let have_returned = self.await_some(SERVICE_MS, |site| {
             expected.iter().all(|host| site.serving().contains(host)).then(|| site.write())?
         });
-        assert!(
-            have_returned.is_some() || self.promises.are_void(),
-            "a server stays out: {:?}",
-            self.advice()
-        );
+        assert!(have_returned.is_some() || self.is_over(), "a server stays out: {:?}", self.advice());
     }
 
-    /// The reasons that `srvr` gives on the servers that wait.
-    pub fn advice(&mut self) -> Vec<String> {
-        let ask = |host| {
-            let wire = self.world.connect(host)?;
-            self.world.send(wire, b"srvr");
-            Some(wire)
-        };
-        let wires: Vec<_> = (0..self.voters).filter_map(ask).collect();
-        self.wait(300);
-        let reason = |wire| Some(self.world.receive_text(wire)?.split_once("Reason: ")?.1.to_owned());
-        wires.into_iter().filter_map(reason).collect()
+    /// The servers that wait, with their messages.
+    pub fn advice(&self) -> Vec<(usize, String)> {
+        (0..self.voters).filter_map(|host| Some((host, self.world.running(host)?.notice()?))).collect()
+    }
+
+    pub fn wipe(&mut self, host: usize) {
+        store::wipe(&self.world.open_files(host));
+        self.promises.note_damage(&self.world, host);
+    }
+
+    /// `zkfast members accept-loss`. Returns whether it succeeds.
+    pub fn accept_loss(&mut self, host: usize) -> bool {
+        let directory = &self.world.dirs(host).snapshots;
+        if diverged::exists(directory) {
+            return false;
+        }
+        if self.world.running(host).is_none() && member_state::read(directory).is_none() {
+            member_state::write(directory, Some(&Health::INTACT.to_string())).expect("room");
+        }
+        if member_state::accept_loss(directory).is_err() {
+            return false;
+        }
+        store::stamp(&directory.join(member_state::NAME), self.world.now_ms + 1);
+        self.promises.consent();
+        self.promises.check_second_consent(&self.world, self.voters);
+        true
     }
 }

@@ -1,6 +1,7 @@
 //! The steps of an operator, and the sequences that a seed draws. Hosts are numbered from 0.
 
 use super::{
+    advice::{self, named_after},
     promises::{epoch, load},
     site::{SERVICE_MS, SETTLE_MS, Site, lines},
 };
@@ -16,14 +17,13 @@ use std::fs;
 use zkfast_storage::{
     DataDirs, diverged,
     epochs::EpochFile,
-    member_state,
     restore::{RestoreTarget, end_sessions},
 };
 use zkfast_wire::{
     Epoch, Request, Zxid,
     request::{ReconfigRequest, SetDataRequest},
 };
-use zkfast_zab::{Condition, Health, RECOVERY_EPOCH_GAP};
+use zkfast_zab::{Condition, RECOVERY_EPOCH_GAP};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
@@ -74,7 +74,7 @@ pub fn draw(plan: &Plan) -> (usize, Vec<Step>) {
     use Step::*;
     let random = &mut Random::new(plan.seed.rotate_left(32));
     let voters = if random.below(4) == 0 { 5 } else { 3 };
-    let kinds: Vec<_> = (0..4).map(|_| random.below(13)).chain(13..19).collect();
+    let kinds: Vec<_> = (0..4).map(|_| random.below(15)).chain(15..21).collect();
     let mut steps = Vec::new();
     for _ in 0..4 + random.below(8) {
         let (host, coin) = (random.below(15) as usize, random.below(2) == 0);
@@ -91,10 +91,18 @@ pub fn draw(plan: &Plan) -> (usize, Vec<Step>) {
             10 => vec![EnableReadOnly(host)],
             11 => vec![AcceptLoss(host)],
             12 => vec![StopWithHungDisk(host)],
-            13 => vec![if coin { Stop(host + 1) } else { Kill(host + 1) }, Check],
-            14 => vec![Kill(host), Check, Stop(host + 1), Stop(host + 2)],
-            15 => vec![StopAll, Start(host + 1)],
-            16 => vec![StartAll { gap_ms: random.below(2000) }],
+            // The same mistake on several hosts.
+            13 => Vec::from_iter(
+                (host..host + 2 + random.below(4) as usize).map(|host| RunStandalone { host, writes: true }),
+            ),
+            14 => {
+                let kind = FileDamage::ALL[random.below(5) as usize];
+                Vec::from_iter((host..host + 2 + random.below(4) as usize).map(|host| Damage(host, kind)))
+            }
+            15 => vec![if coin { Stop(host + 1) } else { Kill(host + 1) }, Check],
+            16 => vec![Kill(host), Check, Stop(host + 1), Stop(host + 2)],
+            17 => vec![StopAll, Start(host + 1)],
+            18 => vec![StartAll { gap_ms: random.below(2000) }],
             _ => vec![if coin { FollowAdvice } else { FollowAdviceStopped }],
         });
         steps.extend((random.below(4) > 0).then_some(Start(host)));
@@ -134,7 +142,7 @@ impl Step {
                 site.write();
                 site.world.terminate(host % voters);
             }
-            Self::Wipe(host) => wipe(site, host % voters),
+            Self::Wipe(host) => site.wipe(host % voters),
             Self::Damage(host, kind) if site.promises.intact.contains(&(host % voters)) => {
                 site.world.halt(host % voters);
                 site.promises.has_wrong_tree |= matches!(kind, FileDamage::WrongSnapshot);
@@ -151,7 +159,7 @@ impl Step {
                 site.world.terminate(host % voters);
                 site.world.hosts[host % voters].has_read_only_mode = true;
             }
-            Self::AcceptLoss(host) => accept_loss(site, host % voters),
+            Self::AcceptLoss(host) => _ = site.accept_loss(host % voters),
             Self::FollowAdvice => follow_advice(site, false),
             Self::FollowAdviceStopped => follow_advice(site, true),
         }
@@ -159,11 +167,6 @@ impl Step {
         let pause_ms = site.world.random.below(400);
         site.wait(pause_ms);
     }
-}
-
-fn wipe(site: &mut Site, host: usize) {
-    store::wipe(&site.world.open_files(host));
-    site.promises.note_damage(&site.world, host);
 }
 
 /// A copy that is older than the host's own data would be a loss without a trace.
@@ -185,7 +188,7 @@ fn clone_to(site: &mut Site, host: usize) {
 }
 
 fn run_standalone(site: &mut Site, host: usize, writes: bool) {
-    wipe(site, host);
+    site.wipe(host);
     site.heal();
     site.world.hosts[host].is_standalone = true;
     site.world.resume(host, false);
@@ -249,7 +252,7 @@ fn resize(site: &mut Site, voters: usize, keeps_disks: bool) {
     }
     let is_dynamic = site.world.plan.shape.first_members.is_some();
     for host in voters..before {
-        wipe(site, host);
+        site.wipe(host);
     }
     for host in before..voters {
         let mut lines = lines(voters);
@@ -267,7 +270,7 @@ fn resize(site: &mut Site, voters: usize, keeps_disks: bool) {
     for host in (0..before.min(voters)).rev() {
         site.world.terminate(host);
         if !keeps_disks {
-            wipe(site, host);
+            site.wipe(host);
         }
         let pause_ms = site.world.random.below(2000);
         site.wait(pause_ms);
@@ -289,25 +292,6 @@ fn reconfigure(site: &mut Site) {
     site.world.hosts.iter_mut().for_each(|host| host.lines.clone_from(&lines));
 }
 
-fn accept_loss(site: &mut Site, host: usize) {
-    let directory = &site.world.dirs(host).snapshots;
-    if site.world.running(host).is_none() && member_state::read(directory).is_none() {
-        member_state::write(directory, Some(&Health::INTACT.to_string())).expect("room");
-    }
-    if member_state::accept_loss(directory).is_ok() {
-        store::stamp(&directory.join(member_state::NAME), site.world.now_ms + 1);
-        site.promises.consent();
-        site.promises.check_second_consent(&site.world, site.voters);
-    }
-}
-
-/// The hosts that a text names directly after these words.
-fn named_after(text: &str, words: &str) -> Vec<usize> {
-    let list = text.split_once(words).map_or("", |(_, rest)| rest).split([' ', ',', '.', '\n']);
-    let numbers = list.filter(|word| !["server", "and", "or"].contains(word));
-    numbers.map_while(|word| word.parse::<usize>().ok()).map(|id| id - 1).collect()
-}
-
 fn follow_advice(site: &mut Site, stops: bool) {
     site.heal();
     let (voters, mut running) = (site.voters, Vec::from_iter(0..site.voters));
@@ -320,26 +304,24 @@ fn follow_advice(site: &mut Site, stops: bool) {
     }
     let advice = site.advice();
     log::info!("advice: {advice:?}");
-    for host in advice.iter().flat_map(|text| named_after(text, "Start ")) {
+    for host in advice.iter().flat_map(|(_, text)| named_after(text, "Start ")) {
         assert!(!running.contains(&host), "a wait names a running server: {advice:?}");
     }
-    // A member with other data keeps it, and a server without a tree cannot lead. The runbooks cover both.
+    // A member with other data keeps it, and a server without a tree cannot lead. Both may need several steps.
     running
         .retain(|host| !diverged::exists(&site.world.dirs(*host).snapshots) && !site.holds_other_data(*host));
     if running.len() <= voters / 2
         || running.iter().all(|host| store::condition(site.world.dirs(*host)) == Condition::Lost)
     {
-        return;
+        return advice::follow_until_served(site);
     }
-    let Some(host) = advice.iter().flat_map(|text| named_after(text, "accept-loss` on ")).next() else {
-        // A server in read-only mode answers `srvr` without a reason.
-        let is_hidden = running.iter().any(|host| site.world.hosts[*host].has_read_only_mode);
-        return assert!(is_hidden, "a wait names no command: {advice:?}");
+    let Some(host) = advice.iter().flat_map(|(_, text)| named_after(text, "accept-loss` on ")).next() else {
+        panic!("a wait names no command: {advice:?}");
     };
     if stops {
         site.world.terminate(host);
     }
-    accept_loss(site, host);
+    site.accept_loss(host);
     site.world.resume(host, false);
     site.require_service(if stops {
         "consent on a stopped server ends no wait"
