@@ -48,6 +48,8 @@ pub struct EdgeConfig {
     /// The audit log and slow requests.
     pub reporting: RequestReporting,
     pub(crate) multi_read: MultiReadLimits,
+    /// `answerOversizedRequests`.
+    pub(crate) answers_oversized: bool,
 }
 
 /// Memory of one client core for requests and replies.
@@ -163,6 +165,7 @@ impl EdgeConfig {
             },
             protection: cfg.protection.clone(),
             multi_read: MultiReadLimits::default(),
+            answers_oversized: false,
             reporting: RequestReporting {
                 audit: None,
                 slow_request_ns: match cfg.reports.slow_request_ms {

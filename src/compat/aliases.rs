@@ -175,6 +175,7 @@ pub mod edge {
             let old = Arc::unwrap_or_clone(old);
             Self {
                 multi_read: Default::default(),
+                answers_oversized: false,
                 client_cores: old.client_cores,
                 serves_from_start: old.serves_from_start,
                 busy_polls: old.looks_out,

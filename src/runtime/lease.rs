@@ -12,7 +12,8 @@
 //! 3. Another leader is established after 0, and gives every session its logged timeout, which is at least T.
 //! 4. Heartbeats leave every T/8 or sooner. So a round trip may take 3/8 T before a healthy client is disconnected.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use zkfast_wire::Epoch;
 
 const HEARTBEATS_PER_TIMEOUT: u64 = 8;
 const SWEEPS_PER_TIMEOUT: u64 = 16;
@@ -35,6 +36,7 @@ const NONE: u64 = u64::MAX - 1;
 pub struct Lease {
     /// Milliseconds of the server's clock.
     start_ms: AtomicU64,
+    epoch: AtomicI64,
     /// `minSessionTimeout`, milliseconds; `None` stands for its default of two ticks.
     shortest_timeout_ms: Option<u64>,
 }
@@ -42,7 +44,7 @@ pub struct Lease {
 impl Default for Lease {
     /// The lease of a standalone server with the default `minSessionTimeout`.
     fn default() -> Self {
-        Self { start_ms: AtomicU64::new(UNLIMITED), shortest_timeout_ms: None }
+        Self { start_ms: AtomicU64::new(UNLIMITED), epoch: AtomicI64::new(0), shortest_timeout_ms: None }
     }
 }
 
@@ -55,6 +57,16 @@ impl Lease {
     /// The lease started at this time, milliseconds of the server's clock; `None` if there is none.
     pub fn renew(&self, start_ms: Option<u64>) {
         self.start_ms.store(start_ms.unwrap_or(NONE), Ordering::Relaxed);
+    }
+
+    /// The epoch in which this member last began to serve; 0 before that. The member has the whole history
+    /// before that epoch.
+    pub(crate) fn epoch(&self) -> Epoch {
+        Epoch(self.epoch.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn enter_epoch(&self, epoch: Epoch) {
+        self.epoch.store(epoch.0, Ordering::Relaxed);
     }
 
     /// Nobody else can expire the sessions that are served here, until the next [`renew`](Self::renew).

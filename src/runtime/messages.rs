@@ -11,6 +11,10 @@ use std::sync::Arc;
 use zkfast_tree::{Answer, Changes, Draft, MultiAnswer, Reader};
 use zkfast_wire::{ErrorCode, Id, OpCode, SessionId, Zxid};
 
+/// The timeout in a [`Submission::ResumeSession`] that only checks whether the session has ended. If it has
+/// not, the connection is closed, and the session is neither moved nor touched.
+pub(crate) const NOT_TO_BE_RESUMED: i32 = -1;
+
 /// From a client core to the pipeline.
 #[derive(Debug)]
 pub enum Submission {
@@ -30,7 +34,7 @@ pub enum Submission {
         session: SessionId,
         /// The password that it shows; the edge refuses any other length than 16 itself.
         password: [u8; 16],
-        /// Re-negotiated timeout, milliseconds.
+        /// Re-negotiated timeout, milliseconds, or `NOT_TO_BE_RESUMED`.
         timeout_ms: i32,
     },
     /// A request that becomes a transaction. Answered by a step, whatever its outcome.

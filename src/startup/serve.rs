@@ -295,6 +295,7 @@ impl Cores {
         let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
         let mut edge_config = EdgeConfig::new(cfg, count, wiring::busy_polls(options), clock);
         edge_config.multi_read = live.multi_read;
+        edge_config.answers_oversized = live.get(zkfast_config::keys::client_limits::ANSWERS_OVERSIZED);
         edge_config.access.logins = authentication.logins;
         let algorithm = cfg.protection.digest_algorithm;
         let session_log = SessionLog::start(&cfg.data_dir, move |id| reveals_secret(id, algorithm))

@@ -4,6 +4,7 @@ use crate::{
     LONG_SESSION_MS, SHORT_SESSION_MS, UNREACHED_TICKS,
     catch_up::same_state,
     history::Syncs,
+    idle::IdleHolder,
     load::{Load, Plan},
     rollover::keep_busy,
     rounds, summary,
@@ -124,6 +125,7 @@ fn a_rolling_upgrade_and_downgrade_lose_nothing() {
 }
 
 /// Starts three servers of the program `old`. Restarts each with the program under test, and then each with `old`.
+/// Does so first with an idle client, and then under load.
 fn roll(old: &str) {
     let launch = |cluster: &mut Cluster, index: usize, program: &str| {
         // The shell puts this program in place of the first word.
@@ -140,19 +142,25 @@ fn roll(old: &str) {
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
     (0..3).for_each(|index| launch(&mut cluster, index, old));
     cluster.await_all();
-    let load = Load::start(&cluster, Plan { moves_one_in: 20, ..Plan::default() });
     // Up with the leader last, and back with the leader first.
-    for (program, leader_place) in [(support::program(), 2), (old, 0)] {
-        let leader = cluster.leader();
-        let mut order = others(&cluster, leader);
-        order.insert(leader_place, leader);
-        for index in order {
-            cluster.stop(index);
-            launch(&mut cluster, index, program);
-            cluster.await_all();
-            load.await_writes(100);
+    let restart_all = |cluster: &mut Cluster, check: &mut dyn FnMut(&Cluster)| {
+        for (program, leader_place) in [(support::program(), 2), (old, 0)] {
+            let leader = cluster.leader();
+            let mut order = others(cluster, leader);
+            order.insert(leader_place, leader);
+            for index in order {
+                cluster.stop(index);
+                launch(cluster, index, program);
+                cluster.await_all();
+                check(cluster);
+            }
         }
-    }
+    };
+    let mut holder = IdleHolder::new(&cluster);
+    restart_all(&mut cluster, &mut |cluster| holder.check(cluster));
+    holder.finish(&cluster);
+    let load = Load::start(&cluster, Plan { moves_one_in: 20, ..Plan::default() });
+    restart_all(&mut cluster, &mut |_| load.await_writes(100));
     let report = load.finish(&cluster, Syncs::AreFresh);
     assert_eq!(report.expired, 0, "seed {}: sessions are lost", report.seed);
 }

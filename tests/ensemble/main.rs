@@ -21,6 +21,7 @@ mod failover;
 mod gray_failures;
 mod guide;
 mod history;
+mod idle;
 mod keeper;
 mod leader_changes;
 mod leases;

@@ -510,6 +510,16 @@ pub fn path_watch(path: &str, watch: bool) -> Vec<u8> {
     body
 }
 
+/// The body of a setWatches with these data, exist and child watches.
+pub fn set_watches(since: Zxid, lists: [&[String]; 3]) -> Vec<u8> {
+    let mut body = since.0.to_be_bytes().to_vec();
+    for paths in lists {
+        jute::put_count(&mut body, paths.len());
+        paths.iter().for_each(|path| jute::put_text(&mut body, path));
+    }
+    body
+}
+
 /// Body of sync, getACL and getEphemerals.
 pub fn path_alone(path: &str) -> Vec<u8> {
     let mut body = Vec::new();

@@ -6,6 +6,7 @@ pub(super) mod activity;
 pub mod framing;
 pub(super) mod keeper_client;
 pub(super) mod outstanding;
+pub(super) mod oversized;
 pub(super) mod withheld;
 
 use crate::{
@@ -19,6 +20,7 @@ use activity::ConnectionActivity;
 use framing::Translator;
 use keeper_client::KeeperClient;
 use outstanding::Outstanding;
+use oversized::OversizedRequest;
 use std::{collections::HashMap, net::SocketAddr, sync::Arc};
 use withheld::Withheld;
 use zkfast_sasl::Accepting;
@@ -128,6 +130,8 @@ pub struct Connection {
     pub phase: Phase,
     /// Its session, 0 before there is one.
     pub session: SessionId,
+    /// Whether its session was created for it, by a transaction.
+    pub(crate) has_created_session: bool,
     /// Negotiated timeout, milliseconds.
     pub timeout_ms: i32,
     /// The identities that the client has proved; shared with the writes that are under way (G16).
@@ -144,6 +148,8 @@ pub struct Connection {
     pub login: LoginStage,
     /// Unhandled input: an incomplete frame, or frames that are held back.
     pub input: Vec<u8>,
+    /// Present while a request above `jute.maxbuffer` is being read.
+    pub(crate) oversized: Option<Box<OversizedRequest>>,
     /// Unsent replies and events.
     pub output: OutBuffer,
     /// Present if the client has chosen one of ClickHouse Keeper's framings.
@@ -175,6 +181,8 @@ impl Connection {
             pace: None,
             login: LoginStage::Untried,
             input: Vec::new(),
+            oversized: None,
+            has_created_session: false,
             output: OutBuffer::default(),
             translator: None,
             outstanding: Outstanding::default(),
@@ -439,6 +447,6 @@ mod tests {
     /// A core with 10,000 idle sessions shall need some 2-3 KiB for each, all in.
     #[test]
     fn a_connection_is_small() {
-        assert!(size_of::<Connection>() <= 400, "{} bytes", size_of::<Connection>());
+        assert!(size_of::<Connection>() <= 408, "{} bytes", size_of::<Connection>());
     }
 }

@@ -1,6 +1,7 @@
 //! The counts and schedules that keep one client from harming the others. `flow` applies them to connections.
 
 pub mod admission;
+pub(super) mod ahead;
 pub(super) mod backpressure;
 pub(super) mod fair_share;
 pub(super) mod schedule;

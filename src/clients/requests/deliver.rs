@@ -295,10 +295,18 @@ impl Core {
     fn answer_step(&mut self, reply_to: ReplyAddress, answer: &Answer, step: &Step) {
         match (answer, step.opened_session) {
             (Answer::SessionCreated { timeout_ms }, Some(session)) => {
-                self.session_established(reply_to.connection, session, *timeout_ms);
+                self.session_created(reply_to.connection, session, *timeout_ms);
             }
             _ => self.complete(reply_to, step.zxid, Completion::Write(answer, Some(step))),
         }
+    }
+
+    #[inline(never)]
+    fn session_created(&mut self, id: ConnectionId, session: SessionId, timeout_ms: i32) {
+        if let Some(connection) = self.connections.get(id) {
+            connection.has_created_session = true;
+        }
+        self.session_established(id, session, timeout_ms);
     }
 
     fn session_established(&mut self, id: ConnectionId, session: SessionId, timeout_ms: i32) {

@@ -71,6 +71,12 @@ impl Core {
         let mut chunk = Chunk::new(bytes);
         let (mut taken, mut fetched) = (0, 0);
         let until_ns = self.context.clock.now_ns() + limits::TIME_PER_CONNECTION_NS;
+        if connection.oversized.is_some() {
+            taken = self.continue_oversized(connection, bytes);
+            if connection.oversized.is_some() {
+                return taken;
+            }
+        }
         while taken < bytes.len() {
             let rest = &bytes[taken..];
             match connection.phase {
@@ -117,8 +123,9 @@ impl Core {
                             taken = start + payload.len();
                             self.take_frame(connection, &mut chunk, start..taken);
                         }
-                        Err(_) => match self.take_long_frame(connection, rest) {
+                        Err(error) => match self.take_long_frame(connection, rest, error) {
                             0 => break,
+                            consumed if connection.oversized.is_some() => return taken + consumed,
                             consumed => taken += consumed,
                         },
                     }
@@ -160,7 +167,7 @@ impl Core {
 
     /// Whether the request must wait because its client exceeds `rate`. If so, the connection is held until its turn.
     #[cold]
-    fn delays(&mut self, connection: &mut Connection, payload: &[u8], rate: NonZeroU32) -> bool {
+    pub(super) fn delays(&mut self, connection: &mut Connection, payload: &[u8], rate: NonZeroU32) -> bool {
         let op = RequestHeader::decode(&mut Decoder::new(payload))
             .ok()
             .and_then(|header| OpCode::from_i32(header.op));
@@ -195,53 +202,6 @@ impl Core {
                 bytes.len()
             }
         }
-    }
-
-    /// Handles the frame at the start of `bytes`, which exceeds `jute.maxbuffer`. Returns the bytes consumed, 0 if it must wait.
-    #[cold]
-    fn take_long_frame(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
-        let payload = match frame::cut(bytes, keeper::frame_bytes_limit(&self.context, connection)) {
-            Ok(Some(payload)) => payload,
-            Ok(None) => {
-                throttle::await_rest(&self.context, &mut self.backpressure, connection, bytes);
-                return 0;
-            }
-            Err(error) => {
-                self.refuse_frame(connection, bytes, error);
-                return bytes.len();
-            }
-        };
-        let protection = &self.context.config.protection;
-        let (rate, is_large) =
-            (protection.client_limits.requests_per_second, protection.is_large(payload.len()));
-        if rate.is_some_and(|rate| self.delays(connection, payload, rate)) {
-            return 0;
-        }
-        // A second caller would keep `take_frame` from being inlined. Authentication was checked when the flags were read.
-        self.context.counters.packets_received.increment();
-        connection.stats.received += 1;
-        let header =
-            RequestHeader::decode(&mut Decoder::new(payload)).expect("longer than the request for the flags");
-        if header.op != OpCode::MultiRead.to_i32() {
-            self.refuse_long_keeper_request(connection, header, payload.len());
-        } else if is_large && !throttle::has_room_for_large(&self.context, payload.len()) {
-            throttle::refuse_large(&self.context, connection, payload.len());
-        } else {
-            self.take_keeper(connection, header, Bytes::copy_from_slice(&payload[size_of::<Xid>()..]));
-        }
-        frame::LENGTH_BYTES + payload.len()
-    }
-
-    /// R1: closes without a reply, as Apache does, but logs the client and the request.
-    fn refuse_frame(&mut self, connection: &mut Connection, bytes: &[u8], error: frame::FrameTooLong) {
-        self.context.counters.large_requests_rejected.increment();
-        self.context.counters.connections_dropped.increment();
-        let request = describe(&bytes[frame::LENGTH_BYTES..]);
-        log::warn!(
-            "Closing {}: {error}{request}. The limit is jute.maxbuffer, to be raised here and in the client.",
-            connection.name()
-        );
-        connection.kill();
     }
 
     fn take_frame(&mut self, connection: &mut Connection, chunk: &mut Chunk<'_>, range: Range<usize>) {
@@ -714,39 +674,9 @@ const fn may_be_throttled(op: OpCode) -> bool {
     )
 }
 
-/// The operation and path of a truncated request, for a log line.
-fn describe(payload: &[u8]) -> String {
-    let mut decoder = Decoder::new(payload);
-    let Ok(header) = RequestHeader::decode(&mut decoder) else { return String::new() };
-    let Some(op) = OpCode::from_i32(header.op) else { return String::new() };
-    let mut text = format!(", {op:?}");
-    if op == OpCode::Multi {
-        let _ = zkfast_wire::request::MultiHeader::decode(&mut decoder);
-    }
-    if let Ok(path) = decoder.text("path")
-        && path.starts_with('/')
-    {
-        // Quoted, so that a path with a line break in it makes no line of its own.
-        text.push_str(&format!(" of {:?}", path.chars().take(256).collect::<String>()));
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn truncated_frame_is_described_by_operation_and_path() {
-        let mut out = Vec::new();
-        let request =
-            zkfast_wire::request::SetDataRequest { path: "/a/b".into(), data: Some(&[7; 100]), version: -1 };
-        Request::SetData(request).write(Xid(1), &mut out);
-        assert_eq!(describe(&out[4..40]), ", SetData of \"/a/b\"");
-        assert_eq!(describe(&out[4..12]), ", SetData");
-        assert_eq!(describe(b"\0\0\0\x01zzzz"), "");
-        assert_eq!(describe(b""), "");
-    }
 
     /// Danger: one small write keeps a whole read buffer alive, or a body is cut at the wrong place.
     #[test]

@@ -7,5 +7,6 @@ mod deliver;
 pub(super) mod demand;
 mod dispatch;
 pub(super) mod keeper;
+mod oversized;
 pub(super) mod prefetch;
 pub(super) mod reads;

@@ -335,7 +335,7 @@ impl LocalReads<'_> {
     /// | data | NodeDeleted | NodeDataChanged | watch |
     /// | exist | watch | NodeCreated (it is there) | - |
     /// | child | NodeDeleted | NodeChildrenChanged | watch |
-    fn set_watches(&mut self, connection: &mut Connection, xid: Xid, request: &SetWatchesRequest<'_>) {
+    pub(super) fn restore_watches(&mut self, connection: &mut Connection, request: &SetWatchesRequest<'_>) {
         let since = request.relative_zxid;
         for path in &request.data {
             let missed = match self.reader.node(path).map(|node| node.persisted().mzxid) {
@@ -363,6 +363,10 @@ impl LocalReads<'_> {
         for path in &request.persistent_recursive {
             self.add_watch(connection, path, Modes::RECURSIVE);
         }
+    }
+
+    fn set_watches(&mut self, connection: &mut Connection, xid: Xid, request: &SetWatchesRequest<'_>) {
+        self.restore_watches(connection, request);
         let code = if request.is_cut { ErrorCode::MARSHALLING_ERROR } else { ErrorCode::OK };
         self.replies.reply_code(connection, self.reader.view(), xid, code);
     }

@@ -5,12 +5,14 @@ use crate::{
         connection::{Connection, Connections, Phase},
         state::{context::CoreContext, mode::ServingMode, reply_writer::ReplyWriter, uplink::Uplink},
     },
-    runtime::messages::{ConnectionId, Submission},
+    metrics::mutex::locked,
+    runtime::messages::{ConnectionId, NOT_TO_BE_RESUMED, Submission},
 };
 use zkfast_config::admin_location;
 use zkfast_tree::{Reader, session};
 use zkfast_wire::{
-    ConnectRequest, ConnectResponse, Decoder, ErrorCode, SessionId, Xid, frame, handshake::PASSWORD_BYTES,
+    ConnectRequest, ConnectResponse, Decoder, ErrorCode, SessionId, Xid, Zxid, frame,
+    handshake::PASSWORD_BYTES,
 };
 
 /// The client's protocol, detected from the first four bytes. In ZooKeeper's protocol they are a length.
@@ -124,16 +126,20 @@ impl SessionOpener<'_> {
             self.context.counters.connections_rejected.increment();
             return connection.kill();
         }
+        let timeouts = &self.context.config.timeouts;
+        let mut timeout_ms = request.timeout_ms.clamp(timeouts.session_ms_min, timeouts.session_ms_max);
         // C6: the client has seen a newer zxid than this server, so it must find another server.
-        if request.last_zxid_seen > self.reader.view() {
+        let (seen, newest) = (request.last_zxid_seen, self.newest_zxid());
+        if seen > newest {
             log::info!(
-                "Closing {}: it has seen zxid {}, this server has only seen {}.",
-                connection.peer,
-                request.last_zxid_seen,
-                self.reader.view()
+                "Closing {}: it has seen zxid {seen}, this server has only seen {newest}.",
+                connection.peer
             );
             self.context.counters.connections_rejected.increment();
-            return connection.kill();
+            if !self.is_stranded(request, timeout_ms) {
+                return connection.kill();
+            }
+            timeout_ms = NOT_TO_BE_RESUMED;
         }
         // R7: a client that is turned away tries again, here or on another server.
         let is_new = request.session == SessionId(0);
@@ -147,9 +153,6 @@ impl SessionOpener<'_> {
         }
         // The answer shows whether this server is read-only, and only to a client that knows the field (C3).
         let read_only = request.read_only.map(|_| self.mode == ServingMode::ReadOnly);
-        let timeout_ms = request
-            .timeout_ms
-            .clamp(self.context.config.timeouts.session_ms_min, self.context.config.timeouts.session_ms_max);
         connection.phase = Phase::Opening { read_only };
         let id = connection.id;
         if request.session == SessionId(0) {
@@ -166,6 +169,33 @@ impl SessionOpener<'_> {
             }),
             Err(_) => self.refuse_session(connection),
         }
+    }
+
+    /// The newest zxid that a client of this server may have seen. The start of an epoch is later than all of
+    /// the history before it, and an Apache leader replies with that zxid until its first transaction.
+    fn newest_zxid(&self) -> Zxid {
+        self.reader.view().max(Zxid::new(self.context.lease().epoch(), 0))
+    }
+
+    /// Records the refusal of a client that is ahead. Returns whether the history that the client has seen is
+    /// gone, so that the client may be sent "expired". (Deviation: Apache refuses it for ever.)
+    fn is_stranded(&self, request: &ConnectRequest<'_>, timeout_ms: i32) -> bool {
+        let (session, seen) = (request.session, request.last_zxid_seen);
+        let is_standalone = self.context.config.serves_from_start;
+        // This server may have lost its server lines, while the client's ensemble waits for a quorum.
+        let is_from_ensemble = is_standalone && seen.epoch() > self.reader.view().epoch();
+        if session == SessionId(0) || is_from_ensemble || self.mode != ServingMode::ReadWrite {
+            return false;
+        }
+        let now_ms = self.context.clock.now_ms();
+        let is_overdue = locked(&self.context.shared.ahead).refuse(
+            session,
+            seen,
+            timeout_ms.unsigned_abs().into(),
+            now_ms,
+        );
+        // A valid lease is younger than the first refusal. A server that merely lagged has caught up with it.
+        is_overdue && !self.context.lease().is_over(now_ms, timeout_ms)
     }
 
     /// C10: the client reads this as "your session has expired".

@@ -3,7 +3,7 @@
 
 use crate::{
     clients::{
-        connection::{Connections, Phase},
+        connection::{Connection, Connections, Phase},
         state::{context::CoreContext, reply_writer::ReplyWriter},
     },
     runtime::lease::Lease,
@@ -23,6 +23,13 @@ pub(crate) fn has_lease(lease: &Lease, now_ms: u64, timeout_ms: i32) -> bool {
     !lease.is_over(now_ms, timeout_ms) || Mutation::PulseUnheard.is_on() || Mutation::DiskAwaited.is_on()
 }
 
+/// A session cannot expire within its first timeout, so its creation counts as a lease. The server's own first
+/// lease can come later than that commit, if a reconfig has changed the quorum that must confirm it.
+fn is_session_new(connection: &Connection, now_ms: u64) -> bool {
+    let age_ms = now_ms.saturating_sub(connection.activity.accepted_ms());
+    connection.has_created_session && age_ms < u64::from(connection.timeout_ms.unsigned_abs()) / 2
+}
+
 /// S13, S14, R9: closes the connections whose `idle_until_ms` has passed, and those whose [`Lease`] is over.
 /// A sweep over all connections, a few times a tick: cheaper than a timer for each.
 pub(crate) fn close_idle(
@@ -35,7 +42,9 @@ pub(crate) fn close_idle(
     let (sessionless_ms, lease) = (context.config.timeouts.sessionless_ms, context.lease());
     for connection in connections.iter() {
         connection.activity.note_io(connection.activity.last_io_ms().max(idle_from_ms));
-        let has_lease = connection.phase != Phase::Serving || has_lease(lease, now_ms, connection.timeout_ms);
+        let has_lease = connection.phase != Phase::Serving
+            || has_lease(lease, now_ms, connection.timeout_ms)
+            || is_session_new(connection, now_ms);
         let is_promise_broken = connection.phase == Phase::Serving
             && connection.keeper_features().has(Features::WRITES)
             && !context.registry().keeper().features().has(Features::WRITES);

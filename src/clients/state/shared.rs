@@ -4,7 +4,7 @@ use super::ledger::Ledger;
 use crate::{
     clients::{
         ConnectionLimits,
-        limits::{admission::Admission, schedule::Schedules},
+        limits::{admission::Admission, ahead::AheadClients, schedule::Schedules},
     },
     metrics::MetricsRegistry,
     metrics::mutex::locked,
@@ -44,6 +44,8 @@ pub struct EdgeShared {
     large_bytes: AtomicUsize,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) reloads: Reloads,
+    /// A client may reach another core with each attempt.
+    pub(crate) ahead: Mutex<AheadClients>,
     counts: Mutex<ConnectionCounts>,
     /// The last listing of watches or sessions, and when it began.
     listing: Mutex<(Weak<Gather>, u64)>,
@@ -87,6 +89,7 @@ impl EdgeShared {
             reloads: Reloads::default(),
             schedules: Schedules::default(),
             large_bytes: AtomicUsize::new(0),
+            ahead: Mutex::default(),
             counts: Mutex::default(),
             listing: Mutex::default(),
         }

@@ -133,6 +133,7 @@ impl ServingRole {
         assert!(!self.is_established(), "a role ends before the next one begins");
         assert!(shown <= committed, "clients would see {shown}, and {committed} is committed");
         assert!(clients.fanout.step_count() == 0);
+        context.options.pulse.enter_epoch(epoch);
         let leads = service == Service::Leading;
         let serves_clients = !leads || context.leader_serves();
         if !serves_clients {

@@ -22,7 +22,7 @@ use crate::{
     },
     runtime::{
         gather::Gather,
-        messages::{CloseReason, ConnectionId, Delivery, Submission, Touched, Write},
+        messages::{CloseReason, ConnectionId, Delivery, NOT_TO_BE_RESUMED, Submission, Touched, Write},
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
     },
 };
@@ -90,7 +90,7 @@ impl ServingRole {
         let is_served =
             !owners.clients.fanout.awaits_quiet(core) && !matches!(self, Self::Suspended(_) | Self::Idle);
         // S2: the session must be the client's own, whichever server answers for it.
-        if let Submission::ResumeSession { connection, session, password, .. } = submission
+        if let Submission::ResumeSession { connection, session, password, timeout_ms } = submission
             && is_served
         {
             match owners.clients.sessions.reserved_password(session) {
@@ -99,6 +99,9 @@ impl ServingRole {
                 }
                 None if session::password(session) != password => {
                     return owners.clients.fanout.send(connection, Delivery::Refused { connection });
+                }
+                Some(_) | None if timeout_ms == NOT_TO_BE_RESUMED => {
+                    return self.refuse_session(owners, connection, session);
                 }
                 Some(_) | None => {}
             }

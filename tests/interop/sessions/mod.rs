@@ -1,5 +1,6 @@
 //! Sessions: granted, resumed, taken over, refused, expired on time, and kept over a restart.
 
+mod dead_ends;
 mod libraries;
 mod storm;
 

@@ -152,6 +152,12 @@ fn clients_do_not_notice_leader_changes() {
     }
 }
 
+/// Danger: a reconfig delays a new server's first lease, and the sessions that were just created there are closed.
+#[test]
+fn new_sessions_do_not_depend_on_the_first_lease() {
+    assert_eq!(try_run(&Plan::from_seed(35).with_leader_changes().with_changes()).err(), None);
+}
+
 /// Danger: backups, overlapping snapshots, observer masters and cleanup jobs each work alone, and damage data where they meet.
 #[test]
 fn data_stays_intact_with_all_features_at_once() {

@@ -1,6 +1,6 @@
 //! Optional limits for each client. All are off by default.
 
-use super::parse::{count, long, or_warn};
+use super::parse::{count, long, or_warn, switch};
 use super::row::{EITHER, KeyReader, rows};
 
 use std::num::NonZeroU32;
@@ -9,6 +9,7 @@ rows! {
     REQUESTS_PER_SECOND: u32 = EITHER "maxClientRequestsPerSecond", or_warn(count, 0), reloads;
     EPHEMERALS: u32 = EITHER "maxSessionEphemerals", or_warn(count, 0), reloads;
     WATCHES: u32 = EITHER "maxSessionWatches", or_warn(count, 0), reloads;
+    ANSWERS_OVERSIZED: bool = EITHER "answerOversizedRequests", or_warn(switch, false);
     MULTI_READ_OPS: Option<usize> = EITHER "multiRead.maxOps", optional_limit(1000);
     MULTI_READ_BYTES: Option<usize> = EITHER "multiRead.maxResponseBytes", optional_limit(64 << 20);
 }

@@ -1,0 +1,202 @@
+//! Handles requests above `jute.maxbuffer` (R1). The first row that applies decides.
+//!
+//! | request | result |
+//! |---|---|
+//! | a setWatches within the memory for connections | is carried out while it arrives |
+//! | of a Keeper client, up to `max_request_size` | a multiRead is carried out; BadArguments otherwise |
+//! | with `answerOversizedRequests` | is discarded while it arrives; BadArguments |
+//! | any other | the connection is closed, as by Apache |
+
+use super::keeper;
+use crate::clients::{
+    connection::{Connection, oversized::OversizedRequest},
+    core::Core,
+    flow::throttle,
+    session::auth,
+};
+use bytes::Bytes;
+use zkfast_config::limits;
+use zkfast_wire::{
+    Decoder, OpCode, RequestHeader, Xid,
+    frame::{self, FrameTooLong},
+};
+
+/// Millions of watches, and less than any text that is misread as a length.
+const SET_WATCHES_BYTES_MAX: usize = 256 << 20;
+
+const BODY_OFFSET: usize = frame::LENGTH_BYTES + RequestHeader::ENCODED_BYTES;
+
+impl Core {
+    /// Handles the frame at the start of `bytes`. Returns the bytes consumed, 0 if it must wait.
+    #[cold]
+    pub(super) fn take_long_frame(
+        &mut self,
+        connection: &mut Connection,
+        bytes: &[u8],
+        error: FrameTooLong,
+    ) -> usize {
+        let Ok(length @ RequestHeader::ENCODED_BYTES..) = usize::try_from(error.length) else {
+            return self.refuse_frame(connection, bytes, error);
+        };
+        let fits_memory = length <= self.context.memory.capacity_bytes().min(SET_WATCHES_BYTES_MAX);
+        let is_keeper_frame = length <= keeper::frame_bytes_limit(&self.context, connection);
+        let is_answered = self.context.config.answers_oversized;
+        if !fits_memory && !is_keeper_frame && !is_answered {
+            return self.refuse_frame(connection, bytes, error);
+        }
+        let payload = &bytes[frame::LENGTH_BYTES..];
+        let Ok(header) = RequestHeader::decode(&mut Decoder::new(payload)) else { return 0 };
+        let op = OpCode::from_i32(header.op).filter(|op| auth::permits(&self.context, connection, Some(*op)));
+        let op = match op {
+            Some(op @ (OpCode::SetWatches | OpCode::SetWatches2)) if fits_memory => op,
+            // Clients ignore the reply's code, and would wait for events that never come.
+            Some(OpCode::SetWatches | OpCode::SetWatches2) => {
+                return self.refuse_frame(connection, bytes, error);
+            }
+            _ if is_keeper_frame => return self.take_keeper_frame(connection, bytes),
+            Some(op) if is_answered && !matches!(op, OpCode::Auth | OpCode::Sasl) => {
+                let rate = self.context.config.protection.client_limits.requests_per_second;
+                if rate.is_some_and(|rate| self.delays(connection, payload, rate)) {
+                    return 0;
+                }
+                self.report_oversized(connection, payload, error);
+                op
+            }
+            _ => return self.refuse_frame(connection, bytes, error),
+        };
+        self.context.counters.packets_received.increment();
+        connection.stats.received += 1;
+        let body_bytes = length - RequestHeader::ENCODED_BYTES;
+        connection.oversized = Some(Box::new(OversizedRequest::new(header.xid, op, body_bytes)));
+        BODY_OFFSET + self.continue_oversized(connection, &bytes[BODY_OFFSET..])
+    }
+
+    /// Reads more of the connection's oversized request, and answers it at its end. Returns the bytes consumed.
+    ///
+    /// Unsent events do not pause it, because a client may read nothing until it has sent the whole request.
+    #[cold]
+    pub(super) fn continue_oversized(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
+        if connection.is_ending() {
+            return bytes.len();
+        }
+        if !connection.outstanding.is_empty()
+            || self.downlink.is_lagging()
+            || self.watches.is_behind(connection.id)
+        {
+            self.hold(connection);
+            return 0;
+        }
+        let mut request = connection.oversized.take().expect("checked by the caller");
+        let until_ns = self.context.clock.now_ns() + limits::TIME_PER_CONNECTION_NS;
+        let mut taken = 0;
+        loop {
+            let (watches, piece_bytes) =
+                request.read_piece(&bytes[taken..], self.context.config.frame_bytes_limit);
+            self.local_reads().restore_watches(connection, &watches);
+            taken += piece_bytes;
+            if let Some(code) = request.reply_code() {
+                self.replies.reply_code(connection, self.reader.view(), request.xid, code);
+                return taken;
+            }
+            if piece_bytes == 0 {
+                break;
+            }
+            self.context.clock.refresh();
+            if self.context.clock.now_ns() > until_ns {
+                self.preempt(connection);
+                break;
+            }
+        }
+        connection.oversized = Some(request);
+        taken
+    }
+
+    fn report_oversized(&mut self, connection: &Connection, payload: &[u8], error: FrameTooLong) {
+        self.context.counters.large_requests_rejected.increment();
+        self.request_log.warn_refused(
+            self.context.clock.now_ms(),
+            format_args!(
+                "Refusing a request of {}: {error}{}. It was not executed. The limit is jute.maxbuffer, to be \
+                 raised here and in the client.",
+                connection.name(),
+                describe(payload)
+            ),
+        );
+    }
+
+    /// Buffers and handles a long frame of a Keeper client. Returns the bytes consumed, 0 if it must wait.
+    fn take_keeper_frame(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
+        let Ok(Some(payload)) = frame::cut(bytes, usize::MAX) else {
+            throttle::await_rest(&self.context, &mut self.backpressure, connection, bytes);
+            return 0;
+        };
+        let protection = &self.context.config.protection;
+        let (rate, is_large) =
+            (protection.client_limits.requests_per_second, protection.is_large(payload.len()));
+        if rate.is_some_and(|rate| self.delays(connection, payload, rate)) {
+            return 0;
+        }
+        // A second caller would keep `take_frame` from being inlined. Authentication was checked when the flags were read.
+        self.context.counters.packets_received.increment();
+        connection.stats.received += 1;
+        let header =
+            RequestHeader::decode(&mut Decoder::new(payload)).expect("longer than the request for the flags");
+        if header.op != OpCode::MultiRead.to_i32() {
+            self.refuse_long_keeper_request(connection, header, payload.len());
+        } else if is_large && !throttle::has_room_for_large(&self.context, payload.len()) {
+            throttle::refuse_large(&self.context, connection, payload.len());
+        } else {
+            self.take_keeper(connection, header, Bytes::copy_from_slice(&payload[size_of::<Xid>()..]));
+        }
+        frame::LENGTH_BYTES + payload.len()
+    }
+
+    /// R1: closes without a reply, as Apache does, but logs the client and the request. Consumes all `bytes`.
+    fn refuse_frame(&mut self, connection: &mut Connection, bytes: &[u8], error: FrameTooLong) -> usize {
+        self.context.counters.large_requests_rejected.increment();
+        self.context.counters.connections_dropped.increment();
+        let request = describe(&bytes[frame::LENGTH_BYTES..]);
+        log::warn!(
+            "Closing {}: {error}{request}. The limit is jute.maxbuffer, to be raised here and in the client.",
+            connection.name()
+        );
+        connection.kill();
+        bytes.len()
+    }
+}
+
+/// The operation and path of a truncated request, for a log line.
+fn describe(payload: &[u8]) -> String {
+    let mut decoder = Decoder::new(payload);
+    let Ok(header) = RequestHeader::decode(&mut decoder) else { return String::new() };
+    let Some(op) = OpCode::from_i32(header.op) else { return String::new() };
+    let mut text = format!(", {op:?}");
+    if op == OpCode::Multi {
+        let _ = zkfast_wire::request::MultiHeader::decode(&mut decoder);
+    }
+    if let Ok(path) = decoder.text("path")
+        && path.starts_with('/')
+    {
+        // Quoted, so that a path with a line break in it makes no line of its own.
+        text.push_str(&format!(" of {:?}", path.chars().take(256).collect::<String>()));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zkfast_wire::Request;
+
+    #[test]
+    fn truncated_frame_is_described_by_operation_and_path() {
+        let mut out = Vec::new();
+        let request =
+            zkfast_wire::request::SetDataRequest { path: "/a/b".into(), data: Some(&[7; 100]), version: -1 };
+        Request::SetData(request).write(Xid(1), &mut out);
+        assert_eq!(describe(&out[4..40]), ", SetData of \"/a/b\"");
+        assert_eq!(describe(&out[4..12]), ", SetData");
+        assert_eq!(describe(b"\0\0\0\x01zzzz"), "");
+        assert_eq!(describe(b""), "");
+    }
+}
