@@ -19,7 +19,7 @@ use std::{
 use zkfast_wire::{
     Acl, Decoder, ErrorCode, Id, OpCode, Request, not_a_write,
     request::{CreateRequest, SetDataRequest, next_part},
-    system_write,
+    restoring, system_write,
 };
 
 /// Paths are copied out of a longer body. They outlive the write, and would keep all of it in memory.
@@ -176,6 +176,8 @@ pub(crate) struct CreateOptions {
     /// After its fix-up.
     pub(crate) acl: Vec<Acl<'static>>,
     pub(crate) ttl_ms: i64,
+    /// See [`restoring::counter_entry`].
+    pub(crate) parent_counter: Option<i32>,
 }
 
 /// The parent of a part's znode. Packed, to keep a submission small.
@@ -419,10 +421,15 @@ impl Drafter {
         let options = match create.acl.as_deref() {
             Some([only]) if *only == Acl::OPEN && ttl_ms < 0 => None,
             wanted => {
+                let (wanted, parent_counter) = match wanted.and_then(restoring::split_counter) {
+                    Some((acl, counter)) => (Some(acl), Some(counter)),
+                    None => (wanted, None),
+                };
                 let fixed = self.fix_up(wanted, identities).map_err(|error| (mode.needs(), error))?;
                 Some(Box::new(CreateOptions {
                     acl: fixed.into_iter().map(Acl::into_owned).collect(),
                     ttl_ms,
+                    parent_counter,
                 }))
             }
         };

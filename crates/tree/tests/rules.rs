@@ -4,11 +4,13 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use zkfast_tree::{
-    Answer, Applied, ApplyError, Ask, ChangeKind, SnapshotDecodeError, Tree, TreeConfig, snapshot,
+    Answer, Applied, ApplyError, Ask, ChangeKind, MultiAnswer, SnapshotDecodeError, Tree, TreeConfig,
+    snapshot,
 };
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, Txn, TxnHeader, Zxid,
     request::{CreateRequest, PathVersion, SetAclRequest, SetDataRequest},
+    restoring::{ZnodeIncarnation, counter_entry},
     txn::{CreateTxn, CreateTxnMode},
 };
 
@@ -121,6 +123,54 @@ fn sequence_numbers_end() {
     let stat = server.tree.node("/q").unwrap().persisted();
     assert_eq!((stat.cversion, stat.pzxid), (i32::MAX, pzxid));
     assert_eq!(server.tree.node("/q").unwrap().num_children(), 5);
+}
+
+/// Danger: a client lowers a counter, or raises one without the ADMIN permission.
+#[test]
+fn create_raises_the_parents_counter_only_with_admin() {
+    let mut server = Server::new();
+    let no_admin = vec![Acl { perms: Perms::CREATE, ..Acl::OPEN }];
+    server.create("/open", 0);
+    server.create_with(OpCode::Create, "/closed", 0, None, no_admin);
+    for (parent, wanted, refusal, counter) in [
+        ("/open", 500, None, 500),
+        ("/open", 7, None, 501),
+        ("/open", u32::MAX, Some(ErrorCode::INVALID_ACL), 501),
+        ("/closed", 2, Some(ErrorCode::NO_AUTH), 0),
+        ("/closed", 1, None, 1),
+    ] {
+        let path = format!("{parent}/{wanted}");
+        let applied =
+            server.create_with(OpCode::Create, &path, 0, None, vec![Acl::OPEN, counter_entry(wanted)]);
+        match refusal {
+            Some(code) => assert_eq!(applied.answer, Answer::Error(code)),
+            None => assert_eq!(server.tree.node(&path).unwrap().acl(), [Acl::OPEN]),
+        }
+        assert_eq!(server.tree.node(parent).unwrap().persisted().cversion, counter, "{path}");
+    }
+    assert_eq!(server.tree.digest_mismatches().0, 0);
+}
+
+/// Danger: the check accepts a replaced znode, or reveals the stat of a protected one.
+#[test]
+fn check_of_an_incarnation_compares_czxid_and_aversion() {
+    let mut server = Server::new();
+    let czxid = server.create("/a", 0).header.zxid;
+    server.create_with(OpCode::Create, "/hidden", 0, None, vec![Acl { perms: Perms::WRITE, ..Acl::OPEN }]);
+    for (path, czxid, aversion, refusal) in [
+        ("/a", czxid, 0, None),
+        ("/a", czxid, -1, None),
+        ("/a", czxid, 1, Some(ErrorCode::BAD_VERSION)),
+        ("/a", Zxid(1), 0, Some(ErrorCode::BAD_VERSION)),
+        ("/b", czxid, 0, Some(ErrorCode::NO_NODE)),
+        ("", czxid, 0, Some(ErrorCode::BAD_ARGUMENTS)),
+        ("/hidden", czxid, 0, Some(ErrorCode::NO_AUTH)),
+    ] {
+        let path = ZnodeIncarnation { path, czxid, aversion }.encode().into();
+        let request = Request::Multi(vec![Request::Check(PathVersion { path, version: -1 })]);
+        let expected = refusal.map_or(MultiAnswer::Checked, MultiAnswer::Error);
+        assert_eq!(server.run(OpCode::Multi, request).answer, Answer::Multi(vec![expected]));
+    }
 }
 
 /// T14, G32: a replay over a snapshot that was taken meanwhile must not move a parent back, nor leave it behind.

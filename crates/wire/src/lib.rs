@@ -42,6 +42,8 @@ pub mod op;
 pub mod quorum;
 pub mod reply;
 pub mod request;
+#[doc(hidden)]
+pub mod restoring;
 pub mod snapshot;
 pub mod stat;
 pub mod txn;

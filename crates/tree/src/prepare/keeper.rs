@@ -161,7 +161,8 @@ impl Tree {
             }
             (Extension::CheckStat(wanted), PartKind::Check { .. }) => {
                 self.put_drafted(rewrite, part, request)?;
-                let found = self.pending_node(&path).expect("the check has found it");
+                // The check also accepts the path of an incarnation, which names no znode.
+                let found = self.pending_node(&path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
                 require(stat_matches(&found, &wanted), ErrorCode::BAD_VERSION).map(|()| true)
             }
             (Extension::CheckNotExists, &PartKind::Check { version }) => {

@@ -14,7 +14,9 @@ use crate::{
 use bytes::{BufMut, BytesMut};
 use bytestring::ByteString;
 use std::collections::BTreeSet;
-use zkfast_wire::{Acl, ErrorCode, Id, OpCode, Perms, SessionId, StatPersisted, TxnHeader, jute};
+use zkfast_wire::{
+    Acl, ErrorCode, Id, OpCode, Perms, SessionId, StatPersisted, TxnHeader, jute, restoring::ZnodeIncarnation,
+};
 
 /// Long ACLs, by their address, and what they were found to permit.
 pub(super) type Granted = BTreeSet<(usize, Perms)>;
@@ -136,6 +138,10 @@ impl Tree {
         let found = look(&self.znodes, &self.overlay, Key { path: &path, hash });
         require(found.is_none(), ErrorCode::NODE_EXISTS)?;
         require(!matches!(parent.pending.owner, Owner::Session(_)), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS)?;
+        let parent_cversion = match create.options.as_ref().and_then(|options| options.parent_counter) {
+            None => parent_before.cversion.wrapping_add(1),
+            Some(counter) => self.raised_counter(preparation, create.parent.key(&path), counter)?,
+        };
         require(quota::is_valid_write(&path, value.data), ErrorCode::BAD_ARGUMENTS)?;
         self.quotas.has_recount |= path.starts_with(path::QUOTA) && path.ends_with(quota::STATS);
         let data_bytes = value.data.map_or(0, <[u8]>::len);
@@ -147,7 +153,6 @@ impl Tree {
         self.prepare_quota(zxid, &path, difference);
 
         // At its end the counter stays (T7), and a sequential name that was taken is refused from then on.
-        let parent_cversion = parent_before.cversion.wrapping_add(1);
         if parent_cversion > parent_before.cversion {
             (parent.pending.stat.cversion, parent.pending.stat.pzxid) = (parent_cversion, zxid);
         }
@@ -202,6 +207,26 @@ impl Tree {
             PendingZnode { exists: true, stat, children: 0, data_bytes, owner, crc, acl, bookmark: None };
         self.overlay.push(Entry { zxid, path, hash, action, crc_before: 0, pending });
         Ok(())
+    }
+
+    /// The counter of `parent` after a create that requires at least `counter`. Skipping numbers needs ADMIN,
+    /// except in the transaction that creates the parent, whose client chooses the ACL anyway.
+    #[cold]
+    fn raised_counter(
+        &self,
+        preparation: &mut Preparation<'_>,
+        parent: Key<'_>,
+        counter: i32,
+    ) -> Result<i32, ErrorCode> {
+        let parent = look(&self.znodes, &self.overlay, parent).ok_or(ErrorCode::NO_NODE)?;
+        let stat = parent.pending().stat;
+        if counter <= stat.cversion.saturating_add(1) {
+            return Ok(stat.cversion.wrapping_add(1));
+        }
+        if stat.czxid != preparation.header.zxid {
+            self.require_permission_once(preparation, &parent, Perms::ADMIN)?;
+        }
+        Ok(counter)
     }
 
     /// An entry for the parent of `child`, as yet without a change, if that exists and permits `perms`.
@@ -302,14 +327,40 @@ impl Tree {
     ) -> Result<(), ErrorCode> {
         let TxnHeader { session, zxid, .. } = *preparation.header;
         self.require_session(session)?;
-        let node = look(&self.znodes, &self.overlay, Key { path: &path, hash });
-        let node = node.ok_or_else(|| missing(&path))?;
+        let Some(node) = look(&self.znodes, &self.overlay, Key { path: &path, hash }) else {
+            let incarnation = ZnodeIncarnation::decode(&path).ok_or_else(|| missing(&path))?;
+            return self.prepare_incarnation_check(preparation, incarnation, version, out);
+        };
         self.require_permission_once(preparation, &node, Perms::READ)?;
         let pending = node.pending();
         let version = next_version(pending.stat.version, version)?;
         jute::put_text(out, &path);
         out.put_i32(version);
         self.overlay.push(Entry::new(zxid, path, hash, PlannedAction::Check, pending));
+        Ok(())
+    }
+
+    /// It needs the permissions of getACL, which returns the same fields.
+    #[cold]
+    fn prepare_incarnation_check(
+        &mut self,
+        preparation: &mut Preparation<'_>,
+        ZnodeIncarnation { path, czxid, aversion }: ZnodeIncarnation<'_>,
+        version: i32,
+        out: &mut BytesMut,
+    ) -> Result<(), ErrorCode> {
+        require(path::is_valid(path), ErrorCode::BAD_ARGUMENTS)?;
+        let key = self.znodes.key(path);
+        let node = look(&self.znodes, &self.overlay, key).ok_or(ErrorCode::NO_NODE)?;
+        self.require_permission_once(preparation, &node, Perms::READ.or(Perms::ADMIN))?;
+        let pending = node.pending();
+        require(pending.stat.czxid == czxid, ErrorCode::BAD_VERSION)?;
+        next_version(pending.stat.aversion, aversion)?;
+        let version = next_version(pending.stat.version, version)?;
+        jute::put_text(out, path);
+        out.put_i32(version);
+        let zxid = preparation.header.zxid;
+        self.overlay.push(Entry::new(zxid, path.into(), key.hash, PlannedAction::Check, pending));
         Ok(())
     }
 
