@@ -9,7 +9,7 @@ use clap::{Arg, Args, Command, CommandFactory, FromArgMatches, Parser, Subcomman
 use crate::{
     backup::arguments::{BackupArguments, RestoreArguments},
     connection::{self, ConnectionOptions},
-    files::arguments::{HistoryArguments, LogVerb, SnapshotVerb, VerifyArguments},
+    files::arguments::{HistoryArguments, LogVerb, SnapshotVerb, UndoArguments, VerifyArguments},
     installation::scripts::{MAIN_CLASS, Script},
     manual, shell,
     text::{format::FormatOption, spelling::closest},
@@ -238,7 +238,7 @@ impl CommandLine {
         if let Some(verb) = script.and_then(Script::verb) {
             words.insert(1, verb.into());
         }
-        let words = verb_first(words);
+        let words = with_long_undo_options(verb_first(words));
         let first = words.get(1).map(|word| word.to_string_lossy()).unwrap_or_default();
         let complaint = match script {
             _ if verbs().any(|verb| verb == first) => None,
@@ -337,6 +337,17 @@ fn verb_first(mut words: Vec<OsString>) -> Vec<OsString> {
     words
 }
 
+/// Scripts append options to the command that `history` prints, and may spell them as the shell does.
+fn with_long_undo_options(mut words: Vec<OsString>) -> Vec<OsString> {
+    const NAMES: [&str; 6] = ["-force", "-missing", "-counter-max", "-only", "-by", "-data-log-dir"];
+    if words.get(1).is_some_and(|verb| verb == "undo") {
+        for word in words.iter_mut().filter(|word| NAMES.iter().any(|name| word == name)) {
+            *word = format!("-{}", word.display()).into();
+        }
+    }
+    words
+}
+
 /// The words that a server is started with.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Arguments {
@@ -419,6 +430,9 @@ pub enum FileVerb {
     History(HistoryArguments),
     /// Apply changes in zoo.cfg to the running server. Prints which changes need a restart.
     Reload(ReloadArguments),
+    /// Reverse the changes that you select. Prints its plan first. Exit code 3: a conflict remains.
+    #[doc(hidden)]
+    Undo(Box<UndoArguments>),
 }
 
 #[cfg(test)]

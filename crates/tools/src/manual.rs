@@ -19,7 +19,7 @@ const TASKS: [(&str, &[&str]); 5] = [
         &["start", "start-foreground", "stop", "restart", "reload", "print-cmd"],
     ),
     ("Work with running servers", &["cli", "status", "members", "sessions", "handover"]),
-    ("Back up and restore", &["backup", "restore", "history", "verify"]),
+    ("Back up and restore", &["backup", "restore", "history", "undo", "verify"]),
     ("Inspect and maintain files", &["log", "snapshot", "cleanup"]),
 ];
 

@@ -12,7 +12,7 @@ use crate::{
     deploy,
     error::finish,
     files::{
-        arguments::{LogVerb, SnapshotVerb},
+        arguments::{HistoryFiles, LogVerb, SnapshotVerb},
         cleanup, history, log, snapshot, verify,
     },
     installation::{
@@ -165,6 +165,13 @@ fn daemon(arguments: &Arguments) -> Result<Daemon, StartError> {
     Ok(Daemon::new(config, arguments.options(), data_dir, log_dir, &environment))
 }
 
+fn source_path(named: &HistoryFiles) -> Result<PathBuf, StartError> {
+    match &named.source {
+        Some(source) => Ok(source.clone()),
+        None => find_config(&Arguments { config: named.config.clone(), ..Arguments::default() }),
+    }
+}
+
 fn run_on_files(verb: &FileVerb) -> Result<ExitCode, StartError> {
     let outcome = match verb {
         FileVerb::Log(LogVerb::Dump(arguments)) => log::dump(arguments),
@@ -175,9 +182,10 @@ fn run_on_files(verb: &FileVerb) -> Result<ExitCode, StartError> {
         FileVerb::Verify(arguments) => verify::run(arguments),
         FileVerb::Backup(arguments) => backup::create::run(arguments),
         FileVerb::Restore(arguments) => backup::restore::run(arguments),
-        FileVerb::History(arguments) => {
-            let named = Arguments { config: arguments.config.clone(), ..Arguments::default() };
-            history::run(arguments, &arguments.source.clone().map_or_else(|| find_config(&named), Ok)?)
+        FileVerb::History(arguments) => history::run(arguments, &source_path(&arguments.source)?),
+        FileVerb::Undo(arguments) => {
+            arguments.require_selection()?;
+            shell::run_undo(arguments, &source_path(&arguments.source)?)
         }
         FileVerb::Reload(arguments) => {
             let server = daemon(&arguments.server)?;

@@ -110,7 +110,7 @@ fn delete_is_undone(lines: &[&str]) {
         .skip_while(|text| !text.contains(&line))
         .find_map(|line| line.strip_prefix("  undo: "))
         .unwrap();
-    assert_eq!(zkfast(undo, 0).matches("conflict /").count(), 3);
+    assert_eq!(zkfast(undo, 3).matches("conflict /").count(), 3);
 
     let mut app = cluster.server(1).client(30_000);
     let (paths, _) = writers.finish();

@@ -2,7 +2,7 @@
 //! `zkfast verify` reads the older files too, and builds the tree.
 
 use super::diagnosis::{Diagnosis, Severity};
-use crate::{installation::known_members, secure::shell_word, text::table::printable};
+use crate::{installation::known_members, text::quoting::shell_word, text::table::printable};
 use std::fs::File;
 use zkfast_config::ZooCfg;
 use zkfast_storage::{

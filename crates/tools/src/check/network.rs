@@ -17,8 +17,8 @@ use super::{
 use crate::{
     launch::{address, options::ServeOptions},
     parallel::in_parallel,
-    secure::shell_word,
     status::cluster,
+    text::quoting::shell_word,
 };
 use zkfast_config::{
     ConfigError, Member, PeerAddress, StartError, ZooCfg, ensemble::HostPort, my_id, zoo_cfg::literal,

@@ -27,7 +27,7 @@ use rustix::{
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::{arguments::EnsembleArguments, servers::Server};
-use crate::{parallel::in_parallel, secure::shell_word, text::table::printable};
+use crate::{parallel::in_parallel, text::quoting::shell_word, text::table::printable};
 use zkfast_config::StartError;
 
 /// Reads the script's length, then the script, and leaves the rest of standard input to it. A script that was cut off is not run.

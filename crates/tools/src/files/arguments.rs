@@ -1,10 +1,14 @@
 //! The command lines of the verbs that work on files.
 
-use super::point::{self, HistoryPoint};
-use crate::text::format::FormatOption;
+use super::{
+    point::{self, HistoryPoint},
+    selection::{KINDS, session_range, zxid_range},
+};
+use crate::{connection::ConnectionOptions, text::format::FormatOption};
 use clap::{Args, Subcommand};
-use std::path::PathBuf;
-use zkfast_wire::TxnHeader;
+use std::{ops::RangeInclusive, path::PathBuf};
+use zkfast_config::StartError;
+use zkfast_wire::{SessionId, TxnHeader, Zxid};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum LogVerb {
@@ -46,7 +50,7 @@ fn znode(text: &str) -> Result<String, &'static str> {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct RangeOptions {
+pub(crate) struct RangeOptions {
     /// Only from this zxid (0x100000007), time (2026-03-01T14:05:00Z) or age (30m, 1h, 7d) on.
     #[arg(long, value_name = "POINT", value_parser = point::parse_or_age)]
     pub(super) since: Option<HistoryPoint>,
@@ -63,10 +67,7 @@ impl RangeOptions {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct HistoryArguments {
-    /// The znode. Changes below it are shown too.
-    #[arg(value_name = "ZNODE", value_parser = znode)]
-    pub(super) path: String,
+pub(crate) struct HistoryFiles {
     /// A zoo.cfg, a data directory, a backup or a log. [default: the zoo.cfg that start would use]
     pub(crate) source: Option<PathBuf>,
     /// The configuration file, or the directory that contains zoo.cfg.
@@ -74,7 +75,19 @@ pub struct HistoryArguments {
     pub(crate) config: Option<PathBuf>,
     /// dataLogDir, if the logs are not in the data directory.
     #[arg(long, value_name = "DIR")]
-    pub(super) data_log_dir: Option<PathBuf>,
+    pub(crate) data_log_dir: Option<PathBuf>,
+    /// Another server's zkfast_sessions.log, for the addresses and users of its clients. May be repeated.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) sessions: Vec<PathBuf>,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct HistoryArguments {
+    /// The znode. Changes below it are shown too.
+    #[arg(value_name = "ZNODE", value_parser = znode)]
+    pub(super) path: String,
+    #[command(flatten)]
+    pub(crate) source: HistoryFiles,
     #[command(flatten)]
     pub(super) range: RangeOptions,
     /// Print the old and the new data and ACL of each znode.
@@ -83,14 +96,71 @@ pub struct HistoryArguments {
     /// How many of the newest changes are printed. Recursive deletes are left out last.
     #[arg(long, value_name = "N", default_value_t = 200)]
     pub(super) limit: usize,
-    /// Another server's zkfast_sessions.log, for the addresses and users of its clients. May be repeated.
-    #[arg(long, value_name = "FILE")]
-    pub(super) sessions: Vec<PathBuf>,
     /// The server to name in the undo commands. [default: the one in zoo.cfg]
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) server: Option<String>,
     #[command(flatten)]
     pub(super) format: FormatOption,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(args_override_self = true)]
+pub struct UndoArguments {
+    /// The znode. Changes below it are reversed too.
+    #[arg(value_name = "ZNODE", value_parser = znode, default_value = "/")]
+    pub(crate) path: String,
+    #[command(flatten)]
+    pub(crate) source: HistoryFiles,
+    /// Select the changes that the first zxid's session made in this range.
+    #[arg(long, value_name = "FIRST[..LAST]", value_parser = zxid_range)]
+    #[arg(conflicts_with_all = ["since", "until"])]
+    pub(crate) zxid: Option<RangeInclusive<Zxid>>,
+    /// Select the changes of these sessions, such as 0x1a,0x1c..0x2f.
+    #[arg(long, value_name = "SESSIONS", value_delimiter = ',', value_parser = session_range)]
+    pub(crate) by: Vec<RangeInclusive<SessionId>>,
+    #[command(flatten)]
+    pub(crate) range: RangeOptions,
+    /// Only the transactions of this kind.
+    #[arg(long, value_name = "KIND", value_parser = KINDS)]
+    pub(crate) only: Option<String>,
+    /// Discard the later changes of this znode, and of no other. May be repeated.
+    #[arg(long, value_name = "ZNODE", value_parser = znode)]
+    pub(crate) overwrite: Vec<String>,
+    /// Print the plan and change nothing.
+    #[arg(short = 'n', long)]
+    pub(crate) dry_run: bool,
+    /// Add the current and the planned data and ACL to the plan.
+    #[arg(long)]
+    pub(crate) diff: bool,
+    /// Carry out the plan without a confirmation, also at a terminal.
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Raise no sequence counter above this value. [default: 10000000 where that takes many transactions]
+    #[arg(long, value_name = "N")]
+    pub(crate) counter_max: Option<u32>,
+    /// As in the shell's restore, for scripts that append it to the command that history prints.
+    #[arg(long, hide = true)]
+    pub(crate) force: bool,
+    /// The same.
+    #[arg(long, hide = true)]
+    pub(crate) missing: bool,
+    #[command(flatten)]
+    pub(crate) format: FormatOption,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionOptions,
+}
+
+impl UndoArguments {
+    /// An undo never guesses which changes were the accident.
+    pub(crate) fn require_selection(&self) -> Result<(), StartError> {
+        if self.zxid.is_none() && self.by.is_empty() {
+            return Err(StartError::configuration(
+                "select the changes to reverse with --zxid or --by",
+                "'zkfast history ZNODE' lists the changes, each with its undo command.",
+            ));
+        }
+        Ok(())
+    }
 }
 
 #[derive(Clone, Debug, Args)]

@@ -6,6 +6,8 @@
 //!
 //! A *group* has all runs of one session and kind between two zxids, so these name it exactly. A session that opens, runs one
 //! command and closes is a *step* of a script. The steps of one user on one host form a group too.
+//!
+//! A second change of a znode begins a new group, because the first change may have been right.
 
 use super::{
     replay::{LoggedChange, created_mode},
@@ -29,6 +31,9 @@ const LISTED_MAX: usize = 16;
 
 /// The znodes of one line that `--diff` shows.
 pub(super) const SAMPLES_MAX: usize = 100;
+
+/// A large group remembers this many of its first znodes, and up to as many of its latest.
+const REMEMBERED_MAX: usize = 1024;
 
 pub(super) const DELETE: &str = "delete";
 
@@ -57,7 +62,6 @@ pub(super) struct GroupedChange {
     pub(super) is_ephemeral: bool,
     /// The position of its first change, which also orders the parts of a multi.
     order: u64,
-    is_step: bool,
     /// It stands for changes to `path` and to descendants.
     pub(super) has_descendants: bool,
 }
@@ -122,9 +126,19 @@ impl ChangeGroup {
 struct OpenRuns {
     runs: BTreeMap<String, ChangeGroup>,
     last_ms: i64,
+    /// The wanted znodes that have changed, and whether each is remembered until the group ends.
+    changed: BTreeMap<String, bool>,
 }
 
 impl OpenRuns {
+    fn remember(&mut self, path: String, root: &str) {
+        if self.changed.len() >= 2 * REMEMBERED_MAX {
+            self.changed.retain(|_, is_kept| *is_kept);
+        }
+        let is_kept = self.changed.len() < REMEMBERED_MAX || path == root;
+        self.changed.insert(path, is_kept);
+    }
+
     fn add(&mut self, parent: String, more: ChangeGroup) {
         self.last_ms = self.last_ms.max(more.sum.last.1);
         let run = self.runs.remove(&parent).into_iter().chain([more]).reduce(ChangeGroup::joined);
@@ -138,6 +152,15 @@ impl OpenRuns {
             .map(ChangeGroup::of)
             .reduce(ChangeGroup::joined)
     }
+}
+
+/// The order in which groups beyond the limit are dropped.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum GroupRank {
+    /// The session went on to change one of the znodes again, as a busy application does.
+    Repeated,
+    Plain,
+    RecursiveDelete,
 }
 
 /// The changes to one subtree.
@@ -156,8 +179,8 @@ pub(super) struct ChangeList {
     /// The existing ephemerals whose creation the logs show.
     ephemerals: HashSet<String>,
     change_count: u64,
-    /// In the order in which groups beyond the limit are dropped: oldest first, and recursive deletes last.
-    groups: BTreeMap<(bool, Zxid, u64), ChangeGroup>,
+    /// The ended groups of each rank, oldest first.
+    groups: BTreeMap<GroupRank, BTreeMap<(Zxid, u64), ChangeGroup>>,
     line_count: usize,
     /// The number of lines that the limit has dropped.
     pub(super) dropped: usize,
@@ -176,12 +199,31 @@ impl ChangeList {
             self.end_runs(header.time_ms.saturating_sub(PAUSE_MS_MAX));
         }
         if is_wanted {
-            LoggedChange::all(header, txn).iter().for_each(|change| self.add_change(change));
+            let changes = LoggedChange::all(header, txn);
+            changes.iter().for_each(|change| self.end_if_repeated(change));
+            changes.iter().for_each(|change| self.add_change(change));
         }
         match txn {
             Txn::CreateSession { .. } => self.opened_ms.extend([(header.session, header.time_ms)]),
             Txn::CloseSession { .. } => self.close(header.session),
             _ => {}
+        }
+    }
+
+    /// Ends the group that already has a change of this znode.
+    fn end_if_repeated(&mut self, change: &LoggedChange<'_>) {
+        let session = change.header.session;
+        let has_changed = |list: &Self, kind| {
+            list.open.get(&(session, kind)).is_some_and(|open| open.changed.contains_key(change.path))
+        };
+        if change.kind == DELETE && has_changed(self, DELETE) {
+            self.end_deletes(session);
+        }
+        let kind = if change.kind == DELETE { EARLIER_DELETES } else { change.kind };
+        if has_changed(self, kind)
+            && let Some(group) = self.open.remove(&(session, kind)).and_then(OpenRuns::into_group)
+        {
+            self.end_as(GroupRank::Repeated, group);
         }
     }
 
@@ -213,7 +255,6 @@ impl ChangeList {
             last: at,
             is_ephemeral,
             order: self.change_count,
-            is_step: false,
             has_descendants: false,
         };
         let parent = split(path).map_or("/", |(parent, _)| parent);
@@ -225,7 +266,11 @@ impl ChangeList {
             _ => {}
         }
         if !change.samples.is_empty() || kind == DELETE {
-            self.open.entry((session, kind)).or_default().add(parent.to_owned(), ChangeGroup::of(change));
+            let open = self.open.entry((session, kind)).or_default();
+            if relative(&self.root, path).is_some() {
+                open.remember(path.to_owned(), &self.root);
+            }
+            open.add(parent.to_owned(), ChangeGroup::of(change));
         }
     }
 
@@ -243,6 +288,7 @@ impl ChangeList {
         } else {
             let earlier = self.open.entry((session, EARLIER_DELETES)).or_default();
             deletes.runs.into_iter().for_each(|(parent, run)| earlier.add(parent, run));
+            deletes.changed.into_keys().for_each(|path| earlier.remember(path, &self.root));
         }
     }
 
@@ -262,8 +308,6 @@ impl ChangeList {
                 self.end(group);
                 continue;
             }
-            group.lines.iter_mut().chain([&mut group.sum]).for_each(|line| line.is_step = true);
-            let sum = &group.sum;
             let key = (self.authors.get(&session).cloned(), sum.kind);
             match self.scripts.remove(&key) {
                 // A script that returns to one of its first znodes has started again.
@@ -280,28 +324,42 @@ impl ChangeList {
         }
     }
 
-    /// A second change of one znode splits a short group, because the first change may have been right.
     fn end(&mut self, group: ChangeGroup) {
+        self.end_as(GroupRank::Plain, group);
+    }
+
+    fn end_as(&mut self, rank: GroupRank, group: ChangeGroup) {
         self.opened_ms.remove(&group.sum.session);
-        let mut pieces = Vec::<ChangeGroup>::new();
-        for line in group.into_lines() {
-            let open = pieces
-                .pop_if(|open| line.first <= open.sum.last || open.sum.samples.is_disjoint(&line.samples));
-            pieces.extend(open.into_iter().chain([ChangeGroup::of(line)]).reduce(ChangeGroup::joined));
+        let wanted = group.into_lines().into_iter().map(ChangeGroup::of);
+        let Some(group) = wanted.reduce(ChangeGroup::joined) else { return };
+        let is_recursive = group.lines.iter().any(GroupedChange::is_recursive_delete);
+        let rank = if is_recursive { GroupRank::RecursiveDelete } else { rank };
+        self.line_count += group.lines.len();
+        self.groups.entry(rank).or_default().insert((group.sum.last.0, group.sum.order), group);
+        self.apply_limit();
+    }
+
+    /// The rank that loses its oldest group next. A few repeated groups stay, because they are the latest
+    /// versions of their znodes.
+    fn rank_to_drop(&self) -> GroupRank {
+        let count = |rank| self.groups.get(&rank).map_or(0, BTreeMap::len);
+        match (count(GroupRank::Repeated), count(GroupRank::Plain)) {
+            (0, 0) => GroupRank::RecursiveDelete,
+            (repeated, 1..) if repeated <= self.limit / (2 * LISTED_MAX) => GroupRank::Plain,
+            _ => GroupRank::Repeated,
         }
-        for piece in pieces {
-            self.line_count += piece.lines.len();
-            let is_recursive = piece.lines.iter().any(GroupedChange::is_recursive_delete);
-            self.groups.insert((is_recursive, piece.sum.last.0, piece.sum.order), piece);
-        }
+    }
+
+    fn apply_limit(&mut self) {
         while self.line_count > self.limit
-            && let Some((key, oldest)) = self.groups.pop_first()
+            && let Some(groups) = self.groups.get_mut(&self.rank_to_drop())
+            && let Some((key, oldest)) = groups.pop_first()
         {
             // The command of a group must not undo a line that is left out, so the group first shrinks to one line.
             self.line_count -= oldest.lines.len();
             if self.line_count < self.limit {
                 self.line_count += 1;
-                self.groups.insert(key, ChangeGroup::of(oldest.sum));
+                groups.insert(key, ChangeGroup::of(oldest.sum));
             } else {
                 self.dropped += oldest.lines.len();
             }
@@ -314,7 +372,8 @@ impl ChangeList {
         for (_, open) in
             self.open.iter_mut().filter(|(key, open)| key.1 != DELETE && open.runs.len() > LISTED_MAX)
         {
-            mem::take(open).into_group().into_iter().for_each(|group| open.add(String::new(), group));
+            let piled = OpenRuns { runs: mem::take(&mut open.runs), ..OpenRuns::default() };
+            piled.into_group().into_iter().for_each(|group| open.add(String::new(), group));
         }
         let deletes = self.open.iter().filter(|((_, kind), open)| *kind == DELETE && open.last_ms <= time_ms);
         for session in Vec::from_iter(deletes.map(|((session, _), _)| *session)) {
@@ -330,26 +389,12 @@ impl ChangeList {
         }
     }
 
-    /// The ended groups, oldest first. Also the sum of each *series*: several groups that one session or one script made without a
-    /// long pause.
-    pub(super) fn finish(&mut self) -> (Vec<ChangeGroup>, Vec<GroupedChange>) {
-        let mut groups = Vec::from_iter(mem::take(&mut self.groups).into_values());
+    /// The ended groups, oldest first.
+    pub(super) fn finish(&mut self) -> Vec<ChangeGroup> {
+        let ranks = mem::take(&mut self.groups).into_values();
+        let mut groups = Vec::from_iter(ranks.flat_map(BTreeMap::into_values));
         groups.sort_by_key(|group| group.sum.order);
-        let mut series = Vec::<(GroupedChange, usize)>::new();
-        let script = |sum: &GroupedChange| sum.is_step.then(|| self.authors.get(&sum.session));
-        for sum in groups.iter().map(|group| &group.sum).filter(|sum| !sum.is_ephemeral) {
-            match series.iter_mut().rfind(|(all, _)| match script(sum) {
-                None => all.session == sum.session && all.pause_ms(sum) <= PAUSE_MS_MAX,
-                author => script(all) == author && all.pause_ms(sum) <= STEP_PAUSE_MS_MAX,
-            }) {
-                Some((all, groups)) => {
-                    all.absorb(sum);
-                    *groups += 1;
-                }
-                None => series.push((sum.clone(), 1)),
-            }
-        }
-        (groups, series.into_iter().filter_map(|(all, groups)| (groups > 1).then_some(all)).collect())
+        groups
     }
 
     /// Whether `line` joins sessions whose users are not known.

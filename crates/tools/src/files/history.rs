@@ -3,44 +3,42 @@
 use super::{
     arguments::HistoryArguments,
     changes::{ChangeList, DELETE, GroupedChange, SAMPLES_MAX},
+    clients::{KnownClients, server_of},
+    diff,
     log::{self, LogSpan},
-    output::{Printer, acl_text, data_text, escaped},
+    output::{Printer, escaped},
     place::ToolInput,
     point::time_text,
     replay::{FollowedNodes, HistoryPart, PastState},
-    undo::{Accident, KINDS},
+    selection::{KINDS, range_text},
+    undo::Accident,
 };
-use crate::{error::ToolError, installation::scripts, secure::shell_word};
+use crate::{
+    error::ToolError,
+    installation::scripts,
+    text::quoting::{absolute_word, shell_word},
+};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt::Display,
-    ops::RangeInclusive,
     path::{Path, PathBuf},
     process::ExitCode,
 };
 use zkfast_config::{ZooCfg, ensemble::HostPort, zoo_cfg::is_any};
 use zkfast_storage::session_log::{self, SessionClient};
-use zkfast_tree::acl::masked;
 use zkfast_wire::{SessionId, Zxid};
 
 pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCode, ToolError> {
     let mut printer = Printer::new(arguments.format);
-    let mut clients = Vec::new();
-    for file in &arguments.sessions {
-        clients.extend(session_log::read(file).map_err(ToolError::at(file))?);
-    }
     let mut undo = Undo {
         source: source.to_owned(),
-        log_dir: arguments.data_log_dir.clone(),
+        log_dir: arguments.source.data_log_dir.clone(),
         server: arguments.server.clone(),
+        session_logs: arguments.source.sessions.clone(),
         states: Vec::new(),
     };
-    let input = ToolInput::of(source, arguments.data_log_dir.as_deref())?;
+    let input = ToolInput::of(source, arguments.source.data_log_dir.as_deref())?;
     if let ToolInput::Directories(dirs) = &input {
-        clients.extend(
-            session_log::read(&dirs.snapshots.join("..").join(session_log::NAME)).unwrap_or_default(),
-        );
         // A relative path in zoo.cfg would tie the command to this working directory.
         if source.is_file() && (dirs.snapshots.is_relative() || dirs.logs.is_relative()) {
             undo.source = dirs.snapshots.with_file_name("");
@@ -48,10 +46,8 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
         }
         undo.server = undo.server.or_else(|| client_address(source));
     }
-    let author = |client: &SessionClient| {
-        (client.session, format!("{} {}", client.user, client.address.trim_end_matches(char::is_numeric)))
-    };
-    let mut changes = ChangeList::new(&arguments.path, arguments.limit, clients.iter().map(author).collect());
+    let clients = KnownClients::read(&input, &arguments.source.sessions)?;
+    let mut changes = ChangeList::new(&arguments.path, arguments.limit, clients.authors());
     let (parts, mut spans) = (HistoryPart::all(source, input)?, Vec::new());
     for part in &parts {
         let span = log::read(&part.input, source, None, &mut printer, |_, (header, txn, _)| {
@@ -62,7 +58,7 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
         undo.states.push(part.oldest.zip(span).map(|(oldest, span)| oldest..span.last.0).unwrap_or_default());
         spans.extend(span);
     }
-    let ((groups, series), dropped) = (changes.finish(), changes.dropped);
+    let (groups, dropped) = (changes.finish(), changes.dropped);
     let lines = Vec::from_iter(groups.iter().flat_map(|group| &group.lines));
     let mut diffs = vec![LineDiff::new(); lines.len()];
     for (index, part) in parts.iter().enumerate().filter(|_| arguments.diff) {
@@ -74,17 +70,12 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
         )?;
     }
 
-    let clients: BTreeMap<_, _> =
-        clients.iter().map(|client| ((client.session, client.zxid), client)).collect();
     let (mut text, mut rows, mut servers) = (Vec::new(), Vec::new(), BTreeSet::new());
     let (mut diffs, command) = (diffs.iter(), |line| undo.command(line, &changes.accident(line)));
     for group in &groups {
         let (whole, count) = (command(&group.sum), group.lines.len());
         for (line, diff) in group.lines.iter().zip(&mut diffs) {
-            let known = clients.range((line.session, Zxid(i64::MIN))..(line.session, line.last.0));
-            let client = known
-                .map(|(_, client)| *client)
-                .reduce(|old, new| if new.zxid < line.first.0 { new } else { old });
+            let client = clients.during(line.session, LogSpan { first: line.first, last: line.last });
             servers.extend(
                 (client.is_none() && line.session != SessionId(0)).then_some(server_of(line.session)),
             );
@@ -108,14 +99,6 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
         }));
         text.extend(whole.map(|command| format!("  undo: {command}")));
     }
-    text.extend(series.iter().filter_map(|all| {
-        Some(format!(
-            "To reverse all {} changes of {} at once: {}",
-            all.count,
-            sessions_text(all),
-            command(all)?
-        ))
-    }));
     text.extend(lines.is_empty().then(|| format!("No change to {} was found.", escaped(&arguments.path))));
     text.extend(
         (dropped > 0)
@@ -163,20 +146,7 @@ fn fill_diffs(
 fn describe_diff(diff: &LineDiff, text: &mut Vec<String>) -> Vec<Value> {
     let mut rows = Vec::new();
     for (path, states) in diff {
-        let data = states.each_ref().map(|state| Some(data_text(state.as_ref()?.data.as_deref(), true)));
-        let acl = states
-            .each_ref()
-            .map(|state| Some(acl_text(&Vec::from_iter(state.as_ref()?.acl.iter().map(masked)))));
-        let [old_acl, new_acl] = states.each_ref().map(|state| Some(&state.as_ref()?.acl));
-        for (differs, field, [old, new]) in
-            [(data[0] != data[1], "data", data), (old_acl != new_acl, "acl", acl)]
-        {
-            if differs {
-                rows.push(json!({ "path": path, "field": field, "old": old, "new": new }));
-                let [old, new] = [old, new].map(|value| value.map_or("(no znode)".to_owned(), shortened));
-                text.push(format!("    {} {field}: {old} -> {new}", escaped(path)));
-            }
-        }
+        rows.extend(diff::describe(path, states.each_ref(), text));
     }
     text.extend(
         (diff.len() == SAMPLES_MAX).then(|| format!("    A line shows at most {SAMPLES_MAX} znodes.")),
@@ -184,34 +154,12 @@ fn describe_diff(diff: &LineDiff, text: &mut Vec<String>) -> Vec<Value> {
     rows
 }
 
-/// A value for the text output. JSON has all of it.
-fn shortened(value: String) -> String {
-    match value.char_indices().nth(1000) {
-        Some((end, _)) => {
-            format!("{}... ({} more bytes in the JSON output)", &value[..end], value.len() - end)
-        }
-        None => value,
-    }
-}
-
-fn sessions_text(line: &GroupedChange) -> String {
-    match line.sessions.len() - 1 {
-        0 => format!("session {}", line.session),
-        more => format!("session {} and {more} more", line.session),
-    }
-}
-
-/// The id of the server that created the session (row S1).
-fn server_of(session: SessionId) -> u8 {
-    session.0.to_be_bytes()[0]
-}
-
 fn action(line: &GroupedChange) -> &'static str {
     if line.is_recursive_delete() { "deleteall" } else { line.action }
 }
 
 fn as_text(line: &GroupedChange, client: Option<&SessionClient>) -> String {
-    let (session, path) = (sessions_text(line), escaped(&line.path));
+    let path = escaped(&line.path);
     let path = if line.is_children { format!("{}/*", path.trim_end_matches('/')).into() } else { path };
     let count = match line.count {
         1 => String::new(),
@@ -221,18 +169,12 @@ fn as_text(line: &GroupedChange, client: Option<&SessionClient>) -> String {
         }
         count => format!(" ({count} times until {})", time_text(line.last.1)),
     };
-    let who = match client {
-        Some(client) => {
-            format!("{} from {}, {session}", escaped(&client.user), escaped(&client.address))
-        }
-        None if line.session == SessionId(0) => "the leader".to_owned(),
-        None => format!("{session} of server {}", server_of(line.session)),
-    };
+    let who = KnownClients::describe(client, line.session, line.sessions.len() - 1);
     format!("{} {} {} {path}{count} by {who}", time_text(line.first.1), line.first.0, action(line))
 }
 
 /// The client address in a `zoo.cfg`.
-fn client_address(config: &Path) -> Option<String> {
+pub(crate) fn client_address(config: &Path) -> Option<String> {
     let cfg = ZooCfg::load(config, &scripts::server_flags(config), None).ok()?;
     let (host, port) = cfg
         .client_port
@@ -249,6 +191,7 @@ struct Undo {
     source: PathBuf,
     log_dir: Option<PathBuf>,
     server: Option<String>,
+    session_logs: Vec<PathBuf>,
     /// The states that each part of the source has.
     states: Vec<std::ops::Range<Zxid>>,
 }
@@ -267,21 +210,14 @@ impl Undo {
         {
             return None;
         }
-        let file =
-            |path: &Path| shell_word(&std::path::absolute(path).unwrap_or(path.to_owned()).to_string_lossy());
-        let mut words = vec!["zkfast cli".to_owned()];
-        words.extend(self.server.iter().map(|server| format!("-server {}", shell_word(server))));
         let (root, zxids) = (shell_word(&line.path), range_text(&accident.zxids));
-        words.push(format!("restore {root} {} --undo {zxids}", file(&self.source)));
+        let mut words = vec![format!("zkfast undo {root} {} --zxid {zxids}", absolute_word(&self.source))];
         words.extend(line.kind.filter(|_| line.first != line.last).map(|kind| format!("--only {kind}")));
         let sessions = Vec::from_iter(accident.sessions.iter().map(range_text));
         words.extend((line.sessions.len() > 1).then(|| format!("--by {}", sessions.join(","))));
-        words.extend(self.log_dir.iter().map(|dir| format!("--data-log-dir {}", file(dir))));
+        words.extend(self.log_dir.iter().map(|dir| format!("--data-log-dir {}", absolute_word(dir))));
+        words.extend(self.session_logs.iter().map(|file| format!("--sessions {}", absolute_word(file))));
+        words.extend(self.server.iter().map(|server| format!("--server {}", shell_word(server))));
         Some(words.join(" "))
     }
-}
-
-fn range_text<T: Display + PartialEq>(range: &RangeInclusive<T>) -> String {
-    let (first, last) = (range.start(), range.end());
-    if first == last { first.to_string() } else { format!("{first}..{last}") }
 }

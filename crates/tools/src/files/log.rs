@@ -42,9 +42,9 @@ pub(crate) fn dump(arguments: &LogDumpArguments) -> Result<ExitCode, ToolError> 
 
 /// The zxid and the time of the first and the last transaction of a source.
 #[derive(Clone, Copy)]
-pub(super) struct LogSpan {
-    pub(super) first: (Zxid, i64),
-    pub(super) last: (Zxid, i64),
+pub(crate) struct LogSpan {
+    pub(crate) first: (Zxid, i64),
+    pub(crate) last: (Zxid, i64),
 }
 
 impl std::fmt::Display for LogSpan {

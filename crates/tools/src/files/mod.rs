@@ -5,12 +5,15 @@
 pub(crate) mod arguments;
 mod changes;
 pub(crate) mod cleanup;
+pub(crate) mod clients;
+pub(crate) mod diff;
 pub(crate) mod history;
 pub(crate) mod log;
 pub(crate) mod output;
 pub(crate) mod place;
 pub(crate) mod point;
 pub(crate) mod replay;
+pub(crate) mod selection;
 pub(crate) mod snapshot;
 pub(crate) mod undo;
 pub(crate) mod verify;

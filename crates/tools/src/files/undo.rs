@@ -4,21 +4,58 @@
 //! a change too. That is why a second undo does not revive a job that the application has finished since the first.
 
 use super::{
-    log,
-    output::Printer,
+    arguments::RangeOptions,
+    log::{self, LogSpan},
+    output::{Printer, escaped},
     place::ToolInput,
     replay::{FollowedNodes, HistoryPart, LoggedChange, PastNode, PastState},
+    selection::KINDS,
 };
 use crate::{error::ToolError, text::format::FormatOption};
-use std::{iter, ops::RangeInclusive, path::Path, rc::Rc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    ops::RangeInclusive,
+    path::Path,
+    rc::Rc,
+    thread,
+    time::{Duration, Instant},
+};
 use zkfast_client::path;
 use zkfast_tree::acl::allowed;
 use zkfast_wire::{Perms, SessionId, Zxid};
 
-/// The kinds of transaction that can be undone.
-pub(crate) const KINDS: [&str; 5] = ["create", "delete", "set", "setAcl", "multi"];
+/// A member may apply a transaction before it has written it. The undo waits this long for the member's log.
+const LOG_WAIT: Duration = Duration::from_secs(2);
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The znodes in which the accident's inverse wins over later changes.
+pub(crate) enum OverwrittenNodes {
+    Named(BTreeSet<String>),
+    All,
+}
+
+impl OverwrittenNodes {
+    pub(crate) fn new(is_forced: bool, named: impl Iterator<Item = String>) -> Self {
+        if is_forced { Self::All } else { Self::Named(named.collect()) }
+    }
+
+    fn includes(&self, path: &str, node: &NodeInverse) -> bool {
+        match self {
+            Self::Named(paths) => paths.contains(path),
+            Self::All => !node.is_only_parent,
+        }
+    }
+
+    /// A named path that the accident did not change.
+    fn stray(&self, nodes: &FollowedNodes<NodeInverse>) -> Option<&String> {
+        let Self::Named(paths) = self else { return None };
+        paths.iter().find(|path| nodes.get(*path).is_none_or(|(_, node)| !node.is_touched))
+    }
+}
 
 /// The changes that meet all of these conditions.
+#[derive(Clone)]
 pub(crate) struct Accident<'a> {
     pub(crate) root: &'a str,
     pub(crate) zxids: RangeInclusive<Zxid>,
@@ -37,9 +74,14 @@ pub(crate) struct NodeInverse {
     /// `before`, with the later changes of other clients.
     pub(crate) target: PastState,
     /// The sequence counter that the accident has deleted.
-    pub(crate) counter: u32,
-    /// The server has deleted this container or TTL node. It returns only if a child does.
-    pub(crate) is_reaped: bool,
+    pub(crate) deleted_counter: u32,
+    /// The highest sequence counter that any client has deleted since the start of the accident.
+    pub(crate) any_deleted_counter: u32,
+    /// The znode returns only if a child does. It is above the accident's root, or it is a container or TTL
+    /// node that the server has deleted.
+    pub(crate) is_only_parent: bool,
+    /// `target` discards a later change.
+    pub(crate) is_overwritten: bool,
     /// The old data stays out of `target`, because it was protected and any client could read it now.
     pub(crate) is_withheld: bool,
     was_protected: bool,
@@ -50,6 +92,22 @@ fn is_public(node: &PastNode) -> bool {
     allowed(&node.acl, Perms::READ.or(Perms::ADMIN), &[])
 }
 
+/// The sequence counter that a change has deleted, or 0.
+fn lost_counter([old, new]: [&PastState; 2]) -> u32 {
+    old.as_ref().filter(|_| new.is_none()).map_or(0, |old| old.stat.cversion.cast_unsigned())
+}
+
+/// Whether a change before this one is missing. Apache's logs do not show every gap, but the versions do.
+fn follows_gap(change: &LoggedChange<'_>, states: [&PastState; 2]) -> bool {
+    let writes = |node: &PastNode| node.stat.version.wrapping_add(node.stat.aversion);
+    match states {
+        _ if change.action == "create" => false,
+        [None, _] => true,
+        [Some(old), Some(new)] => writes(new) != writes(old).wrapping_add(1),
+        [Some(_), None] => false,
+    }
+}
+
 impl NodeInverse {
     fn add_own(&mut self, [old, new]: [&PastState; 2]) {
         if !std::mem::replace(&mut self.is_touched, true) {
@@ -57,9 +115,7 @@ impl NodeInverse {
             self.was_protected = old.as_ref().is_some_and(|old| !is_public(old));
         }
         (self.before, self.after) = (self.target.clone(), new.clone());
-        if let (Some(old), None) = (old, new) {
-            self.counter = self.counter.max(old.stat.cversion.cast_unsigned());
-        }
+        self.deleted_counter = self.deleted_counter.max(lost_counter([old, new]));
     }
 
     fn add_foreign(&mut self, action: &str, new: &PastState) {
@@ -76,7 +132,10 @@ impl NodeInverse {
 
     /// Sets the final target. With `overrides`, the accident's inverse wins over later changes, except in an ephemeral node.
     fn conclude(&mut self, now: &PastState, overrides: bool) {
-        if overrides && !self.is_reaped && now.as_ref().is_none_or(|now| now.mode.is_some()) {
+        if overrides && now.as_ref().is_none_or(|now| now.mode.is_some()) {
+            let content =
+                |state: &PastState| state.as_ref().map(|node| (node.data.clone(), node.acl.clone()));
+            let kept = content(&self.target);
             self.target = match (&self.before, &self.after, now) {
                 (None, None, _) => now.clone(),
                 (Some(before), Some(after), Some(now)) => Some(Rc::new(PastNode {
@@ -86,6 +145,7 @@ impl NodeInverse {
                 })),
                 (before, ..) => before.clone(),
             };
+            self.is_overwritten = kept != content(&self.target);
         }
         let reveals =
             |target: &PastNode| is_public(target) && now.as_ref().is_none_or(|now| now.data != target.data);
@@ -96,93 +156,206 @@ impl NodeInverse {
     }
 }
 
+/// The part of one session in an accident.
+pub(crate) struct AccidentAuthor {
+    pub(crate) change_count: u64,
+    pub(crate) span: LogSpan,
+}
+
 /// The znodes of an accident and their ancestors, as of the source's last transaction.
+#[derive(Default)]
 pub(crate) struct AccidentInverse {
     pub(crate) nodes: FollowedNodes<NodeInverse>,
+    pub(crate) authors: BTreeMap<SessionId, AccidentAuthor>,
     /// The time of the accident's last change.
     pub(crate) time_ms: i64,
 }
 
+impl AccidentInverse {
+    fn add(&mut self, &LoggedChange { header, path, .. }: &LoggedChange<'_>) {
+        let at = (header.zxid, header.time_ms);
+        let new = AccidentAuthor { change_count: 0, span: LogSpan { first: at, last: at } };
+        let author = self.authors.entry(header.session).or_insert(new);
+        author.change_count += 1;
+        author.span.last = at;
+        self.time_ms = header.time_ms;
+        for path in iter::successors(Some(path), |path| Some(path::split(path)?.0)) {
+            self.nodes.entry(path.to_owned()).or_default();
+        }
+    }
+}
+
+/// How a change of a followed znode relates to the accident.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ChangeOrigin {
+    Accident,
+    /// See [`NodeInverse::is_only_parent`].
+    LostParent,
+    Foreign,
+}
+
+fn failed(source: &Path, what: &str) -> ToolError {
+    ToolError::Failed(format!("{} {what}. Nothing was changed.", source.display()))
+}
+
 impl Accident<'_> {
-    pub(super) fn includes(&self, change: &LoggedChange<'_>) -> bool {
+    /// Whether the change meets the conditions other than the root.
+    fn selects(&self, change: &LoggedChange<'_>) -> bool {
         self.zxids.contains(&change.header.zxid)
             && self.sessions.iter().any(|sessions| sessions.contains(&change.header.session))
             && self.kind.map_or(KINDS.contains(&change.kind), |kind| kind == change.kind)
             && (!self.only_deletes || change.action == "delete")
-            && path::relative(self.root, change.path).is_some()
             && path::relative("/zookeeper", change.path).is_none()
     }
 
-    /// `live` is the server's last zxid. With `overrides`, later changes of the same znodes are reversed too.
-    pub(crate) fn invert(
-        mut self,
+    pub(super) fn includes(&self, change: &LoggedChange<'_>) -> bool {
+        self.selects(change) && path::relative(self.root, change.path).is_some()
+    }
+
+    fn deletes_ancestor(&self, change: &LoggedChange<'_>) -> bool {
+        change.action == "delete" && self.selects(change) && path::relative(change.path, self.root).is_some()
+    }
+
+    fn origin(&self, change: &LoggedChange<'_>, new: &PastState) -> ChangeOrigin {
+        // An ephemeral node belongs to its session, and may be a lock.
+        let is_lock = change.action == "create" && new.as_ref().is_some_and(|new| new.mode.is_none());
+        let is_reaped = change.action == "deleteContainer" && change.header.zxid > *self.zxids.start();
+        if self.includes(change) && !is_lock {
+            ChangeOrigin::Accident
+        } else if is_reaped || self.deletes_ancestor(change) {
+            ChangeOrigin::LostParent
+        } else {
+            ChangeOrigin::Foreign
+        }
+    }
+
+    fn not_found(&self, source: &Path) -> ToolError {
+        failed(source, &format!("has no such change to {}; see 'zkfast history'", escaped(self.root)))
+    }
+
+    /// The zxids from the accident's first change in `range` to its last.
+    pub(crate) fn zxids_within(
+        &self,
+        range: &RangeOptions,
         source: &Path,
         log_dir: Option<&Path>,
-        live: Zxid,
-        overrides: bool,
-    ) -> Result<AccidentInverse, ToolError> {
-        let (first, last, name) = (*self.zxids.start(), *self.zxids.end(), source.display());
-        let failed = |what: String| ToolError::Failed(format!("{name} {what}. Nothing was changed."));
+    ) -> Result<RangeInclusive<Zxid>, ToolError> {
         let printer = &mut Printer::new(FormatOption::default());
-        let parts = HistoryPart::all(source, ToolInput::of(source, log_dir)?)?;
-        let index = parts.iter().rposition(|part| part.oldest.is_some_and(|oldest| oldest < first));
-        let index = index.ok_or_else(|| failed(format!("has no snapshot and logs from before {first}")))?;
-        let (part, later) = (&parts[index], &parts[index + 1..]);
+        let is_own = |change: &LoggedChange<'_>| self.includes(change) || self.deletes_ancestor(change);
+        let (mut first, mut last) = (None, Zxid::ZERO);
+        for part in HistoryPart::all(source, ToolInput::of(source, log_dir)?)? {
+            log::read(&part.input, source, None, printer, |_, (header, txn, _)| {
+                if range.holds(&header) && LoggedChange::all(&header, &txn).iter().any(is_own) {
+                    first.get_or_insert(header.zxid);
+                    last = header.zxid;
+                }
+                Ok(())
+            })?;
+        }
+        Ok(first.ok_or_else(|| self.not_found(source))?..=last)
+    }
 
-        let (mut nodes, mut missing) = (FollowedNodes::<NodeInverse>::new(), vec![first, last]);
-        let mut time_ms = None;
-        log::read(&part.input, source, Some(Zxid(first.0 - 1)), printer, |_, (header, txn, _)| {
+    /// Finds the accident's znodes and authors.
+    fn survey(
+        &mut self,
+        part: &HistoryPart<'_>,
+        printer: &mut Printer,
+    ) -> Result<AccidentInverse, ToolError> {
+        let first = *self.zxids.start();
+        let mut missing = vec![first, *self.zxids.end()];
+        let mut inverse = AccidentInverse::default();
+        log::read(&part.input, part.source, Some(Zxid(first.0 - 1)), printer, |_, (header, txn, _)| {
             missing.retain(|zxid| *zxid != header.zxid);
             if self.sessions.is_empty() {
                 self.sessions.push(header.session..=header.session);
             }
             for change in LoggedChange::all(&header, &txn).iter().filter(|change| self.includes(change)) {
-                time_ms = Some(header.time_ms);
-                for path in iter::successors(Some(change.path), |path| Some(path::split(path)?.0)) {
-                    nodes.entry(path.to_owned()).or_default();
-                }
+                inverse.add(change);
             }
             Ok(())
         })?;
-        missing.first().map_or(Ok(()), |zxid| Err(failed(format!("does not have transaction {zxid}"))))?;
-        let time_ms = time_ms
-            .ok_or_else(|| failed(format!("has no such change to {}; see 'zkfast history'", self.root)))?;
+        match missing.first() {
+            Some(zxid) => Err(failed(part.source, &format!("does not have transaction {zxid}"))),
+            None if inverse.nodes.is_empty() => Err(self.not_found(part.source)),
+            None => Ok(inverse),
+        }
+    }
 
-        printer.note(format_args!("reading the history of {} nodes in {name}", nodes.len()));
-        let mut has_hole = false;
-        let mut visit = |change: &LoggedChange<'_>, [old, new]: [&PastState; 2], node: &mut NodeInverse| {
-            // An ephemeral node belongs to its session, and may be a lock.
-            let is_lock = change.action == "create" && new.as_ref().is_some_and(|new| new.mode.is_none());
-            let is_reaped = change.action == "deleteContainer" && change.header.zxid > first;
-            if self.includes(change) && !is_lock {
-                // Apache's logs do not show every gap, but the versions do.
-                let writes = |node: &PastNode| node.stat.version.wrapping_add(node.stat.aversion);
-                has_hole |= change.action != "create"
-                    && old.as_ref().is_none_or(|old| {
-                        new.as_ref().is_some_and(|new| writes(new) != writes(old).wrapping_add(1))
-                    });
-            } else if !is_reaped {
-                return node.add_foreign(change.action, new);
+    /// Follows the znodes to the end of the source. Returns the last zxid of `part`, which has the accident.
+    fn trace(
+        &self,
+        nodes: &mut FollowedNodes<NodeInverse>,
+        part: &HistoryPart<'_>,
+        later: &[HistoryPart<'_>],
+        live: Zxid,
+        printer: &mut Printer,
+    ) -> Result<Zxid, ToolError> {
+        let first = *self.zxids.start();
+        let mut has_gap = false;
+        let mut visit = |change: &LoggedChange<'_>, states: [&PastState; 2], node: &mut NodeInverse| {
+            if change.header.zxid >= first {
+                node.any_deleted_counter = node.any_deleted_counter.max(lost_counter(states));
             }
-            node.is_reaped = is_reaped;
-            node.add_own([old, new]);
+            let origin = self.origin(change, states[1]);
+            match origin {
+                ChangeOrigin::Foreign => return node.add_foreign(change.action, states[1]),
+                ChangeOrigin::Accident => has_gap |= follows_gap(change, states),
+                ChangeOrigin::LostParent => {}
+            }
+            node.is_only_parent = origin == ChangeOrigin::LostParent;
+            node.add_own(states);
         };
-        let base = part.load(&mut nodes, first, printer)?;
-        let end = part.follow(&mut nodes, base, printer, &mut visit)?;
+        let base = part.load(nodes, first, printer)?;
+        let mut end = part.follow(nodes, base, printer, &mut visit)?;
+        let may_grow = later.is_empty() && matches!(part.input, ToolInput::Directories(_));
+        let began = Instant::now();
+        while may_grow && end < live && !printer.has_damage && began.elapsed() < LOG_WAIT {
+            thread::sleep(LOG_POLL_INTERVAL);
+            end = part.follow(nodes, end, printer, &mut visit)?;
+        }
         for part in later {
-            part.follow(&mut nodes, part.oldest.unwrap_or(end), printer, &mut visit)?;
+            part.follow(nodes, part.oldest.unwrap_or(end), printer, &mut visit)?;
         }
-        if has_hole || printer.has_damage {
-            return Err(failed(format!(
-                "has damaged or missing transactions after {base}; use another member's files"
-            )));
+        if has_gap || printer.has_damage {
+            let what =
+                format!("has damaged or missing transactions after {base}; use another member's files");
+            return Err(failed(part.source, &what));
         }
+        Ok(end)
+    }
+
+    /// `live` is the server's last zxid.
+    pub(crate) fn invert(
+        mut self,
+        source: &Path,
+        log_dir: Option<&Path>,
+        live: Zxid,
+        overwrites: &OverwrittenNodes,
+    ) -> Result<AccidentInverse, ToolError> {
+        let (first, name) = (*self.zxids.start(), source.display());
+        let printer = &mut Printer::new(FormatOption::default());
+        let parts = HistoryPart::all(source, ToolInput::of(source, log_dir)?)?;
+        let index = parts.iter().rposition(|part| part.oldest.is_some_and(|oldest| oldest < first));
+        let index =
+            index.ok_or_else(|| failed(source, &format!("has no snapshot and logs from before {first}")))?;
+        let mut inverse = self.survey(&parts[index], printer)?;
+        printer.note(format_args!("reading the history of {} nodes in {name}", inverse.nodes.len()));
+        let end = self.trace(&mut inverse.nodes, &parts[index], &parts[index + 1..], live, printer)?;
         if end < live {
             printer.note(format_args!(
-                "warning: {name} lacks transactions after {end}. A node that they created and deleted again is restored too"
+                "warning: {name} lacks transactions after {end}. A node that they created and deleted again \
+                 is restored too"
             ));
         }
-        nodes.values_mut().for_each(|(now, node)| node.conclude(now, overrides));
-        Ok(AccidentInverse { nodes, time_ms })
+        if let Some(path) = overwrites.stray(&inverse.nodes) {
+            return Err(ToolError::Usage(format!(
+                "--overwrite names {}, which the selected changes do not include. Nothing was changed.",
+                escaped(path)
+            )));
+        }
+        for (path, (now, node)) in &mut inverse.nodes {
+            node.conclude(now, overwrites.includes(path, node));
+        }
+        Ok(inverse)
     }
 }

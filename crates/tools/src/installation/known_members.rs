@@ -1,6 +1,6 @@
 //! Where a verb finds the members when the configuration files are older than the last reconfiguration.
 
-use crate::{secure::shell_word, status::cluster::Target, text::table::printable};
+use crate::{status::cluster::Target, text::quoting::shell_word, text::table::printable};
 use rustls::ClientConfig;
 use std::{path::Path, sync::Arc, time::Duration};
 use zkfast_client::{Client, ClientOptions, ConnectString, ServerAddress, SessionOptions};

@@ -1,6 +1,6 @@
 //! Finds the service manager of a server that runs in the foreground.
 
-use crate::secure::shell_word;
+use crate::text::quoting::shell_word;
 use std::fs;
 
 /// Explains how to `stop` or `restart` the server with this process id.

@@ -5,7 +5,7 @@
 
 mod authority;
 
-use crate::{arguments::SecureArguments, text::table};
+use crate::{arguments::SecureArguments, text::quoting::shell_word, text::table};
 use authority::{Authority, Folder};
 use rustls::pki_types::ServerName;
 use serde_json::json;
@@ -187,13 +187,4 @@ pub(crate) fn property(text: &str) -> String {
         _ => format!("\\u{unit:04x}"),
     });
     escaped.collect()
-}
-
-/// Text as one word for a shell.
-pub(crate) fn shell_word(text: &str) -> String {
-    if text.contains(char::is_control) {
-        return format!("$'{}'", text.as_bytes().escape_ascii());
-    }
-    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-:".contains(letter));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -1,5 +1,6 @@
 //! Why a command failed, in zkCli's words (`CliWrapperException`, `KeeperException`).
 
+use crate::error::ToolError;
 use serde_json::{Value, json};
 use std::io;
 use zkfast_client::{ClientError, ConnectionError};
@@ -79,6 +80,15 @@ impl CommandError {
             }
         }
         object
+    }
+}
+
+impl From<ToolError> for CommandError {
+    fn from(error: ToolError) -> Self {
+        match error {
+            ToolError::Failed(message) | ToolError::Usage(message) => Self::Invalid(message),
+            ToolError::Output(error) => Self::Output(error),
+        }
     }
 }
 

@@ -11,7 +11,11 @@ use super::{
     sequence, signals,
     state::Shell,
     syntax::Invocation,
-    writer::{self, BATCH_BYTES, BATCH_NODES, NodeChange, SubtreeWriter, TargetNode},
+    writer::{
+        self, BATCH_BYTES, BATCH_NODES, SubtreeWriter,
+        extensions::LeaderExtensions,
+        target::{NodeChange, TargetNode},
+    },
 };
 use crate::export_format::{FORMAT, VERSION};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -253,7 +257,8 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
             node.extra_entries(shell, &identity).map(drop)
         })?;
     }
-    let mut writer = SubtreeWriter::new(shell);
+    let mut writer = SubtreeWriter::new(shell, LeaderExtensions::default());
+    writer.warn_of_steps(shell, importer.counters.keys().next())?;
     signals::deferred(shell, |shell| {
         let written =
             importer.visit(shell, ExportReader::open(name, &file)?, |node| writer.write(shell, node));
@@ -298,24 +303,27 @@ impl Importer<'_> {
                 batch.push((Entry { path, acl: acl::open_if_empty(entry.acl), ..entry }, has_children));
             }
             let existing = self.existing(shell, &batch)?;
-            for ((Entry { path, data, acl, .. }, has_children), exists) in batch.into_iter().zip(existing) {
-                let change = match exists {
+            for ((Entry { path, data, acl, .. }, has_children), live) in batch.into_iter().zip(existing) {
+                let change = match live.is_some() {
                     true => NodeChange::Update { data: true, acl: true },
                     false if path == "/" => NodeChange::NONE,
                     false => NodeChange::Create(CreateMode::Persistent),
                 };
-                let counter = self.counters.get(&path).copied().unwrap_or(0);
-                let (data, for_children) =
-                    (data.as_deref(), if has_children { Perms::CREATE } else { Perms(0) });
-                visit(&TargetNode { path, data, acl: &acl, for_children, counter, change, expected: None })?;
+                let counter = self.counters.get(&path).copied().filter(|counter| Some(*counter) > live);
+                let mut node = TargetNode::new(path, data.as_deref(), &acl, change);
+                node.counter = counter.unwrap_or(0);
+                node.may_step = true;
+                node.for_children = if has_children { Perms::CREATE } else { Perms(0) };
+                visit(&node)?;
             }
         }
         Ok(())
     }
 
-    fn existing(&self, shell: &Shell, batch: &[(Entry, bool)]) -> Result<Vec<bool>, CommandError> {
+    /// The sequence counter of each node that exists; 0 if it is unreadable.
+    fn existing(&self, shell: &Shell, batch: &[(Entry, bool)]) -> Result<Vec<Option<u32>>, CommandError> {
         if !self.overwrites {
-            return Ok(vec![false; batch.len()]);
+            return Ok(vec![None; batch.len()]);
         }
         let mut client = shell.client();
         let ask = |(entry, _): &(Entry, bool)| {
@@ -323,7 +331,9 @@ impl Importer<'_> {
         };
         let pending: Vec<_> = batch.iter().map(ask).collect();
         let answer = |(pending, (entry, _)): (_, &(Entry, bool))| {
-            Ok(client.wait(pending).at(&entry.path)?.code != ErrorCode::NO_NODE)
+            let response = client.wait(pending).at(&entry.path)?;
+            let counter = response.stat().map_or(0, |stat| sequence::counter_of(&stat));
+            Ok((response.code != ErrorCode::NO_NODE).then_some(counter))
         };
         pending.into_iter().zip(batch).map(answer).collect()
     }

@@ -32,7 +32,16 @@ mod writer;
 pub(crate) use commands::overview;
 pub(crate) use options::HELP;
 
-use crate::{installation::scripts::Script, text::table};
+use crate::{
+    error::ToolError,
+    files::{
+        arguments::UndoArguments,
+        history::client_address,
+        place::{self, ToolInput},
+    },
+    installation::scripts::Script,
+    text::table,
+};
 use error::CommandError;
 use options::ShellOptions;
 use output::ShellOutput;
@@ -40,12 +49,17 @@ use state::{SharedShell, Shell};
 use std::{
     ffi::OsString,
     io::{self, BufRead, IsTerminal, Read},
+    path::Path,
     process::ExitCode,
 };
+use undo::{UndoOutcome, request::UndoRequest};
 use zkfast_config::StartError;
 
 /// The longest line of a script: many times the largest value that a server takes by default.
 const LINE_BYTES_MAX: u64 = 64 << 20;
+
+/// The exit code of `zkfast undo` if a part of the accident remains.
+const INCOMPLETE: u8 = 3;
 
 /// Whether `word` is a command of the shell.
 pub(crate) fn has_command(word: &str) -> bool {
@@ -67,10 +81,7 @@ pub(crate) fn run(words: &[OsString]) -> Result<ExitCode, StartError> {
         println!("{HELP}\n\nCommands:\n{}", overview());
         return Ok(ExitCode::SUCCESS);
     };
-    let mut client_options = options.connection.client_options(options.config_dir.as_deref())?;
-    client_options.session = options.session.clone();
-    let output = ShellOutput::new(options.is_json, is_zk_cli());
-    let shared = SharedShell::new(Shell::new(&options, client_options, output));
+    let shared = open(&options)?;
     let has_command = !options.command.is_empty();
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
 
@@ -96,6 +107,41 @@ pub(crate) fn run(words: &[OsString]) -> Result<ExitCode, StartError> {
     }
     shell.finish();
     Ok(ExitCode::from(shell.exit_code))
+}
+
+/// Runs `zkfast undo`.
+pub(crate) fn run_undo(arguments: &UndoArguments, source: &Path) -> Result<ExitCode, ToolError> {
+    let source = place::file_or_standard_input(source)?;
+    let request = UndoRequest::of_arguments(arguments, source)?;
+    let own_server = match ToolInput::of(source, arguments.source.data_log_dir.as_deref())? {
+        ToolInput::Directories(_) => client_address(source),
+        ToolInput::File(_) => None,
+    };
+    let mut connection = arguments.connection.clone();
+    // As in the shell, the last --server wins, so that it can be appended to a printed command.
+    let server = connection.server.pop().or_else(|| connection.named_servers());
+    connection.server = Vec::from_iter(server.or(own_server));
+    let mut options = ShellOptions::new(connection, options::TIMEOUT_MS, arguments.format.is_json())?;
+    // The paths are those of the source, as `history` prints them.
+    options.servers.chroot = "/".to_owned();
+
+    let shared = open(&options)?;
+    let mut shell = shared.lock();
+    shared.keep_alive(|_| {});
+    shell.has_free_stdin = true;
+    let outcome = shell.connect(&arguments.path).and_then(|()| undo::run(&mut shell, &request));
+    let is_incomplete = matches!(outcome, Ok(UndoOutcome::Incomplete));
+    shell.report(outcome.map(drop));
+    shell.finish();
+    Ok(ExitCode::from(if is_incomplete && shell.exit_code == 0 { INCOMPLETE } else { shell.exit_code }))
+}
+
+/// A shell that has not connected yet.
+fn open(options: &ShellOptions) -> Result<SharedShell, StartError> {
+    let mut client_options = options.connection.client_options(options.config_dir.as_deref())?;
+    client_options.session = options.session.clone();
+    let output = ShellOutput::new(options.is_json, is_zk_cli());
+    Ok(SharedShell::new(Shell::new(options, client_options, output)))
 }
 
 fn greet(shell: &mut Shell, has_command: bool, is_terminal: bool) -> Result<(), CommandError> {

@@ -33,6 +33,9 @@ Options:
 pub(super) const NOT_UTF8: &str =
     "A command must be UTF-8; write other bytes with 'set -file', or in base64 with 'set -b'.";
 
+/// The default session timeout.
+pub(super) const TIMEOUT_MS: i32 = 30_000;
+
 const NAMES: [&str; 7] =
     ["-server", "-timeout", "-waitforconnection", "-r", "-client-configuration", "--config", "--output"];
 
@@ -63,8 +66,8 @@ impl ShellOptions {
         let words: Option<Vec<&str>> = words.iter().map(|word| word.to_str()).collect();
         let words = words.ok_or_else(|| StartError::configuration("an argument is not text", NOT_UTF8))?;
         let mut words = words.into_iter();
-        let (mut timeout, mut format) =
-            ("30000", if FormatOption::default().is_json() { "json" } else { "text" });
+        let mut timeout = None;
+        let mut format = if FormatOption::default().is_json() { "json" } else { "text" };
         let (mut accepts_read_only, mut waits_for_connection) = (false, false);
         let (mut connection, mut config_dir) = (ConnectionOptions::default(), None);
         let mut command: Vec<String> = Vec::new();
@@ -88,7 +91,7 @@ impl ShellOptions {
                 "cert" => connection.cert = Some(value()?.into()),
                 "digest-file" => connection.digest_file = Some(value()?.into()),
                 "json" if attached.is_none() => format = "json",
-                "timeout" => timeout = value()?,
+                "timeout" => timeout = Some(value()?),
                 "r" => accepts_read_only = true,
                 "waitforconnection" => waits_for_connection = true,
                 "client-configuration" => connection.client_configuration = Some(value()?.into()),
@@ -105,28 +108,46 @@ impl ShellOptions {
                 }
             }
         }
-        let servers = connection.servers()?;
-        let timeout_ms = timeout.parse::<i32>().ok().filter(|ms| *ms > 0);
-        let timeout_ms =
-            timeout_ms.ok_or_else(|| wrong(format!("-timeout {timeout} is not a number of milliseconds")))?;
+        let milliseconds = |text: &str| {
+            let number = text.parse::<i32>().ok().filter(|ms| *ms > 0);
+            number.ok_or_else(|| wrong(format!("-timeout {text} is not a number of milliseconds")))
+        };
+        let timeout_ms = timeout.map_or(Ok(TIMEOUT_MS), milliseconds)?;
         if !["text", "json"].contains(&format) {
             return Err(wrong(format!("--output {format} is neither text nor json")));
         }
+        let mut options = Self::new(connection, timeout_ms, format == "json")?;
+        options.session.accepts_read_only = accepts_read_only;
+        Ok(Some(Self { waits_for_connection, stops_on_error, config_dir, command, ..options }))
+    }
+
+    /// All other options have their defaults.
+    pub(super) fn new(
+        connection: ConnectionOptions,
+        timeout_ms: i32,
+        is_json: bool,
+    ) -> Result<Self, StartError> {
+        let servers = connection.servers()?;
         // As in Java, each server gets its share of the session timeout.
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         let share = timeout / u32::try_from(servers.servers.len()).unwrap_or(u32::MAX);
         let connect_timeout = share.clamp(Duration::from_secs(1), Duration::from_secs(10));
-        Ok(Some(Self {
+        Ok(Self {
             server_text: connection.server_text(),
             servers,
-            session: SessionOptions { timeout_ms, accepts_read_only, connect_timeout, reply_timeout: None },
-            waits_for_connection,
+            session: SessionOptions {
+                timeout_ms,
+                accepts_read_only: false,
+                connect_timeout,
+                reply_timeout: None,
+            },
+            waits_for_connection: false,
             digest: connection.digest()?,
             connection,
-            stops_on_error,
-            config_dir,
-            is_json: format == "json",
-            command,
-        }))
+            stops_on_error: false,
+            config_dir: None,
+            is_json,
+            command: Vec::new(),
+        })
     }
 }

@@ -5,26 +5,27 @@
 use super::{
     error::{AtPath, CommandError, CommandResult},
     output::counted,
-    restore_plan::{RestorePlan, RestoreRules, create_mode, difference, is_system},
-    sequence, signals,
+    restore_plan::{RestorePlan, RestoreRules, create_mode, is_system},
+    sequence,
     state::Shell,
-    subtree,
     syntax::Invocation,
-    undo,
-    writer::{self, BATCH_NODES, NodeChange, SubtreeWriter},
+    undo::{self, request::UndoRequest},
+    writer::{
+        self, SubtreeWriter,
+        extensions::LeaderExtensions,
+        run::{WriteTotals, apply, check, print_change, print_write},
+    },
 };
 use crate::{
     backup::saved_state,
-    error::ToolError,
     files::{
         place,
         point::{self, HistoryPoint, time_text},
     },
 };
-use serde_json::json;
-use std::{collections::BTreeSet, path::Path};
-use zkfast_client::{CreateMode, path};
-use zkfast_wire::{Acl, ErrorCode, Zxid};
+use std::path::Path;
+use zkfast_client::path;
+use zkfast_wire::Zxid;
 
 pub(super) const OPTIONS_HELP: &str = "
  source              A backup, a snapshot, a data directory or its zoo.cfg; - for standard input
@@ -34,16 +35,14 @@ pub(super) const OPTIONS_HELP: &str = "
  -undo first[..last] Reverse the changes that the first zxid's session made in this range, and no others
  -by sessions        With -undo: the changes of these sessions instead, such as 0x1a,0x1c..0x2f
  -only kind          With -undo: only the transactions of one kind: create, delete, set, setAcl or multi
- -force              With -undo: also overwrite later changes of the same nodes, such as another undo
+ -overwrite path     With -undo: discard the later changes of this node; may be repeated
+ -force              With -undo: discard the later changes of all selected nodes
  -missing            Only create missing nodes, and list the existing ones that differ
  -delete             Also delete nodes that the source does not have, except ephemeral ones
  -from path          The subtree's path in the source, if it differs
  -counter-max n      Raise sequence counters up to this value
  -data-log-dir dir   The dataLogDir of a data directory
  -whole-log          Also use transactions that a data directory does not mark as committed";
-
-/// Progress is reported after this many batches of nodes.
-const REPORT_BATCHES: usize = 40;
 
 /// The point to load.
 fn history_point(invocation: &Invocation) -> Result<Option<HistoryPoint>, &'static str> {
@@ -76,24 +75,14 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     }
     let log_dir = invocation.value("data-log-dir").map(Path::new);
     shell.check_input(source)?;
-    let failed = |error| match error {
-        ToolError::Failed(message) | ToolError::Usage(message) => CommandError::Invalid(message),
-        ToolError::Output(error) => CommandError::Output(error),
-    };
-    let file = place::file_or_standard_input(Path::new(if source == "/dev/stdin" { "-" } else { source }))
-        .map_err(failed)?;
+    let file = place::file_or_standard_input(Path::new(if source == "/dev/stdin" { "-" } else { source }))?;
     // Under another path there is nothing to reverse, so that path gets a copy of the state before the accident.
-    if let Some(accident) = undo::accident(invocation, saved_root)?.filter(|_| saved_root == server_root) {
-        shell.client().sync(root).at(root)?;
-        let (last, live) = (*accident.zxids.end(), shell.client().last_zxid());
-        let inverse = accident.invert(file, log_dir, live, invocation.has("force")).map_err(failed)?;
-        shell.client().sync(root).at(root)?;
-        let plan = undo::plan(shell, &inverse, rules)?;
-        let state = format!("without {}", invocation.value("undo").unwrap_or_default());
-        return execute(shell, invocation, plan, &state, (last, Some(time_text(inverse.time_ms))));
+    let request = UndoRequest::of_invocation(invocation, saved_root, &shell.servers.chroot, file)?;
+    if let Some(request) = request.filter(|_| saved_root == server_root) {
+        // Scripts rely on exit code 0 after a conflict.
+        return undo::run(shell, &request).map(drop);
     }
-    let (tree, time_ms) =
-        saved_state::load(file, log_dir, until, invocation.has("whole-log")).map_err(failed)?;
+    let (tree, time_ms) = saved_state::load(file, log_dir, until, invocation.has("whole-log"))?;
     let (zxid, time) = (tree.last_applied(), time_ms.map(time_text));
     let state = time.as_ref().map_or(zxid.to_string(), |time| format!("{zxid} ({time})"));
     let top = tree.node(saved_root).filter(|top| create_mode(*top).is_some()).ok_or_else(|| {
@@ -110,49 +99,39 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     if invocation.has("delete") {
         plan.delete_added(shell)?;
     }
-    execute(shell, invocation, plan, &format!("as of {state}"), (zxid, time))
+    execute(shell, invocation, &plan, &format!("as of {state}"), (zxid, time))
 }
 
 /// Previews or applies the plan, and prints a summary.
 fn execute(
     shell: &mut Shell,
     invocation: &Invocation,
-    mut plan: RestorePlan<'_>,
+    plan: &RestorePlan<'_>,
     state: &str,
-    (zxid, time): (Zxid, Option<String>),
+    point: (Zxid, Option<String>),
 ) -> CommandResult {
-    let root = invocation.path();
-    warn(shell, &plan, invocation.has("undo"))?;
+    warn(shell, plan)?;
     let is_preview = invocation.has("n");
-    let access = plan.writes.iter().try_for_each(|node| node.extra_entries(shell, &plan.identity).map(drop));
+    let writes = Vec::from_iter(&plan.writes);
     if is_preview {
-        preview(shell, &plan)?;
-        if let Err(CommandError::Invalid(message)) = access {
-            shell.output.note(&format!("Warning: without -n, the command would fail. {message}"));
-        }
-    } else {
-        access?;
-        require_ttl_support(shell, &plan)?;
-        signals::deferred(shell, |shell| apply(shell, &mut plan, invocation.has("undo")))?;
+        preview(shell, plan)?;
+    }
+    check(shell, &writes, is_preview)?;
+    let mut writer = SubtreeWriter::new(shell, LeaderExtensions::default());
+    writer.warn_of_steps(shell, writes.iter().find(|node| node.counter > 0).map(|node| &node.path))?;
+    if !is_preview {
+        apply(shell, &mut writer, &writes, &plan.deletions)?;
     }
 
-    let created = plan.count(|change| matches!(change, NodeChange::Create(_)));
-    let removed = plan.count(|change| change == NodeChange::Delete);
-    let changed = plan.count(|change| change != NodeChange::NONE) - created - removed;
-    let deleted = plan.deletions.len() + removed;
-    let kept = plan.kept.len() + if invocation.has("undo") { plan.conflicts.len() } else { 0 };
-    shell.output.text_note(&format!(
-        "{} {root} {state}: {created} created, {changed} changed, {deleted} deleted, {kept} newer kept; left out {}.",
-        if is_preview { "Would restore" } else { "Restored" },
-        counted(plan.ephemerals, "ephemeral node"),
-    ));
-    shell.output.json(|| {
-        json!({
-            "path": root, "zxid": zxid.to_string(), "time": time, "preview": is_preview, "created": created, "changed": changed,
-            "deleted": deleted, "kept": kept, "ephemerals": plan.ephemerals, "unreadable": plan.unreadable.len(),
-            "conflicts": plan.conflicts.len(),
-        })
-    })?;
+    let totals = WriteTotals {
+        deleted: plan.deletions.len(),
+        kept: plan.kept.len(),
+        conflicts: plan.conflicts.len(),
+        unreadable: plan.unreadable.len(),
+        ephemerals: plan.ephemerals,
+        ..WriteTotals::of(writes.iter().map(|node| node.change))
+    };
+    totals.print(shell, invocation.path(), state, point, is_preview)?;
     plan.unreadable.first().map_or(Ok(()), |first| {
         Err(CommandError::invalid(format!(
             "Insufficient permission to compare {}, such as {first}. Log in with an identity that may read there, and run \
@@ -162,15 +141,8 @@ fn execute(
     })
 }
 
-fn print_change(shell: &mut Shell, change: &str, path: &str, detail: Option<&str>) -> CommandResult {
-    shell.check_interrupt()?;
-    let suffix = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
-    let line = format!("{change:7} {path}{suffix}");
-    shell.output.result(&line, || json!({ "change": change, "path": path, "detail": detail }))
-}
-
 /// Says what the plan overwrites or leaves out, before anything is written.
-fn warn(shell: &mut Shell, plan: &RestorePlan<'_>, is_undo: bool) -> CommandResult {
+fn warn(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
     for (path, counter) in &plan.low_counters {
         sequence::warn_above_limit(shell, path, *counter);
     }
@@ -183,12 +155,8 @@ fn warn(shell: &mut Shell, plan: &RestorePlan<'_>, is_undo: bool) -> CommandResu
         print_change(shell, "conflict", path, Some(difference))?;
     }
     if !plan.conflicts.is_empty() {
-        let advice = match is_undo {
-            true => "'zkfast history --diff' shows the later changes. To overwrite them, add -force",
-            false => "To read the saved values, restore under another path with -from",
-        };
         shell.output.text_note(&format!(
-            "Keeping {} with a conflict. {advice}.",
+            "Keeping {} with a conflict. To read the saved values, restore under another path with -from.",
             counted(plan.conflicts.len() as u64, "node")
         ));
     }
@@ -196,68 +164,7 @@ fn warn(shell: &mut Shell, plan: &RestorePlan<'_>, is_undo: bool) -> CommandResu
 }
 
 fn preview(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
-    let mut print =
-        |change: &str, path: &str, detail: Option<&str>| print_change(shell, change, path, detail);
-    for node in &plan.writes {
-        let path = &node.path;
-        match node.change {
-            NodeChange::Create(CreateMode::Container) => print("create", path, Some("container")),
-            NodeChange::Create(CreateMode::Ttl(ms)) => print("create", path, Some(&format!("ttl {ms} ms"))),
-            NodeChange::Create(_) => print("create", path, None),
-            NodeChange::Update { data: false, acl: false } => Ok(()),
-            NodeChange::Update { data, acl } => print("change", path, difference(data, acl)),
-            NodeChange::Finish { data } => print("change", path, difference(data, true)),
-            NodeChange::Delete => print("delete", path, None),
-        }?;
-        if node.counter > 0 {
-            print("counter", path, Some(&node.counter.to_string()))?;
-        }
-    }
-    plan.deletions.iter().try_for_each(|path| print("delete", path, None))?;
-    plan.kept.iter().try_for_each(|path| print("keep", path, None))
-}
-
-/// A TTL of 0 creates nothing, and a server checks for the feature before it checks the value (`PrepRequestProcessor`).
-fn require_ttl_support(shell: &Shell, plan: &RestorePlan<'_>) -> CommandResult {
-    let count = plan.count(|change| matches!(change, NodeChange::Create(CreateMode::Ttl(_))));
-    let probe = CreateMode::Ttl(0).request("/", None, &[Acl::OPEN]);
-    if count > 0 && shell.client().call(probe).at("")?.code == ErrorCode::UNIMPLEMENTED {
-        return Err(CommandError::invalid(format!(
-            "Cannot create {}. Nothing was restored; set extendedTypesEnabled=true on the servers.",
-            counted(count as u64, "TTL node")
-        )));
-    }
-    Ok(())
-}
-
-/// With `keeps_newer`, a node that another client changes meanwhile moves from the plan's writes to its conflicts.
-fn apply(shell: &mut Shell, plan: &mut RestorePlan<'_>, keeps_newer: bool) -> CommandResult {
-    let (mut writer, mut conflicts, all) = (SubtreeWriter::new(shell), BTreeSet::new(), plan.writes.len());
-    writer.conflicts = keeps_newer.then(BTreeSet::new);
-    let written = plan.writes.chunks_mut(BATCH_NODES).enumerate().try_for_each(|(index, batch)| {
-        if index > 0 && index.is_multiple_of(REPORT_BATCHES) {
-            shell.output.text_note(&format!("Writing node {} of {all}.", index * BATCH_NODES));
-        }
-        undo::cancel_outdated(shell, batch, &mut conflicts)?;
-        batch.iter().try_for_each(|node| writer.write(shell, node))
-    });
-    // Deletions come last, because the server removes a container that becomes empty.
-    let outcome = written.and_then(|()| writer.finish(shell)).and_then(|()| {
-        subtree::delete_paths(shell, plan.deletions.iter().map(String::as_str), subtree::DELETE_BATCH)
-    });
-    if let Err(error) = &outcome {
-        // The next run may need the extra ACL entries.
-        if matches!(error, CommandError::Interrupted) {
-            writer.suspend(shell);
-        }
-        shell.output.note("The restore is incomplete. Run the same command again to complete it. Remove the cause first, and use the same login.");
-        writer.warn_of_extra_entries(shell);
-    }
-    conflicts.extend(outcome.map(|()| writer.conflicts.unwrap_or_default())?);
-    plan.writes.retain(|node| !conflicts.contains(&node.path));
-    for path in conflicts {
-        print_change(shell, "conflict", &path, Some("changed meanwhile"))?;
-        plan.conflicts.push((path, "changed meanwhile"));
-    }
-    Ok(())
+    plan.writes.iter().try_for_each(|node| print_write(shell, node))?;
+    plan.deletions.iter().try_for_each(|path| print_change(shell, "delete", path, None))?;
+    plan.kept.iter().try_for_each(|path| print_change(shell, "keep", path, None))
 }

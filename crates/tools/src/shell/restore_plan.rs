@@ -5,7 +5,7 @@ use super::{
     identity::ShellIdentity,
     sequence,
     state::Shell,
-    writer::{NodeChange, TargetNode},
+    writer::target::{NodeChange, TargetNode, difference},
 };
 use crate::files::replay::mode_of;
 use std::{
@@ -32,7 +32,7 @@ pub(super) struct RestoreRules {
 #[derive(Default)]
 pub(super) struct RestorePlan<'a> {
     rules: RestoreRules,
-    pub(super) identity: ShellIdentity,
+    identity: ShellIdentity,
     /// Existing nodes that differ from the source and stay as they are, each with the difference.
     pub(super) conflicts: Vec<(String, &'static str)>,
     /// Nodes that are overwritten although they changed after they were saved.
@@ -61,18 +61,8 @@ pub(super) fn create_mode(node: NodeRef<'_>) -> Option<CreateMode> {
     mode_of(node.owner())
 }
 
-/// Names the parts of a node that differ.
-pub(super) fn difference(data: bool, acl: bool) -> Option<&'static str> {
-    match (data, acl) {
-        (true, true) => Some("data, acl"),
-        (true, false) => Some("data"),
-        (false, true) => Some("acl"),
-        (false, false) => None,
-    }
-}
-
 /// `None` if the node's ACL forbids the read.
-pub(super) fn if_permitted<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+fn if_permitted<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match read {
         Err(ClientError::Refused(ErrorCode::NO_AUTH)) => Ok(None),
         read => read.map(Some),
@@ -87,14 +77,19 @@ fn is_same_acl(saved: &[Acl<'static>], live: &[Acl<'static>]) -> bool {
     matches(saved) || matches(&saved.iter().filter(|entry| seen.insert(*entry)).cloned().collect::<Vec<_>>())
 }
 
-/// The saved counter, which also covers deleted and ephemeral children. 0 if creating the children reaches it.
+fn restored_children(saved: NodeRef<'_>) -> usize {
+    saved.child_nodes().filter(|child| create_mode(*child).is_some() && !is_system(child.path())).count()
+}
+
+/// The saved counter, which also covers deleted and ephemeral children. 0 if creating the children reaches
+/// it, and no producer can take one of their names meanwhile.
 fn counter_to_restore(saved: NodeRef<'_>) -> u32 {
     let reached = saved.persisted().cversion.cast_unsigned();
-    let restored =
-        saved.child_nodes().filter(|child| create_mode(*child).is_some() && !is_system(child.path())).count();
+    let restored = restored_children(saved);
+    let is_needed = reached as usize > restored || counter_after_children(saved) > 0;
     // The server would delete an empty container with a raised counter, and the counter with it.
     let is_empty_container = restored == 0 && create_mode(saved) == Some(CreateMode::Container);
-    if reached as usize > restored && !is_empty_container { reached } else { 0 }
+    if is_needed && !is_empty_container { reached } else { 0 }
 }
 
 /// The counter that follows the restored children. A number that the saved counter never reached is no sequence number.
@@ -106,15 +101,6 @@ fn counter_after_children(saved: NodeRef<'_>) -> u32 {
 }
 
 impl<'a> RestorePlan<'a> {
-    pub(super) fn empty(shell: &Shell, rules: RestoreRules) -> Self {
-        Self { rules, identity: ShellIdentity::of(shell), ..Self::default() }
-    }
-
-    /// The number of writes whose change `is_counted`.
-    pub(super) fn count(&self, is_counted: impl Fn(NodeChange) -> bool) -> usize {
-        self.writes.iter().filter(|node| is_counted(node.change)).count()
-    }
-
     /// The writes that make `root` on the server equal to `top`, without deleting anything.
     pub(super) fn new(
         shell: &Shell,
@@ -122,7 +108,7 @@ impl<'a> RestorePlan<'a> {
         root: &str,
         rules: RestoreRules,
     ) -> Result<Self, CommandError> {
-        let mut plan = Self::empty(shell, rules);
+        let mut plan = Self { rules, identity: ShellIdentity::of(shell), ..Self::default() };
         let top_path = if top.is_root() { "/" } else { top.path() };
         let mut unvisited = vec![top];
         let mut nodes = iter::from_fn(|| {
@@ -152,15 +138,9 @@ impl<'a> RestorePlan<'a> {
                     continue;
                 };
                 let reads = (!is_below(&missing, &path)).then(|| submit_reads(shell, &path)).transpose()?;
-                let target = TargetNode {
-                    path,
-                    data: saved.data(),
-                    acl: saved.acl(),
-                    for_children: Perms(0),
-                    expected: None,
-                    counter: counter_to_restore(saved),
-                    change: NodeChange::Create(mode),
-                };
+                let mut target = TargetNode::new(path, saved.data(), saved.acl(), NodeChange::Create(mode));
+                target.counter = counter_to_restore(saved);
+                target.may_step = true;
                 batch.push((saved, target, reads));
             }
             for (saved, mut target, reads) in batch {
@@ -175,12 +155,8 @@ impl<'a> RestorePlan<'a> {
                 {
                     continue;
                 }
-                if target.counter > rules.counter_max {
-                    plan.low_counters.push((target.path.clone(), target.counter));
-                    let after_children = counter_after_children(saved);
-                    target.counter = if after_children <= rules.counter_max { after_children } else { 0 };
-                }
-                if target.change != NodeChange::NONE || target.counter > 0 {
+                plan.limit_counter(shell, saved, &mut target);
+                if target.has_effect() {
                     plan.writes.push(target);
                 }
             }
@@ -193,6 +169,19 @@ impl<'a> RestorePlan<'a> {
             }
         }
         Ok(plan)
+    }
+
+    /// Lowers the counter of `target` to a value that the limit and the ACL allow.
+    fn limit_counter(&mut self, shell: &Shell, saved: NodeRef<'_>, target: &mut TargetNode<'_>) {
+        let is_above_limit = target.counter > self.rules.counter_max;
+        let is_reached_by_creates = target.counter > 0 && target.counter as usize <= restored_children(saved);
+        if is_reached_by_creates && (is_above_limit || !target.may_raise(shell, &self.identity)) {
+            target.counter = 0;
+        } else if is_above_limit {
+            self.low_counters.push((target.path.clone(), target.counter));
+            let after_children = counter_after_children(saved);
+            target.counter = if after_children <= self.rules.counter_max { after_children } else { 0 };
+        }
     }
 
     /// Reduces `target` to its differences from the server's node. Fails with NoNode if there is none.

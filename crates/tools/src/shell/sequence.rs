@@ -1,19 +1,24 @@
 //! The counter from which a parent numbers its sequential children.
 //!
-//! It counts the children that were ever created, and no request sets it. A client can only raise it by creating and deleting a
-//! child. Both happen in one multi, so no reader sees that child and no interruption leaves it behind.
+//! It counts the children that were ever created. A zkfast leader lets one create raise it to any value.
+//! Under other leaders it rises in *steps*, each of which creates and deletes a child. Both happen in one
+//! multi, so no reader sees that child and no interruption leaves it behind.
 
 use super::{
     error::{AtPath, CommandError, CommandResult},
     state::Shell,
     syntax::Invocation,
 };
-use zkfast_client::{CreateMode, path};
-use zkfast_wire::{Acl, Request, Stat, request::PathVersion};
+use zkfast_client::path;
+use zkfast_wire::{
+    Acl, OpCode, Request, Stat,
+    request::{CreateRequest, PathVersion},
+    restoring::counter_entry,
+};
 
 const DIGITS: usize = 10;
 /// The default of `-counter-max`. Each step is logged, and a name that ends in a Unix time would take over a billion steps.
-const COUNTER_MAX: u32 = 10_000_000;
+pub(super) const COUNTER_MAX: u32 = 10_000_000;
 /// Bytes of one multi: small enough not to delay other clients.
 const MULTI_BYTES: usize = 64 << 10;
 /// Bytes of a create and a delete in a multi, without their paths.
@@ -33,7 +38,11 @@ pub(super) fn counter_of(stat: &Stat) -> u32 {
 
 /// The highest value to which this command raises a counter.
 pub(super) fn limit(invocation: &Invocation) -> Result<u32, CommandError> {
-    Ok(invocation.number("counter-max", "an unsigned")?.unwrap_or(COUNTER_MAX))
+    Ok(named_limit(invocation)?.unwrap_or(COUNTER_MAX))
+}
+
+pub(super) fn named_limit(invocation: &Invocation) -> Result<Option<u32>, CommandError> {
+    invocation.number("counter-max", "an unsigned")
 }
 
 pub(super) fn warn_above_limit(shell: &mut Shell, parent: &str, counter: u32) {
@@ -43,14 +52,34 @@ pub(super) fn warn_above_limit(shell: &mut Shell, parent: &str, counter: u32) {
     ));
 }
 
-/// Raises the counter of `parent` to at least `counter`.
-pub(super) fn raise(shell: &Shell, parent: &str, counter: u32) -> CommandResult {
-    let child = path::child(parent, &format!("zkfast-{:08x}", fastrand::u32(..)));
+pub(super) fn warn_of_steps(shell: &mut Shell, parent: &str) {
+    shell.output.note(&format!(
+        "Warning: sequence counters, such as that of {parent}, are raised by one create and delete for each \
+         number. Stop the clients that create sequential nodes there. One transaction needs a current zkfast \
+         as the leader, and the ADMIN permission."
+    ));
+}
+
+fn temporary_child(parent: &str) -> String {
+    path::child(parent, &format!("zkfast-{:08x}", fastrand::u32(..)))
+}
+
+fn create_and_delete(child: &str, acl: Vec<Acl<'static>>) -> [Request<'static>; 2] {
+    let path = || child.to_owned().into();
+    let create = CreateRequest { path: path(), data: None, acl: Some(acl), flags: 0, ttl_ms: None };
+    [Request::Create(OpCode::Create, create), Request::Delete(PathVersion { path: path(), version: -1 })]
+}
+
+/// The parts of a multi with which a zkfast leader raises the counter of `parent` to at least `counter`.
+pub(super) fn jump(parent: &str, counter: u32) -> [Request<'static>; 2] {
+    create_and_delete(&temporary_child(parent), vec![Acl::OPEN, counter_entry(counter)])
+}
+
+/// Raises the counter of `parent` to at least `counter`, under any leader.
+pub(super) fn raise_in_steps(shell: &Shell, parent: &str, counter: u32) -> CommandResult {
+    let child = temporary_child(parent);
     let step_bytes = 2 * (shell.servers.chroot.len() + child.len()) + STEP_OVERHEAD_BYTES;
-    let step = |_| {
-        let delete = Request::Delete(PathVersion { path: child.as_str().into(), version: -1 });
-        [CreateMode::Persistent.request(&child, None, &[Acl::OPEN]), delete]
-    };
+    let step = |_| create_and_delete(&child, vec![Acl::OPEN]);
     // Unlike exists, getACL works with the admin permission alone.
     let (_, stat) = shell.client().acl(parent).at(parent)?;
     let mut left = counter.saturating_sub(counter_of(&stat)) as usize;

@@ -11,7 +11,8 @@ use std::{
     thread,
     time::Instant,
 };
-use support::{DEADLINE, Kind, Piped, Settings};
+use support::{DEADLINE, Kind, Piped, Settings, client};
+use zkfast_wire::{Acl, OpCode};
 
 /// Sends `signal` to `command` once it has created `path`.
 fn interrupt(bench: &Bench, command: &str, path: &str, signal: &str) -> Piped {
@@ -41,13 +42,14 @@ fn duplicate_acl_entry_is_removed() {
 /// Danger: a signal silently leaves a protected node with the temporary entry.
 #[test]
 fn interrupted_import_removes_its_acl_entry() {
-    let bench = Bench::new();
+    let bench = bench(Kind::Apache);
     bench.script("create /a\ncreate /a/n2000000000\nsetAcl /a world:anyone:r\nexport /a file").ok();
     for signal in ["INT", "TERM"] {
-        // Raising this counter takes hours.
+        // Under Apache, raising this counter takes hours.
         let root = format!("/{signal}");
         let shell = interrupt(&bench, &format!("import -counter-max 2000000001 {root} file"), &root, signal);
         assert_eq!(bench.run(&format!("getAcl {root}")).ok(), bench.run("getAcl /a").ok());
+        shell.expect("Stop the clients");
         shell.expect("The import stopped");
     }
 }
@@ -56,10 +58,10 @@ fn interrupted_import_removes_its_acl_entry() {
 #[test]
 fn interrupted_restore_lists_the_open_nodes_and_can_be_completed() {
     let bench = bench(Kind::Zkfast);
-    as_carol(
-        &bench,
-        "create /s\ncreate /s/n0000002000\nsetAcl /s world:anyone:r\nexport /s file\nimport /a file",
-    );
+    let create = |path, flags| (OpCode::Create, client::create(path, None, &[Acl::OPEN], flags));
+    let children = (0..2000).map(|_| create("/a/n", 2));
+    bench.server.client(40_000).call_all([create("/a", 0)].into_iter().chain(children));
+    bench.run("setAcl /a world:anyone:r").ok();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let relay = listener.local_addr().expect("an address").to_string();
     let mut shell = Piped::with_stderr(
@@ -71,8 +73,8 @@ fn interrupted_restore_lists_the_open_nodes_and_can_be_completed() {
     let server = TcpStream::connect(bench.server.address).expect("the server");
     thread::scope(|scope| {
         scope.spawn(|| io::copy(&mut &server, &mut &client));
-        // The signal arrives within the first of several multis that raise the counter.
-        let _ = io::copy(&mut (&client).take(10_000), &mut &server);
+        // The signal arrives within the first of several batches of children.
+        let _ = io::copy(&mut (&client).take(30_000), &mut &server);
         shell.process.signal("TERM");
         let _ = io::copy(&mut &client, &mut &server);
         let _ = server.shutdown(Shutdown::Both);

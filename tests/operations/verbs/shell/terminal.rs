@@ -5,22 +5,22 @@ use std::{fs, path::PathBuf};
 use support::{await_ok, script};
 
 /// A tmux server of the test's own, with one pane.
-struct Terminal(PathBuf);
+pub(super) struct Terminal(pub(super) PathBuf);
 
 impl Terminal {
-    fn tmux(&self, words: &[&str]) -> String {
+    pub(super) fn tmux(&self, words: &[&str]) -> String {
         script::transcript(
             support::tools::command("tmux").args(["-u", "-f", "/dev/null", "-S"]).arg(&self.0).args(words),
         )
     }
 
-    fn keys(&self, keys: &[&str]) {
+    pub(super) fn keys(&self, keys: &[&str]) {
         self.tmux(&[&["send-keys"], keys].concat());
     }
 
     /// Waits until the text on the screen ends with `end`, and returns it.
     #[track_caller]
-    fn shows(&self, end: &str) -> String {
+    pub(super) fn shows(&self, end: &str) -> String {
         await_ok(&format!("the screen ends with {end:?}"), || {
             let screen = self.tmux(&["capture-pane", "-p"]);
             if screen.trim_end().ends_with(end) { Ok(screen) } else { Err(screen) }

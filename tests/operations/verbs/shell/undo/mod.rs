@@ -1,4 +1,8 @@
-//! `zkfast history` and `restore --undo`: an undo reverses the named changes and nothing else.
+//! `zkfast history`, `zkfast undo` and `restore --undo`: an undo reverses the named changes and nothing else.
+
+mod beside_application;
+mod plans;
+mod relay;
 
 use super::{
     Bench,
@@ -9,6 +13,8 @@ use std::{
     fs,
     io::{self, Read},
     net::{Shutdown, TcpListener, TcpStream},
+    path::Path,
+    process::Command,
     thread,
 };
 use support::{Client, Kind, Piped, Ran, Settings, await_that, client, dice::Dice, process, tree, variable};
@@ -33,11 +39,29 @@ fn history(bench: &Bench, words: &str) -> String {
     output
 }
 
-/// The shell command that `history` prints after the first line that has `words`.
+/// The command that `history` prints after the first line that has `words`.
+#[track_caller]
+fn printed(output: &str, words: &str) -> String {
+    let mut lines = output.lines().skip_while(|line| !line.contains(words));
+    lines.find_map(|line| line.strip_prefix("  undo: ")).expect(output).to_owned()
+}
+
+/// The same as a command of the shell, in the form that earlier releases print.
 #[track_caller]
 fn undo_of(output: &str, words: &str) -> String {
-    let mut lines = output.lines().skip_while(|line| !line.contains(words));
-    lines.find_map(|line| line.split_once("zkfast cli ")).expect(output).1.to_owned()
+    printed(output, words).replace("zkfast undo", "restore").replace("--zxid", "--undo")
+}
+
+/// A line as an operator types it in `directory`.
+fn typed(directory: &Path, line: &str) -> Command {
+    let mut command = Command::new("bash");
+    let script = format!("zkfast() {{ exec \"$0\" \"$@\"; }}; {line}");
+    command.args(["-c", &script, support::program()]).current_dir(directory);
+    command
+}
+
+fn run(bench: &Bench, line: &str) -> Ran {
+    Ran::of(typed(bench.home.path(), line).env("ZKFAST_SERVER", bench.server.address.to_string()), "")
 }
 
 /// Runs shell commands through a connection that breaks after `bytes` of requests.
@@ -162,12 +186,14 @@ fn second_run_of_a_script_has_its_own_command() {
 fn stacked_changes_are_undone_at_once_or_by_force() {
     let bench = bench(&[]);
     as_carol(&bench, "create /a\ncreate /a/x good\ncreate /a/y good\ncreate /a/lock good");
+    let mut sessions = Vec::new();
     for (path, value) in [("/a/x", "1"), ("/a/x", "2"), ("/a/y", "1"), ("/a/y", "2")] {
         let mut step = bench.server.client(40_000);
         step.set(path, value.as_bytes(), -1).unwrap();
+        sessions.push(step.session.to_string());
         step.close();
     }
-    bench.run(&undo_of(&history(&bench, "/a"), "all 4 changes")).ok();
+    run(&bench, &format!("zkfast undo /a data --by {}", sessions.join(","))).ok();
     assert_eq!(bench.script("get /a/x\nget /a/y").ok(), "good\ngood\n");
 
     bench.run("deleteall /a").ok();
@@ -175,7 +201,8 @@ fn stacked_changes_are_undone_at_once_or_by_force() {
     bench.script("create /a\ncreate /a/x\ndelete /a/x\ncreate /a/y bad\ncreate /a/new").ok();
     let mut holder = bench.server.client(40_000);
     holder.create("/a/lock", b"held", 1).unwrap();
-    bench.run(&undo).fails(0, "add -force");
+    bench.run(&undo).fails(0, "add --overwrite ZNODE");
+    bench.run(&format!("{undo} -n --overwrite /a/y")).fails(0, "0 created, 1 changed");
     assert_eq!(bench.run(&format!("{undo} --force")).ok(), "conflict /a/lock (data)\n");
     assert_eq!(
         bench.script("get /a/x\nget /a/y\nget /a/lock\nls /a").ok(),
@@ -201,8 +228,9 @@ fn accident_on_apache_is_undone() {
     let bench = super::restore::bench(Kind::Apache);
     let saved = as_carol(&bench, "create /a old\ncreate /a/b x auth::cdrwa\ncreate /a/b/c\nexport /a").out;
     as_carol(&bench, "set /a bad\ndeleteall /a/b\ncreate /a/new");
-    let undo = undo_of(&tool(&bench, "history /a data").ok(), "all 4 changes");
-    bench.script(&format!("addauth digest dave:pw\n{undo}")).ok();
+    let history = tool(&bench, "history /a data --json").json();
+    let session = history["changes"].as_array().unwrap().last().unwrap()["session"].as_str().unwrap();
+    run(&bench, &format!("ZKFAST_LOGIN=dave:pw zkfast undo /a data --by {session}")).ok();
     assert_eq!(as_carol(&bench, "export /a").out, saved);
 }
 
@@ -216,10 +244,9 @@ fn container_returns_with_its_child_and_locks_stay() {
     culprit.create("/a/new/lock", b"", 1).unwrap();
     culprit.delete("/a/box/item", -1).unwrap();
     await_that("the container's removal", || culprit.exists("/a/box", false).is_err());
-    assert_eq!(
-        bench.run(&undo_of(&history(&bench, "/a"), "all 3 changes")).ok(),
-        "conflict /a/new (children)\n"
-    );
+    let undo = format!("zkfast undo /a data --by {}", culprit.session);
+    let plan = "create  /a/box (container)\ncreate  /a/box/item\nconflict /a/new (children)\n";
+    run(&bench, &undo).expect(3, &[plan]);
     assert_eq!(bench.script("get /a/box\nls /a/box\nls /a/new").ok(), "label\n[item]\n[lock]\n");
 }
 
@@ -375,6 +402,7 @@ fn random_accident_is_undone_beside_a_random_application() {
             app.write(&[OpCode::Create], std::slice::from_ref(path));
         }
         let mut culprit = carol(&bench);
+        let first = culprit.set("/", b"", -1).unwrap().mzxid;
         for _ in 0..120 {
             let count = 1 + dice.below(2);
             let parts = Vec::from_iter((0..count).map(|_| {
@@ -389,10 +417,8 @@ fn random_accident_is_undone_beside_a_random_application() {
                 app.write(&OPS, &own);
             }
         }
-        let undo = undo_of(
-            &history(&bench, &format!("{root} --limit 1000")),
-            &format!("{} at once", culprit.session),
-        );
+        let last = culprit.set("/", b"", -1).unwrap().mzxid;
+        let undo = format!("restore {root} data --undo {first}..{last}");
         let is_interrupted = round % 2 == 1;
         thread::scope(|scope| {
             let (stop, stopped) = std::sync::mpsc::channel::<()>();

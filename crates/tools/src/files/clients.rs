@@ -1,0 +1,62 @@
+//! The users and addresses behind session ids, from the servers' session logs.
+
+use super::{log::LogSpan, output::escaped, place::ToolInput};
+use crate::error::ToolError;
+use std::{
+    collections::{BTreeMap, HashMap},
+    path::PathBuf,
+};
+use zkfast_storage::session_log::{self, SessionClient};
+use zkfast_wire::{SessionId, Zxid};
+
+pub(crate) struct KnownClients(BTreeMap<(SessionId, Zxid), SessionClient>);
+
+/// The id of the server that created the session (row S1).
+pub(super) fn server_of(session: SessionId) -> u8 {
+    session.0.to_be_bytes()[0]
+}
+
+impl KnownClients {
+    /// Reads the session log of `input`, if it has one, and the `files` of other servers.
+    pub(crate) fn read(input: &ToolInput, files: &[PathBuf]) -> Result<Self, ToolError> {
+        let mut clients = Vec::new();
+        for file in files {
+            clients.extend(session_log::read(file).map_err(ToolError::at(file))?);
+        }
+        if let ToolInput::Directories(dirs) = input {
+            let own = dirs.snapshots.join("..").join(session_log::NAME);
+            clients.extend(session_log::read(&own).unwrap_or_default());
+        }
+        Ok(Self(clients.into_iter().map(|client| ((client.session, client.zxid), client)).collect()))
+    }
+
+    /// The user and the host of each session.
+    pub(super) fn authors(&self) -> HashMap<SessionId, String> {
+        let author = |client: &SessionClient| {
+            let host = client.address.trim_end_matches(char::is_numeric);
+            (client.session, format!("{} {host}", client.user))
+        };
+        self.0.values().map(author).collect()
+    }
+
+    /// The session's client at the start of `span`, or else its first client within it.
+    pub(crate) fn during(&self, session: SessionId, span: LogSpan) -> Option<&SessionClient> {
+        let known = self.0.range((session, Zxid(i64::MIN))..(session, span.last.0));
+        known.map(|(_, client)| client).reduce(|old, new| if new.zxid < span.first.0 { new } else { old })
+    }
+
+    /// Names the author of the changes by `session` and by `more` sessions after it.
+    pub(crate) fn describe(client: Option<&SessionClient>, session: SessionId, more: usize) -> String {
+        let sessions = match more {
+            0 => format!("session {session}"),
+            _ => format!("session {session} and {more} more"),
+        };
+        match client {
+            Some(client) => {
+                format!("{} from {}, {sessions}", escaped(&client.user), escaped(&client.address))
+            }
+            None if session == SessionId(0) => "the leader".to_owned(),
+            None => format!("{sessions} of server {}", server_of(session)),
+        }
+    }
+}

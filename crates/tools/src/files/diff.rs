@@ -1,0 +1,35 @@
+//! The old and the new data and ACL of a znode, for `--diff`.
+
+use super::{
+    output::{acl_text, data_text, escaped},
+    replay::PastState,
+};
+use serde_json::{Value, json};
+use zkfast_tree::acl::masked;
+
+/// Adds a line to `text` for each field in which the two states differ, and returns the same as JSON.
+pub(crate) fn describe(path: &str, states: [&PastState; 2], text: &mut Vec<String>) -> Vec<Value> {
+    let mut rows = Vec::new();
+    let data = states.map(|state| Some(data_text(state.as_ref()?.data.as_deref(), true)));
+    let acl = states.map(|state| Some(acl_text(&Vec::from_iter(state.as_ref()?.acl.iter().map(masked)))));
+    let [old_acl, new_acl] = states.map(|state| Some(&state.as_ref()?.acl));
+    for (differs, field, [old, new]) in [(data[0] != data[1], "data", data), (old_acl != new_acl, "acl", acl)]
+    {
+        if differs {
+            rows.push(json!({ "path": path, "field": field, "old": old, "new": new }));
+            let [old, new] = [old, new].map(|value| value.map_or("(no znode)".to_owned(), shortened));
+            text.push(format!("    {} {field}: {old} -> {new}", escaped(path)));
+        }
+    }
+    rows
+}
+
+/// A value for the text output. JSON has all of it.
+fn shortened(value: String) -> String {
+    match value.char_indices().nth(1000) {
+        Some((end, _)) => {
+            format!("{}... ({} more bytes in the JSON output)", &value[..end], value.len() - end)
+        }
+        None => value,
+    }
+}

@@ -1,0 +1,185 @@
+//! `zkfast undo` and the shell's `restore -undo`: plans the reversal of an accident, prints the plan, and
+//! carries out that plan and nothing else.
+
+mod plan;
+mod planner;
+pub(super) mod request;
+
+use super::{
+    error::{AtPath, CommandError, CommandResult},
+    identity::ShellIdentity,
+    output::counted,
+    state::Shell,
+    writer::{
+        SubtreeWriter,
+        extensions::LeaderExtensions,
+        run::{self, WriteTotals},
+    },
+};
+use crate::{
+    files::{clients::KnownClients, point::time_text, selection::range_text, undo::AccidentInverse},
+    text::quoting::{absolute_word, shell_word},
+};
+use plan::{UndoConflict, UndoPlan};
+use planner::UndoPlanner;
+use request::{UndoMode, UndoRequest};
+use serde_json::json;
+use std::{
+    collections::BTreeMap,
+    io::{self, BufRead, Read},
+};
+use zkfast_client::path;
+use zkfast_wire::ErrorCode;
+
+/// The sessions that the text output names. A script may have used thousands.
+const AUTHORS_MAX: usize = 20;
+
+/// Whether all of the accident is reversed; for a preview, whether it would be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UndoOutcome {
+    Complete,
+    Incomplete,
+}
+
+/// The planned writes that the server has refused, by path.
+type RefusedWrites = BTreeMap<String, ErrorCode>;
+
+pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOutcome, CommandError> {
+    let inverse = invert(shell, request)?;
+    let extensions = LeaderExtensions::default();
+    let identity = ShellIdentity::of(shell);
+    let planner = UndoPlanner { shell, identity, extensions: &extensions, counter_max: request.counter_max };
+    let plan = planner.plan(&inverse)?;
+
+    if let Some(clients) = &request.clients {
+        print_authors(shell, &inverse, clients)?;
+    }
+    plan.print(shell, request.detail)?;
+    let is_preview = request.mode == UndoMode::Preview;
+    run::check(shell, &plan.writes(), is_preview)?;
+    if request.mode == UndoMode::Confirm && !plan.writes().is_empty() {
+        confirm(shell, &totals(&plan, &RefusedWrites::new()))?;
+    }
+    let refused = if is_preview { RefusedWrites::new() } else { carry_out(shell, &plan, extensions)? };
+
+    advise(shell, request, &plan, &refused);
+    let zxids = &request.accident.zxids;
+    let state = format!("without {}", range_text(zxids));
+    let point = (*zxids.end(), Some(time_text(inverse.time_ms)));
+    let totals = totals(&plan, &refused);
+    totals.print(shell, request.root, &state, point, is_preview)?;
+    if let Some((path, code)) = refused.iter().find(|(_, code)| **code == ErrorCode::QUOTA_EXCEEDED) {
+        return Err(CommandError::refused(*code, path));
+    }
+    let has_low_counter = plan.entries.iter().any(|entry| entry.counter_above_limit.is_some());
+    Ok(if totals.conflicts > 0 || has_low_counter { UndoOutcome::Incomplete } else { UndoOutcome::Complete })
+}
+
+/// Reads the source. The second sync ensures that the server is not behind the source.
+fn invert(shell: &Shell, request: &UndoRequest<'_>) -> Result<AccidentInverse, CommandError> {
+    let UndoRequest { root, source, log_dir, .. } = *request;
+    shell.client().sync(root).at(root)?;
+    let live = shell.client().last_zxid();
+    let inverse = request.accident.clone().invert(source, log_dir, live, &request.overwrites)?;
+    shell.client().sync(root).at(root)?;
+    Ok(inverse)
+}
+
+fn print_authors(shell: &mut Shell, inverse: &AccidentInverse, clients: &KnownClients) -> CommandResult {
+    let listed = if shell.output.is_json { usize::MAX } else { AUTHORS_MAX };
+    for (&session, author) in inverse.authors.iter().take(listed) {
+        let client = clients.during(session, author.span);
+        let who = KnownClients::describe(client, session, 0);
+        let changes = counted(author.change_count, "change");
+        shell.output.result(&format!("Reversing {changes} by {who}: {}", author.span), || {
+            json!({
+                "session": session.to_string(), "count": author.change_count,
+                "user": client.map(|client| &client.user), "address": client.map(|client| &client.address),
+                "firstTime": time_text(author.span.first.1), "lastTime": time_text(author.span.last.1),
+            })
+        })?;
+    }
+    match inverse.authors.len().saturating_sub(listed) {
+        0 => Ok(()),
+        more => {
+            let sessions = counted(more as u64, "more session");
+            shell.output.text(&format!("Reversing the changes of {sessions}, which --json lists."))
+        }
+    }
+}
+
+fn confirm(shell: &mut Shell, totals: &WriteTotals) -> CommandResult {
+    let WriteTotals { created, changed, deleted, conflicts, .. } = totals;
+    shell.output.note(&format!(
+        "Plan for {}: {created} to create, {changed} to change, {deleted} to delete, {conflicts} to leave.\n\
+         Type 'yes' to carry it out:",
+        shell.server_text
+    ));
+    let mut answer = String::new();
+    match io::stdin().lock().take(1024).read_line(&mut answer) {
+        Ok(_) if answer.trim().eq_ignore_ascii_case("yes") => Ok(()),
+        _ => Err(CommandError::invalid("The plan was not confirmed. Nothing was changed.")),
+    }
+}
+
+fn carry_out(
+    shell: &mut Shell,
+    plan: &UndoPlan<'_>,
+    extensions: LeaderExtensions,
+) -> Result<RefusedWrites, CommandError> {
+    shell.output.flush()?;
+    let mut writer = SubtreeWriter::new(shell, extensions);
+    writer.refused = Some(RefusedWrites::new());
+    run::apply(shell, &mut writer, &plan.writes(), &[])?;
+    let refused = writer.refused.unwrap_or_default();
+    for (path, code) in &refused {
+        let reason = if *code == ErrorCode::QUOTA_EXCEEDED { "quota" } else { "changed meanwhile" };
+        run::print_change(shell, "conflict", path, Some(reason))?;
+    }
+    Ok(refused)
+}
+
+fn totals(plan: &UndoPlan<'_>, refused: &RefusedWrites) -> WriteTotals {
+    let done = plan.writes().into_iter().filter(|write| !refused.contains_key(&write.path));
+    let conflicts = refused.len() + plan.conflicts().filter(|(path, _)| !refused.contains_key(*path)).count();
+    let totals = WriteTotals::of(done.map(|write| write.change));
+    WriteTotals { kept: conflicts, conflicts, ephemerals: plan.ephemerals, ..totals }
+}
+
+/// Prints the next steps. Only the operator can judge a later change, so no printed command overwrites one.
+fn advise(shell: &mut Shell, request: &UndoRequest<'_>, plan: &UndoPlan<'_>, refused: &RefusedWrites) {
+    if let Some((first, conflict)) = plan.conflicts().next() {
+        let count = counted(plan.conflicts().count() as u64, "node");
+        shell.output.text_note(&format!("Keeping {count} with a conflict."));
+        let cause = match (conflict, path::split(first)) {
+            (UndoConflict::NoParent, Some((parent, _))) => parent,
+            _ => first,
+        };
+        if let Some(command) = history_command(request, &path::under(&shell.servers.chroot, cause)) {
+            shell.output.text_note(&format!("To see the changes of {cause}: {command}"));
+        }
+    }
+    let is_later_change =
+        |(_, conflict)| matches!(conflict, UndoConflict::Changed { .. } | UndoConflict::Deleted);
+    if plan.conflicts().any(is_later_change) {
+        shell.output.text_note("To discard the later changes of one znode, add --overwrite ZNODE.");
+    }
+    if !refused.is_empty() {
+        let count = counted(refused.len() as u64, "node");
+        shell.output.text_note(&format!(
+            "The server refused the writes of {count}. Run the same command again for a new plan."
+        ));
+    }
+}
+
+/// `None` if the source cannot be read again.
+fn history_command(request: &UndoRequest<'_>, path: &str) -> Option<String> {
+    if request.source.as_os_str() == "/dev/stdin" {
+        return None;
+    }
+    let (path, source) = (shell_word(path), absolute_word(request.source));
+    let mut command =
+        format!("zkfast history {path} {source} --since {} --diff", request.accident.zxids.start());
+    command.extend(request.log_dir.map(|dir| format!(" --data-log-dir {}", absolute_word(dir))));
+    Some(command)
+}

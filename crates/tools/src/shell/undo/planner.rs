@@ -1,0 +1,395 @@
+//! Compares the inverse of an accident with the server, and builds the plan. It changes no znode.
+
+use super::plan::{UndoConflict, UndoEntry, UndoPlan};
+use crate::{
+    files::{
+        replay::PastState,
+        undo::{AccidentInverse, NodeInverse},
+    },
+    shell::{
+        error::{AtPath, CommandError, CommandResult},
+        identity::{ShellIdentity, login_needed},
+        sequence,
+        state::Shell,
+        writer::{
+            BATCH_NODES,
+            extensions::LeaderExtensions,
+            read_acls,
+            target::{NodeChange, TargetNode},
+        },
+    },
+};
+use std::collections::{HashMap, HashSet};
+use zkfast_client::{ClientError, CreateMode, path};
+use zkfast_wire::{Acl, ErrorCode, Perms, SessionId, Stat};
+
+/// A znode on the server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LiveZnode {
+    Missing,
+    Unreadable,
+    Present(Stat),
+    /// It has its old ACL, and the temporary entry of an interrupted run.
+    Unfinished(Stat),
+}
+
+impl LiveZnode {
+    fn stat(self) -> Option<Stat> {
+        match self {
+            Self::Missing | Self::Unreadable => None,
+            Self::Present(stat) | Self::Unfinished(stat) => Some(stat),
+        }
+    }
+}
+
+/// One fact about the data of a znode, and the same fact about its ACL.
+#[derive(Clone, Copy)]
+struct DataAndAcl {
+    data: bool,
+    acl: bool,
+}
+
+impl DataAndAcl {
+    fn both(fact: bool) -> Self {
+        Self { data: fact, acl: fact }
+    }
+
+    fn differing(one: &PastState, other: &PastState) -> Self {
+        match (one, other) {
+            (Some(one), Some(other)) => Self { data: one.data != other.data, acl: one.acl != other.acl },
+            _ => Self::both(one.is_some() != other.is_some()),
+        }
+    }
+
+    fn any(self) -> bool {
+        self.data || self.acl
+    }
+}
+
+/// The planned writes to the children of one znode.
+#[derive(Clone, Copy, Default)]
+struct ChildWrites {
+    created: u32,
+    deleted: i32,
+    /// The counter that follows the created children with a sequence number; 0 if there are none.
+    next_number: u32,
+}
+
+/// An entry, with the facts from which the phases complete it.
+struct PlannedZnode<'a> {
+    path: &'a str,
+    /// The index of the parent among the planned znodes.
+    parent: Option<usize>,
+    /// The znode at the end of the source.
+    now: &'a PastState,
+    inverse: &'a NodeInverse,
+    live: LiveZnode,
+    children: ChildWrites,
+    entry: UndoEntry<'a>,
+}
+
+impl<'a> PlannedZnode<'a> {
+    fn new(
+        path: &'a str,
+        parent: Option<usize>,
+        (now, inverse): &'a (PastState, NodeInverse),
+        live: LiveZnode,
+    ) -> Self {
+        let target = inverse.target.as_ref().or(now.as_ref());
+        let data = target.and_then(|target| target.data.as_deref());
+        let final_state = if let LiveZnode::Unfinished(_) = live { inverse.before.as_ref() } else { target };
+        let acl = final_state.map_or(&[][..], |state| &state.acl);
+        let mut write = TargetNode::new(path.to_owned(), data, acl, NodeChange::NONE);
+        write.expected = live.stat();
+        let states = [now, &inverse.target];
+        let entry = UndoEntry { write, conflict: None, overwrites: false, counter_above_limit: None, states };
+        Self { path, parent, now, inverse, live, children: ChildWrites::default(), entry }
+    }
+
+    /// The fields that have changed on the server after the end of the source.
+    fn outdated(&self) -> DataAndAcl {
+        match (self.now, self.live.stat()) {
+            (Some(now), Some(live)) if now.stat.czxid == live.czxid => {
+                DataAndAcl { data: now.stat.mzxid != live.mzxid, acl: now.stat.aversion != live.aversion }
+            }
+            (now, live) => DataAndAcl::both(now.is_some() || live.is_some()),
+        }
+    }
+
+    fn change(&self) -> NodeChange {
+        let wrong = DataAndAcl::differing(self.now, &self.inverse.target);
+        let outdated = self.outdated();
+        let data = wrong.data && !outdated.data;
+        let acl = wrong.acl && !outdated.acl;
+        match (&self.inverse.target, self.live) {
+            (Some(target), LiveZnode::Missing) if data => {
+                target.mode.map_or(NodeChange::NONE, NodeChange::Create)
+            }
+            (Some(_), LiveZnode::Unfinished(_)) => NodeChange::Finish { data },
+            (Some(_), LiveZnode::Present(_)) => NodeChange::Update { data, acl },
+            (None, LiveZnode::Present(_) | LiveZnode::Unfinished(_)) if data && acl => NodeChange::Delete,
+            _ => NodeChange::NONE,
+        }
+    }
+
+    fn conflict(&self) -> Option<UndoConflict> {
+        let NodeInverse { before, after, target, .. } = self.inverse;
+        let damaged = DataAndAcl::differing(before, after);
+        let newer = DataAndAcl::differing(before, target);
+        let outdated = self.outdated();
+        let data = damaged.data && (newer.data || outdated.data);
+        let acl = damaged.acl && (newer.acl || outdated.acl);
+        match self.live {
+            _ if self.inverse.is_only_parent => None,
+            LiveZnode::Unreadable => before.is_some().then_some(UndoConflict::Unreadable),
+            LiveZnode::Missing => (before.is_some() && (data || acl)).then_some(UndoConflict::Deleted),
+            LiveZnode::Present(_) => (data || acl).then_some(UndoConflict::Changed { data, acl }),
+            LiveZnode::Unfinished(_) => data.then_some(UndoConflict::Changed { data, acl: false }),
+        }
+    }
+
+    fn leave(&mut self, conflict: UndoConflict) {
+        self.entry.write.change = NodeChange::NONE;
+        self.entry.conflict = Some(conflict);
+    }
+
+    fn is_created(&self) -> bool {
+        matches!(self.entry.write.change, NodeChange::Create(_))
+    }
+
+    /// Whether the znode exists after the undo, and is not ephemeral.
+    fn takes_children(&self) -> bool {
+        match self.live {
+            LiveZnode::Missing => self.is_created(),
+            live => live.stat().is_none_or(|stat| stat.ephemeral_owner == SessionId(0)),
+        }
+    }
+
+    fn counter_in_source(&self) -> u32 {
+        self.now.as_ref().map_or(0, |now| now.stat.cversion.cast_unsigned())
+    }
+
+    fn live_counter(&self) -> u32 {
+        match self.live {
+            LiveZnode::Missing => 0,
+            LiveZnode::Unreadable => self.counter_in_source(),
+            LiveZnode::Present(stat) | LiveZnode::Unfinished(stat) => sequence::counter_of(&stat),
+        }
+    }
+
+    fn count_created_child(&mut self, child: &str) {
+        // A number that the counter never reached, such as a Unix time, is no sequence number.
+        let reached = self.inverse.any_deleted_counter.max(self.counter_in_source());
+        let next_number = sequence::counter_after(child).filter(|counter| *counter <= reached);
+        self.children.created += 1;
+        self.children.next_number = self.children.next_number.max(next_number.unwrap_or(0));
+    }
+
+    /// The counter from which no old number is issued again; 0 if the znode needs none.
+    fn wanted_counter(&self) -> u32 {
+        let ChildWrites { created, next_number, .. } = self.children;
+        if next_number > 0 {
+            return next_number.max(self.inverse.any_deleted_counter);
+        }
+        let Some(target) = &self.inverse.target else { return 0 };
+        // The server would delete an empty container with a raised counter.
+        let needs_children = target.mode == Some(CreateMode::Container) || self.inverse.is_only_parent;
+        let is_unused = needs_children && created == 0;
+        let is_restored =
+            self.inverse.before.is_some() && self.takes_children() && self.live != LiveZnode::Unreadable;
+        let is_reached = self.live_counter() + created >= self.inverse.deleted_counter;
+        if is_restored && !is_unused && !is_reached { self.inverse.deleted_counter } else { 0 }
+    }
+}
+
+pub(super) struct UndoPlanner<'s> {
+    pub(super) shell: &'s Shell,
+    pub(super) identity: ShellIdentity,
+    pub(super) extensions: &'s LeaderExtensions,
+    /// `--counter-max`, if it was given.
+    pub(super) counter_max: Option<u32>,
+}
+
+impl UndoPlanner<'_> {
+    pub(super) fn plan<'a>(&self, inverse: &'a AccidentInverse) -> Result<UndoPlan<'a>, CommandError> {
+        let mut znodes = self.observe(inverse)?;
+        decide_each(&mut znodes)?;
+        require_parents(&mut znodes);
+        count_children(&mut znodes);
+        self.plan_counters(&mut znodes)?;
+        self.require_access(&znodes)?;
+        Ok(conclude(znodes))
+    }
+
+    /// Reads the znodes from the server, depth first.
+    fn observe<'a>(&self, inverse: &'a AccidentInverse) -> Result<Vec<PlannedZnode<'a>>, CommandError> {
+        let chroot = &self.shell.servers.chroot;
+        let visible =
+            inverse.nodes.iter().filter_map(|(path, past)| Some((path::relative(chroot, path)?, past)));
+        let mut visible = Vec::from_iter(visible);
+        visible.sort_unstable_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
+        let mut znodes = Vec::with_capacity(visible.len());
+        let mut indexes = HashMap::new();
+        for batch in visible.chunks(BATCH_NODES) {
+            self.shell.check_interrupt()?;
+            let replies = read_acls(self.shell, batch.iter().map(|(path, _)| *path));
+            for (&(path, past), reply) in batch.iter().zip(replies) {
+                let live = match reply {
+                    Ok((acl, stat)) if self.is_unfinished(&past.1, &acl, &stat) => {
+                        LiveZnode::Unfinished(stat)
+                    }
+                    Ok((_, stat)) => LiveZnode::Present(stat),
+                    Err(ClientError::Refused(ErrorCode::NO_NODE)) => LiveZnode::Missing,
+                    Err(ClientError::Refused(ErrorCode::NO_AUTH)) => LiveZnode::Unreadable,
+                    Err(error) => return Err(error).at(path),
+                };
+                let parent = path::split(path).and_then(|(parent, _)| indexes.get(parent).copied());
+                indexes.insert(path, znodes.len());
+                znodes.push(PlannedZnode::new(path, parent, past, live));
+            }
+        }
+        Ok(znodes)
+    }
+
+    fn is_unfinished(&self, inverse: &NodeInverse, acl: &[Acl<'static>], stat: &Stat) -> bool {
+        let Some(before) = &inverse.before else { return false };
+        let first_aversion = inverse.after.as_ref().map_or(0, |after| after.stat.aversion.wrapping_add(1));
+        stat.aversion == first_aversion
+            && DataAndAcl::differing(&inverse.before, &inverse.after).acl
+            && self.identity.has_extended(self.shell, &before.acl, acl)
+    }
+
+    /// Parents first: each child's create repeats the counter that its parent is to have.
+    fn plan_counters(&self, znodes: &mut [PlannedZnode<'_>]) -> CommandResult {
+        for index in 0..znodes.len() {
+            self.plan_counter(&mut znodes[index])?;
+            let Some(parent) = znodes[index].parent.map(|parent| &znodes[parent]) else { continue };
+            let ensured = parent.live_counter().max(parent.entry.write.counter);
+            znodes[index].entry.write.parent_counter = parent.children.next_number.min(ensured);
+        }
+        Ok(())
+    }
+
+    fn plan_counter(&self, znode: &mut PlannedZnode<'_>) -> CommandResult {
+        let (wanted, live) = (znode.wanted_counter(), znode.live_counter());
+        if wanted <= live {
+            return Ok(());
+        }
+        let write = &znode.entry.write;
+        let is_reached_by_creates = live + znode.children.created >= wanted;
+        if is_reached_by_creates && !write.may_raise(self.shell, &self.identity) {
+            return Ok(());
+        }
+        let has_extra_entry = matches!(znode.live, LiveZnode::Unfinished(_));
+        let is_admin = has_extra_entry
+            || znode.is_created()
+            || self.identity.lacks(self.shell, write.acl, Perms::ADMIN).is_none();
+        let takes_steps = !is_admin || !self.extensions.are_present(self.shell)?;
+        let limit = self.counter_max.unwrap_or(if takes_steps { sequence::COUNTER_MAX } else { u32::MAX });
+        let choices = [wanted, znode.children.next_number];
+        let counter = choices.into_iter().find(|counter| (live + 1..=limit).contains(counter));
+        znode.entry.counter_above_limit = (wanted > limit).then_some(wanted);
+        znode.entry.write.counter = counter.unwrap_or(0);
+        znode.entry.write.may_step = takes_steps && counter.is_some();
+        Ok(())
+    }
+
+    /// Fails if the ACL of an existing znode forbids the writes.
+    fn require_access(&self, znodes: &[PlannedZnode<'_>]) -> CommandResult {
+        for znode in znodes.iter().rev() {
+            let Some(now) = znode.now else { continue };
+            if znode.live != LiveZnode::Unreadable && znode.outdated().acl {
+                continue;
+            }
+            let needs = match znode.entry.write.change {
+                NodeChange::Update { acl: true, .. } => Perms::ADMIN,
+                _ => znode.entry.write.needs(),
+            };
+            let Some(lacking) = self.identity.lacks(self.shell, &now.acl, needs) else { continue };
+            if self.skips_acls(znode.path, &now.acl) {
+                break;
+            }
+            return Err(login_needed(znode.path, &now.acl, lacking, ""));
+        }
+        Ok(())
+    }
+
+    /// With skipACL, the usual way out of a bad setAcl, the server refuses the impossible version instead of
+    /// the session.
+    fn skips_acls(&self, path: &str, acl: &[Acl<'_>]) -> bool {
+        self.identity.lacks(self.shell, acl, Perms::ADMIN).is_some()
+            && self.shell.client().set_acl(path, acl, -2) == Err(ClientError::Refused(ErrorCode::BAD_VERSION))
+    }
+}
+
+/// Decides the write and the conflict of each znode, regardless of the others.
+fn decide_each(znodes: &mut [PlannedZnode<'_>]) -> CommandResult {
+    for znode in znodes {
+        if let (LiveZnode::Unreadable, Some(now)) = (znode.live, znode.now)
+            && DataAndAcl::differing(znode.now, &znode.inverse.target).any()
+        {
+            return Err(login_needed(znode.path, &now.acl, Perms::READ, ""));
+        }
+        if znode.inverse.is_withheld {
+            znode.leave(UndoConflict::Public);
+        } else {
+            znode.entry.write.change = znode.change();
+            znode.entry.conflict = znode.conflict();
+        }
+    }
+    Ok(())
+}
+
+/// Parents first: a znode returns only under a parent that exists or returns.
+fn require_parents(znodes: &mut [PlannedZnode<'_>]) {
+    let mut childless = HashSet::new();
+    for (index, znode) in znodes.iter_mut().enumerate() {
+        if znode.is_created() && znode.parent.is_some_and(|parent| childless.contains(&parent)) {
+            znode.leave(UndoConflict::NoParent);
+        }
+        if !znode.takes_children() {
+            childless.insert(index);
+        }
+    }
+}
+
+/// Children first: their writes decide whether a parent is needed, and whether it can be deleted.
+fn count_children(znodes: &mut [PlannedZnode<'_>]) {
+    for index in (0..znodes.len()).rev() {
+        let znode = &mut znodes[index];
+        let ChildWrites { created, deleted, .. } = znode.children;
+        let keeps_children = created > 0 || znode.live.stat().is_some_and(|stat| stat.num_children > deleted);
+        let write = &mut znode.entry.write;
+        if created > 0 {
+            write.for_children = Perms::CREATE;
+        }
+        if deleted > 0 {
+            write.for_children = write.for_children.or(Perms::DELETE);
+        }
+        match write.change {
+            NodeChange::Create(_) if znode.inverse.is_only_parent && created == 0 => {
+                write.change = NodeChange::NONE
+            }
+            NodeChange::Delete if keeps_children => znode.leave(UndoConflict::Children),
+            _ => {}
+        }
+        let (path, change) = (znode.path, znode.entry.write.change);
+        let Some(parent) = znode.parent else { continue };
+        match change {
+            NodeChange::Create(_) => znodes[parent].count_created_child(path),
+            NodeChange::Delete => znodes[parent].children.deleted += 1,
+            NodeChange::Update { .. } | NodeChange::Finish { .. } => {}
+        }
+    }
+}
+
+fn conclude(znodes: Vec<PlannedZnode<'_>>) -> UndoPlan<'_> {
+    let mut plan = UndoPlan { entries: Vec::with_capacity(znodes.len()), ephemerals: 0 };
+    for PlannedZnode { inverse, live, mut entry, .. } in znodes {
+        let was_ephemeral = inverse.target.as_ref().is_some_and(|target| target.mode.is_none());
+        plan.ephemerals += u64::from(was_ephemeral && live == LiveZnode::Missing);
+        entry.overwrites = inverse.is_overwritten && entry.write.change != NodeChange::NONE;
+        plan.entries.push(entry);
+    }
+    plan
+}

@@ -1,0 +1,507 @@
+//! Writes a subtree with pipelined requests, for `import`, `restore` and `undo`.
+//!
+//! A parent's sequence counter is raised before any child is visible. The parent gets its final ACL after its
+//! children exist. Until then, an ACL that forbids these writes has one more entry, for this client's login.
+//! No other client gets more than the final ACL gives it.
+
+mod counter_batch;
+pub(super) mod extensions;
+pub(super) mod run;
+pub(super) mod target;
+
+use super::{
+    error::{AtPath, CommandError, CommandResult},
+    identity::ShellIdentity,
+    sequence,
+    state::Shell,
+};
+use counter_batch::BatchedNode;
+use extensions::{EXTENDED_BYTES_MAX, LeaderExtensions, NodeCreation};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    mem,
+    time::Duration,
+};
+use target::{NodeChange, TargetNode};
+use zkfast_client::{ClientError, PendingReply, path};
+use zkfast_wire::{
+    Acl, ErrorCode, Perms, Request, Stat,
+    request::{PathVersion, SetAclRequest, SetDataRequest},
+    restoring::ZnodeIncarnation,
+};
+
+/// Nodes that are in flight together, and the bytes of their data.
+pub(super) const BATCH_NODES: usize = 512;
+pub(super) const BATCH_BYTES: usize = 4 << 20;
+
+/// The refusals which mean that another client has changed a node or its parent.
+const CONFLICTS: [ErrorCode; 5] = [
+    ErrorCode::NODE_EXISTS,
+    ErrorCode::NO_NODE,
+    ErrorCode::BAD_VERSION,
+    ErrorCode::NOT_EMPTY,
+    ErrorCode::NO_CHILDREN_FOR_EPHEMERALS,
+];
+
+type AclReply = Result<(Vec<Acl<'static>>, Stat), ClientError>;
+
+/// The state of a node that a set or a delete requires.
+#[derive(Clone, Copy)]
+enum Precondition {
+    /// -1 matches any.
+    Version(i32),
+    Incarnation(Stat),
+}
+
+impl Precondition {
+    fn version(self) -> i32 {
+        match self {
+            Self::Version(version) => version,
+            Self::Incarnation(stat) => stat.version,
+        }
+    }
+}
+
+/// A write that must wait for other writes.
+enum LaterWrite {
+    Data(Option<Vec<u8>>, Precondition),
+    /// With the version of the ACL that it requires.
+    FinalAcl(Vec<Acl<'static>>, i32),
+    Delete(Precondition),
+}
+
+struct UnfinishedParent {
+    path: String,
+    last: LaterWrite,
+}
+
+enum WriteKind {
+    Create,
+    Data,
+    /// The data follows only once the ACL protects it.
+    Acl(Option<LaterWrite>),
+    Last,
+}
+
+#[derive(Default)]
+pub(super) struct SubtreeWriter {
+    identity: ShellIdentity,
+    extensions: LeaderExtensions,
+    /// The nodes of a [`counter_batch`] that has not been sent.
+    batch: Vec<BatchedNode>,
+    /// Unfinished ancestors of the current node, from the root.
+    ancestors: Vec<UnfinishedParent>,
+    /// Unfinished parents whose children have all been submitted.
+    submitted: Vec<UnfinishedParent>,
+    /// The paths that may have the extra entry on the server.
+    with_extra_entry: BTreeSet<String>,
+    in_flight: VecDeque<(String, PendingReply, WriteKind)>,
+    in_flight_bytes: usize,
+    /// The number of nodes whose data the server has acknowledged.
+    pub(super) written: u64,
+    /// If set, it receives the nodes that another client has changed first, or that exceed a quota. Otherwise
+    /// such a node is an error.
+    pub(super) refused: Option<BTreeMap<String, ErrorCode>>,
+}
+
+/// Unlike exists, getACL works with the admin permission alone.
+pub(super) fn read_acls<'p>(shell: &Shell, paths: impl Iterator<Item = &'p str>) -> Vec<AclReply> {
+    let mut client = shell.client();
+    let pending = Vec::from_iter(paths.map(|path| client.submit(Request::GetAcl(path.into()))));
+    pending.into_iter().map(|read| client.wait(read)?.acl()).collect()
+}
+
+/// Fails if the parent of `root` is missing. A parent that may not be read may still take children.
+pub(super) fn require_parent(shell: &Shell, root: &str, advice: &str) -> CommandResult {
+    match path::split(root) {
+        Some((parent, _)) if matches!(shell.client().exists(parent, false), Ok(None)) => {
+            Err(CommandError::invalid(format!("Node does not exist: {parent}\n{advice}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl SubtreeWriter {
+    pub(super) fn new(shell: &Shell, extensions: LeaderExtensions) -> Self {
+        Self { identity: ShellIdentity::of(shell), extensions, ..Self::default() }
+    }
+
+    /// Warns if the counter of `parent`, the first one to be raised, takes more than one transaction.
+    pub(super) fn warn_of_steps(&self, shell: &mut Shell, parent: Option<&String>) -> CommandResult {
+        if let Some(parent) = parent
+            && !self.extensions.are_present(shell)?
+        {
+            sequence::warn_of_steps(shell, parent);
+        }
+        Ok(())
+    }
+
+    /// As [`Self::write`], but leaves out the changes that a version check would not stop: versions restart
+    /// in a new node, and a delete ignores the ACL's version.
+    fn write_unless_replaced(&mut self, shell: &Shell, nodes: &[&TargetNode<'_>]) -> CommandResult {
+        let expected = |node: &TargetNode<'_>| node.expected.filter(|_| node.change != NodeChange::NONE);
+        let guarded = nodes.iter().filter(|node| expected(node).is_some());
+        let mut replies = read_acls(shell, guarded.map(|node| &*node.path)).into_iter();
+        for &node in nodes {
+            let is_replaced = match expected(node).and_then(|expected| Some((expected, replies.next()?))) {
+                None => false,
+                Some((_, Err(ClientError::Refused(_)))) => true,
+                Some((expected, reply)) => {
+                    let (_, live) = reply.at(&node.path)?;
+                    let has_new_acl = live.aversion != expected.aversion;
+                    live.czxid != expected.czxid || node.change == NodeChange::Delete && has_new_acl
+                }
+            };
+            if is_replaced {
+                self.record(&node.path, Err(CommandError::refused(ErrorCode::BAD_VERSION, &node.path)))?;
+                self.write(shell, &TargetNode { change: NodeChange::NONE, ..node.clone() })?;
+            } else {
+                self.write(shell, node)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Submits a node. Nodes must come depth first, parents before their children.
+    pub(super) fn write(&mut self, shell: &Shell, node: &TargetNode<'_>) -> CommandResult {
+        let path = &node.path;
+        while let Some(parent) = self.ancestors.pop_if(|parent| path::relative(&parent.path, path).is_none())
+        {
+            self.submitted.push(parent);
+        }
+        let in_flight = self.in_flight.len() + self.submitted.len();
+        let is_full = in_flight >= BATCH_NODES || self.in_flight_bytes >= BATCH_BYTES;
+        // A container must not be sent without its first child.
+        let is_create = matches!(node.change, NodeChange::Create(_));
+        let fills_container = is_create && self.batch.last().is_some_and(BatchedNode::is_new_container);
+        if is_full && !fills_container {
+            shell.check_interrupt()?;
+            self.finish_submitted(shell)?;
+        }
+        shell.client().wait_connected(Duration::ZERO).at(path)?;
+        self.in_flight_bytes += node.data.map_or(0, <[u8]>::len);
+        let extra = node.extra_entries(shell, &self.identity)?;
+        let creation = if let NodeChange::Create(mode) = node.change {
+            let has_extra_entry = !extra.is_empty();
+            if has_extra_entry {
+                self.finish_with(path, LaterWrite::FinalAcl(node.acl.to_vec(), 0));
+            }
+            let (data, acl) = (node.data.map(<[u8]>::to_vec), [node.acl, &extra].concat());
+            Some(NodeCreation { mode, data, acl, has_extra_entry, parent_counter: node.parent_counter })
+        } else {
+            self.change_existing(shell, node, &extra)?;
+            None
+        };
+        if creation.is_none() && node.counter == 0 {
+            return Ok(());
+        }
+        let TargetNode { counter, may_step, .. } = *node;
+        self.create_and_raise(shell, BatchedNode { path: path.clone(), creation, counter, may_step })
+    }
+
+    /// Schedules a write for the time when the node's children have been written.
+    fn finish_with(&mut self, path: &str, last: LaterWrite) {
+        self.ancestors.push(UnfinishedParent { path: path.to_owned(), last });
+    }
+
+    fn change_existing(
+        &mut self,
+        shell: &Shell,
+        node: &TargetNode<'_>,
+        extra: &[Acl<'static>],
+    ) -> CommandResult {
+        let path = &node.path;
+        let is_large = node.sets_data() && node.data.is_some_and(|data| data.len() > EXTENDED_BYTES_MAX);
+        let precondition = match node.expected {
+            None => Precondition::Version(-1),
+            Some(stat) if !is_large && self.extensions.are_present(shell)? => Precondition::Incarnation(stat),
+            Some(stat) => Precondition::Version(stat.version),
+        };
+        if node.change == NodeChange::Delete {
+            self.finish_with(path, LaterWrite::Delete(precondition));
+            return Ok(());
+        }
+        let aversion = node.expected.map_or(-1, |stat| stat.aversion);
+        let final_aversion = match node.change {
+            NodeChange::Finish { .. } => Some(aversion),
+            _ if extra.is_empty() => None,
+            _ => Some(node.expected.map_or(-1, |_| aversion.wrapping_add(1))),
+        };
+        if let Some(version) = final_aversion {
+            self.with_extra_entry.insert(path.clone());
+            self.finish_with(path, LaterWrite::FinalAcl(node.acl.to_vec(), version));
+        }
+        let set_data = |precondition| {
+            node.sets_data().then(|| LaterWrite::Data(node.data.map(<[u8]>::to_vec), precondition))
+        };
+        let sets_acl = matches!(node.change, NodeChange::Update { acl: true, .. });
+        let lacks = |perms| extra.is_empty() && self.identity.lacks(shell, node.acl, perms).is_some();
+        let (before_acl, after_acl) = if !sets_acl || lacks(Perms::WRITE) {
+            (set_data(precondition), None)
+        } else if lacks(Perms::READ) {
+            // The new ACL may forbid the check of the incarnation.
+            (None, set_data(Precondition::Version(precondition.version())))
+        } else {
+            (None, set_data(precondition))
+        };
+        if let Some(write) = before_acl {
+            self.submit_later(shell, path, write);
+        }
+        if sets_acl {
+            let acl = Some([node.acl, extra].concat());
+            let request = SetAclRequest { path: path.into(), acl, version: aversion };
+            self.submit(shell, path, Request::SetAcl(request), WriteKind::Acl(after_acl));
+        }
+        Ok(())
+    }
+
+    /// A node with a counter begins a batch, and the nodes below it join while they fit.
+    fn create_and_raise(&mut self, shell: &Shell, mut node: BatchedNode) -> CommandResult {
+        if counter_batch::fits(&self.batch, &node, &shell.servers.chroot) {
+            self.batch.push(node);
+            return Ok(());
+        }
+        self.send_batch(shell)?;
+        let has_counter = node.counter > 0;
+        let alone = node.creation.take_if(|creation| !has_counter || creation.bytes() > EXTENDED_BYTES_MAX);
+        if let Some(creation) = alone {
+            self.submit_create(shell, &node.path, &creation)?;
+        }
+        if has_counter {
+            self.batch.push(node);
+        }
+        Ok(())
+    }
+
+    fn submit_create(&mut self, shell: &Shell, path: &str, creation: &NodeCreation) -> CommandResult {
+        let carries_counter = creation.parent_counter > 0
+            && creation.bytes() <= EXTENDED_BYTES_MAX
+            && self.extensions.are_present(shell)?;
+        let request = match carries_counter {
+            true => Request::Multi(vec![creation.request(path, creation.parent_counter)]),
+            false => creation.request(path, 0),
+        };
+        if creation.has_extra_entry {
+            self.with_extra_entry.insert(path.to_owned());
+        }
+        self.submit(shell, path, request, WriteKind::Create);
+        Ok(())
+    }
+
+    /// Sends the batch as one transaction, without the nodes that turn out to have a conflict.
+    fn send_batch(&mut self, shell: &Shell) -> CommandResult {
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+        shell.check_interrupt()?;
+        self.settle(shell)?;
+        let mut batch = mem::take(&mut self.batch);
+        while !batch.is_empty() && self.extensions.are_present(shell)? {
+            let Some((index, code)) = self.call_batch(shell, &batch)? else { return Ok(()) };
+            if !CONFLICTS.contains(&code) {
+                // The leader may have changed.
+                self.extensions = LeaderExtensions::default();
+                break;
+            }
+            let node = &mut batch[index];
+            self.record(&node.path, Err(CommandError::refused(code, &node.path)))?;
+            // A parent that another client has created still needs its counter.
+            let was_creation = node.creation.take().is_some();
+            if !was_creation || code != ErrorCode::NODE_EXISTS || node.counter == 0 {
+                batch.remove(index);
+            }
+        }
+        let outcome = self.send_singly(shell, &batch);
+        if outcome.is_err() {
+            // For `suspend`.
+            self.batch = batch;
+        }
+        outcome
+    }
+
+    /// Returns the index of the node that made the transaction fail, and the code.
+    fn call_batch(
+        &mut self,
+        shell: &Shell,
+        batch: &[BatchedNode],
+    ) -> Result<Option<(usize, ErrorCode)>, CommandError> {
+        let (indexes, parts): (Vec<_>, Vec<_>) = counter_batch::parts(batch).into_iter().unzip();
+        let outcome = shell.client().call(Request::Multi(parts)).and_then(|response| response.failed_part());
+        if let Ok(Some((part, code))) = outcome {
+            return Ok(Some((indexes.get(part).copied().unwrap_or(0), code)));
+        }
+        let is_refused = matches!(outcome, Err(ClientError::Refused(_)));
+        for node in batch {
+            let Some(creation) = &node.creation else { continue };
+            self.written += u64::from(outcome.is_ok());
+            // After a lost connection, the node may exist.
+            if creation.has_extra_entry && !is_refused {
+                self.with_extra_entry.insert(node.path.clone());
+            }
+        }
+        outcome.at(&batch[0].path)
+    }
+
+    /// Writes a batch without a common transaction, each counter before the children.
+    fn send_singly(&mut self, shell: &Shell, batch: &[BatchedNode]) -> CommandResult {
+        let has_extensions = self.extensions.are_present(shell)?;
+        let mut containers = Vec::new();
+        for node in batch {
+            if let Some(creation) = &node.creation {
+                self.submit_create(shell, &node.path, creation)?;
+            }
+            if has_extensions {
+                self.raise(shell, node, node.counter)?;
+            } else if node.is_new_container() {
+                // The server would remove the empty container between two steps.
+                containers.push(node);
+            } else {
+                // Each child's create is a step too.
+                let children = counter_batch::created_children(batch, &node.path);
+                self.raise(shell, node, node.counter.saturating_sub(children))?;
+            }
+        }
+        containers.into_iter().try_for_each(|node| self.raise(shell, node, node.counter))
+    }
+
+    fn raise(&mut self, shell: &Shell, node: &BatchedNode, counter: u32) -> CommandResult {
+        if counter == 0 {
+            return Ok(());
+        }
+        self.settle(shell)?;
+        let path = &node.path;
+        if self.extensions.are_present(shell)? {
+            let jump = Request::Multi(sequence::jump(path, counter).into());
+            match shell.client().call(jump).and_then(|response| response.done()) {
+                Err(ClientError::Refused(ErrorCode::NO_AUTH)) if node.may_step => {}
+                outcome => return self.record(path, outcome.at(path)),
+            }
+        } else if !node.may_step {
+            let message = format!("The new leader cannot raise the sequence counter of {path} as planned.");
+            return Err(CommandError::Invalid(message));
+        }
+        self.record(path, sequence::raise_in_steps(shell, path, counter))
+    }
+
+    /// Moves a refusal that concerns only this node to [`Self::refused`], if that is set.
+    fn record(&mut self, path: &str, outcome: CommandResult) -> CommandResult {
+        let code = outcome.as_ref().err().and_then(CommandError::code);
+        match (&mut self.refused, code) {
+            (Some(refused), Some(code)) if CONFLICTS.contains(&code) || code == ErrorCode::QUOTA_EXCEEDED => {
+                refused.insert(path.to_owned(), code);
+                Ok(())
+            }
+            _ => outcome,
+        }
+    }
+
+    /// Finishes all parents after the last node.
+    pub(super) fn finish(&mut self, shell: &Shell) -> CommandResult {
+        self.submitted.extend(self.ancestors.drain(..).rev());
+        self.finish_submitted(shell)?;
+        self.settle(shell)
+    }
+
+    /// After a failure, removes the extra ACL entries as far as the server can be reached.
+    pub(super) fn abandon(&mut self, shell: &Shell) {
+        self.submitted.extend(self.ancestors.drain(..).rev());
+        // The caller reports the first failure.
+        let _ = self.settle(shell);
+        if shell.client().wait_connected(Duration::ZERO).is_ok() {
+            self.submit_last_writes(shell);
+        }
+        let _ = self.settle(shell);
+    }
+
+    /// After an interrupt, removes the extra ACL entries that the next run does not need.
+    fn suspend(&mut self, shell: &Shell) {
+        if self.settle(shell).is_ok() {
+            self.ancestors.clear();
+            let is_unwritten =
+                |parent: &str| self.batch.iter().any(|node| path::relative(parent, &node.path).is_some());
+            self.submitted.retain(|parent| !is_unwritten(&parent.path));
+            self.abandon(shell);
+        }
+    }
+
+    /// Lists the nodes that keep the extra ACL entry after a failure.
+    pub(super) fn warn_of_extra_entries(&self, shell: &mut Shell) {
+        let paths: String = self.with_extra_entry.iter().map(|path| format!("\n  {path}")).collect();
+        if !paths.is_empty() {
+            shell.output.note(&format!(
+                "Warning: a temporary ACL entry may still let this login administer these nodes. \
+                 Complete the command, or remove the entry with setAcl:{paths}"
+            ));
+        }
+    }
+
+    fn finish_submitted(&mut self, shell: &Shell) -> CommandResult {
+        // A final ACL may forbid a second attempt, so the children must be acknowledged first.
+        self.send_batch(shell)?;
+        self.settle(shell)?;
+        self.submit_last_writes(shell);
+        Ok(())
+    }
+
+    fn submit_last_writes(&mut self, shell: &Shell) {
+        for UnfinishedParent { path, last } in mem::take(&mut self.submitted) {
+            if matches!(last, LaterWrite::Delete(_)) || self.with_extra_entry.contains(&path) {
+                self.submit_later(shell, &path, last);
+            }
+        }
+    }
+
+    fn submit_later(&mut self, shell: &Shell, name: &str, write: LaterWrite) {
+        // The path of an incarnation is not valid, so these requests bypass the client's handling of paths.
+        let server_path = path::under(&shell.servers.chroot, name);
+        let path = server_path.as_str().into();
+        let (mut request, precondition, kind) = match write {
+            LaterWrite::Data(ref data, precondition) => {
+                let set = SetDataRequest { path, data: data.as_deref(), version: precondition.version() };
+                (Request::SetData(set), precondition, WriteKind::Data)
+            }
+            LaterWrite::FinalAcl(acl, version) => {
+                let set = SetAclRequest { path, acl: Some(acl), version };
+                (Request::SetAcl(set), Precondition::Version(version), WriteKind::Last)
+            }
+            LaterWrite::Delete(precondition) => {
+                let delete = PathVersion { path, version: precondition.version() };
+                (Request::Delete(delete), precondition, WriteKind::Last)
+            }
+        };
+        if let Precondition::Incarnation(stat) = precondition {
+            // Data and ACL are judged separately, but a delete removes both.
+            let aversion = if let Request::Delete(_) = request { stat.aversion } else { -1 };
+            let incarnation = ZnodeIncarnation { path: &server_path, czxid: stat.czxid, aversion };
+            request = Request::Multi(vec![extensions::check(incarnation), request]);
+        }
+        self.in_flight.push_back((name.to_owned(), shell.client().submit_verbatim(&request), kind));
+    }
+
+    fn submit(&mut self, shell: &Shell, path: &str, request: Request<'_>, kind: WriteKind) {
+        self.in_flight.push_back((path.to_owned(), shell.client().submit(request), kind));
+    }
+
+    /// Waits for all requests, and returns the first failure.
+    fn settle(&mut self, shell: &Shell) -> CommandResult {
+        let mut outcome = Ok(());
+        self.in_flight_bytes = 0;
+        while let Some((path, pending, kind)) = self.in_flight.pop_front() {
+            let done = shell.client().wait(pending).and_then(|response| response.done()).at(&path);
+            match (kind, done.as_ref().map_err(CommandError::code)) {
+                (WriteKind::Create | WriteKind::Data, Ok(())) => self.written += 1,
+                (WriteKind::Acl(Some(data)), Ok(())) if outcome.is_ok() => {
+                    self.submit_later(shell, &path, data)
+                }
+                // After a refusal, the node does not have the ACL with the extra entry.
+                (WriteKind::Last, Ok(()))
+                | (WriteKind::Create | WriteKind::Acl(_) | WriteKind::Last, Err(Some(_))) => {
+                    self.with_extra_entry.remove(&path);
+                }
+                _ => {}
+            }
+            outcome = outcome.and(self.record(&path, done));
+        }
+        outcome
+    }
+}

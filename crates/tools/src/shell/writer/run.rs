@@ -1,0 +1,169 @@
+//! Prints, checks and carries out the list of writes that `restore` or `undo` has planned.
+
+use super::{
+    BATCH_NODES, SubtreeWriter,
+    target::{NodeChange, TargetNode, difference},
+};
+use crate::shell::{
+    error::{AtPath, CommandError, CommandResult},
+    identity::ShellIdentity,
+    output::counted,
+    signals,
+    state::Shell,
+    subtree,
+};
+use serde_json::json;
+use zkfast_client::CreateMode;
+use zkfast_wire::{Acl, ErrorCode, Zxid};
+
+/// Progress is reported after this many batches of nodes.
+const REPORT_BATCHES: usize = 40;
+
+/// The numbers of nodes in the summary of a command.
+#[derive(Default)]
+pub(in crate::shell) struct WriteTotals {
+    pub(in crate::shell) created: usize,
+    pub(in crate::shell) changed: usize,
+    pub(in crate::shell) deleted: usize,
+    pub(in crate::shell) kept: usize,
+    pub(in crate::shell) conflicts: usize,
+    pub(in crate::shell) unreadable: usize,
+    pub(in crate::shell) ephemerals: u64,
+}
+
+impl WriteTotals {
+    pub(in crate::shell) fn of(changes: impl Iterator<Item = NodeChange>) -> Self {
+        let mut totals = Self::default();
+        for change in changes {
+            match change {
+                NodeChange::NONE => {}
+                NodeChange::Create(_) => totals.created += 1,
+                NodeChange::Update { .. } | NodeChange::Finish { .. } => totals.changed += 1,
+                NodeChange::Delete => totals.deleted += 1,
+            }
+        }
+        totals
+    }
+
+    /// Prints the summary. `state` describes the point in the history that `zxid` and `time` name.
+    pub(in crate::shell) fn print(
+        &self,
+        shell: &mut Shell,
+        root: &str,
+        state: &str,
+        (zxid, time): (Zxid, Option<String>),
+        is_preview: bool,
+    ) -> CommandResult {
+        let verb = if is_preview { "Would restore" } else { "Restored" };
+        let Self { created, changed, deleted, kept, .. } = self;
+        let ephemerals = counted(self.ephemerals, "ephemeral node");
+        shell.output.text_note(&format!(
+            "{verb} {root} {state}: {created} created, {changed} changed, {deleted} deleted, {kept} newer \
+             kept; left out {ephemerals}."
+        ));
+        shell.output.json(|| {
+            json!({
+                "path": root, "zxid": zxid.to_string(), "time": time, "preview": is_preview,
+                "created": created, "changed": changed, "deleted": deleted, "kept": kept,
+                "ephemerals": self.ephemerals, "unreadable": self.unreadable, "conflicts": self.conflicts,
+            })
+        })
+    }
+}
+
+pub(in crate::shell) fn print_change(
+    shell: &mut Shell,
+    change: &str,
+    path: &str,
+    detail: Option<&str>,
+) -> CommandResult {
+    shell.check_interrupt()?;
+    let suffix = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
+    let line = format!("{change:7} {path}{suffix}");
+    shell.output.result(&line, || json!({ "change": change, "path": path, "detail": detail }))
+}
+
+pub(in crate::shell) fn print_write(shell: &mut Shell, node: &TargetNode<'_>) -> CommandResult {
+    let mut print = |change: &str, detail: Option<&str>| print_change(shell, change, &node.path, detail);
+    match node.change {
+        NodeChange::Create(CreateMode::Container) => print("create", Some("container")),
+        NodeChange::Create(CreateMode::Ttl(ms)) => print("create", Some(&format!("ttl {ms} ms"))),
+        NodeChange::Create(_) => print("create", None),
+        NodeChange::NONE => Ok(()),
+        NodeChange::Update { data, acl } => print("change", difference(data, acl)),
+        NodeChange::Finish { data } => print("change", difference(data, true)),
+        NodeChange::Delete => print("delete", None),
+    }?;
+    if node.counter > 0 {
+        print("counter", Some(&node.counter.to_string()))?;
+    }
+    Ok(())
+}
+
+/// Fails if the writes need a login or a feature that is missing. A preview only warns of the login.
+pub(in crate::shell) fn check(
+    shell: &mut Shell,
+    writes: &[&TargetNode<'_>],
+    is_preview: bool,
+) -> CommandResult {
+    let identity = ShellIdentity::of(shell);
+    let access = writes.iter().try_for_each(|node| node.extra_entries(shell, &identity).map(drop));
+    if !is_preview {
+        return access.and_then(|()| require_ttl_support(shell, writes));
+    }
+    if let Err(error) = access {
+        shell.output.note(&format!("Warning: without -n, the command would fail. {error}"));
+    }
+    Ok(())
+}
+
+/// A TTL of 0 creates nothing, and a server checks for the feature before it checks the value
+/// (`PrepRequestProcessor`).
+fn require_ttl_support(shell: &Shell, writes: &[&TargetNode<'_>]) -> CommandResult {
+    let count =
+        writes.iter().filter(|node| matches!(node.change, NodeChange::Create(CreateMode::Ttl(_)))).count();
+    let probe = CreateMode::Ttl(0).request("/", None, &[Acl::OPEN]);
+    if count > 0 && shell.client().call(probe).at("")?.code == ErrorCode::UNIMPLEMENTED {
+        return Err(CommandError::invalid(format!(
+            "Cannot create {}. Nothing was restored; set extendedTypesEnabled=true on the servers.",
+            counted(count as u64, "TTL node")
+        )));
+    }
+    Ok(())
+}
+
+/// Carries out `writes`. The `deletions` come last, because the server removes an empty container.
+pub(in crate::shell) fn apply(
+    shell: &mut Shell,
+    writer: &mut SubtreeWriter,
+    writes: &[&TargetNode<'_>],
+    deletions: &[String],
+) -> CommandResult {
+    signals::deferred(shell, |shell| {
+        let deletions = deletions.iter().map(String::as_str);
+        let outcome = write_all(shell, writer, writes)
+            .and_then(|()| subtree::delete_paths(shell, deletions, subtree::DELETE_BATCH));
+        if let Err(error) = &outcome {
+            // The next run may need the extra ACL entries.
+            if matches!(error, CommandError::Interrupted) {
+                writer.suspend(shell);
+            }
+            shell.output.note(
+                "The restore is incomplete. Run the same command again to complete it. Remove the cause \
+                 first, and use the same login.",
+            );
+            writer.warn_of_extra_entries(shell);
+        }
+        outcome
+    })
+}
+
+fn write_all(shell: &mut Shell, writer: &mut SubtreeWriter, writes: &[&TargetNode<'_>]) -> CommandResult {
+    for (index, batch) in writes.chunks(BATCH_NODES).enumerate() {
+        if index > 0 && index.is_multiple_of(REPORT_BATCHES) {
+            shell.output.text_note(&format!("Writing node {} of {}.", index * BATCH_NODES, writes.len()));
+        }
+        writer.write_unless_replaced(shell, batch)?;
+    }
+    writer.finish(shell)
+}
