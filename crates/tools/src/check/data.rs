@@ -2,8 +2,11 @@
 //! `zkfast verify` reads the older files too, and builds the tree.
 
 use super::diagnosis::{Diagnosis, Severity};
-use crate::launch::directories::check_needed_log;
-use crate::{installation::known_members, secure::shell_word, text::table::printable};
+use crate::{
+    installation::known_members,
+    launch::directories::check_needed_log,
+    text::{quoting::shell_word, table::printable},
+};
 use std::fs::File;
 use zkfast_config::ZooCfg;
 use zkfast_storage::{

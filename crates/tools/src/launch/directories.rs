@@ -1,6 +1,6 @@
 //! Creates and locks the data directories.
 
-use crate::{installation::lines::Lines, secure::shell_word};
+use crate::{installation::lines::Lines, text::quoting::absolute_word};
 use std::{fmt, path::Path};
 use zkfast_config::{StartError, zoo_cfg::ZooCfg};
 use zkfast_storage::{
@@ -37,11 +37,10 @@ pub fn claim(cfg: &ZooCfg) -> Result<(DataDirs, Vec<DirectoryLock>), StartError>
 #[doc(hidden)]
 pub fn check_needed_log(cfg: &ZooCfg, dirs: &DataDirs) -> Result<(), StartError> {
     let Some(log) = needed_log::find_lost(dirs).filter(|_| !cfg.is_distributed()) else { return Ok(()) };
-    let word = |path: &Path| shell_word(&std::path::absolute(path).unwrap_or(path.into()).to_string_lossy());
-    let mut words = Vec::from_iter(cfg.file.as_deref().map(word));
+    let mut words = Vec::from_iter(cfg.file.as_deref().map(absolute_word));
     let lines = cfg.file.as_deref().and_then(|file| Lines::read(file).ok());
     if lines.as_ref().and_then(|lines| lines.get("dataDir")) != cfg.data_dir.to_str() {
-        words.extend(["--data-dir".to_owned(), word(&cfg.data_dir)]);
+        words.extend(["--data-dir".to_owned(), absolute_word(&cfg.data_dir)]);
     }
     Err(StartError::data_directory(
         format!("{} is missing, and no snapshot has its acknowledged writes", log.display()),
