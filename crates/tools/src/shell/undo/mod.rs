@@ -14,6 +14,7 @@ use super::{
         SubtreeWriter,
         extensions::LeaderExtensions,
         run::{self, WriteTotals},
+        target::NodeChange,
     },
 };
 use crate::{
@@ -57,10 +58,14 @@ pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOu
     plan.print(shell, request.detail)?;
     let is_preview = request.mode == UndoMode::Preview;
     run::check(shell, &plan.writes(), is_preview)?;
+    let mut refused = RefusedWrites::new();
     if request.mode == UndoMode::Confirm && !plan.writes().is_empty() {
-        confirm(shell, &totals(&plan, &RefusedWrites::new()))?;
+        confirm(shell, &totals(&plan, &refused))?;
+        refused = deleted_meanwhile(shell, request, &plan)?;
     }
-    let refused = if is_preview { RefusedWrites::new() } else { carry_out(shell, &plan, extensions)? };
+    if !is_preview {
+        refused = carry_out(shell, &plan, extensions, refused)?;
+    }
 
     advise(shell, request, &plan, &refused);
     let zxids = &request.accident.zxids;
@@ -122,15 +127,38 @@ fn confirm(shell: &mut Shell, totals: &WriteTotals) -> CommandResult {
     }
 }
 
+/// The planned creates of znodes that a client has created and deleted while the operator read the plan. Only
+/// the source shows that, so no check on the server would stop them.
+fn deleted_meanwhile(
+    shell: &Shell,
+    request: &UndoRequest<'_>,
+    plan: &UndoPlan<'_>,
+) -> Result<RefusedWrites, CommandError> {
+    let mut creates = plan.writes();
+    creates.retain(|write| matches!(write.change, NodeChange::Create(_)));
+    if !creates.is_empty() {
+        let newer = invert(shell, request)?;
+        creates.retain(|write| {
+            let found = newer.nodes.get(&*path::under(&shell.servers.chroot, &write.path));
+            found.is_some_and(|(_, inverse)| inverse.target.is_none())
+        });
+    }
+    Ok(creates.into_iter().map(|write| (write.path.clone(), ErrorCode::BAD_VERSION)).collect())
+}
+
+/// Leaves out the `outdated` writes, and returns them with those that the server refuses.
 fn carry_out(
     shell: &mut Shell,
     plan: &UndoPlan<'_>,
     extensions: LeaderExtensions,
+    outdated: RefusedWrites,
 ) -> Result<RefusedWrites, CommandError> {
     shell.output.flush()?;
     let mut writer = SubtreeWriter::new(shell, extensions);
-    writer.refused = Some(RefusedWrites::new());
-    run::apply(shell, &mut writer, &plan.writes(), &[])?;
+    let mut writes = plan.writes();
+    writes.retain(|write| !outdated.contains_key(&write.path));
+    writer.refused = Some(outdated);
+    run::apply(shell, &mut writer, &writes, &[])?;
     let refused = writer.refused.unwrap_or_default();
     for (path, code) in &refused {
         let reason = if *code == ErrorCode::QUOTA_EXCEEDED { "quota" } else { "changed meanwhile" };

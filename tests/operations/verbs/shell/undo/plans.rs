@@ -174,19 +174,19 @@ fn second_run_completes_an_undo_under_a_hard_quota() {
 #[test]
 fn terminal_gets_the_plan_before_any_write() {
     let bench = bench(&[]);
-    bench.script("create /a\ncreate /a/x old\ncreate /a/y old").ok();
+    bench.script("create /a\ncreate /a/x old\ncreate /a/y old\ncreate /a/z old").ok();
     let undo = delete_all(&bench, "/a").replacen("zkfast", support::program(), 1);
     let undo = format!("{undo} --server {}", bench.server.address);
     let terminal = Terminal(bench.home.path().join("tmux"));
     let script = format!("for run in 1 2; do {undo}; echo ended $?; read line; done");
     terminal.tmux(&["new-session", "-d", "-x", "200", "-y", "50", "sh", "-c", &script]);
-    assert!(terminal.shows("to carry it out:").contains("3 to create, 0 to change, 0 to delete, 0 to leave"));
+    assert!(terminal.shows("to carry it out:").contains("4 to create, 0 to change, 0 to delete, 0 to leave"));
     terminal.keys(&["no", "Enter"]);
     terminal.shows("Nothing was changed.\nended 1");
     terminal.keys(&["Enter"]);
     terminal.shows("to carry it out:");
-    bench.script("create /a\ncreate /a/x new").ok();
+    bench.script("create /a\ncreate /a/x new\ncreate /a/z\ndelete /a/z").ok();
     terminal.keys(&["yes", "Enter"]);
     terminal.shows("ended 3");
-    assert_eq!(bench.script("get /a/x\nget /a/y").ok(), "new\nold\n");
+    assert_eq!(bench.script("get /a/x\nget /a/y\nls /a").ok(), "new\nold\n[x, y]\n");
 }
