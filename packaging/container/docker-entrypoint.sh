@@ -60,12 +60,13 @@ write() {
 # The value of the key $1 in zoo.cfg.
 setting() { tr -d '\r' < "$ZOO_CONF_DIR/zoo.cfg" | sed -n "s/^ *$1 *[=:] *\(.*[^ ]\) *$/\1/p" | tail -n 1; }
 
-# Whether the directory $1 is on a mount that the next container gets too. An anonymous volume is not.
+# Whether the directory $1 is on a mount that the next container gets too. A tmpfs or an anonymous
+# volume is not.
 is_persistent() {
     existing=$1
     while [ ! -e "$existing" ]; do existing=$(dirname -- "$existing"); done
-    findmnt --noheadings --raw --output TARGET,FSROOT --target "$existing" | tail -n 1 |
-        grep -qvE '^/ |/volumes/([^/]+/)?[0-9a-f]{64}(/_data)?$'
+    findmnt --noheadings --raw --output TARGET,FSTYPE,FSROOT --target "$existing" | tail -n 1 |
+        grep -qvE '^/ | tmpfs |/volumes/([^/]+/)?[0-9a-f]{64}(/_data)?$'
 }
 
 data=$(setting dataDir) logs=$(setting dataLogDir)

@@ -50,6 +50,8 @@ pub struct EdgeConfig {
     pub(crate) multi_read: MultiReadLimits,
     /// `answerOversizedRequests`.
     pub(crate) answers_oversized: bool,
+    /// `expireClientsAhead`.
+    pub(crate) expires_ahead: bool,
 }
 
 /// Memory of one client core for requests and replies.
@@ -166,6 +168,7 @@ impl EdgeConfig {
             protection: cfg.protection.clone(),
             multi_read: MultiReadLimits::default(),
             answers_oversized: false,
+            expires_ahead: true,
             reporting: RequestReporting {
                 audit: None,
                 slow_request_ns: match cfg.reports.slow_request_ms {

@@ -50,6 +50,7 @@ pub struct MetricsRegistry {
     serving: AtomicBool,
     keeper: KeeperOffer,
     start: OnceLock<StartStatus>,
+    accept_loss_command: OnceLock<String>,
     admin_server: OnceLock<(SocketAddr, Https)>,
     trace_mask: AtomicI64,
     /// The role in an ensemble, shown by the pipeline once a tick and when it changes.
@@ -96,6 +97,7 @@ impl MetricsRegistry {
             serving: AtomicBool::new(false),
             keeper: KeeperOffer::new(cfg),
             start: OnceLock::new(),
+            accept_loss_command: OnceLock::new(),
             admin_server: OnceLock::new(),
             trace_mask: AtomicI64::new(DEFAULT_TRACE_MASK),
             // An ensemble member must not be reported as standalone, even before its pipeline's first turn.
@@ -169,6 +171,11 @@ impl MetricsRegistry {
     /// Where the AdminServer listens. Empty if there is none.
     pub(crate) fn admin_server(&self) -> &OnceLock<(SocketAddr, Https)> {
         &self.admin_server
+    }
+
+    /// The command with this server's paths, which only the log may show.
+    pub(crate) fn accept_loss_command(&self) -> &OnceLock<String> {
+        &self.accept_loss_command
     }
 
     /// Sets the space of the data directories.

@@ -198,7 +198,7 @@ impl<F: LogDisk> Pipeline<F> {
             readiness: Default::default(),
             integrity: None,
             reaper: Reaper::new(options.reaping, context.wall_ms),
-            files: FileWatch::new(&context),
+            files: FileWatch::new(&context, replication.node().is_only_voter()),
             extremes: Extremes::default(),
             reloads: Reloads::default(),
             schedule: Schedule::new(context.now_ms + u64::from(options.tick_ms)),

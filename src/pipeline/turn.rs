@@ -265,6 +265,7 @@ impl<F: LogDisk> Pipeline<F> {
     #[cold]
     fn watch_files(&mut self, now_ms: u64) {
         let Self { owners, role, files, .. } = self;
+        files.needed_log.set_only_voter(owners.store.replication.node().is_only_voter());
         files.poll(&mut owners.log, &mut owners.store.state, role.is_established(), now_ms);
         let node = owners.store.replication.node();
         let committed = owners.store.state.snapshots().newest().unwrap_or(Zxid::ZERO).max(node.proven());
@@ -281,7 +282,8 @@ impl<F: LogDisk> Pipeline<F> {
         if let Some(peers) = &mut self.peers {
             peers.latency.note_durable(&self.owners, &self.role, zxid);
         }
-        self.files.record_needed_log(&mut self.owners.log, &self.owners.store.state);
+        // The server may be killed before the next poll of its files.
+        self.files.needed_log.update(&mut self.owners.log, self.owners.store.state.snapshots().newest());
         self.owners.context.note_milestone(Milestone::Durable, zxid);
         self.step(Event::Durable { epoch: self.owners.store.replication.node().epoch(), zxid });
         self.role.send_batch(&mut self.owners);

@@ -42,7 +42,13 @@ use std::{
     time::{Duration, Instant},
 };
 use wiring::Wiring;
-use zkfast_config::{JavaFlags, StartError, access::Logins, reload::LiveConfig, zoo_cfg::ZooCfg};
+use zkfast_config::{
+    JavaFlags, StartError,
+    access::Logins,
+    keys::{client_limits::ANSWERS_OVERSIZED, protection::EXPIRES_AHEAD},
+    reload::LiveConfig,
+    zoo_cfg::ZooCfg,
+};
 use zkfast_storage::{DataDirs, lock::DirectoryLock, purge::PurgeMark};
 use zkfast_tls::{Credentials, quorum::security::LinkSecurity};
 use zkfast_tools::{
@@ -286,6 +292,7 @@ impl Cores {
         let registry = Arc::new(MetricsRegistry::new(count, cfg, plain_port));
         let ports = Arc::new(MovablePorts::new(entrances));
         registry.set_start(data.start);
+        registry.accept_loss_command().get_or_init(|| directories::accept_loss_command(cfg));
         authentication.report_expiry(&registry);
         disk_space::report(&registry, dirs);
         let clock = Clock::start();
@@ -295,7 +302,8 @@ impl Cores {
         let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
         let mut edge_config = EdgeConfig::new(cfg, count, wiring::busy_polls(options), clock);
         edge_config.multi_read = live.multi_read;
-        edge_config.answers_oversized = live.get(zkfast_config::keys::client_limits::ANSWERS_OVERSIZED);
+        edge_config.answers_oversized = live.get(ANSWERS_OVERSIZED);
+        edge_config.expires_ahead = live.get(EXPIRES_AHEAD);
         edge_config.access.logins = authentication.logins;
         let algorithm = cfg.protection.digest_algorithm;
         let session_log = SessionLog::start(&cfg.data_dir, move |id| reveals_secret(id, algorithm))

@@ -131,8 +131,10 @@ fn idle_lock_survives_a_power_failure_a_new_disk_and_an_accepted_loss() {
 /// a server that lags, or that has lost its data and its server lines.
 #[test]
 fn client_that_is_ahead_expires_only_if_its_session_is_gone() {
-    let cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default());
+    let cluster = Cluster::start_led_by_last(&[Kind::Zkfast; 3], Shape::default());
     let stray = Server::under_test(&[]);
+    let sole_voter = Cluster::start(&[Kind::Zkfast], Shape::with(&["standaloneEnabled=false"]));
+    let as_apache = Server::under_test(&["expireClientsAhead=false"]);
     let mut holder = IdleHolder::new(&cluster);
     let ahead = |client: &Client| Handshake {
         last_zxid: Zxid(client.last_zxid.0 + 1_000_000),
@@ -143,19 +145,21 @@ fn client_that_is_ahead_expires_only_if_its_session_is_gone() {
     // No member has ever had this session.
     let gone = Handshake { last_zxid: alive.last_zxid, ..ahead(&stray.client(LONG_SESSION_MS)) };
     let members = [cluster.leader(), cluster.follower()].map(|index| cluster.address(index));
-    let check_alive = || {
-        for address in [members[0], members[1], stray.address] {
+    let check_refusals = || {
+        let of_standalone = Handshake { last_zxid: Zxid(9), password: gone.password.clone(), ..gone };
+        assert_eq!(Client::handshake(as_apache.address, &of_standalone).err(), Some(Refusal::Closed));
+        for address in [members[0], members[1], stray.address, sole_voter.address(0)] {
             assert_eq!(Client::handshake(address, &alive).err(), Some(Refusal::Closed));
         }
     };
     let begun = Instant::now();
     await_ok("the client is sent 'expired'", || {
-        check_alive();
+        check_refusals();
         let replies = members.map(|address| Client::handshake(address, &gone).err());
         let expired = replies.iter().filter(|reply| **reply == Some(Refusal::Expired)).count();
         assert!(expired == 0 || begun.elapsed() > SHORT_SESSION * 9 / 10, "before its timeout");
         if expired == members.len() { Ok(()) } else { Err(replies) }
     });
-    check_alive();
+    check_refusals();
     holder.0.set("/lock", b"", -1).expect("the session has not moved");
 }

@@ -379,7 +379,7 @@ fn accept_loss_unites_hosts_that_ran_standalone() {
             |index| format!("this server's data, run `zkfast members accept-loss` on server {}", index + 1);
         (0..3).find(|index| cluster.log_text(*index).contains(&advice(*index))).ok_or(())
     });
-    run(&cluster, named, &["members", "accept-loss"]).ok();
+    script::follow_advice(&cluster.log_text(named)).ok();
     cluster.await_modes("two servers serve", |modes| modes.iter().flatten().count() == 2);
     let mut client = cluster.server(named).client(LONG_SESSION_MS);
     assert_eq!(client.children("/", false).expect("a list").0.len(), 2);

@@ -117,6 +117,13 @@ impl Ran {
     }
 }
 
+/// Runs the command that follows the first "run: " in a message, as it is printed.
+pub fn follow_advice(message: &str) -> Ran {
+    let command = message.split_once("run: ").expect(message).1.lines().next().expect("a command");
+    let programs = Path::new(crate::program()).parent().expect("a directory");
+    run(Command::new("/bin/sh").args(["-c", command]).env("PATH", programs))
+}
+
 /// Runs a program to its end, at most four deadlines long.
 pub fn run(command: &mut Command) -> Ran {
     run_with_input(command, "")

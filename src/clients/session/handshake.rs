@@ -136,7 +136,7 @@ impl SessionOpener<'_> {
                 connection.peer
             );
             self.context.counters.connections_rejected.increment();
-            if !self.is_stranded(request, timeout_ms) {
+            if !self.context.config.expires_ahead || !self.is_stranded(request, timeout_ms) {
                 return connection.kill();
             }
             timeout_ms = NOT_TO_BE_RESUMED;

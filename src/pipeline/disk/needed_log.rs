@@ -1,10 +1,13 @@
-//! Keeps a standalone server's file `neededLog` up to date, so that a start detects a lost log.
+//! Keeps the file `neededLog` up to date, so that a start detects a lost log.
 //!
 //! The value changes with each new log, and when a snapshot has caught up with the log. No request waits for
 //! the write, because the disk of the snapshots may be slow.
 
-use super::log_files::LogFiles;
-use crate::runtime::background::{BackgroundTask, BackgroundTasks};
+use super::log_writer::LogWriter;
+use crate::{
+    pipeline::options::LogDisk,
+    runtime::background::{BackgroundTask, BackgroundTasks},
+};
 use std::path::{Path, PathBuf};
 use zkfast_storage::needed_log;
 use zkfast_wire::Zxid;
@@ -13,23 +16,30 @@ use zkfast_wire::Zxid;
 pub(in crate::pipeline) struct NeededLog {
     directory: PathBuf,
     tasks: BackgroundTasks,
+    /// A member with other voters detects a lost log by `committedZxid`, and is refilled.
+    is_only_voter: bool,
     stored: Zxid,
     writer: Option<BackgroundTask>,
 }
 
 impl NeededLog {
-    pub(in crate::pipeline) fn new(directory: PathBuf, tasks: BackgroundTasks) -> Self {
-        Self { stored: needed_log::read(&directory), directory, tasks, writer: None }
+    pub(in crate::pipeline) fn new(directory: PathBuf, tasks: BackgroundTasks, is_only_voter: bool) -> Self {
+        Self { stored: needed_log::read(&directory), directory, tasks, is_only_voter, writer: None }
+    }
+
+    pub(in crate::pipeline) const fn set_only_voter(&mut self, is_only_voter: bool) {
+        self.is_only_voter = is_only_voter;
     }
 
     /// Starts a write if the value has changed, unless the last write is unfinished.
     #[inline]
-    pub(in crate::pipeline) fn update(&mut self, files: &LogFiles, durable: Zxid, snapshot: Option<Zxid>) {
-        let needed = if snapshot >= Some(durable) {
+    pub(in crate::pipeline) fn update<F: LogDisk>(&mut self, log: &mut LogWriter<F>, snapshot: Option<Zxid>) {
+        let durable = log.durable();
+        let needed = if !self.is_only_voter || snapshot >= Some(durable) {
             Zxid::ZERO
         } else {
             // A file has its name once its first record is durable. A deleted file is still needed.
-            let newest = files.spans.iter().rfind(|(first, _)| *first <= durable);
+            let newest = log.files().spans.iter().rfind(|(first, _)| *first <= durable);
             newest.map_or(self.stored, |(first, _)| self.stored.max(*first))
         };
         if needed != self.stored && self.writer.as_ref().is_none_or(BackgroundTask::is_finished) {

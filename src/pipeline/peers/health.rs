@@ -99,7 +99,12 @@ impl HealthWatch {
         let is_steady = std::mem::replace(&mut self.wait, wait) == self.wait;
         let text = self.wait.as_ref().filter(|_| is_steady).map(explain);
         if let (Some(text), false) = (&text, std::mem::replace(&mut self.is_reported, is_steady)) {
-            log::warn!("No leader can be elected: {text}");
+            let me = context.options.server_id;
+            let is_named = self.wait.as_ref().is_some_and(|wait| wait.may_accept_loss.contains(&me));
+            match registry.accept_loss_command().get().filter(|_| is_named) {
+                Some(command) => log::warn!("No leader can be elected: {text}. On this host, run: {command}"),
+                None => log::warn!("No leader can be elected: {text}"),
+            }
         }
         registry.set_notice(
             text.or_else(|| node.has_diverged().then(|| zkfast_storage::diverged::REASON.to_owned())),

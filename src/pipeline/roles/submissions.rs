@@ -101,7 +101,7 @@ impl ServingRole {
                     return owners.clients.fanout.send(connection, Delivery::Refused { connection });
                 }
                 Some(_) | None if timeout_ms == NOT_TO_BE_RESUMED => {
-                    return self.refuse_session(owners, connection, session);
+                    return self.refuse_stranded(owners, connection, session);
                 }
                 Some(_) | None => {}
             }
@@ -443,6 +443,26 @@ impl ServingRole {
             return owners.clients.answer_now(&owners.context, &owners.store.state, answer);
         }
         self.answer_after_own(owners, session, answer);
+    }
+
+    /// Answers a client whose history is gone. A sole voter may have lost the other server lines by mistake,
+    /// so it does not decide about a session that another server has created (S1).
+    fn refuse_stranded<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        connection: ConnectionId,
+        session: SessionId,
+    ) {
+        let Owners { context, store, clients, .. } = owners;
+        let is_own = session.0.to_be_bytes()[0] == context.options.server_id.0.to_le_bytes()[0];
+        if context.is_member() && store.replication.node().is_only_voter() && !is_own {
+            return clients.fanout.close(connection, CloseReason::Undecided);
+        }
+        log::info!(
+            "The client of session {session} has been ahead of this server for its whole timeout. Unless the \
+             leader has that session, it is reported as expired (expireClientsAhead)"
+        );
+        self.refuse_session(owners, connection, session);
     }
 
     /// Reports a session as expired, once its close is committed.

@@ -83,16 +83,15 @@ pub(in crate::pipeline) struct FileWatch {
     next_check_ms: u64,
     /// Checks that have failed in a row.
     failures: u64,
-    /// `None` on a member, which detects a lost log by `committedZxid`.
-    needed_log: Option<NeededLog>,
+    pub(in crate::pipeline) needed_log: NeededLog,
 }
 
 impl FileWatch {
-    pub(in crate::pipeline) fn new(context: &TurnContext) -> Self {
+    pub(in crate::pipeline) fn new(context: &TurnContext, is_only_voter: bool) -> Self {
         let tasks = BackgroundTasks::new(context.clock);
         let directory = context.options.dirs.snapshots.clone();
         Self {
-            needed_log: (!context.is_member()).then(|| NeededLog::new(directory, tasks)),
+            needed_log: NeededLog::new(directory, tasks, is_only_voter),
             dirs: context.options.dirs.clone(),
             helpers: Arc::new(HelperFiles::watch(&context.options.dirs)),
             tasks,
@@ -117,7 +116,7 @@ impl FileWatch {
     ) {
         self.next_poll_ms = now_ms + POLL_MS;
         state.snapshots_mut().collect();
-        self.record_needed_log(log, state);
+        self.needed_log.update(log, state.snapshots().newest());
         state.snapshots_mut().note_spare_bytes(log.spare_bytes());
         log.let_files_grow_to(state.snapshots().log_file_bytes());
         let snapshots = state.snapshots();
@@ -146,19 +145,6 @@ impl FileWatch {
         }
     }
 
-    /// Called after each flush, because the server may be killed before the next poll.
-    #[inline]
-    pub(in crate::pipeline) fn record_needed_log<F: LogDisk>(
-        &mut self,
-        log: &mut LogWriter<F>,
-        state: &StateMachine,
-    ) {
-        if let Some(needed) = &mut self.needed_log {
-            let durable = log.durable();
-            needed.update(log.files(), durable, state.snapshots().newest());
-        }
-    }
-
     /// Checks on this thread, for a server that stops.
     pub(in crate::pipeline) fn check_now<F: LogDisk>(
         &mut self,
@@ -168,12 +154,9 @@ impl FileWatch {
         state.await_snapshot();
         let findings = Check { may_create: true, ..self.check(log, state) }.run();
         self.note(findings, log, state);
-        if let Some(needed) = &mut self.needed_log {
-            let durable = log.durable();
-            needed.await_write();
-            needed.update(log.files(), durable, state.snapshots().newest());
-            needed.await_write();
-        }
+        self.needed_log.await_write();
+        self.needed_log.update(log, state.snapshots().newest());
+        self.needed_log.await_write();
     }
 
     fn check<F: LogDisk>(&self, log: &mut LogWriter<F>, state: &StateMachine) -> Check {

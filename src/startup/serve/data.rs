@@ -22,7 +22,7 @@ use zkfast_storage::{
 use zkfast_tools::{
     installation::known_members,
     launch::{
-        directories::{check_needed_log, refused, snapshot_options},
+        directories::{check_needed_log, has_other_voters, refused, snapshot_options},
         options::ServeOptions,
     },
 };
@@ -61,7 +61,7 @@ pub(super) fn open(
     let cfg = &options.cfg;
     known_members::check_standalone(cfg)?;
     check_needed_log(cfg, dirs)?;
-    if options.ensemble.is_some() || dirs.snapshots().is_ok_and(|snapshots| snapshots.is_empty()) {
+    if has_other_voters(cfg) || dirs.snapshots().is_ok_and(|snapshots| snapshots.is_empty()) {
         // The record is outdated. Beside the first snapshot of a reset directory, it would look like a loss.
         needed_log::clear(&dirs.snapshots).map_err(refused)?;
     }
@@ -96,7 +96,10 @@ pub(super) fn open(
     })?;
     remove_initialize_file(&initialize)?;
     if options.ensemble.is_none() {
-        mark_standalone(dirs, &recovered);
+        store_committed(&dirs.snapshots, proven::ALL);
+    }
+    if !has_other_voters(cfg) {
+        record_needed_log(dirs, &recovered);
     }
 
     let member = match &options.ensemble {
@@ -156,9 +159,10 @@ pub(super) fn open(
     })
 }
 
-/// Records that the whole log is committed, and whether the next start needs it.
-fn mark_standalone(dirs: &DataDirs, recovered: &Recovered) {
-    store_committed(&dirs.snapshots, proven::ALL);
+/// The recovery may have removed a log without records, and an earlier release has recorded nothing.
+fn record_needed_log(dirs: &DataDirs, recovered: &Recovered) {
+    // A failure only makes tools look in one directory. The next write reports the cause.
+    let _ = needed_log::write_directory(dirs);
     let needed = dirs.logs().unwrap_or_default().pop().filter(|_| recovered.replayed.records > 0);
     store_needed_log(&dirs.snapshots, needed.map_or(Zxid::ZERO, |log| log.zxid));
 }

@@ -1,7 +1,7 @@
 //! A standalone server does not start without a log that it needs, until an operator accepts the loss.
 
 use crate::busy_machine::{LONG_SESSION_MS, long_sessions};
-use std::{fs, path::Path, process::Command};
+use std::fs;
 use support::{Client, Handshake, Kind, Ran, Refusal, Server, Settings, await_that, script, server};
 use zkfast_storage::{DataDirs, needed_log};
 use zkfast_wire::Zxid;
@@ -49,6 +49,10 @@ impl TwoVolumes {
         fs::remove_dir_all(self.home.path().join("logs/version-2")).expect("a directory");
     }
 
+    fn empty_newest_log(&self) {
+        fs::write(self.dirs.logs().expect("logs").pop().expect("a log").path, "").expect("a file");
+    }
+
     fn lose_newest_log(&self) {
         fs::remove_file(self.dirs.logs().expect("logs").pop().expect("a log").path).expect("a file");
     }
@@ -61,25 +65,18 @@ fn names(server: &Server) -> Vec<String> {
     names
 }
 
-/// Runs the command at the end of a refusal, as it is printed.
-fn follow_advice(refusal: &str) -> Ran {
-    let command = refusal.split_once("run: ").expect(refusal).1.lines().next().expect("a command");
-    let programs = Path::new(support::program()).parent().expect("a directory");
-    script::run(Command::new("/bin/sh").args(["-c", command]).env("PATH", programs))
-}
-
 /// Danger: a container without a volume for its log is replaced, and serves older data without a word.
 #[test]
 fn lost_log_stops_the_start_until_the_loss_is_accepted() {
-    for lose in [TwoVolumes::lose_volume, TwoVolumes::lose_newest_log] {
+    for lose in [TwoVolumes::lose_volume, TwoVolumes::lose_newest_log, TwoVolumes::empty_newest_log] {
         let site = TwoVolumes::new();
         let ticket = site.write_and_kill();
         site.run(&["members", "accept-loss"]).fails(1, "Nothing was changed");
-        let config = server::write_config(site.home.path(), server::free_port(), &site.settings);
-        let mut by_directory = support::zkfast(&["members", "accept-loss", "--data-dir"]);
-        script::run(by_directory.arg(site.home.path().join("data")).env("ZOOCFG", config))
-            .fails(1, "Nothing was changed");
+        let by_directory = |words| script::run(support::zkfast(words).arg(site.home.path().join("data")));
+        by_directory(&["members", "accept-loss", "--data-dir"]).fails(1, "has lost no log");
+        by_directory(&["verify"]).ok();
         lose(&site);
+        by_directory(&["verify"]).expect(1, &["logs/version-2/log.3"]);
         site.run(&["verify"]).expect(1, &["log.3", "is missing", "result: damaged"]);
         site.run(&["check"]).expect(1, &["log.3 is missing"]);
         let start = || Server::start_or_refuse(Kind::Zkfast, site.home.path(), &site.settings).err();
@@ -87,7 +84,7 @@ fn lost_log_stops_the_start_until_the_loss_is_accepted() {
         let (status, refusal) = start().expect("a refusal at each start");
         assert_eq!(status.code(), Some(3), "{refusal}");
 
-        follow_advice(&refusal).expect(0, &["through zxid 0x2 is kept"]);
+        script::follow_advice(&refusal).expect(0, &["through zxid 0x2 is kept"]);
         let server = site.start();
         assert_eq!(Client::handshake(server.address, &ticket).err(), Some(Refusal::Expired));
         let (_, stat) = server.client(LONG_SESSION_MS).create("/later", b"", 0).expect("a znode");
@@ -99,6 +96,22 @@ fn lost_log_stops_the_start_until_the_loss_is_accepted() {
 }
 
 #[test]
+fn only_voter_of_an_ensemble_detects_its_lost_log() {
+    let mut site = TwoVolumes::new();
+    let line = format!("server.1=127.0.0.1:{}:{}", server::free_port(), server::free_port());
+    site.settings
+        .lines
+        .extend([&line, "standaloneEnabled=false", "initLimit=100", "syncLimit=100"].map(String::from));
+    fs::create_dir(site.home.path().join("data")).expect("a directory");
+    fs::write(site.home.path().join("data/myid"), "1").expect("a file");
+    site.write_and_kill();
+    site.lose_volume();
+    let refused = Server::start_or_refuse(Kind::Zkfast, site.home.path(), &site.settings).err();
+    script::follow_advice(&refused.expect("a refusal").1).ok();
+    assert_eq!(names(&site.start()), ["old"]);
+}
+
+#[test]
 fn loss_is_accepted_without_a_configuration_file() {
     let site = TwoVolumes::new();
     site.write_and_kill();
@@ -106,7 +119,7 @@ fn loss_is_accepted_without_a_configuration_file() {
     let (data, moved) = (site.home.path().join("data"), site.home.path().join("it's here"));
     fs::rename(&data, &moved).expect("a directory");
     let refused = script::run(support::zkfast(&["--client-port", "0", "--data-dir"]).arg(&moved));
-    follow_advice(&refused.expect(3, &[]).text()).ok();
+    script::follow_advice(&refused.expect(3, &[]).text()).ok();
     fs::rename(&moved, &data).expect("a directory");
     assert_eq!(names(&site.start()), ["old"]);
 }

@@ -1,6 +1,6 @@
 //! Settings for access control and throttling (rows A2, A4, A6, A18, R2, R7, R8; O54-O56, O60, O62).
 
-use super::parse::{Checked, boolean, int, or_refuse, real, text, text_or, yes_or_no};
+use super::parse::{Checked, boolean, int, or_refuse, or_warn, real, switch, text, text_or, yes_or_no};
 use super::row::{ConfigKey, EITHER, KeyReader, rows};
 use super::sasl::{self, SASL_PROVIDER};
 use super::tls::X509_PROVIDER;
@@ -15,6 +15,7 @@ rows! {
     REQUIRE_SASL: bool = EITHER "sessionRequireClientSASLAuth", boolean(false);
     ENFORCE: bool = EITHER "enforce.auth.enabled", boolean_if(false, (REQUIRE_SASL, false));
     SCHEMES: String = EITHER "enforce.auth.schemes", text_or("");
+    EXPIRES_AHEAD: bool = EITHER "expireClientsAhead", or_warn(switch, true);
     LARGE_BYTES: i32 = EITHER "largeRequestThreshold", int(-1, -1);
     LARGE_BYTES_MAX: usize = EITHER "largeRequestMaxBytes", int(100 << 20, 0);
     REQUESTS_MAX: usize = EITHER "request_throttle_max_requests", int(0, 0), reloads;

@@ -108,7 +108,7 @@ pub fn write(directory: &Path, file: EpochFile, epoch: Epoch) -> Result<(), Epoc
 /// sector, which is on the medium as a whole or not at all.
 fn overwrite(directory: &Path, file: EpochFile, text: &str) -> io::Result<()> {
     let path = directory.join(file.name());
-    if fs::metadata(&path)?.len() != text.len() as u64 {
+    if !fs::metadata(&path).is_ok_and(|old| old.len() == text.len() as u64) {
         return Err(io::ErrorKind::StorageFull.into());
     }
     // Empty, or half of a number.

@@ -1,11 +1,16 @@
-//! `neededLog`: the newest log of a standalone server that has transactions after its newest snapshot.
+//! `neededLog`: the newest log that has transactions after the newest snapshot, on a server without other
+//! voters.
 //!
 //! The file lies beside the snapshots, so it outlives the loss of `dataLogDir`. It has the zxid in that log's
 //! name, or 0 if the snapshot is enough, as after an orderly stop. It does not record where the log ends,
 //! because a copy of a running server's directory must still start.
 
-use super::zxid_file;
-use crate::{DataDirs, log::segment::log_name, recovery::rebuild::COPY_PREFIX};
+use super::{small_file, zxid_file};
+use crate::{
+    DataDirs,
+    log::segment::{LOG_HEADER, log_name},
+    recovery::rebuild::COPY_PREFIX,
+};
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -14,6 +19,9 @@ use zkfast_wire::Zxid;
 
 /// The name of the file.
 pub const NAME: &str = "neededLog";
+
+/// The file with the path of the directory of the logs. It exists only if that is another directory.
+const DIRECTORY_NAME: &str = "neededLogDir";
 
 /// The first zxid of the needed log; 0 if there is none.
 pub fn read(directory: &Path) -> Zxid {
@@ -30,7 +38,31 @@ pub fn clear(directory: &Path) -> io::Result<()> {
     if read(directory) == Zxid::ZERO { Ok(()) } else { write(directory, Zxid::ZERO) }
 }
 
-/// The path of the needed log, if that log is gone and the server would start without its transactions.
+/// Records where the logs are, for tools that are given only the directory of the snapshots.
+pub fn write_directory(dirs: &DataDirs) -> io::Result<()> {
+    let logs = (!dirs.is_one()).then(|| std::path::absolute(&dirs.logs)).transpose()?;
+    match logs {
+        _ if logs == read_directory(&dirs.snapshots) => Ok(()),
+        Some(logs) => small_file::replace(&dirs.snapshots, DIRECTORY_NAME, &logs.to_string_lossy())
+            .map_err(|error| error.source),
+        None => fs::remove_file(dirs.snapshots.join(DIRECTORY_NAME)),
+    }
+}
+
+fn read_directory(snapshots: &Path) -> Option<PathBuf> {
+    fs::read_to_string(snapshots.join(DIRECTORY_NAME)).ok().map(PathBuf::from)
+}
+
+/// As [`find_lost`]. If `dirs` name no separate directory for logs, also looks in the one of the last start.
+pub fn find_lost_anywhere(dirs: &DataDirs) -> Option<PathBuf> {
+    let lost = find_lost(dirs)?;
+    match read_directory(&dirs.snapshots).filter(|_| dirs.is_one()) {
+        Some(logs) => find_lost(&DataDirs { snapshots: dirs.snapshots.clone(), logs }),
+        None => Some(lost),
+    }
+}
+
+/// The path of the needed log, if it is gone or empty and the server would start without its transactions.
 ///
 /// Directories without any snapshot were reset on purpose, or are refused by the recovery.
 pub fn find_lost(dirs: &DataDirs) -> Option<PathBuf> {
@@ -43,8 +75,12 @@ pub fn find_lost(dirs: &DataDirs) -> Option<PathBuf> {
         listed => listed.ok()?,
     };
     // With a later log, the replay finds any gap. Apache may have written that log, and purged this one.
-    let is_present = logs.iter().any(|log| log.zxid >= needed);
+    let is_present = logs.iter().any(|log| log.zxid >= needed && !is_empty(&log.path));
     (!is_present && !is_cut_by_repair(dirs, needed)).then(|| dirs.logs.join(log_name(needed)))
+}
+
+fn is_empty(log: &Path) -> bool {
+    log.metadata().is_ok_and(|file| file.len() <= LOG_HEADER.len() as u64)
 }
 
 /// Whether `log repair` has moved the log aside, which the operator has had to confirm.
@@ -75,7 +111,7 @@ mod tests {
             let dirs = DataDirs { snapshots: home.path().join("data"), logs: home.path().join("logs") };
             for file in files.iter().map(|name| home.path().join(name)) {
                 fs::create_dir_all(file.parent().unwrap()).unwrap();
-                fs::write(file, "").unwrap();
+                fs::write(file, [1; 100]).unwrap();
             }
             assert_eq!(find_lost(&dirs), None, "a directory of Apache or of an earlier release");
             write(&dirs.snapshots, Zxid(5)).unwrap();

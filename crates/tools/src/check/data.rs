@@ -4,7 +4,7 @@
 use super::diagnosis::{Diagnosis, Severity};
 use crate::{
     installation::known_members,
-    launch::directories::check_needed_log,
+    launch::directories::{check_needed_log, has_other_voters},
     text::{quoting::shell_word, table::printable},
 };
 use std::fs::File;
@@ -166,9 +166,7 @@ fn damaged_log(cfg: &ZooCfg, base: Zxid, is_running: bool) -> Option<Diagnosis> 
 
 /// Damage prevents the start only of a server that cannot fetch the data from a peer.
 pub(super) fn unless_refilled(cfg: &ZooCfg, damage: Diagnosis) -> Diagnosis {
-    let has_peers =
-        cfg.is_distributed() && cfg.ensemble.voters().any(|voter| Some(voter.id) != cfg.server_id);
-    if damage.severity != Severity::Error || !has_peers || !cfg.auto_repair {
+    if damage.severity != Severity::Error || !has_other_voters(cfg) || !cfg.auto_repair {
         return damage;
     }
     let cure = "This member can start, and serves once it has fetched the data from an intact leader. Check the disk.";

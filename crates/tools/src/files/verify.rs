@@ -225,8 +225,8 @@ impl Verifier {
 
 /// The log that a standalone server would refuse to start without.
 pub(crate) fn lost_log(dirs: &DataDirs) -> Option<Finding> {
-    let log = needed_log::find_lost(dirs)?;
-    Some(Finding::damage(&log, "this log is missing, and no snapshot has its acknowledged writes"))
+    let log = needed_log::find_lost_anywhere(dirs)?;
+    Some(Finding::damage(&log, "this log is missing or empty, and no snapshot has its acknowledged writes"))
 }
 
 /// On a member, only `committedZxid`, which is `committed`, shows that the newest log is gone. A follower may have been killed before it had logged

@@ -33,23 +33,39 @@ pub fn claim(cfg: &ZooCfg) -> Result<(DataDirs, Vec<DirectoryLock>), StartError>
     Ok((dirs, locks))
 }
 
-/// Refuses the directories of a standalone server that has lost a log.
+/// Whether another voter exists, from which this server can fetch its data.
 #[doc(hidden)]
-pub fn check_needed_log(cfg: &ZooCfg, dirs: &DataDirs) -> Result<(), StartError> {
-    let Some(log) = needed_log::find_lost(dirs).filter(|_| !cfg.is_distributed()) else { return Ok(()) };
+pub fn has_other_voters(cfg: &ZooCfg) -> bool {
+    cfg.is_distributed() && cfg.ensemble.voters().any(|voter| Some(voter.id) != cfg.server_id)
+}
+
+/// `zkfast members accept-loss` with the arguments for this server.
+#[doc(hidden)]
+pub fn accept_loss_command(cfg: &ZooCfg) -> String {
     let mut words = Vec::from_iter(cfg.file.as_deref().map(absolute_word));
     let lines = cfg.file.as_deref().and_then(|file| Lines::read(file).ok());
     if lines.as_ref().and_then(|lines| lines.get("dataDir")) != cfg.data_dir.to_str() {
         words.extend(["--data-dir".to_owned(), absolute_word(&cfg.data_dir)]);
     }
-    Err(StartError::data_directory(
-        format!("{} is missing, and no snapshot has its acknowledged writes", log.display()),
-        format!(
-            "Check dataLogDir and its volume, or restore a backup. To continue without those writes, run: \
-             zkfast members accept-loss {}",
-            words.join(" ")
+    format!("zkfast members accept-loss {}", words.join(" "))
+}
+
+/// Refuses the directories of a server that has lost a log, and cannot fetch its data from another.
+#[doc(hidden)]
+pub fn check_needed_log(cfg: &ZooCfg, dirs: &DataDirs) -> Result<(), StartError> {
+    let Some(log) = needed_log::find_lost(dirs).filter(|_| !has_other_voters(cfg)) else { return Ok(()) };
+    let fix = match needed_log::find_lost_anywhere(dirs) {
+        Some(_) => format!(
+            "Check dataLogDir and its volume, or restore a backup. To continue without those writes, run: {}",
+            accept_loss_command(cfg)
         ),
-    ))
+        None => {
+            "The log is in the dataLogDir of the last start. Set that key again, or move the logs.".into()
+        }
+    };
+    let problem =
+        format!("{} is missing or empty, and no snapshot has its acknowledged writes", log.display());
+    Err(StartError::data_directory(problem, fix))
 }
 
 /// Warns if `key` names a `version-2` that has data. `used` is the directory that the server reads.

@@ -1,19 +1,14 @@
 //! `zkfast members accept-loss`: lets a server continue without writes that may have been acknowledged.
 //!
-//! A member finds the consent in its file `memberState`. On a standalone server that has lost its log, this
-//! command begins the new history itself.
+//! A member finds the consent in its file `memberState`. If a server without other voters has lost its log,
+//! this command begins the new history itself.
 
 use super::{
     arguments::LocalMember,
     recover::{UNCHANGED, begin_history, highest_epoch, load, load_data},
 };
-use crate::{
-    arguments::Arguments,
-    installation::{lines::Lines, search},
-    launch::directories,
-    text::table::print,
-};
-use std::{fs, io, path::Path, process::ExitCode};
+use crate::{launch::directories, text::table::print};
+use std::{fs, io, process::ExitCode};
 use zkfast_config::{JavaFlags, StartError, ZooCfg};
 use zkfast_storage::{
     DataDirs, data_dirs, diverged, member_state, needed_log, recovery::Recovered, restore::RestoreTarget,
@@ -24,10 +19,15 @@ use zkfast_zab::{Health, new_history_epoch};
 pub(super) fn run(member: &LocalMember) -> Result<ExitCode, StartError> {
     let cfg = load_configuration(member)?;
     let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
-    if !cfg.is_distributed() && needed_log::find_lost(&dirs).is_some() {
+    if !directories::has_other_voters(&cfg) && needed_log::find_lost_anywhere(&dirs).is_some() {
         continue_without_log(&cfg, dirs)?;
-    } else {
+    } else if cfg.is_distributed() {
         store_consent(&cfg)?;
+    } else {
+        return Err(StartError::new(
+            format!("the standalone server with the data in {} has lost no log", dirs.snapshots.display()),
+            format!("{UNCHANGED} Check that this command has the server's configuration and volumes."),
+        ));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -36,20 +36,12 @@ pub(super) fn run(member: &LocalMember) -> Result<ExitCode, StartError> {
 fn load_configuration(member: &LocalMember) -> Result<ZooCfg, StartError> {
     match member {
         LocalMember { config: None, config_file: None, data_dir: Some(directory) }
-            if needed_log::find_lost(&DataDirs::new(directory, None)).is_some()
-                && !is_configured(directory) =>
+            if needed_log::find_lost(&DataDirs::new(directory, None)).is_some() =>
         {
             Ok(ZooCfg { extended_types: true, ..ZooCfg::standalone(directory, 0, &JavaFlags::default())? })
         }
         _ => Ok(load(member)?.1),
     }
-}
-
-/// Whether the search finds a file with this `dataDir`. Its `dataLogDir` may have the log.
-fn is_configured(directory: &Path) -> bool {
-    let lines = search::locate_config(&Arguments::default()).and_then(|file| Lines::read(&file));
-    let named = lines.ok().and_then(|lines| fs::canonicalize(lines.get("dataDir")?).ok());
-    named == fs::canonicalize(directory).ok()
 }
 
 /// Begins a new epoch without sessions, for the reasons that `recover` gives.
@@ -58,7 +50,7 @@ fn continue_without_log(cfg: &ZooCfg, dirs: DataDirs) -> Result<(), StartError> 
     let failed = |error: io::Error| {
         StartError::new(
             format!("cannot change {}: {error}", directory.display()),
-            "Run this command again, with the server stopped, as a user who may write there.",
+            "Stop the server, check the free space and your permissions, and run this command again.",
         )
     };
     // This creates a missing log directory for the owner of the data.
@@ -69,7 +61,6 @@ fn continue_without_log(cfg: &ZooCfg, dirs: DataDirs) -> Result<(), StartError> 
     let epoch = new_history_epoch(known)
         .ok_or_else(|| StartError::new(format!("epoch {} is the last one", known.0), UNCHANGED))?;
     begin_history(cfg, &dirs, &mut tree, Zxid::new(epoch, 1)).map_err(failed)?;
-    needed_log::clear(&directory).map_err(failed)?;
     print(&format!(
         "The data through zxid {last} is kept. Later writes are lost, and all sessions have expired.\n\
          Start the server.\n"
@@ -80,14 +71,13 @@ fn continue_without_log(cfg: &ZooCfg, dirs: DataDirs) -> Result<(), StartError> 
 fn store_consent(cfg: &ZooCfg) -> Result<(), StartError> {
     let dirs = DataDirs::new(&cfg.data_dir, None);
     let directory = &dirs.snapshots;
-    if cfg.is_distributed() && directory.join(diverged::NAME).exists() {
+    if directory.join(diverged::NAME).exists() {
         let problem = format!("this command does not help this server, because {}", diverged::REASON);
         return Err(StartError::new(problem, UNCHANGED));
     }
     let accept = || {
         // A stopped voter has not examined its files yet. The consent lasts until it has joined a leader.
-        if cfg.is_distributed()
-            && cfg.ensemble.voters().any(|voter| Some(voter.id) == cfg.server_id)
+        if cfg.ensemble.voters().any(|voter| Some(voter.id) == cfg.server_id)
             && member_state::read(directory).is_none()
             && let Ok(_locked) = RestoreTarget::open(dirs.clone())
         {

@@ -33,7 +33,7 @@ use zkfast_config::{JavaFlags, StartError, ZooCfg, ensemble::files::MemberFiles}
 use zkfast_storage::{
     DataDirs, data_dirs, diverged,
     epochs::{self, EpochFile},
-    member_lines, proven,
+    member_lines, needed_log, proven,
     recovery::{self, Recovered, RecoveryOptions},
     restore, snapshot,
 };
@@ -104,7 +104,8 @@ pub(super) fn begin_history(cfg: &ZooCfg, dirs: &DataDirs, tree: &mut Tree, firs
         data_dirs::give_to_owner_of(&owner, &dirs.snapshots.join(file.name()))?;
     }
     let written = snapshot::write(tree.snapshot(), dirs, directories::snapshot_options(cfg));
-    data_dirs::give_to_owner_of(&owner, &written.map_err(|error| error.source)?.path)
+    data_dirs::give_to_owner_of(&owner, &written.map_err(|error| error.source)?.path)?;
+    needed_log::clear(&dirs.snapshots)
 }
 
 pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> {

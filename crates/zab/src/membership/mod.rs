@@ -260,6 +260,10 @@ impl Membership {
         self.quorums().flat_map(Quorum::voters).copied().collect()
     }
 
+    pub(crate) fn has_only_voter(&self, server: ServerId) -> bool {
+        self.quorums().flat_map(Quorum::voters).all(|voter| *voter == server)
+    }
+
     /// Whether a server votes only in the pending configuration, and its history, which ends at `last`, lacks that reconfig.
     pub(crate) fn is_newcomer(&self, server: ServerId, last: Zxid) -> bool {
         !self.committed.quorum.has(server) && self.logged_zxid().is_some_and(|zxid| last < zxid)

@@ -160,6 +160,13 @@ impl Node {
         learner.master()
     }
 
+    /// Whether this server is standalone, or the only voter of its ensemble.
+    #[doc(hidden)]
+    pub fn is_only_voter(&self) -> bool {
+        let State::Member(member, _) = &self.state else { return true };
+        member.members.has_only_voter(member.config.server)
+    }
+
     /// Whether this observer learns from its leader, although there are followers that should serve it.
     #[doc(hidden)]
     pub fn has_fallen_back_to_leader(&self) -> bool {

@@ -124,8 +124,8 @@ fn save_above<F: LogDisk>(context: &TurnContext, log: &LogWriter<F>, node: &Node
             );
         }
         Ok(()) => log::warn!(
-            "the leader lacks this server's transactions after {kept}, which were not known to be committed. A copy is kept in {}; \
-             remove it unless other servers lost their disks",
+            "the leader lacks this server's transactions after {kept}, which may have been acknowledged. A \
+             copy is kept in {}; remove it when you have checked your applications' data",
             folder.display()
         ),
         Err(error) => log::warn!(

@@ -44,6 +44,8 @@ pub struct Promises {
     pub highest_epoch: i64,
     /// A snapshot was falsified.
     pub has_wrong_tree: bool,
+    /// That snapshot serves, so the digests of a server that returns will differ.
+    pub has_wrong_leader: bool,
     are_void: bool,
 }
 
@@ -54,8 +56,9 @@ impl Promises {
     }
 
     fn void(&mut self, case: &str) {
-        log::info!("no guarantees: {case}");
-        self.are_void = true;
+        if !std::mem::replace(&mut self.are_void, true) {
+            log::info!("no guarantees: {case}");
+        }
     }
 
     pub fn acknowledge(&mut self, history: Vec<u8>, zxid: Zxid) {
@@ -110,6 +113,7 @@ impl Promises {
             && self.has_consent
             && (0..voters).filter_map(|host| world.running(host)).any(is_wrong)
         {
+            self.has_wrong_leader = true;
             self.void("a wrong tree leads, because it was the only one left");
         }
         self.unaware.retain(|host| *host < voters && !store::is_recovering(world.dirs(*host)));

@@ -61,7 +61,7 @@ impl Site {
     }
 
     pub const fn is_over(&self) -> bool {
-        self.promises.are_void() && !self.must_serve_anyway
+        self.promises.are_void() && !self.must_serve_anyway || self.promises.has_wrong_leader
     }
 
     /// Runs until `result` has one, or `limit_ms` have passed.
