@@ -41,11 +41,13 @@ impl Core {
         let fits_memory = length <= self.context.memory.capacity_bytes().min(SET_WATCHES_BYTES_MAX);
         let is_keeper_frame = length <= keeper::frame_bytes_limit(&self.context, connection);
         let is_answered = self.context.config.answers_oversized;
-        if !fits_memory && !is_keeper_frame && !is_answered {
-            return self.refuse_frame(connection, bytes, error);
-        }
         let payload = &bytes[frame::LENGTH_BYTES..];
-        let Ok(header) = RequestHeader::decode(&mut Decoder::new(payload)) else { return 0 };
+        let Ok(header) = RequestHeader::decode(&mut Decoder::new(payload)) else {
+            // Apache closes after the length alone. Only a resumed session has watches to restore.
+            let may_be_taken =
+                is_keeper_frame || is_answered || fits_memory && !connection.has_created_session;
+            return if may_be_taken { 0 } else { self.refuse_frame(connection, bytes, error) };
+        };
         let op = OpCode::from_i32(header.op).filter(|op| auth::permits(&self.context, connection, Some(*op)));
         let op = match op {
             Some(op @ (OpCode::SetWatches | OpCode::SetWatches2)) if fits_memory => op,
