@@ -110,7 +110,7 @@ impl Promises {
         // That damage leaves the empty tree under a later zxid.
         let is_wrong = |server: &Server| server.is_serving() && !server.tree().holds_data();
         if self.has_wrong_tree
-            && self.has_consent
+            && (self.has_consent || self.are_void)
             && (0..voters).filter_map(|host| world.running(host)).any(is_wrong)
         {
             self.has_wrong_leader = true;
