@@ -2,7 +2,8 @@
 //!
 //! A *run* is what one session does in the same way to the children of one parent, without a long pause. A long run is one line.
 //! The delete of a parent takes over the run that deleted its children, so a recursive delete is one line in any order.
-//! It leaves out the deletes that precede another kind of write by that session, such as those of a queue's consumer.
+//! It leaves out the deletes that precede another kind of write by that session, such as those of a queue's consumer,
+//! and the deletes that precede a pause.
 //!
 //! A *group* has all runs of one session and kind between two zxids, so these name it exactly. A session that opens, runs one
 //! command and closes is a *step* of a script. The steps of one user on one host form a group too.
@@ -23,7 +24,7 @@ use zkfast_wire::{SessionId, Txn, TxnHeader, Zxid};
 /// A longer pause ends a run.
 const PAUSE_MS_MAX: i64 = 60_000;
 
-/// A longer pause ends a script. It allows for the start of a JVM.
+/// A longer pause ends a script, and a recursive delete. It allows for the start of a JVM, or an election.
 const STEP_PAUSE_MS_MAX: i64 = 10_000;
 
 /// A longer run or group is printed as one line.
@@ -69,6 +70,11 @@ pub(super) struct GroupedChange {
 impl GroupedChange {
     pub(super) fn is_recursive_delete(&self) -> bool {
         self.has_descendants && self.action == DELETE
+    }
+
+    /// Whether this is a recursive delete of the subtree of `earlier`, which may be a consumer's finished job.
+    fn deletes_all_around(&self, earlier: &Self) -> bool {
+        self.is_recursive_delete() && relative(&self.path, &earlier.path).is_some()
     }
 
     /// Negative if the two overlap.
@@ -216,7 +222,10 @@ impl ChangeList {
         let has_changed = |list: &Self, kind| {
             list.open.get(&(session, kind)).is_some_and(|open| open.changed.contains_key(change.path))
         };
-        if change.kind == DELETE && has_changed(self, DELETE) {
+        let deletes = self.open.get(&(session, DELETE));
+        let has_paused = deletes
+            .is_some_and(|open| change.header.time_ms.saturating_sub(open.last_ms) > STEP_PAUSE_MS_MAX);
+        if change.kind == DELETE && (has_paused || has_changed(self, DELETE)) {
             self.end_deletes(session);
         }
         let kind = if change.kind == DELETE { EARLIER_DELETES } else { change.kind };
@@ -313,7 +322,8 @@ impl ChangeList {
                 // A script that returns to one of its first znodes has started again.
                 Some(script)
                     if script.sum.pause_ms(sum) <= STEP_PAUSE_MS_MAX
-                        && script.sum.samples.is_disjoint(&sum.samples) =>
+                        && script.sum.samples.is_disjoint(&sum.samples)
+                        && !sum.deletes_all_around(&script.sum) =>
                 {
                     group = script.joined(group)
                 }
@@ -416,5 +426,26 @@ impl ChangeList {
             kind: line.kind,
             only_deletes: false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zkfast_wire::OpCode;
+
+    /// Danger: the undo of a recursive delete revives a job that the same session had finished long before.
+    #[test]
+    fn recursive_delete_leaves_out_the_deletes_before_a_pause() {
+        let mut list = ChangeList::new("/q", 100, HashMap::new());
+        for (zxid, time_ms, path) in [(1, 0, "/q/done"), (2, 20_000, "/q/open"), (3, 22_000, "/q")] {
+            let header =
+                TxnHeader { session: SessionId(1), cxid: 0, zxid: Zxid(zxid), time_ms, kind: OpCode::Delete };
+            list.add(&header, &Txn::Delete { path: path.into() }, true);
+        }
+        list.end_runs(i64::MAX);
+        let ranges =
+            Vec::from_iter(list.finish().iter().map(|group| (group.sum.first.0.0, group.sum.last.0.0)));
+        assert_eq!(ranges, [(1, 1), (2, 3)]);
     }
 }

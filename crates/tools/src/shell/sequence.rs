@@ -48,7 +48,8 @@ pub(super) fn named_limit(invocation: &Invocation) -> Result<Option<u32>, Comman
 pub(super) fn warn_above_limit(shell: &mut Shell, parent: &str, counter: u32) {
     shell.output.note(&format!(
         "The sequence counter of {parent} is not raised to {counter}, so new sequential nodes may sort before its children \
-         or reuse numbers. If it has had sequential children, add -counter-max {counter}."
+         or reuse numbers, and their creates may fail. \
+         If it has had sequential children, add -counter-max {counter}."
     ));
 }
 

@@ -21,13 +21,14 @@ use crate::{
     files::{clients::KnownClients, point::time_text, selection::range_text, undo::AccidentInverse},
     text::quoting::{absolute_word, shell_word},
 };
-use plan::{UndoConflict, UndoPlan};
+use plan::{PlanDetail, UndoConflict, UndoPlan};
 use planner::UndoPlanner;
 use request::{UndoMode, UndoRequest};
 use serde_json::json;
 use std::{
     collections::BTreeMap,
-    io::{self, BufRead, Read},
+    fs::File,
+    io::{self, BufRead, IsTerminal, Read, Write},
 };
 use zkfast_client::path;
 use zkfast_wire::ErrorCode;
@@ -47,6 +48,13 @@ type RefusedWrites = BTreeMap<String, ErrorCode>;
 
 pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOutcome, CommandError> {
     let inverse = invert(shell, request)?;
+    let first = *request.accident.zxids.start();
+    if shell.client().last_zxid() < first {
+        let server = &shell.server_text;
+        shell
+            .output
+            .note(&format!("Warning: {server} has not reached {first}. Check that it is the right server."));
+    }
     let extensions = LeaderExtensions::default();
     let identity = ShellIdentity::of(shell);
     let planner = UndoPlanner { shell, identity, extensions: &extensions, counter_max: request.counter_max };
@@ -56,6 +64,7 @@ pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOu
         print_authors(shell, &inverse, clients)?;
     }
     plan.print(shell, request.detail)?;
+    let has_access = print_temporary_access(shell, &plan, request.detail);
     let is_preview = request.mode == UndoMode::Preview;
     run::check(shell, &plan.writes(), is_preview)?;
     let mut refused = RefusedWrites::new();
@@ -77,7 +86,22 @@ pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOu
         return Err(CommandError::refused(*code, path));
     }
     let has_low_counter = plan.entries.iter().any(|entry| entry.counter_above_limit.is_some());
-    Ok(if totals.conflicts > 0 || has_low_counter { UndoOutcome::Incomplete } else { UndoOutcome::Complete })
+    let is_complete = totals.conflicts == 0 && !has_low_counter && has_access;
+    Ok(if is_complete { UndoOutcome::Complete } else { UndoOutcome::Incomplete })
+}
+
+/// Names the znodes that get a temporary ACL entry. Returns false if the shell lacks a login for such an entry.
+fn print_temporary_access(shell: &mut Shell, plan: &UndoPlan<'_>, detail: PlanDetail) -> bool {
+    let identity = ShellIdentity::of(shell);
+    for write in plan.writes() {
+        let Ok(entries) = write.extra_entries(shell, &identity) else { return false };
+        if !entries.is_empty() && detail >= PlanDetail::Writes {
+            shell
+                .output
+                .text_note(&format!("This login gets access to {} while it is restored.", write.path));
+        }
+    }
+    true
 }
 
 /// Reads the source. The second sync ensures that the server is not behind the source.
@@ -115,11 +139,19 @@ fn print_authors(shell: &mut Shell, inverse: &AccidentInverse, clients: &KnownCl
 
 fn confirm(shell: &mut Shell, totals: &WriteTotals) -> CommandResult {
     let WriteTotals { created, changed, deleted, conflicts, .. } = totals;
-    shell.output.note(&format!(
+    let prompt = format!(
         "Plan for {}: {created} to create, {changed} to change, {deleted} to delete, {conflicts} to leave.\n\
          Type 'yes' to carry it out:",
         shell.server_text
-    ));
+    );
+    shell.output.flush()?;
+    // A redirected prompt would look like a hang.
+    match File::options().write(true).open("/dev/tty") {
+        Ok(mut terminal) if !io::stderr().is_terminal() => {
+            writeln!(terminal, "{prompt}").map_err(CommandError::Output)?
+        }
+        Ok(_) | Err(_) => shell.output.note(&prompt),
+    }
     let mut answer = String::new();
     match io::stdin().lock().take(1024).read_line(&mut answer) {
         Ok(_) if answer.trim().eq_ignore_ascii_case("yes") => Ok(()),
@@ -171,7 +203,8 @@ fn totals(plan: &UndoPlan<'_>, refused: &RefusedWrites) -> WriteTotals {
     let done = plan.writes().into_iter().filter(|write| !refused.contains_key(&write.path));
     let conflicts = refused.len() + plan.conflicts().filter(|(path, _)| !refused.contains_key(*path)).count();
     let totals = WriteTotals::of(done.map(|write| write.change));
-    WriteTotals { kept: conflicts, conflicts, ephemerals: plan.ephemerals, ..totals }
+    let over_quota = refused.values().filter(|code| **code == ErrorCode::QUOTA_EXCEEDED).count();
+    WriteTotals { kept: conflicts - over_quota, conflicts, ephemerals: plan.ephemerals, ..totals }
 }
 
 /// Prints the next steps. Only the operator can judge a later change, so no printed command overwrites one.

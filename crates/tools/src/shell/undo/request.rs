@@ -57,8 +57,7 @@ impl<'a> UndoRequest<'a> {
         if arguments.zxid.is_none() {
             accident.zxids = accident.zxids_within(&arguments.range, source, log_dir)?;
         }
-        let is_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
-        let mode = match (arguments.dry_run, is_terminal && !arguments.yes) {
+        let mode = match (arguments.dry_run, io::stdin().is_terminal() && !arguments.yes) {
             (true, _) => UndoMode::Preview,
             (false, true) => UndoMode::Confirm,
             (false, false) => UndoMode::Write,

@@ -345,6 +345,14 @@ impl SubtreeWriter {
     /// Writes a batch without a common transaction, each counter before the children.
     fn send_singly(&mut self, shell: &Shell, batch: &[BatchedNode]) -> CommandResult {
         let has_extensions = self.extensions.are_present(shell)?;
+        // Before the parent exists, because a producer would take the old names under it.
+        if !has_extensions && let Some(node) = batch.iter().find(|node| node.counter > 0 && !node.may_step) {
+            return Err(CommandError::Invalid(format!(
+                "The new leader cannot raise the sequence counter of {} as planned. Stop the clients that \
+                 create sequential nodes there before the next run.",
+                node.path
+            )));
+        }
         let mut containers = Vec::new();
         for node in batch {
             if let Some(creation) = &node.creation {
@@ -376,9 +384,6 @@ impl SubtreeWriter {
                 Err(ClientError::Refused(ErrorCode::NO_AUTH)) if node.may_step => {}
                 outcome => return self.record(path, outcome.at(path)),
             }
-        } else if !node.may_step {
-            let message = format!("The new leader cannot raise the sequence counter of {path} as planned.");
-            return Err(CommandError::Invalid(message));
         }
         self.record(path, sequence::raise_in_steps(shell, path, counter))
     }

@@ -178,7 +178,8 @@ fn terminal_gets_the_plan_before_any_write() {
     let undo = delete_all(&bench, "/a").replacen("zkfast", support::program(), 1);
     let undo = format!("{undo} --server {}", bench.server.address);
     let terminal = Terminal(bench.home.path().join("tmux"));
-    let script = format!("for run in 1 2; do {undo}; echo ended $?; read line; done");
+    let script =
+        format!("for errors in /dev/tty /dev/null; do {undo} 2> $errors; echo ended $?; read line; done");
     terminal.tmux(&["new-session", "-d", "-x", "200", "-y", "50", "sh", "-c", &script]);
     assert!(terminal.shows("to carry it out:").contains("4 to create, 0 to change, 0 to delete, 0 to leave"));
     terminal.keys(&["no", "Enter"]);
@@ -189,4 +190,44 @@ fn terminal_gets_the_plan_before_any_write() {
     terminal.keys(&["yes", "Enter"]);
     terminal.shows("ended 3");
     assert_eq!(bench.script("get /a/x\nget /a/y\nls /a").ok(), "new\nold\n[x, y]\n");
+}
+
+/// Danger: the undo revives a job that a script had finished just before the accident.
+#[test]
+fn command_for_a_deleteall_leaves_out_an_earlier_delete() {
+    let bench = bench(&[]);
+    bench.script("create /q\ncreate /q/done\ncreate /q/open").ok();
+    bench.run("delete /q/done").ok();
+    run(&bench, &delete_all(&bench, "/q")).ok();
+    assert_eq!(bench.run("ls /q").ok(), "[open]\n");
+}
+
+#[test]
+fn preview_reports_another_server_a_missing_login_and_temporary_access() {
+    let (other, bench) = (bench(&[]), bench(&[]));
+    bench.script("addauth digest u:p\ncreate /a x auth::cdrwa\ncreate /a/b\ndeleteall /a").ok();
+    let undo = printed(&history(&bench, "/a"), "deleteall");
+    run(&bench, &format!("{undo} -n")).fails(3, "the command would fail");
+    let elsewhere = format!("export ZKFAST_LOGIN=o:o; {undo} -n --server {}", other.server.address);
+    run(&bench, &elsewhere).expect(0, &["the right server", "gets access to /a while"]);
+}
+
+/// Danger: the undo creates the parent and then fails, so that a producer takes the old names.
+#[test]
+fn parent_stays_away_if_a_new_leader_cannot_raise_its_counter() {
+    let bench = bench(&[]);
+    worn_queue(&mut bench.server.client(40_000), 8);
+    let relay = Relay::to(bench.server.address, 1 << 16);
+    let undo = format!("{} --server {}", delete_all(&bench, "/q"), relay.address());
+    let mut has_old_leader = false;
+    let ran = relay.run(typed(bench.home.path(), &undo), |piece| {
+        let find = |word: &[u8]| piece.windows(word.len()).position(|bytes| bytes == word);
+        has_old_leader |= find(b"zkfast-counter").is_some();
+        // The server refuses a misspelled extension as an older leader refuses the real one.
+        if has_old_leader && let Some(offset) = find(b"zkfast-") {
+            piece[offset] = b'x';
+        }
+    });
+    ran.fails(1, "Stop the clients");
+    assert_eq!(bench.run("ls /").ok(), "[zookeeper]\n");
 }

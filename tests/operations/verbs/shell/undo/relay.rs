@@ -26,7 +26,7 @@ impl Relay {
     }
 
     /// Runs `command`, and calls `before` with each piece of its requests before the server receives it.
-    pub(super) fn run(&self, mut command: Command, mut before: impl FnMut(&[u8])) -> Ran {
+    pub(super) fn run(&self, mut command: Command, mut before: impl FnMut(&mut [u8])) -> Ran {
         let has_ended = AtomicBool::new(false);
         thread::scope(|scope| {
             let running = scope.spawn(|| {
@@ -42,7 +42,7 @@ impl Relay {
         })
     }
 
-    fn forward(&self, mut client: TcpStream, before: &mut impl FnMut(&[u8])) {
+    fn forward(&self, mut client: TcpStream, before: &mut impl FnMut(&mut [u8])) {
         let mut server = TcpStream::connect(self.server).unwrap();
         let [mut from, mut to] = [&server, &client].map(|stream| {
             let _ = stream.set_nodelay(true);
@@ -54,7 +54,7 @@ impl Relay {
         });
         let mut piece = vec![0; self.piece_bytes];
         while let Ok(count @ 1..) = client.read(&mut piece) {
-            before(&piece[..count]);
+            before(&mut piece[..count]);
             if server.write_all(&piece[..count]).is_err() {
                 break;
             }
