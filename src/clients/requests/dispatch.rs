@@ -583,6 +583,10 @@ impl Core {
                 return;
             }
             self.backpressure.end_large_frame(&mut connection.hold);
+            if self.context.memory.narrows_sockets() {
+                // The allocator would keep this buffer, and the body's copy, while the ledger counts neither.
+                self.replies.note_freed(2 * bytes);
+            }
         }
         taken += self.consume(connection, &input[taken..]);
         if connection.is_ending() || taken == input.len() {
