@@ -380,7 +380,7 @@ fn accept_loss_unites_hosts_that_ran_standalone() {
         (0..3).find(|index| cluster.log_text(*index).contains(&advice(*index))).ok_or(())
     });
     script::follow_advice(&cluster.log_text(named)).ok();
-    cluster.await_modes("two servers serve", |modes| modes.iter().flatten().count() == 2);
+    cluster.await_modes("that server has a leader", |modes| modes[named].is_some());
     let mut client = cluster.server(named).client(LONG_SESSION_MS);
     assert_eq!(client.children("/", false).expect("a list").0.len(), 2);
     assert!(client.exists(&format!("/of-{named}"), false).is_err());

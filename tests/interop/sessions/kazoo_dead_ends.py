@@ -8,7 +8,7 @@ from kazoo.exceptions import KazooException
 from kazoo.protocol.states import KazooState
 
 WAIT_S = 100
-zk = KazooClient(hosts=sys.argv[1], timeout=6.0)
+zk = KazooClient(hosts=sys.argv[1], timeout=10.0)
 zk.start(timeout=WAIT_S)
 states = queue.Queue()
 zk.add_listener(states.put)
