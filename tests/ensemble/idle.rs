@@ -127,8 +127,8 @@ fn idle_lock_survives_a_power_failure_a_new_disk_and_an_accepted_loss() {
     holder.finish(&cluster);
 }
 
-/// Danger: a client of a rebuilt ensemble is refused for ever; or a session that is alive is ended or moved by
-/// a server that lags, or that has lost its data and its server lines.
+/// Danger: a client of a rebuilt ensemble is refused for ever; or a session that is alive is ended or moved
+/// by a server that lags, or that has lost its data and its server lines.
 #[test]
 fn client_that_is_ahead_expires_only_if_its_session_is_gone() {
     let cluster = Cluster::start_led_by_last(&[Kind::Zkfast; 3], Shape::default());

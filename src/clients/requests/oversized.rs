@@ -73,7 +73,8 @@ impl Core {
         BODY_OFFSET + self.continue_oversized(connection, &bytes[BODY_OFFSET..])
     }
 
-    /// Reads more of the connection's oversized request, and answers it at its end. Returns the bytes consumed.
+    /// Reads more of the connection's oversized request, and answers it at its end. Returns the bytes
+    /// consumed.
     ///
     /// Unsent events do not pause it, because a client may read nothing until it has sent the whole request.
     #[cold]
@@ -138,7 +139,8 @@ impl Core {
         if rate.is_some_and(|rate| self.delays(connection, payload, rate)) {
             return 0;
         }
-        // A second caller would keep `take_frame` from being inlined. Authentication was checked when the flags were read.
+        // A second caller would keep `take_frame` from being inlined. Authentication was checked when the
+        // flags were read.
         self.context.counters.packets_received.increment();
         connection.stats.received += 1;
         let header =

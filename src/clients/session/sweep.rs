@@ -23,8 +23,8 @@ pub(crate) fn has_lease(lease: &Lease, now_ms: u64, timeout_ms: i32) -> bool {
     !lease.is_over(now_ms, timeout_ms) || Mutation::PulseUnheard.is_on() || Mutation::DiskAwaited.is_on()
 }
 
-/// A session cannot expire within its first timeout, so its creation counts as a lease. The server's own first
-/// lease can come later than that commit, if a reconfig has changed the quorum that must confirm it.
+/// A session cannot expire within its first timeout, so its creation counts as a lease. The server's own
+/// first lease can come later than that commit, if a reconfig has changed the quorum that must confirm it.
 fn is_session_new(connection: &Connection, now_ms: u64) -> bool {
     let age_ms = now_ms.saturating_sub(connection.activity.accepted_ms());
     connection.has_created_session && age_ms < u64::from(connection.timeout_ms.unsigned_abs()) / 2

@@ -1,5 +1,5 @@
-//! Unchanged clients get out of two of Apache's dead ends: a request above `jute.maxbuffer` (R1), and a server
-//! that was rebuilt without the history that they have seen (C6).
+//! Unchanged clients get out of two of Apache's dead ends: a request above `jute.maxbuffer` (R1), and a
+//! server that was rebuilt without the history that they have seen (C6).
 
 use std::{
     path::Path,

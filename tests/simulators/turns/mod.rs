@@ -152,7 +152,8 @@ fn clients_do_not_notice_leader_changes() {
     }
 }
 
-/// Danger: a reconfig delays a new server's first lease, and the sessions that were just created there are closed.
+/// Danger: a reconfig delays a new server's first lease, and the sessions that were just created there are
+/// closed.
 #[test]
 fn new_sessions_do_not_depend_on_the_first_lease() {
     assert_eq!(try_run(&Plan::from_seed(35).with_leader_changes().with_changes()).err(), None);

@@ -2,8 +2,8 @@
 //!
 //! A *run* is what one session does in the same way to the children of one parent, without a long pause. A long run is one line.
 //! The delete of a parent takes over the run that deleted its children, so a recursive delete is one line in any order.
-//! It leaves out the deletes that precede another kind of write by that session, such as those of a queue's consumer,
-//! and the deletes that precede a pause.
+//! It leaves out the deletes that precede another kind of write by that session, such as those of a queue's
+//! consumer, and the deletes that precede a pause.
 //!
 //! A *group* has all runs of one session and kind between two zxids, so these name it exactly. A session that opens, runs one
 //! command and closes is a *step* of a script. The steps of one user on one host form a group too.
@@ -72,7 +72,8 @@ impl GroupedChange {
         self.has_descendants && self.action == DELETE
     }
 
-    /// Whether this is a recursive delete of the subtree of `earlier`, which may be a consumer's finished job.
+    /// Whether this is a recursive delete of the subtree of `earlier`, which may be a consumer's finished
+    /// job.
     fn deletes_all_around(&self, earlier: &Self) -> bool {
         self.is_recursive_delete() && relative(&self.path, &earlier.path).is_some()
     }

@@ -229,8 +229,8 @@ pub(crate) fn lost_log(dirs: &DataDirs) -> Option<Finding> {
     Some(Finding::damage(&log, "this log is missing or empty, and no snapshot has its acknowledged writes"))
 }
 
-/// On a member, only `committedZxid`, which is `committed`, shows that the newest log is gone. A follower may have been killed before it had logged
-/// all that it knew to be committed, so this is no proof of damage.
+/// On a member, only `committedZxid`, which is `committed`, shows that the newest log is gone. A follower may
+/// have been killed before it had logged all that it knew to be committed, so this is no proof of damage.
 pub(crate) fn missing_end(dirs: &DataDirs, committed: Zxid, last: Zxid) -> Option<Finding> {
     // Counter 0 is the start of an epoch, not a transaction.
     (committed > last && committed != proven::ALL && committed.counter() != 0).then(|| {

@@ -111,8 +111,8 @@ impl Node {
         !is_serving(state) && member.trust.refuses_candidates()
     }
 
-    /// Whether the transactions that this member's new leader lacks were merely proposed, as far as the member
-    /// can tell. After a loss or a restore, they may have been acknowledged.
+    /// Whether the transactions that this member's new leader lacks were merely proposed, as far as the
+    /// member can tell. After a loss or a restore, they may have been acknowledged.
     pub fn discards_only_proposals(&self) -> bool {
         let State::Member(member, _) = &self.state else { return false };
         let last = member.history.appended().epoch();

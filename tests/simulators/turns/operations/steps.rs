@@ -307,7 +307,8 @@ fn follow_advice(site: &mut Site, stops: bool) {
     for host in advice.iter().flat_map(|(_, text)| named_after(text, "Start ")) {
         assert!(!running.contains(&host), "a wait names a running server: {advice:?}");
     }
-    // A member with other data keeps it, and a server without a tree cannot lead. Both may need several steps.
+    // A member with other data keeps it, and a server without a tree cannot lead. Both may need several
+    // steps.
     running
         .retain(|host| !diverged::exists(&site.world.dirs(*host).snapshots) && !site.holds_other_data(*host));
     if running.len() <= voters / 2

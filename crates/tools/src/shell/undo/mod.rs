@@ -90,7 +90,8 @@ pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOu
     Ok(if is_complete { UndoOutcome::Complete } else { UndoOutcome::Incomplete })
 }
 
-/// Names the znodes that get a temporary ACL entry. Returns false if the shell lacks a login for such an entry.
+/// Names the znodes that get a temporary ACL entry. Returns false if the shell lacks a login for such an
+/// entry.
 fn print_temporary_access(shell: &mut Shell, plan: &UndoPlan<'_>, detail: PlanDetail) -> bool {
     let identity = ShellIdentity::of(shell);
     for write in plan.writes() {
