@@ -278,12 +278,13 @@ fn colon_parts(text: &str) -> Result<Vec<&str>, String> {
     Ok(std::iter::once(host).chain(split(rest, ':')).collect())
 }
 
-/// An IPv6 host in its brackets, any other as it is.
+/// A host, in brackets if it would be misread without them, as an IPv6 address would.
 struct Bracketed<'a>(&'a str);
 
 impl fmt::Display for Bracketed<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.contains(':') { write!(f, "[{}]", self.0) } else { f.write_str(self.0) }
+        let starts_oddly = self.0.starts_with(|first: char| first == '[' || first.is_whitespace());
+        if starts_oddly || self.0.contains(':') { write!(f, "[{}]", self.0) } else { f.write_str(self.0) }
     }
 }
 
@@ -334,7 +335,9 @@ impl Ensemble {
         for (id, weight) in &self.weights {
             writeln!(f, "weight.{id}={weight}")?;
         }
-        write!(f, "version={:x}", self.version)
+        // Neither zkfast nor Apache can read a negative version in two's complement.
+        let sign = if self.version < 0 { "-" } else { "" };
+        write!(f, "version={sign}{:x}", self.version.unsigned_abs())
     }
 }
 
@@ -387,6 +390,8 @@ mod tests {
             "server.1=a:2888:3888:participant;0.0.0.0:2181\nserver.2=b:2888:3888:observer\nversion=100000000",
             "server.1=10.0.0.1:1:2|[::1]:1:2:participant\nversion=0",
             "server.1=a:1:2:participant\nserver.2=b:1:2:participant\ngroup.1=1:2\nweight.1=1\nweight.2=0\nversion=0",
+            "server.1=a:1:2:participant\nversion=-a",
+            "server.1=[[a]:1:2:participant;[ b]:3\nversion=0",
         ] {
             let ensemble = Ensemble::parse(text).unwrap();
             assert_eq!(ensemble.to_string(), text);
