@@ -217,6 +217,7 @@ impl UndoPlanner<'_> {
         require_parents(&mut znodes);
         count_children(&mut znodes);
         self.plan_counters(&mut znodes)?;
+        assert_invariants(&znodes);
         self.require_access(&znodes)?;
         Ok(conclude(znodes))
     }
@@ -379,6 +380,22 @@ fn count_children(znodes: &mut [PlannedZnode<'_>]) {
             NodeChange::Create(_) => znodes[parent].count_created_child(path),
             NodeChange::Delete => znodes[parent].children.deleted += 1,
             NodeChange::Update { .. } | NodeChange::Finish { .. } => {}
+        }
+    }
+}
+
+/// What the writer relies on. It is checked before the first write.
+fn assert_invariants(znodes: &[PlannedZnode<'_>]) {
+    for (index, znode) in znodes.iter().enumerate() {
+        let (path, write) = (znode.path, &znode.entry.write);
+        assert!(znode.parent.is_none_or(|parent| parent < index), "{path} precedes its parent");
+        assert!(write.counter == 0 || write.counter > znode.live_counter(), "{path} lowers its counter");
+        if !znode.is_created() {
+            let is_checked = write.change == NodeChange::NONE || write.expected.is_some();
+            assert!(is_checked, "{path} is changed regardless of its version");
+        } else if let Some(parent) = znode.parent.map(|parent| &znodes[parent]) {
+            let is_kept = parent.entry.write.change != NodeChange::Delete;
+            assert!(parent.takes_children() && is_kept, "{path} is created without a parent");
         }
     }
 }
