@@ -77,6 +77,7 @@ impl Rollout<'_> {
             let port = line
                 .and_then(|line| Some(line.client.as_ref()?.port))
                 .or_else(|| key("clientPort"))
+                .or_else(|| Some(self.members.secure_port(id)?.port))
                 .or_else(|| key("secureClientPort"));
             let (host, is_observer) = (server.host.clone(), line.is_some_and(|line| line.observer));
             let address = port.map(|port| HostPort { host: host.clone(), port });

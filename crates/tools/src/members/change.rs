@@ -319,6 +319,9 @@ impl MemberChange<'_> {
                 member.is_in_ensemble() && (member.role() == "observer") == member.target.is_observer
             };
             let missing = match now.members.iter().find(|member| !has_role(member)) {
+                Some(MemberStatus { target, state: State::Unknown(reason) }) => {
+                    format!("server {} cannot be asked for its role: {reason}", target.id)
+                }
                 Some(late) => format!(
                     "server {} does not have its new role and ports yet: {}",
                     late.target.id,
