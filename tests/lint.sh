@@ -1,25 +1,24 @@
 # shellcheck shell=bash disable=SC2154  # tests/run sources this file, and sets $target and $tools
 # The lints of tests/run. A new Python or shell file is checked as soon as it exists.
 
-# Prints the files that end in .$1, and the scripts whose interpreter matches $2.
+# Prints the files whose extension or interpreter matches $1.
 find_scripts() {
     local file
     git ls-files -z --cached --others --exclude-standard | while IFS= read -rd '' file; do
         [ -f "$file" ] || continue
-        case ${file##*/} in
-            *."$1") echo "$file" ;;
-            *.rs | *.md) ;;
-            *) ! head -n 1 "$file" | grep -aqE "^#!.*[/ ]($2)( |\$)" || echo "$file" ;;
-        esac
+        [[ $file != *.rs && $file != *.md ]] || continue
+        if [[ $file =~ \.($1)$ ]] || head -n 1 "$file" | grep -aqE "^#!.*[/ ]($1)( |\$)"; then
+            echo "$file"
+        fi
     done
 }
 
 # Prints the files that the linter $1 checks.
 files_for() {
     case $1 in
-        shellcheck) find_scripts sh 'sh|bash|dash' ;;
-        ruff) find_scripts py 'python[0-9.]*' ;;
-        mypy) find_scripts py 'python[0-9.]*' | grep -vE '(^|/)tests/' ;;
+        shellcheck) find_scripts 'sh|bash|dash' ;;
+        ruff) find_scripts 'py|python[0-9.]*' ;;
+        mypy) find_scripts 'py|python[0-9.]*' | grep -vE '(^|/)tests/' ;;
     esac | grep -vxFf <(sed -n "s/^$1  *//p" tests/tools/unchecked.txt)
 }
 
@@ -31,11 +30,16 @@ check_files() {
     "$@" "${files[@]}"
 }
 
-# The benchmarks import the tests' launcher. Its types are used, but it is not checked.
-check_types() {
-    MYPYPATH=tests/support check_files "$tools/python/bin/mypy" --strict --scripts-are-modules \
-        --untyped-calls-exclude=kazoo --follow-untyped-imports --follow-imports=silent \
-        --cache-dir "$target/mypy"
+# Checks each file alone, because mypy refuses two files with the same name.
+mypy() {
+    local file status=0
+    for file; do
+        # The benchmarks import the tests' launcher. Its types are used, but it is not checked.
+        MYPYPATH=tests/support "$tools/python/bin/mypy" --strict --scripts-are-modules --no-error-summary \
+            --untyped-calls-exclude=kazoo --follow-untyped-imports --follow-imports=silent \
+            --cache-dir "$target/mypy" "$file" || status=$?
+    done
+    return $status
 }
 
 build_api_documentation() {
@@ -47,8 +51,9 @@ lint() {
     step clippy cargo_component clippy --quiet --workspace --all-targets --locked -- -D warnings
     step shellcheck check_files shellcheck --external-sources
     step ruff check_files "$tools/python/bin/ruff" check --quiet --no-cache --isolated --line-length 110
-    step mypy check_types
+    step mypy check_files mypy
     step actionlint "$tools/conda/bin/actionlint" .github/workflows/*.yml
     step licences "$tools/conda/bin/cargo-deny" --locked check licenses sources
-    step tsc tsc -p src/admin/console/jsconfig.json
+    step tsc "$tools/conda/bin/node" "$tools/conda/lib/node_modules/typescript/bin/tsc" \
+        -p src/admin/console/jsconfig.json
 }

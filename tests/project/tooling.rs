@@ -18,7 +18,7 @@ fn new_scripts_are_linted_without_being_listed() {
     let lists = in_copy(
         r#"git init --quiet
         mkdir benches
-        touch 'benches/new one.py' tests/new.py benches/new.sh benches/new-but-listed.py new.txt
+        touch 'benches/new one.py' tests/new.py benches/new.{sh,bash} benches/new-but-listed.py new.txt
         echo '#!/usr/bin/env python3' > benches/new-python
         echo '#!/bin/sh -e' > benches/new-shell
         echo 'mypy  benches/new-but-listed.py' >> tests/tools/unchecked.txt
@@ -26,7 +26,7 @@ fn new_scripts_are_linted_without_being_listed() {
         for linter in shellcheck ruff mypy; do files_for $linter | grep new | paste -sd ,; done"#,
     );
     let expected = [
-        "benches/new-shell,benches/new.sh",
+        "benches/new-shell,benches/new.bash,benches/new.sh",
         "benches/new one.py,benches/new-but-listed.py,benches/new-python,tests/new.py",
         "benches/new one.py,benches/new-python",
     ];
@@ -44,6 +44,7 @@ fn only_the_named_needs_are_downloaded() {
             > tests/tools/packages.txt
         PATH=$PWD/stubs:$PATH
         tests/tools/install root third
+        tests/tools/install second secnd 2>&1 | grep -q 'unexpected argument secnd'
         [ ! -e requests ]
         # It fails, because the stub delivers nothing.
         tests/tools/install second | grep Downloading.the

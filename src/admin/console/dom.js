@@ -18,6 +18,7 @@ export const dialog = (id) => /** @type {HTMLDialogElement} */ ($(id));
  * @param {Name} name
  * @param {string | (Node | string)[]} content
  * @param {Partial<HTMLElementTagNameMap[Name]>} properties
+ * @returns {HTMLElementTagNameMap[Name]}
  */
 export function make(name, content = [], properties = {}) {
   const element = document.createElement(name);

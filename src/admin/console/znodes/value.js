@@ -12,18 +12,18 @@ export function fromBase64(base64) {
   return new Uint8Array(chars.length).map((_, at) => chars.charCodeAt(at));
 }
 
-/** @param {Uint8Array | null} one @param {Uint8Array | null} other */
+/** @param {Bytes | null} one @param {Bytes | null} other */
 export function isSame(one, other) {
   if (!one || !other) return one === other;
   return one.length === other.length && one.every((byte, at) => byte === other[at]);
 }
 
-/** @param {Uint8Array} all */
-const streamOf = (all) => /** @type {ReadableStream<Uint8Array>} */ (new Response(all).body);
+/** @param {Bytes} all */
+const streamOf = (all) => /** @type {ReadableStream<Bytes>} */ (new Response(all).body);
 
 /**
  * Returns null beyond the limit, and throws if the data is damaged.
- * @param {Uint8Array} packed
+ * @param {Bytes} packed
  */
 async function gunzip(packed) {
   let at = 0;
@@ -44,7 +44,7 @@ async function gunzip(packed) {
 }
 
 /**
- * @param {Uint8Array | null} stored
+ * @param {Bytes | null} stored
  * @returns {Promise<DecodedValue>}
  */
 export async function decode(stored) {
@@ -124,7 +124,7 @@ export function readable(name) {
   }
 }
 
-/** @param {Uint8Array} all */
+/** @param {Bytes} all */
 export function hex(all) {
   const lines = [];
   for (let at = 0; at < all.length; at += 16) {
