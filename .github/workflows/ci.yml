@@ -28,11 +28,12 @@ jobs:
     # The tools come from Debian 12. The tests mount disk images, and create namespaces and cgroups.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init --volume /dev:/dev
+      options: --privileged --cgroupns host --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
       - run: git config --global --add safe.directory '*'
       - run: rustup component add clippy rustfmt
+      - run: echo madvise > /sys/kernel/mm/transparent_hugepage/enabled
       - run: .ci/run
 
   lints-and-cargo-doc:
@@ -58,4 +59,5 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup toolchain install 1.95 && rustup default 1.95
       - run: cargo test --locked --workspace
+      - run: tests/run overlap::soak
       - run: tests/run --unsafe

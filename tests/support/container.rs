@@ -8,7 +8,7 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-/// It lies below the test's own cgroup, whose limits go on to hold. Drop it after its server.
+/// It lies below the test's own cgroup, or beside it with cgroup v2. Drop it after its server.
 pub struct Container {
     group: Option<PathBuf>,
     remover: Option<Child>,
@@ -62,6 +62,16 @@ fn spawn_remover(group: &Path) -> Child {
         .expect("a shell")
 }
 
+/// The nearest cgroup whose children can have a memory limit. Only the root can have both such children and
+/// processes.
+fn parent_in_v2(own: &str) -> Result<PathBuf, String> {
+    let limits_children = |group: &PathBuf| {
+        fs::read_to_string(group.join("cgroup.subtree_control")).is_ok_and(|names| names.contains("memory"))
+    };
+    let mut groups = Path::new(own).ancestors().map(|group| Path::new("/sys/fs/cgroup").join(group));
+    groups.find(limits_children).ok_or_else(|| "no cgroup enables the memory controller".to_owned())
+}
+
 fn make_group(limit_bytes: u64) -> Result<PathBuf, String> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let memberships = fs::read_to_string("/proc/self/cgroup").map_err(|error| error.to_string())?;
@@ -70,7 +80,7 @@ fn make_group(limit_bytes: u64) -> Result<PathBuf, String> {
         (Some(own), _) => {
             (Path::new("/sys/fs/cgroup/memory").join(own), "memory.limit_in_bytes", "memory.swappiness")
         }
-        (None, Some(own)) => (Path::new("/sys/fs/cgroup").join(own), "memory.max", "memory.swap.max"),
+        (None, Some(own)) => (parent_in_v2(own)?, "memory.max", "memory.swap.max"),
         (None, None) => return Err("this process is in none".to_owned()),
     };
     let group =

@@ -115,6 +115,7 @@ pub fn repository() -> &'static Path {
 /// The path of the zkfast under test: the one that cargo built with this test program, or `ZKFAST_PROGRAM`.
 pub fn program() -> &'static str {
     static PROGRAM: LazyLock<String> = LazyLock::new(|| {
+        refuse_operator_variables();
         let path = std::env::var_os("ZKFAST_PROGRAM").map_or_else(
             || std::env::current_exe().expect("this program").with_file_name("../zkfast"),
             Into::into,
@@ -123,6 +124,15 @@ pub fn program() -> &'static str {
         path.to_str().expect("a UTF-8 path").to_owned()
     });
     &PROGRAM
+}
+
+/// These variables would direct a test's commands at the developer's own servers, or change their output.
+fn refuse_operator_variables() {
+    let names = "ZKFAST_SERVER ZKFAST_ADMIN_SERVER ZKFAST_LOGIN ZKFAST_DIGEST ZKFAST_DIGEST_FILE ZKFAST_CA \
+                 ZKFAST_CERT ZKFAST_CLIENT_CONFIGURATION ZKFAST_OUTPUT ZOOCFGDIR ZOOCFG ZOOPIDFILE";
+    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let set = Vec::from_iter(names.split(' ').filter(is_set)).join(" ");
+    assert!(set.is_empty(), "the tests would inherit your own settings of zkfast. Run: unset {set}");
 }
 
 /// The command that runs [`program`] with these first arguments.
