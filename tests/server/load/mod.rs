@@ -1,7 +1,7 @@
 //! The load generator against a real server: every operation, a short form of every scenario, a server that stands
 //! still. A healthy server must show no error and no broken promise.
 //!
-//! `ZKFAST_UNDER_TEST=apache cargo test --test server load::` asks the same of Apache ZooKeeper.
+//! `ZKFAST_UNDER_TEST=apache tests/run server::load::` asks the same of Apache ZooKeeper.
 
 mod secured;
 

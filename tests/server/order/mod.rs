@@ -261,7 +261,6 @@ fn a_multi_is_never_seen_half_applied() {
 /// Danger: a client is told of its write, tells another client, and that one does not find it (S20, S21: a standalone
 /// server is linearizable; the cores of one server must be too).
 #[test]
-#[ignore = "slow"]
 fn acknowledged_write_is_visible_to_every_client() {
     let server = Server::under_test(&[]);
     server.client(10_000).create("/told", b"0", 0).expect("a node");

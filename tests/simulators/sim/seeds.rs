@@ -12,7 +12,6 @@ use zkfast_mutation::Mutation;
 /// Danger: everything that this simulator knows. A failure prints its seed; `cargo run --release -p simulators --example sim --
 /// --seed S` tells the story.
 #[test]
-#[ignore = "slow"]
 fn no_schedule_breaks_an_invariant() {
     let mut total = Figures::default();
     for seed in seeds_from(0, 300) {
