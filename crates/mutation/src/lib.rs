@@ -1,7 +1,8 @@
 //! Injected faults. A simulator leaves out one precaution of the server at a time, to prove that it notices.
 //!
-//! Code asks `Mutation::X.is_on()` where the precaution stands. Only `tests/simulators` has the feature `mutations`. In every
-//! other build the answer is the constant `false`, and the compiler removes the fault.
+//! Code asks `Mutation::X.is_on()` where the precaution stands. Only the tests of `tests/simulators` enable
+//! the feature `mutations`, for all that is built with them. In every other build the answer is the constant
+//! `false`, and the compiler removes the fault.
 #![doc(hidden)]
 #![forbid(unsafe_code)]
 
