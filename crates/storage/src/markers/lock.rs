@@ -121,9 +121,12 @@ impl Drop for DirectoryLock {
     }
 }
 
+fn identity(file: &fs::Metadata) -> (u64, u64) {
+    (file.dev(), file.ino())
+}
+
 /// Is `file` the one that `path` names?
 pub(crate) fn is_at(file: &File, path: &Path) -> bool {
-    let identity = |facts: &fs::Metadata| (facts.dev(), facts.ino());
     matches!((file.metadata(), fs::metadata(path)), (Ok(one), Ok(other)) if identity(&one) == identity(&other))
 }
 
@@ -136,9 +139,11 @@ pub fn last_holder(directory: &Path) -> Option<i32> {
 
 /// Has this process the lock file of `directory` open? False too where the system does not tell us.
 pub fn is_held_by(directory: &Path, process: i32) -> bool {
-    let path = directory.join(LOCK_NAME);
+    // Without opening the file: a process that asks about itself could find that descriptor.
+    let Ok(lock) = fs::metadata(directory.join(LOCK_NAME)) else { return false };
     let Ok(open) = fs::read_dir(format!("/proc/{process}/fd")) else { return false };
-    open.flatten().any(|entry| File::open(&path).is_ok_and(|file| is_at(&file, &entry.path())))
+    open.flatten()
+        .any(|entry| fs::metadata(entry.path()).is_ok_and(|file| identity(&file) == identity(&lock)))
 }
 
 /// Waits until the writes that an earlier server has started in this directory of logs are over. Call it with the directory
