@@ -35,9 +35,9 @@ mypy() {
     local file status=0
     for file; do
         # The benchmarks import the tests' launcher. Its types are used, but it is not checked.
-        MYPYPATH=tests/support "$tools/python/bin/mypy" --strict --scripts-are-modules --no-error-summary \
+        MYPYPATH=$(dirname "$file"):tests/support "$tools/python/bin/mypy" --strict --scripts-are-modules \
             --untyped-calls-exclude=kazoo --follow-untyped-imports --follow-imports=silent \
-            --cache-dir "$target/mypy" "$file" || status=$?
+            --no-error-summary --cache-dir "$target/mypy" "$file" || status=$?
     done
     return $status
 }
