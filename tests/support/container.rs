@@ -62,8 +62,8 @@ fn spawn_remover(group: &Path) -> Child {
         .expect("a shell")
 }
 
-/// The nearest cgroup whose children can have a memory limit. Only the root can have both such children and
-/// processes.
+/// The nearest cgroup whose children can have a memory limit. In v2, a cgroup that contains processes cannot
+/// limit its children, unless it is the root.
 fn parent_in_v2(own: &str) -> Result<PathBuf, String> {
     let limits_children = |group: &PathBuf| {
         fs::read_to_string(group.join("cgroup.subtree_control")).is_ok_and(|names| names.contains("memory"))

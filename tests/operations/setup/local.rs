@@ -105,7 +105,7 @@ fn the_commands_and_the_console_follow_a_reconfiguration() {
     ok("zkfast ensemble").expect(0, &["127.0.0.1:2191,127.0.0.1:2193,127.0.0.1:2194\n"]);
 }
 
-/// Danger: the tools lose the address of such a member, or blame it because they cannot ask it.
+/// Danger: the status omits the TLS port, or a member that cannot be asked is said to lack its role.
 #[test]
 #[ignore = "needs iproute2, namespaces, nftables"]
 fn member_with_only_a_tls_port_is_shown_at_that_port() {

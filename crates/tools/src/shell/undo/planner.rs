@@ -384,7 +384,7 @@ fn count_children(znodes: &mut [PlannedZnode<'_>]) {
     }
 }
 
-/// What the writer relies on. It is checked before the first write.
+/// Checks the properties of a plan that the writer relies on, before any znode is changed.
 fn assert_invariants(znodes: &[PlannedZnode<'_>]) {
     for (index, znode) in znodes.iter().enumerate() {
         let (path, write) = (znode.path, &znode.entry.write);
