@@ -46,9 +46,19 @@ build_api_documentation() {
     RUSTDOCFLAGS="-D warnings" cargo doc --locked --quiet --workspace --lib --no-deps
 }
 
+# The programs for `cargo fuzz` are outside the workspace.
+lint_fuzzers() {
+    local package=tests/fuzz/guided
+    cp Cargo.lock "$package"
+    cargo_component fmt --manifest-path "$package/Cargo.toml" --check || return
+    cargo_component clippy --quiet --manifest-path "$package/Cargo.toml" --target-dir "$target/fuzz/lint" \
+        --no-default-features --config profile.dev.opt-level=0 -- -D warnings
+}
+
 lint() {
     step rustfmt cargo_component fmt --all --check
     step clippy cargo_component clippy --quiet --workspace --all-targets --locked -- -D warnings
+    step "rustfmt and clippy of the fuzzers" lint_fuzzers
     step shellcheck check_files shellcheck --external-sources
     step ruff check_files "$tools/python/bin/ruff" check --quiet --no-cache --isolated --line-length 110
     step mypy check_files mypy
