@@ -75,16 +75,16 @@ impl MemberRequest<'_> {
 /// A port that a changed line names twice, or shares with another line. The leader does not check that on loopback, and a server
 /// with such a file does not start again.
 fn shared_port(before: &ServerLines, after: &ServerLines) -> Option<String> {
-    let ports = |member: &Member| {
+    let ports = |line: &MemberLine| {
         let mut ports = Vec::new();
-        for address in &member.addresses {
-            let client = member.client.as_ref().map(|client| client.port);
-            let all = [address.quorum_port, address.election_port].into_iter().chain(client);
+        for address in &line.addresses {
+            let client_ports = line.client.iter().chain(&line.secure).map(|client| client.port);
+            let all = [address.quorum_port, address.election_port].into_iter().chain(client_ports);
             ports.extend(all.map(|port| (canonical_host(&address.host), port)));
         }
         ports
     };
-    let all: Vec<_> = after.members.iter().map(|member| (member.id, ports(member))).collect();
+    let all: Vec<_> = after.lines().map(|line| (line.id, ports(&line))).collect();
     for member in changed(before, after) {
         for port in ports(&member) {
             let uses = |(id, ports): &&(ServerId, Vec<_>)| {
@@ -349,6 +349,10 @@ mod tests {
         check(&["4=d:1:2", "4=e:1:2"], "named twice");
         check(&["4=A:7:8;2"], "server 1 already uses port 2 of a");
         check(&["4=d:7:8;7"], "server 4 already uses port 7");
+        check(&["4=d:7:8;9;9"], "server 4 already uses port 9");
+        check(&["4=d:7:8;;7"], "server 4 already uses port 7");
+        check(&["4=a:7:8;9;3"], "server 1 already uses port 3");
+        check(&["1=a:1:2;3;4", "4=a:7:8;9;4"], "server 4 already uses port 4");
         check(&["1=a:1:2:observer", "2=b:1:2:observer"], "no voter");
         let before = ServerLines::parse(THREE).unwrap();
         assert_eq!(lacks_client_port(&before, &added(&["4=d:1:2"]).unwrap()), Some(ServerId(4)));
