@@ -105,7 +105,7 @@ fn the_commands_and_the_console_follow_a_reconfiguration() {
     ok("zkfast ensemble").expect(0, &["127.0.0.1:2191,127.0.0.1:2193,127.0.0.1:2194\n"]);
 }
 
-/// Danger: the status omits the TLS port, or a member that cannot be asked is said to lack its role.
+/// Danger: the status omits the TLS port, or the command waits for a member that it cannot ask.
 #[test]
 #[ignore = "needs iproute2, namespaces, nftables"]
 fn member_with_only_a_tls_port_is_shown_at_that_port() {
@@ -113,7 +113,7 @@ fn member_with_only_a_tls_port_is_shown_at_that_port() {
     let run = |script: &str| site.run(OPERATOR, script);
     run("zkfast ensemble --set reconfigEnabled=true --set skipACL=yes").expect(0, &[]);
     let line = "2=127.0.0.1:2882:3882;;127.0.0.1:2392";
-    run(&format!("zkfast members add '{line}' --server 127.0.0.1:2191 --force --timeout 10"))
-        .expect(1, &["the change is committed, but server 2 cannot be asked", "no trust store"]);
+    run(&format!("zkfast members add '{line}' --server 127.0.0.1:2191 --force --timeout 3600"))
+        .expect(1, &["the change is committed, but server 2 cannot be asked", "only a TLS port", "--ca"]);
     await_that("the status has the port", || run("zkfast ensemble status").out.contains("127.0.0.1:2392"));
 }

@@ -318,7 +318,10 @@ impl MemberChange<'_> {
             let has_role = |member: &&MemberStatus| {
                 member.is_in_ensemble() && (member.role() == "observer") == member.target.is_observer
             };
-            let missing = match now.members.iter().find(|member| !has_role(member)) {
+            // Waiting does not help with a port that this session cannot use.
+            let (unreachable, others): (Vec<_>, Vec<_>) =
+                now.members.iter().partition(|member| member.target.is_tls && !self.session.has_tls());
+            let missing = match others.into_iter().find(|member| !has_role(member)) {
                 Some(MemberStatus { target, state: State::Unknown(reason) }) => {
                     format!("server {} cannot be asked for its role: {reason}", target.id)
                 }
@@ -327,6 +330,13 @@ impl MemberChange<'_> {
                     late.target.id,
                     late.problem().unwrap_or(late.role())
                 ),
+                None if let Some(member) = unreachable.first() => {
+                    return Err(ToolError::Failed(format!(
+                        "the change is committed, but server {} cannot be asked for its role, because it has only a TLS port. \
+                         Check it with zkfast members list, using --ca and a TLS port in --server",
+                        member.target.id
+                    )));
+                }
                 None if sees_all && now.leader().is_none() => "no voter leads yet".to_owned(),
                 None if self.session.committed(Instant::now()).is_err() => {
                     "no server accepts a session yet".to_owned()

@@ -154,6 +154,11 @@ impl EnsembleSession {
             .with_silent_leader()
     }
 
+    /// Whether the operator has given a trust store, without which no TLS port can be probed.
+    pub(super) fn has_tls(&self) -> bool {
+        self.options.tls.is_some()
+    }
+
     /// A leader among the servers that `member` has for its ensemble, if that leader is no voter of `ours`.
     pub(super) fn other_leader(&self, member: &Target, ours: &ServerLines) -> Option<ServerId> {
         let theirs = known_members::committed_at(member, self.options.tls.as_ref())?;
