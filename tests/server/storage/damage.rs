@@ -156,6 +156,11 @@ fn damage_that_the_snapshot_covers_is_a_warning() {
             damage.apply(&site.first_log(), offset);
             site.assert_tool("check zoo.cfg", 0, &["log.1", "does not need"]);
             site.assert_tool("backup copy --from data", 0, &["log.1", "does not need"]);
+            site.assert_tool(
+                "backup all --from data --history",
+                0,
+                &["history starts at 0x14", "snapshot.0"],
+            );
             site.assert_tool("verify data", 1, &["log.1"]);
             let server = site.start();
             server.await_log(&["WARN", "log.1", "No data is lost"]);

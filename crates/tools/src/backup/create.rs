@@ -234,6 +234,14 @@ impl<'a> SourceFiles<'a> {
             (CopyStart::SnapshotFile, file.clone(), until)
         } else {
             let file = choose_snapshot(dirs, snapshots, *committed, arguments.history, printer)?;
+            if arguments.history && snapshots[0].zxid < file.zxid {
+                printer.note(format_args!(
+                    "warning: the history starts at {}, not at {}, because an older file is damaged or \
+                     transactions are missing. Earlier states cannot be restored",
+                    file.zxid,
+                    snapshots[0].path.display()
+                ));
+            }
             (CopyStart::SnapshotFile, file.clone(), proven::ALL)
         };
         let logs = &logs[first_log_after(logs, snapshot.zxid)..];
