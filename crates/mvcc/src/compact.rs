@@ -93,6 +93,16 @@ impl Znodes {
         self.cursor.moves_acls = true;
     }
 
+    /// Whether the current pass moves ACLs.
+    pub const fn is_moving_acls(&self) -> bool {
+        self.cursor.moves_acls
+    }
+
+    /// The rest of the current pass leaves the ACLs in place.
+    pub fn stop_moving_acls(&mut self) {
+        self.cursor.moves_acls = false;
+    }
+
     /// The copies of the ACLs that were moved since the last call. New znodes should get these.
     pub fn take_moved_acls(&mut self) -> impl Iterator<Item = Arc<AclList>> {
         self.cursor.moved_acls.drain(..)

@@ -108,6 +108,18 @@ impl Tree {
         is_begun
     }
 
+    /// The memory of all ACLs if the current pass copies them, else 0.
+    #[doc(hidden)]
+    pub fn moving_acl_bytes(&self) -> u64 {
+        if self.znodes.is_moving_acls() { self.znodes.acl_bytes() } else { 0 }
+    }
+
+    /// The rest of the current pass leaves the ACLs in place.
+    #[doc(hidden)]
+    pub fn stop_moving_acls(&mut self) {
+        self.znodes.stop_moving_acls();
+    }
+
     /// The free memory among the ACLs that [`defragment`](Self::defragment) can gather, as an estimate in
     /// bytes.
     #[doc(hidden)]
@@ -205,14 +217,27 @@ impl Tree {
         }
     }
 
+    /// Whether the request needs memory outside the tree's heap, whatever it frees: for an ACL that no znode
+    /// has, or for the path of an ephemeral, container or TTL node.
+    #[doc(hidden)]
+    pub fn allocates_outside_heap(&self, request: &Request<'_>) -> bool {
+        let is_new = |list: Option<&[Acl<'_>]>| self.new_acl_bytes(list.unwrap_or_default()) > 0;
+        match request {
+            Request::Multi(parts) => parts.iter().any(|part| self.allocates_outside_heap(part)),
+            Request::Create(_, create) => !is_persistent(create.flags) || is_new(create.acl.as_deref()),
+            Request::SetAcl(set) => is_new(set.acl.as_deref()),
+            Request::Delete(_) | Request::SetData(_) | Request::Check(_) => false,
+            system_write!() | not_a_write!() => false,
+        }
+    }
+
     /// Bytes that one operation would add. A set that shrinks counts as nothing, since a multi may repeat it.
     fn growth(&self, request: &Request<'_>) -> i64 {
         let znode = |path: &str, data_bytes: i64| ZNODE_BYTES as i64 + path.len() as i64 + data_bytes;
         match request {
             Request::Create(_, create) => {
                 let acl = create.acl.as_deref().unwrap_or_default();
-                // Flags 0 and 2 make persistent znodes. The others are listed by their path.
-                let owned = if matches!(create.flags, 0 | 2) { 0 } else { owned_bytes(&create.path) };
+                let owned = if is_persistent(create.flags) { 0 } else { owned_bytes(&create.path) };
                 znode(&create.path, length(create.data)) + owned + self.new_acl_bytes(acl)
             }
             Request::Delete(delete) => self.prepared_znode(&delete.path).map_or(0, |node| {
@@ -253,6 +278,11 @@ fn owned_bytes(path: &str) -> i64 {
 
 fn length(data: Option<&[u8]>) -> i64 {
     data.map_or(0, <[u8]>::len) as i64
+}
+
+/// The znodes of all other create modes are listed by their path.
+const fn is_persistent(flags: i32) -> bool {
+    matches!(flags, 0 | 2)
 }
 
 /// The create modes of row OP34.

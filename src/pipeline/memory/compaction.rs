@@ -30,6 +30,8 @@ pub(in crate::pipeline) struct Usage {
     pub(in crate::pipeline) tree: u64,
     /// The free memory in the tree's heap, and among its ACLs.
     pub(in crate::pipeline) free: u64,
+    /// The process without the tree's heap. The ACLs are here.
+    pub(in crate::pipeline) outside_heap: u64,
     /// Whether readers retain more than a few old versions, which cannot be moved.
     pub(in crate::pipeline) is_pinned: bool,
 }
@@ -37,8 +39,14 @@ pub(in crate::pipeline) struct Usage {
 impl Usage {
     pub(in crate::pipeline) fn of(resident: u64, tree: &Tree) -> Self {
         let pinned = tree.pins().map(|pin| pin.retained_bytes()).max().unwrap_or(0);
-        let free = tree.heap_usage().free_bytes + tree.acl_gap_bytes();
-        Self { resident, tree: tree.memory_bytes() + pinned, free, is_pinned: pinned > 4096 }
+        let heap = tree.heap_usage();
+        Self {
+            resident,
+            tree: tree.memory_bytes() + pinned,
+            free: heap.free_bytes + tree.acl_gap_bytes(),
+            outside_heap: resident.saturating_sub(heap.used_bytes + heap.free_bytes),
+            is_pinned: pinned > 4096,
+        }
     }
 
     /// Negative if the estimate of the tree is too high.
@@ -75,6 +83,8 @@ struct Run {
     span_bytes: u64,
     owed_steps: u64,
     is_behind: bool,
+    /// The pass stops moving ACLs when [`Usage::outside_heap`] exceeds this.
+    outside_heap_max: Option<u64>,
 }
 
 /// Byte counts of transactions are sums of [`kept_bytes`](crate::pipeline::memory::readers::kept_bytes).
@@ -135,7 +145,8 @@ impl Compactor {
         if passes < PASSES_MAX && tree.begin_defragment(usage.gain_min(budget)) {
             log_usage("compacting", usage);
             let span_bytes = span_bytes(usage, budget);
-            self.run = Some(Run { passes: passes + 1, span_bytes, ..Run::default() });
+            let outside_heap_max = outside_heap_max(usage, budget, tree.moving_acl_bytes());
+            self.run = Some(Run { passes: passes + 1, span_bytes, outside_heap_max, ..Run::default() });
         } else if passes > 0 {
             log_usage("compacted", usage);
         }
@@ -164,6 +175,28 @@ impl Compactor {
         run.is_behind = run.owed_steps > BUSY_STEPS && done.steps > 0;
         (done.steps > 0, done.is_pass_over)
     }
+
+    /// Whether the process must be measured after each step, for [`Self::limit_growth`].
+    pub(in crate::pipeline) fn may_outgrow_limit(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.outside_heap_max.is_some())
+    }
+
+    /// Stops moving ACLs if that makes the process grow.
+    pub(in crate::pipeline) fn limit_growth(&mut self, tree: &mut Tree, usage: Usage) {
+        if let Some(run) = &mut self.run
+            && run.outside_heap_max.take_if(|bytes| usage.outside_heap > *bytes).is_some()
+        {
+            tree.stop_moving_acls();
+            log_usage("moving no more ACLs of", usage);
+        }
+    }
+}
+
+/// The allocator may be unable to reuse the memory of a moved ACL until all its neighbours have moved too. So
+/// unless a second copy of all ACLs fits well, a pass may take only a small part of the room that is left.
+fn outside_heap_max(usage: Usage, budget: MemoryBudget, acl_bytes: u64) -> Option<u64> {
+    let room = budget.limit_bytes()?.saturating_sub(usage.resident);
+    (acl_bytes > room / 2).then_some(usage.outside_heap + room / 8)
 }
 
 fn log_usage(action: &str, usage: Usage) {
@@ -229,7 +262,7 @@ mod tests {
         ] {
             let budget = MemoryBudget::of(limit_mib << 20);
             let (tree, free) = (tree_mib << 20, free_mib << 20);
-            let usage = Usage { resident: tree + free + (50 << 20), tree, free, is_pinned: false };
+            let usage = Usage { resident: tree + free + (50 << 20), tree, free, ..Usage::default() };
             let decided = (Compactor::default().is_due(usage, budget, 0), usage.release(budget));
             assert_eq!(decided, (is_due, release), "{limit_mib} {tree_mib} {free_mib}");
         }

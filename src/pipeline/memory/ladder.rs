@@ -198,7 +198,8 @@ impl Ladder {
                 describe(size, tree)
             );
         }
-        let bytes = tree.memory_bytes().max(FULL_TREE_BYTES_MIN);
+        // Well below the tree's size, because writes that shrink the estimate can still grow the process.
+        let bytes = (tree.memory_bytes() / 16 * 15).max(FULL_TREE_BYTES_MIN);
         self.tree_bytes_max = Some(self.tree_bytes_max.unwrap_or(bytes).min(bytes));
     }
 }

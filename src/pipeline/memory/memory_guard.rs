@@ -84,6 +84,18 @@ impl MemoryGuard {
         self.is_full
     }
 
+    /// Whether a write is refused if it is valid.
+    #[inline]
+    pub(in crate::pipeline) fn lacks_room_for(&self, tree: &Tree, request: &Request<'_>) -> bool {
+        self.is_full && (tree.grows_on_success(request) || self.cannot_allocate(tree, request))
+    }
+
+    /// A tree is far above its limit when a process is nearly out of memory. What a write frees outside the
+    /// heap may then be unusable, so it does not pay for what the write allocates there.
+    fn cannot_allocate(&self, tree: &Tree, request: &Request<'_>) -> bool {
+        tree.memory_bytes() / 32 * 31 > self.limit.0 && tree.allocates_outside_heap(request)
+    }
+
     /// Whether a learner, which cannot validate a write, answers it with [`REFUSAL`]; if so, it is counted.
     #[inline]
     pub(in crate::pipeline) fn refuses(&self, tree: &Tree, request: &Request<'_>) -> bool {

@@ -204,6 +204,10 @@ impl Reclaimer {
         is_idle: bool,
     ) -> bool {
         let (has_progress, is_pass_over) = self.compactor.step(tree, applied_bytes, is_idle);
+        if has_progress && self.compactor.may_outgrow_limit() {
+            let usage = self.usage(context, tree);
+            self.compactor.limit_growth(tree, usage);
+        }
         if is_pass_over {
             // The pass has also moved ACLs and the paths of ephemerals, which are outside the heap.
             memory::give_back_everywhere();

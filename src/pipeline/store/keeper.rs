@@ -26,7 +26,8 @@ impl ReplicatedStore {
             return self.propose(context, &refusal(ErrorCode::MARSHALLING_ERROR));
         };
         let (operations, tree) = (request.operations(), self.state.tree());
-        let lacks_memory = self.memory.is_refusing() && tree.grows_on_success(&worst_case(tree, operations));
+        let lacks_memory =
+            self.memory.is_refusing() && self.memory.lacks_room_for(tree, &worst_case(tree, operations));
         // The caller has checked the space for a record as long as the request.
         if operations.iter().any(|operation| matches!(operation.extension, Extension::RemoveRecursive { .. }))
             && log.lacks_space(body.len() + tree.recursive_remove_bytes_max(), context.now_ms)

@@ -68,7 +68,7 @@ impl ReplicatedStore {
     pub(super) fn prepare(&mut self, context: &TurnContext, proposal: &Proposal<'_>, zxid: Zxid) -> Bytes {
         let (tree, time_ms) = (self.state.tree(), context.wall_ms);
         let (record, overhead) = match proposal.request {
-            Ok(request) if self.memory.is_refusing() && tree.grows_on_success(request) => {
+            Ok(request) if self.memory.lacks_room_for(tree, request) => {
                 let Proposal { session, cxid, op, identities, .. } = *proposal;
                 let ask = Ask { session, cxid: cxid.0, zxid, time_ms, op, request, identities };
                 let header = TxnHeader { session, cxid: cxid.0, zxid, time_ms, kind: op };

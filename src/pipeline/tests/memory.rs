@@ -102,11 +102,14 @@ fn refusal_depends_only_on_the_tree_and_the_voters_limits() {
             store.prepare(context, &Proposal::internal(SessionId(9), &request), zxid(counter));
             let is_refused = matches!(store.state.apply_next().answer, Answer::Error(REFUSAL));
             let is_malformed = matches!(&request, Request::Multi(parts) if parts.iter().any(|part| !part.op().is_multi_part()));
-            assert_eq!(
-                is_refused,
-                is_full && !is_malformed && copy.would_grow(&request),
-                "seed {seed}, write {counter}"
-            );
+            let is_far_above = before / 32 * 31 > limits_mib[0].min(limits_mib[1]) * MIB;
+            let must_refuse = is_full && !is_malformed && copy.would_grow(&request);
+            if !must_refuse && is_far_above && copy.allocates_outside_heap(&request) {
+                // It is refused, or has an error of its own.
+                assert_eq!(store.state.tree().memory_bytes(), before, "seed {seed}, write {counter}");
+            } else {
+                assert_eq!(is_refused, must_refuse, "seed {seed}, write {counter}");
+            }
             // The estimate rounds, and adds an eighth to the data.
             let grown = store.state.tree().memory_bytes().saturating_sub(before);
             assert!(
@@ -198,7 +201,7 @@ fn ladder_gives_a_cancellation_time_before_it_slows_writes() {
 #[test]
 fn ladder_pauses_only_for_growth_and_limits_the_tree_last() {
     let (tree, mut ladder) = (filled(), Ladder::default());
-    let full = Some(tree.memory_bytes());
+    let full = Some(tree.memory_bytes() / 16 * 15);
     for (now_ms, percent, applied_mib, is_paused, tree_bytes_max) in [
         (0, 84, 10, false, None),
         (10, 89, 20, true, None),

@@ -5,7 +5,7 @@
 
 use super::{
     peak::Peak,
-    requests::{Closed, acl_of, call, reply, send, stalled_backup},
+    requests::{Closed, acl_of, call, reply, send, set_acls, stalled_backup},
     session::Session,
 };
 use crate::scenes::{MIB, QUOTA_EXCEEDED, is_full, probe::anonymous_bytes};
@@ -22,7 +22,7 @@ const VALUE_BYTES_MAX: usize = 1_000_000;
 /// In one round, at full size.
 const CREATES_MAX: usize = 500_000;
 
-fn shuffled(dice: &mut Dice, numbers: &[usize]) -> Vec<usize> {
+pub fn shuffled(dice: &mut Dice, numbers: &[usize]) -> Vec<usize> {
     let mut numbers = numbers.to_vec();
     (1..numbers.len()).rev().for_each(|last| numbers.swap(last, dice.below(last + 1)));
     numbers
@@ -260,19 +260,12 @@ impl Mix {
 
     fn change_acls(&mut self, index: usize, server: &Server) -> Result<String, Closed> {
         let (entries, group) = (self.dice.below(8), &self.groups[index]);
-        for numbers in group.numbers.chunks(200) {
-            let mut writer = self.writer.client();
-            for number in numbers {
-                let acl = acl_of(&format!("{}-{number}", self.round), entries);
-                writer.submit(OpCode::SetAcl, &client::set_acl(&group.path(*number), &acl, -1));
-            }
-            let replies = numbers.iter().map(|_| reply(&mut writer)).collect::<Result<Vec<_>, _>>()?;
-            drop(writer);
-            if let Some(code) = replies.into_iter().find_map(Result::err) {
-                assert_eq!(code, QUOTA_EXCEEDED);
-                self.note_refusal(server)?;
-                break;
-            }
+        let changes = shuffled(&mut self.dice, &group.numbers)
+            .into_iter()
+            .map(|number| (group.path(number), acl_of(&format!("{}-{number}", self.round), entries)));
+        let is_complete = set_acls(&mut self.writer.client(), changes)?;
+        if !is_complete {
+            self.note_refusal(server)?;
         }
         Ok(format!("ACLs of {entries}"))
     }

@@ -10,10 +10,10 @@ mod session;
 
 use super::{MIB, TIMEOUT_LINE, TIMEOUT_MS, is_full, metric, probe::anonymous_bytes};
 use crate::UNREACHED_TICKS;
-use mix::Mix;
+use mix::{Mix, shuffled};
 use peak::Peak;
-use requests::{acl_of, send, stalled_backup};
-use std::sync::Arc;
+use requests::{acl_of, send, set_acls, stalled_backup};
+use std::{path::Path, sync::Arc};
 use support::{
     Client, Container, Dice, Kind, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
@@ -156,6 +156,49 @@ fn memory_of_deleted_acls_is_used_for_values() {
     await_that("it serves", || server.mode().is_some());
     peak.assert_below(limit_mib(), "the replay");
     assert_eq!(server.client(TIMEOUT_MS).call(OpCode::GetAcl, &client::path_alone("/acl-20")), Ok(acl));
+}
+
+/// A restarted server that is full of the znodes `/NUMBER`, each with its own ACL. The thread that allocated
+/// these ACLs has ended, so the allocator does not reuse the gaps among them.
+fn recovered_with_acls(home: &Path, peak: &Peak) -> (Server, Vec<usize>) {
+    let settings = settings(lines(limit_mib(), free_port()));
+    let server = Server::start(Kind::Zkfast, home, &settings);
+    let numbers = fill(&mut server.client(TIMEOUT_MS), |number| format!("/{number}"), b"", 20);
+    server.kill();
+    let server = Server::start(Kind::Zkfast, home, &settings);
+    peak.follow(0, &server);
+    (server, numbers)
+}
+
+/// Danger: compaction holds two copies of all ACLs.
+#[test]
+#[ignore = "slow"]
+fn compaction_of_acls_stays_within_the_limit() {
+    let (home, peak) = (support::directory(), Peak::start());
+    let (server, numbers) = recovered_with_acls(home.path(), &peak);
+    let mut client = server.client(TIMEOUT_MS);
+    // So many freed ACLs count as gaps, and start a pass.
+    let changes = (0..3 * numbers.len()).map(|at| ("/0".to_owned(), acl_of(&format!("{at:06}"), 19)));
+    let is_complete = set_acls(&mut client, changes).expect(OPEN);
+    peak.assert_below(limit_mib(), "the pass");
+    assert!(is_complete, "{}", server.log_text());
+}
+
+/// Danger: writes that shrink the estimate are never refused, although they grow the process.
+#[test]
+#[ignore = "slow"]
+fn replacing_all_acls_stays_within_the_limit() {
+    let (home, peak) = (support::directory(), Peak::start());
+    let (server, numbers) = recovered_with_acls(home.path(), &peak);
+    let mut client = server.client(TIMEOUT_MS);
+    let numbers = shuffled(&mut Dice::new(1), &numbers);
+    let changes = numbers.iter().map(|number| (format!("/{number}"), acl_of(&format!("{number}"), 19)));
+    let is_complete = set_acls(&mut client, changes).expect(OPEN);
+    peak.assert_below(limit_mib(), "the new ACLs");
+    assert!(is_complete || server.log_text().contains("cannot free more"), "{}", server.log_text());
+    let delete = |number| (number, (OpCode::Delete, client::path_version(&format!("/{number}"), -1)));
+    assert!(send(&mut client, numbers.into_iter().map(delete)).expect(OPEN).1);
+    await_that("creates are accepted", || client.create("/again", b"", 0).is_ok());
 }
 
 /// Danger: the allocator rounds a large value up, and huge pages make all of that resident.

@@ -67,6 +67,27 @@ pub fn send(
     }
 }
 
+/// Sets ACLs until one is refused because the tree is full. Returns whether none was.
+pub fn set_acls(
+    client: &mut Client,
+    mut changes: impl Iterator<Item = (String, Vec<Acl<'static>>)>,
+) -> Result<bool, Closed> {
+    loop {
+        let batch = Vec::from_iter(changes.by_ref().take(200));
+        if batch.is_empty() {
+            return Ok(true);
+        }
+        for (path, acl) in &batch {
+            client.submit(OpCode::SetAcl, &client::set_acl(path, acl, -1));
+        }
+        let replies = batch.iter().map(|_| reply(client)).collect::<Result<Vec<_>, _>>()?;
+        if let Some(code) = replies.into_iter().find_map(Result::err) {
+            assert_eq!(code, QUOTA_EXCEEDED);
+            return Ok(false);
+        }
+    }
+}
+
 /// The open ACL with `entries` more, which only the znodes with this `owner` have.
 pub fn acl_of(owner: &str, entries: usize) -> Vec<Acl<'static>> {
     let id = |entry| Id { scheme: "digest".into(), id: format!("{owner}-{entry}:{:028}", 0).into() };
