@@ -75,7 +75,7 @@ def thread_group(name: str, role: str) -> str:
         return FOLLOWERS if role == "follower" else LEADER
     if name.startswith("client-"):
         return CLIENTS
-    if name == "log-writer":
+    if name in ("log-writer", "log-flusher"):
         return WRITERS
     # A new log file and a purge accompany each snapshot.
     if name in ("snapshot", "log-preparer", "purge"):

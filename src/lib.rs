@@ -27,7 +27,8 @@
 //!
 //! - Several servers can run in one process, with any global allocator.
 //! - A server installs no signal handler, panic hook or logger; it logs through the `log` crate. It never re-executes the program,
-//!   pins no thread to a CPU, and raises no resource limit.
+//!   pins no thread to a CPU, and raises no resource limit. Only `txnLogWriter=mmap` adds a handler, for
+//!   SIGBUS.
 //! - `JVMFLAGS` and `java.env` are ignored. For Kerberos, set `KRB5_CONFIG` before the program starts.
 //! - There is no memory limit unless `memoryLimit` is set. That limit is compared with the memory of the whole process.
 //! - A stop releases the listeners and the locks before it returns. Helper threads end within 2 s, unless they are still busy with

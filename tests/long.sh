@@ -4,7 +4,7 @@
 # The last release, from which the parts `upgrade` and `kubernetes` start.
 released=aff2851
 # The part `docs` takes hours, and runs only when it is named.
-default_parts=(seeds fuzz faults soak sizes timing upgrade apache39 applications vm install release aarch64 dockerfile kubernetes)
+default_parts=(seeds fuzz faults writers soak sizes timing upgrade apache39 applications vm install release aarch64 dockerfile kubernetes)
 
 # Runs a command with the leading NAME=VALUE arguments as defaults in its environment.
 with() (
@@ -48,6 +48,17 @@ part_faults() {
     with ZKFAST_ENSEMBLE_ROUNDS=6 ZKFAST_MACHINE_ROUNDS=8 ZKFAST_KILLS=200 ZKFAST_DAMAGE_CELLS=all \
         ZKFAST_LOCK_ROUNDS=10 \
         long_tests 4 ensemble:: interop::{leader_changes,lock::contention}:: server::kill9::
+}
+
+# The tests of durability and of full, broken and hung disks, once for each txnLogWriter.
+part_writers() {
+    local writer status=0
+    for writer in ${ZKFAST_LOG_WRITER:-threads io_uring mmap}; do
+        ZKFAST_LOG_WRITER=$writer long_tests 6 server::{durability,kill9,bad_input::full_disk,storage::damage}:: \
+            a_server_starts_on_a_full_disk ensemble::{machine::hung_disks,recovery::{disks,damage_table}}:: \
+            with_hung_disk one_disk_hangs || status=1
+    done
+    return $status
 }
 
 part_soak() {

@@ -284,7 +284,7 @@ impl Cores {
         let cfg = &options.cfg;
         let (bell, bell_end) = doorbell().map_err(StartError::descriptors)?;
         let mut bell_end = Some(bell_end);
-        let mut data = data::open(options, dirs, &bell)?;
+        let mut data = data::open(options, live, dirs, &bell)?;
         let recovered = format!("{} znodes, last zxid {}", data.tree.node_count(), data.tree.last_applied());
         let log_device = data.log.device().to_string();
         let gauges = Arc::clone(&data.log_config.gauges);

@@ -202,7 +202,8 @@ pub fn write_config(home: &Path, port: u16, settings: &Settings) -> PathBuf {
     ];
     let files = [format!("snapCount={}", settings.snap_count), "preAllocSize=1024".into()];
     let files = if settings.has_default_files { &[][..] } else { &files };
-    for line in lines.iter().chain(files).chain(&settings.lines) {
+    let writer = variable::<String>("ZKFAST_LOG_WRITER").map(|writer| format!("txnLogWriter={writer}"));
+    for line in lines.iter().chain(files).chain(&writer).chain(&settings.lines) {
         writeln!(text, "{line}").expect("a String takes everything");
     }
     let path = config_path(home, port);

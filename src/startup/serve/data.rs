@@ -9,7 +9,11 @@ use crate::{
     startup::{health, member, ring_check},
 };
 use std::{io::ErrorKind, path::Path, sync::Arc};
-use zkfast_config::{StartError, calendar, log_writes::LogWriteKeys, zoo_cfg::ZooCfg};
+use zkfast_config::{
+    LiveConfig, StartError, calendar,
+    log_writes::{LogWriteKeys, MAPS_LOG},
+    zoo_cfg::ZooCfg,
+};
 use zkfast_host::{
     installation::known_members,
     launch::{
@@ -19,7 +23,9 @@ use zkfast_host::{
     },
 };
 use zkfast_storage::{
-    DataDirs, LogConfig, TxnLog, needed_log, proven,
+    DataDirs, LogConfig, TxnLog,
+    device::suits_mapping,
+    needed_log, proven,
     recovery::{self, Recovered, RecoveryOptions},
     replay::GapCause,
     snapshot::SnapshotOptions,
@@ -57,6 +63,7 @@ pub(super) struct MemberData {
 /// Each step that can refuse the data is in `zkfast-host`, and `launch::forecast` calls it too.
 pub(super) fn open(
     options: &ServeOptions,
+    live: &LiveConfig,
     dirs: &DataDirs,
     bell: &Doorbell,
 ) -> Result<OpenedData, StartError> {
@@ -127,7 +134,10 @@ pub(super) fn open(
         None => None,
     };
     let log_config = log_config(options, dirs);
-    let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
+    // A mapping needs a signal handler, which a host program must ask for.
+    let is_mapped = live.get(MAPS_LOG) || suits_mapping(&log_config) && !memory::is_left_to_host();
+    let open_log = if is_mapped { TxnLog::open_mapped } else { TxnLog::open };
+    let log = open_log(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
     let loaded = recovered.snapshot.as_ref();
     let start = StartStatus {
         whole_ms: recovered.elapsed.as_millis() as u64,

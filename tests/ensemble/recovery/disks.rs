@@ -231,7 +231,9 @@ impl Drop for Hang {
 #[test]
 #[ignore = "needs strace"]
 fn zookeeper_2247_a_leader_whose_disk_hangs_hands_over() {
-    let cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default().with_short_timeouts());
+    // strace can delay only this writer. `gray_failures` freezes a file system under any writer.
+    let shape = Shape { lines: vec!["txnLogWriter=threads".to_owned()], ..Shape::default() };
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], shape.with_short_timeouts());
     let old = cluster.leader();
     let others: Vec<usize> = (0..3).filter(|index| *index != old).collect();
     let mut clients: Vec<_> = (0..4).map(|_| cluster.server(old).client(LONG_SESSION_MS)).collect();

@@ -2,12 +2,17 @@
 
 use crate::busy_machine::has_io_uring;
 use std::fs::{self, File};
-use support::{Kind, Server, Settings, script};
+use support::{
+    Kind, Server, Settings, await_that, client, script,
+    small_disk::{Medium, SmallDisk},
+};
 use zkfast_storage::{
     records::Records,
     segment::{BLOCK_BYTES, ProgressMark},
 };
-use zkfast_wire::Zxid;
+use zkfast_wire::{OpCode, Zxid};
+
+const WRITERS: [&str; 3] = ["threads", "io_uring", "mmap"];
 
 /// Danger: a key forces nothing, or a container that forbids io_uring keeps a server from starting.
 #[test]
@@ -17,6 +22,8 @@ fn write_method_is_reported_and_configurable() {
     for (cores, is_forbidden, way, in_flight, told) in [
         (1, false, "threads", 4, "threads with 1 write"),
         (2, false, "io_uring", 1, "io_uring with 1 write"),
+        (1, false, "mmap", 1, "written by mmap"),
+        (2, true, "MMAP", 1, "written by mmap"),
         (1, true, "auto", 8, "written by threads"),
         (2, true, "io_uring", 8, "threads with 1 write"),
     ] {
@@ -40,6 +47,91 @@ fn write_method_is_reported_and_configurable() {
             }
             Err((_, text)) => panic!("{text}"),
         }
+    }
+}
+
+/// A server with these lines on a new disk, whose blocks are in the file `image` of the directory.
+fn on_own_disk(medium: Medium, lines: &[&str]) -> Option<(tempfile::TempDir, SmallDisk, Server)> {
+    let home = support::directory();
+    let disk = SmallDisk::mount(home.path(), medium, 40, "rw")?;
+    let settings = Settings { cores: 2, launcher: disk.launcher(), ..Settings::with(lines) };
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    Some((home, disk, server))
+}
+
+#[test]
+#[ignore = "needs namespaces"]
+fn log_in_memory_is_mapped_by_default() {
+    let Some((_home, _disk, server)) = on_own_disk(Medium::Tmpfs, &["txnLogWriter=auto"]) else { return };
+    server.client(10_000).create("/a", b"", 0).expect("create");
+    let maps = fs::read_to_string(format!("/proc/{}/maps", server.pid())).expect("a running server");
+    assert!(maps.lines().any(|line| line.contains("rw-s") && line.ends_with("/log.1")), "{maps}");
+}
+
+/// Danger: a write is acknowledged while it is only in the page cache.
+#[test]
+#[ignore = "needs mkfs, namespaces, root"]
+fn acknowledged_write_is_on_the_device() {
+    for writer in WRITERS {
+        let line = format!("txnLogWriter={writer}");
+        let Some((home, _disk, server)) = on_own_disk(Medium::Ext4, &[&line]) else { return };
+        let mut client = server.client(10_000);
+        for bytes in [0, 10, 5000, 100_000] {
+            // One of the two copies lies within a block.
+            let end = format!("end-of-{bytes}-bytes");
+            client.set("/", ("x".repeat(bytes) + &end + &end).as_bytes(), -1).expect("a set");
+            let mut grep = support::tools::command("grep");
+            let found = grep.args(["-qF", &end]).arg(home.path().join("image")).status().expect("grep");
+            assert!(found.success(), "{writer}: {end}");
+        }
+    }
+}
+
+/// Danger: a broken disk goes unnoticed, or ends the server with a signal and without a message.
+#[test]
+#[ignore = "needs mkfs, namespaces, root"]
+fn broken_disk_ends_the_server_with_a_message() {
+    // The pages of a long write are not in the page cache yet.
+    let cases = [("forceSync=yes", 10), ("forceSync=no", 10), ("forceSync=no", 900_000)];
+    for (writer, (sync, bytes)) in WRITERS.into_iter().flat_map(|writer| cases.map(|case| (writer, case))) {
+        let line = format!("txnLogWriter={writer}");
+        let Some((home, _disk, mut server)) = on_own_disk(Medium::Ext4, &[&line, sync]) else { return };
+        let mut client = server.client(10_000);
+        client.set("/", b"", -1).expect("a set");
+        let shrink = r#"truncate -s 4096 "$0" && losetup -c "$(losetup -n -O NAME -j "$0")""#;
+        script::transcript(
+            support::tools::command("/bin/sh").args(["-c", shrink]).arg(home.path().join("image")),
+        );
+        await_that("the connection is closed", || {
+            client.submit(OpCode::SetData, &client::set("/", Some(&vec![7; bytes]), -1));
+            let is_closed = client.flush().is_err() || client.next().is_none();
+            assert!(is_closed || sync == "forceSync=no", "{writer} has answered");
+            is_closed
+        });
+        await_that("the server ends", || !server.is_running());
+        let log = server.log_text();
+        assert!(log.lines().any(|line| line.contains("ERROR") && line.contains("os error")), "{log}");
+        assert_eq!(server.ended().code(), Some(1), "{writer}, {sync}: {log}");
+    }
+}
+
+/// Danger: one writer leaves a log that another writer's server, or Apache, cannot read.
+#[test]
+#[ignore = "needs java"]
+fn directory_moves_between_the_writers_and_apache() {
+    let (home, mut seen) = (support::directory(), None);
+    for writer in ["mmap", "threads", "mmap", "apache", "mmap", "io_uring", "mmap"] {
+        let kind = if writer == "apache" { Kind::Apache } else { Kind::Zkfast };
+        let settings = Settings::with(&[&format!("txnLogWriter={writer}")]);
+        let server = Server::start(kind, home.path(), &settings);
+        let mut client = server.client(10_000);
+        if let Some(seen) = &seen {
+            support::tree::assert_equal(seen, &support::tree::read(&mut client, "/"), writer);
+        }
+        (0..40)
+            .for_each(|number| _ = client.create("/n", &vec![7; number * number * 70], 2).expect("create"));
+        seen = Some(support::tree::read(&mut client, "/"));
+        server.kill();
     }
 }
 

@@ -23,6 +23,8 @@ const DISK_MEBIBYTES: u32 = 320;
 /// What the server and its log have of it.
 const LEFT_BYTES: u64 = 48 << 20;
 const WRITERS: usize = 4;
+/// Cores and `txnLogWriter`. By default, one core uses io_uring and two use threads.
+const LOG_WRITERS: [(u32, &str); 3] = [(1, "auto"), (2, "auto"), (2, "mmap")];
 const VALUE_BYTES: usize = 64 << 10;
 /// A write without a reply for this long on a full disk is waiting for space.
 const UNANSWERED: Duration = Duration::from_secs(2);
@@ -35,11 +37,11 @@ struct Ground {
 }
 
 impl Ground {
-    fn new(medium: Medium, cores: u32) -> Option<Self> {
+    fn new(medium: Medium, cores: u32, writer: &str) -> Option<Self> {
         let home = support::directory();
         let disk = SmallDisk::mount(home.path(), medium, DISK_MEBIBYTES, "rw")?;
         // With default purging the server would free space by itself.
-        let unpurged = Settings::with(&["autopurge.purgeInterval=0"]);
+        let unpurged = Settings::with(&["autopurge.purgeInterval=0", &format!("txnLogWriter={writer}")]);
         let settings = long_sessions(Settings { cores, launcher: disk.launcher(), ..unpurged });
         Some(Self { home, disk, settings })
     }
@@ -158,9 +160,8 @@ fn write_until_refused(writers: &mut [Writer]) {
 }
 
 fn a_disk_runs_full(medium: Medium, by_others: bool) {
-    // With one core the log is written through a ring, with two by the pipeline's own thread.
-    for cores in [1, 2] {
-        let Some(ground) = Ground::new(medium, cores) else { return };
+    for (cores, writer) in LOG_WRITERS {
+        let Some(ground) = Ground::new(medium, cores, writer) else { return };
         ground.leave("filler", LEFT_BYTES);
         let mut server = ground.start();
         server.client(LONG_SESSION_MS).create("/read", b"value", 0).expect("there is room");
@@ -181,7 +182,7 @@ fn a_disk_runs_full(medium: Medium, by_others: bool) {
             reading.join().expect("a reader")
         });
         let count: usize = writers.iter().map(|writer| writer.acknowledged.len()).sum();
-        println!("{medium:?}, {cores} cores: {count} writes fitted");
+        println!("{medium:?}, {cores} cores, {writer}: {count} writes fitted");
         assert!(server.is_running());
         assert_eq!(server.monitor("zk_log_space_low").as_deref(), Some("1"));
         ground.make_room();
@@ -224,8 +225,8 @@ fn on_btrfs_filled_by_others_reads_go_on_and_room_is_used_again() {
 
 /// The log's blocks belong to a copy as well, so each overwrite needs a new one; and then there is none.
 fn a_shared_log_finds_no_room(medium: Medium, share: &str) {
-    for cores in [1, 2] {
-        let Some(ground) = Ground::new(medium, cores) else { return };
+    for (cores, writer) in LOG_WRITERS {
+        let Some(ground) = Ground::new(medium, cores, writer) else { return };
         let mut server = ground.start();
         let mut writers: Vec<Writer> = (0..WRITERS).map(|name| Writer::new(&server, name)).collect();
         writers.iter_mut().for_each(|writer| writer.write().expect("there is room"));
@@ -256,7 +257,7 @@ fn a_shared_log_finds_no_room(medium: Medium, share: &str) {
                 other => panic!("{other:?} to a create"),
             }
         }
-        println!("{medium:?}, {cores} cores: {waiting:?} waits for room");
+        println!("{medium:?}, {cores} cores, {writer}: {waiting:?} waits for room");
         assert!(server.is_running(), "{}", server.log_text());
         // These are answered before any space is freed.
         for writer in &mut writers {

@@ -26,7 +26,7 @@ const WORKERS: usize = 4;
 const ABANDONED_TIMEOUT_MS: u64 = 5_000;
 
 fn settings(round: u32) -> Settings {
-    let way = ["auto", "io_uring", "auto", "threads"][round as usize % 4];
+    let way = ["auto", "io_uring", "mmap", "threads"][round as usize % 4];
     Settings {
         tick_ms: 500,
         // A snapshot and a new log file every few hundred transactions.

@@ -1,17 +1,24 @@
 //! Settings for writing the transaction log (specific to zkfast) and snapshots.
 
 use super::parse::one_of;
-use super::row::{EITHER, rows};
+use super::row::{ConfigKey, EITHER, rows};
 
 rows! {
     LOG_WRITER: Option<LogWay> = EITHER "txnLogWriter",
-        one_of(WRITERS, "none of auto, io_uring and threads; auto is used instead.");
+        one_of(WRITERS, "none of auto, io_uring, mmap and threads; auto is used instead.");
     COMPRESSION: SnapshotMethod = EITHER "snapshot.compression.method",
         one_of(METHODS, "neither gz nor snappy; snapshots are not compressed.");
 }
 
+/// Whether `txnLogWriter` is `mmap`. The released [`LogWay`] cannot say so, and shows it as `auto`.
+#[doc(hidden)]
+pub const MAPS_LOG: ConfigKey<bool> = ConfigKey {
+    name: LOG_WRITER.name,
+    parse: |set, key| set.text(key).is_some_and(|text| text.eq_ignore_ascii_case("mmap")),
+};
+
 const WRITERS: &[(&str, Option<LogWay>)] =
-    &[("auto", None), ("io_uring", Some(LogWay::Ring)), ("threads", Some(LogWay::Threads))];
+    &[("auto", None), ("io_uring", Some(LogWay::Ring)), ("mmap", None), ("threads", Some(LogWay::Threads))];
 const METHODS: &[(&str, SnapshotMethod)] =
     &[("", SnapshotMethod::Plain), ("gz", SnapshotMethod::Gzip), ("snappy", SnapshotMethod::Snappy)];
 
@@ -71,6 +78,7 @@ mod tests {
         check("txnLogWriter=auto\ntxnLogWritesInFlight=0", None, 0);
         check("txnLogWriter=IO_URING\ntxnLogWritesInFlight=4", Some(LogWay::Ring), 0);
         check("txnLogWriter=threads", Some(LogWay::Threads), 0);
+        check("txnLogWriter=mmap", None, 0);
         check("txnLogWriter=aio\ntxnLogWritesInFlight=64", None, 1);
     }
 }

@@ -169,7 +169,13 @@ pub fn too_large(bytes_max: u64) -> String {
     )
 }
 
-/// Calls `read`, and calls it again if its result `has_fault` and a server has changed `dirs` meanwhile.
+/// Whether a server has its newest log open. A write through a mapping need not change the file's time.
+fn is_log_open(dirs: &DataDirs) -> bool {
+    let newest = dirs.logs().unwrap_or_default().pop().and_then(|log| std::fs::File::open(log.path).ok());
+    newest.is_some_and(|file| matches!(file.try_lock_shared(), Err(std::fs::TryLockError::WouldBlock)))
+}
+
+/// Calls `read`, and again if its result `has_fault` and a server may have changed `dirs` meanwhile.
 pub fn read_steadily<T>(dirs: &DataDirs, mut read: impl FnMut() -> T, has_fault: impl Fn(&T) -> bool) -> T {
     let listing = || {
         let files = dirs.snapshots().into_iter().chain(dirs.logs()).flatten();
@@ -181,7 +187,7 @@ pub fn read_steadily<T>(dirs: &DataDirs, mut read: impl FnMut() -> T, has_fault:
     for _ in 1..READINGS_MAX {
         let before = listing();
         let result = read();
-        if !has_fault(&result) || listing() == before {
+        if !has_fault(&result) || listing() == before && !is_log_open(dirs) {
             return result;
         }
     }

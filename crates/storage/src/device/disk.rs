@@ -182,6 +182,19 @@ pub(crate) fn writes_through(directory: &Path) -> bool {
     read("fua").trim() == "1" || read("write_cache").trim() == "write through"
 }
 
+fn file_system(directory: &Path) -> u32 {
+    rustix::fs::statfs(directory).map_or(0, |found| found.f_type as u32)
+}
+
+/// Whether `directory` is on a tmpfs, which has nothing to flush.
+pub(crate) fn is_in_memory(directory: &Path) -> bool {
+    file_system(directory) == libc::TMPFS_MAGIC as u32
+}
+
+pub(crate) fn copies_on_write(directory: &Path) -> bool {
+    COPY_ON_WRITE.contains(&file_system(directory))
+}
+
 /// File systems that write each block to a new place (`f_type` of statfs(2)): btrfs, bcachefs, ZFS and NILFS. Space that was
 /// reserved there is space for the first write alone.
 const COPY_ON_WRITE: [u32; 4] = [0x9123_683e, 0xca45_1a4e, 0x2fc1_2fc1, 0x3434];
@@ -208,13 +221,12 @@ impl LogDirectory {
         let io_error = |action| move |source| LogError::Io { action, path: path.to_owned(), source };
         let names = File::open(path).map_err(io_error("open the log directory"))?;
         let zero_chunk = MmapMut::map_anon(ZERO_CHUNK_BYTES as usize).map_err(io_error("map memory"))?;
-        let kind = rustix::fs::fstatfs(&names).map_or(0, |found| found.f_type as u32);
         let mut directory = Self {
             path: path.to_owned(),
             names,
             durability,
             direct: true,
-            copies_on_write: COPY_ON_WRITE.contains(&kind),
+            copies_on_write: copies_on_write(path),
             copies_logs: false,
             first_write_is_cheap: lacks_journal(path) && !writes_through(path),
             zero_chunk,

@@ -2,19 +2,24 @@
 //!
 //! | device | pipeline | who writes |
 //! |---|---|---|
+//! | tmpfs, or `forceSync=no` | has its own thread | as the threads below, but into a mapping ([`suits_mapping`]) |
 //! | writes through, or has FUA | any | the ring, with O_DSYNC |
-//! | any other, or `forceSync=no` | has its own thread | threads; short writes the pipeline itself, while the disk is fast |
-//! | any other, or `forceSync=no` | shares it with clients | the ring, with a linked fsync |
+//! | any other | has its own thread | threads; short writes the pipeline itself, while the disk is fast |
+//! | any other | shares it with clients | the ring, with a linked fsync |
 //!
 //! Threads perform the writes if io_uring is unavailable, or if a seccomp filter forbids it. Configuration keys can
-//! force either method. The measurements are in docs/internals/design-decisions.md, "Log writes".
+//! force each method. The measurements are in docs/internals/design-decisions.md, "Log writes".
 
 pub mod disk;
 #[allow(unsafe_code)]
 pub mod map;
+mod mapped;
 #[allow(unsafe_code)]
 #[doc(hidden)]
 pub mod ring;
+mod write_back;
+#[allow(unsafe_code)]
+mod write_map;
 pub(crate) mod writer;
 
 use crate::log::{
@@ -22,13 +27,17 @@ use crate::log::{
     log_config::LogConfig,
     window::Half,
 };
-use disk::{Durability, EndedWrite, Flusher, LogWrite, SegmentFile, writes_through};
+use disk::{
+    Durability, EndedWrite, Flusher, LogWrite, SegmentFile, copies_on_write, is_in_memory, writes_through,
+};
+use mapped::{AfterCopy, Copier, MappedWriter};
 use ring::{Ring, RingCall, duplicate};
 use std::{
     fmt, io,
     os::fd::{OwnedFd, RawFd},
     sync::Arc,
 };
+use write_back::WriteBack;
 use writer::{ShortWrite, Writer};
 use zkfast_config::log_writes::LogWay;
 
@@ -41,7 +50,8 @@ pub struct LogDevice {
     engine: Engine,
     /// The engine has a write that was not taken back.
     is_busy: bool,
-    /// Always empty under a log. A caller of an earlier release may start a second write, which waits for the first.
+    /// Writes that were waited for, and that the engine has given back. A caller of an earlier release may
+    /// start a second write, which waits for the first.
     displaced: Vec<EndedWrite>,
     /// See [`LogConfig::writes_in_place`].
     is_in_place: bool,
@@ -54,6 +64,7 @@ pub struct LogDevice {
 enum Engine {
     Ring(Ring),
     Threads(Writer),
+    Mapped(MappedWriter),
 }
 
 /// A system call that the log leaves to the pipeline's thread, which makes it where nobody waits for that thread.
@@ -66,6 +77,14 @@ enum Due {
 }
 
 impl DueWrite {
+    const fn of_call(call: RingCall) -> Self {
+        Self(Due::Call(call))
+    }
+
+    const fn of_write(write: ShortWrite) -> Self {
+        Self(Due::Write(write))
+    }
+
     /// Takes a tenth of a millisecond, or as long as the disk hangs. The log may be used by another thread meanwhile.
     pub fn make(self) {
         match self.0 {
@@ -79,6 +98,21 @@ impl DueWrite {
 fn choose(config: &LogConfig, writes_through: bool) -> LogWay {
     let suits_ring = writes_through && config.force_sync || !config.writes_in_place;
     config.writes.way.unwrap_or(if suits_ring { LogWay::Ring } else { LogWay::Threads })
+}
+
+/// Whether `txnLogWriter=auto` maps the log.
+#[doc(hidden)]
+pub fn suits_mapping(config: &LogConfig) -> bool {
+    let directory = &config.log_dir;
+    let suits_disk = || !config.force_sync && !copies_on_write(directory) && faults_lock_only_their_mapping();
+    config.writes.way.is_none() && config.writes_in_place && (is_in_memory(directory) || suits_disk())
+}
+
+/// Before Linux 6.7, a page fault that waits for a hung disk blocks every thread that maps memory.
+fn faults_lock_only_their_mapping() -> bool {
+    let release = rustix::system::uname().release().to_string_lossy().into_owned();
+    let numbers = release.split(|letter: char| !letter.is_ascii_digit()).map_while(|text| text.parse().ok());
+    numbers.take(2).cmp([6_u32, 7]).is_ge()
 }
 
 impl LogDevice {
@@ -95,7 +129,7 @@ impl LogDevice {
             Some(Err(source)) if config.writes.way.is_some() => return Err(LogError::Ring { source }),
             refused => {
                 let writer =
-                    Writer::start(Arc::clone(&wake)).map_err(|source| LogError::Helper { source })?;
+                    Writer::start(Arc::clone(&wake), None).map_err(|source| LogError::Helper { source })?;
                 (Engine::Threads(writer), refused.and_then(Result::err))
             }
         };
@@ -103,23 +137,65 @@ impl LogDevice {
             _ if !config.force_sync => Durability::None,
             Engine::Ring(_) if !writes_through => Durability::Fsync,
             // No worker of the kernel's takes part in these.
-            Engine::Ring(_) | Engine::Threads(_) => Durability::Dsync,
+            _ => Durability::Dsync,
         };
-        Ok(Self {
-            engine,
-            is_busy: false,
-            displaced: Vec::new(),
-            is_in_place: config.writes_in_place,
-            refusal,
-            wake,
-            durability,
-        })
+        Ok(Self { refusal, ..Self::of(engine, config, wake, durability) })
+    }
+
+    /// As [`Self::open`], for `txnLogWriter=mmap`.
+    pub(crate) fn open_mapped(
+        config: &LogConfig,
+        wake: RawFd,
+        halves: &mut [Half; 2],
+    ) -> Result<Self, LogError> {
+        // On a full btrfs, each page fault waits for a commit of the file system.
+        let enabled = match copies_on_write(&config.log_dir) {
+            true => Err(io::Error::other("its file system copies on write")),
+            false => write_map::enable(),
+        };
+        if let Err(error) = enabled {
+            log::info!("the transaction log is not mapped, because {error}");
+            return Self::open(config, wake, halves);
+        }
+        let wake = duplicate(wake)?;
+        let no_thread = |source| LogError::Helper { source };
+        let is_in_memory = is_in_memory(&config.log_dir);
+        if !is_in_memory && !faults_lock_only_their_mapping() {
+            log::warn!(
+                "with txnLogWriter=mmap before Linux 6.7, a hung disk can pause the whole server. No data is \
+                 affected. Remove that setting, or upgrade the kernel"
+            );
+        }
+        let (after, flushes, refusal) = if is_in_memory {
+            (AfterCopy::StayInMemory, None, None)
+        } else if !config.force_sync {
+            (AfterCopy::WriteBack(WriteBack::start().map_err(no_thread)?), None, None)
+        } else {
+            match Ring::new(Arc::clone(&wake), halves) {
+                Ok(ring) => (AfterCopy::LeaveToRing, Some(ring), None),
+                Err(error) => (AfterCopy::Flush, None, Some(error)),
+            }
+        };
+        let copies = Writer::start(Arc::clone(&wake), Some(Copier::new(after))).map_err(no_thread)?;
+        let engine = Engine::Mapped(MappedWriter { copies, flushes });
+        let durability = if config.force_sync { Durability::Dsync } else { Durability::None };
+        Ok(Self { refusal, ..Self::of(engine, config, wake, durability) })
+    }
+
+    fn of(engine: Engine, config: &LogConfig, wake: Arc<OwnedFd>, durability: Durability) -> Self {
+        let is_in_place = config.writes_in_place;
+        Self { engine, is_busy: false, displaced: Vec::new(), is_in_place, refusal: None, wake, durability }
+    }
+
+    pub(crate) const fn is_mapped(&self) -> bool {
+        matches!(self.engine, Engine::Mapped(_))
     }
 
     pub fn take_due(&mut self) -> Option<DueWrite> {
         match &mut self.engine {
-            Engine::Ring(ring) => ring.take_due().map(Due::Call).map(DueWrite),
-            Engine::Threads(writer) => writer.take_due().map(Due::Write).map(DueWrite),
+            Engine::Ring(ring) => ring.take_due().map(DueWrite::of_call),
+            Engine::Threads(writer) => writer.take_due().map(DueWrite::of_write),
+            Engine::Mapped(mapped) => mapped.take_due(),
         }
     }
 
@@ -135,10 +211,14 @@ impl LogDevice {
 
 impl fmt::Display for LogDevice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.engine, &self.refusal) {
-            (Engine::Ring(_), _) => write!(f, "io_uring")?,
-            (Engine::Threads(_), None) => write!(f, "threads")?,
-            (Engine::Threads(_), Some(why)) => write!(f, "threads (no io_uring: {})", why.kind())?,
+        f.write_str(match &self.engine {
+            Engine::Ring(_) => "io_uring",
+            Engine::Threads(_) => "threads",
+            Engine::Mapped(MappedWriter { flushes: Some(_), .. }) => "mmap and io_uring",
+            Engine::Mapped(_) => "mmap",
+        })?;
+        if let Some(why) = &self.refusal {
+            write!(f, " (no io_uring: {})", why.kind())?;
         }
         write!(f, " with 1 write in flight")
     }
@@ -161,8 +241,12 @@ impl Flusher for LogDevice {
         let is_in_place = self.is_in_place && write.is_alone && write.length <= IN_PLACE_BYTES_MAX;
         match &mut self.engine {
             Engine::Ring(ring) => ring.queue(write)?,
-            Engine::Threads(writer) if is_in_place && writer.is_fast() => writer.leave(write),
-            Engine::Threads(writer) => writer.ask(write),
+            Engine::Threads(writer) | Engine::Mapped(MappedWriter { copies: writer, .. }) => {
+                match is_in_place && writer.is_fast() {
+                    true => writer.leave(write),
+                    false => writer.ask(write),
+                }
+            }
         }
         self.is_busy = true;
         self.call();
@@ -170,12 +254,13 @@ impl Flusher for LogDevice {
     }
 
     fn finished(&mut self) -> Result<Option<EndedWrite>, LogFailure> {
-        // Resubmit a write that the kernel did not accept earlier.
-        self.call();
         let ended = match &mut self.engine {
             Engine::Ring(ring) => ring.take()?,
             Engine::Threads(writer) => writer.take(),
+            Engine::Mapped(mapped) => mapped.take()?,
         };
+        // Submit the flush of a copy, or a write that the kernel did not accept earlier.
+        self.call();
         self.is_busy &= ended.is_none();
         Ok(ended.or_else(|| self.displaced.pop()))
     }
@@ -185,6 +270,7 @@ impl Flusher for LogDevice {
             _ if !self.displaced.is_empty() => _ = rustix::io::write(&*self.wake, &1_u64.to_ne_bytes()),
             Engine::Ring(ring) => ring.wake_when_finished(),
             Engine::Threads(writer) => writer.wake_when_finished(),
+            Engine::Mapped(mapped) => mapped.wake_when_finished(),
         }
     }
 
@@ -193,6 +279,10 @@ impl Flusher for LogDevice {
             _ if !self.is_busy => {}
             Engine::Ring(ring) => ring.wait()?,
             Engine::Threads(writer) => writer.wait(),
+            Engine::Mapped(mapped) => {
+                self.displaced.push(mapped.finish()?);
+                self.is_busy = false;
+            }
         }
         Ok(())
     }

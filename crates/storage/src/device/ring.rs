@@ -148,18 +148,29 @@ impl Ring {
             None => opcode::Write::new(file, memory, bytes).offset(write.offset).build(),
         };
         let is_linked = write.file.durability == Durability::Fsync;
-        let entries: &[squeue::Entry] = if is_linked {
-            let sync = opcode::Fsync::new(file).flags(types::FsyncFlags::DATASYNC).build();
-            &[entry.flags(squeue::Flags::IO_LINK), sync.user_data(SYNC)]
-        } else {
-            &[entry]
-        };
+        let entries: &[squeue::Entry] =
+            if is_linked { &[entry.flags(squeue::Flags::IO_LINK), flush_entry(&write)] } else { &[entry] };
+        self.push(InFlightWrite { write, written: None, synced: (!is_linked).then_some(0) }, entries);
+        Ok(())
+    }
+
+    /// Queues only the flush of a write that is in the page cache already.
+    pub(crate) fn queue_flush(&mut self, write: LogWrite) {
+        let (entry, written) = (flush_entry(&write), i32::try_from(write.length).unwrap_or(i32::MAX));
+        self.push(InFlightWrite { write, written: Some(written), synced: None }, &[entry]);
+    }
+
+    pub(crate) const fn is_busy(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    /// Queues the `entries` of this write.
+    fn push(&mut self, write: InFlightWrite, entries: &[squeue::Entry]) {
         assert!(self.in_flight.is_none(), "the kernel may be reading the last write");
-        self.in_flight = Some(InFlightWrite { write, written: None, synced: (!is_linked).then_some(0) });
+        self.in_flight = Some(write);
         // SAFETY: the entries name a half and a file that `in_flight` owns until their completions were seen; `Drop` waits for them.
         let pushed = unsafe { self.queued().push_multiple(entries) };
         assert!(pushed.is_ok(), "all that may be in flight fits into {ENTRIES} entries");
-        Ok(())
     }
 
     /// The call that starts what is queued, if there is anything; the caller must make it.
@@ -206,6 +217,11 @@ impl Ring {
             self.kernel.fail_if_failed()?;
         }
     }
+}
+
+fn flush_entry(write: &LogWrite) -> squeue::Entry {
+    let file = types::Fd(write.file.batches.as_raw_fd());
+    opcode::Fsync::new(file).flags(types::FsyncFlags::DATASYNC).build().user_data(SYNC)
 }
 
 impl Drop for Ring {

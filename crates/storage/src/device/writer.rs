@@ -8,7 +8,10 @@
 //! No wake-up is lost: the pipeline (1) raises `wake_wanted`, (2) fences, (3) reads `finished`; the writer (a) raises
 //! `finished`, (b) fences, (c) reads `wake_wanted`. The thread that comes second sees the other's flag.
 
-use super::disk::{Durability, EndedWrite, LogWrite};
+use super::{
+    disk::{Durability, EndedWrite, LogWrite},
+    mapped::Copier,
+};
 use crate::log::segment::BLOCK_BYTES;
 use std::{
     io,
@@ -56,6 +59,8 @@ struct Shared {
     slow_writes: AtomicU16,
     wake_wanted: AtomicBool,
     wake: Arc<OwnedFd>,
+    /// With `txnLogWriter=mmap`. Only the thread that has the write locks it.
+    copier: Option<Mutex<Copier>>,
 }
 
 impl Shared {
@@ -73,7 +78,10 @@ impl Shared {
     /// Makes a write and hands it back.
     fn make(&self, write: LogWrite) {
         let begun = Instant::now();
-        let outcome = write_from(&write, 0);
+        let outcome = match &self.copier {
+            Some(copier) => copier.lock().expect("no thread panics with this lock").write(&write),
+            None => write_from(&write, 0),
+        };
         let earlier = self.slow_writes.load(Ordering::Relaxed) << 1;
         self.slow_writes.store(earlier | u16::from(begun.elapsed() > FAST_WRITE), Ordering::Relaxed);
         {
@@ -107,7 +115,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Starts the thread. `wake` is an eventfd to be raised, see [`Writer::wake_when_finished`].
-    pub(crate) fn start(wake: Arc<OwnedFd>) -> io::Result<Self> {
+    pub(super) fn start(wake: Arc<OwnedFd>, copier: Option<Copier>) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             handoff: Mutex::default(),
             asked: Condvar::new(),
@@ -116,6 +124,7 @@ impl Writer {
             slow_writes: AtomicU16::new(0),
             wake_wanted: AtomicBool::new(false),
             wake,
+            copier: copier.map(Mutex::new),
         });
         let of_thread = Arc::clone(&shared);
         let run = move || {
@@ -235,7 +244,7 @@ mod tests {
         let mut logs = LogDirectory::open(directory.path(), Durability::Dsync).unwrap();
         let file = logs.create("prepared-1").unwrap();
         let wake = Arc::new(rustix::event::eventfd(0, rustix::event::EventfdFlags::empty()).unwrap());
-        (directory, file, Writer::start(Arc::clone(&wake)).unwrap(), wake)
+        (directory, file, Writer::start(Arc::clone(&wake), None).unwrap(), wake)
     }
 
     fn sleep(wake: &OwnedFd) {

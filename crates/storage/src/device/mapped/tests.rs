@@ -1,0 +1,96 @@
+//! Copies that are interrupted, and copies that fault.
+
+use super::*;
+use crate::{
+    device::{
+        disk::{Directory, Durability, LogDirectory},
+        write_map,
+    },
+    log::{
+        records,
+        segment::{BLOCK_BYTES, LOG_HEADER},
+        tail::{Verdict, judge},
+        window::Half,
+    },
+};
+use zkfast_wire::Zxid;
+
+const FILE_BYTES: usize = 4 * BLOCK_BYTES;
+
+/// A whole file with records of these lengths, the length of its write, and the mark of its last flush. That
+/// flush has the records from the index `first` on.
+fn file_of(lengths: &[usize], first: usize) -> (Half, usize, FlushMark) {
+    let (mut half, mut begin) = (Half::new(FILE_BYTES).unwrap(), 0);
+    half.begin_file();
+    for (index, length) in lengths.iter().enumerate() {
+        if index == first {
+            begin = half.filled_bytes();
+        }
+        half.append(&vec![index as u8 + 1; *length]);
+    }
+    let length = half.seal(0, begin as u64, Zxid::ZERO);
+    let mark = FlushMark::decode(half.memory()[..length].last_chunk().unwrap(), length as u64).unwrap();
+    (half, length, mark)
+}
+
+/// The number of records that recovery finds, and its verdict on the rest.
+fn recovered(file: &[u8]) -> (usize, Verdict) {
+    let (mut count, mut at, mut last) = (0, LOG_HEADER.len(), Zxid::ZERO);
+    loop {
+        match records::read(file, at) {
+            Ok(record) => (count, at, last) = (count + 1, record.end, record.zxid),
+            Err(ending) => return (count, judge(file, at, ending, last)),
+        }
+    }
+}
+
+/// Danger: a server that was killed during a copy refuses to start, or Apache finds a wrong checksum.
+#[test]
+fn copy_may_be_interrupted_at_any_byte() {
+    let mut random = fastrand::Rng::with_seed(1);
+    for first in (3900..4100).chain([100]) {
+        for batch in [&[40][..], &[50, 60], &[4000], &[300, 5000, 50]] {
+            let (after, _, mark) = file_of(&[&[first], batch].concat(), 1);
+            let mut file = file_of(&[first], 0).0.memory().to_vec();
+            for store in stores(mark, 0) {
+                let mut positions = Vec::from_iter(store.range());
+                random.shuffle(&mut positions);
+                let pieces = if matches!(store, Store::Bytes(_)) { 4 } else { 1 };
+                for piece in positions.chunks(positions.len().div_ceil(pieces).max(1)) {
+                    piece.iter().for_each(|at| file[*at] = after.memory()[*at]);
+                    let (count, verdict) = recovered(&file);
+                    assert!(count >= 1 && verdict != Verdict::Damage, "{first}, {batch:?}, {store:?}");
+                    assert!(pieces == 1 || file[mark.begin as usize..][LENGTH_FIELD] == [0; 4]);
+                }
+            }
+            assert!(file == after.memory(), "{first}, {batch:?}");
+        }
+    }
+}
+
+/// Danger: a page that the kernel cannot provide ends the process, or its batch counts as written.
+#[test]
+fn plain_write_replaces_a_copy_that_faults() {
+    write_map::enable().unwrap();
+    let home = tempfile::tempdir().unwrap();
+    let mut directory = LogDirectory::open(home.path(), Durability::Fsync).unwrap();
+    let file = directory.create("log").unwrap();
+    directory.reserve(&file, FILE_BYTES as u64).unwrap();
+    let mut copier = Copier::new(AfterCopy::Flush);
+    let mut is_copied = |lengths: &[usize]| {
+        let (half, length, _) = file_of(lengths, lengths.len() - 1);
+        let write = LogWrite { number: 0, file: Arc::clone(&file), offset: 0, half, length, is_alone: true };
+        assert_eq!(copier.write(&write).unwrap(), length);
+        assert!(std::fs::read(home.path().join("log")).unwrap().starts_with(write.bytes()), "{lengths:?}");
+        copier.segment.as_ref().unwrap().mapping.is_some()
+    };
+    assert!(!is_copied(&[100]), "the file has no mark yet");
+    assert!(is_copied(&[100, 5000]));
+    // A page beyond the end of the file raises SIGBUS too. This one has the old mark.
+    directory.trim(&file, 0).unwrap();
+    assert!(!is_copied(&[100, 5000, 100]));
+    assert!(is_copied(&[100, 5000, 100, 100]));
+    if rustix::param::page_size() == BLOCK_BYTES {
+        assert!(!is_copied(&[100, 5000, 100, 100, 5000]), "the batch's second page is missing");
+    }
+}
