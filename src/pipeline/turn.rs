@@ -225,7 +225,10 @@ impl<F: LogDisk> Pipeline<F> {
         self.owners.context.note_milestone(Milestone::Durable, zxid);
         self.step(Event::Durable { epoch: self.owners.store.replication.node().epoch(), zxid });
         self.role.send_batch(&mut self.owners);
-        self.flush_links();
+        // Otherwise these packets leave together with those of the waiting requests.
+        if !self.owners.clients.fanout.has_submissions() {
+            self.flush_links();
+        }
         Ok(true)
     }
 
@@ -555,6 +558,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
         self.role.send_batch(&mut self.owners);
         if let Some(peers) = &mut self.peers {
+            peers.links.flush();
             peers.pause_reads();
         }
     }
@@ -614,7 +618,11 @@ impl<F: LogDisk> Pipeline<F> {
 
     fn sleep(&mut self, bell: &Bell, stop: &StopFlag) {
         let bell = match bell {
-            Bell::Alone(sleeper) => return sleeper.sleep(self.sleep_limit(), || self.may_sleep(stop)),
+            Bell::Alone(sleeper) => {
+                // A new write could not reach the log any sooner. A member has to send it on at once.
+                sleeper.set_dozing(self.is_writing() && !self.owners.log.is_starved());
+                return sleeper.sleep(self.sleep_limit(), || self.may_sleep(stop));
+            }
             Bell::Member(bell) => bell,
         };
         if self.peers.as_mut().is_some_and(|peers| peers.sleep_if_paused()) {

@@ -13,6 +13,9 @@
 //! A producer may signal that it *owes* the lane something: a value that others have got already, or one for which there was no
 //! space. A consumer that sees this signal is woken when nothing is owed any more.
 //!
+//! A consumer *dozes* if another event will wake it soon. A producer may then leave it asleep for values that
+//! can wait until that event. The consumer clears this flag before (2), and the producer reads it after (b).
+//!
 //! The eventfd is watched edge-triggered and never read: each write wakes once, and its count of 64 bits does not run
 //! full. So a wake-up costs one system call on either side.
 //!
@@ -49,6 +52,7 @@ pub struct Doorbell {
 #[derive(Debug)]
 struct BellShared {
     asleep: AtomicBool,
+    dozes: AtomicBool,
     rings: AtomicU64,
     /// None where no thread sleeps: [`mute_doorbell`].
     event: Option<OwnedFd>,
@@ -93,7 +97,12 @@ pub fn mute_doorbell() -> (Doorbell, BellEnd) {
 }
 
 fn bell_of(event: Option<OwnedFd>) -> (Doorbell, BellEnd) {
-    let shared = Arc::new(BellShared { asleep: AtomicBool::new(false), rings: AtomicU64::new(0), event });
+    let shared = Arc::new(BellShared {
+        asleep: AtomicBool::new(false),
+        dozes: AtomicBool::new(false),
+        rings: AtomicU64::new(0),
+        event,
+    });
     let doorbell = Doorbell { shared };
     (doorbell.clone(), BellEnd { doorbell })
 }
@@ -101,7 +110,14 @@ fn bell_of(event: Option<OwnedFd>) -> (Doorbell, BellEnd) {
 impl Doorbell {
     /// Wakes the core if it sleeps. Call after pushing.
     pub fn ring(&self) {
+        self.ring_for(|| false);
+    }
+
+    fn ring_for(&self, can_wait: impl FnOnce() -> bool) {
         fence(Ordering::SeqCst);
+        if self.shared.dozes.load(Ordering::Relaxed) && can_wait() {
+            return;
+        }
         if self.shared.asleep.load(Ordering::Relaxed) && self.shared.asleep.swap(false, Ordering::AcqRel) {
             self.send();
         }
@@ -167,6 +183,11 @@ impl BellEnd {
         is_idle().then_some(asleep)
     }
 
+    /// Sets whether the next sleeps are dozes.
+    pub(crate) fn set_dozing(&self, dozes: bool) {
+        self.doorbell.shared.dozes.store(dozes, Ordering::Relaxed);
+    }
+
     /// Whether the flag is up, and nobody has rung.
     pub fn is_asleep(&self) -> bool {
         self.doorbell.shared.asleep.load(Ordering::Relaxed)
@@ -187,6 +208,11 @@ impl Sleeper {
     /// The ringing side of this bell.
     pub fn doorbell(&self) -> Doorbell {
         self.bell.doorbell()
+    }
+
+    /// See [`BellEnd::set_dozing`].
+    pub(crate) fn set_dozing(&self, dozes: bool) {
+        self.bell.set_dozing(dozes);
     }
 
     /// Sleeps until the bell rings, for at most `limit`, unless `is_idle` returns false after the sleep flag is set. May return
@@ -249,6 +275,11 @@ impl<T> LaneSender<T> {
     /// Wakes the consumer if it sleeps. Once a turn, after the pushes.
     pub fn ring(&self) {
         self.doorbell.ring();
+    }
+
+    /// As [`Self::ring`], but wakes a dozing consumer only if at least `count` values wait.
+    pub(crate) fn ring_lazily(&self, count: usize) {
+        self.doorbell.ring_for(|| self.len() < count);
     }
 
     /// Signals that the producer still has values to push, until [`Self::pay`].
@@ -339,6 +370,26 @@ mod tests {
             sender.owe();
             sender.pay();
             assert_eq!((receiver.is_whole(), bell.rings()), (true, rings));
+        }
+    }
+
+    /// Danger: each value wakes a dozing consumer, or a lone value does not wake a sleeping one.
+    #[test]
+    fn dozing_consumer_is_woken_only_for_many_or_urgent_values() {
+        for (dozes, values, is_urgent, rings) in
+            [(true, 1, false, 0), (true, 2, false, 1), (true, 1, true, 1), (false, 1, false, 1)]
+        {
+            let (bell, end) = doorbell().unwrap();
+            let (sender, _receiver) = lane(4, bell.clone());
+            end.set_dozing(dozes);
+            let _asleep = end.fall_asleep(|| true);
+            (0..values).for_each(|value| sender.push(value).unwrap());
+            if is_urgent {
+                sender.ring()
+            } else {
+                sender.ring_lazily(2)
+            }
+            assert_eq!(bell.rings(), rings, "{dozes}, {values}, {is_urgent}");
         }
     }
 

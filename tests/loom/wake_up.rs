@@ -78,6 +78,19 @@ fn push_wakes_the_consumer_after_a_timeout() {
     race(Wiring::new, Wiring::push_and_ring, consumer, Wiring::check_woken);
 }
 
+fn lazy_push_wakes_the_consumer_after_a_doze() {
+    let producer = |wiring: &Wiring| {
+        wiring.push();
+        wiring.sender.ring_lazily(2);
+    };
+    let consumer = |wiring: &Wiring| {
+        wiring.bell.set_dozing(true);
+        wiring.bell.set_dozing(false);
+        wiring.sleeps_if_empty()
+    };
+    race(Wiring::new, producer, consumer, Wiring::check_woken);
+}
+
 fn payment_wakes_a_waiting_consumer() {
     let consumer = |wiring: &Wiring| wiring.sleeps_if(|| !wiring.receiver.is_whole());
     race(Wiring::owing, Wiring::push_and_pay, consumer, Wiring::check_woken);
@@ -105,12 +118,13 @@ fn lanes_lose_no_wake_up() {
         push_wakes_the_consumer,
         cleared_flag_hides_no_push,
         push_wakes_the_consumer_after_a_timeout,
+        lazy_push_wakes_the_consumer_after_a_doze,
         payment_wakes_a_waiting_consumer,
         whole_lane_has_what_another_core_has_seen,
     ];
     let unneeded = [
         // The flag publishes no data.
-        "ring: swap",
+        "ring_for: swap",
         "ring_always: store",
         // The push to the other lane publishes the debt.
         "owe: store",

@@ -4,6 +4,9 @@ use crate::runtime::{lanes::LaneSender, messages::Submission};
 use std::collections::VecDeque;
 use zkfast_config::limits;
 
+/// So many writes wake a pipeline that waits for a flush. It prepares fewer in microseconds afterwards.
+const WRITES_PER_WAKE: usize = 8;
+
 /// The lane, and the submissions that did not fit into it.
 #[derive(Debug)]
 pub struct Uplink {
@@ -11,6 +14,7 @@ pub struct Uplink {
     /// Not empty only while the lane is full; then no request is taken in, so this holds at most one request and
     /// the core's own messages about its connections: bounded by their number.
     backlog: VecDeque<Submission>,
+    /// The pipeline has work that cannot wait for the end of a flush.
     must_ring: bool,
     /// Sent since the lane was last rung.
     unrung: usize,
@@ -27,7 +31,7 @@ impl Uplink {
         if !self.backlog.is_empty() {
             return self.backlog.push_back(submission);
         }
-        self.must_ring = true;
+        self.must_ring |= !is_short_write(&submission);
         if let Err(submission) = self.lane.push(submission) {
             self.backlog.push_back(submission);
         }
@@ -59,9 +63,15 @@ impl Uplink {
 
     /// Wakes the pipeline if there are new submissions. Called at the end of a turn, and periodically during a long one.
     pub fn ring(&mut self) {
-        self.unrung = 0;
+        let has_sent = std::mem::take(&mut self.unrung) > 0;
         if std::mem::take(&mut self.must_ring) {
             self.lane.ring();
+        } else if has_sent {
+            self.lane.ring_lazily(WRITES_PER_WAKE);
         }
     }
+}
+
+fn is_short_write(submission: &Submission) -> bool {
+    matches!(submission, Submission::Write(write) if write.body.len() <= 1024)
 }
