@@ -11,8 +11,11 @@ use loadgen::{
     units::ByteRange,
     workload::operation::{Mode, put_create},
 };
+use rustix::fs::{major, minor};
 use std::{
     cell::Cell,
+    fs,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::mpsc,
     thread,
@@ -22,6 +25,11 @@ use zkfast_wire::OpCode;
 
 /// How long an ensemble may take to serve again after the loss of its leader, or to take a member back.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A number in a file of the kernel.
+fn field(path: &Path, index: usize) -> Option<u64> {
+    fs::read_to_string(path).ok()?.split_whitespace().nth(index)?.parse().ok()
+}
 
 /// One server or three.
 #[derive(Debug)]
@@ -112,6 +120,24 @@ impl Group {
     pub fn compiler_cpu(&self) -> u64 {
         let of = |pid| cpu_of_threads(pid, "C1 Compiler") + cpu_of_threads(pid, "C2 Compiler");
         self.pids().into_iter().map(of).sum()
+    }
+
+    /// How often the servers' present threads have got a CPU.
+    pub fn context_switches(&self) -> u64 {
+        let threads = self.pids().into_iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")));
+        threads.flatten().flatten().filter_map(|thread| field(&thread.path().join("schedstat"), 2)).sum()
+    }
+
+    /// The cache flushes of the servers' disk so far. The kernel merges concurrent ones, and a disk that
+    /// writes through needs none.
+    pub fn disk_flushes(&self) -> u64 {
+        let directory = self.members[0].data_directory();
+        let device =
+            directory.ancestors().find_map(|path| path.metadata().ok()).map_or(0, |found| found.dev());
+        let path = PathBuf::from(format!("/sys/dev/block/{}:{}", major(device), minor(device)));
+        // Only the whole disk counts them.
+        let file = if path.join("partition").exists() { "../stat" } else { "stat" };
+        field(&path.join(file), 15).unwrap_or(0)
     }
 
     /// Resident memory of all of them together, MB.

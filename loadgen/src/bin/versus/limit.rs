@@ -22,8 +22,9 @@ use zkfast_wire::{ConnectResponse, Decoder, ErrorCode, OpCode, SessionId, Stat, 
 const VALUE: [u8; 100] = [b'.'; 100];
 const STAT: [u8; Stat::ENCODED_BYTES] = [0; Stat::ENCODED_BYTES];
 /// Of a read and of a frame. A four-letter command reads as a longer frame, and closes its connection.
-const BYTES_MAX: usize = 64 << 10;
-const EVENTS_MAX: usize = 1024;
+pub const BYTES_MAX: usize = 64 << 10;
+/// Of one wait.
+pub const EVENTS_MAX: usize = 1024;
 
 /// The protocol state of one connection.
 #[derive(Default)]
@@ -43,19 +44,25 @@ impl Responder {
             rest = &joined;
         }
         while let Some(request) = frame::cut(rest, BYTES_MAX).ok()? {
-            let start = frame::begin(out);
-            if std::mem::replace(&mut self.has_session, true) {
-                answer(request, out)?;
-            } else {
-                let (session, read_only) = (SessionId(1), Some(false));
-                ConnectResponse { timeout_ms: 30_000, session, password: [0; 16], read_only }.encode(out);
-            }
-            frame::end(out, start);
+            put_reply(request, std::mem::replace(&mut self.has_session, true), out)?;
             rest = &rest[frame::LENGTH_BYTES + request.len()..];
         }
         self.unread = rest.to_vec();
         Some(())
     }
+}
+
+/// Appends the frame that answers a request, or a handshake; `None` if the request is malformed.
+pub fn put_reply(request: &[u8], has_session: bool, out: &mut Vec<u8>) -> Option<()> {
+    let start = frame::begin(out);
+    if has_session {
+        answer(request, out)?;
+    } else {
+        let (session, read_only) = (SessionId(1), Some(false));
+        ConnectResponse { timeout_ms: 30_000, session, password: [0; 16], read_only }.encode(out);
+    }
+    frame::end(out, start);
+    Some(())
 }
 
 fn answer(request: &[u8], out: &mut Vec<u8>) -> Option<()> {

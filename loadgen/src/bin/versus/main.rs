@@ -20,6 +20,7 @@ mod curve;
 mod etcd;
 mod faults;
 mod files;
+mod floor;
 mod group;
 mod limit;
 mod long;
@@ -52,7 +53,7 @@ const LONG: Duration = Duration::from_secs(20);
 #[command(name = "versus", version, max_term_width = 110)]
 struct Arguments {
     /// Rows to measure, separated by commas: an id or the beginning of one [default: all but tmpfs-*, limit-*, etcd-*,
-    /// long-*, growth-* and p99-*]
+    /// floor-*, long-*, growth-* and p99-*]
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// List the rows
@@ -129,6 +130,9 @@ struct Arguments {
     /// Be the server of the rows limit-*
     #[arg(long, value_name = "PORT", hide = true)]
     serve_limit: Option<u16>,
+    /// Be a server of the rows floor-*. A member also gets its id and its leader's port
+    #[arg(long, value_name = "PORT", num_args = 1..=3, hide = true)]
+    serve_floor: Vec<u16>,
 }
 
 fn main() -> ExitCode {
@@ -153,6 +157,13 @@ fn ids() -> impl Iterator<Item = String> {
 fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     if let Some(port) = arguments.serve_limit {
         limit::serve(&TcpListener::bind(("127.0.0.1", port))?, arguments.cores)?;
+        return Ok(true);
+    }
+    if let [port, member @ ..] = &arguments.serve_floor[..] {
+        let listener = TcpListener::bind(("127.0.0.1", *port))?;
+        let id = u8::try_from(member.first().copied().unwrap_or(1))?;
+        let peers = member.get(1).map(|leader_port| floor::connect(id, *leader_port)).transpose()?;
+        floor::serve(&listener, Path::new("."), id, peers.unwrap_or_default())?;
         return Ok(true);
     }
     if arguments.list {
@@ -188,6 +199,7 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     let rival = |row: &Row| match row.kind {
         RowKind::Disk | RowKind::Tmpfs => None,
         RowKind::Limit => Some(&limit),
+        RowKind::Floor => Some(&Make::Floor),
         RowKind::Etcd => Some(&etcd),
     };
     let chosen = ROWS.iter().filter(|row| named(row.id) || (row.kind == RowKind::Disk && wanted(row.id)));

@@ -60,6 +60,8 @@ pub enum RowKind {
     Tmpfs,
     /// A server without a tree or a log.
     Limit,
+    /// A server with a durable log, but without a tree.
+    Floor,
     /// etcd.
     Etcd,
 }
@@ -162,6 +164,16 @@ const fn beside_limit(row: Row) -> Row {
     Row { kind: RowKind::Limit, ..row }
 }
 
+/// The same load beside the floor.
+const fn beside_floor(row: Row) -> Row {
+    Row { kind: RowKind::Floor, ..row }
+}
+
+/// So many sets a second.
+const fn open(id: &'static str, rate: u32) -> Row {
+    of(id, RowLoad::Sets(rate, 100), 0.0)
+}
+
 /// The same load on three servers, beside etcd.
 const fn beside_etcd(row: Row) -> Row {
     Row { kind: RowKind::Etcd, ..three(row) }
@@ -174,7 +186,9 @@ pub const ROWS: &[Row] = &[
     row("set-64x1", "set", 64, 1, 1.4, 1.0, 2.0),
     row("set-1x1", "set", 1, 1, 1.0, 0.7, 1.1),
     row("set-512x1", "set", 512, 1, 1.5, 0.0, 2.0),
-    of("open-50k", RowLoad::Sets(50_000, 100), 0.0),
+    open("open-1k", 1_000),
+    open("open-10k", 10_000),
+    open("open-50k", 50_000),
     row("get-64x16", "get", 64, 16, 10.0, 4.0, 15.0),
     row("get-64x1", "get", 64, 1, 1.6, 0.0, 2.3),
     row("get-1x1", "get", 1, 1, 1.5, 0.0, 2.0),
@@ -198,7 +212,10 @@ pub const ROWS: &[Row] = &[
     three(row("three-set-64x16", "set", 64, 16, 4.5, 0.0, 6.5)),
     three(row("three-set-64x1", "set", 64, 1, 2.2, 1.0, 0.0)),
     three(row("three-set-1x1", "set", 1, 1, 1.0, 0.7, 0.0)),
-    three(of("three-open-50k", RowLoad::Sets(50_000, 100), 0.0)),
+    three(open("three-open-1k", 1_000)),
+    three(open("three-open-5k", 5_000)),
+    three(open("three-open-10k", 10_000)),
+    three(open("three-open-50k", 50_000)),
     three(row("three-get-64x16", "get", 64, 16, 8.0, 0.0, 0.0)),
     three(row("three-mix-64x16", "get=70,set=30", 64, 16, 4.5, 0.0, 0.0)),
     three(of("three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.8)),
@@ -216,6 +233,14 @@ pub const ROWS: &[Row] = &[
     tmpfs(three(of("tmpfs-three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.5))),
     beside_limit(row("limit-get-1000x1", "get", 1000, 1, 0.6, 0.0, 0.0)),
     beside_limit(row("limit-mix-1000x1", "get=70,set=30", 1000, 1, 0.48, 0.0, 0.0)),
+    beside_floor(open("floor-open-1k", 1_000)),
+    beside_floor(open("floor-open-10k", 10_000)),
+    beside_floor(open("floor-open-50k", 50_000)),
+    beside_floor(three(open("floor-three-open-1k", 1_000))),
+    beside_floor(three(open("floor-three-open-5k", 5_000))),
+    beside_floor(three(open("floor-three-open-10k", 10_000))),
+    beside_floor(three(open("floor-three-open-50k", 50_000))),
+    beside_floor(three(row("floor-three-mix-1000x1", "get=70,set=30", 1000, 1, 0.0, 0.0, 0.0))),
     beside_etcd(row("etcd-put-64x16", "set", 64, 16, 0.0, 0.0, 16.0)),
     beside_etcd(row("etcd-get-64x16", "get", 64, 16, 0.0, 0.0, 40.0)),
 ];
@@ -266,13 +291,24 @@ pub struct Sides {
     _directory: TempDir,
 }
 
-/// The CPU times of a group's threads at the end of the warm-up: what it took to connect is not the load's.
-struct WarmedUp<'a>(&'a Group, anyhow::Result<[u64; 3]>);
+/// The counters of a group at the end of the warm-up: what it took to connect is not the load's.
+struct WarmedUp<'a> {
+    group: &'a Group,
+    cpu: anyhow::Result<[u64; 3]>,
+    switches: u64,
+    flushes: u64,
+}
+
+impl<'a> WarmedUp<'a> {
+    fn now(group: &'a Group) -> Self {
+        Self { group, cpu: group.cpu(), switches: group.context_switches(), flushes: group.disk_flushes() }
+    }
+}
 
 impl Watcher for WarmedUp<'_> {
     fn second(&mut self, second: &Second) {
         if second.warmup {
-            self.1 = self.0.cpu();
+            *self = Self::now(self.group);
         }
     }
 
@@ -463,7 +499,7 @@ pub fn prepare(
 /// Runs the measurement that [`prepare`] returned.
 pub fn run_prepared(settings: &Settings, group: &Group) -> anyhow::Result<Sample> {
     let is_open = matches!(settings.plan.pace, Pace::Open { .. });
-    let (mut warmed_up, before_mb) = (WarmedUp(group, group.cpu()), group.resident_mb()?);
+    let (mut warmed_up, before_mb) = (WarmedUp::now(group), group.resident_mb()?);
     let outcome = run::run_laid_out(settings, Arc::new(AtomicBool::new(false)), &mut warmed_up)?;
     let report = Report::new(settings, &outcome);
     // A server that cannot keep up with an open loop has not failed: its rate says so.
@@ -478,11 +514,14 @@ pub fn run_prepared(settings: &Settings, group: &Group) -> anyhow::Result<Sample
     }
     let latency = if is_open { &report.total.response_ns } else { &report.total.service_ns };
     let cpu_us = report.server_cpu_ns_per_operation.unwrap_or(0.0) / 1e3;
-    let (before, after) = (warmed_up.1?, group.cpu()?);
+    let (before, after) = (warmed_up.cpu?, group.cpu()?);
     let [pipeline, clients, all] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
     let writes = Operation::ALL.iter().filter(|operation| operation.is_write());
     let writes = writes.filter_map(|operation| report.operations.get(operation.name()));
+    let per_operation = |count: u64| count as f64 / report.total.succeeded.max(1) as f64;
     Ok(Sample {
+        switches: per_operation(group.context_switches().saturating_sub(warmed_up.switches)),
+        flushes: per_operation(group.disk_flushes().saturating_sub(warmed_up.flushes)),
         rate: report.total.rate,
         cpu_us,
         cpu_ns: outcome.spent.server_cpu.unwrap_or(0),

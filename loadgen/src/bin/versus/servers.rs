@@ -49,6 +49,8 @@ pub enum Make {
         /// zkfast's `--cores`.
         cores: usize,
     },
+    /// This program as a server with a durable log, but without a tree.
+    Floor,
     /// etcd.
     Etcd {
         /// The directory of the server and its load generator.
@@ -63,6 +65,7 @@ impl Make {
             Self::Apache { .. } => "Apache",
             Self::Zkfast { .. } => "zkfast",
             Self::Limit { .. } => "limit",
+            Self::Floor => "floor",
             Self::Etcd { .. } => "etcd",
         }
     }
@@ -121,6 +124,14 @@ impl Make {
             Self::Limit { cores } => {
                 let mut command = Command::new(std::env::current_exe()?);
                 command.args(["--serve-limit", &place.port.to_string(), "--cores", &cores.to_string()]);
+                Ok(command)
+            }
+            Self::Floor => {
+                let mut command = Command::new(std::env::current_exe()?);
+                command.args(["--serve-floor", &place.port.to_string()]);
+                if let Some(EnsembleMember { id, peer_ports }) = member {
+                    command.args([id.to_string(), peer_ports[0][0].to_string()]);
+                }
                 Ok(command)
             }
             Self::Etcd { programs } => etcd::command(programs, place),

@@ -20,6 +20,10 @@ pub struct Sample {
     pub writes: u64,
     /// Of `cpu_us`: zkfast's pipeline, its client cores, and all other threads.
     pub threads_us: [f64; 3],
+    /// Context switches of the servers' threads, per operation.
+    pub switches: f64,
+    /// Cache flushes of the disk, per operation.
+    pub flushes: f64,
     /// Median latency, milliseconds.
     pub p50_ms: f64,
     /// 99th percentile.
@@ -113,6 +117,11 @@ pub fn show_row(title: &str, row: &Row, names: [&str; 2], compared: &Compared<Sa
             three_digits(samples[0].resident_mb[0]),
             three_digits(samples[samples.len() - 1].resident_mb[1]),
         );
+        if matches!(row.load, RowLoad::Sets(..)) {
+            let [switches, flushes] = [median(|s| s.switches), median(|s| s.flushes)].map(three_digits);
+            let _ =
+                writeln!(out, "| {title} | - per write | | {switches} switches, {flushes} flushes ||||||||");
+        }
         let threads = [0, 1, 2].map(|at| Spread::of(samples.iter().map(|s| s.threads_us[at])).median);
         // Apache has no such threads, nor has zkfast with one core.
         if threads[0] + threads[1] > 0.0 {
@@ -138,6 +147,7 @@ pub fn show_row(title: &str, row: &Row, names: [&str; 2], compared: &Compared<Sa
     let mut ratios = [("ops/s x", rate, rate_goal), ("p99 /", p99, p99_goal), ("CPU /", cpu, cpu_goal)];
     match row.kind {
         RowKind::Limit => verdict.push(format!("{:.0} % of the limit", 100.0 * rate.median)),
+        RowKind::Floor => verdict.push(format!("{:.2} times the floor's CPU time", 1.0 / cpu.median)),
         // etcd's client takes more of the shared CPUs than loadgen, so the servers' CPU time is the fairer figure.
         RowKind::Etcd => ratios.rotate_right(1),
         RowKind::Disk | RowKind::Tmpfs => {}
