@@ -14,8 +14,8 @@ const NOT_FILES: &[&str] = &[
     "io_uring log-flusher log-preparer log-writer mmap read-ahead test-hooks threads gz snappy",
     // Bytes in files, and suffixes that are also found with their dot.
     "0x ZKLG ZKSN zkM2 zkP1 1 tmp",
-    // Processors and their registers.
-    "aarch64 x86_64 avx C rdi rsi x0 x1",
+    // Processors, registers and instructions.
+    "aarch64 x86_64 avx C rdi rsi vzeroupper x0 x1",
     // Files of the kernel.
     "cpu fua journal_task memory.stat stat write_cache",
     // Names that zkfast only reads, or uses in a temporary directory.

@@ -16,8 +16,8 @@ use super::{
     disk::{EndedWrite, LogWrite, SegmentFile},
     ring::Ring,
     write_back::WriteBack,
-    write_map::{Store, WriteMap},
-    writer::{Writer, write_from},
+    write_map::{CopyStep, WriteMap},
+    writer::{BlockingWrite, Writer, write_from},
 };
 use crate::log::{
     failure::LogFailure,
@@ -113,9 +113,10 @@ impl Copier {
     pub(super) const fn new(after: AfterCopy) -> Self {
         Self { segment: None, after }
     }
+}
 
-    /// Returns the bytes written.
-    pub(super) fn write(&mut self, write: &LogWrite) -> io::Result<usize> {
+impl BlockingWrite for Copier {
+    fn write(&mut self, write: &LogWrite) -> io::Result<usize> {
         self.segment.take_if(|segment| !Arc::ptr_eq(&segment.file, &write.file));
         let is_in_memory = matches!(self.after, AfterCopy::StayInMemory);
         let segment = self.segment.get_or_insert_with(|| MappedSegment::new(&write.file, is_in_memory));
@@ -187,19 +188,19 @@ impl MappedSegment {
 }
 
 /// The stores of the batch that ends with `mark`, in their order. Positions count from the file's `offset`.
-fn stores(mark: FlushMark, offset: u64) -> [Store; 6] {
+fn stores(mark: FlushMark, offset: u64) -> [CopyStep; 6] {
     let [begin, end, old_mark, new_mark] =
         [mark.begin, mark.end, FlushMark::offset(mark.begin), FlushMark::offset(mark.end)]
             .map(|position| (position - offset) as usize);
     let behind_old_mark = old_mark + MARK_BYTES;
     [
-        Store::Bytes(begin..begin + LENGTH_FIELD.start),
-        Store::Bytes(begin + LENGTH_FIELD.end..end.min(old_mark)),
+        CopyStep::Bytes(begin..begin + LENGTH_FIELD.start),
+        CopyStep::Bytes(begin + LENGTH_FIELD.end..end.min(old_mark)),
         // These two are empty if the batch ends in the block of the old mark.
-        Store::Bytes(behind_old_mark..end.max(behind_old_mark)),
-        Store::Bytes(new_mark.max(behind_old_mark)..new_mark + MARK_BYTES),
-        Store::Length(begin + LENGTH_FIELD.start),
-        Store::Mark(old_mark),
+        CopyStep::Bytes(behind_old_mark..end.max(behind_old_mark)),
+        CopyStep::Bytes(new_mark.max(behind_old_mark)..new_mark + MARK_BYTES),
+        CopyStep::Length(begin + LENGTH_FIELD.start),
+        CopyStep::Mark(old_mark),
     ]
 }
 

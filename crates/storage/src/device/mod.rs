@@ -176,7 +176,8 @@ impl LogDevice {
                 Err(error) => (AfterCopy::Flush, None, Some(error)),
             }
         };
-        let copies = Writer::start(Arc::clone(&wake), Some(Copier::new(after))).map_err(no_thread)?;
+        let copies =
+            Writer::start(Arc::clone(&wake), Some(Box::new(Copier::new(after)))).map_err(no_thread)?;
         let engine = Engine::Mapped(MappedWriter { copies, flushes });
         let durability = if config.force_sync { Durability::Dsync } else { Durability::None };
         Ok(Self { refusal, ..Self::of(engine, config, wake, durability) })

@@ -14,7 +14,7 @@ use std::{
 const INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-struct Pending {
+struct UnflushedFiles {
     /// The files that were written since their last flush, oldest first.
     files: Vec<Arc<SegmentFile>>,
     failure: Option<io::Error>,
@@ -24,11 +24,11 @@ struct Pending {
 /// The thread that flushes.
 #[derive(Debug)]
 pub(super) struct WriteBack {
-    pending: Arc<Mutex<Pending>>,
+    pending: Arc<Mutex<UnflushedFiles>>,
     thread: Option<JoinHandle<()>>,
 }
 
-fn lock(pending: &Mutex<Pending>) -> MutexGuard<'_, Pending> {
+fn lock(pending: &Mutex<UnflushedFiles>) -> MutexGuard<'_, UnflushedFiles> {
     pending.lock().expect("no thread panics with this lock")
 }
 
@@ -60,7 +60,7 @@ impl WriteBack {
     }
 }
 
-fn run(pending: &Mutex<Pending>) {
+fn run(pending: &Mutex<UnflushedFiles>) {
     loop {
         thread::park_timeout(INTERVAL);
         let stops = lock(pending).stops;

@@ -20,7 +20,7 @@ use std::{
     },
 };
 
-type Handler = extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
+type SignalHandler = extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
 
 thread_local! {
     /// The start and the length of the mapping that this thread is accessing. A fault sets the length to 0.
@@ -43,7 +43,7 @@ pub(super) fn enable() -> io::Result<()> {
     unsafe {
         PREVIOUS.get_or_init(|| {
             let [mut action, mut previous]: [libc::sigaction; 2] = mem::zeroed();
-            action.sa_sigaction = on_bus_error as Handler as usize;
+            action.sa_sigaction = on_bus_error as SignalHandler as usize;
             action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
             libc::sigaction(libc::SIGBUS, &action, &mut previous);
             previous
@@ -72,7 +72,7 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut libc::siginfo_t, context: *
     // SAFETY: the action was installed before, and with SA_SIGINFO its function has this type.
     unsafe {
         if is_function && previous.sa_flags & libc::SA_SIGINFO != 0 {
-            mem::transmute::<usize, Handler>(previous.sa_sigaction)(signal, info, context);
+            mem::transmute::<usize, SignalHandler>(previous.sa_sigaction)(signal, info, context);
         } else {
             // The instruction faults again, with this action.
             libc::sigaction(signal, previous, ptr::null_mut());
@@ -82,7 +82,7 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut libc::siginfo_t, context: *
 
 /// A step of a copy, with its position in the source.
 #[derive(Clone, Debug)]
-pub(super) enum Store {
+pub(super) enum CopyStep {
     /// In any order.
     Bytes(Range<usize>),
     /// A record's length field, in one instruction.
@@ -91,7 +91,7 @@ pub(super) enum Store {
     Mark(usize),
 }
 
-impl Store {
+impl CopyStep {
     pub(super) fn range(&self) -> Range<usize> {
         match self {
             Self::Bytes(range) => range.clone(),
@@ -128,7 +128,7 @@ impl WriteMap {
     }
 
     /// Copies these parts of `source`, one after another. The source begins at the position `at`.
-    pub(super) fn store(&mut self, at: usize, source: &[u8], stores: &[Store]) -> Option<()> {
+    pub(super) fn store(&mut self, at: usize, source: &[u8], stores: &[CopyStep]) -> Option<()> {
         self.access(at, source.len(), |start| {
             for store in stores {
                 let range = store.range();
@@ -138,11 +138,11 @@ impl WriteMap {
                 unsafe {
                     let to = start.add(range.start);
                     match store {
-                        Store::Bytes(_) => to.copy_from_nonoverlapping(from, range.len()),
-                        Store::Length(_) => {
+                        CopyStep::Bytes(_) => to.copy_from_nonoverlapping(from, range.len()),
+                        CopyStep::Length(_) => {
                             to.cast::<u32>().write_unaligned(ptr::read_unaligned(from.cast()))
                         }
-                        Store::Mark(_) => store_mark(from, to),
+                        CopyStep::Mark(_) => store_mark(from, to),
                     }
                 }
                 compiler_fence(Ordering::SeqCst);

@@ -8,10 +8,7 @@
 //! No wake-up is lost: the pipeline (1) raises `wake_wanted`, (2) fences, (3) reads `finished`; the writer (a) raises
 //! `finished`, (b) fences, (c) reads `wake_wanted`. The thread that comes second sees the other's flag.
 
-use super::{
-    disk::{Durability, EndedWrite, LogWrite},
-    mapped::Copier,
-};
+use super::disk::{Durability, EndedWrite, LogWrite};
 use crate::log::segment::BLOCK_BYTES;
 use std::{
     io,
@@ -26,6 +23,12 @@ use std::{
 
 /// The pipeline must not wait longer for a write: its followers may commit without this disk.
 const FAST_WRITE: Duration = Duration::from_millis(2);
+
+/// Takes the place of the plain write.
+pub(super) trait BlockingWrite: std::fmt::Debug + Send {
+    /// Returns the bytes written.
+    fn write(&mut self, write: &LogWrite) -> io::Result<usize>;
+}
 
 /// A write for the thread that asked for it.
 #[derive(Debug)]
@@ -60,7 +63,7 @@ struct Shared {
     wake_wanted: AtomicBool,
     wake: Arc<OwnedFd>,
     /// With `txnLogWriter=mmap`. Only the thread that has the write locks it.
-    copier: Option<Mutex<Copier>>,
+    copier: Option<Mutex<Box<dyn BlockingWrite>>>,
 }
 
 impl Shared {
@@ -115,7 +118,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Starts the thread. `wake` is an eventfd to be raised, see [`Writer::wake_when_finished`].
-    pub(super) fn start(wake: Arc<OwnedFd>, copier: Option<Copier>) -> io::Result<Self> {
+    pub(super) fn start(wake: Arc<OwnedFd>, copier: Option<Box<dyn BlockingWrite>>) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             handoff: Mutex::default(),
             asked: Condvar::new(),

@@ -100,7 +100,7 @@ impl CircularLog {
 
 /// A connection of a client or of another server.
 #[derive(Default)]
-struct Connection {
+struct FloorConnection {
     /// `None` when it is closed.
     socket: Option<TcpStream>,
     unread: Vec<u8>,
@@ -115,7 +115,7 @@ struct FloorServer {
     id: u8,
     set: OwnedFd,
     /// The other servers come first.
-    connections: Vec<Connection>,
+    connections: Vec<FloorConnection>,
     peers: usize,
     /// The connections with unsent bytes.
     dirty: Vec<usize>,
@@ -190,7 +190,7 @@ impl FloorServer {
         socket.set_nodelay(true)?;
         socket.set_nonblocking(true)?;
         epoll::add(&self.set, &socket, EventData::new_u64(self.connections.len() as u64), EventFlags::IN)?;
-        self.connections.push(Connection { socket: Some(socket), ..Connection::default() });
+        self.connections.push(FloorConnection { socket: Some(socket), ..FloorConnection::default() });
         Ok(())
     }
 
@@ -287,7 +287,7 @@ impl FloorServer {
             self.output(index).extend(reply);
         }
         self.dirty.retain(|index| {
-            let Connection { socket, unsent, .. } = &mut self.connections[*index];
+            let FloorConnection { socket, unsent, .. } = &mut self.connections[*index];
             match socket.as_mut().map(|socket| socket.write(unsent)) {
                 Some(Ok(sent)) => drop(unsent.drain(..sent)),
                 Some(Err(error)) if error.kind() == ErrorKind::WouldBlock => {}

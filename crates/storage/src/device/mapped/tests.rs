@@ -55,7 +55,7 @@ fn copy_may_be_interrupted_at_any_byte() {
             for store in stores(mark, 0) {
                 let mut positions = Vec::from_iter(store.range());
                 random.shuffle(&mut positions);
-                let pieces = if matches!(store, Store::Bytes(_)) { 4 } else { 1 };
+                let pieces = if matches!(store, CopyStep::Bytes(_)) { 4 } else { 1 };
                 for piece in positions.chunks(positions.len().div_ceil(pieces).max(1)) {
                     piece.iter().for_each(|at| file[*at] = after.memory()[*at]);
                     let (count, verdict) = recovered(&file);
