@@ -2,7 +2,7 @@
 //!
 //! | device | pipeline | who writes |
 //! |---|---|---|
-//! | tmpfs, or `forceSync=no` | has its own thread | as the threads below, but into a mapping ([`suits_mapping`]) |
+//! | tmpfs, or `forceSync=no` | has its own thread | a mapping, where [`suits_mapping`] allows it |
 //! | writes through, or has FUA | any | the ring, with O_DSYNC |
 //! | any other | has its own thread | threads; short writes the pipeline itself, while the disk is fast |
 //! | any other | shares it with clients | the ring, with a linked fsync |
