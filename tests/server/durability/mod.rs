@@ -38,7 +38,9 @@ fn the_log_is_written_through() {
     // With one core a write is followed by a sync of its own, which the flags do not show.
     support::server::ask_for_cores(2);
     for (force_sync, is_through) in [("yes", true), ("no", false)] {
-        let server = Server::fresh(Kind::Zkfast, &Settings::with(&[&format!("forceSync={force_sync}")]));
+        // Only the default uses this flag everywhere. `acknowledged_write_is_on_the_device` covers each writer.
+        let settings = Settings::with(&["txnLogWriter=auto", &format!("forceSync={force_sync}")]);
+        let server = Server::fresh(Kind::Zkfast, &settings);
         let mut client = server.client(10_000);
         client.create("/a", b"", 0).expect("create");
         let flags = flags(&server, |name| name.starts_with("log."));
