@@ -71,11 +71,15 @@ fn with_slow_disk(delay_ms: u32, leader_timeout_ms: u32, force_sync: &str) -> Cl
 #[test]
 #[ignore = "needs mkfs, namespaces, root"]
 fn writes_continue_while_one_disk_hangs() {
-    for leads in [true, false] {
-        let Some((cluster, _, disk)) = hung_disks::ensemble(leads, 2000, 60) else { return };
+    // With forceSync=no the log is mapped, so a page fault hangs instead of a write.
+    for (leads, sync) in [(true, "yes"), (false, "yes"), (true, "no"), (false, "no")] {
+        let lines = format!("tickTime=2000\nforceSync={sync}");
+        let Some((cluster, _, disk)) = hung_disks::ensemble_with(leads, &lines, 60) else { return };
         let mut clients = [0, 1, 2].map(|index| cluster.server(index).client(LONG_SESSION_MS));
         assert_leader_stays(&cluster, None, |_| {
             let _hang = hang::hang_disk(&disk);
+            // The pipeline's own thread makes a short write.
+            clients[0].set("/", b"", -1).expect("a write");
             (0..150).for_each(|number| _ = clients[number % 3].set("/", &[7; 100_000], -1).expect("a write"));
         });
     }

@@ -37,9 +37,14 @@ fn timeout_ms() -> i32 {
 
 /// Three servers with the timings of the field; the disk is that of the leader, or of a follower.
 pub fn ensemble(leads: bool, tick_ms: u32, sync_limit_ticks: u32) -> Option<(Cluster, usize, SmallDisk)> {
+    ensemble_with(leads, &format!("tickTime={tick_ms}"), sync_limit_ticks)
+}
+
+/// The same with any lines for `zoo.cfg`.
+pub fn ensemble_with(leads: bool, lines: &str, sync_limit_ticks: u32) -> Option<(Cluster, usize, SmallDisk)> {
     let shape = Shape {
         // The last line of a name counts.
-        lines: vec![format!("tickTime={tick_ms}"), "initLimit=10".to_owned()],
+        lines: lines.lines().chain(["initLimit=10"]).map(String::from).collect(),
         sync_limit_ticks: Some(sync_limit_ticks),
         ..Shape::default()
     };

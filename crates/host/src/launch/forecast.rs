@@ -216,4 +216,19 @@ mod tests {
             assert_eq!(read_steadily(&dirs, read, |count| *count <= faults), expected, "{faults}, {changes}");
         }
     }
+
+    /// Danger: a half-copied batch in a mapped log is reported as damage, because the file's time is unchanged.
+    #[test]
+    fn reading_is_repeated_after_a_fault_in_an_open_log() {
+        let home = tempfile::tempdir().unwrap();
+        let dirs = DataDirs { snapshots: home.path().into(), logs: home.path().into() };
+        let last_reading = || {
+            let mut readings = 1..;
+            read_steadily(&dirs, || readings.next().unwrap(), |reading| *reading == 1)
+        };
+        let log = std::fs::File::create(home.path().join("log.1")).unwrap();
+        assert_eq!(last_reading(), 1);
+        log.lock().unwrap();
+        assert_eq!(last_reading(), 2);
+    }
 }
