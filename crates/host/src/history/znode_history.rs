@@ -17,7 +17,6 @@ use memchr::memmem::Finder;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
-    fs::File,
     io,
     sync::Arc,
     time::{Duration, Instant},
@@ -28,8 +27,7 @@ use zkfast_storage::{
     data_dirs::{NamedFile, first_log_after},
     log_scan,
     records::Record,
-    snapshot::InvalidSnapshot,
-    snapshot_scan::{self, SnapshotEntry},
+    snapshot_scan,
 };
 use zkfast_tree::acl::masked;
 use zkfast_wire::{Acl, Txn, TxnHeader, Zxid, txn::TxnDigest};
@@ -367,20 +365,14 @@ impl ZnodeSearch {
 
     /// The znode's data and ACL in `snapshot`, unless the snapshot has a trace of the transaction `before`.
     fn state_in(&self, snapshot: &NamedFile, before: Zxid, deadline: Instant) -> Option<StoredZnode> {
-        let plain = snapshot_scan::plain(File::open(&snapshot.path).ok()?).ok()?;
         let mut state = None;
-        let facts = snapshot_scan::scan(plain, |entry| {
-            if let SnapshotEntry::Node(node) = entry
-                && node.path == self.path
-            {
-                let (data, acl) = (data_json(node.data), masked_json(&node.acl));
-                state = Some(StoredZnode {
-                    state: json!({ "data": data, "version": node.stat.version, "acl": acl }),
-                    acl: node.acl,
-                    aversion: node.stat.aversion,
-                });
-            }
-            if Instant::now() < deadline { Ok(()) } else { Err(InvalidSnapshot::Unfinished) }
+        let facts = snapshot_scan::scan_znode(&snapshot.path, &self.path, deadline, |node| {
+            let (data, acl) = (data_json(node.data), masked_json(&node.acl));
+            state = Some(StoredZnode {
+                state: json!({ "data": data, "version": node.stat.version, "acl": acl }),
+                acl: node.acl,
+                aversion: node.stat.aversion,
+            });
         });
         state.filter(|_| facts.is_ok_and(|facts| facts.newest < before))
     }

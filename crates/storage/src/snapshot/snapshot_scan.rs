@@ -1,7 +1,9 @@
 //! Reads a snapshot from front to back without building a tree (rows P19-P26).
 //!
-//! It holds the ACLs and one znode in memory. The checksum is at the end, so the delivered entries are verified only when the
-//! scan returns.
+//! The checksum is at the end, so the delivered entries are verified only when the scan returns.
+//!
+//! [`scan`] holds all ACLs, which can take more memory than the tree does. A server has no room for that, so
+//! the other functions hold only one ACL or znode at a time.
 
 use super::compression::{Compression, Unpacker};
 use crate::snapshot::{
@@ -11,12 +13,13 @@ use crate::snapshot::{
 use rustix::fs::{Advice, fadvise};
 use simd_adler32::Adler32;
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     fs::File,
     io::{self, BufRead, BufReader, Read},
     num::NonZeroU64,
     path::Path,
     sync::Arc,
+    time::Instant,
 };
 use zkfast_tree::{TreeCounts, owned::Owner};
 use zkfast_wire::{Acl, DecodeError, Decoder, Id, Perms, SessionId, StatPersisted, Zxid, jute::Reason};
@@ -34,6 +37,17 @@ const PIECE_BYTES: usize = 256 << 10;
 pub enum SnapshotEntry<'a> {
     Session { session: SessionId, timeout_ms: i32 },
     Node(StoredNode<'a>),
+}
+
+/// An entry as the file has it. The ACLs precede the znodes, which name them by number.
+enum RawEntry<'a> {
+    Session {
+        session: SessionId,
+        timeout_ms: i32,
+    },
+    Acl(i64, &'a [Acl<'static>]),
+    /// The field `acl` is empty.
+    Node(StoredNode<'a>, i64),
 }
 
 /// A znode as a snapshot has it.
@@ -96,18 +110,17 @@ pub(crate) fn is_whole_uncached(path: &Path) -> bool {
 /// The memory that the tree of a snapshot file would take, as [`zkfast_tree::Tree::memory_bytes`] estimates it. `None` if the file
 /// cannot be read.
 pub fn tree_bytes(path: &Path) -> Option<u64> {
-    let (mut counts, mut acl_bytes, mut seen) = (TreeCounts::default(), 0, HashSet::new());
-    let scanned = scan::<InvalidSnapshot>(plain(File::open(path).ok()?).ok()?, |entry| {
-        if let SnapshotEntry::Node(StoredNode { path, data, acl, stat }) = entry {
+    let (mut counts, mut acl_bytes) = (TreeCounts::default(), 0);
+    let scanned = scan_file(path, |entry| {
+        if let RawEntry::Acl(_, acl @ [_, ..]) = entry {
+            acl_bytes += TreeCounts::acl_bytes(acl);
+        }
+        if let RawEntry::Node(StoredNode { path, data, stat, .. }, _) = entry {
             let owner = Owner::decode(stat.ephemeral_owner, true);
             let is_owned = u64::from(owner != Owner::Nobody);
             counts.owned += is_owned;
             counts.ephemerals += u64::from(matches!(owner, Owner::Session(_)));
             counts.content_bytes += (1 + is_owned) * path.len() as u64 + data.map_or(0, <[u8]>::len) as u64;
-            // The scan keeps each list until its end, so the address identifies it.
-            if !acl.is_empty() && seen.insert(acl.as_ptr()) {
-                acl_bytes += TreeCounts::acl_bytes(&acl);
-            }
         }
         Ok(())
     });
@@ -117,7 +130,39 @@ pub fn tree_bytes(path: &Path) -> Option<u64> {
 
 /// Verifies the plain bytes of a snapshot.
 pub fn check(plain: impl Read) -> Result<SnapshotFacts, InvalidSnapshot> {
-    scan(plain, |_| Ok(()))
+    scan_raw(plain, |_| Ok(()))
+}
+
+/// Hands the znode `path` in a snapshot file to `visit`, if it exists. Fails at `deadline`.
+#[doc(hidden)]
+pub fn scan_znode(
+    file: &Path,
+    path: &str,
+    deadline: Instant,
+    mut visit: impl FnMut(StoredNode<'_>),
+) -> Result<SnapshotFacts, InvalidSnapshot> {
+    scan_file(file, |entry| {
+        if let RawEntry::Node(node, number) = entry
+            && node.path == path
+        {
+            visit(StoredNode { acl: find_acl(file, number)?, ..node });
+        }
+        if Instant::now() < deadline { Ok(()) } else { Err(InvalidSnapshot::Unfinished) }
+    })
+}
+
+/// Reads the file up to its first znode. The result is empty if no ACL has this number.
+fn find_acl(file: &Path, wanted: i64) -> Result<Arc<[Acl<'static>]>, InvalidSnapshot> {
+    let mut found = Arc::default();
+    Input::new(plain(File::open(file)?)?).sessions_and_acls::<InvalidSnapshot>(|entry| {
+        if let RawEntry::Acl(number, acl) = entry
+            && number == wanted
+        {
+            found = acl.into();
+        }
+        Ok(())
+    })?;
+    Ok(found)
 }
 
 /// Hands each entry in the plain bytes of a snapshot to `visit`, whose error ends the scan.
@@ -125,18 +170,34 @@ pub fn scan<E: From<InvalidSnapshot>>(
     plain: impl Read,
     mut visit: impl FnMut(SnapshotEntry<'_>) -> Result<(), E>,
 ) -> Result<SnapshotFacts, E> {
-    let mut input =
-        Input { bytes: BufReader::with_capacity(64 << 10, plain), sum: Adler32::new(), offset: 0 };
-    if !input.array::<{ SNAPSHOT_HEADER.len() }>()?.starts_with(b"ZKSN") {
-        return Err(InvalidSnapshot::Magic.into());
-    }
-    let mut facts = SnapshotFacts::default();
-    for _ in 0..input.length("the number of sessions")?.unwrap_or(0) {
-        let session = SessionId(i64::from_be_bytes(input.array()?));
-        visit(SnapshotEntry::Session { session, timeout_ms: i32::from_be_bytes(input.array()?) })?;
-        facts.sessions += 1;
-    }
-    let lists = input.lists()?;
+    let mut lists = HashMap::new();
+    scan_raw(plain, |entry| match entry {
+        RawEntry::Session { session, timeout_ms } => visit(SnapshotEntry::Session { session, timeout_ms }),
+        RawEntry::Acl(number, acl) => {
+            lists.insert(number, Arc::from(acl));
+            Ok(())
+        }
+        RawEntry::Node(node, number) => {
+            let acl = lists.get(&number).cloned().unwrap_or_default();
+            visit(SnapshotEntry::Node(StoredNode { acl, ..node }))
+        }
+    })
+}
+
+fn scan_file(
+    file: &Path,
+    visit: impl FnMut(RawEntry<'_>) -> Result<(), InvalidSnapshot>,
+) -> Result<SnapshotFacts, InvalidSnapshot> {
+    scan_raw(plain(File::open(file)?)?, visit)
+}
+
+fn scan_raw<E: From<InvalidSnapshot>>(
+    plain: impl Read,
+    mut visit: impl FnMut(RawEntry<'_>) -> Result<(), E>,
+) -> Result<SnapshotFacts, E> {
+    let mut input = Input::new(plain);
+    let sessions = input.sessions_and_acls(&mut visit)?;
+    let mut facts = SnapshotFacts { sessions, ..SnapshotFacts::default() };
     let (mut path, mut data) = (Vec::new(), Vec::new());
     loop {
         input.buffer("a path", &mut path)?;
@@ -145,7 +206,7 @@ pub fn scan<E: From<InvalidSnapshot>>(
         }
         let path = if path.is_empty() { "/".into() } else { String::from_utf8_lossy(&path) };
         let data = input.buffer("data", &mut data)?;
-        let acl = lists.get(&i64::from_be_bytes(input.array()?)).cloned().unwrap_or_default();
+        let acl_number = i64::from_be_bytes(input.array()?);
         let stat = input.array::<{ StatPersisted::ENCODED_BYTES }>()?;
         let stat = StatPersisted::decode(&mut Decoder::new(&stat)).expect("any 60 bytes are a stat");
         // The mzxid of /zookeeper/config is a version, not a transaction.
@@ -153,7 +214,7 @@ pub fn scan<E: From<InvalidSnapshot>>(
             facts.newest = facts.newest.max(stat.mzxid).max(stat.pzxid);
         }
         facts.znodes += 1;
-        visit(SnapshotEntry::Node(StoredNode { path: &path, data, acl, stat }))?;
+        visit(RawEntry::Node(StoredNode { path: &path, data, acl: Arc::default(), stat }, acl_number))?;
     }
     let trailers = input.finish()?;
     let stated = digest_trailer(&trailers).map(|(zxid, ..)| zxid).max(last_zxid_trailer(&trailers));
@@ -172,6 +233,10 @@ fn unreadable(error: io::Error) -> InvalidSnapshot {
 }
 
 impl<R: Read> Input<R> {
+    fn new(plain: R) -> Self {
+        Self { bytes: BufReader::with_capacity(64 << 10, plain), sum: Adler32::new(), offset: 0 }
+    }
+
     fn count(&mut self, bytes: &[u8]) {
         self.sum.write(bytes);
         self.offset += bytes.len() as u64;
@@ -215,8 +280,20 @@ impl<R: Read> Input<R> {
         Ok(String::from_utf8_lossy(self.buffer(expected, &mut Vec::new())?.unwrap_or_default()).into_owned())
     }
 
-    fn lists(&mut self) -> Result<HashMap<i64, Arc<[Acl<'static>]>>, InvalidSnapshot> {
-        let mut lists = HashMap::from([(OPEN_ACL, Arc::from([Acl::OPEN]))]);
+    /// Reads all that precedes the znodes. Returns the number of sessions.
+    fn sessions_and_acls<E: From<InvalidSnapshot>>(
+        &mut self,
+        mut visit: impl FnMut(RawEntry<'_>) -> Result<(), E>,
+    ) -> Result<u64, E> {
+        if !self.array::<{ SNAPSHOT_HEADER.len() }>()?.starts_with(b"ZKSN") {
+            return Err(InvalidSnapshot::Magic.into());
+        }
+        let sessions = self.length("the number of sessions")?.unwrap_or(0);
+        for _ in 0..sessions {
+            let session = SessionId(i64::from_be_bytes(self.array()?));
+            visit(RawEntry::Session { session, timeout_ms: i32::from_be_bytes(self.array()?) })?;
+        }
+        visit(RawEntry::Acl(OPEN_ACL, &[Acl::OPEN]))?;
         for _ in 0..self.length("the number of ACLs")?.unwrap_or(0) {
             let number = i64::from_be_bytes(self.array()?);
             let mut entries = Vec::new();
@@ -225,9 +302,9 @@ impl<R: Read> Input<R> {
                 let id = Id { scheme: self.text("a scheme")?.into(), id: self.text("an id")?.into() };
                 entries.push(Acl { perms, id });
             }
-            lists.insert(number, entries.into());
+            visit(RawEntry::Acl(number, &entries))?;
         }
-        Ok(lists)
+        Ok(sessions)
     }
 
     /// Checks the seal after the nodes and the last one, and returns all that follows the first.

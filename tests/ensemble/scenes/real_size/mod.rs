@@ -21,6 +21,7 @@ use support::{
     proxy::Way,
     server::free_port,
 };
+use zkfast_storage::DataDirs;
 use zkfast_wire::{Acl, ErrorCode, OpCode};
 
 const OPEN: &str = "an open connection";
@@ -199,6 +200,43 @@ fn replacing_all_acls_stays_within_the_limit() {
     let delete = |number| (number, (OpCode::Delete, client::path_version(&format!("/{number}"), -1)));
     assert!(send(&mut client, numbers.into_iter().map(delete)).expect(OPEN).1);
     await_that("creates are accepted", || client.create("/again", b"", 0).is_ok());
+}
+
+/// Danger: a purge, which verifies the snapshots that it keeps, or the console's history copies all ACLs.
+#[test]
+#[ignore = "slow"]
+fn reading_a_snapshot_of_acls_stays_within_the_limit() {
+    let (home, admin_port, peak) = (support::directory(), free_port(), Peak::start());
+    let mut lines = lines(limit_mib(), admin_port);
+    lines.push("snapshot.compression.method=gz".to_owned());
+    let settings = settings(lines);
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    fill(&mut server.client(TIMEOUT_MS), |number| format!("/{number}"), b"", 20);
+    server.stop();
+    // The history finds the old ACL only in the snapshot, and the purge needs more snapshots than it keeps.
+    let dirs = DataDirs::new(&home.path().join("data"), None);
+    dirs.logs().expect("logs").iter().for_each(|log| std::fs::remove_file(&log.path).expect("a file"));
+    let newest = dirs.snapshots().expect("snapshots").pop().expect("a snapshot");
+    let copies = [1, 2, 3].map(|zxid| dirs.snapshots.join(format!("snapshot.{zxid}.gz")));
+    copies.iter().for_each(|copy| std::fs::hard_link(&newest.path, copy).expect("a link"));
+
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    peak.follow(0, &server);
+    let get = |path: &str| {
+        let head = format!(
+            "GET {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: ip\r\nConnection: close\r\n\r\n"
+        );
+        let response = support::http::exchange(server.admin_address(), &head, b"");
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.text()
+    };
+    server.client(TIMEOUT_MS).set("/7", b"", -1).expect("a znode");
+    // On a busy machine, the search can reach its deadline first.
+    await_that("the history shows the ACL", || get("/console/history?path=/7").contains("7-19:"));
+    peak.assert_below(limit_mib(), "the history");
+    get("/commands/snapshot?streaming=false");
+    await_that("it has purged", || !copies[0].exists());
+    peak.assert_below(limit_mib(), "the purge");
 }
 
 /// Danger: the allocator rounds a large value up, and huge pages make all of that resident.
