@@ -127,6 +127,12 @@ impl Section {
         self.modules.iter().find_map(|module| module.option(key))
     }
 
+    /// The users who may log in with a password.
+    #[doc(hidden)]
+    pub fn user_names(&self) -> Vec<String> {
+        if self.kerberos().is_some() { Vec::new() } else { self.users().into_keys().collect() }
+    }
+
     /// Names and passwords, of all modules: Apache does not look at the class, and Kafka's users name one of Kafka's.
     pub(crate) fn users(&self) -> BTreeMap<String, String> {
         let options = self.modules.iter().flat_map(|module| &module.options);

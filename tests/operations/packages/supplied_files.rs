@@ -22,10 +22,8 @@ const FILES: [(&str, &str); 5] = [
          quorum.auth.learnerRequireSasl=true\nquorum.auth.serverRequireSasl=true\n\
          authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n",
     ),
-    (
-        JAAS_FILE,
-        "Server {\n  org.apache.zookeeper.server.auth.DigestLoginModule required user_a=\"1\";\n};\n",
-    ),
+    // In the layout that 0.4.0 generated.
+    (JAAS_FILE, "Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_a=\"1\"; };\n"),
     ("conf/java.env", "SERVER_JVMFLAGS=-Xmx1g\n"),
     ("conf/other.conf", "mine\n"),
     ("data/myid", "1"),
@@ -115,6 +113,8 @@ fn generated_logins_follow_the_variables_after_an_upgrade() {
         "Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_app=\"old\"; };\n";
     fs::write(&file, released).expect("a file");
     fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("a mode");
+    let flags = format!("-Djava.security.auth.login.config={}\" $CLIENT_JVMFLAGS\"", file.display());
+    fs::write(root.join("conf/java.env"), format!("CLIENT_JVMFLAGS={flags}\n")).expect("a file");
     symlink("elsewhere.cfg", root.join("conf/zoo.cfg")).expect("a dangling link");
     for (mode, password) in [("rw", "first"), ("rw", "second"), ("ro", "second")] {
         let variables = format!("ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=app ZOO_SERVER_PASSWORDS={password}");

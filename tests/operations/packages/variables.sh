@@ -94,7 +94,8 @@ if [ "$1" = servers ]; then
     users=(ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=app ZOO_SERVER_PASSWORDS=secret ZOO_CLIENT_USER=app ZOO_CLIENT_PASSWORD=secret)
     leftover=JVMFLAGS=-Djava.security.auth.login.config=old.conf
     start_server 6 "${users[@]}" "$leftover"
-    # With the user's own file, the variables only restrict the root.
+    # With the user's own files, the root is restricted to users who can log in, and the tools log in.
+    echo 'export JVMFLAGS=-Xmx1g' > zoo-7/conf/java.env
     start_server 7 "${users[@]}"
     await_server 6
     enter zoo-6 "${users[@]}" "$leftover" zkCli.sh whoami | grep 'sasl: app'
@@ -102,6 +103,7 @@ if [ "$1" = servers ]; then
     await_server 7
     env "$leftover" zkfast cli --server zoo-7:2181 whoami | grep 'sasl: retired'
     retry fails 1 'Insufficient permission' zkfast cli --server zoo-7:2181 ls /
+    enter zoo-7 "${users[@]}" zookeeper-shell localhost:2181 create /mine
     cmp old.conf zoo-7/conf/zoo_jaas.conf
     exit
 fi

@@ -14,7 +14,7 @@ use super::{
 use crate::sasl::JAAS_KEY;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha2::{Digest, Sha256};
-use std::os::unix::fs::MetadataExt;
+use std::{os::unix::fs::MetadataExt, path::Path};
 
 /// In the image, this is another name of the same file.
 const BITNAMI_PATH: &str = "/opt/bitnami/zookeeper/conf/zoo_jaas.conf";
@@ -111,13 +111,22 @@ fn author(path: &str, files: &ContainerFiles) -> JaasAuthor {
     }
     let bytes = files.read(path).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
+    let has_released_mode = RELEASED_MODES.contains(&(entry.mode() & 0o777));
     match text.split_once('\n') {
         Some((first, sections)) if first == header(sections) => JaasAuthor::EntryPoint,
-        Some(_) if RELEASED_MODES.contains(&(entry.mode() & 0o777)) && is_released_text(&text) => {
+        Some(_) if has_released_mode && is_released_text(&text) && has_released_java_env(path, files) => {
             JaasAuthor::ReleasedEntryPoint
         }
         _ => JaasAuthor::User,
     }
+}
+
+/// Whether a released entry point has written its `java.env` beside the file. Today's begins with a comment.
+fn has_released_java_env(path: &str, files: &ContainerFiles) -> bool {
+    let java_env = Path::new(path).with_file_name("java.env");
+    let bytes = files.read(&java_env.to_string_lossy()).unwrap_or_default();
+    let unquoted = String::from_utf8_lossy(&bytes).replace(['"', '\''], "");
+    unquoted.starts_with(&format!("CLIENT_JVMFLAGS=-D{JAAS_KEY}={path} $CLIENT_JVMFLAGS\n"))
 }
 
 /// Whether each line is a section exactly as the released entry points wrote it.

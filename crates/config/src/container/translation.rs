@@ -7,7 +7,7 @@ use super::{
     remarks::Remarks,
 };
 use crate::{Environment, effective::EffectiveValue, sasl::JAAS_KEY};
-use std::path::PathBuf;
+use std::{fs::File, path::PathBuf};
 
 /// The directories that the entry point prepares for the server.
 #[derive(Debug)]
@@ -72,6 +72,11 @@ impl Translation {
     pub(super) fn add_flags(&self, environment: &mut Environment) {
         if self.set.get(JAAS_KEY).is_some_and(|flag| matches!(flag.carrier, Carrier::DefaultFlag(_))) {
             environment.override_flag(JAAS_KEY);
+            // A health check does not pass through the entry point.
+            if environment.get("ZKFAST_DEFAULT_FLAGS").is_none() && File::open(&self.jaas_file).is_ok() {
+                let flag = format!("-D{JAAS_KEY}={}", self.jaas_file.display());
+                environment.set("ZKFAST_DEFAULT_FLAGS", flag.into());
+            }
         }
         for variable in &self.flag_variables {
             let flag = |one: &Assignment| match &one.carrier {

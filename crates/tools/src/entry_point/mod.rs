@@ -132,9 +132,10 @@ fn write_logins(translation: &Translation) -> Result<Option<PathBuf>, String> {
     if logins.jaas.is_empty() {
         return Ok(None);
     }
-    // Only the tools that are run in the container later need this file, so the directory may be read-only.
+    // Only tools that run without the variables need this file, so the directory may be read-only.
     let flag = format!("-D{JAAS_KEY}={}", jaas_file.display());
-    let script = format!("CLIENT_JVMFLAGS={}\" $CLIENT_JVMFLAGS\"\n", shell_word(&flag));
+    let header = "# zkfast wrote this file so that its tools log in. Remove it when you turn SASL off.";
+    let script = format!("{header}\nCLIENT_JVMFLAGS={}\" $CLIENT_JVMFLAGS\"\n", shell_word(&flag));
     let _ = write_if_missing(&jaas_file.with_file_name("java.env"), &script);
     if *is_jaas_file_mounted {
         return Ok(None);

@@ -15,7 +15,7 @@ use zkfast_host::{
     installation::scripts,
     launch::{address, program::this_program},
 };
-use zkfast_sasl::{Audience, Initiator, Jaas};
+use zkfast_sasl::{Audience, Initiator, Jaas, Section};
 use zkfast_wire::{Acl, ErrorCode, Id, Perms};
 
 /// The argument that starts the process.
@@ -44,8 +44,16 @@ pub(super) fn restrict(translation: &Translation, warn: fn(&str)) -> Result<(), 
     let mut warned_at = Instant::now();
     // The server may read the user's own JAAS file, which need not have the password from the variables. The
     // open znodes need no login, unless the server requires one of all clients.
-    let attempt =
-        || set_acls(translation, true).or_else(|error| set_acls(translation, false).map_err(|_| error));
+    let attempt = || -> Result<(), Box<dyn Error>> {
+        let cfg = ZooCfg::load(&translation.file, &scripts::server_flags(&translation.file), None)?;
+        let owners = owners(&cfg, &translation.logins.users);
+        let set = |login| set_acls(connect(&cfg, login)?, &owners);
+        set(Some(first_login(translation)?)).or_else(|error| set(None).map_err(|_| error))?;
+        if owners != translation.logins.users {
+            warn("/ is restricted to the users of the JAAS file, because it has none of ZOO_SERVER_USERS.");
+        }
+        Ok(())
+    };
     while let Err(error) = attempt() {
         if rustix::process::getppid() != server {
             return Ok(());
@@ -59,11 +67,17 @@ pub(super) fn restrict(translation: &Translation, warn: fn(&str)) -> Result<(), 
     fs::remove_file(&marker).map_err(|error| format!("cannot remove {}: {error}", marker.display()))
 }
 
-fn set_acls(translation: &Translation, logs_in: bool) -> Result<(), Box<dyn Error>> {
+/// The users in the ACL: the `named` ones, unless none of them can log in.
+fn owners(cfg: &ZooCfg, named: &[String]) -> Vec<String> {
+    let known = cfg.sasl.section(&cfg.sasl.server_section).map(Section::user_names).unwrap_or_default();
+    let locks_all_out = !known.is_empty() && !named.iter().any(|user| known.contains(user));
+    if locks_all_out { known } else { named.to_vec() }
+}
+
+fn set_acls(mut client: Client, owners: &[String]) -> Result<(), Box<dyn Error>> {
     let entry =
         |user: &String| Acl { perms: Perms::ALL, id: Id { scheme: "sasl".into(), id: user.clone().into() } };
-    let acl: Vec<_> = translation.logins.users.iter().map(entry).collect();
-    let mut client = connect(translation, logs_in)?;
+    let acl: Vec<_> = owners.iter().map(entry).collect();
     for path in PATHS {
         // Version 0: a server that has lost its volume must not overwrite an ACL that was set later.
         if let Err(error) = client.set_acl(path, &acl, 0)
@@ -77,19 +91,21 @@ fn set_acls(translation: &Translation, logs_in: bool) -> Result<(), Box<dyn Erro
     Ok(())
 }
 
-fn connect(translation: &Translation, logs_in: bool) -> Result<Client, Box<dyn Error>> {
-    let cfg = ZooCfg::load(&translation.file, &scripts::server_flags(&translation.file), None)?;
-    let mut server = address::of(&cfg, cfg.client_port.ok_or("the server has only a TLS port")?)?;
+fn first_login(translation: &Translation) -> Result<Initiator, Box<dyn Error>> {
+    let jaas = Jaas::parse(&translation.logins.first_user)?;
+    let section = jaas.section("Client").ok_or("there is no user")?;
+    Ok(Initiator::new(section, Audience::CLIENTS).map_err(|unfit| unfit.what)?)
+}
+
+fn connect(cfg: &ZooCfg, login: Option<Initiator>) -> Result<Client, Box<dyn Error>> {
+    let mut server = address::of(cfg, cfg.client_port.ok_or("the server has only a TLS port")?)?;
     if server.ip().is_unspecified() {
         server.set_ip(Ipv4Addr::LOCALHOST.into());
     }
-    let jaas = Jaas::parse(&translation.logins.first_user)?;
-    let section = jaas.section("Client").ok_or("there is no user")?;
-    let login = Initiator::new(section, Audience::CLIENTS).map_err(|unfit| unfit.what)?;
     // The client would pause for up to 1 s after a refused connection.
     std::net::TcpStream::connect(server)?;
     Ok(Client::connect(
         server.to_string().parse()?,
-        ClientOptions { sasl: logs_in.then_some(login), ..ClientOptions::default() },
+        ClientOptions { sasl: login, ..ClientOptions::default() },
     )?)
 }

@@ -315,6 +315,10 @@ fn only_a_generated_jaas_file_is_rewritten() {
         let container = TestContainer::new(&format!("{USERS} | file /conf/zoo_jaas.conf {text}"));
         let file = container.root.path().join("conf/zoo_jaas.conf");
         fs::set_permissions(file, fs::Permissions::from_mode(mode)).expect("a mode");
+        assert_eq!(container.translate().is_jaas_file_mounted, text != generated, "without java.env: {text}");
+        let java_env =
+            "CLIENT_JVMFLAGS=\"-Djava.security.auth.login.config=/conf/zoo_jaas.conf $CLIENT_JVMFLAGS\"\n";
+        fs::write(container.root.path().join("conf/java.env"), java_env).expect("a file");
         let translation = container.translate();
         let warns = translation.remarks.warnings.concat().contains("zoo_jaas.conf is your own file");
         assert_eq!((translation.is_jaas_file_mounted, warns), (is_kept, is_kept), "{mode:o} {text}");
