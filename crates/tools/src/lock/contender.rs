@@ -253,6 +253,10 @@ impl<'a> LockContender<'a> {
         for folder in queue::SEMAPHORE_FOLDERS.map(|folder| path::child(parent, folder)) {
             let names = match self.client.children(&folder, false) {
                 Err(ClientError::Refused(ErrorCode::NO_NODE)) => continue,
+                Err(error @ ClientError::Refused(ErrorCode::NO_AUTH)) => {
+                    report(format!("cannot list {folder}, where a Curator semaphore may hold the lock."));
+                    return Err(error);
+                }
                 outcome => outcome?.0,
             };
             if let Some(name) = names.into_iter().find(|name| queue::is_of_semaphore(name)) {
