@@ -143,8 +143,9 @@ impl PipelineThread {
                     Some(shift) if !is_standby => shift,
                     Some(shift) => {
                         log::warn!(
-                            "a write to the transaction log has taken more than {} ms. The standby thread keeps serving, and no write \
-                             is acknowledged before it is durable on a quorum. If this repeats, check the disk of dataLogDir and CPU limits",
+                            "a write to the transaction log has taken more than {} ms. The standby thread \
+                             keeps serving. No data is lost. \
+                             If this repeats, check the disk of dataLogDir and CPU limits",
                             TAKEOVER_TIMEOUT.as_millis()
                         );
                         shift

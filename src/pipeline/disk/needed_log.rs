@@ -8,13 +8,13 @@ use crate::{
     pipeline::options::LogDisk,
     runtime::background::{BackgroundTask, BackgroundTasks},
 };
-use std::path::{Path, PathBuf};
-use zkfast_storage::needed_log;
+use std::{fs::File, io, path::Path};
+use zkfast_storage::{DataDirs, needed_log};
 use zkfast_wire::Zxid;
 
 /// The stored value, and the thread that writes it.
 pub(in crate::pipeline) struct NeededLog {
-    directory: PathBuf,
+    dirs: DataDirs,
     tasks: BackgroundTasks,
     /// A member with other voters detects a lost log by `committedZxid`, and is refilled.
     is_only_voter: bool,
@@ -23,8 +23,9 @@ pub(in crate::pipeline) struct NeededLog {
 }
 
 impl NeededLog {
-    pub(in crate::pipeline) fn new(directory: PathBuf, tasks: BackgroundTasks, is_only_voter: bool) -> Self {
-        Self { stored: needed_log::read(&directory), directory, tasks, is_only_voter, writer: None }
+    pub(in crate::pipeline) fn new(dirs: DataDirs, tasks: BackgroundTasks, is_only_voter: bool) -> Self {
+        let stored = needed_log::read(&dirs.snapshots);
+        Self { dirs, tasks, is_only_voter, stored, writer: None }
     }
 
     pub(in crate::pipeline) const fn set_only_voter(&mut self, is_only_voter: bool) {
@@ -50,10 +51,17 @@ impl NeededLog {
     #[cold]
     fn start_write(&mut self, needed: Zxid) {
         self.stored = needed;
-        let directory = self.directory.clone();
-        self.writer = self.tasks.start("needed-log", move || store_needed_log(&directory, needed)).ok();
+        let dirs = self.dirs.clone();
+        let store = move || {
+            if needed != Zxid::ZERO {
+                // The log's own writes report a broken disk.
+                let _ = flush_logs(&dirs, needed);
+            }
+            store_needed_log(&dirs.snapshots, needed);
+        };
+        self.writer = self.tasks.start("needed-log", store.clone()).ok();
         if self.writer.is_none() {
-            store_needed_log(&self.directory, needed);
+            store();
         }
     }
 
@@ -63,6 +71,16 @@ impl NeededLog {
             let _ = writer.join();
         }
     }
+}
+
+/// Makes the needed log outlast a power cut even with `forceSync=no`, as its record does. The previous log
+/// comes first, or the cut could leave a gap between the two.
+fn flush_logs(dirs: &DataDirs, needed: Zxid) -> io::Result<()> {
+    let mut logs = dirs.logs()?;
+    logs.retain(|log| log.zxid <= needed);
+    // A purge may have removed the previous one.
+    let files = logs[logs.len().saturating_sub(2)..].iter().flat_map(|log| File::open(&log.path));
+    files.chain([File::open(&dirs.logs)?]).try_for_each(|file| file.sync_all())
 }
 
 /// Writes the file, and logs a failure.

@@ -93,10 +93,9 @@ pub(in crate::pipeline) struct FileWatch {
 impl FileWatch {
     pub(in crate::pipeline) fn new(context: &TurnContext, is_only_voter: bool) -> Self {
         let tasks = BackgroundTasks::new(context.clock);
-        let directory = context.options.dirs.snapshots.clone();
         let device = |directory: &Path| directory.metadata().ok().map(|found| found.dev());
         Self {
-            needed_log: NeededLog::new(directory, tasks, is_only_voter),
+            needed_log: NeededLog::new(context.options.dirs.clone(), tasks, is_only_voter),
             dirs: context.options.dirs.clone(),
             helpers: Arc::new(HelperFiles::watch(&context.options.dirs)),
             tasks,

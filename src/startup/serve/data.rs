@@ -227,8 +227,8 @@ fn log_recovery(recovered: &Recovered, dirs: &DataDirs, recovery: &RecoveryOptio
     }
     if let Some((file, bytes)) = recovered.cut() {
         log::warn!(
-            "{}: the last write was torn when the server or the machine went down; what was not acknowledged is cut \
-             off, {bytes} bytes are good",
+            "{}: the last write was torn when the server or the machine went down, and is cut off; {bytes} \
+             bytes are good. It was not acknowledged, unless forceSync=no",
             file.display()
         );
     }

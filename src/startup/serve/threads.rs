@@ -99,8 +99,8 @@ fn run_on_one_thread(
 /// Exits after a failure of the transaction log, before anything else can be acknowledged.
 fn die(failure: &LogFailure) -> ! {
     log::error!(
-        "the transaction log failed: {failure}. Nothing after the last completed flush was acknowledged. The server \
-         stops now; check the disk, then start it again."
+        "the transaction log failed: {failure}. Nothing after the last completed flush was acknowledged, \
+         unless forceSync=no. The server stops now; check the disk, then start it again."
     );
     std::process::exit(1);
 }

@@ -1,12 +1,16 @@
 //! The ways in which the log is written, and what a killed server leaves to the next.
 
 use crate::busy_machine::has_io_uring;
-use std::fs::{self, File};
+use std::{
+    fs::{self, File},
+    path::Path,
+};
 use support::{
     Kind, Server, Settings, await_that, client, script,
     small_disk::{Medium, SmallDisk},
 };
 use zkfast_storage::{
+    needed_log,
     records::Records,
     segment::{BLOCK_BYTES, ProgressMark},
 };
@@ -80,10 +84,30 @@ fn acknowledged_write_is_on_the_device() {
             // One of the two copies lies within a block.
             let end = format!("end-of-{bytes}-bytes");
             client.set("/", ("x".repeat(bytes) + &end + &end).as_bytes(), -1).expect("a set");
-            let mut grep = support::tools::command("grep");
-            let found = grep.args(["-qF", &end]).arg(home.path().join("image")).status().expect("grep");
-            assert!(found.success(), "{writer}: {end}");
+            assert!(is_on_device(home.path(), &end), "{writer}: {end}");
         }
+    }
+}
+
+fn is_on_device(home: &Path, text: &str) -> bool {
+    support::tools::command("grep")
+        .args(["-qF", text])
+        .arg(home.join("image"))
+        .status()
+        .expect("grep")
+        .success()
+}
+
+/// Danger: a power cut keeps `neededLog` but not the log that it names, and the server does not start.
+#[test]
+#[ignore = "needs mkfs, namespaces, root"]
+fn unflushed_log_is_on_the_device_before_it_is_needed() {
+    for writer in WRITERS {
+        let line = format!("txnLogWriter={writer}");
+        let Some((home, disk, server)) = on_own_disk(Medium::Ext4, &[&line, "forceSync=no"]) else { return };
+        let _session = server.client(10_000);
+        await_that("the log is recorded", || needed_log::read(&disk.file("version-2")) == Zxid(1));
+        assert!(is_on_device(home.path(), "log.1"), "{writer}");
     }
 }
 
@@ -188,6 +212,7 @@ fn apache_opens_a_log_with_a_hole_and_hands_it_back() {
     client.create("/apache", b"", 0).expect("create");
     let seen = support::tree::read(&mut client, "/");
     apache.kill();
+    script::run(support::zkfast(&["verify"]).arg(&directory)).ok();
     // Without the snapshot of Apache's start, which would spare the next one the old log.
     for entry in fs::read_dir(&directory).expect("a directory").flatten() {
         if entry

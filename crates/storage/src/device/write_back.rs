@@ -7,16 +7,21 @@ use std::{
     io,
     sync::{Arc, Mutex, MutexGuard},
     thread::{self, JoinHandle},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// The pause between two flushes.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// A flush that takes longer is logged. No write waits for it, so nothing else shows that the disk hangs.
+const HUNG_FLUSH: Duration = Duration::from_secs(5);
+
 #[derive(Debug, Default)]
 struct UnflushedFiles {
     /// The files that were written since their last flush, oldest first.
     files: Vec<Arc<SegmentFile>>,
+    /// When the running flush began, unless it was logged.
+    flushing_since: Option<Instant>,
     failure: Option<io::Error>,
     stops: bool,
 }
@@ -49,6 +54,13 @@ impl WriteBack {
         if let Some(error) = &pending.failure {
             return Err(io::Error::other(format!("an earlier flush has failed: {error}")));
         }
+        if let Some(since) = pending.flushing_since.take_if(|since| since.elapsed() > HUNG_FLUSH) {
+            log::warn!(
+                "a flush of the transaction log has not ended after {} s. With forceSync=no, writes are still \
+                 acknowledged, and a crash of the machine would lose them. Check the disk of dataLogDir",
+                since.elapsed().as_secs()
+            );
+        }
         if !pending.files.last().is_some_and(|last| Arc::ptr_eq(last, file)) {
             pending.files.push(Arc::clone(file));
             // A power cut should not leave a gap between two files.
@@ -65,9 +77,11 @@ fn run(pending: &Mutex<UnflushedFiles>) {
         thread::park_timeout(INTERVAL);
         let stops = lock(pending).stops;
         let files = std::mem::take(&mut lock(pending).files);
+        lock(pending).flushing_since = Some(Instant::now());
         if let Err(error) = files.iter().try_for_each(|file| file.batches.sync_data()) {
             lock(pending).failure = Some(error);
         }
+        lock(pending).flushing_since = None;
         if stops {
             return;
         }
@@ -80,6 +94,25 @@ impl Drop for WriteBack {
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
             let _ = thread.join();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::device::disk::{Directory, Durability, LogDirectory};
+
+    /// Danger: a hung disk goes unreported, or is reported for each write.
+    #[test]
+    fn next_write_reports_a_flush_that_hangs() {
+        let home = tempfile::tempdir().unwrap();
+        let file = LogDirectory::open(home.path(), Durability::None).unwrap().create("log").unwrap();
+        let write_back = WriteBack { pending: Arc::default(), thread: None };
+        for (age, is_reported) in [(Duration::ZERO, false), (2 * HUNG_FLUSH, true)] {
+            lock(&write_back.pending).flushing_since = Some(Instant::now() - age);
+            write_back.note_written(&file).unwrap();
+            assert_eq!(lock(&write_back.pending).flushing_since.is_none(), is_reported);
         }
     }
 }

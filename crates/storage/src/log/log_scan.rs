@@ -252,6 +252,10 @@ fn check_end(cursor: &mut LogCursor, ending: Ending, logs: &[NamedFile]) -> io::
     if verdict == Verdict::Clean || logs.len() == 1 && cursor.is_being_appended(&bytes) {
         return Ok(None);
     }
+    // Apache has left the torn write in place, and has gone on in the next log. No start needs to cut it.
+    if verdict == Verdict::Torn && !are_unused(&logs[1..])? {
+        return Ok(None);
+    }
     let finding = if verdict == Verdict::Torn {
         let message =
             format!("the write after {last} is incomplete, as a crash leaves it. The next start cuts it off");
