@@ -19,7 +19,7 @@ impl MemoryCounters {
 pub struct MemoryStatus {
     /// The limit of the process; 0 if there is none.
     pub limit_bytes: u64,
-    /// Its memory without mapped files; 0 if there is no limit.
+    /// Its memory without mapped files, plus a reserve for deleting all ephemerals; 0 if there is no limit.
     pub used_bytes: u64,
     /// How large the tree may grow; on a leader, by the smallest limit in the ensemble. 0 if there is no limit.
     pub tree_limit_bytes: u64,

@@ -91,7 +91,7 @@ metrics! {
     memory_low: gauge(status.memory.is_low),
     /// memory that this process may use, bytes; 0 without a limit
     memory_limit_bytes: gauge(status.memory.limit_bytes),
-    /// memory of the process without mapped files, bytes; 0 without a limit
+    /// memory of the process without mapped files, plus a reserve for ephemerals, bytes; 0 without a limit
     memory_used_bytes: gauge(status.memory.used_bytes),
     /// how large the tree may grow, bytes; 0 without a limit
     memory_tree_limit_bytes: gauge(status.memory.tree_limit_bytes),

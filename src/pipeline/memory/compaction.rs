@@ -25,6 +25,7 @@ const SLACK_BYTES: u64 = 32 << 20;
 /// A measurement of the process, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::pipeline) struct Usage {
+    /// On a running server, with the reserve for ending its sessions.
     pub(in crate::pipeline) resident: u64,
     /// The estimate of the tree, with the old versions that are kept for pinned readers.
     pub(in crate::pipeline) tree: u64,

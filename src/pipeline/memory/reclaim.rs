@@ -14,7 +14,7 @@ use crate::{
         memory::{self, ProcessSize},
     },
 };
-use zkfast_tree::{Release, Tree};
+use zkfast_tree::{Release, Tree, TreeCounts};
 
 /// Steps of [`Tree::reclaim`] in one turn. They delay a request by about 100 microseconds.
 const STEPS_PER_TURN: usize = 1024;
@@ -127,6 +127,7 @@ impl Reclaimer {
 
     fn usage(&self, context: &TurnContext, tree: &Tree) -> Usage {
         let resident = self.process(context).map_or(0, ProcessSize::resident_bytes);
+        let resident = if resident > 0 { resident + closing_bytes(tree) } else { 0 };
         context.counters.memory.used_bytes.set(context.budget.limit_bytes().map_or(0, |_| resident));
         // In a host program, the size of the process is not the server's.
         Usage::of(if memory::is_left_to_host() { 0 } else { resident }, tree)
@@ -280,6 +281,12 @@ impl Reclaimer {
             clock.now_ms() + (clock.now_ns() - begun_ns) * GIVE_BACK_TIME_DIVISOR / 1_000_000;
         true
     }
+}
+
+/// The memory that ending all sessions would need. It counts as used, because the end of a session is one
+/// transaction, which no step of the ladder can refuse or slow.
+fn closing_bytes(tree: &Tree) -> u64 {
+    TreeCounts { ephemerals: tree.ephemerals_count() as u64, ..TreeCounts::default() }.memory_bytes()
 }
 
 fn release(tree: &mut Tree, is_settled: bool) {

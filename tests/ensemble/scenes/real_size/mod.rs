@@ -130,6 +130,33 @@ fn backup_that_retains_little_but_holds_much_is_cancelled() {
     server.await_log(&["cancelling a backup", "the process takes"]);
 }
 
+/// Danger: old versions take the memory that the end of a session needs, and that end cannot wait.
+#[test]
+#[ignore = "slow"]
+fn backups_leave_room_for_the_end_of_a_large_session() {
+    const EPHEMERALS: usize = 140_000;
+    let (admin_port, peak) = (free_port(), Peak::start());
+    let server = Server::fresh(Kind::Zkfast, &settings(lines(128, admin_port)));
+    peak.follow(0, &server);
+    let mut client = server.client(TIMEOUT_MS);
+    let create =
+        |number| (number, (OpCode::Create, client::create(&format!("/{number}"), None, &[Acl::OPEN], 1)));
+    assert!(send(&mut client, (0..EPHEMERALS).map(create)).expect(OPEN).1);
+    let path = |number| format!("/value-{number}");
+    let numbers = fill(&mut client, path, &[7; 2000], 0);
+    let _backups = [(); 2].map(|()| {
+        let backup = stalled_backup(admin_port, 0).expect(OPEN);
+        let set = |number| (number, (OpCode::SetData, client::set(&path(number), Some(&[8; 2000]), -1)));
+        assert!(send(&mut client, numbers.iter().copied().map(set)).expect(OPEN).1);
+        backup
+    });
+    server.await_log(&["cancelling a backup"]);
+    // The end takes 17 MiB, and the kernel needs 4 more.
+    peak.assert_below(128 - 21, "the backups");
+    client.call(OpCode::CloseSession, &[]).expect("a session");
+    peak.assert_below(128, "the end of the session");
+}
+
 /// Danger: the ACLs that are left after scattered deletes keep all pages of the allocator, also in a replay.
 #[test]
 #[ignore = "slow"]
