@@ -37,6 +37,9 @@ const PURGE_DELAY: libmimalloc_sys::mi_option_t = libmimalloc_sys::mi_option_eag
 /// KiB.
 const ARENA_RESERVE: libmimalloc_sys::mi_option_t = libmimalloc_sys::mi_option_max_segment_reclaim + 2;
 
+/// `mi_option_arena_purge_mult`: how many times longer than other memory a wholly free segment is kept.
+const ARENA_PURGE_FACTOR: libmimalloc_sys::mi_option_t = ARENA_RESERVE + 1;
+
 /// Whether another program owns the process, and with it the allocator and the heap.
 static IS_EMBEDDED: AtomicBool = AtomicBool::new(false);
 
@@ -170,11 +173,19 @@ pub(crate) fn fit_into(limit_bytes: Option<u64>) {
     // thread would never give them back; without an owner, `give_back` frees them once they are empty.
     // SAFETY: as in `keep_freed`.
     unsafe { libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_max_segment_reclaim, 0) }
+    keep_no_free_segment();
     // With larger base pages, as on some Arm kernels, a huge page has 32 or 512 MiB, and each thread would hold one.
     if is_small(limit_bytes) || rustix::param::page_size() > 4096 {
         // Where the kernel refuses, the limit is reached a little sooner.
         let _ = rustix::thread::disable_transparent_huge_pages(true);
     }
+}
+
+/// A new thread may take a free segment of 32 MiB before the kernel has it back. The allocator then forgets
+/// that those pages are resident, and [`give_back`] cannot return them.
+fn keep_no_free_segment() {
+    // SAFETY: as in `keep_freed`.
+    unsafe { libmimalloc_sys::mi_option_set(ARENA_PURGE_FACTOR, 0) }
 }
 
 /// The limit of `ulimit -v`, bytes.
@@ -261,6 +272,31 @@ mod tests {
         assert_eq!(kept_ms(), KEPT_MS);
         // SAFETY: as above.
         assert_eq!(unsafe { libmimalloc_sys::mi_option_get(ARENA_RESERVE) }, 1 << 20, "mimalloc's default");
+    }
+
+    /// Danger: after a tree of many ACLs was replaced, each new thread holds 32 MiB that nobody uses.
+    #[test]
+    fn free_segment_goes_back_to_the_kernel_at_once() {
+        // Such a block has a segment of its own.
+        const BYTES: usize = 24 << 20;
+        let pagemap = File::open("/proc/self/pagemap").unwrap();
+        let page_bytes = rustix::param::page_size();
+        let is_resident = |address: usize| {
+            let mut entry = [0; 8];
+            pagemap.read_exact_at(&mut entry, (address / page_bytes * 8) as u64).unwrap();
+            u64::from_ne_bytes(entry) >> 63 == 1
+        };
+        keep_no_free_segment();
+        // SAFETY: the write lies within the block, which is freed once and not accessed afterwards.
+        unsafe {
+            let block = libmimalloc_sys::mi_malloc(BYTES);
+            assert!(!block.is_null());
+            let last = block.cast::<u8>().add(BYTES - 1);
+            last.write_volatile(7);
+            assert!(is_resident(last.addr()));
+            libmimalloc_sys::mi_free(block);
+            assert!(!is_resident(last.addr()));
+        }
     }
 
     #[test]
