@@ -217,7 +217,7 @@ mod tests {
         }
     }
 
-    /// Danger: a half-copied batch in a mapped log is reported as damage, because the file's time is unchanged.
+    /// Danger: a half-copied batch in a mapped log counts as damage, because the file's time is unchanged.
     #[test]
     fn reading_is_repeated_after_a_fault_in_an_open_log() {
         let home = tempfile::tempdir().unwrap();
