@@ -8,7 +8,8 @@
 FROM rust:1.95-bookworm AS compiler
 WORKDIR /source
 COPY . .
-RUN CARGO_PROFILE_DIST_DEBUG=0 CARGO_PROFILE_DIST_STRIP=symbols \
+# Cargo ignores a profile's 'strip' for a package that has its own settings.
+RUN CARGO_PROFILE_DIST_DEBUG=0 RUSTFLAGS=-Cstrip=symbols \
     cargo build --profile dist --locked -p zkfast -p loadgen --bin zkfast --bin loadgen
 
 FROM scratch AS program
