@@ -20,8 +20,8 @@ const MANY_WATCHES: usize = 1024;
 struct Holder {
     id: ConnectionId,
     bytes: usize,
-    /// `bytes`, times the seconds for which its client has left output unread or a request unfinished. Otherwise many dead clients
-    /// would displace a healthy one that is slightly larger.
+    /// `bytes`, and as many more per second for which its client has left output unread or a request
+    /// unfinished. Otherwise many dead clients would displace a healthy one that is slightly larger.
     weight: usize,
     /// The part of `bytes` that is in `Core::measured_bytes`.
     measured_bytes: usize,
@@ -96,7 +96,7 @@ impl Core {
                 if awaits_client { now_ms.saturating_sub(connection.activity.last_io_ms()) } else { 0 };
             // The reply to `mntr`, for example, is about to leave.
             let is_leaving = connection.phase == Phase::Finishing && !is_full && bytes < GATHER_BYTES;
-            let weight = if is_leaving { 0 } else { bytes * (stalled_ms as usize / 1000).max(1) };
+            let weight = if is_leaving { 0 } else { bytes + bytes / 1000 * stalled_ms as usize };
             Holder { id: connection.id, bytes, weight, measured_bytes, age_ms }
         }));
         self.measured_bytes = holders.iter().map(|holder| holder.measured_bytes).sum();

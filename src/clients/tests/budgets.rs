@@ -310,3 +310,20 @@ fn process_near_its_limit_closes_a_watch_leak_and_shortens_listings() {
         assert_eq!(story.core.context.memory.listing_bytes_max() >> 20, listing_mib);
     }
 }
+
+/// Danger: a short stall does not count, so stalled clients displace an active one that is slightly larger.
+#[test]
+fn briefly_stalled_reader_is_closed_before_a_slightly_larger_one() {
+    for (stalled_ms, is_long_enough) in [(50, false), (300, true)] {
+        let mut story = Story::with_free_memory(20 << 20);
+        let stalled = writer_of(&mut story, "/stalled", 800_000);
+        let active = writer_of(&mut story, "/active", 900_000);
+        story.ask(stalled, 1, &get("/stalled", false));
+        assert_eq!(story.review_after(stalled_ms), []);
+        story.ask(active, 1, &get("/active", false));
+        // The limit is 64 MiB, and the second core holds so much that this one closes both.
+        story.core.context.memory.set_used_bytes(63 << 20);
+        let order = if is_long_enough { [stalled, active] } else { [active, stalled] };
+        assert_eq!(story.review_after(0), order, "after {stalled_ms} ms");
+    }
+}
