@@ -13,6 +13,8 @@ test_tarball() {
     grep -q '^==== rustls ' "$tree/THIRD-PARTY-LICENSES.txt"
     for program in zkfast loadgen; do
         [[ $(readelf --sections "$tree/bin/$program") != *.symtab* ]]
+        # Profilers and benches/instructions need the symbols of the original.
+        [[ $(readelf --sections "target/programs/$1/$program") = *.symtab* ]]
         write_loader "$1" "$tree/old/$program" "$tree/bin/$program"
     done
     (cd "$tree" && PATH=$tree/old:$PATH isolated bash "$work/serve.sh" zkfast)
