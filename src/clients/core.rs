@@ -9,9 +9,8 @@ use super::{
     EdgeConfig, EdgeShared,
     commands::four_letter::CommandRunner,
     connection::{Connection, Connections, Phase},
-    flow::throttle,
-    limits::backpressure::Backpressure,
-    output::PIECE_BYTES,
+    flow::{gate, load::Load, scheduler::Scheduler},
+    intake,
     reporting::request_log::RequestLog,
     session::{auth::ClientAuthenticator, handshake::SessionOpener, sweep},
     state::{
@@ -31,8 +30,9 @@ use crate::{
 };
 use std::{net::SocketAddr, sync::Arc};
 use zkfast_config::limits;
+use zkfast_mutation::client_core::OrderFault;
 use zkfast_tree::Reader;
-use zkfast_wire::{Id, Zxid, frame};
+use zkfast_wire::{Id, SessionId, Zxid, frame};
 
 /// The state of a client core. Each part has an owner with private fields; the methods of `Core` connect them.
 pub struct Core {
@@ -43,7 +43,8 @@ pub struct Core {
     pub(super) downlink: Downlink,
     pub(super) connections: Connections,
     pub(super) liveness: Liveness,
-    pub(super) backpressure: Backpressure,
+    pub(super) load: Load,
+    pub(super) scheduler: Scheduler,
     pub(super) watches: WatchRegistry,
     pub(super) replies: ReplyWriter,
     pub(super) request_log: RequestLog,
@@ -77,7 +78,8 @@ impl Core {
             downlink: Downlink::new(deliveries),
             connections: Connections::new(index),
             liveness: Liveness::new(touches),
-            backpressure: Backpressure::new(config.buffers.request_bytes),
+            load: Load::new(config.buffers.request_bytes),
+            scheduler: Scheduler::new(Arc::clone(&counters)),
             watches: WatchRegistry::new(
                 index,
                 Arc::clone(&counters),
@@ -96,7 +98,7 @@ impl Core {
         let CoreContext { config, memory, .. } = &mut self.context;
         config.reload(cfg);
         memory.set_budget(config.buffers.budget);
-        self.backpressure.set_write_bytes_max(config.buffers.request_bytes);
+        self.load.set_write_bytes_max(config.buffers.request_bytes);
         self.watches.set_limit(config.protection.client_limits.watches);
         self.replies.set_output_bytes(config.buffers.output_bytes);
     }
@@ -107,8 +109,8 @@ impl Core {
     }
 
     pub(super) fn authenticator(&mut self) -> ClientAuthenticator<'_> {
-        let Self { context, backpressure, replies, workers, .. } = self;
-        ClientAuthenticator { context, backpressure, replies, workers }
+        let Self { context, load, replies, workers, .. } = self;
+        ClientAuthenticator { context, load, replies, workers }
     }
 
     pub(super) fn commands(&mut self) -> CommandRunner<'_> {
@@ -152,28 +154,26 @@ impl Core {
         self.context.clock.refresh();
         self.context.counters.bytes_received.add(bytes.len() as u64);
         self.context.memory.note_traffic(bytes.len());
-        self.liveness.touch(&mut connection, self.context.clock.now_ms());
-        if connection.translator.is_some() {
-            self.consume_translated(&mut connection, bytes);
-        } else if connection.input.is_empty() {
-            let taken = self.consume(&mut connection, bytes);
-            if taken < bytes.len() && !connection.is_ending() {
-                connection.input.extend_from_slice(&bytes[taken..]);
-            }
-        } else {
-            if let Some(frame_bytes) = connection.hold.large_frame_bytes()
-                && connection.input.capacity() < frame_bytes
-            {
-                // Once, with space for the last read.
-                connection
-                    .input
-                    .reserve_exact(frame_bytes + limits::READ_CHUNK_BYTES - connection.input.len());
-            }
-            connection.input.extend_from_slice(bytes);
-            self.consume_buffered(&mut connection);
+        if !connection.is_ending() {
+            self.take_received(&mut connection, bytes);
         }
         self.replies.put_back(&mut self.connections, connection);
         self.update_charge(0);
+    }
+
+    #[inline(always)]
+    fn take_received(&mut self, connection: &mut Connection, bytes: &[u8]) {
+        let now_ms = self.context.clock.now_ms();
+        self.liveness.touch(connection, now_ms);
+        if connection.output.is_empty() {
+            connection.activity.note_io(now_ms);
+        }
+        if connection.hold.is_waiting() && !OrderFault::WritePassesWaitingRead.is_on() {
+            self.load.push_early_input(&mut connection.hold, bytes);
+        } else {
+            let outcome = self.take_input(connection, bytes);
+            self.park(connection, outcome);
+        }
     }
 
     /// Handles the end of input, or a socket error.
@@ -205,8 +205,9 @@ impl Core {
         self.context.counters.connections.decrement();
         self.replies.discard(&mut connection);
         self.replies.note_freed(connection.input.capacity());
-        self.backpressure.end_large_frame(&mut connection.hold);
-        self.backpressure.forget_delay(id, &connection.hold);
+        self.replies.note_freed(connection.hold.early_bytes());
+        self.load.forget_input(&mut connection.hold);
+        self.scheduler.forget(id, &mut connection.hold);
         let now_ms = self.context.clock.now_ms();
         if let Some(audit) = self.request_log.audit() {
             audit.closed(id, now_ms);
@@ -219,7 +220,7 @@ impl Core {
             self.uplink.send(Submission::Gone { connection: id, session: connection.session, heard: touch });
         }
         // Last, because `note_closed` looks for a closeSession in the queue.
-        throttle::forget_outstanding(&self.context, &mut self.backpressure, &mut connection);
+        intake::forget_outstanding(&self.context, &mut self.load, &mut connection);
     }
 
     /// Has the connection flushed when the turn ends.
@@ -268,8 +269,9 @@ impl Core {
                 Some(_) => keeper_output::sent(&mut self.replies, connection, count),
             };
             self.replies.sent(connection, count);
-            // Pings are not read while a client receives long output, so its progress counts as a heartbeat.
-            if count >= PIECE_BYTES && connection.hold.is_held() && connection.phase == Phase::Serving {
+            // The pings of a waiting connection may be unread, and its client takes any output as proof that its session
+            // is alive.
+            if count > 0 && connection.hold.is_waiting() && connection.phase == Phase::Serving {
                 self.liveness.touch(connection, now_ms);
             }
         }
@@ -280,14 +282,31 @@ impl Core {
         !self.is_stopping() && self.connections.get(id).is_some_and(|connection| connection.wants_input())
     }
 
+    /// Whether the connection has requests that wait for a retry.
+    pub(super) fn is_waiting(&mut self, id: ConnectionId) -> bool {
+        self.connections.get(id).is_some_and(|connection| connection.hold.is_waiting())
+    }
+
+    /// Whether to read a socket that is full for sending, although its connection does not [want input](Self::wants_input).
+    pub(super) fn takes_early_input(&mut self, id: ConnectionId) -> bool {
+        let has_spare = self.context.memory.has_spare();
+        !self.is_stopping()
+            && self.connections.get(id).is_some_and(|connection| match connection.phase {
+                Phase::Serving => gate::may_receive(connection.hold.early_bytes(), has_spare),
+                // The input is discarded.
+                Phase::Finishing => connection.session != SessionId(0),
+                Phase::Fresh | Phase::Opening { .. } | Phase::Collecting | Phase::Dead => false,
+            })
+    }
+
     /// Whether [`Self::drain`] has work to do, or [`Self::end_turn`] has a backlog to deliver.
     pub fn has_deliveries(&self) -> bool {
         self.downlink.has_news()
     }
 
-    /// Whether some input is held back.
+    /// Whether a connection waits for a retry.
     pub fn has_held(&self) -> bool {
-        self.backpressure.held_count() > 0
+        self.scheduler.queued_count() > 0
     }
 
     /// Whether the pipeline has delivered `Stop`.
@@ -295,24 +314,23 @@ impl Core {
         self.mode == ServingMode::Stopping
     }
 
-    /// Retries held connections, continues long work and wakes the pipeline. Call before flushing the sockets.
+    /// Retries waiting connections, continues long work and wakes the pipeline. Call before flushing the sockets.
     pub fn end_turn(&mut self) {
         if !self.downlink.backlog.is_empty() {
             self.catch_up();
         }
         self.uplink.pump();
         self.update_charge(0);
-        self.backpressure.begin_releases();
-        if self.backpressure.next_due_ns().is_some() {
+        if self.scheduler.next_due_ns().is_some() {
             self.context.clock.refresh();
-            self.backpressure.end_delays(self.context.clock.now_ns());
+            self.scheduler.run_timers(self.context.clock.now_ns());
         }
         // A queued read must not show a transaction before all of its events are written.
         if (self.has_held() || self.context.memory.has_waiters()) && !self.downlink.is_interrupted() {
             self.context.clock.refresh();
-            self.release_held();
+            self.retry_waiting();
         }
-        self.backpressure.end_turn();
+        self.scheduler.end_turn();
         if self.replies.list_view().is_some() {
             self.replies.continue_list(&self.context.memory, &mut self.reader, &mut self.connections);
         }
@@ -336,9 +354,17 @@ impl Core {
     pub(super) fn has_work_left(&self) -> bool {
         self.replies.has_dirty()
             || self.replies.list_view().is_some()
-            || self.backpressure.awaits_turn()
+            || self.scheduler.awaits_turn()
             || self.watches.is_freeing()
             || self.workers.listings.is_collecting()
+    }
+
+    /// Asserts between two turns that the counts agree with the connections. It visits all of them.
+    pub(super) fn check(&mut self) {
+        let connections = Vec::from_iter(self.connections.iter().map(|connection| &*connection));
+        self.scheduler.check(connections.iter().map(|connection| (connection.id, &connection.hold)));
+        let bytes: usize = connections.iter().map(|connection| connection.request_bytes()).sum();
+        assert_eq!(bytes, self.load.charged_bytes());
     }
 
     /// Publishes this core's view, so that the tree can free older versions. Call once per turn, with no node borrowed.
@@ -401,6 +427,6 @@ impl Core {
 
     /// Connections whose sockets may be read again.
     pub fn take_rearmed(&mut self, out: &mut Vec<ConnectionId>) {
-        self.backpressure.take_rearmed(out);
+        self.scheduler.take_rearmed(out);
     }
 }

@@ -1,11 +1,11 @@
 //! Measures a client core's connections for the ledger, and closes the largest holders when memory is exhausted (row R9).
 
 use super::{
-    connection::{CONNECTION_BYTES, Phase, TLS_CONNECTION_BYTES},
-    flow::throttle,
+    connection::{CONNECTION_BYTES, Connection, Phase, TLS_CONNECTION_BYTES},
+    intake,
 };
 use crate::{
-    clients::{core::Core, output::out_buffer::GATHER_BYTES},
+    clients::{core::Core, flow::bounds},
     metrics::limited::Limited,
     runtime::messages::ConnectionId,
 };
@@ -28,11 +28,20 @@ struct Holder {
     age_ms: u64,
 }
 
+/// Since when the client has left output unread, or a large request unfinished. `is_full` is the state of its socket.
+fn stalled_since_ms(connection: &Connection, is_full: bool) -> Option<u64> {
+    if is_full && !connection.output.is_empty() {
+        return Some(connection.activity.last_io_ms());
+    }
+    let awaits_rest = connection.hold.large_frame_bytes().is_some() && connection.wants_input();
+    awaits_rest.then(|| connection.activity.last_active_ms())
+}
+
 impl Core {
     /// Updates the core's charge. `unsealed_bytes` are new output that is in no block yet.
     #[inline]
     pub(crate) fn update_charge(&self, unsealed_bytes: usize) {
-        let counted = self.replies.blocks().used_bytes() + self.backpressure.bytes() + self.watches.bytes();
+        let counted = self.replies.blocks().used_bytes() + self.load.charged_bytes() + self.watches.bytes();
         self.context.memory.set_charge(counted + self.measured_bytes + unsealed_bytes);
     }
 
@@ -52,7 +61,7 @@ impl Core {
         self.update_charge(0);
         self.context.memory.report();
         let socket_bytes = self.context.counters.socket_memory_bytes.get() as usize;
-        self.context.memory.note_in_transit(socket_bytes + self.backpressure.bytes());
+        self.context.memory.note_in_transit(socket_bytes + self.load.bytes());
         // The watches of a closed connection are removed over several turns, which may free enough.
         if self.context.memory.must_evict(is_sweep) && !self.watches.is_freeing() {
             holders
@@ -90,12 +99,10 @@ impl Core {
                 // A huge request does not displace clients that hold less than it needs.
                 + memory.overdue_bytes(connection).saturating_sub(memory.margin_bytes());
             let age_ms = now_ms.saturating_sub(connection.activity.accepted_ms());
-            let awaits_client = is_full && !connection.output.is_empty()
-                || connection.hold.large_frame_bytes().is_some() && connection.wants_input();
-            let stalled_ms =
-                if awaits_client { now_ms.saturating_sub(connection.activity.last_io_ms()) } else { 0 };
+            let stalled_ms = now_ms.saturating_sub(stalled_since_ms(connection, is_full).unwrap_or(now_ms));
             // The reply to `mntr`, for example, is about to leave.
-            let is_leaving = connection.phase == Phase::Finishing && !is_full && bytes < GATHER_BYTES;
+            let is_leaving =
+                connection.phase == Phase::Finishing && !is_full && bytes < bounds::gather_bytes();
             let weight = if is_leaving { 0 } else { bytes + bytes / 1000 * stalled_ms as usize };
             Holder { id: connection.id, bytes, weight, measured_bytes, age_ms }
         }));
@@ -127,8 +134,8 @@ impl Core {
         }
         let is_settled = watches < MANY_WATCHES && self.context.memory.overdue_bytes(connection) == 0;
         self.replies.discard(connection);
-        self.backpressure.end_large_frame(&mut connection.hold);
-        throttle::forget_outstanding(&self.context, &mut self.backpressure, connection);
+        self.load.forget_input(&mut connection.hold);
+        intake::forget_outstanding(&self.context, &mut self.load, connection);
         let has_no_watches = self.watches.remove_connection(&self.reader, holder.id);
         self.measured_bytes -= holder.measured_bytes;
         self.update_charge(0);

@@ -13,6 +13,7 @@ mod connection;
 pub mod core;
 mod eviction;
 mod flow;
+mod intake;
 mod limits;
 mod net;
 mod output;

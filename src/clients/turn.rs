@@ -1,6 +1,6 @@
 //! The epoll loop of a client core, which moves bytes between its sockets and its state.
 //!
-//! A turn waits for work, then reads each ready socket into one shared buffer. At its end it retries held requests, wakes
+//! A turn waits for work, then reads each ready socket into one shared buffer. At its end it retries waiting connections, wakes
 //! the pipeline, flushes each connection with output once, and publishes the view. So all replies and events of a turn leave
 //! in one send per connection.
 //!
@@ -14,7 +14,8 @@ use super::{
     EdgeConfig, EdgeShared,
     connection::Phase,
     core::Core,
-    flow::throttle,
+    flow::bounds,
+    intake,
     net::{
         busy_poll::BusyPoller,
         inbox::{Accepted, ClientInbox},
@@ -40,6 +41,7 @@ use crate::{
 use rustix::event::epoll::{self, EventData};
 use std::{collections::VecDeque, io, net::TcpListener, os::fd::OwnedFd, sync::Arc, time::Duration};
 use zkfast_config::limits;
+use zkfast_mutation::client_core;
 use zkfast_tls::{Received, Sent, Stream, WATCHED};
 use zkfast_tree::Reader;
 
@@ -201,11 +203,15 @@ impl ClientCore {
         if now_ms >= self.next_sweep_ms {
             self.core.sweep();
             self.review_memory(true);
+            self.queue_blocked();
             self.next_sweep_ms = now_ms + self.core.sweep_interval_ms();
         } else if self.core.context.memory.take_review_request() || self.core.context.memory.is_review_due() {
             self.review_memory(false);
         }
         self.end_turn();
+        if zkfast_mutation::is_simulated() {
+            self.core.check();
+        }
     }
 
     /// Measures the connections for the ledger, and resets those that the core evicts.
@@ -227,6 +233,15 @@ impl ClientCore {
         memory::give_back_if_asked();
     }
 
+    /// Queues the sockets whose early input may have stopped for lack of memory.
+    fn queue_blocked(&mut self) {
+        for socket in self.sockets.iter_mut().flatten() {
+            if socket.is_blocked() && socket.must_queue() {
+                self.queued.push_back(socket.id);
+            }
+        }
+    }
+
     /// Reads the queued sockets, a bounded number of times each, for one time slice.
     fn read_queued(&mut self) {
         let mut slice = TimeSlice::default();
@@ -246,23 +261,31 @@ impl ClientCore {
         let Some(socket) = socket(&mut self.sockets, id) else { return };
         socket.unqueue();
         for _ in 0..READS_PER_TURN {
-            // A held connection is queued again when it is released (`take_rearmed`).
-            if !socket.stream.has_input() || !self.core.wants_input(id) {
+            if !socket.has_input() {
                 return;
             }
-            let read_bytes = throttle::read_bytes(&mut self.core.connections, &self.core.backpressure, id);
-            let received = socket.stream.receive(&mut self.buffer[..read_bytes]);
+            // A waiting connection is queued again when it goes on (`take_rearmed`), or its socket becomes full.
+            let may_read =
+                self.core.wants_input(id) || socket.is_blocked() && self.core.takes_early_input(id);
+            if !may_read {
+                return;
+            }
+            let read_bytes = intake::read_bytes(&mut self.core.connections, &self.core.scheduler, id);
+            let received = socket.receive(&mut self.buffer[..read_bytes]);
+            client_core::interleave();
             self.core.drain();
             match received {
                 Received::Bytes(count) => {
                     socket.buffered_bytes += count;
-                    if count >= limits::LARGE_MESSAGE_BYTES && self.core.context.memory.narrows_sockets() {
+                    if count >= bounds::large_message_bytes() && self.core.context.memory.narrows_sockets() {
                         socket.limit_input();
                     }
                     self.core.received(id, &self.buffer[..count]);
                 }
                 // With TLS, a record may contain no application data.
                 Received::Nothing => break,
+                // The requests that wait come before the end.
+                Received::End if self.core.is_waiting(id) => return,
                 Received::End => {
                     // A client may still read after a half-close, so lingering replies are sent now.
                     self.flush(id);
@@ -371,7 +394,7 @@ impl ClientCore {
             }
             if is_over {
                 self.core.mark_dirty(id);
-            } else if linger::may_linger(&mut self.core.connections, &self.core.backpressure, id) {
+            } else if linger::may_linger(&mut self.core.connections, &self.core.load, id) {
                 self.lingering.keep(id, self.core.context.clock.now_ns());
             } else {
                 self.flush(id);
@@ -425,6 +448,9 @@ impl ClientCore {
                         self.core.sent(id, count);
                         self.has_work_left |= self.core.has_held();
                     }
+                    if socket.is_blocked() && socket.must_queue() {
+                        self.queued.push_back(id);
+                    }
                     is_all_sent
                 }
                 Sent::Broken => return self.close(id),
@@ -444,7 +470,7 @@ impl ClientCore {
         self.core.context.shared.release_core(usize::from(id.core));
         self.core.closed(id);
         self.core.context.memory.note_traffic(socket.buffered_bytes);
-        // Its memory may be what a held connection waits for.
+        // Its memory may be what another connection waits for.
         self.has_work_left |= self.core.has_held();
     }
 

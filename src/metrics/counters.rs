@@ -4,8 +4,8 @@
 //! aligned so that no two cores write to one cache line (128 bytes: adjacent lines are fetched in pairs).
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, OnceLock};
 
 pub use super::atomics::{Counter, Gauge};
 use super::{
@@ -78,6 +78,28 @@ impl NamedCounters {
     /// The numbers now, from any thread.
     pub fn read(&self) -> BTreeMap<String, u64> {
         locked(&self.0).clone()
+    }
+}
+
+/// A counter for each reason for which a connection can wait, written by one client core.
+#[derive(Debug, Default)]
+pub(crate) struct WaitCounters(OnceLock<Box<[(&'static str, Counter)]>>);
+
+impl WaitCounters {
+    /// Creates the counters.
+    pub(crate) fn set_names(&self, names: &[&'static str]) {
+        self.0.get_or_init(|| names.iter().map(|name| (*name, Counter::default())).collect());
+    }
+
+    /// Counts a wait for the reason at `index` of the names.
+    pub(crate) fn increment(&self, index: usize) {
+        self.0.get().expect("the core has set the names")[index].1.increment();
+    }
+
+    pub(super) fn add_to(&self, totals: &mut BTreeMap<&'static str, u64>) {
+        for (name, counter) in self.0.get().into_iter().flatten() {
+            *totals.entry(name).or_default() += counter.get();
+        }
     }
 }
 
@@ -162,6 +184,8 @@ pub struct CoreCounters {
     pub(crate) socket_memory_bytes: Gauge,
     /// This core's whole charge in the memory ledger.
     pub(crate) charged_bytes: Gauge,
+    /// How often connections began to wait.
+    pub(crate) waits: WaitCounters,
     /// The clients that this core has limited.
     pub(crate) limited: LimitedClients,
 }

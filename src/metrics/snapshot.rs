@@ -409,6 +409,8 @@ pub struct Totals {
     pub quota_refusals: BTreeMap<String, u64>,
     /// Reads and writes by the first name of their paths.
     pub(crate) namespaces: BTreeMap<String, [NamespaceTraffic; 2]>,
+    /// How often connections began to wait, by reason.
+    pub(crate) waits: BTreeMap<&'static str, u64>,
     /// How often clients were limited.
     pub(crate) limited: BTreeMap<LimitedSeries, u64>,
     /// The present memory of watches, of connections' buffers, and of clients in all. `srst` leaves them.
@@ -458,6 +460,7 @@ impl Totals {
         pipeline.limited.add_to(&mut totals.limited);
         for core in cores {
             core.namespaces.add_to(&mut totals.namespaces);
+            core.waits.add_to(&mut totals.waits);
             core.limited.add_to(&mut totals.limited);
             totals.turn_max_ms[1] = totals.turn_max_ms[1].max(core.turn_max_ms.load(Relaxed));
             totals.client_bytes[0] += core.watch_memory_bytes.get();
@@ -503,8 +506,13 @@ impl Totals {
             // A counter that was dropped meanwhile has begun again.
             *count = count.checked_sub(earlier.limited.get(series).copied().unwrap_or(0)).unwrap_or(*count);
         }
+        let mut waits = self.waits.clone();
+        for (reason, count) in &mut waits {
+            *count = count.saturating_sub(earlier.waits.get(reason).copied().unwrap_or(0));
+        }
         Self {
             counts,
+            waits,
             requests: std::array::from_fn(|at| self.requests[at].saturating_sub(earlier.requests[at])),
             ttl_changes: [0, 1].map(|at| self.ttl_changes[at].saturating_sub(earlier.ttl_changes[at])),
             namespaces,

@@ -28,6 +28,8 @@ enum Source {
 pub struct ManualTime {
     since_start_ns: AtomicU64,
     wall_ms: AtomicI64,
+    /// The time that each reading of the monotonic clock takes.
+    reading_ns: AtomicU64,
     /// The handling of background work: it takes no time, unless it hangs.
     work: Mutex<BesideWork>,
     work_changes: Condvar,
@@ -51,6 +53,11 @@ impl ManualTime {
     pub fn pass(&self, by: Duration) {
         self.since_start_ns.fetch_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
         self.leap(i64::try_from(by.as_millis()).unwrap_or(i64::MAX));
+    }
+
+    /// From now on each reading of the monotonic clock advances it by `ns`, so that time slices end within a turn.
+    pub fn set_reading_ns(&self, ns: u64) {
+        self.reading_ns.store(ns, Ordering::Relaxed);
     }
 
     /// Makes background threads hang from now on, for example to simulate a stalled disk.
@@ -105,7 +112,9 @@ impl Clock {
     pub fn now_ns(&self) -> u64 {
         match self.source {
             Source::Machine(start) => u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX),
-            Source::Manual(time) => time.since_start_ns.load(Ordering::Relaxed),
+            Source::Manual(time) => {
+                time.since_start_ns.fetch_add(time.reading_ns.load(Ordering::Relaxed), Ordering::Relaxed)
+            }
         }
     }
 

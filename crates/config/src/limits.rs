@@ -83,12 +83,11 @@ pub const SWEEPS_PER_TICK: u32 = 4;
 /// for being idle during that time. Twice the longest sweep interval.
 pub const SWEEP_LATE_MS: u64 = 1000;
 
-/// Bytes of answers and events that one connection may leave unread before its socket is not read any more. Reads that
-/// were taken in before and wait behind a write are answered later, unless another write waits behind them.
+/// Bytes of replies that one connection may leave unread before its requests wait. Events do not count. Reads that a
+/// write of their session has passed are still answered.
 pub const OUT_BUFFER_BYTES_PAUSE: usize = 1 << 20;
 
-/// Unread bytes of one connection up to which the reads between two of its writes are answered. Beyond it they wait for the
-/// client to read, and may then show the later write.
+/// Unused: a write waits until the replies to the reads before it can be reserved.
 pub const OUT_BUFFER_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes of output that all client cores keep for reuse at most, and the most that is allocated in advance for one list.

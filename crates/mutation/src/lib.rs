@@ -6,6 +6,8 @@
 #![doc(hidden)]
 #![forbid(unsafe_code)]
 
+pub mod client_core;
+
 /// Defines the enum, and the lists of its variants.
 macro_rules! mutations {
     (zab { $($(#[$zab_doc:meta])* $zab:ident,)* } server { $($(#[$server_doc:meta])* $server:ident,)* }) => {

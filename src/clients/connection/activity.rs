@@ -27,7 +27,6 @@ impl ConnectionActivity {
 
     /// A packet came. Returns when the one before it did.
     pub(crate) fn note_packet(&mut self, now_ms: u64) -> u64 {
-        self.last_io_ms = now_ms;
         std::mem::replace(&mut self.last_packet_ms, now_ms)
     }
 
@@ -48,9 +47,14 @@ impl ConnectionActivity {
         self.last_packet_ms
     }
 
-    /// When it last received or sent, or began to finish.
+    /// When it last sent, began to finish, or received with nothing left to send. Unsent output has not moved since.
     pub(crate) fn last_io_ms(&self) -> u64 {
         self.last_io_ms
+    }
+
+    /// When it last received or sent anything.
+    pub(crate) fn last_active_ms(&self) -> u64 {
+        self.last_io_ms.max(self.last_packet_ms)
     }
 
     pub(crate) fn accepted_ms(&self) -> u64 {

@@ -10,10 +10,7 @@ pub(super) mod oversized;
 pub(super) mod withheld;
 
 use crate::{
-    clients::{
-        limits::{backpressure::Hold, schedule::SchedulePlace},
-        output::out_buffer::OutBuffer,
-    },
+    clients::{flow::hold::Hold, limits::schedule::SchedulePlace, output::out_buffer::OutBuffer},
     runtime::messages::{ConnectionId, Touched},
 };
 use activity::ConnectionActivity;
@@ -156,7 +153,7 @@ pub struct Connection {
     pub(crate) translator: Option<Box<Translator>>,
     /// Unanswered requests.
     pub outstanding: Outstanding,
-    /// Whether its input is held back (see `throttle`).
+    /// Whether it waits, and why.
     pub(crate) hold: Hold,
     /// When it last received and sent.
     pub(crate) activity: ConnectionActivity,
@@ -205,12 +202,13 @@ impl Connection {
         self.next_record_ns = 0;
     }
 
-    /// The bytes of its unanswered requests, and of a large request that is partly read.
+    /// The bytes of its unanswered requests, their reserved replies, a large request that is partly read, and early input.
     pub(crate) fn request_bytes(&self) -> usize {
         self.outstanding
             .iter()
             .map(|waiting| waiting.body_bytes as usize)
             .chain(self.hold.large_frame_bytes())
+            .chain([self.outstanding.reserved_bytes(), self.hold.early_bytes()])
             .sum()
     }
 
@@ -236,9 +234,9 @@ impl Connection {
         }
     }
 
-    /// Whether anything more shall be read from its socket now.
+    /// Whether more input would be handled now.
     pub fn wants_input(&self) -> bool {
-        matches!(self.phase, Phase::Fresh | Phase::Serving) && !self.hold.is_held()
+        matches!(self.phase, Phase::Fresh | Phase::Serving) && !self.hold.is_waiting()
     }
 
     /// Whether the socket shall be closed as soon as the out-buffer is empty, or at once.
@@ -278,7 +276,7 @@ impl Connection {
                 self.activity.last_io_ms() + if has_session { session_ms } else { sessionless_ms }
             }
             _ if has_session => {
-                (self.activity.last_io_ms() + session_ms + 1).next_multiple_of(sessionless_ms.max(1))
+                (self.activity.last_active_ms() + session_ms + 1).next_multiple_of(sessionless_ms.max(1))
             }
             _ => self.activity.accepted_ms() + sessionless_ms,
         }
@@ -447,6 +445,6 @@ mod tests {
     /// A core with 10,000 idle sessions shall need some 2-3 KiB for each, all in.
     #[test]
     fn a_connection_is_small() {
-        assert!(size_of::<Connection>() <= 408, "{} bytes", size_of::<Connection>());
+        assert!(size_of::<Connection>() <= 448, "{} bytes", size_of::<Connection>());
     }
 }

@@ -1,11 +1,16 @@
 //! The queue of a connection's unanswered requests, oldest first (rows C18, S18).
 //!
 //! Only the head is answered, so a read sees the writes before it. If the pipeline answers a later request first, such as a
-//! write after a pending `sync`, that answer is stored in the queue.
+//! refused write after a pending `sync`, that answer is stored in the queue.
+//!
+//! ```text
+//! head                                                          newest
+//! | passed by a submitted write | estimated for a write that waits | rest |
+//! ```
 
+use crate::clients::flow::bounds;
 use bytes::Bytes;
 use std::{collections::VecDeque, sync::Arc};
-use zkfast_config::limits;
 use zkfast_tree::Answer;
 use zkfast_wire::{Id, OpCode, Xid};
 
@@ -20,6 +25,8 @@ pub struct Waiting {
     pub body_bytes: u32,
     /// Its weight against the connection's limit: see [`cost`].
     pub cost: u32,
+    /// The estimated bytes of a read's reply, once a write follows it. Otherwise 0.
+    pub reply_bytes: u32,
     /// The event that it waits for.
     pub waits_for: WaitsFor,
 }
@@ -31,7 +38,7 @@ pub enum WaitsFor {
     Write(OpCode),
     /// The pipeline's confirmation that everything proposed before is applied; the path goes into the reply.
     Sync(Bytes),
-    /// The pipeline's list of ephemeral nodes.
+    /// The pipeline's list of ephemeral nodes. A getEphemerals is `Local` until it has reached the head.
     Ephemerals,
     /// Its turn: an operation that this core answers itself, with its body.
     Local(OpCode, Bytes),
@@ -73,6 +80,20 @@ impl WaitsFor {
         matches!(self, Self::Write(_) | Self::Answered(Outcome::Write(..)))
     }
 
+    /// The operation and body, if the request is a read that the core has not begun.
+    pub(crate) fn read(&self) -> Option<(OpCode, &Bytes)> {
+        match self {
+            Self::Local(op, body) => Some((*op, body)),
+            Self::LocalAs(kept) => Some((kept.0, &kept.1)),
+            _ => None,
+        }
+    }
+
+    /// Whether the request waits for the pipeline.
+    pub(crate) fn is_submitted(&self) -> bool {
+        matches!(self, Self::Write(_) | Self::Sync(_) | Self::Ephemerals)
+    }
+
     fn is(&self, kind: AwaitedKind) -> bool {
         match self {
             Self::Write(_) => kind == AwaitedKind::Write,
@@ -83,22 +104,31 @@ impl WaitsFor {
     }
 }
 
-/// The cost of a request after which nothing more is taken from its connection until it is answered.
-pub const COST_MAX: usize = limits::OUTSTANDING_BYTES_PER_CONNECTION;
-
 /// The cost of a request that stands for so many bytes of work. The least cost bounds the number of requests.
 pub fn cost(bytes: usize) -> u32 {
-    bytes.clamp(COST_MAX / limits::OUTSTANDING_PER_CONNECTION, COST_MAX) as u32
+    let most = bounds::connection_request_bytes();
+    bytes.clamp(most.div_ceil(bounds::connection_requests()), most) as u32
 }
 
-/// The queue.
+/// The estimate of a read that no write may pass.
+pub(crate) const BARRIER_BYTES: usize = 1 << 30;
+
+/// The queue. The limit on its cost keeps all numbers within 32 bits.
 #[derive(Debug, Default)]
 pub struct Outstanding {
     queue: VecDeque<Waiting>,
     /// The sum of their costs.
-    cost: usize,
+    cost: u32,
+    /// The sum of the bodies of the writes.
+    write_bytes: u32,
+    /// The number of requests up to and including the newest submitted write, and the sum of their estimates.
+    passed: u32,
+    reserved_bytes: u32,
+    /// The number of requests that have an estimate, and the sum of those estimates that are not reserved.
+    estimated: u32,
+    unreserved_bytes: u32,
     /// The number of requests at the head that [`Self::peek_ahead`] has returned.
-    shown: usize,
+    shown: u32,
 }
 
 impl Outstanding {
@@ -106,15 +136,66 @@ impl Outstanding {
     const SLOTS_IDLE_MAX: usize = 4;
 
     /// Adds the newest request.
+    #[inline]
     pub fn push(&mut self, waiting: Waiting) {
-        self.cost += waiting.cost as usize;
+        self.cost += waiting.cost;
         self.queue.push_back(waiting);
     }
 
-    /// Reverses [`Self::pop`].
+    /// Records that the newest request is a submitted write. Returns the bytes of replies that this reserves.
+    #[inline]
+    pub(crate) fn note_submitted(&mut self) -> usize {
+        self.write_bytes += self.queue.back().expect("the write is queued").body_bytes;
+        self.passed = self.queue.len() as u32;
+        self.estimated = self.passed;
+        self.reserved_bytes += self.unreserved_bytes;
+        std::mem::take(&mut self.unreserved_bytes) as usize
+    }
+
+    /// Reverses [`Self::pop`], for a request that no write has passed.
     pub fn push_front(&mut self, waiting: Waiting) {
-        self.cost += waiting.cost as usize;
-        self.queue.push_front(waiting);
+        assert!(!self.has_write(), "a read before a write is answered at once");
+        self.cost += waiting.cost;
+        if self.estimated > 0 {
+            self.estimated += 1;
+        }
+        self.queue.push_front(Waiting { reply_bytes: 0, ..waiting });
+    }
+
+    /// Whether a write would pass requests that no earlier write has passed.
+    #[inline]
+    pub(crate) fn has_unpassed(&self) -> bool {
+        self.queue.len() > self.passed as usize
+    }
+
+    /// The requests that have no estimate yet, oldest first.
+    pub(crate) fn unestimated(&self) -> impl ExactSizeIterator<Item = &Waiting> {
+        self.queue.range(self.estimated as usize..)
+    }
+
+    /// Estimates each request that no write has passed, once, and returns the sum. Stops as soon as that exceeds
+    /// `bytes_max`.
+    #[inline]
+    pub(crate) fn estimate(&mut self, bytes_max: usize, of: impl Fn(&WaitsFor) -> usize) -> usize {
+        assert!(bytes_max < BARRIER_BYTES);
+        while self.unreserved_bytes as usize <= bytes_max
+            && let Some(waiting) = self.queue.get_mut(self.estimated as usize)
+        {
+            waiting.reply_bytes = of(&waiting.waits_for).min(BARRIER_BYTES) as u32;
+            self.unreserved_bytes += waiting.reply_bytes;
+            self.estimated += 1;
+        }
+        self.unreserved_bytes as usize
+    }
+
+    /// The estimated replies of the reads that a write has passed, bytes.
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes as usize
+    }
+
+    /// The size of the submitted writes, bytes.
+    pub(crate) fn write_bytes(&self) -> usize {
+        self.write_bytes as usize
     }
 
     /// Number of unanswered requests.
@@ -144,16 +225,31 @@ impl Outstanding {
         if self.shown > 0 || self.queue.len() < 2 {
             return None;
         }
-        self.shown = self.queue.len().min(count);
-        Some(self.queue.range(..self.shown))
+        self.shown = self.queue.len().min(count) as u32;
+        Some(self.queue.range(..self.shown as usize))
     }
 
     /// Takes the head out, to answer it now.
+    #[inline]
     pub fn pop(&mut self) -> Option<Waiting> {
         let waiting = self.queue.pop_front()?;
         self.shown = self.shown.saturating_sub(1);
-        self.cost -= waiting.cost as usize;
+        self.cost -= waiting.cost;
+        self.estimated = self.estimated.saturating_sub(1);
+        if self.passed == 0 {
+            self.unreserved_bytes -= waiting.reply_bytes;
+        } else {
+            self.passed -= 1;
+            self.reserved_bytes -= waiting.reply_bytes;
+            // A write that the core has refused itself has no body.
+            self.write_bytes -= if waiting.waits_for.is_write() { waiting.body_bytes } else { 0 };
+        }
         Some(waiting)
+    }
+
+    /// Records that the getEphemerals at the head was submitted.
+    pub(crate) fn note_ephemerals_submitted(&mut self) {
+        self.queue.front_mut().expect("it is the head").waits_for = WaitsFor::Ephemerals;
     }
 
     /// The place of the oldest request that waits for an answer of this kind, and whether it has this xid; the
@@ -174,11 +270,17 @@ impl Outstanding {
         }
     }
 
-    /// Whether a write waits for the pipeline.
+    /// Whether the queue has a submitted write. It has then passed the head, and the request that was last taken out.
+    #[inline]
     pub fn has_write(&self) -> bool {
-        self.queue
-            .iter()
-            .any(|waiting| matches!(waiting.waits_for, WaitsFor::Write(_) | WaitsFor::Answered(_)))
+        self.passed > 0
+    }
+
+    /// Whether an unanswered read precedes the request at `position`.
+    pub(crate) fn has_read_before(&self, position: usize) -> bool {
+        let is_read =
+            |waits_for: &WaitsFor| waits_for.read().is_some() || waits_for.is(AwaitedKind::Ephemerals);
+        self.queue.range(..position).any(|waiting| is_read(&waiting.waits_for))
     }
 
     /// Whether a reply would be wrong if it were written after the view has passed the queued writes. A read
@@ -204,7 +306,7 @@ impl Outstanding {
 
     /// The sum of the costs of all that wait.
     pub fn cost(&self) -> usize {
-        self.cost
+        self.cost as usize
     }
 
     /// All that wait, oldest first.

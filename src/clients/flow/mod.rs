@@ -1,4 +1,12 @@
-//! Applies the limits to a connection: holds it back, and releases it.
+//! Decides when a connection waits, and retries it. Start with [`wait`], which lists every reason.
+//!
+//! A limit may delay a request, but never changes its answer or its order. Nothing here uses a socket, the tree or a
+//! clock: `requests` collects the facts, and passes each `Err(Wait)` up to the scheduler.
 
-pub(super) mod rate_limit;
-pub(super) mod throttle;
+pub(super) mod bounds;
+pub(super) mod fair_share;
+pub(super) mod gate;
+pub(super) mod hold;
+pub(super) mod load;
+pub(super) mod scheduler;
+pub(super) mod wait;

@@ -2,6 +2,4 @@
 
 pub mod admission;
 pub(super) mod ahead;
-pub(super) mod backpressure;
-pub(super) mod fair_share;
 pub(super) mod schedule;

@@ -9,7 +9,7 @@
 use crate::{
     clients::{
         connection::{Connections, Phase},
-        limits::backpressure::Backpressure,
+        flow::load::Load,
     },
     runtime::messages::ConnectionId,
 };
@@ -26,19 +26,15 @@ const WORTH_BYTES: usize = 8 << 10;
 
 /// Whether a connection's output should wait for the replies to its outstanding requests.
 #[inline]
-pub(crate) fn may_linger(
-    connections: &mut Connections,
-    backpressure: &Backpressure,
-    id: ConnectionId,
-) -> bool {
-    let requests = backpressure.requests();
+pub(crate) fn may_linger(connections: &mut Connections, load: &Load, id: ConnectionId) -> bool {
+    let requests = load.requests();
     requests > CROWD_REQUESTS
         && connections.get(id).is_some_and(|connection| {
             connection.phase == Phase::Serving
                 && !connection.outstanding.is_empty()
                 && requests - connection.outstanding.len() >= CROWD_REQUESTS
                 && !connection.output.has_event()
-                && !connection.hold.is_held()
+                && !connection.hold.is_waiting()
                 && (1..WORTH_BYTES).contains(&connection.output.len())
         })
 }

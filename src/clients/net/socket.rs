@@ -6,7 +6,7 @@ use crate::runtime::messages::ConnectionId;
 use socket2::SockRef;
 use std::{net::IpAddr, time::Duration};
 use zkfast_config::limits;
-use zkfast_tls::{Sent, Stream};
+use zkfast_tls::{Received, Sent, Stream};
 
 /// A client's stream with its place among the others of its core.
 pub(crate) struct Socket {
@@ -20,17 +20,37 @@ pub(crate) struct Socket {
     is_narrowed: bool,
     /// Whether the socket is in the read queue.
     is_queued: bool,
+    /// A read has returned the end of input, or an error.
+    has_ended: bool,
 }
 
 impl Socket {
     pub(crate) fn new(mut stream: Stream, host: IpAddr, id: ConnectionId) -> Self {
         stream.end_records_at_messages();
-        Self { stream, host, id, buffered_bytes: 0, is_narrowed: false, is_queued: false }
+        Self { stream, host, id, buffered_bytes: 0, is_narrowed: false, is_queued: false, has_ended: false }
+    }
+
+    /// Whether [`Self::receive`] may return bytes or the end.
+    pub(crate) fn has_input(&self) -> bool {
+        self.stream.has_input() | self.has_ended
     }
 
     /// Whether the socket must be queued, which is noted: there may be something to read, and it is not queued yet.
     pub(crate) fn must_queue(&mut self) -> bool {
-        self.stream.has_input() && !std::mem::replace(&mut self.is_queued, true)
+        self.has_input() && !std::mem::replace(&mut self.is_queued, true)
+    }
+
+    /// Whether the socket is full for sending while its client may still send. Both sides may then be waiting for each other.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.stream.is_full() && !self.has_ended
+    }
+
+    /// As [`Stream::receive`]. The end is returned again at each call, because its connection may not be ready for it.
+    #[inline]
+    pub(crate) fn receive(&mut self, buffer: &mut [u8]) -> Received {
+        let received = if self.has_ended { Received::End } else { self.stream.receive(buffer) };
+        self.has_ended = received == Received::End;
+        received
     }
 
     /// The bytes in the kernel's buffers and those of TLS.

@@ -4,9 +4,12 @@
 //! the output, so later events follow them (W18). The descendants of a large subtree are counted in the same way.
 
 use crate::{
-    clients::output::{
-        blocks::{BlockId, BlockSegment, Blocks},
-        cache::{BlockCache, CacheKey},
+    clients::{
+        flow::bounds,
+        output::{
+            blocks::{BlockId, BlockSegment, Blocks},
+            cache::{BlockCache, CacheKey},
+        },
     },
     runtime::messages::ConnectionId,
 };
@@ -27,24 +30,22 @@ pub(crate) fn exact_bytes(node: &NodeRef<'_>) -> usize {
 
 /// Whether the list of the children of `node` is worth sharing.
 pub(crate) fn is_long(node: &NodeRef<'_>) -> bool {
-    node.num_children().unsigned_abs() as usize >= limits::LIST_KEPT_MIN
-        || estimated_bytes(node) >= limits::LARGE_MESSAGE_BYTES
+    node.num_children().unsigned_abs() as usize >= bounds::long_list_children()
+        || estimated_bytes(node) >= bounds::large_message_bytes()
 }
 
 /// Whether that list takes several turns to encode.
 pub(crate) fn needs_pieces(node: &NodeRef<'_>) -> bool {
-    node.num_children().unsigned_abs() as usize > limits::LIST_PIECE_CHILDREN
-        || estimated_bytes(node) > limits::LIST_PIECE_BYTES
+    node.num_children().unsigned_abs() as usize > bounds::list_piece_children()
+        || estimated_bytes(node) > bounds::list_piece_bytes()
 }
-
-/// Descendants that are counted at once, some 0.1 ms of work.
-pub(crate) const SHORT_COUNT_MAX: usize = 2048;
 
 /// The number of descendants of `node`, unless there are too many to count at once.
 pub(crate) fn short_count(node: &NodeRef<'_>) -> Option<i32> {
-    let is_short = node.num_children().unsigned_abs() as usize <= SHORT_COUNT_MAX;
-    let count = is_short.then(|| node.descendants().take(SHORT_COUNT_MAX + 1).count());
-    count.filter(|count| *count <= SHORT_COUNT_MAX).map(|count| count as i32)
+    let most = bounds::short_count_nodes();
+    let is_short = node.num_children().unsigned_abs() as usize <= most;
+    let count = is_short.then(|| node.descendants().take(most + 1).count());
+    count.filter(|count| *count <= most).map(|count| count as i32)
 }
 
 /// A list or a count that is being made in pieces.
@@ -76,7 +77,7 @@ impl Build {
                 .take_while(|path| path.len() > self.path.len())
                 .find_map(|path| reader.held_children(path, Some(path)).next())
         });
-        let piece_end = *count + limits::LIST_PIECE_CHILDREN as i32;
+        let piece_end = *count + bounds::list_piece_children() as i32;
         while let Some(node) = next {
             *count += 1;
             if *count == piece_end {
@@ -90,10 +91,10 @@ impl Build {
     }
 
     fn add_names(&mut self, reader: &Reader) -> bool {
-        let piece_end = self.bytes.len() + limits::LIST_PIECE_BYTES;
+        let piece_end = self.bytes.len() + bounds::list_piece_bytes();
         for (child, count) in reader.held_children(&self.path, self.last_child.as_deref()).zip(1..) {
             jute::put_text(&mut self.bytes, child.name());
-            if count == limits::LIST_PIECE_CHILDREN || self.bytes.len() >= piece_end {
+            if count == bounds::list_piece_children() || self.bytes.len() >= piece_end {
                 self.last_child = Some(child.path().to_owned());
                 return false;
             }

@@ -4,14 +4,11 @@
 //! block, where it counts against the memory limits.
 
 use super::blocks::{BlockId, BlockSegment, Blocks};
+use crate::clients::flow::bounds;
 use std::collections::VecDeque;
-use zkfast_config::limits;
 
 /// Spare buffers of one core: one for each connection that a turn may answer.
 const SPARES_MAX: usize = 256;
-
-/// Segments shorter than this are copied together for one send.
-pub(crate) const GATHER_BYTES: usize = limits::SEND_BYTES_PER_TURN / 2;
 
 /// The unsent output of a connection.
 #[derive(Debug, Default)]
@@ -21,6 +18,9 @@ pub struct OutBuffer {
     backlog_bytes: usize,
     /// Follows the backlog.
     tail: Vec<u8>,
+    /// The unsent bytes up to the end of the last reply, and at most how many of them belong to replies.
+    replies_end: usize,
+    reply_bytes: usize,
     /// It is in the core's list of connections to flush.
     is_dirty: bool,
     /// A watch event is among the unsent bytes.
@@ -47,6 +47,18 @@ impl OutBuffer {
     /// Whether everything has been sent.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// An upper bound for the unsent bytes of replies. It falls to 0 however many events follow them.
+    pub(crate) fn reply_bytes(&self) -> usize {
+        self.reply_bytes
+    }
+
+    /// The last `bytes` of the output were caused by a request.
+    #[inline]
+    pub(crate) fn note_reply(&mut self, bytes: usize) {
+        self.reply_bytes += bytes;
+        self.replies_end = self.len();
     }
 
     /// Marks it as listed for a flush. Returns false if it was.
@@ -80,7 +92,7 @@ impl OutBuffer {
 
     /// Moves a buffer that has outgrown its size into a block.
     pub(crate) fn settle(&mut self, blocks: &mut Blocks) {
-        if self.tail.capacity() > limits::LARGE_MESSAGE_BYTES {
+        if self.tail.capacity() > bounds::large_message_bytes() {
             self.seal(blocks);
         }
     }
@@ -98,6 +110,8 @@ impl OutBuffer {
         let segments = self.backlog.iter_mut().flat_map(|backlog| &mut backlog.segments);
         if let Some(placeholder) = segments.skip_while(|segment| segment.block() != header).nth(1) {
             self.backlog_bytes = self.backlog_bytes - placeholder.len() + names.len();
+            self.replies_end = self.replies_end - placeholder.len() + names.len();
+            self.reply_bytes = self.reply_bytes - placeholder.len() + names.len();
             *placeholder = names;
             blocks.complete_pending(header, names.len());
         }
@@ -123,12 +137,12 @@ impl OutBuffer {
         }
     }
 
-    /// The bytes for the next send: all that are ready, or [`GATHER_BYTES`] at least. They may be copied into `scratch`.
+    /// The bytes for the next send: all that are ready, or [`bounds::gather_bytes`] at least. They may be copied into `scratch`.
     pub(crate) fn front<'a>(&'a self, blocks: &'a Blocks, scratch: &'a mut Vec<u8>) -> &'a [u8] {
         let Some(backlog) = &self.backlog else { return &self.tail };
         let first = blocks.bytes(backlog.segments[0]);
-        if first.len() >= GATHER_BYTES.min(self.len()) {
-            return &first[..first.len().min(limits::SEND_BYTES_PER_TURN)];
+        if first.len() >= bounds::gather_bytes().min(self.len()) {
+            return &first[..first.len().min(bounds::send_bytes())];
         }
         scratch.clear();
         let ready = backlog
@@ -136,7 +150,7 @@ impl OutBuffer {
             .iter()
             .map(|segment| (!blocks.is_pending(segment.block())).then(|| blocks.bytes(*segment)));
         for bytes in ready.chain([Some(&self.tail[..])]).map_while(|bytes| bytes) {
-            let free = limits::SEND_BYTES_PER_TURN - scratch.len();
+            let free = bounds::send_bytes() - scratch.len();
             scratch.extend_from_slice(&bytes[..bytes.len().min(free)]);
             if bytes.len() >= free {
                 break;
@@ -150,9 +164,9 @@ impl OutBuffer {
         if self.backlog.is_some() || count != self.tail.len() {
             return self.advance_backlog(count, blocks);
         }
-        self.has_event = false;
+        (self.has_event, self.replies_end, self.reply_bytes) = (false, 0, 0);
         let mut buffer = std::mem::take(&mut self.tail);
-        if spare.len() < SPARES_MAX && (1..=limits::LARGE_MESSAGE_BYTES).contains(&buffer.capacity()) {
+        if spare.len() < SPARES_MAX && (1..=bounds::large_message_bytes()).contains(&buffer.capacity()) {
             buffer.clear();
             spare.push(buffer);
         }
@@ -163,6 +177,8 @@ impl OutBuffer {
         self.seal(blocks);
         assert!(count <= self.backlog_bytes, "more was sent than there was");
         self.backlog_bytes -= count;
+        self.replies_end = self.replies_end.saturating_sub(count);
+        self.reply_bytes = self.reply_bytes.min(self.replies_end);
         let Some(backlog) = &mut self.backlog else { return };
         while let Some(segment) = backlog.segments.pop_front_if(|segment| segment.len() <= count) {
             count -= segment.len();
@@ -225,7 +241,10 @@ mod tests {
                 }
                 _ => {
                     let front = buffer.front(&blocks, &mut scratch);
-                    assert!(front.len() >= GATHER_BYTES.min(expected.len()) && expected.starts_with(front));
+                    assert!(
+                        front.len() >= bounds::gather_bytes().min(expected.len())
+                            && expected.starts_with(front)
+                    );
                     let count = front.len().min(bytes.len());
                     buffer.advance(count, &mut blocks, &mut spare);
                     expected.drain(..count);

@@ -4,7 +4,7 @@
 
 use super::request_log::RequestLog;
 use crate::{
-    clients::{connection::Connection, state::context::CoreContext},
+    clients::{connection::Connection, flow::wait::Wait, state::context::CoreContext},
     metrics::counters::STAGES,
     runtime::{
         messages::Step,
@@ -55,7 +55,7 @@ pub(crate) fn log_write(
         Some(step) => context.config.reporting.stage_times.as_ref().map_or_else(String::new, |stage_times| {
             spans(stage_times, step.zxid, latency_ns / 1_000_000, context.clock.now_ms())
         }),
-        None => "its answer waited for what its session asked before".to_owned(),
+        None => "it waited for an earlier request of its session".to_owned(),
     };
     log_slow(context, request_log, connection, op, path, latency_ns, &spans);
 }
@@ -70,10 +70,30 @@ pub(crate) fn log_read(
     latency_ns: u64,
     body: &[u8],
 ) {
+    let reason = connection.hold.main_reason();
+    let cause = reason.map_or("an earlier write or sync of its session, or for this core", Wait::text);
+    let spans = format!("it waited for {cause}");
+    log_slow(context, request_log, connection, op, path_of(body), latency_ns, &spans);
+}
+
+/// A request was slow before it left its connection's input. That time is no part of its latency.
+#[cold]
+pub(crate) fn log_input_wait(
+    context: &CoreContext,
+    request_log: &mut RequestLog,
+    connection: &Connection,
+    op: OpCode,
+    (reason, waited_ns): (Wait, u64),
+    body: &[u8],
+) {
+    let spans = format!("before it could start, it waited for {}", reason.text());
+    log_slow(context, request_log, connection, op, path_of(body), waited_ns, &spans);
+}
+
+/// The path with which a request's body begins, if it has one.
+fn path_of(body: &[u8]) -> Option<String> {
     let path = Decoder::new(body).text("path").ok().filter(|path| path.starts_with('/'));
-    let path = path.map(|path| path.into_owned());
-    let spans = "it waited for what its session asked before, or for this core";
-    log_slow(context, request_log, connection, op, path, latency_ns, spans);
+    path.map(|path| path.into_owned())
 }
 
 fn log_slow(

@@ -6,8 +6,8 @@ use crate::{
             Connection,
             outstanding::{AwaitedKind, Outcome, WaitsFor},
         },
-        flow::throttle,
-        limits::backpressure::Backpressure,
+        flow::load::Load,
+        intake,
         state::{context::CoreContext, reply_writer::ReplyWriter},
     },
     runtime::messages::Step,
@@ -34,14 +34,9 @@ pub(crate) fn answer_reconfig(
 
 /// Sends the earlier replies and closes, without answering the refused request. A client that received SessionMoved would
 /// keep sending requests to this server (C28, E26, ZOOKEEPER-710).
-pub(crate) fn close_refused(
-    context: &CoreContext,
-    backpressure: &mut Backpressure,
-    connection: &mut Connection,
-    why: &str,
-) {
+pub(crate) fn close_refused(context: &CoreContext, load: &mut Load, connection: &mut Connection, why: &str) {
     log::info!("Closing {}: {why}.", connection.name());
-    throttle::close_after_flush(context, backpressure, connection);
+    intake::close_after_flush(context, load, connection);
 }
 
 /// An answer from the pipeline.
@@ -61,6 +56,11 @@ impl Completion<'_> {
             Self::Synced => AwaitedKind::Sync,
             Self::Ephemerals(_) => AwaitedKind::Ephemerals,
         }
+    }
+
+    /// Whether it is the answer to a transaction.
+    pub(crate) const fn is_applied(&self) -> bool {
+        matches!(self, Self::Write(_, Some(_)))
     }
 
     /// Combines the answer with its request into an owned value that can wait in the queue.

@@ -1,7 +1,6 @@
 //! Charges the reply of a batch read to the ledger while the reply is built: a multiRead, or one of Keeper's lists.
 
-use crate::clients::{connection::Connection, state::ledger::MemoryAccount};
-use zkfast_config::limits;
+use crate::clients::{connection::Connection, flow::bounds, state::ledger::MemoryAccount};
 use zkfast_wire::ErrorCode;
 
 /// A core copies a reply in one turn, and a frame's length has 31 bits.
@@ -32,7 +31,7 @@ pub(crate) struct ReplyBudget<'a> {
 
 impl<'a> ReplyBudget<'a> {
     pub(crate) fn new(memory: &'a MemoryAccount, connection: &'a Connection) -> Self {
-        Self { memory, connection, used: 0, planned: limits::LARGE_MESSAGE_BYTES, charged: 0, wanted: None }
+        Self { memory, connection, used: 0, planned: bounds::large_message_bytes(), charged: 0, wanted: None }
     }
 
     /// Charges `bytes` more, which the caller then allocates at once.
@@ -49,14 +48,14 @@ impl<'a> ReplyBudget<'a> {
 
     /// Raises the charge to `bytes`.
     pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), ErrorCode> {
-        if bytes <= self.charged.max(limits::LARGE_MESSAGE_BYTES) {
+        if bytes <= self.charged.max(bounds::large_message_bytes()) {
             return Ok(());
         }
-        let bytes = bytes.next_multiple_of(limits::LARGE_MESSAGE_BYTES);
+        let bytes = bytes.next_multiple_of(bounds::large_message_bytes());
         if bytes > self.memory.capacity_bytes().min(REPLY_BYTES_MAX) {
             return Err(TOO_LARGE);
         }
-        if !self.memory.extend(self.connection, self.charged, bytes) {
+        if !self.memory.extend_reply(self.connection, self.charged, bytes) {
             // One request can name any amount of data, so a large batch must not displace healthy clients.
             if self.memory.overdue_bytes(self.connection) <= self.memory.margin_bytes()
                 || self.memory.has_stalled_holder()

@@ -11,6 +11,7 @@
 use crate::{
     clients::{
         core::Core,
+        flow::bounds,
         state::{
             backlog::{EventBacklog, Owed, OwedChanges, Round},
             downlink::BatchRest,
@@ -20,13 +21,16 @@ use crate::{
     runtime::messages::{CloseReason, CommitBatch, ConnectionId, Delivery},
 };
 use std::sync::Arc;
-use zkfast_config::limits;
 
 /// A transaction is large if it is unfinished after this much work in one turn.
-const LARGE_WORK: usize = limits::WATCHES_PER_TURN / 2;
+fn large_work() -> usize {
+    bounds::watches_per_turn() / 2
+}
 
 /// The work on the backlog in one turn. A bystander's write waits for up to 3 such turns.
-const BACKLOG_WORK: usize = limits::WATCHES_PER_TURN / 2;
+fn backlog_work() -> usize {
+    bounds::watches_per_turn() / 2
+}
 
 /// The most large transactions in one backlog. Each keeps its batch in memory.
 const ROUNDS_MAX: Round = 16;
@@ -39,7 +43,7 @@ impl Core {
     #[cold]
     pub(super) fn interrupt(&mut self, mut rest: BatchRest, work: usize) {
         let has_room = self.watches.audience.round() < ROUNDS_MAX && !self.downlink.backlog.blocks_lane();
-        if work >= LARGE_WORK && has_room {
+        if work >= large_work() && has_room {
             self.set_aside(&rest);
             rest.is_set_aside = true;
         }
@@ -146,7 +150,7 @@ impl Core {
             return;
         }
         self.context.clock.refresh();
-        self.watches.set_work_left(BACKLOG_WORK);
+        self.watches.set_work_left(backlog_work());
         while self.watches.work_left() > 0
             && let Some(owed) = self.downlink.backlog.pop()
         {

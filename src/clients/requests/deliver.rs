@@ -22,7 +22,7 @@ use crate::{
             outstanding::{Outcome, WaitsFor},
         },
         core::Core,
-        flow::throttle,
+        intake,
         reporting::{slow, traffic},
         session::sweep::{NO_LEASE, has_lease},
         state::{backlog::Owed, downlink::BatchRest, mode::ServingMode},
@@ -31,7 +31,7 @@ use crate::{
     runtime::messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step, Submission, says_moved},
 };
 use zkfast_config::limits;
-use zkfast_mutation::Mutation;
+use zkfast_mutation::{Mutation, client_core::OrderFault};
 use zkfast_tree::{Answer, Reader};
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid, Zxid, jute, reply};
 
@@ -118,7 +118,7 @@ impl Core {
     pub(super) fn deliver(&mut self, delivery: Delivery, view: Zxid) {
         match delivery {
             Delivery::Batch(batch) => {
-                self.backpressure.share.note_commits(&batch.steps, self.context.clock.now_ns());
+                self.load.share.note_commits(&batch.steps, self.context.clock.now_ns());
                 self.deliver_batch(BatchRest::new(batch, 0, 0));
             }
             Delivery::Resumed { connection, session, timeout_ms } => {
@@ -313,8 +313,9 @@ impl Core {
         match self.connections.borrow(id) {
             Some(mut connection) => {
                 if self.session_opener().establish(&mut connection, session, timeout_ms) {
-                    self.backpressure.rearm(id);
-                    self.consume_buffered(&mut connection);
+                    self.scheduler.rearm(id);
+                    let outcome = self.consume_buffered(&mut connection);
+                    self.park(&mut connection, outcome);
                 }
                 // The client counts its time from this answer, and could not send while it waited.
                 let waited_ms =
@@ -372,7 +373,7 @@ impl Core {
         let Some(mut connection) = self.connections.borrow(id) else { return };
         if !connection.is_ending() {
             let why = "the leader did not order what it asked";
-            answers::close_refused(&self.context, &mut self.backpressure, &mut connection, why);
+            answers::close_refused(&self.context, &mut self.load, &mut connection, why);
         }
         self.replies.put_back(&mut self.connections, connection);
     }
@@ -382,7 +383,7 @@ impl Core {
     fn session_ended(&mut self, session: SessionId, closed_by: Option<ConnectionId>) {
         let Some(id) = self.connections.unbind(session) else { return };
         let Some(mut connection) = self.connections.borrow(id) else { return };
-        throttle::forget_outstanding(&self.context, &mut self.backpressure, &mut connection);
+        intake::forget_outstanding(&self.context, &mut self.load, &mut connection);
         if closed_by == Some(id) {
             connection.finish(self.context.clock.now_ms());
         } else {
@@ -409,7 +410,7 @@ impl Core {
         }
         match position {
             0 => {
-                let waiting = throttle::pop_waiting(&self.context, &mut self.backpressure, &mut connection)
+                let waiting = intake::pop_waiting(&self.context, &mut self.load, &mut connection)
                     .expect("found at the head");
                 match (waiting.waits_for, completion) {
                     (WaitsFor::Write(op), Completion::Write(answer, step)) => {
@@ -427,13 +428,34 @@ impl Core {
                         self.answer_outcome(&mut connection, view, waiting.xid, waiting.read_at_ns, outcome);
                     }
                 }
-                self.advance(&mut connection);
+                let outcome = self.answer_queue(&mut connection);
+                self.park(&mut connection, outcome);
+            }
+            position
+                if completion.is_applied()
+                    && connection.outstanding.has_read_before(position)
+                    && !OrderFault::is_any_on() =>
+            {
+                self.close_overtaken(&mut connection);
             }
             position => {
                 connection.outstanding.keep(position, |waits_for| completion.keep(waits_for));
             }
         }
         self.replies.put_back(&mut self.connections, connection);
+    }
+
+    /// The view has passed a write while an earlier read of its session is unanswered. The gate and the pipeline's order of
+    /// answers rule that out. If they fail, a lost connection is better than a wrong answer or a stopped server.
+    #[cold]
+    fn close_overtaken(&mut self, connection: &mut Connection) {
+        debug_assert!(false, "a write of {} completed before an earlier read", connection.name());
+        log::error!(
+            "Closing {}: one of its writes was applied before an earlier read was answered. No wrong reply was sent, and \
+             the client can reconnect with its session. This is a fault of zkfast; please report it.",
+            connection.name()
+        );
+        intake::close_after_flush(&self.context, &mut self.load, connection);
     }
 
     /// Writes the reply for a request that has left the head of its queue.
@@ -481,7 +503,7 @@ impl Core {
     ) {
         if says_moved(answer) {
             let why = "its session has moved to another server";
-            return answers::close_refused(&self.context, &mut self.backpressure, connection, why);
+            return answers::close_refused(&self.context, &mut self.load, connection, why);
         }
         let failure = connection.keeper.as_ref().and_then(|_| keeper::failure_for(connection, answer));
         let answer = failure.as_deref().unwrap_or(answer);
@@ -510,7 +532,7 @@ impl Core {
         if matches!(answer, Answer::SessionClosed) {
             // Requests after closeSession are neither executed nor answered (C26). The pipeline rejects such writes itself
             // (S6).
-            throttle::forget_outstanding(&self.context, &mut self.backpressure, connection);
+            intake::forget_outstanding(&self.context, &mut self.load, connection);
             connection.finish(self.context.clock.now_ms());
         }
     }

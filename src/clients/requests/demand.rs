@@ -1,54 +1,46 @@
-//! Defers reads that need much time, so that they do not delay other clients (row R9).
-//!
-//! A deferred read stays in its connection's queue as a request, which is small. Short reads are never deferred.
+//! Estimates the time and memory that a read needs at the current view, without answering it (row R9).
 
-use super::keeper;
+use super::{keeper, reads::RESTORED_BYTES_FACTOR};
 use crate::clients::{
-    limits::backpressure::{Backpressure, Demand},
+    connection::outstanding::BARRIER_BYTES,
+    flow::{bounds, gate::Demand},
     output::lists,
     state::reply_writer::ReplyWriter,
 };
-use zkfast_config::limits::LARGE_MESSAGE_BYTES;
 use zkfast_tree::{NodeRef, Reader};
-use zkfast_wire::{Decoder, OpCode, Request, jute::leading_buffer};
+use zkfast_wire::{Decoder, Id, OpCode, Request, jute::leading_buffer};
+
+/// A shorter setWatches costs less than its connection's handshake.
+const FEW_WATCHES_BYTES: usize = 512;
+
+/// The estimate of any reply without its data: the header and a stat, with room to spare for a watch.
+const REPLY_BYTES: usize = 128;
+
+/// The estimate for visiting one znode of a list or count. It takes as long as copying this many bytes, or longer.
+pub(super) const NODE_WORK_BYTES: usize = 32;
 
 /// Bytes of a znode's ACL in a reply.
 pub(crate) fn acl_bytes(node: NodeRef<'_>) -> usize {
     node.acl().iter().map(|entry| 3 * size_of::<i32>() + entry.id.scheme.len() + entry.id.id.len()).sum()
 }
 
-/// A shorter setWatches costs less than its connection's handshake.
-const FEW_WATCHES_BYTES: usize = 512;
-
-/// Whether a read must wait for its turn. If so, later reads with the same demand wait too.
-#[inline(always)]
-pub(crate) fn must_wait(
+/// As [`of_read`], but `None` for a list that is encoded already.
+#[cold]
+pub(super) fn of_uncached_read(
     reader: &Reader,
-    backpressure: &mut Backpressure,
     replies: &ReplyWriter,
     op: OpCode,
     body: &[u8],
-) -> bool {
-    let is_building = replies.list_view().is_some();
-    (is_building | backpressure.is_tight())
-        && of_uncached_read(reader, replies, op, body).is_some_and(|demand| {
-            // One build at a time: no view is held for long, and the readers of a changing list share its next version.
-            backpressure.defers(demand, demand == Demand::Pieces && is_building)
-        })
-}
-
-#[cold]
-fn of_uncached_read(reader: &Reader, replies: &ReplyWriter, op: OpCode, body: &[u8]) -> Option<Demand> {
+) -> Option<Demand> {
     let is_cached =
         matches!(op, OpCode::GetChildren | OpCode::GetChildren2) && replies.has_list(&node_of(reader, body)?);
-    of_read(reader, op, body).filter(|demand| *demand != Demand::Value && !is_cached)
+    if is_cached { None } else { of_read(reader, op, body) }
 }
 
-/// The resource that a read needs much of at the current view, if any.
-pub(crate) fn of_read(reader: &Reader, op: OpCode, body: &[u8]) -> Option<Demand> {
-    let (is_much, demand) = match op {
-        OpCode::GetData => (node_of(reader, body)?.data_bytes() >= LARGE_MESSAGE_BYTES, Demand::Value),
-        OpCode::GetAcl => (acl_bytes(node_of(reader, body)?) >= LARGE_MESSAGE_BYTES, Demand::Value),
+/// The time that a read needs, unless it is short.
+pub(super) fn of_read(reader: &Reader, op: OpCode, body: &[u8]) -> Option<Demand> {
+    let large_bytes = bounds::large_message_bytes();
+    let (is_long, demand) = match op {
         OpCode::GetChildren | OpCode::GetChildren2 => {
             let node = node_of(reader, body).filter(lists::is_long)?;
             (true, if lists::needs_pieces(&node) { Demand::Pieces } else { Demand::Walk })
@@ -58,19 +50,72 @@ pub(crate) fn of_read(reader: &Reader, op: OpCode, body: &[u8]) -> Option<Demand
             None => (true, Demand::Pieces),
         },
         OpCode::SetWatches | OpCode::SetWatches2 => (body.len() >= FEW_WATCHES_BYTES, Demand::Walk),
-        OpCode::MultiRead => (
-            body.len() >= LARGE_MESSAGE_BYTES || multi_read_bytes(reader, body) >= LARGE_MESSAGE_BYTES,
-            Demand::Walk,
-        ),
+        OpCode::MultiRead => {
+            (body.len() >= large_bytes || multi_read_bytes(reader, body) >= large_bytes, Demand::Walk)
+        }
         OpCode::KEEPER => return keeper::demand(reader, body),
         _ => return None,
     };
-    is_much.then_some(demand)
+    is_long.then_some(demand)
+}
+
+/// The bytes to reserve before a write passes this read: its reply, its watches and its work. [`BARRIER_BYTES`] or more
+/// if no write may pass it.
+///
+/// The read will also show the connection's submitted writes, which have `write_bytes`. They cannot lengthen a list or
+/// an ACL by more than that. A value that has grown is shared instead, so that a get has no such addition.
+#[inline]
+pub(super) fn reply_bytes(
+    reader: &Reader,
+    op: OpCode,
+    body: &[u8],
+    write_bytes: usize,
+    identities: &[Id<'_>],
+) -> usize {
+    let node = || node_of(reader, body);
+    let count_bytes =
+        |node| lists::short_count(&node).map_or(BARRIER_BYTES, |count| count as usize * NODE_WORK_BYTES);
+    let bytes = match op {
+        OpCode::GetData => node().map_or(0, |node| node.data_bytes()),
+        OpCode::GetAcl => write_bytes + node().map_or(0, acl_bytes),
+        OpCode::GetChildren | OpCode::GetChildren2 => {
+            write_bytes + node().map_or(0, |node| list_bytes(&node))
+        }
+        OpCode::GetAllChildrenNumber => write_bytes + node().map_or(0, count_bytes),
+        OpCode::MultiRead => write_bytes + multi_read_bytes(reader, body),
+        OpCode::KEEPER => write_bytes + keeper::reply_bytes(reader, body),
+        OpCode::SetWatches | OpCode::SetWatches2 => RESTORED_BYTES_FACTOR * body.len(),
+        OpCode::WhoAmI => identities.iter().map(|id| id.scheme.len() + id.id.len()).sum(),
+        OpCode::GetEphemerals => BARRIER_BYTES,
+        _ => 0,
+    };
+    REPLY_BYTES + body.len() + bytes
+}
+
+/// The part of [`reply_bytes`] for the children of `node`.
+pub(super) fn list_bytes(node: &NodeRef<'_>) -> usize {
+    if lists::needs_pieces(node) {
+        return BARRIER_BYTES;
+    }
+    // A short first name would spoil the usual estimate, and a read that a write has passed cannot wait.
+    lists::exact_bytes(node) + node.num_children().unsigned_abs() as usize * NODE_WORK_BYTES
+}
+
+/// Adds up the parts of a batch read, until the sum is more than any write may pass.
+pub(super) fn sum_of_parts(mut parts: impl Iterator<Item = usize>) -> usize {
+    let add =
+        |sum: usize, bytes| Some(sum + REPLY_BYTES + bytes).filter(|sum| *sum <= bounds::reserved_bytes());
+    parts.try_fold(0, add).unwrap_or(BARRIER_BYTES)
 }
 
 /// The node whose path a request begins with.
+#[inline]
 fn node_of<'a>(reader: &'a Reader, body: &[u8]) -> Option<NodeRef<'a>> {
-    reader.node(str::from_utf8(leading_buffer(body)?).ok()?)
+    match leading_buffer(body)? {
+        // The empty path also names the root.
+        [] => reader.node(""),
+        path => reader.node_named(path),
+    }
 }
 
 fn multi_read_bytes(reader: &Reader, body: &[u8]) -> usize {
@@ -79,8 +124,8 @@ fn multi_read_bytes(reader: &Reader, body: &[u8]) -> usize {
     };
     let bytes = |part: &Request<'_>| match part {
         Request::GetData(read) => Some(reader.node(&read.path)?.data_bytes()),
-        Request::GetChildren(read) => Some(lists::estimated_bytes(&reader.node(&read.path)?)),
+        Request::GetChildren(read) => Some(list_bytes(&reader.node(&read.path)?)),
         _ => None,
     };
-    parts.iter().filter_map(bytes).sum()
+    sum_of_parts(parts.iter().map(|part| bytes(part).unwrap_or(0)))
 }

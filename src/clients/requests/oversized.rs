@@ -7,15 +7,15 @@
 //! | with `answerOversizedRequests` | is discarded while it arrives; BadArguments |
 //! | any other | the connection is closed, as by Apache |
 
-use super::keeper;
+use super::{input::Consumed, keeper};
 use crate::clients::{
     connection::{Connection, oversized::OversizedRequest},
     core::Core,
-    flow::throttle,
+    flow::{bounds, gate, wait::Wait},
+    intake,
     session::auth,
 };
 use bytes::Bytes;
-use zkfast_config::limits;
 use zkfast_wire::{
     Decoder, OpCode, RequestHeader, Xid,
     frame::{self, FrameTooLong},
@@ -27,14 +27,14 @@ const SET_WATCHES_BYTES_MAX: usize = 256 << 20;
 const BODY_OFFSET: usize = frame::LENGTH_BYTES + RequestHeader::ENCODED_BYTES;
 
 impl Core {
-    /// Handles the frame at the start of `bytes`. Returns the bytes consumed, 0 if it must wait.
+    /// Handles the frame at the start of `bytes`. Consumes nothing if more bytes are needed.
     #[cold]
     pub(super) fn take_long_frame(
         &mut self,
         connection: &mut Connection,
         bytes: &[u8],
         error: FrameTooLong,
-    ) -> usize {
+    ) -> Consumed {
         let Ok(length @ RequestHeader::ENCODED_BYTES..) = usize::try_from(error.length) else {
             return self.refuse_frame(connection, bytes, error);
         };
@@ -46,7 +46,7 @@ impl Core {
             // Apache closes after the length alone. Only a resumed session has watches to restore.
             let may_be_taken =
                 is_keeper_frame || is_answered || fits_memory && !connection.has_created_session;
-            return if may_be_taken { 0 } else { self.refuse_frame(connection, bytes, error) };
+            return if may_be_taken { (0, Ok(())) } else { self.refuse_frame(connection, bytes, error) };
         };
         let op = OpCode::from_i32(header.op).filter(|op| auth::permits(&self.context, connection, Some(*op)));
         let op = match op {
@@ -57,9 +57,8 @@ impl Core {
             }
             _ if is_keeper_frame => return self.take_keeper_frame(connection, bytes),
             Some(op) if is_answered && !matches!(op, OpCode::Auth | OpCode::Sasl) => {
-                let rate = self.context.config.protection.client_limits.requests_per_second;
-                if rate.is_some_and(|rate| self.delays(connection, payload, rate)) {
-                    return 0;
+                if let Err(wait) = self.keep_rate(connection, payload) {
+                    return (0, Err(wait));
                 }
                 self.report_oversized(connection, payload, error);
                 op
@@ -70,48 +69,44 @@ impl Core {
         connection.stats.received += 1;
         let body_bytes = length - RequestHeader::ENCODED_BYTES;
         connection.oversized = Some(Box::new(OversizedRequest::new(header.xid, op, body_bytes)));
-        BODY_OFFSET + self.continue_oversized(connection, &bytes[BODY_OFFSET..])
+        let (taken, outcome) = self.continue_oversized(connection, &bytes[BODY_OFFSET..]);
+        (BODY_OFFSET + taken, outcome)
     }
 
-    /// Reads more of the connection's oversized request, and answers it at its end. Returns the bytes
-    /// consumed.
+    /// Reads more of the connection's oversized request, and answers it at its end.
     ///
     /// Unsent events do not pause it, because a client may read nothing until it has sent the whole request.
     #[cold]
-    pub(super) fn continue_oversized(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
+    pub(super) fn continue_oversized(&mut self, connection: &mut Connection, bytes: &[u8]) -> Consumed {
         if connection.is_ending() {
-            return bytes.len();
+            return (bytes.len(), Ok(()));
         }
-        if !connection.outstanding.is_empty()
-            || self.downlink.is_lagging()
-            || self.watches.is_behind(connection.id)
-        {
-            self.hold(connection);
-            return 0;
+        let (is_lagging, is_behind) = (self.downlink.is_lagging(), self.watches.is_behind(connection.id));
+        if let Err(wait) = gate::may_stream(connection.outstanding.len(), is_lagging, is_behind) {
+            return (0, Err(wait));
         }
         let mut request = connection.oversized.take().expect("checked by the caller");
-        let until_ns = self.context.clock.now_ns() + limits::TIME_PER_CONNECTION_NS;
+        let until_ns = self.context.clock.now_ns() + bounds::connection_ns();
         let mut taken = 0;
-        loop {
+        let outcome = loop {
             let (watches, piece_bytes) =
                 request.read_piece(&bytes[taken..], self.context.config.frame_bytes_limit);
             self.local_reads().restore_watches(connection, &watches);
             taken += piece_bytes;
             if let Some(code) = request.reply_code() {
                 self.replies.reply_code(connection, self.reader.view(), request.xid, code);
-                return taken;
+                return (taken, Ok(()));
             }
             if piece_bytes == 0 {
-                break;
+                break Ok(());
             }
             self.context.clock.refresh();
             if self.context.clock.now_ns() > until_ns {
-                self.preempt(connection);
-                break;
+                break Err(Wait::TimeSlice);
             }
-        }
+        };
         connection.oversized = Some(request);
-        taken
+        (taken, outcome)
     }
 
     fn report_oversized(&mut self, connection: &Connection, payload: &[u8], error: FrameTooLong) {
@@ -124,36 +119,34 @@ impl Core {
         );
     }
 
-    /// Buffers and handles a long frame of a Keeper client. Returns the bytes consumed, 0 if it must wait.
-    fn take_keeper_frame(&mut self, connection: &mut Connection, bytes: &[u8]) -> usize {
+    /// Buffers and handles a long frame of a Keeper client. Consumes nothing if more bytes are needed.
+    fn take_keeper_frame(&mut self, connection: &mut Connection, bytes: &[u8]) -> Consumed {
         let Ok(Some(payload)) = frame::cut(bytes, usize::MAX) else {
-            throttle::await_rest(&self.context, &mut self.backpressure, connection, bytes);
-            return 0;
+            return (0, intake::await_rest(&self.context, &mut self.load, connection, bytes));
         };
-        let protection = &self.context.config.protection;
-        let (rate, is_large) =
-            (protection.client_limits.requests_per_second, protection.is_large(payload.len()));
-        if rate.is_some_and(|rate| self.delays(connection, payload, rate)) {
-            return 0;
+        if let Err(wait) = self.keep_rate(connection, payload) {
+            return (0, Err(wait));
         }
+        let is_large = self.context.config.protection.is_large(payload.len());
         // A second caller would keep `take_frame` from being inlined. Authentication was checked when the
         // flags were read.
         self.context.counters.packets_received.increment();
         connection.stats.received += 1;
         let header =
             RequestHeader::decode(&mut Decoder::new(payload)).expect("longer than the request for the flags");
-        if header.op != OpCode::MultiRead.to_i32() {
-            self.refuse_long_keeper_request(connection, header, payload.len());
-        } else if is_large && !throttle::has_room_for_large(&self.context, payload.len()) {
-            throttle::refuse_large(&self.context, connection, payload.len());
+        let outcome = if header.op != OpCode::MultiRead.to_i32() {
+            self.refuse_long_keeper_request(connection, header, payload.len())
+        } else if is_large && !intake::has_room_for_large(&self.context, payload.len()) {
+            intake::refuse_large(&self.context, connection, payload.len());
+            Ok(())
         } else {
-            self.take_keeper(connection, header, Bytes::copy_from_slice(&payload[size_of::<Xid>()..]));
-        }
-        frame::LENGTH_BYTES + payload.len()
+            self.take_keeper(connection, header, Bytes::copy_from_slice(&payload[size_of::<Xid>()..]))
+        };
+        (frame::LENGTH_BYTES + payload.len(), outcome)
     }
 
     /// R1: closes without a reply, as Apache does, but logs the client and the request. Consumes all `bytes`.
-    fn refuse_frame(&mut self, connection: &mut Connection, bytes: &[u8], error: FrameTooLong) -> usize {
+    fn refuse_frame(&mut self, connection: &mut Connection, bytes: &[u8], error: FrameTooLong) -> Consumed {
         self.context.counters.large_requests_rejected.increment();
         self.context.counters.connections_dropped.increment();
         let request = describe(&bytes[frame::LENGTH_BYTES..]);
@@ -162,7 +155,7 @@ impl Core {
             connection.name()
         );
         connection.kill();
-        bytes.len()
+        (bytes.len(), Ok(()))
     }
 }
 

@@ -10,6 +10,7 @@ use super::{
 use crate::clients::{
     AccessRules,
     connection::Connection,
+    flow::{bounds, wait::Wait},
     output::lists,
     session::auth::user_name,
     state::{context::CoreContext, reply_writer::ReplyWriter},
@@ -17,7 +18,7 @@ use crate::clients::{
 };
 use bytes::BufMut;
 use std::borrow::Cow;
-use zkfast_config::{limits, protection::MultiReadLimits};
+use zkfast_config::protection::MultiReadLimits;
 use zkfast_tree::{NodeRef, Reader, acl};
 use zkfast_wire::{
     Acl, Decoder, ErrorCode, EventKind, Id, OpCode, Perms, ReplyHeader, Request, Stat, Xid, Zxid, jute,
@@ -27,7 +28,7 @@ use zkfast_wire::{
 };
 
 /// The memory of restored watches, as a multiple of their request. It is exact for paths of 7 bytes.
-const RESTORED_BYTES_FACTOR: usize = 8;
+pub(super) const RESTORED_BYTES_FACTOR: usize = 8;
 
 /// The tree as one connection may see it.
 pub(crate) struct ClientView<'a, 'i> {
@@ -53,7 +54,7 @@ impl<'a, 'i> ClientView<'a, 'i> {
     }
 }
 
-/// The fast path for a successful getData without a watch. Returns false in all other cases. A path that matches a node is
+/// The fast path for a successful getData without a watch. Returns `None` in all other cases. A path that matches a node is
 /// valid UTF-8, so decoding is skipped, which saves 10 % of the time.
 #[inline]
 pub(crate) fn serve_plain_get(
@@ -63,16 +64,15 @@ pub(crate) fn serve_plain_get(
     connection: &mut Connection,
     xid: Xid,
     body: &[u8],
-) -> bool {
+) -> Option<Result<(), Wait>> {
     let path = jute::leading_buffer(body).filter(|path| body[size_of::<i32>() + path.len()..] == [0]);
     let path = path.filter(|path| *path != keeper::FLAGS_PATH.as_bytes());
-    let Some(node) = path.and_then(|path| reader.node_named(path)) else { return false };
+    let node = reader.node_named(path?)?;
     if !context.config.access.allows(node.acl(), Perms::READ, &connection.identities) {
-        return false;
+        return None;
     }
     let header = ReplyHeader { xid, zxid: reader.view(), err: ErrorCode::OK };
-    replies.write_data(&context.memory, connection, header, &node);
-    true
+    Some(replies.write_data(&context.memory, connection, header, &node))
 }
 
 /// The parts of a client core that a read or a watch operation uses.
@@ -86,12 +86,17 @@ pub(crate) struct LocalReads<'a> {
 impl LocalReads<'_> {
     /// Decodes a request and writes its reply. Writes nothing if the request must wait for memory.
     #[inline]
-    pub(crate) fn answer(&mut self, connection: &mut Connection, op: OpCode, xid: Xid, body: &[u8]) {
+    pub(crate) fn answer(
+        &mut self,
+        connection: &mut Connection,
+        op: OpCode,
+        xid: Xid,
+        body: &[u8],
+    ) -> Result<(), Wait> {
         if matches!(op, OpCode::SetWatches | OpCode::SetWatches2)
-            && body.len() >= limits::LARGE_MESSAGE_BYTES
-            && !self.reserve(connection, RESTORED_BYTES_FACTOR * body.len())
+            && body.len() >= bounds::large_message_bytes()
         {
-            return;
+            self.reserve(connection, RESTORED_BYTES_FACTOR * body.len())?;
         }
         match Request::decode(op, &mut Decoder::new(body)) {
             Ok(request) => self.serve(connection, xid, request),
@@ -99,15 +104,16 @@ impl LocalReads<'_> {
             Err(error) => {
                 log::debug!("{}: {op:?} cannot be read: {error}.", connection.name());
                 self.replies.reply_code(connection, self.reader.view(), xid, ErrorCode::MARSHALLING_ERROR);
+                Ok(())
             }
         }
     }
 
-    fn reserve(&self, connection: &mut Connection, bytes: usize) -> bool {
-        self.context.memory.reserve(connection, self.context.memory.reply_charge(bytes))
+    fn reserve(&self, connection: &mut Connection, bytes: usize) -> Result<(), Wait> {
+        self.context.memory.reserve_reply(connection, self.context.memory.reply_charge(bytes))
     }
 
-    fn serve(&mut self, connection: &mut Connection, xid: Xid, request: Request<'_>) {
+    fn serve(&mut self, connection: &mut Connection, xid: Xid, request: Request<'_>) -> Result<(), Wait> {
         match request {
             Request::GetData(PathWatch { path, watch: true })
             | Request::GetChildren(PathWatch { path, watch: true })
@@ -126,13 +132,14 @@ impl LocalReads<'_> {
             }
             Request::GetData(PathWatch { path, watch }) => {
                 let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
-                let node =
-                    match ClientView::of(self.context, self.reader, connection).node(&path, Perms::READ) {
-                        Ok(node) => node,
-                        Err(code) => return self.replies.reply_code(connection, header.zxid, xid, code),
-                    };
-                if self.replies.write_data(&self.context.memory, connection, header, &node) && watch {
-                    self.add_watch(connection, &path, Modes::DATA);
+                match ClientView::of(self.context, self.reader, connection).node(&path, Perms::READ) {
+                    Ok(node) => {
+                        self.replies.write_data(&self.context.memory, connection, header, &node)?;
+                        if watch {
+                            self.add_watch(connection, &path, Modes::DATA);
+                        }
+                    }
+                    Err(code) => self.replies.reply_code(connection, header.zxid, xid, code),
                 }
             }
             Request::Exists(PathWatch { path, watch }) => {
@@ -148,19 +155,18 @@ impl LocalReads<'_> {
                     self.add_watch(connection, &path, Modes::DATA);
                 }
             }
-            Request::GetChildren(request) => self.list(connection, xid, &request, false),
-            Request::GetChildren2(request) => self.list(connection, xid, &request, true),
+            Request::GetChildren(request) => self.list(connection, xid, &request, false)?,
+            Request::GetChildren2(request) => self.list(connection, xid, &request, true)?,
             Request::GetAcl(path) => {
-                if self.reserve(connection, self.reader.node(&path).map_or(0, demand::acl_bytes)) {
-                    let _ = self.read(connection, xid, |view, out| put_acl(view, out, &path));
-                }
+                self.reserve(connection, self.reader.node(&path).map_or(0, demand::acl_bytes))?;
+                let _ = self.read(connection, xid, |view, out| put_acl(view, out, &path));
             }
             Request::GetAllChildrenNumber(path) => self.count(connection, xid, &path),
             Request::MultiRead(parts) => {
                 let limits = self.context.config.multi_read;
                 self.read_batch(connection, xid, |view, budget, out| {
                     put_parts(view, limits, budget, out, &parts)
-                });
+                })?;
             }
             // C20: whatever the xid was.
             Request::Ping => {
@@ -224,16 +230,16 @@ impl LocalReads<'_> {
             | Request::CreateSession(..)
             | Request::CloseSession => unreachable!("`dispatch` sends these elsewhere"),
         }
+        Ok(())
     }
 
-    /// As [`Self::read`], for a reply that may be much larger than any znode. Returns the reply's code, or `None` if
-    /// the read must wait for memory.
+    /// As [`Self::read`], for a reply that may be much larger than any znode. Returns the reply's code.
     pub(crate) fn read_batch(
         &mut self,
         connection: &mut Connection,
         xid: Xid,
         body: impl FnOnce(&ClientView<'_, '_>, &mut ReplyBudget<'_>, &mut Vec<u8>) -> Result<(), ErrorCode>,
-    ) -> Option<ErrorCode> {
+    ) -> Result<ErrorCode, Wait> {
         let (mut budget, mut out) = (ReplyBudget::new(&self.context.memory, connection), Vec::new());
         let view = ClientView::of(self.context, self.reader, connection);
         // A retry does no work until the memory that the last attempt needed is free.
@@ -241,29 +247,37 @@ impl LocalReads<'_> {
             budget.charge(connection.hold.wanted_bytes()).and_then(|()| body(&view, &mut budget, &mut out));
         if let Some(bytes) = budget.wanted {
             self.context.memory.note_waiting(connection, bytes);
-            return None;
+            return Err(Wait::ReplyMemory);
         }
         let (err, out) = outcome.map_or_else(|code| (code, Vec::new()), |()| (ErrorCode::OK, out));
         self.replies.write_body(connection, ReplyHeader { xid, zxid: self.reader.view(), err }, out);
-        Some(err)
+        Ok(err)
     }
 
     /// Answers a getChildren, or with the node's stat a getChildren2.
-    fn list(&mut self, connection: &mut Connection, xid: Xid, request: &PathWatch<'_>, with_stat: bool) {
+    fn list(
+        &mut self,
+        connection: &mut Connection,
+        xid: Xid,
+        request: &PathWatch<'_>,
+        with_stat: bool,
+    ) -> Result<(), Wait> {
         let view = ClientView::of(self.context, self.reader, connection);
         let node = match view.node(&request.path, Perms::READ) {
             Ok(node) => node,
-            Err(code) => return self.replies.reply_code(connection, self.reader.view(), xid, code),
+            Err(code) => {
+                self.replies.reply_code(connection, self.reader.view(), xid, code);
+                return Ok(());
+            }
         };
         let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
         let stat = with_stat.then(|| node.stat());
-        if !self.replies.write_children(&self.context.memory, connection, header, &node, stat) {
-            return;
-        }
+        self.replies.write_children(&self.context.memory, connection, header, &node, stat)?;
         self.reader.hold_view(self.replies.list_view());
         if request.watch {
             self.add_watch(connection, &request.path, Modes::CHILD);
         }
+        Ok(())
     }
 
     /// Answers a getAllChildrenNumber. It walks the subtree, the root's too: the pipeline's count is of another view.
@@ -414,7 +428,7 @@ impl LocalReads<'_> {
 
     fn put_missed(&mut self, connection: &mut Connection, path: &str, kind: EventKind) {
         // C19: there is no transaction to name.
-        self.replies.write_event(connection, |out| put_notification(out, Zxid(-1), kind, path));
+        self.replies.write_missed_event(connection, |out| put_notification(out, Zxid(-1), kind, path));
     }
 }
 

@@ -3,8 +3,8 @@
 use crate::clients::{
     AccessRules,
     connection::Connection,
-    flow::throttle,
-    limits::backpressure::Backpressure,
+    flow::load::Load,
+    intake,
     state::{context::CoreContext, reply_writer::ReplyWriter},
     workers::Workers,
 };
@@ -54,7 +54,7 @@ fn beginning(text: &str) -> &str {
 /// The parts of a client core that authenticate a client.
 pub(crate) struct ClientAuthenticator<'a> {
     pub(crate) context: &'a CoreContext,
-    pub(crate) backpressure: &'a mut Backpressure,
+    pub(crate) load: &'a mut Load,
     pub(crate) replies: &'a mut ReplyWriter,
     pub(crate) workers: &'a Workers,
 }
@@ -123,14 +123,14 @@ impl ClientAuthenticator<'_> {
         self.context.counters.auth_failed.increment();
         log::warn!("Closing {}: {reason}.", connection.name());
         self.replies.reply_unordered(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
-        throttle::close_after_flush(self.context, self.backpressure, connection);
+        intake::close_after_flush(self.context, self.load, connection);
         false
     }
 
     pub(crate) fn refuse_unauthenticated(&mut self, connection: &mut Connection, header: RequestHeader) {
         log::warn!("Closing {}: it has not authenticated, as enforce.auth.schemes asks.", connection.name());
         self.replies.reply_unordered(connection, header.xid, ErrorCode::SESSION_CLOSED_REQUIRE_AUTH, |_| {});
-        throttle::close_after_flush(self.context, self.backpressure, connection);
+        intake::close_after_flush(self.context, self.load, connection);
     }
 }
 

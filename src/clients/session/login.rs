@@ -6,7 +6,7 @@
 use super::auth::ClientAuthenticator;
 use crate::clients::{
     connection::{Connection, LoginStage},
-    flow::throttle,
+    intake,
     workers::kerberos::VerifiedToken,
 };
 use std::borrow::Cow;
@@ -93,7 +93,7 @@ impl ClientAuthenticator<'_> {
         };
         self.reply_token(connection, xid, code, None);
         if code != ErrorCode::OK {
-            throttle::close_after_flush(self.context, self.backpressure, connection);
+            intake::close_after_flush(self.context, self.load, connection);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Caches the server's clock for a client core. Reading the clock costs 10 % of a short request, so requests share readings.
 
-use crate::runtime::clock::Clock;
+use crate::{clients::flow::bounds, runtime::clock::Clock};
 
 /// Short reads that share one reading of the clock. Their latencies are up to 2 us too small.
 const SHORT_READS: u32 = 8;
@@ -55,9 +55,7 @@ pub(crate) struct TimeSlice {
 }
 
 impl TimeSlice {
-    const NS: u64 = 10_000_000;
-
     pub(crate) fn is_over(&mut self, clock: &CachedClock) -> bool {
-        clock.now_ns > *self.end_ns.get_or_insert(clock.now_ns + Self::NS)
+        clock.now_ns > *self.end_ns.get_or_insert(clock.now_ns + bounds::stage_ns())
     }
 }

@@ -14,7 +14,10 @@
 //! (`pipeline/memory/ladder.rs`).
 
 use crate::{
-    clients::{connection::Connection, output::out_buffer::GATHER_BYTES},
+    clients::{
+        connection::Connection,
+        flow::{bounds, wait::Wait},
+    },
     metrics::MetricsRegistry,
     runtime::{clock::Clock, lanes::Doorbell, memory::is_left_to_host},
 };
@@ -26,6 +29,7 @@ use std::{
     },
 };
 use zkfast_config::{MemoryBudget, limits};
+use zkfast_mutation::client_core::Limit;
 
 /// The memory of a server without znodes and clients: code, stacks, lanes, and the log's write buffers.
 const BASE_BYTES: usize = 12 << 20;
@@ -33,8 +37,11 @@ const BASE_BYTES: usize = 12 << 20;
 /// The memory of each client core after the first: 2 MiB when idle, mostly lanes, and its buffers for reading and sending.
 const CORE_BYTES: usize = 5 << 19;
 
-/// A core reports its charge when that has changed by this much, so short requests access no shared counter.
-const CHUNK_BYTES: usize = 64 << 10;
+/// A core reports its charge when that has changed by 64 KiB, so short requests access no shared counter.
+#[inline(always)]
+fn chunk_bytes() -> usize {
+    4 * bounds::large_message_bytes()
+}
 
 /// The numbers that one core reports, in bytes.
 #[derive(Debug, Default)]
@@ -85,12 +92,17 @@ impl Ledger {
         let stored = memory.tree_bytes.get().min(budget.tree_bytes());
         // The last entry belongs to the accept thread.
         let fixed = BASE_BYTES + CORE_BYTES * self.entries.len().saturating_sub(2);
-        (16 * margin).saturating_sub(fixed + stored as usize).max(margin)
+        Limit::ClientMemoryBytes.of((16 * margin).saturating_sub(fixed + stored as usize).max(margin))
     }
 
     /// The bytes that are left before memory is low. Negative while it is low.
     pub(crate) fn free_bytes(&self, budget: MemoryBudget) -> isize {
         self.headroom(budget).0
+    }
+
+    /// The part of `free` bytes that a few connections may take for themselves. The rest is left for the others.
+    fn spare_bytes(&self, budget: MemoryBudget, free: isize) -> usize {
+        (free.max(0) as usize).saturating_sub(self.capacity_bytes(budget) / 4)
     }
 
     /// The bytes that are left before memory is low, and before it is exhausted.
@@ -151,6 +163,8 @@ pub(crate) struct MemoryAccount {
     /// Traffic and growth that are allowed before the next review. Any byte that is sent or received may stay in a buffer.
     credit: Cell<isize>,
     pause: Cell<usize>,
+    /// The free bytes beyond 25 % of the capacity, at the last report.
+    spare: Cell<usize>,
     /// The number of this core's connections at the last review.
     connections: Cell<usize>,
     narrows_sockets: Cell<bool>,
@@ -160,6 +174,7 @@ pub(crate) struct MemoryAccount {
 impl MemoryAccount {
     pub(crate) fn new(ledger: Arc<Ledger>, core: u16, budget: MemoryBudget, clock: Clock) -> Self {
         let (free, left) = ledger.headroom(budget);
+        let spare = ledger.spare_bytes(budget, free);
         Self {
             free: free.into(),
             left: left.into(),
@@ -175,7 +190,8 @@ impl MemoryAccount {
             connections: 0.into(),
             next_warning_ms: 0.into(),
             narrows_sockets: false.into(),
-            pause: limits::OUT_BUFFER_BYTES_PAUSE.into(),
+            pause: bounds::unread_reply_bytes().into(),
+            spare: spare.into(),
         }
     }
 
@@ -209,6 +225,17 @@ impl MemoryAccount {
 
     pub(crate) fn note_connections(&self, count: usize) {
         self.connections.set(count);
+    }
+
+    /// Whether a connection may buffer more early input.
+    pub(crate) fn has_spare(&self) -> bool {
+        self.spare.get() > 0
+    }
+
+    /// The most replies that a connection may have unread or reserved when a write passes its reads. An equal share alone
+    /// would let many idle connections take group commit from a busy one.
+    pub(crate) fn reserved_bytes_max(&self) -> usize {
+        (self.spare.get() / 16).max(self.pause.get()).min(bounds::reserved_bytes())
     }
 
     /// The unsent output at which a connection's requests wait, and up to which it gets its own copy of a value or list. All
@@ -249,7 +276,7 @@ impl MemoryAccount {
     /// The charge for one value, list or listing. An operator must be able to list the znodes that fill the tree, so a reply that
     /// can never fit is charged less. Only one such reply fits at a time.
     pub(crate) fn reply_charge(&self, bytes: usize) -> usize {
-        if bytes < GATHER_BYTES { bytes } else { bytes.min(self.capacity_bytes() / 4 * 3) }
+        if bytes < bounds::gather_bytes() { bytes } else { bytes.min(self.capacity_bytes() / 4 * 3) }
     }
 
     /// Whether a reply that is [charged less](Self::reply_charge) than its size fits into the process at all.
@@ -268,7 +295,7 @@ impl MemoryAccount {
     #[inline]
     pub(crate) fn set_charge(&self, bytes: usize) {
         self.charged.set(bytes);
-        if bytes.abs_diff(self.reported.get()) >= CHUNK_BYTES {
+        if bytes.abs_diff(self.reported.get()) >= chunk_bytes() {
             self.report();
         }
     }
@@ -288,7 +315,8 @@ impl MemoryAccount {
             .set(self.ledger.entries.iter().map(|entry| entry.overdue.load(SeqCst)).max().unwrap_or(0));
         let connections = self.connections.get().max(1) * self.ledger.entries.len();
         let share = self.free.get().max(0) as usize / 4 / connections;
-        self.pause.set(share.clamp(limits::LARGE_MESSAGE_BYTES, limits::OUT_BUFFER_BYTES_PAUSE));
+        self.pause.set(share.max(bounds::large_message_bytes()).min(bounds::unread_reply_bytes()));
+        self.spare.set(self.ledger.spare_bytes(self.budget, free));
         self.credit.set(self.credit.get().min(if self.left_bytes() < 0 { 0 } else { self.full_credit() }));
     }
 
@@ -297,36 +325,57 @@ impl MemoryAccount {
         (self.left_bytes() / 4 / self.ledger.entries.len() as isize).max(limits::SEND_BYTES_PER_TURN as isize)
     }
 
-    /// Charges `bytes` for the connection's next request or reply. If they do not fit, records that the connection waits.
-    /// A short message never waits.
+    /// Charges `bytes` for the connection's next reply. If they do not fit, records that the connection needs them.
     #[cold]
-    pub(crate) fn reserve(&self, connection: &mut Connection, bytes: usize) -> bool {
-        let fits = bytes < limits::LARGE_MESSAGE_BYTES || self.extend(connection, 0, bytes);
+    pub(crate) fn reserve_reply(&self, connection: &mut Connection, bytes: usize) -> Result<(), Wait> {
+        let floor = self.reply_floor_bytes(connection, bytes);
+        self.reserve(connection, bytes, floor).then_some(()).ok_or(Wait::ReplyMemory)
+    }
+
+    /// As [`Self::reserve_reply`], for input.
+    #[cold]
+    pub(crate) fn reserve_input(&self, connection: &mut Connection, bytes: usize) -> Result<(), Wait> {
+        let floor = self.floor_bytes(connection, bytes);
+        self.reserve(connection, bytes, floor).then_some(()).ok_or(Wait::RequestMemory)
+    }
+
+    /// As [`Self::reserve_input`], for a request. Many large ones leave room for the memory that they cause before
+    /// it is measured: the kernel's buffers, the copies on the way to the log, and old versions.
+    pub(crate) fn reserve_frame(
+        &self,
+        connection: &mut Connection,
+        bytes: usize,
+        accepted: usize,
+    ) -> Result<(), Wait> {
+        let copies = 3 * self.budget.in_flight_bytes() + self.budget.old_version_bytes();
+        let room = accepted.min(2 * self.margin_bytes() + copies);
+        if self.free.get() < room as isize && self.overdue_bytes(connection) == 0 {
+            self.note_waiting(connection, bytes);
+            return Err(Wait::RequestMemory);
+        }
+        self.reserve_input(connection, bytes)
+    }
+
+    /// A short message always fits.
+    fn reserve(&self, connection: &mut Connection, bytes: usize, floor: isize) -> bool {
+        let fits = bytes < bounds::large_message_bytes() || self.charge(connection, bytes, floor);
         if !fits {
             self.note_waiting(connection, bytes);
         }
         fits
     }
 
-    /// As [`Self::reserve`], for a request. Many large ones leave room for the memory that they cause before
-    /// it is measured: the kernel's buffers, the copies on the way to the log, and old versions.
-    pub(crate) fn reserve_request(&self, connection: &mut Connection, bytes: usize, accepted: usize) -> bool {
-        let copies = 3 * self.budget.in_flight_bytes() + self.budget.old_version_bytes();
-        let spare = accepted.min(2 * self.margin_bytes() + copies);
-        if self.free.get() < spare as isize && self.overdue_bytes(connection) == 0 {
-            self.note_waiting(connection, bytes);
-            return false;
-        }
-        self.reserve(connection, bytes)
+    /// Raises the charge for one reply from `held` to `bytes`, if that fits.
+    pub(crate) fn extend_reply(&self, connection: &Connection, held: usize, bytes: usize) -> bool {
+        self.charge(connection, bytes - held, self.reply_floor_bytes(connection, bytes))
     }
 
-    /// Raises the charge for one message from `held` to `bytes`, if that fits. The charge lasts until [`Self::set_charge`].
-    pub(crate) fn extend(&self, connection: &Connection, held: usize, bytes: usize) -> bool {
-        let (before, more) = (self.charged.get(), bytes - held);
-        let floor = self.floor_bytes(connection, bytes);
+    /// Charges `more` bytes, if that leaves `floor` bytes free. The charge lasts until [`Self::set_charge`].
+    fn charge(&self, connection: &Connection, more: usize, floor: isize) -> bool {
+        let before = self.charged.get();
         let may_fit = || self.free.get() - more as isize >= floor;
         // Retries use the report of `begin_retries`.
-        if (more >= CHUNK_BYTES || !may_fit()) && connection.hold.wanted_bytes() == 0 {
+        if (more >= chunk_bytes() || !may_fit()) && connection.hold.wanted_bytes() == 0 {
             self.report();
         }
         // Other cores would take a charge that cannot fit for exhaustion.
@@ -341,14 +390,22 @@ impl MemoryAccount {
         fits
     }
 
+    /// As [`Self::floor_bytes`]. A read that a write has passed cannot wait (S18), so it may overdraw the memory. The next
+    /// review then closes the largest holder, which may be another connection.
+    fn reply_floor_bytes(&self, connection: &Connection, bytes: usize) -> isize {
+        match connection.outstanding.has_write() {
+            true => -2 * self.margin_bytes() as isize,
+            false => self.floor_bytes(connection, bytes),
+        }
+    }
+
     /// The free bytes that a message of `bytes` must leave. A lower floor is a higher priority.
     fn floor_bytes(&self, connection: &Connection, bytes: usize) -> isize {
         let margin = self.margin_bytes() as isize;
-        if connection.hold.is_before_write {
-            // The read cannot wait (S18). The next review closes the largest holder, which may be another connection.
-            -2 * margin
-        } else if bytes < GATHER_BYTES && connection.output.is_empty() {
-            // A socket usually takes such a reply at once.
+        if connection.output.is_empty()
+            && (bytes < bounds::gather_bytes() || connection.hold.early_bytes() > 0)
+        {
+            // A socket usually takes a short reply at once. Early input is freed only when its connection goes on.
             -margin / 2
         } else if self.overdue_bytes(connection) > 0 {
             0
@@ -363,7 +420,7 @@ impl MemoryAccount {
         self.warn();
         let is_blameless = connection.output.is_empty() && connection.timeout_ms > 0;
         let due_ms = self.clock.now_ms() + u64::from(connection.timeout_ms.unsigned_abs()) / 3;
-        connection.hold.wait_for_memory(bytes, is_blameless.then_some(due_ms));
+        connection.hold.want_memory(bytes, is_blameless.then_some(due_ms));
         let (Shortfall { all, overdue }, own) = (self.shortfall.get(), self.overdue_bytes(connection));
         // One sweep frees a margin's worth, or enough for the largest request.
         let overdue = (overdue + own).min(self.margin_bytes().max(overdue).max(own));
@@ -379,14 +436,14 @@ impl MemoryAccount {
         self.shortfall.get().all > 0
     }
 
-    /// Call before the held connections are retried. The connections that still wait are recorded again.
+    /// Call before the waiting connections are retried. The connections that still wait are recorded again.
     pub(crate) fn begin_retries(&self) {
         if self.shortfall.take().all > 0 || self.is_low() {
             self.report();
         }
     }
 
-    /// Call after the held connections were retried.
+    /// Call after the waiting connections were retried.
     pub(crate) fn end_retries(&self) {
         let overdue = self.shortfall.get().overdue;
         if self.entry().overdue.load(SeqCst) != overdue {

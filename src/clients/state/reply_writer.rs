@@ -4,11 +4,11 @@ use super::ledger::MemoryAccount;
 use crate::{
     clients::{
         connection::{Connection, Connections},
+        flow::{bounds, wait::Wait},
         output::{
             blocks::{BlockSegment, Blocks},
             cache::BlockCache,
             lists::{self, Lists},
-            out_buffer::GATHER_BYTES,
         },
     },
     metrics::CoreCounters,
@@ -25,6 +25,10 @@ const COPIED_EVENT_BYTES: usize = 4 << 10;
 
 /// The same for all copies of one run of events. Their page faults take about 2 ms for each MiB.
 const EVENT_COPIES_BYTES: usize = 4 << 20;
+
+/// Values from this length on are shared once a connection has much output. Gets that a write has passed are answered
+/// however their znode has grown since the estimate, and thousands of them can name the same one.
+const SHARED_VALUE_BYTES_MIN: usize = 512;
 
 /// The output side of one client core.
 #[derive(Debug)]
@@ -107,14 +111,14 @@ impl ReplyWriter {
 
     /// Writes a reply whose body is already encoded. A long body is not copied.
     pub(crate) fn write_body(&mut self, connection: &mut Connection, header: ReplyHeader, body: Vec<u8>) {
-        if body.len() < GATHER_BYTES {
+        if body.len() < bounds::gather_bytes() {
             return self.write(connection, header, |out, _| out.extend_from_slice(&body));
         }
         let body = self.blocks.insert_as(body.len(), body);
         self.write_segment(connection, header, body, None, 0);
     }
 
-    /// Writes the reply to a getData. Returns false, and writes nothing, if it must wait for memory.
+    /// Writes the reply to a getData. Writes nothing if it must wait for memory.
     #[inline(always)]
     pub(crate) fn write_data(
         &mut self,
@@ -122,13 +126,16 @@ impl ReplyWriter {
         connection: &mut Connection,
         header: ReplyHeader,
         node: &NodeRef<'_>,
-    ) -> bool {
+    ) -> Result<(), Wait> {
         let data = node.data();
-        if data.is_some_and(|data| data.len() >= limits::LARGE_MESSAGE_BYTES) {
+        let bytes = data.map_or(0, <[u8]>::len);
+        if bytes >= SHARED_VALUE_BYTES_MIN.min(bounds::large_message_bytes())
+            && (bytes >= bounds::large_message_bytes() || connection.output.len() >= memory.pause_bytes())
+        {
             return self.write_large_data(memory, connection, header, *node);
         }
         self.write(connection, header, |out, _| reply::put_data(out, data, &node.stat()));
-        true
+        Ok(())
     }
 
     #[cold]
@@ -138,14 +145,15 @@ impl ReplyWriter {
         connection: &mut Connection,
         header: ReplyHeader,
         node: NodeRef<'_>,
-    ) -> bool {
+    ) -> Result<(), Wait> {
         let (stat, bytes) = (node.stat(), size_of::<i32>() + node.data_bytes());
         let (key, charge) = ((node.path(), [stat.czxid, stat.mzxid]), memory.reply_charge(bytes));
         if let Some(value) = self.values.find(key) {
             self.write_segment(connection, header, value, Some(stat), memory.pause_bytes());
-        } else if !memory.reserve(connection, charge) {
-            return false;
-        } else if bytes < GATHER_BYTES && connection.output.len() + bytes < memory.pause_bytes() {
+            return Ok(());
+        }
+        memory.reserve_reply(connection, charge)?;
+        if bytes < bounds::gather_bytes() && connection.output.len() + bytes < memory.pause_bytes() {
             self.write(connection, header, |out, _| {
                 out.reserve(bytes + Stat::ENCODED_BYTES);
                 reply::put_data(out, node.data(), &stat);
@@ -157,7 +165,7 @@ impl ReplyWriter {
             self.values.insert(key, value, &mut self.blocks);
             self.write_segment(connection, header, value, Some(stat), memory.pause_bytes());
         }
-        true
+        Ok(())
     }
 
     /// Writes a reply without a body.
@@ -185,7 +193,7 @@ impl ReplyWriter {
         header: ReplyHeader,
         node: &NodeRef<'_>,
         stat: Option<Stat>,
-    ) -> bool {
+    ) -> Result<(), Wait> {
         // A retry uses the size that the first attempt measured.
         let mut bytes = connection.hold.wanted_bytes();
         if bytes == 0 && !lists::is_long(node) {
@@ -204,7 +212,7 @@ impl ReplyWriter {
             bytes = out.len() - before;
             if bytes.max(names_bytes) < bytes_max {
                 self.count_reply(connection, bytes);
-                return true;
+                return Ok(());
             }
             // The estimate was too low, because the first name is short. Measuring first would walk every list twice.
             *out = out[..before].to_vec();
@@ -213,24 +221,22 @@ impl ReplyWriter {
         if let Some(names) = self.lists.find(node) {
             self.counters.list_cache_hits.increment();
             self.write_segment(connection, header, names, stat, memory.pause_bytes());
-            return true;
+            return Ok(());
         }
         bytes = bytes.max(lists::estimated_bytes(node));
         let charge = memory.reply_charge(bytes);
-        if !memory.reserve(connection, charge) {
-            return false;
-        }
+        memory.reserve_reply(connection, charge)?;
         if !memory.has_room_for_any_list() {
             bytes = lists::exact_bytes(node);
-            if bytes > charge + GATHER_BYTES && !memory.has_room_for(bytes) {
+            if bytes > charge + bounds::gather_bytes() && !memory.has_room_for(bytes) {
                 self.refuse_list(connection, header, node);
-                return true;
+                return Ok(());
             }
         }
         self.counters.list_cache_misses.increment();
         let names = self.lists.encode(node, header.zxid, bytes, memory.reply_charge(bytes), &mut self.blocks);
         self.write_segment(connection, header, names, stat, memory.pause_bytes());
-        true
+        Ok(())
     }
 
     #[cold]
@@ -283,7 +289,7 @@ impl ReplyWriter {
             connection.output.push_shared(names, &mut self.blocks);
         } else {
             put_header(connection.output.tail(), other_bytes + names.len());
-            if connection.output.len() + names.len() < GATHER_BYTES.min(copied_bytes_max) {
+            if connection.output.len() + names.len() < bounds::gather_bytes().min(copied_bytes_max) {
                 connection.output.tail().extend_from_slice(self.blocks.bytes(names));
             } else {
                 connection.output.push_shared(names, &mut self.blocks);
@@ -325,7 +331,7 @@ impl ReplyWriter {
 
     /// Writes the answer to a four-letter command.
     pub(crate) fn write_text(&mut self, memory: &MemoryAccount, connection: &mut Connection, text: String) {
-        if text.len() < limits::LARGE_MESSAGE_BYTES {
+        if text.len() < bounds::large_message_bytes() {
             connection.output.tail().put_slice(text.as_bytes());
         } else {
             let text = self.blocks.insert_as(memory.reply_charge(text.len()), text.into_bytes());
@@ -384,15 +390,22 @@ impl ReplyWriter {
         self.count_packet(connection);
     }
 
-    /// Writes a watch event.
-    pub(crate) fn write_event(&mut self, connection: &mut Connection, event: impl FnOnce(&mut Vec<u8>)) {
+    /// Writes an event that a reconnecting client has missed. A request causes it, so it counts as a reply.
+    pub(crate) fn write_missed_event(
+        &mut self,
+        connection: &mut Connection,
+        event: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let before = connection.output.len();
         self.write_packet(connection, event);
+        connection.output.note_reply(connection.output.len() - before);
         connection.output.note_event();
     }
 
     #[inline(always)]
     fn count_reply(&self, connection: &mut Connection, bytes: usize) {
         self.count_packet(connection);
+        connection.output.note_reply(bytes);
         self.counters.response_bytes.note(bytes as u64);
     }
 
@@ -450,7 +463,7 @@ impl ReplyWriter {
             && let Some(id) = self.notified.pop_front()
         {
             count += 1;
-            bytes += take(id).unwrap_or(0).min(limits::SEND_BYTES_PER_TURN);
+            bytes += take(id).unwrap_or(0).min(bounds::send_bytes());
         }
         !self.notified.is_empty()
     }
@@ -469,7 +482,7 @@ impl ReplyWriter {
     pub(crate) fn sent(&mut self, connection: &mut Connection, count: usize) {
         connection.output.advance(count, &mut self.blocks, &mut self.spare);
         // That may have been one piece of a long output, with space left in the socket.
-        if count >= GATHER_BYTES && !connection.output.is_empty() {
+        if count >= bounds::gather_bytes() && !connection.output.is_empty() {
             self.mark_notified(connection);
         }
     }

@@ -2,12 +2,12 @@
 
 use super::*;
 
-fn small_core() -> Story {
+pub(super) fn small_core() -> Story {
     Story::with_free_memory(1 << 20)
 }
 
 /// A client that has made `path` with so many bytes.
-fn writer_of(story: &mut Story, path: &str, bytes: usize) -> ConnectionId {
+pub(super) fn writer_of(story: &mut Story, path: &str, bytes: usize) -> ConnectionId {
     let id = story.client();
     story.ask(id, 1, &create(path));
     story.ask(id, 2, &set(path, &vec![7; bytes]));
@@ -16,7 +16,7 @@ fn writer_of(story: &mut Story, path: &str, bytes: usize) -> ConnectionId {
     id
 }
 
-fn frame_of(request: &Request<'_>) -> Vec<u8> {
+pub(super) fn frame_of(request: &Request<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     request.write(Xid(1), &mut bytes);
     bytes
@@ -97,36 +97,6 @@ fn a_read_that_waits_for_memory_does_not_show_a_later_write() {
     assert_eq!(story.got(id).len(), 1, "the write follows");
 }
 
-/// R9. Danger: reads between two writes, which cannot wait, take 16 MiB for each of many connections.
-#[test]
-fn reads_between_writes_use_bounded_memory() {
-    let mut story = small_core();
-    // Larger values would be shared.
-    writer_of(&mut story, "/a", 10_000);
-    let ids = [(); 20].map(|()| story.client());
-    for id in ids {
-        let requests = [vec![set("/", b"")], vec![get("/a", false); 100], vec![set("/", b"")]].concat();
-        story.core.received(id, &requests.iter().flat_map(frame_of).collect::<Vec<_>>());
-    }
-    story.commit();
-    let most = (2 << 20) + 2 * story.core.context.memory.margin_bytes();
-    assert!(story.core.replies.blocks().used_bytes() < most);
-    assert_eq!(story.got(ids[0]).len(), 102);
-    assert_eq!(story.phase(ids[19]), Phase::Finishing);
-}
-
-/// Danger: each of these reads takes a copy of one value, and the client is disconnected.
-#[test]
-fn reads_between_writes_share_a_value() {
-    let mut story = small_core();
-    let id = writer_of(&mut story, "/a", 100_000);
-    let requests = [vec![set("/", b"")], vec![get("/a", false); 100], vec![set("/", b"")]].concat();
-    story.core.received(id, &requests.iter().flat_map(frame_of).collect::<Vec<_>>());
-    story.commit();
-    assert!(story.core.replies.blocks().used_bytes() < 3 << 20);
-    assert_eq!((story.got(id).len(), story.phase(id)), (102, Phase::Serving));
-}
-
 /// S5. Danger: a session expires while its client reads a long reply, because its pings are not read meanwhile.
 #[test]
 fn reading_a_long_reply_keeps_the_session() {
@@ -190,11 +160,11 @@ fn get_ephemerals_requests_run_one_at_a_time() {
 fn long_reads_yield_to_short_requests() {
     let mut story = Story::new();
     let ids @ [first, second] = [(); 2].map(|()| story.client());
-    story.core.backpressure.add_read_time(limits::LONG_READS_NS_PER_TURN + 1);
+    story.core.scheduler.add_read_time(limits::LONG_READS_NS_PER_TURN + 1);
     ids.iter().for_each(|id| story.ask(*id, 1, &Request::GetAllChildrenNumber("/".into())));
     for _ in 0..2 {
         story.core.end_turn();
-        assert!(story.unsent(first) + story.unsent(second) == 0 && story.core.backpressure.awaits_turn());
+        assert!(story.unsent(first) + story.unsent(second) == 0 && story.core.scheduler.awaits_turn());
     }
     story.core.end_turn();
     assert_eq!(story.got(first).len(), 1);

@@ -8,7 +8,7 @@ fn write_many(story: &mut Story, id: ConnectionId, count: usize) {
 }
 
 fn may_linger(story: &mut Story, id: ConnectionId) -> bool {
-    crate::clients::net::linger::may_linger(&mut story.core.connections, &story.core.backpressure, id)
+    crate::clients::net::linger::may_linger(&mut story.core.connections, &story.core.load, id)
 }
 
 /// Danger: a client waits though the core has time for it, for an answer that nothing will follow, or because of its own requests.

@@ -28,6 +28,7 @@ mod budgets;
 mod bystanders;
 mod keeper_framing;
 mod lingering;
+mod order;
 mod story;
 mod strain;
 mod tenants;
@@ -178,7 +179,7 @@ fn requests_after_close_session_are_dropped() {
     assert_eq!(story.phase(id), Phase::Finishing);
     story.ask(other, 1, &exists("/b", false));
     assert_eq!(story.got(other)[0].reply(), (1, ErrorCode::NO_NODE));
-    assert_eq!(story.core.backpressure.requests(), 0, "what is forgotten is not counted for ever");
+    assert_eq!(story.core.load.requests(), 0, "what is forgotten is not counted for ever");
 }
 
 /// Danger: an answer for a connection that went away reaches the one that got its slot.
@@ -327,8 +328,6 @@ fn descendant_count_is_ordered_with_writes() {
     story.ask(id, 2, &Request::GetAllChildrenNumber("/".into()));
     story.ask(id, 3, &Request::Delete(PathVersion { path: "/a".into(), version: -1 }));
     story.ask(id, 4, &Request::GetAllChildrenNumber("/".into()));
-    // The request after a getAllChildrenNumber is accepted once that is answered.
-    story.commit();
     story.commit();
     let got = story.got(id);
     let numbers = [1, 3].map(|at| match &got[at] {
@@ -395,6 +394,8 @@ fn pings_and_syncs_are_answered_in_order() {
     story.ask(id, 4, &get("/a", false));
     story.ask(id, 5, &Request::GetEphemerals(None));
     assert!(story.got(id).is_empty());
+    // getEphemerals is submitted when the others are answered.
+    story.commit();
     story.commit();
     let got = story.got(id);
     assert_eq!(got.iter().map(|one| one.reply().0).collect::<Vec<_>>(), [1, -2, 2, 3, 4, 5]);

@@ -1,7 +1,7 @@
 //! Tests that one client's load, leak or long read does not harm the others.
 
 use super::*;
-use crate::clients::limits::fair_share::{CONTENDED_NS, OWN_REQUESTS, SHARED_NS, WINDOW_MAX, WINDOW_MIN};
+use crate::clients::flow::fair_share::{CONTENDED_NS, OWN_REQUESTS, SHARED_NS, WINDOW_MAX, WINDOW_MIN};
 use std::num::NonZeroU32;
 
 const REFUSED: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
@@ -57,8 +57,8 @@ fn window_of_writes_applies_while_several_clients_write() {
     assert_eq!([second, usual[63], bystander].map(|id| in_flight(&mut story, id)), [OWN_REQUESTS, 16, 1]);
     let later_ns = story.core.context.clock.now_ns() + SHARED_NS;
     let requests = in_flight(&mut story, bulk);
-    assert!(story.core.backpressure.share.admits(requests, 0, later_ns, 1), "the window ends");
-    while story.core.backpressure.requests() > 0 || story.core.has_held() {
+    assert!(story.core.load.share.admits(requests, 0, later_ns, 1), "the window ends");
+    while story.core.load.requests() > 0 || story.core.has_held() {
         story.commit();
     }
     assert_eq!([bulk, second].map(|id| story.got(id).len()), [10_000, 2000]);

@@ -69,7 +69,7 @@ fn restored_watches_wait_once_long_reads_have_had_their_time() {
     let mut story = Story::new();
     let [returning, bystander] = [(); 2].map(|()| story.client());
     let exist = (0..250).map(|number| format!("/{number}").into()).collect();
-    story.core.backpressure.add_read_time(limits::LONG_READS_NS_PER_TURN + 1);
+    story.core.scheduler.add_read_time(limits::LONG_READS_NS_PER_TURN + 1);
     story.ask(returning, 1, &Request::SetWatches(SetWatchesRequest { exist, ..Default::default() }));
     story.ask(bystander, 1, &exists("/", false));
     assert_eq!((story.core.watches.table().len(), story.got(bystander).len()), (0, 1));

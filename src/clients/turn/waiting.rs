@@ -27,7 +27,7 @@ impl ClientCore {
             return;
         }
         let should_poll =
-            self.core.context.config.busy_polls && self.poller.should_poll(self.core.backpressure.requests());
+            self.core.context.config.busy_polls && self.poller.should_poll(self.core.load.requests());
         if !(should_poll && self.busy_poll(begun_ns)) {
             self.sleep(begun_ns, limit, may_sleep);
         }
@@ -39,7 +39,7 @@ impl ClientCore {
     }
 
     fn awaits_single_reply(&self) -> bool {
-        self.poller.has_single_client && self.core.backpressure.requests() == 1
+        self.poller.has_single_client && self.core.load.requests() == 1
     }
 
     /// Busy-polls until [`LOOK_NS_MAX`] after `begun_ns`. Returns whether there is work.
@@ -50,7 +50,7 @@ impl ClientCore {
         }
         while !self.core.has_deliveries() {
             if self.core.context.config.clock.now_ns() >= begun_ns + LOOK_NS_MAX {
-                self.poller.expectation(self.core.backpressure.requests()).looked_in_vain();
+                self.poller.expectation(self.core.load.requests()).looked_in_vain();
                 return false;
             }
             // The client may be waiting for this CPU.
@@ -76,8 +76,7 @@ impl ClientCore {
             self.poll_once();
             return;
         };
-        let due_ns =
-            self.lingering.next_due_ns().into_iter().chain(self.core.backpressure.next_due_ns()).min();
+        let due_ns = self.lingering.next_due_ns().into_iter().chain(self.core.scheduler.next_due_ns()).min();
         let due_ns = due_ns.map(|due_ns| due_ns.saturating_sub(begun_ns));
         let accept_ms = self.listener.as_ref().and_then(|listener| listener.due_ms).unwrap_or(u64::MAX);
         let left_ms =
@@ -93,7 +92,7 @@ impl ClientCore {
         self.core.activate();
         let now_ns = self.core.context.config.clock.now_ns();
         self.core.context.counters.activity.turn(now_ns / 1_000_000);
-        self.poller.expectation(self.core.backpressure.requests()).slept(now_ns - begun_ns);
+        self.poller.expectation(self.core.load.requests()).slept(now_ns - begun_ns);
         self.note_events(events);
     }
 

@@ -5,13 +5,14 @@
 //! take a cache miss for each of millions of watches.
 
 use super::{Modes, WatchTable};
-use crate::clients::state::backlog::Round;
+use crate::clients::{flow::bounds, state::backlog::Round};
 use hashbrown::HashMap;
-use zkfast_config::limits;
 use zkfast_wire::EventKind;
 
 /// The most lookups of one check, a few milliseconds. After as many, a turn begins no more checks.
-const LOOKUPS_MAX: usize = 4 * limits::WATCHES_PER_TURN;
+fn lookups_max() -> usize {
+    4 * bounds::watches_per_turn()
+}
 
 /// The connections for which watches fire.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +82,7 @@ impl EventAudience {
             return true;
         }
         let lookups = table.count_of(slot).min(self.triggered.len());
-        if lookups > 0 && self.lookups.max(lookups) > LOOKUPS_MAX {
+        if lookups > 0 && self.lookups.max(lookups) > lookups_max() {
             return true;
         }
         let is_concerned = table.watches_any(slot, &self.triggered, &mut self.lookups);

@@ -5,7 +5,10 @@ use super::{
     audience::{EventAudience, Recipients},
 };
 use crate::{
-    clients::{connection::Connection, reporting::log_throttle::LogThrottle, state::context::CoreContext},
+    clients::{
+        connection::Connection, flow::bounds, reporting::log_throttle::LogThrottle,
+        state::context::CoreContext,
+    },
     metrics::{
         CoreCounters,
         limited::Limited,
@@ -14,7 +17,6 @@ use crate::{
     runtime::messages::ConnectionId,
 };
 use std::{collections::VecDeque, num::NonZeroU32, ops::Range, sync::Arc};
-use zkfast_config::limits;
 use zkfast_tree::{Change, Reader};
 use zkfast_wire::{ErrorCode, EventKind, SessionId, Zxid, watch};
 
@@ -63,7 +65,7 @@ pub(crate) struct WatchRegistry {
     /// The slots of closed connections that have watches left. They are not used again before those are gone.
     closing: VecDeque<u32>,
     is_shrinking: bool,
-    /// The work of this turn, in watches. Events, removals and shrinking share [`limits::WATCHES_PER_TURN`].
+    /// The work of this turn, in watches. Events, removals and shrinking share [`bounds::watches_per_turn`].
     work: usize,
 }
 
@@ -129,12 +131,12 @@ impl WatchRegistry {
     }
 
     pub(crate) fn work_left(&self) -> usize {
-        limits::WATCHES_PER_TURN.saturating_sub(self.work)
+        bounds::watches_per_turn().saturating_sub(self.work)
     }
 
     /// Gives the rest of this turn a budget of its own.
     pub(crate) fn set_work_left(&mut self, work: usize) {
-        self.work = limits::WATCHES_PER_TURN - work;
+        self.work = bounds::watches_per_turn() - work;
     }
 
     pub(crate) fn end_turn(&mut self) {
@@ -203,7 +205,7 @@ impl WatchRegistry {
     /// has no watches left. A listing refers to the table's indices, so shrinking waits for it.
     pub(crate) fn continue_freeing(&mut self, reader: &Reader, is_listing: bool, mut free: impl FnMut(u32)) {
         // A stream of events must not keep memory from being freed.
-        let mut left = self.work_left().max(limits::WATCHES_PER_TURN / 4);
+        let mut left = self.work_left().max(bounds::watches_per_turn() / 4);
         while left > 0
             && let Some(slot) = self.closing.front().copied()
         {
@@ -237,7 +239,7 @@ impl WatchRegistry {
         mut session: impl FnMut(u32) -> Option<SessionId>,
     ) -> WatchPiece {
         let mut piece = WatchPiece::default();
-        for index in left.take(limits::WATCHES_PER_TURN) {
+        for index in left.take(bounds::watches_per_turn()) {
             let (path, watchers) = self.table.watchers_at(index);
             let listed = watchers.filter(|(_, modes)| modes.any(Modes::DATA_TABLE));
             piece.push(path, listed.filter_map(|(slot, _)| session(slot)));
@@ -256,7 +258,7 @@ impl WatchRegistry {
         mut session: impl FnMut(u32) -> Option<SessionId>,
     ) {
         let mut work = 0;
-        while work < limits::WATCHES_PER_TURN
+        while work < bounds::watches_per_turn()
             && let Some(index) = left.next()
         {
             let (path, watchers) = self.table.watchers_at(index);
@@ -270,7 +272,7 @@ impl WatchRegistry {
     #[inline(always)]
     pub(crate) fn may_fire(&mut self, reader: &Reader, changes: &[Change]) -> bool {
         let work = self.work + changes.len();
-        if work > limits::WATCHES_PER_TURN
+        if work > bounds::watches_per_turn()
             || changes.iter().any(|change| reader.may_interest(change, self.core.into()))
         {
             return true;

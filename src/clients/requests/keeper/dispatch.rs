@@ -7,6 +7,7 @@ use crate::clients::{
         outstanding::{Outcome, WaitsFor},
     },
     core::Core,
+    flow::wait::Wait,
     requests::answers,
     session::sweep::BROKEN_PROMISE,
     state::mode::ServingMode,
@@ -26,13 +27,13 @@ impl Core {
         connection: &mut Connection,
         header: RequestHeader,
         request: Bytes,
-    ) {
+    ) -> Result<(), Wait> {
         let (xid, (op, _)) = (header.xid, counted_as(OpCode::KEEPER, &request));
         let is_alone = OPERATION_NUMBERS.contains(&header.op);
         let alone = is_alone
             .then(|| KeeperRequest::decode(&request).map(|request| request.operations()[0].extension));
         let refusal = |code| WaitsFor::Answered(Outcome::Write(op, Answer::Error(code)));
-        let waits_for = if connection.hold.is_overdue() {
+        let waits_for = if self.is_overdue(connection) {
             self.context.counters.throttled.increment();
             WaitsFor::Throttled
         } else if alone == Some(Ok(Extension::FilteredList(Filter::All))) {
@@ -46,13 +47,15 @@ impl Core {
             refusal(ErrorCode::NOT_READ_ONLY)
         } else if self.context.registry().keeper().features().has(Features::WRITES) {
             connection.keeper.get_or_insert_default().writes.push_back(request.clone());
-            return self.submit_write(connection, xid, OpCode::KEEPER, request);
+            self.submit_write(connection, xid, OpCode::KEEPER, request);
+            return Ok(());
         } else if connection.keeper_features().has(Features::WRITES) {
-            return answers::close_refused(&self.context, &mut self.backpressure, connection, BROKEN_PROMISE);
+            answers::close_refused(&self.context, &mut self.load, connection, BROKEN_PROMISE);
+            return Ok(());
         } else {
             refusal(ErrorCode::UNIMPLEMENTED)
         };
-        self.refuse_in_turn(connection, xid, waits_for);
+        self.refuse_in_turn(connection, xid, waits_for)
     }
 
     /// Fails a request above `jute.maxbuffer`, but keeps its connection. ClickHouse would retry after a MarshallingError.
@@ -61,7 +64,7 @@ impl Core {
         connection: &mut Connection,
         header: RequestHeader,
         bytes: usize,
-    ) {
+    ) -> Result<(), Wait> {
         self.context.counters.large_requests_rejected.increment();
         log::warn!(
             "Refusing a request of {bytes} bytes from {}; it was not executed. The limit is jute.maxbuffer, {} bytes. \
@@ -71,13 +74,17 @@ impl Core {
         );
         let op = OpCode::from_i32(header.op).filter(|op| op.is_write() && op.is_multi_part());
         let refusal = Outcome::Write(op.unwrap_or(OpCode::Multi), Answer::Error(ErrorCode::BAD_ARGUMENTS));
-        self.refuse_in_turn(connection, header.xid, WaitsFor::Answered(refusal));
+        self.refuse_in_turn(connection, header.xid, WaitsFor::Answered(refusal))
     }
 
-    fn take_keeper_read(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
-        if !self.answer_at_once(connection, op, xid, &body) {
-            self.queue_read(connection, xid, op, body);
-        }
+    fn take_keeper_read(
+        &mut self,
+        connection: &mut Connection,
+        xid: Xid,
+        op: OpCode,
+        body: Bytes,
+    ) -> Result<(), Wait> {
+        self.take_read(connection, xid, op, &body, || body.clone())
     }
 
     /// Answers a read of a virtual node, or one with the code [`OpCode::KEEPER`]. Returns false for any other.
@@ -88,11 +95,19 @@ impl Core {
         op: OpCode,
         xid: Xid,
         body: &[u8],
-    ) -> bool {
+    ) -> Result<bool, Wait> {
         if op != OpCode::KEEPER {
-            return nodes::answer(&self.context, &self.reader, &mut self.replies, connection, op, xid, body);
+            return Ok(nodes::answer(
+                &self.context,
+                &self.reader,
+                &mut self.replies,
+                connection,
+                op,
+                xid,
+                body,
+            ));
         }
-        if !reads::answer(&mut self.local_reads(), connection, xid, body) {
+        if !reads::answer(&mut self.local_reads(), connection, xid, body)? {
             log::warn!(
                 "Refusing a Keeper read of {}: its result would exceed the free memory or {} znodes. Read fewer znodes at once \
                  (in ClickHouse, lower max_block_size), or give the server more memory.",
@@ -100,6 +115,6 @@ impl Core {
                 reads::NODES_MAX
             );
         }
-        true
+        Ok(true)
     }
 }

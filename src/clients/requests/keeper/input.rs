@@ -9,9 +9,9 @@ use crate::clients::{
         framing::{FramingError, KeeperHandshake, Translator},
     },
     core::Core,
+    flow::{bounds, wait::Wait},
     requests::keeper,
 };
-use zkfast_config::limits;
 
 impl Core {
     /// Handles a ConnectRequest, plain or Keeper's. Returns the bytes consumed, 0 if it is incomplete.
@@ -30,10 +30,14 @@ impl Core {
 
     /// Adds `bytes` to the input of a connection that has a translator, and handles as many requests as the limits allow.
     #[inline(never)]
-    pub(crate) fn consume_translated(&mut self, connection: &mut Connection, bytes: &[u8]) {
-        let Some(mut translator) = connection.translator.take() else { return };
+    pub(crate) fn consume_translated(
+        &mut self,
+        connection: &mut Connection,
+        bytes: &[u8],
+    ) -> Result<(), Wait> {
+        let Some(mut translator) = connection.translator.take() else { return Ok(()) };
         translator.requests.push(bytes);
-        if let Err(error) = self.translate(connection, &mut translator) {
+        let outcome = self.translate(connection, &mut translator).unwrap_or_else(|error| {
             if matches!(error, FramingError::TooLong(_)) {
                 self.context.counters.large_requests_rejected.increment();
             }
@@ -43,16 +47,18 @@ impl Core {
                 connection.name()
             );
             connection.kill();
-        }
+            Ok(())
+        });
         connection.translator = Some(translator);
+        outcome
     }
 
     fn translate(
         &mut self,
         connection: &mut Connection,
         translator: &mut Translator,
-    ) -> Result<(), FramingError> {
-        let until_ns = self.context.clock.now_ns() + limits::TIME_PER_CONNECTION_NS;
+    ) -> Result<Result<(), Wait>, FramingError> {
+        let until_ns = self.context.clock.now_ns() + bounds::connection_ns();
         while connection.phase == Phase::Serving {
             if connection.input.is_empty() {
                 translator
@@ -62,22 +68,26 @@ impl Core {
             }
             if !connection.input.is_empty() {
                 let mut input = std::mem::take(&mut connection.input);
-                let taken = self.consume(connection, &input);
+                let (taken, outcome) = self.consume(connection, &input);
                 if taken < input.len() && !connection.is_ending() {
                     input.drain(..taken);
                     connection.input = input;
-                    break;
+                    return Ok(outcome);
                 }
                 if !translator.requests.holds_unpacked_block() {
-                    self.backpressure.end_large_frame(&mut connection.hold);
+                    self.load.end_large_frame(&mut connection.hold);
+                }
+                if outcome.is_err() {
+                    return Ok(outcome);
                 }
                 continue;
             }
-            if translator.awaits_replies()
-                || !self.reserve(connection, translator.requests.bytes_to_reserve())
-            {
-                self.hold(connection);
-                break;
+            // A long xid is kept until its reply is sent.
+            if translator.awaits_replies() {
+                return Ok(Err(Wait::OwnRequests));
+            }
+            if let Err(wait) = self.reserve(connection, translator.requests.bytes_to_reserve()) {
+                return Ok(Err(wait));
             }
             if !translator.requests.unpack_block()? {
                 break;
@@ -85,29 +95,27 @@ impl Core {
             // A few bytes of input can take long to unpack.
             self.context.clock.refresh();
             if self.context.clock.now_ns() > until_ns {
-                self.preempt(connection);
-                break;
+                return Ok(Err(Wait::TimeSlice));
             }
         }
-        Ok(())
+        Ok(Ok(()))
     }
 
-    /// Counts `bytes` for the connection's translator. Returns false if it must wait for memory.
-    fn reserve(&mut self, connection: &mut Connection, bytes: Option<usize>) -> bool {
+    /// Counts `bytes` for the connection's translator.
+    fn reserve(&mut self, connection: &mut Connection, bytes: Option<usize>) -> Result<(), Wait> {
         let reserved = connection.hold.large_frame_bytes();
         if bytes == reserved {
-            return true;
+            return Ok(());
         }
         if let (None, Some(bytes)) = (reserved, bytes)
-            && !self.backpressure.is_nearly_empty()
-            && !self.context.memory.reserve(connection, bytes)
+            && !self.load.is_nearly_empty()
         {
-            return false;
+            self.context.memory.reserve_input(connection, bytes)?;
         }
-        self.backpressure.end_large_frame(&mut connection.hold);
+        self.load.end_large_frame(&mut connection.hold);
         if let Some(bytes) = bytes {
-            self.backpressure.begin_large_frame(&mut connection.hold, bytes);
+            self.load.begin_large_frame(&mut connection.hold, bytes);
         }
-        true
+        Ok(())
     }
 }

@@ -12,7 +12,7 @@ mod writes;
 
 pub(super) use codes::{code_for, failure_for};
 pub(super) use nodes::FLAGS_PATH;
-pub(super) use reads::demand;
+pub(super) use reads::{demand, reply_bytes};
 pub(super) use writes::{answer_write, work_bytes};
 
 use crate::clients::{connection::Connection, state::context::CoreContext};
@@ -52,6 +52,11 @@ fn has_extension(request: &[u8]) -> bool {
 pub(super) fn may_answer(op: OpCode, body: &[u8]) -> bool {
     op == OpCode::KEEPER
         || body.get(size_of::<i32>()..).is_some_and(|path| path.starts_with(nodes::PREFIX.as_bytes()))
+}
+
+/// Whether a request with an operation number that Apache lacks is a write. `request` is its frame after the xid.
+pub(super) fn is_write(number: i32, request: &[u8]) -> bool {
+    OPERATION_NUMBERS.contains(&number) && counted_as(OpCode::KEEPER, request).0.is_write()
 }
 
 /// The operation and body under which a request is counted and logged.

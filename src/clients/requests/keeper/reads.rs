@@ -4,18 +4,18 @@
 //! that was cut short would look complete to the client.
 
 use crate::clients::{
-    connection::Connection,
-    limits::backpressure::Demand,
+    connection::{Connection, outstanding::BARRIER_BYTES},
+    flow::{bounds, gate::Demand, wait::Wait},
     output::lists,
     requests::{
         batch::{NAMES_MAX, ReplyBudget, TOO_LARGE, require_within},
+        demand,
         reads::{ClientView, LocalReads},
     },
     watches::Modes,
 };
 use bytes::BufMut;
 use std::collections::VecDeque;
-use zkfast_config::limits;
 use zkfast_tree::{NodeRef, Reader, owned::Owner};
 use zkfast_wire::{
     ErrorCode, Perms, Request, Stat, Xid, jute,
@@ -48,9 +48,9 @@ fn target<'r>(operation: &'r KeeperOperation<'_>) -> (&'r PathWatch<'r>, Modes) 
     }
 }
 
-/// See [`crate::clients::requests::demand::of_read`].
+/// See [`demand::of_read`].
 pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Demand> {
-    if request.len() >= limits::LARGE_MESSAGE_BYTES {
+    if request.len() >= bounds::large_message_bytes() {
         return Some(Demand::Walk);
     }
     let bytes = |operation: &KeeperOperation<'_>| {
@@ -59,14 +59,45 @@ pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Dema
         Some(match operation.extension {
             // Their size is known only after the work is done.
             Extension::ListWithData { .. } | Extension::ListRecursive { .. } if node.num_children() > 0 => {
-                limits::LARGE_MESSAGE_BYTES
+                bounds::large_message_bytes()
             }
             _ if modes == Modes::CHILD => lists::estimated_bytes(&node),
             _ => node.data_bytes(),
         })
     };
     let reply_bytes: usize = KeeperRequest::decode(request).ok()?.operations().iter().filter_map(bytes).sum();
-    (reply_bytes >= limits::LARGE_MESSAGE_BYTES).then_some(Demand::Walk)
+    (reply_bytes >= bounds::large_message_bytes()).then_some(Demand::Walk)
+}
+
+/// See [`demand::reply_bytes`].
+pub(in crate::clients) fn reply_bytes(reader: &Reader, request: &[u8]) -> usize {
+    let bytes = |operation: &KeeperOperation<'_>| {
+        let (read, modes) = target(operation);
+        let node = reader.node(&read.path)?;
+        Some(match (operation.extension, &operation.request) {
+            (Extension::ListRecursive { .. }, _) => {
+                walked_bytes(node.descendants(), |child| child.path().len())
+            }
+            (Extension::ListWithData { data, .. }, _) => walked_bytes(node.child_nodes(), |child| {
+                child.name().len() + Stat::ENCODED_BYTES + if data { child.data_bytes() } else { 0 }
+            }),
+            _ if modes == Modes::CHILD => demand::list_bytes(&node),
+            (_, Request::Exists(_)) => 0,
+            _ => node.data_bytes(),
+        })
+    };
+    let Ok(request) = KeeperRequest::decode(request) else { return 0 };
+    demand::sum_of_parts(request.operations().iter().map(|operation| bytes(operation).unwrap_or(0)))
+}
+
+/// The estimate of a read that examines `nodes`. It is a barrier if the estimate itself would take long.
+fn walked_bytes<'a>(
+    mut nodes: impl Iterator<Item = NodeRef<'a>>,
+    bytes: impl Fn(NodeRef<'a>) -> usize,
+) -> usize {
+    let some = nodes.by_ref().take(bounds::short_count_nodes());
+    let sum = some.map(|node| demand::NODE_WORK_BYTES + bytes(node)).sum();
+    if nodes.next().is_some() { BARRIER_BYTES } else { sum }
 }
 
 /// Writes the reply, and sets the watches of the parts that succeeded. Returns false if the request exceeded its budget.
@@ -75,19 +106,19 @@ pub(super) fn answer(
     connection: &mut Connection,
     xid: Xid,
     request: &[u8],
-) -> bool {
+) -> Result<bool, Wait> {
     let request = match KeeperRequest::decode(request) {
         Ok(request) => request,
         Err(error) => {
             reads.replies.reply_code(connection, reads.reader.view(), xid, ErrorCode::MARSHALLING_ERROR);
-            return error.expected != FEWER_PARTS;
+            return Ok(error.expected != FEWER_PARTS);
         }
     };
     let mut watched =
         request.operations().iter().map(|operation| target(operation).0).filter(|read| read.watch);
     if watched.any(|read| !reads.watches.allows(connection.id, &read.path)) {
         reads.refuse_watch(connection, xid);
-        return true;
+        return Ok(true);
     }
     let (mut codes, limits) = (Vec::new(), reads.context.config.multi_read);
     let outcome = reads.read_batch(connection, xid, |view, bytes, out| {
@@ -119,9 +150,8 @@ pub(super) fn answer(
         }
         multi::put_end(out);
         Ok(())
-    });
-    for (operation, code) in request.operations().iter().zip(codes).filter(|_| outcome == Some(ErrorCode::OK))
-    {
+    })?;
+    for (operation, code) in request.operations().iter().zip(codes).filter(|_| outcome == ErrorCode::OK) {
         let (read, modes) = target(operation);
         // W5: an absent node is watched too.
         let awaits_node = code == ErrorCode::NO_NODE && matches!(operation.request, Request::Exists(_));
@@ -129,7 +159,7 @@ pub(super) fn answer(
             reads.add_watch(connection, &read.path, modes);
         }
     }
-    outcome != Some(TOO_LARGE)
+    Ok(outcome != TOO_LARGE)
 }
 
 impl<'a> KeeperRead<'a, '_> {

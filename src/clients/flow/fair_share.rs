@@ -5,6 +5,7 @@
 //! flight wait in their sockets and take turns, and the others overtake them. A client that writes alone has no window.
 
 use crate::runtime::messages::{ConnectionId, Step};
+use zkfast_mutation::client_core::Limit;
 
 /// Requests that a connection may have in flight however full the window is. A write waits for this many of each busy connection.
 pub(crate) const OWN_REQUESTS: usize = 16;
@@ -66,11 +67,12 @@ impl FairShare {
         now_ns: u64,
         outstanding_limit: usize,
     ) -> bool {
-        in_flight < OWN_REQUESTS || now_ns >= self.shared_until_ns || {
+        in_flight < Limit::OwnRequests.of(OWN_REQUESTS) || now_ns >= self.shared_until_ns || {
             let latency_ms = (latency_ns / 1_000_000) as usize;
             let is_contended = self.shared_until_ns > now_ns + SHARED_NS - CONTENDED_NS;
             let base = if is_contended { WINDOW_MIN } else { WINDOW_MAX };
-            self.writes < (base + WINDOW_PER_MS * latency_ms).min(WINDOW_MAX.max(outstanding_limit / 16))
+            let window = (base + WINDOW_PER_MS * latency_ms).min(WINDOW_MAX.max(outstanding_limit / 16));
+            self.writes < Limit::WindowWrites.of(window)
         }
     }
 }

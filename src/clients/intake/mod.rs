@@ -1,12 +1,11 @@
-//! Limits the requests that a client core accepts, and accounts for the unanswered ones (rows R5, R9).
-//!
-//! Requests beyond the limits stay in their sockets, so no queue grows without bound. Held connections are retried at the
-//! end of each turn.
+//! Counts a connection's requests in the core's load, from their first bytes to their answers (rows R2, R5, R9).
+
+pub(super) mod rate_limit;
 
 use crate::{
     clients::{
         connection::{Connection, Connections, outstanding::Waiting},
-        limits::backpressure::Backpressure,
+        flow::{bounds, load::Load, scheduler::Scheduler, wait::Wait},
         state::context::CoreContext,
     },
     runtime::messages::ConnectionId,
@@ -16,44 +15,38 @@ use zkfast_wire::{RequestHeader, frame};
 
 const HEADER_BYTES: usize = RequestHeader::ENCODED_BYTES;
 
-/// With this many held connections, sockets are read in small pieces.
-const MANY_HELD: usize = 64;
+/// With this many waiting connections, sockets are read in small pieces.
+const MANY_WAITING: usize = 64;
 
 /// `bytes` are the beginning of a frame. If it is large, it is counted before more of it is read.
 pub(crate) fn await_rest(
     context: &CoreContext,
-    backpressure: &mut Backpressure,
+    load: &mut Load,
     connection: &mut Connection,
     bytes: &[u8],
-) {
-    if bytes.len() < limits::LARGE_MESSAGE_BYTES || connection.hold.is_held() {
-        return;
+) -> Result<(), Wait> {
+    if bytes.len() < bounds::large_message_bytes() {
+        return Ok(());
     }
-    if backpressure.is_nearly_empty()
-        || context.memory.reserve_request(connection, frame_bytes(bytes), backpressure.bytes())
-    {
-        // The client is not stalled: it may have waited for this server.
-        connection.activity.note_io(context.clock.now_ms());
-        backpressure.begin_large_frame(&mut connection.hold, frame_bytes(bytes));
-    } else {
-        backpressure.hold(connection.id, &mut connection.hold, context.clock.now_ns());
+    if !load.is_nearly_empty() {
+        context.memory.reserve_frame(connection, frame_bytes(bytes), load.bytes())?;
     }
+    // The client is not stalled: it may have waited for this server.
+    connection.activity.note_io(context.clock.now_ms());
+    load.begin_large_frame(&mut connection.hold, frame_bytes(bytes));
+    Ok(())
 }
 
 /// How many bytes to read from the socket at once. Input that cannot be handled yet stays in memory.
-pub(crate) fn read_bytes(
-    connections: &mut Connections,
-    backpressure: &Backpressure,
-    id: ConnectionId,
-) -> usize {
-    if backpressure.held_count() < MANY_HELD {
-        return limits::READ_CHUNK_BYTES;
+pub(crate) fn read_bytes(connections: &mut Connections, scheduler: &Scheduler, id: ConnectionId) -> usize {
+    if scheduler.queued_count() < MANY_WAITING {
+        return bounds::read_bytes();
     }
     let missing = |connection: &mut Connection| {
         connection.hold.large_frame_bytes()?.checked_sub(connection.input.len())
     };
     let missing = connections.get(id).and_then(missing).unwrap_or(0);
-    missing.clamp(limits::READ_CHUNK_BYTES_SMALL, limits::READ_CHUNK_BYTES)
+    missing.max(limits::READ_CHUNK_BYTES_SMALL).min(bounds::read_bytes())
 }
 
 /// R2: whether a large request may be taken in beside those that are in the server.
@@ -68,9 +61,9 @@ pub(crate) fn has_room_for_large(context: &CoreContext, bytes: usize) -> bool {
 
 /// Counts a request that enters its connection's queue.
 #[inline]
-pub(crate) fn count(context: &CoreContext, backpressure: &mut Backpressure, waiting: &Waiting) {
+pub(crate) fn count(context: &CoreContext, load: &mut Load, waiting: &Waiting) {
     let body_bytes = waiting.body_bytes as usize;
-    backpressure.add_request(body_bytes, waiting.waits_for.is_write());
+    load.add_request(body_bytes, waiting.waits_for.is_write());
     context.counters.outstanding.increment();
     if context.config.protection.is_large(body_bytes + HEADER_BYTES) {
         context.shared.take_large(body_bytes, usize::MAX);
@@ -107,55 +100,46 @@ pub(crate) fn drop_stale(context: &CoreContext, connection: &mut Connection, hel
 #[inline]
 pub(crate) fn pop_waiting(
     context: &CoreContext,
-    backpressure: &mut Backpressure,
+    load: &mut Load,
     connection: &mut Connection,
 ) -> Option<Waiting> {
+    let is_passed = connection.outstanding.has_write();
     let waiting = connection.outstanding.pop()?;
-    release(context, backpressure, &waiting);
+    if is_passed {
+        load.release_replies(waiting.reply_bytes as usize);
+    }
+    release(context, load, &waiting);
     context.counters.outstanding.decrement();
     Some(waiting)
 }
 
 /// Releases a request's share of the limits.
 #[inline]
-fn release(context: &CoreContext, backpressure: &mut Backpressure, waiting: &Waiting) {
+fn release(context: &CoreContext, load: &mut Load, waiting: &Waiting) {
     let body_bytes = waiting.body_bytes as usize;
-    backpressure.remove_request(body_bytes, waiting.waits_for.is_write());
+    load.remove_request(body_bytes, waiting.waits_for.is_write());
     if context.config.protection.is_large(body_bytes + HEADER_BYTES) {
         context.shared.give_back_large(body_bytes);
     }
 }
 
 /// Drops the unanswered requests of a connection, and releases their share of the limits.
-pub(crate) fn forget_outstanding(
-    context: &CoreContext,
-    backpressure: &mut Backpressure,
-    connection: &mut Connection,
-) {
+pub(crate) fn forget_outstanding(context: &CoreContext, load: &mut Load, connection: &mut Connection) {
+    load.release_replies(connection.outstanding.reserved_bytes());
     for waiting in std::mem::take(&mut connection.outstanding).iter() {
-        release(context, backpressure, waiting);
+        release(context, load, waiting);
     }
-    context.counters.outstanding.set(backpressure.requests() as u64);
+    context.counters.outstanding.set(load.requests() as u64);
 }
 
 /// Drops the outstanding requests, and closes the connection after its output is sent.
-pub(crate) fn close_after_flush(
-    context: &CoreContext,
-    backpressure: &mut Backpressure,
-    connection: &mut Connection,
-) {
+pub(crate) fn close_after_flush(context: &CoreContext, load: &mut Load, connection: &mut Connection) {
     context.counters.connections_dropped.increment();
-    forget_outstanding(context, backpressure, connection);
+    forget_outstanding(context, load, connection);
     connection.finish(context.clock.now_ms());
 }
 
-/// Whether a request is accepted although the queue to the pipeline is full: both it and its connection's queue are small.
-#[cold]
-pub(crate) fn needs_no_space(connection: &Connection, bytes: &[u8]) -> bool {
-    connection.outstanding.cost().max(frame_bytes(bytes)) < limits::LARGE_MESSAGE_BYTES
-}
-
 /// The length of the frame with which `bytes` begin, as far as that is known.
-fn frame_bytes(bytes: &[u8]) -> usize {
+pub(crate) fn frame_bytes(bytes: &[u8]) -> usize {
     frame::LENGTH_BYTES + bytes.first_chunk().map_or(0, |length| u32::from_be_bytes(*length) as usize)
 }

@@ -1,0 +1,133 @@
+//! The flow state of one connection. The scheduler changes its wait, and the core's load counts its input.
+
+use super::{bounds, wait::Wait};
+use std::collections::VecDeque;
+
+/// The memory that a connection waits for.
+#[derive(Debug)]
+struct MemoryWait {
+    bytes: usize,
+    /// When the wait is overdue, milliseconds of the server's clock.
+    due_ms: Option<u64>,
+}
+
+/// An unbroken series of waits. All times are nanoseconds of the server's clock.
+#[derive(Debug)]
+pub(super) struct WaitSeries {
+    pub(super) reason: Wait,
+    /// When the connection began to wait for `reason`.
+    pub(super) reason_since_ns: u64,
+    /// Set while the scheduler retries the connection.
+    pub(super) is_retried: bool,
+    /// From when the series counts as overload (R8). For [`Wait::RateLimit`], that is the end of the delay.
+    pub(super) overload_since_ns: u64,
+    /// When the connection last started a request, or the series began.
+    pub(super) input_since_ns: u64,
+    /// The longest wait since then, and its length.
+    pub(super) longest: (Wait, u64),
+}
+
+/// Input that was received while its connection waited. It is decrypted, but neither unpacked nor decoded.
+#[derive(Debug, Default)]
+pub(super) struct EarlyInput {
+    /// Oldest first. One growing buffer would be copied again and again.
+    pieces: VecDeque<Vec<u8>>,
+    /// Their capacities.
+    pub(super) bytes: usize,
+}
+
+impl EarlyInput {
+    pub(super) fn push(&mut self, bytes: &[u8]) {
+        let is_short = |last: &mut Vec<u8>| last.len() + bytes.len() <= bounds::read_bytes();
+        let mut piece = self.pieces.pop_back_if(is_short).unwrap_or_default();
+        self.bytes -= piece.capacity();
+        piece.extend_from_slice(bytes);
+        self.bytes += piece.capacity();
+        self.pieces.push_back(piece);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Vec<u8>> {
+        self.pieces.pop_front().inspect(|piece| self.bytes -= piece.capacity())
+    }
+}
+
+/// What holds one connection back, and the input that it holds meanwhile.
+#[derive(Debug, Default)]
+pub(crate) struct Hold {
+    pub(super) series: Option<Box<WaitSeries>>,
+    /// Present only while the connection waits or is retried.
+    pub(super) early_input: Option<Box<EarlyInput>>,
+    /// The length of a large request that is partly read, or 0. All of it is charged already, so that it can be completed.
+    pub(super) large_frame_bytes: u32,
+    memory_wait: Option<Box<MemoryWait>>,
+}
+
+impl Hold {
+    /// The reason for which the connection waits, if it does.
+    #[inline]
+    pub(crate) fn reason(&self) -> Option<Wait> {
+        self.series.as_ref().filter(|series| !series.is_retried).map(|series| series.reason)
+    }
+
+    #[inline]
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.reason().is_some()
+    }
+
+    #[inline]
+    pub(crate) fn is_retried(&self) -> bool {
+        self.series.as_ref().is_some_and(|series| series.is_retried)
+    }
+
+    /// During a retry: the main reason for which the connection has waited.
+    pub(crate) fn main_reason(&self) -> Option<Wait> {
+        self.series.as_ref().filter(|series| series.is_retried).map(|series| series.longest.0)
+    }
+
+    /// For how many milliseconds overload has held the connection back (R8).
+    pub(crate) fn overload_ms(&self, now_ns: u64) -> u64 {
+        self.series.as_ref().map_or(0, |series| now_ns.saturating_sub(series.overload_since_ns) / 1_000_000)
+    }
+
+    /// Records that a request has left the input. Returns the main reason for its wait there, and the length of that wait
+    /// in nanoseconds.
+    pub(crate) fn note_taken(&mut self, now_ns: u64) -> Option<(Wait, u64)> {
+        let series = self.series.as_mut()?;
+        let waited = (series.longest.0, now_ns.saturating_sub(series.input_since_ns));
+        series.input_since_ns = now_ns;
+        series.longest.1 = 0;
+        Some(waited)
+    }
+
+    /// The memory of its early input, bytes.
+    pub(crate) fn early_bytes(&self) -> usize {
+        self.early_input.as_ref().map_or(0, |input| input.bytes)
+    }
+
+    /// The length of the large request with which its input begins, if that is counted.
+    pub(crate) fn large_frame_bytes(&self) -> Option<usize> {
+        (self.large_frame_bytes > 0).then_some(self.large_frame_bytes as usize)
+    }
+
+    /// The bytes of memory that the connection waits for, or 0.
+    pub(crate) fn wanted_bytes(&self) -> usize {
+        self.memory_wait.as_ref().map_or(0, |wait| wait.bytes)
+    }
+
+    /// As [`Self::wanted_bytes`], but 0 until the wait is overdue.
+    pub(crate) fn overdue_bytes(&self, now_ms: impl FnOnce() -> u64) -> usize {
+        let overdue =
+            self.memory_wait.as_ref().filter(|wait| wait.due_ms.is_some_and(|due_ms| now_ms() >= due_ms));
+        overdue.map_or(0, |wait| wait.bytes)
+    }
+
+    /// Records the memory that the connection needs. The first `due_ms` is kept.
+    pub(crate) fn want_memory(&mut self, bytes: usize, due_ms: Option<u64>) {
+        let wait = self.memory_wait.get_or_insert_with(|| Box::new(MemoryWait { bytes, due_ms }));
+        (wait.bytes, wait.due_ms) = (bytes, wait.due_ms.or(due_ms));
+    }
+
+    pub(crate) fn end_memory_wait(&mut self) {
+        self.memory_wait = None;
+    }
+}

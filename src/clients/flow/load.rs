@@ -1,0 +1,120 @@
+//! Counts what a client core has accepted from its connections and not answered yet (rows R5, R9).
+
+use super::{bounds, fair_share::FairShare, hold::Hold};
+
+/// The load of one client core. All sizes are bytes.
+#[derive(Debug, Default)]
+pub(crate) struct Load {
+    requests: usize,
+    /// Request bodies and partly read large frames.
+    bytes: usize,
+    /// The part of them that waits for the pipeline.
+    write_bytes: usize,
+    write_bytes_max: usize,
+    /// The estimated replies of the reads that a write has passed.
+    reserved_bytes: usize,
+    /// The early input of all connections.
+    early_bytes: usize,
+    pub(crate) share: FairShare,
+}
+
+impl Load {
+    pub(crate) fn new(write_bytes_max: usize) -> Self {
+        Self { write_bytes_max, ..Self::default() }
+    }
+
+    pub(crate) fn set_write_bytes_max(&mut self, bytes: usize) {
+        self.write_bytes_max = bytes;
+    }
+
+    /// Unanswered requests.
+    pub(crate) fn requests(&self) -> usize {
+        self.requests
+    }
+
+    /// The size of the unanswered requests and of partly read large frames.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes
+    }
+
+    /// All that counts in the memory ledger.
+    pub(crate) fn charged_bytes(&self) -> usize {
+        self.bytes + self.reserved_bytes + self.early_bytes
+    }
+
+    /// Whether a large request may begin although memory is low.
+    pub(crate) fn is_nearly_empty(&self) -> bool {
+        self.bytes < bounds::core_write_bytes_min()
+    }
+
+    /// Whether the queue to the pipeline takes one more request of any size.
+    pub(super) fn has_write_space(&self, is_memory_low: bool) -> bool {
+        self.write_bytes < bounds::core_write_bytes_min()
+            || !is_memory_low && self.write_bytes < self.write_bytes_max
+    }
+
+    pub(crate) fn add_request(&mut self, body_bytes: usize, is_write: bool) {
+        self.requests += 1;
+        self.bytes += body_bytes;
+        if is_write {
+            self.write_bytes += body_bytes;
+            self.share.add_write();
+        }
+    }
+
+    pub(crate) fn remove_request(&mut self, body_bytes: usize, is_write: bool) {
+        self.requests -= 1;
+        self.bytes -= body_bytes;
+        if is_write {
+            self.write_bytes -= body_bytes;
+            self.share.remove_write();
+        }
+    }
+
+    pub(crate) fn reserve_replies(&mut self, bytes: usize) {
+        self.reserved_bytes += bytes;
+    }
+
+    pub(crate) fn release_replies(&mut self, bytes: usize) {
+        self.reserved_bytes -= bytes;
+    }
+
+    /// Counts a request of `bytes`, of which a connection has sent the beginning.
+    pub(crate) fn begin_large_frame(&mut self, hold: &mut Hold, bytes: usize) {
+        assert!(hold.large_frame_bytes == 0, "frames come one after the other");
+        self.bytes += bytes;
+        hold.large_frame_bytes = u32::try_from(bytes).expect("jute.maxbuffer is below 4 GiB");
+        hold.end_memory_wait();
+    }
+
+    /// Stops counting a large frame, because it was handled.
+    pub(crate) fn end_large_frame(&mut self, hold: &mut Hold) {
+        self.bytes -= std::mem::take(&mut hold.large_frame_bytes) as usize;
+    }
+
+    /// Stores input of a connection that waits.
+    pub(crate) fn push_early_input(&mut self, hold: &mut Hold, bytes: &[u8]) {
+        assert!(hold.is_waiting(), "only a retry handles early input");
+        self.early_bytes -= hold.early_bytes();
+        hold.early_input.get_or_insert_default().push(bytes);
+        self.early_bytes += hold.early_bytes();
+    }
+
+    /// Takes the oldest piece of a connection's early input.
+    pub(crate) fn pop_early_input(&mut self, hold: &mut Hold) -> Option<Vec<u8>> {
+        let piece = hold.early_input.as_mut()?.pop()?;
+        self.early_bytes -= piece.capacity();
+        hold.early_input.take_if(|input| input.bytes == 0);
+        Some(piece)
+    }
+
+    /// Drops the early input of a connection that ends, and stops counting its large frame.
+    pub(crate) fn forget_input(&mut self, hold: &mut Hold) {
+        self.end_large_frame(hold);
+        self.early_bytes -= hold.early_input.take().map_or(0, |input| input.bytes);
+    }
+}

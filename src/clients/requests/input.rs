@@ -1,0 +1,313 @@
+//! Splits a connection's input into frames, and starts each request that the gate allows.
+//!
+//! A request that must wait stays in the input, and its reason is returned to the caller.
+
+use super::{demand, dispatch::may_be_throttled, keeper, prefetch};
+use crate::clients::{
+    connection::{
+        Connection, LoginStage, Phase,
+        outstanding::{BARRIER_BYTES, WaitsFor},
+    },
+    core::Core,
+    flow::{
+        bounds,
+        gate::{self, EarlierReads, NextRequest, UnreadReplies},
+        wait::Wait,
+    },
+    intake::{self, rate_limit},
+    session::handshake::{self, Protocol},
+};
+use bytes::Bytes;
+use std::ops::Range;
+use zkfast_config::limits;
+use zkfast_mutation::client_core::OrderFault;
+use zkfast_wire::{Decoder, OpCode, RequestHeader, Xid, frame};
+
+/// The bytes of input that were handled, and whether the connection must wait afterwards.
+pub(super) type Consumed = (usize, Result<(), Wait>);
+
+/// Bytes read from one socket, of which parts must outlive the read buffer: bodies that go to the pipeline or wait.
+///
+/// Neighbouring bodies share one allocation; a block is small, because a single body keeps all of it alive.
+pub(super) struct Chunk<'a> {
+    pub(super) bytes: &'a [u8],
+    block_start: usize,
+    block: Bytes,
+}
+
+impl<'a> Chunk<'a> {
+    const BLOCK_BYTES: usize = 16 << 10;
+
+    fn new(bytes: &'a [u8]) -> Self {
+        Self { bytes, block_start: 0, block: Bytes::new() }
+    }
+
+    pub(super) fn share(&mut self, range: Range<usize>) -> Bytes {
+        if range.is_empty() {
+            return Bytes::new();
+        }
+        let is_inside = range.start >= self.block_start && range.end <= self.block_start + self.block.len();
+        if !is_inside {
+            let end = range.end.max((range.start + Self::BLOCK_BYTES).min(self.bytes.len()));
+            self.block_start = range.start;
+            self.block = Bytes::copy_from_slice(&self.bytes[range.start..end]);
+        }
+        self.block.slice(range.start - self.block_start..range.end - self.block_start)
+    }
+}
+
+impl Core {
+    /// Handles `bytes`, which follow the connection's buffered input, and buffers the rest.
+    #[inline]
+    pub(crate) fn take_input(&mut self, connection: &mut Connection, bytes: &[u8]) -> Result<(), Wait> {
+        if connection.translator.is_some() {
+            return self.consume_translated(connection, bytes);
+        }
+        if connection.input.is_empty() {
+            let (taken, outcome) = self.consume(connection, bytes);
+            if taken < bytes.len() && !connection.is_ending() {
+                connection.input.extend_from_slice(&bytes[taken..]);
+            }
+            return outcome;
+        }
+        if let Some(frame_bytes) = connection.hold.large_frame_bytes()
+            && connection.input.capacity() < frame_bytes
+        {
+            // Once, with space for the last read.
+            connection.input.reserve_exact(frame_bytes + limits::READ_CHUNK_BYTES - connection.input.len());
+        }
+        connection.input.extend_from_slice(bytes);
+        self.consume_buffered(connection)
+    }
+
+    /// Handles the connection's buffered input.
+    pub(super) fn consume_buffered(&mut self, connection: &mut Connection) -> Result<(), Wait> {
+        if connection.translator.is_some() {
+            return self.consume_translated(connection, &[]);
+        }
+        let large_frame_bytes = connection.hold.large_frame_bytes();
+        if connection.input.len() < large_frame_bytes.unwrap_or(1) {
+            return Ok(());
+        }
+        let mut input = std::mem::take(&mut connection.input);
+        let (mut taken, mut outcome) = (0, Ok(()));
+        if let Some(bytes) = large_frame_bytes {
+            (taken, outcome) = self.consume(connection, &input[..bytes]);
+            if taken == 0 {
+                connection.input = input;
+                return outcome;
+            }
+            self.load.end_large_frame(&mut connection.hold);
+            if self.context.memory.narrows_sockets() {
+                // The allocator would keep this buffer, and the body's copy, while the ledger counts neither.
+                self.replies.note_freed(2 * bytes);
+            }
+        }
+        if outcome.is_ok() {
+            let (more, next) = self.consume(connection, &input[taken..]);
+            (taken, outcome) = (taken + more, next);
+        }
+        if connection.is_ending() || taken == input.len() {
+            return outcome;
+        }
+        input.drain(..taken);
+        if input.capacity() > bounds::large_message_bytes() && input.len() < input.capacity() / 4 {
+            input.shrink_to_fit();
+        }
+        connection.input = input;
+        outcome
+    }
+
+    /// Handles as many requests from `bytes` as the gate allows. The caller keeps the rest.
+    pub(super) fn consume(&mut self, connection: &mut Connection, bytes: &[u8]) -> Consumed {
+        let mut taken = 0;
+        let outcome = self.take_frames(connection, bytes, &mut taken);
+        (taken, outcome)
+    }
+
+    #[inline(always)]
+    fn take_frames(
+        &mut self,
+        connection: &mut Connection,
+        bytes: &[u8],
+        taken: &mut usize,
+    ) -> Result<(), Wait> {
+        let (mut chunk, mut fetched) = (Chunk::new(bytes), 0);
+        let until_ns = self.context.clock.now_ns() + bounds::connection_ns();
+        if connection.oversized.is_some() {
+            let outcome;
+            (*taken, outcome) = self.continue_oversized(connection, bytes);
+            if connection.oversized.is_some() {
+                return outcome;
+            }
+        }
+        while *taken < bytes.len() {
+            let rest = &bytes[*taken..];
+            match connection.phase {
+                Phase::Serving => {}
+                Phase::Fresh => match self.begin_handshake(connection, rest)? {
+                    0 => return intake::await_rest(&self.context, &mut self.load, connection, rest),
+                    consumed => {
+                        *taken += consumed;
+                        continue;
+                    }
+                },
+                // C13: what comes after the ConnectRequest waits for its answer.
+                Phase::Opening { .. } | Phase::Collecting => break,
+                Phase::Finishing | Phase::Dead => {
+                    *taken = bytes.len();
+                    break;
+                }
+            }
+            self.may_take(connection, rest)?;
+            // The clock is read after reads.
+            if self.context.clock.now_ns() > until_ns {
+                return Err(Wait::TimeSlice);
+            }
+            let payload = match frame::cut(rest, self.context.config.frame_bytes_limit) {
+                Ok(Some(payload)) => payload,
+                Ok(None) => return intake::await_rest(&self.context, &mut self.load, connection, rest),
+                Err(error) => {
+                    let (consumed, outcome) = self.take_long_frame(connection, rest, error);
+                    *taken += consumed;
+                    if consumed == 0 || outcome.is_err() || connection.oversized.is_some() {
+                        return outcome;
+                    }
+                    continue;
+                }
+            };
+            if connection.outstanding.has_unpassed() && is_write(payload) {
+                self.may_submit(connection)?;
+            }
+            self.keep_rate(connection, payload)?;
+            let start = *taken + frame::LENGTH_BYTES;
+            let is_last = start + payload.len() == bytes.len();
+            if *taken >= fetched && !is_last && connection.outstanding.is_empty() {
+                fetched = *taken + prefetch::for_frames(&self.reader, rest);
+            }
+            *taken = start + payload.len();
+            self.take_frame(connection, &mut chunk, start..*taken)?;
+        }
+        Ok(())
+    }
+
+    /// Asks the gate whether the request with which `bytes` begin may start.
+    #[inline(always)]
+    fn may_take(&mut self, connection: &Connection, bytes: &[u8]) -> Result<(), Wait> {
+        let may_delay = self.downlink.may_delay();
+        let is_lagging = may_delay && self.downlink.is_lagging();
+        let next = NextRequest {
+            has_lane_room: self.uplink.has_room(),
+            is_lagging,
+            is_behind: may_delay && !is_lagging && self.watches.is_behind(connection.id),
+            is_verifying_login: matches!(connection.login, LoginStage::Verifying),
+            is_memory_low: self.context.memory.is_low(),
+            unread: self.unread_replies(connection),
+            own_requests: connection.outstanding.len(),
+            own_cost: connection.outstanding.cost(),
+            frame_bytes: intake::frame_bytes(bytes),
+            core_requests_max: self.context.config.outstanding_limit,
+            latency_ns: connection.stats.last_latency_ns,
+            now_ns: self.context.clock.now_ns(),
+        };
+        gate::may_take(&next, &self.load)
+    }
+
+    #[inline(always)]
+    pub(super) fn unread_replies(&self, connection: &Connection) -> UnreadReplies {
+        let output = &connection.output;
+        let bytes = if OrderFault::OutputStopsInput.is_on() { output.len() } else { output.reply_bytes() };
+        UnreadReplies { bytes, bytes_max: self.context.memory.pause_bytes() }
+    }
+
+    /// Estimates the connection's unanswered reads, and asks the gate whether a write may pass them.
+    #[inline(never)]
+    fn may_submit(&mut self, connection: &mut Connection) -> Result<(), Wait> {
+        let Connection { outstanding, identities, output, .. } = connection;
+        if outstanding.unestimated().len() > 1 {
+            prefetch::for_reads(&self.reader, outstanding.unestimated().take(limits::PREFETCHED));
+        }
+        let write_bytes = outstanding.write_bytes();
+        let bytes_max = bounds::reserved_bytes().max(bounds::large_message_bytes());
+        let new_bytes = outstanding.estimate(bytes_max, |request| match request.read() {
+            Some((op, body)) => demand::reply_bytes(&self.reader, op, body, write_bytes, identities),
+            None if matches!(request, WaitsFor::Ephemerals) => BARRIER_BYTES,
+            None => 0,
+        });
+        if new_bytes >= bounds::large_message_bytes() {
+            // The estimate may have walked many znodes, and earlier reservations reduce the spare memory.
+            self.context.clock.refresh();
+            self.update_charge(0);
+        }
+        let is_postponed = outstanding.head().is_some_and(|head| head.waits_for.read().is_some());
+        let reads = EarlierReads {
+            has_barrier: new_bytes >= BARRIER_BYTES
+                || is_postponed && !OrderFault::WritePassesWaitingRead.is_on(),
+            new_bytes,
+            own_bytes: output.reply_bytes() + outstanding.reserved_bytes(),
+            own_bytes_max: self.context.memory.reserved_bytes_max(),
+        };
+        gate::may_submit(&reads, &self.load)
+    }
+
+    /// Applies `maxClientRequestsPerSecond` to a request.
+    #[inline(always)]
+    pub(super) fn keep_rate(&mut self, connection: &mut Connection, payload: &[u8]) -> Result<(), Wait> {
+        let Some(rate) = self.context.config.protection.client_limits.requests_per_second else {
+            return Ok(());
+        };
+        let is_limited = number_of(payload).and_then(OpCode::from_i32).is_none_or(may_be_throttled);
+        if is_limited && rate_limit::delay_until(&self.context, connection, rate).is_some() {
+            return Err(Wait::RateLimit);
+        }
+        Ok(())
+    }
+
+    /// Looks at the first bytes of a connection; returns how many were taken.
+    fn begin_handshake(&mut self, connection: &mut Connection, bytes: &[u8]) -> Result<usize, Wait> {
+        let Some(first) = bytes.first_chunk::<4>() else { return Ok(0) };
+        let protocol = Protocol::of(*first);
+        let needs_view = matches!(protocol, Protocol::ZooKeeper) && self.mode.is_serving();
+        gate::may_greet(self.uplink.has_room(), needs_view && self.downlink.is_lagging())?;
+        match protocol {
+            Protocol::ZooKeeper => return Ok(self.read_handshake(connection, bytes)),
+            Protocol::FourLetterCommand(word) => {
+                self.commands().answer_command(connection, word, &bytes[word.len()..]);
+            }
+            Protocol::Http => handshake::refuse_http(&self.context, connection, bytes),
+            Protocol::Tls => handshake::refuse_tls(&self.context, connection),
+        }
+        Ok(bytes.len())
+    }
+}
+
+/// The operation number in a request's header.
+#[inline]
+fn number_of(payload: &[u8]) -> Option<i32> {
+    RequestHeader::decode(&mut Decoder::new(payload)).ok().map(|header| header.op)
+}
+
+/// Whether a request may become a transaction.
+#[inline]
+fn is_write(payload: &[u8]) -> bool {
+    number_of(payload).is_some_and(|number| match OpCode::from_i32(number) {
+        Some(op) => op.is_write(),
+        None => keeper::is_write(number, &payload[size_of::<Xid>()..]),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: one small write keeps a whole read buffer alive, or a body is cut at the wrong place.
+    #[test]
+    fn bodies_share_small_blocks() {
+        let bytes: Vec<u8> = (0..100_000u32).map(|value| value as u8).collect();
+        let mut chunk = Chunk::new(&bytes);
+        for range in [3..9, 9..9, 9..200, 16_000..17_000, 20_000..90_000, 90_000..100_000, 5..7] {
+            let body = chunk.share(range.clone());
+            assert_eq!(body, &bytes[range.clone()], "{range:?}");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Passes the connections that must wait to the scheduler, and retries them at the end of each turn.
+
+use crate::clients::{
+    connection::Connection,
+    core::Core,
+    flow::{scheduler::NewWait, wait::Wait},
+    intake,
+    state::cached_clock::TimeSlice,
+};
+
+/// The pieces of early input that one retry handles, as many as a turn reads from a socket.
+const PIECES_PER_RETRY: usize = 2;
+
+impl Core {
+    /// Makes the connection wait if `outcome` has a reason for that.
+    #[inline(always)]
+    pub(crate) fn park(&mut self, connection: &mut Connection, outcome: Result<(), Wait>) {
+        if let Err(reason) = outcome {
+            let wait = self.new_wait(connection, reason);
+            self.scheduler.park(connection.id, &mut connection.hold, wait);
+        }
+    }
+
+    fn new_wait(&self, connection: &Connection, reason: Wait) -> NewWait {
+        let pace = connection.pace.as_ref().filter(|_| reason == Wait::RateLimit);
+        NewWait { reason, now_ns: self.context.clock.now_ns(), due_ns: pace.and_then(|pace| pace.due_ns) }
+    }
+
+    /// Retries the waiting connections for one time slice.
+    pub(crate) fn retry_waiting(&mut self) {
+        self.context.memory.begin_retries();
+        let mut slice = TimeSlice::default();
+        for _ in 0..self.scheduler.begin_round() {
+            let Some(id) = self.scheduler.pop() else { break };
+            let Some(mut connection) = self.connections.borrow(id) else { continue };
+            // The ledger counts a wait for memory again in each round.
+            if slice.is_over(&self.context.clock) && connection.hold.wanted_bytes() == 0 {
+                self.scheduler.skip(id);
+            } else {
+                self.retry(&mut connection);
+            }
+            self.replies.put_back(&mut self.connections, connection);
+            self.update_charge(0);
+        }
+        self.context.memory.end_retries();
+        self.scheduler.end_round();
+    }
+
+    fn retry(&mut self, connection: &mut Connection) {
+        let now_ns = self.context.clock.now_ns();
+        self.scheduler.begin_retry(&mut connection.hold, now_ns);
+        let overload_ms = connection.hold.overload_ms(now_ns);
+        if self.context.config.protection.drops_stale
+            && overload_ms > u64::from(connection.timeout_ms.unsigned_abs())
+        {
+            intake::drop_stale(&self.context, connection, overload_ms);
+        }
+        let packets = |connection: &Connection| (connection.stats.received, connection.stats.sent);
+        let before = packets(connection);
+        let mut outcome = self.resume(connection);
+        if connection.is_ending() {
+            self.load.forget_input(&mut connection.hold);
+            outcome = Ok(());
+        }
+        let wait = outcome.err().map(|reason| self.new_wait(connection, reason));
+        let was_served = packets(connection) != before;
+        self.scheduler.end_retry(connection.id, &mut connection.hold, wait, was_served);
+    }
+
+    /// Continues with the connection's queue, its buffered input and its early input, in that order.
+    fn resume(&mut self, connection: &mut Connection) -> Result<(), Wait> {
+        self.answer_queue(connection)?;
+        self.consume_buffered(connection)?;
+        for _ in 0..PIECES_PER_RETRY {
+            let Some(piece) = self.load.pop_early_input(&mut connection.hold) else { return Ok(()) };
+            self.replies.note_freed(piece.capacity());
+            self.take_input(connection, &piece)?;
+        }
+        if connection.hold.early_bytes() > 0 { Err(Wait::TimeSlice) } else { Ok(()) }
+    }
+}
