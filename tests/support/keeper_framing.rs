@@ -116,6 +116,15 @@ pub fn block(method: u8, payload: &[u8], unpacked_bytes: u32) -> Vec<u8> {
     [[(hash >> 64) as u64, hash as u64].map(u64::to_le_bytes).concat(), covered].concat()
 }
 
+/// Removes the first block from `bytes`, if it is complete, and returns its content.
+pub fn take_whole_block(bytes: &mut Vec<u8>) -> Option<Vec<u8>> {
+    let packed = u32::from_le_bytes(*bytes.get(17..)?.first_chunk()?);
+    let block_bytes = 16 + packed as usize;
+    let content = take_block(&mut bytes.get(..block_bytes)?);
+    bytes.drain(..block_bytes);
+    Some(content)
+}
+
 fn take_block(bytes: &mut &[u8]) -> Vec<u8> {
     let [packed, unpacked] = [17, 21].map(|at| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()));
     let whole = bytes.split_off(..16 + packed as usize).expect("a whole block");

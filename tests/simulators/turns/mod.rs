@@ -17,6 +17,7 @@ mod mutations;
 mod network;
 mod operations;
 mod operator;
+mod order;
 mod plan;
 mod run;
 mod server;

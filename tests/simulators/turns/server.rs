@@ -15,8 +15,12 @@ use std::{
     time::Duration,
 };
 use zkfast::{
-    clients::{EdgeConfig, EdgeShared, Phase, core::Core},
-    metrics::{MetricsRegistry, four_letter::Word, snapshot::Mode},
+    clients::{ClientCoreParts, ClientInbox, EdgeConfig, EdgeShared, Phase, core::Core},
+    metrics::{
+        MetricsRegistry,
+        four_letter::{self, Word},
+        snapshot::Mode,
+    },
     pipeline::{
         Backlog, CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag,
         Work,
@@ -30,7 +34,7 @@ use zkfast::{
     },
     startup::health::{self, HealthRules},
 };
-use zkfast_config::{JavaFlags, ZooCfg, ensemble::reconfig::ReconfigRules};
+use zkfast_config::{JavaFlags, Whitelist, ZooCfg, ensemble::reconfig::ReconfigRules};
 use zkfast_storage::{DataDirs, LogConfig, member_lines, proven, purge::PurgeMark, recovery::recover};
 use zkfast_tree::Tree;
 use zkfast_wire::{Ensemble, Zxid};
@@ -79,6 +83,10 @@ pub struct HostConfig {
     pub has_read_only_mode: bool,
 }
 
+/// Takes a server's client cores, to run their real turns over sockets.
+#[derive(Default)]
+pub struct SocketCores(pub Vec<ClientCoreParts>);
+
 /// A process's time. Its background work ends with it.
 struct ProcessTime(&'static ManualTime);
 
@@ -116,6 +124,7 @@ pub struct Server {
 
 impl Server {
     /// Starts on what lies in `dirs`. `wall_ms` is the time by the calendar.
+    /// With `socket_cores`, the server has no client cores of its own.
     pub fn start(
         index: usize,
         (shape, host): (Shape, &HostConfig),
@@ -123,6 +132,7 @@ impl Server {
         network: &Rc<RefCell<Network>>,
         configurations: &Configurations,
         wall_ms: u64,
+        mut socket_cores: Option<&mut SocketCores>,
     ) -> Self {
         let time = ManualTime::begin();
         time.leap(wall_ms.cast_signed());
@@ -164,8 +174,10 @@ impl Server {
         let (bell, bell_end) = lanes::mute_doorbell();
         let (mut bells, mut cores, mut core_lanes) = (vec![bell_end], Vec::new(), Vec::new());
         for index in 0..shape.cores {
-            let (core_bell, core_end) = lanes::mute_doorbell();
-            bells.push(core_end);
+            let (core_bell, core_end) = match socket_cores {
+                Some(_) => lanes::doorbell().expect("a free descriptor"),
+                None => lanes::mute_doorbell(),
+            };
             let (up, submissions) = lanes::lane(shape.lane_slots, bell.clone());
             let (deliveries, down) = lanes::lane(shape.lane_slots, core_bell);
             let (touched, touches) = lanes::lane(4, bell.clone());
@@ -173,7 +185,23 @@ impl Server {
             let reader = tree.reader_of(index as u16);
             let (config, shared) = (config.clone(), Arc::clone(&shared));
             let counters = registry.core(index);
-            cores.push(Core::new(index as u16, config, shared, counters, reader, up, touched, down));
+            let Some(SocketCores(parts)) = &mut socket_cores else {
+                bells.push(core_end);
+                cores.push(Core::new(index as u16, config, shared, counters, reader, up, touched, down));
+                continue;
+            };
+            parts.push(ClientCoreParts {
+                index: index as u16,
+                config,
+                inbox: ClientInbox::default(),
+                reader,
+                submissions: up,
+                touches: touched,
+                deliveries: down,
+                bell: core_end,
+                counters,
+                shared,
+            });
         }
         let options = PipelineOptions {
             server_id: id_of(index),
@@ -345,6 +373,20 @@ impl Server {
 
     pub fn pass(&self, time: Duration) {
         self.time.0.pass(time);
+    }
+
+    /// From now on each reading of the clock takes so long.
+    pub fn set_reading_ns(&self, ns: u64) {
+        self.time.0.set_reading_ns(ns);
+    }
+
+    /// The answer to `mntr`.
+    pub fn metrics(&self) -> String {
+        four_letter::render(
+            Word::Mntr,
+            &self.registry.status(Word::Mntr),
+            &Whitelist::parse(Some("*"), false),
+        )
     }
 
     /// Somebody sets the calendar.

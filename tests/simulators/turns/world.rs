@@ -398,7 +398,8 @@ impl World {
     fn start(&mut self, index: usize) {
         let dirs = self.machines[index].dirs.clone();
         let config = (self.plan.shape, &self.hosts[index]);
-        let server = Server::start(index, config, dirs, &self.network, &self.configurations, self.now_ms);
+        let server =
+            Server::start(index, config, dirs, &self.network, &self.configurations, self.now_ms, None);
         assert!(!server.found_damage || self.machines[index].is_damaged, "a crash is never damage");
         // A member that truncates its log would wait for ever.
         if self.plan.lasting == Some(Lasting::HangingSnapshots) && self.machines.len() == 1 {

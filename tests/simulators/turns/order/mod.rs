@@ -1,0 +1,90 @@
+//! The order of a session's requests under tiny limits, with the real turn of the client cores and real sockets.
+//!
+//! Each seed shrinks the limits of bytes and time to a few requests. Several sessions then pipeline every kind of
+//! operation on the same znodes, and read promptly, slowly, or not while they send. `oracle` holds each packet against
+//! the transaction log. It knows only what ZooKeeper promises.
+//!
+//! `ZKFAST_TURNS_SEEDS=10000 cargo test -p simulators turns::order` makes a long run, and `ZKFAST_TURNS_SEED=n` repeats
+//! one seed.
+
+mod answers;
+mod client;
+mod oracle;
+mod plan;
+mod run;
+mod script;
+
+use super::{caught, seeds, setting, story};
+use plan::{Focus, Plan};
+use run::{WaitCounts, run};
+use std::time::Instant;
+use zkfast_mutation::client_core::OrderFault;
+
+/// The seeds among which a fault must be found.
+const SEARCHED_SEEDS: u64 = 300;
+
+/// The reasons to wait that these clients cannot cause: they use no Kerberos, and no request above `jute.maxbuffer`.
+const UNUSED_WAITS: [&str; 2] = ["earlier_requests", "login"];
+
+/// S18, C18, W16, R9. Danger: a limit changes an answer or its order, loses a request, or disconnects a healthy client.
+#[test]
+fn sessions_keep_their_order_under_tiny_limits() {
+    zkfast::runtime::memory::keep_freed();
+    if setting("ZKFAST_TURNS_SEED").is_some() {
+        story::tell();
+    }
+    let (mut waits, mut failed, begun) = (WaitCounts::new(), Vec::new(), Instant::now());
+    for seed in seeds(1) {
+        let plan = Plan::new(seed, Focus::None);
+        match caught(|| run(&plan)) {
+            Ok(counts) => {
+                counts.into_iter().for_each(|(name, count)| *waits.entry(name).or_default() += count)
+            }
+            Err(error) => {
+                println!("ZKFAST_TURNS_SEED={seed}: {error}: {plan:?}");
+                failed.push(seed);
+            }
+        }
+    }
+    let runs = seeds(1).count();
+    println!("{runs} runs in {:.1} s, with these waits: {waits:?}", begun.elapsed().as_secs_f64());
+    assert_eq!(failed, Vec::<u64>::new(), "seeds that failed");
+    let unused = Vec::from_iter(waits.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name));
+    assert!(runs < 100 || unused == UNUSED_WAITS, "these limits never acted: {unused:?}");
+}
+
+/// Asserts that some seed fails with `symptom` if the cores have `fault`, and passes without it.
+fn check_found(fault: OrderFault, focus: Focus, symptom: &str) {
+    let with_fault = |seed| Plan { fault: Some(fault), ..Plan::new(seed, focus) };
+    let has_symptom =
+        |seed: &u64| caught(|| run(&with_fault(*seed))).is_err_and(|error| error.contains(symptom));
+    let seed = (0..SEARCHED_SEEDS).find(has_symptom);
+    let seed = seed.unwrap_or_else(|| panic!("no seed finds {fault:?}"));
+    println!("seed {seed} finds {fault:?}");
+    run(&Plan::new(seed, focus));
+}
+
+#[test]
+fn oracle_finds_a_read_that_is_postponed_before_a_write() {
+    check_found(OrderFault::ReadPostponedBeforeWrite, Focus::None, oracle::SHOWS_LATER_WRITE);
+}
+
+#[test]
+fn oracle_finds_a_write_that_passes_a_preempted_read() {
+    check_found(OrderFault::WritePassesWaitingRead, Focus::Preemption, oracle::SHOWS_LATER_WRITE);
+}
+
+#[test]
+fn oracle_finds_a_deadlock_with_a_client_that_blocks_in_send() {
+    check_found(OrderFault::OutputStopsInput, Focus::BlockingSends, client::CLOSED_WHILE_SENDING);
+}
+
+#[test]
+fn oracle_finds_the_expiry_of_a_slow_watcher() {
+    check_found(OrderFault::OutputStopsInput, Focus::SlowWatcher, client::CLOSED_WHILE_READING);
+}
+
+#[test]
+fn oracle_finds_stale_ephemerals_after_a_sync() {
+    check_found(OrderFault::EphemeralsSubmittedEarly, Focus::Ephemerals, "GetEphemerals");
+}
