@@ -1,5 +1,10 @@
 //! The order in which a client sees things: what programs rely on without knowing it.
 
+mod full_sockets;
+mod group_commit;
+mod keeper;
+mod large_replies;
+
 use bytes::BufMut;
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
