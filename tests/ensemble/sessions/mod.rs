@@ -6,4 +6,5 @@ mod lifetimes;
 mod local_session;
 mod moved;
 mod moving;
+mod order;
 mod session_carryover;
