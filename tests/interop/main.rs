@@ -9,6 +9,7 @@ mod drop_in;
 mod examples;
 mod leader_changes;
 mod lock;
+mod order;
 mod recipes;
 mod sasl;
 mod sessions;
