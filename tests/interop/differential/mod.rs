@@ -28,6 +28,7 @@ mod guess;
 mod ledger;
 mod maker;
 mod operation;
+mod pipelined;
 mod shrink;
 mod side;
 mod stream;
