@@ -10,17 +10,19 @@ mod accept;
 mod commands;
 mod config;
 mod connection;
+mod context;
 pub mod core;
 mod eviction;
 mod flow;
 mod intake;
-mod limits;
+mod lanes;
+mod memory;
 mod net;
 mod output;
+mod replies;
 mod reporting;
 mod requests;
 mod session;
-mod state;
 #[cfg(test)]
 mod tests;
 mod turn;
@@ -33,11 +35,11 @@ pub use config::{AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, Ed
 pub use connection::Phase;
 #[doc(hidden)]
 pub use connection::framing as keeper_framing;
-pub use limits::admission;
+pub use context::admission;
+pub use context::shared::{EdgeShared, Refused};
 pub use net::{inbox::ClientInbox, listener::ClientAcceptor};
 #[doc(hidden)]
 pub use reporting::log_throttle::LogThrottle;
 pub use session::auth::digest_identity;
-pub use state::shared::{EdgeShared, Refused};
 pub use turn::{ClientCore, ClientCoreParts};
 pub(crate) use {session::auth::reveals_secret, workers::session_log::SessionLog};

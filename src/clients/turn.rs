@@ -13,6 +13,7 @@ mod waiting;
 use super::{
     EdgeConfig, EdgeShared,
     connection::Phase,
+    context::cached_clock::TimeSlice,
     core::Core,
     flow::bounds,
     intake,
@@ -24,7 +25,6 @@ use super::{
         socket::Socket,
     },
     session::auth::certified,
-    state::cached_clock::TimeSlice,
     workers::Workers,
 };
 use crate::{

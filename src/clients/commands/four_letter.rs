@@ -4,7 +4,9 @@ use super::operator;
 use crate::{
     clients::{
         connection::{Connection, Connections, Phase},
-        state::{context::CoreContext, reply_writer::ReplyWriter, uplink::Uplink},
+        context::CoreContext,
+        lanes::uplink::Uplink,
+        replies::ReplyWriter,
         watches::registry::WatchRegistry,
         workers::listings::{Collection, Listings},
     },

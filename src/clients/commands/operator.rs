@@ -3,7 +3,7 @@
 use crate::{
     clients::{
         connection::{Connections, Phase},
-        state::reply_writer::ReplyWriter,
+        replies::ReplyWriter,
         watches::registry::WatchRegistry,
     },
     runtime::session_scan::{ScanPiece, ScannedConnection, ScannedSession},

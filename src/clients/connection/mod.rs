@@ -10,7 +10,10 @@ pub(super) mod oversized;
 pub(super) mod withheld;
 
 use crate::{
-    clients::{flow::hold::Hold, limits::schedule::SchedulePlace, output::out_buffer::OutBuffer},
+    clients::{
+        flow::{hold::Hold, schedule::SchedulePlace},
+        output::out_buffer::OutBuffer,
+    },
     runtime::messages::{ConnectionId, Touched},
 };
 use activity::ConnectionActivity;

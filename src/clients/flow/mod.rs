@@ -8,5 +8,6 @@ pub(super) mod fair_share;
 pub(super) mod gate;
 pub(super) mod hold;
 pub(super) mod load;
+pub(super) mod schedule;
 pub(super) mod scheduler;
 pub(super) mod wait;

@@ -5,8 +5,8 @@ pub(super) mod rate_limit;
 use crate::{
     clients::{
         connection::{Connection, Connections, outstanding::Waiting},
+        context::CoreContext,
         flow::{bounds, load::Load, scheduler::Scheduler, wait::Wait},
-        state::context::CoreContext,
     },
     runtime::messages::ConnectionId,
 };

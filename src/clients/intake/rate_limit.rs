@@ -7,7 +7,7 @@
 //! delayed for more than 1/6 of its session's timeout, even if the client exceeds its limit that way.
 
 use crate::{
-    clients::{connection::Connection, limits::schedule::SECOND_NS, state::context::CoreContext},
+    clients::{connection::Connection, context::CoreContext, flow::schedule::SECOND_NS},
     metrics::limited::{self, Limited},
 };
 use std::num::NonZeroU32;

@@ -13,10 +13,10 @@ const SPARES_MAX: usize = 256;
 /// The unsent output of a connection.
 #[derive(Debug, Default)]
 pub struct OutBuffer {
-    backlog: Option<Box<Backlog>>,
+    sealed: Option<Box<SealedOutput>>,
     /// Bytes of its segments.
-    backlog_bytes: usize,
-    /// Follows the backlog.
+    sealed_bytes: usize,
+    /// Follows the sealed output.
     tail: Vec<u8>,
     /// The unsent bytes up to the end of the last reply, and at most how many of them belong to replies.
     replies_end: usize,
@@ -27,8 +27,9 @@ pub struct OutBuffer {
     has_event: bool,
 }
 
+/// The output that has moved into blocks.
 #[derive(Debug, Default)]
-struct Backlog {
+struct SealedOutput {
     /// Never empty; each is retained.
     segments: VecDeque<BlockSegment>,
 }
@@ -41,7 +42,7 @@ impl OutBuffer {
 
     /// Bytes that have not been sent.
     pub fn len(&self) -> usize {
-        self.backlog_bytes + self.tail.len()
+        self.sealed_bytes + self.tail.len()
     }
 
     /// Whether everything has been sent.
@@ -107,9 +108,9 @@ impl OutBuffer {
 
     /// A list is made: it replaces the placeholder that follows the pending block `header`.
     pub(crate) fn complete_list(&mut self, header: BlockId, names: BlockSegment, blocks: &mut Blocks) {
-        let segments = self.backlog.iter_mut().flat_map(|backlog| &mut backlog.segments);
+        let segments = self.sealed.iter_mut().flat_map(|sealed| &mut sealed.segments);
         if let Some(placeholder) = segments.skip_while(|segment| segment.block() != header).nth(1) {
-            self.backlog_bytes = self.backlog_bytes - placeholder.len() + names.len();
+            self.sealed_bytes = self.sealed_bytes - placeholder.len() + names.len();
             self.replies_end = self.replies_end - placeholder.len() + names.len();
             self.reply_bytes = self.reply_bytes - placeholder.len() + names.len();
             *placeholder = names;
@@ -129,8 +130,8 @@ impl OutBuffer {
     }
 
     fn push(&mut self, segment: BlockSegment, blocks: &mut Blocks) {
-        self.backlog_bytes += segment.len();
-        let segments = &mut self.backlog.get_or_insert_default().segments;
+        self.sealed_bytes += segment.len();
+        let segments = &mut self.sealed.get_or_insert_default().segments;
         if !segments.back_mut().is_some_and(|last| last.extend(segment)) {
             blocks.retain(segment.block());
             segments.push_back(segment);
@@ -139,13 +140,13 @@ impl OutBuffer {
 
     /// The bytes for the next send: all that are ready, or [`bounds::gather_bytes`] at least. They may be copied into `scratch`.
     pub(crate) fn front<'a>(&'a self, blocks: &'a Blocks, scratch: &'a mut Vec<u8>) -> &'a [u8] {
-        let Some(backlog) = &self.backlog else { return &self.tail };
-        let first = blocks.bytes(backlog.segments[0]);
+        let Some(sealed) = &self.sealed else { return &self.tail };
+        let first = blocks.bytes(sealed.segments[0]);
         if first.len() >= bounds::gather_bytes().min(self.len()) {
             return &first[..first.len().min(bounds::send_bytes())];
         }
         scratch.clear();
-        let ready = backlog
+        let ready = sealed
             .segments
             .iter()
             .map(|segment| (!blocks.is_pending(segment.block())).then(|| blocks.bytes(*segment)));
@@ -161,8 +162,8 @@ impl OutBuffer {
 
     /// The socket took `count` bytes. A buffer that is empty then goes back to `spare`, so that an idle connection has none.
     pub(crate) fn advance(&mut self, count: usize, blocks: &mut Blocks, spare: &mut Vec<Vec<u8>>) {
-        if self.backlog.is_some() || count != self.tail.len() {
-            return self.advance_backlog(count, blocks);
+        if self.sealed.is_some() || count != self.tail.len() {
+            return self.advance_sealed(count, blocks);
         }
         (self.has_event, self.replies_end, self.reply_bytes) = (false, 0, 0);
         let mut buffer = std::mem::take(&mut self.tail);
@@ -173,26 +174,26 @@ impl OutBuffer {
     }
 
     #[cold]
-    fn advance_backlog(&mut self, mut count: usize, blocks: &mut Blocks) {
+    fn advance_sealed(&mut self, mut count: usize, blocks: &mut Blocks) {
         self.seal(blocks);
-        assert!(count <= self.backlog_bytes, "more was sent than there was");
-        self.backlog_bytes -= count;
+        assert!(count <= self.sealed_bytes, "more was sent than there was");
+        self.sealed_bytes -= count;
         self.replies_end = self.replies_end.saturating_sub(count);
         self.reply_bytes = self.reply_bytes.min(self.replies_end);
-        let Some(backlog) = &mut self.backlog else { return };
-        while let Some(segment) = backlog.segments.pop_front_if(|segment| segment.len() <= count) {
+        let Some(sealed) = &mut self.sealed else { return };
+        while let Some(segment) = sealed.segments.pop_front_if(|segment| segment.len() <= count) {
             count -= segment.len();
             blocks.release(segment.block());
         }
-        match backlog.segments.front_mut() {
+        match sealed.segments.front_mut() {
             Some(segment) => segment.advance(count),
-            None => (self.backlog, self.has_event) = (None, false),
+            None => (self.sealed, self.has_event) = (None, false),
         }
     }
 
     /// Drops all that is unsent.
     pub(crate) fn discard(&mut self, blocks: &mut Blocks) {
-        self.advance_backlog(self.len(), blocks);
+        self.advance_sealed(self.len(), blocks);
     }
 
     /// The memory of its own buffer, bytes.
@@ -202,9 +203,9 @@ impl OutBuffer {
 
     /// Its share of the blocks, bytes.
     pub(crate) fn held_bytes(&self, blocks: &Blocks) -> usize {
-        self.backlog
+        self.sealed
             .iter()
-            .flat_map(|backlog| &backlog.segments)
+            .flat_map(|sealed| &sealed.segments)
             .map(|segment| blocks.share_bytes(*segment))
             .sum()
     }

@@ -4,7 +4,7 @@
 
 use super::request_log::RequestLog;
 use crate::{
-    clients::{connection::Connection, flow::wait::Wait, state::context::CoreContext},
+    clients::{connection::Connection, context::CoreContext, flow::wait::Wait},
     metrics::counters::STAGES,
     runtime::{
         messages::Step,

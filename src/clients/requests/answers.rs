@@ -6,9 +6,10 @@ use crate::{
             Connection,
             outstanding::{AwaitedKind, Outcome, WaitsFor},
         },
+        context::CoreContext,
         flow::load::Load,
         intake,
-        state::{context::CoreContext, reply_writer::ReplyWriter},
+        replies::ReplyWriter,
     },
     runtime::messages::Step,
 };

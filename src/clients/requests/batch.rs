@@ -1,6 +1,6 @@
 //! Charges the reply of a batch read to the ledger while the reply is built: a multiRead, or one of Keeper's lists.
 
-use crate::clients::{connection::Connection, flow::bounds, state::ledger::MemoryAccount};
+use crate::clients::{connection::Connection, flow::bounds, memory::ledger::MemoryAccount};
 use zkfast_wire::ErrorCode;
 
 /// A core copies a reply in one turn, and a frame's length has 31 bits.

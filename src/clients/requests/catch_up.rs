@@ -12,7 +12,7 @@ use crate::{
     clients::{
         core::Core,
         flow::bounds,
-        state::{
+        lanes::{
             backlog::{EventBacklog, Owed, OwedChanges, Round},
             downlink::BatchRest,
         },

@@ -5,7 +5,7 @@ use crate::clients::{
     connection::outstanding::BARRIER_BYTES,
     flow::{bounds, gate::Demand},
     output::lists,
-    state::reply_writer::ReplyWriter,
+    replies::ReplyWriter,
 };
 use zkfast_tree::{NodeRef, Reader};
 use zkfast_wire::{Decoder, Id, OpCode, Request, jute::leading_buffer};

@@ -10,10 +10,11 @@ use super::{
 use crate::clients::{
     AccessRules,
     connection::Connection,
+    context::CoreContext,
     flow::{bounds, wait::Wait},
     output::lists,
+    replies::ReplyWriter,
     session::auth::user_name,
-    state::{context::CoreContext, reply_writer::ReplyWriter},
     watches::{Modes, registry::WatchRegistry},
 };
 use bytes::BufMut;

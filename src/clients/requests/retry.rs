@@ -2,10 +2,10 @@
 
 use crate::clients::{
     connection::Connection,
+    context::cached_clock::TimeSlice,
     core::Core,
     flow::{scheduler::NewWait, wait::Wait},
     intake,
-    state::cached_clock::TimeSlice,
 };
 
 /// The pieces of early input that one retry handles, as many as a turn reads from a socket.

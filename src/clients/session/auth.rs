@@ -1,12 +1,8 @@
 //! Derives a client's identities from auth packets and certificates (rows A1-A7, A9, A11, A18, A19, A21, C21).
 
 use crate::clients::{
-    AccessRules,
-    connection::Connection,
-    flow::load::Load,
-    intake,
-    state::{context::CoreContext, reply_writer::ReplyWriter},
-    workers::Workers,
+    AccessRules, connection::Connection, context::CoreContext, flow::load::Load, intake,
+    replies::ReplyWriter, workers::Workers,
 };
 use std::borrow::Cow;
 use subtle::ConstantTimeEq;

@@ -3,7 +3,9 @@
 use crate::{
     clients::{
         connection::{Connection, Connections, Phase},
-        state::{context::CoreContext, mode::ServingMode, reply_writer::ReplyWriter, uplink::Uplink},
+        context::{CoreContext, mode::ServingMode},
+        lanes::uplink::Uplink,
+        replies::ReplyWriter,
     },
     metrics::mutex::locked,
     runtime::messages::{ConnectionId, NOT_TO_BE_RESUMED, Submission},

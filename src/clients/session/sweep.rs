@@ -4,7 +4,8 @@
 use crate::{
     clients::{
         connection::{Connection, Connections, Phase},
-        state::{context::CoreContext, reply_writer::ReplyWriter},
+        context::CoreContext,
+        replies::ReplyWriter,
     },
     runtime::lease::Lease,
 };

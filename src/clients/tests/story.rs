@@ -1,7 +1,7 @@
 //! The test fixture: a client core and a scripted pipeline.
 
 use super::*;
-use crate::{clients::state::ledger::MemoryAccount, runtime::clock::ManualTime};
+use crate::{clients::memory::ledger::MemoryAccount, runtime::clock::ManualTime};
 use zkfast_config::MemoryBudget;
 
 /// A core, and the pipeline that the test plays.

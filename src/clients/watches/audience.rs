@@ -5,7 +5,7 @@
 //! take a cache miss for each of millions of watches.
 
 use super::{Modes, WatchTable};
-use crate::clients::{flow::bounds, state::backlog::Round};
+use crate::clients::{flow::bounds, lanes::backlog::Round};
 use hashbrown::HashMap;
 use zkfast_wire::EventKind;
 

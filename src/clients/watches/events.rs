@@ -1,10 +1,7 @@
 //! Sends watch events to the connections that watch a changed node and may read it.
 
 use super::{audience::Recipients, registry::WatchRegistry};
-use crate::clients::{
-    connection::Connections,
-    state::{context::CoreContext, reply_writer::ReplyWriter},
-};
+use crate::clients::{connection::Connections, context::CoreContext, replies::ReplyWriter};
 use zkfast_tree::{Change, ChangeKind, Reader};
 use zkfast_wire::{Acl, EventKind, Perms, Zxid};
 

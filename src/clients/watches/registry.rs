@@ -6,8 +6,7 @@ use super::{
 };
 use crate::{
     clients::{
-        connection::Connection, flow::bounds, reporting::log_throttle::LogThrottle,
-        state::context::CoreContext,
+        connection::Connection, context::CoreContext, flow::bounds, reporting::log_throttle::LogThrottle,
     },
     metrics::{
         CoreCounters,

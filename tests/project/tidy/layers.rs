@@ -26,8 +26,8 @@ const TOOL_USERS: [&str; 3] = ["src/main.rs", "src/startup/command.rs", "src/com
 const PARTS: &[(&str, &str)] = &[
     (
         "clients",
-        "workers config AccessRules ConnectionLimits EdgeConfig flow output limits connection EdgeShared state reporting watches \
-         intake session commands core requests eviction net turn ClientCore ClientPort accept",
+        "workers config AccessRules ConnectionLimits EdgeConfig flow output connection memory EdgeShared context lanes \
+         replies reporting watches intake session commands core requests eviction net turn ClientCore ClientPort accept",
     ),
     (
         "pipeline",

@@ -6,11 +6,11 @@ use crate::clients::{
         Connection,
         outstanding::{Outcome, WaitsFor},
     },
+    context::mode::ServingMode,
     core::Core,
     flow::wait::Wait,
     requests::answers,
     session::sweep::BROKEN_PROMISE,
-    state::mode::ServingMode,
 };
 use bytes::Bytes;
 use zkfast_tree::Answer;

@@ -15,7 +15,7 @@ pub(super) use nodes::FLAGS_PATH;
 pub(super) use reads::{demand, reply_bytes};
 pub(super) use writes::{answer_write, work_bytes};
 
-use crate::clients::{connection::Connection, state::context::CoreContext};
+use crate::clients::{connection::Connection, context::CoreContext};
 use zkfast_wire::{
     OpCode,
     keeper::{Extension, Features, KeeperOperation, KeeperRequest, OPERATION_NUMBERS, plain_op},

@@ -7,7 +7,8 @@
 use crate::{
     clients::{
         connection::{Connection, keeper_client::KnownErrors},
-        state::{context::CoreContext, reply_writer::ReplyWriter},
+        context::CoreContext,
+        replies::ReplyWriter,
     },
     metrics::keeper::API_VERSION,
 };

@@ -1,7 +1,7 @@
 //! Builds the replies to Keeper's writes from their requests. The records are multis whose parts may differ from the request's.
 
 use super::counted_as;
-use crate::clients::{connection::Connection, requests::answers, state::reply_writer::ReplyWriter};
+use crate::clients::{connection::Connection, replies::ReplyWriter, requests::answers};
 use zkfast_config::limits;
 use zkfast_tree::{Answer, MultiAnswer};
 use zkfast_wire::{

@@ -1,6 +1,6 @@
 //! Sends the output of the connections that use one of ClickHouse Keeper's framings.
 
-use super::reply_writer::ReplyWriter;
+use super::ReplyWriter;
 use crate::clients::connection::{Connection, Phase};
 
 /// The next bytes to send, and the phase, which shows whether to close the socket after them.

@@ -1,13 +1,9 @@
 //! The state shared by all client cores: connection counts (rows R3, R4), server-wide limits, the lease and the metrics.
 
-use super::ledger::Ledger;
+use super::{admission::Admission, ahead::AheadClients};
 use crate::{
-    clients::{
-        ConnectionLimits,
-        limits::{admission::Admission, ahead::AheadClients, schedule::Schedules},
-    },
-    metrics::MetricsRegistry,
-    metrics::mutex::locked,
+    clients::{ConnectionLimits, flow::schedule::Schedules, memory::ledger::Ledger},
+    metrics::{MetricsRegistry, mutex::locked},
     runtime::{gather::Gather, lease::Lease, reloads::Reloads},
 };
 use std::{

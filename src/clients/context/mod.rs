@@ -1,11 +1,17 @@
 //! The configuration, metrics, clock and memory account that all parts of a client core use.
 
-use super::{cached_clock::CachedClock, ledger::MemoryAccount};
+pub mod admission;
+pub(super) mod ahead;
+pub(super) mod cached_clock;
+pub(super) mod mode;
+pub(super) mod shared;
+
 use crate::{
-    clients::{EdgeConfig, EdgeShared, connection::Connection},
+    clients::{EdgeConfig, EdgeShared, connection::Connection, memory::ledger::MemoryAccount},
     metrics::{CoreCounters, MetricsRegistry},
     runtime::lease::Lease,
 };
+use cached_clock::CachedClock;
 use std::sync::Arc;
 use zkfast_wire::{OpCode, Xid, Zxid};
 

@@ -1,10 +1,12 @@
 //! Writes replies and events into connections' output buffers, and tracks the connections that must be flushed.
 
-use super::ledger::MemoryAccount;
+pub(super) mod keeper_output;
+
 use crate::{
     clients::{
         connection::{Connection, Connections},
         flow::{bounds, wait::Wait},
+        memory::ledger::MemoryAccount,
         output::{
             blocks::{BlockSegment, Blocks},
             cache::BlockCache,

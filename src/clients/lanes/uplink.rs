@@ -13,7 +13,7 @@ pub struct Uplink {
     lane: LaneSender<Submission>,
     /// Not empty only while the lane is full; then no request is taken in, so this holds at most one request and
     /// the core's own messages about its connections: bounded by their number.
-    backlog: VecDeque<Submission>,
+    overflow: VecDeque<Submission>,
     /// The pipeline has work that cannot wait for the end of a flush.
     must_ring: bool,
     /// Sent since the lane was last rung.
@@ -23,17 +23,17 @@ pub struct Uplink {
 impl Uplink {
     /// Wraps a lane.
     pub fn new(lane: LaneSender<Submission>) -> Self {
-        Self { lane, backlog: VecDeque::new(), must_ring: false, unrung: 0 }
+        Self { lane, overflow: VecDeque::new(), must_ring: false, unrung: 0 }
     }
 
     /// Sends, or keeps until a slot is free.
     pub fn send(&mut self, submission: Submission) {
-        if !self.backlog.is_empty() {
-            return self.backlog.push_back(submission);
+        if !self.overflow.is_empty() {
+            return self.overflow.push_back(submission);
         }
         self.must_ring |= !is_short_write(&submission);
         if let Err(submission) = self.lane.push(submission) {
-            self.backlog.push_back(submission);
+            self.overflow.push_back(submission);
         }
         self.unrung += 1;
         if self.unrung >= limits::SUBMITS_PER_RING {
@@ -43,14 +43,14 @@ impl Uplink {
 
     /// Whether a request may be taken in.
     pub fn has_room(&self) -> bool {
-        self.backlog.is_empty()
+        self.overflow.is_empty()
     }
 
-    /// Moves the backlog into the lane, as far as it fits.
+    /// Moves the overflow into the lane, as far as it fits.
     pub fn pump(&mut self) {
-        while let Some(submission) = self.backlog.pop_front() {
+        while let Some(submission) = self.overflow.pop_front() {
             if let Err(submission) = self.lane.push(submission) {
-                return self.backlog.push_front(submission);
+                return self.overflow.push_front(submission);
             }
             self.must_ring = true;
         }
