@@ -21,6 +21,7 @@ mod chunked;
 mod compact;
 mod growth;
 mod heap;
+mod long_values;
 mod lookup;
 mod node;
 mod order;
@@ -50,6 +51,7 @@ pub use text::share_text;
 use acl::AclBytes;
 use compact::Cursor;
 use heap::Heap;
+use long_values::LongValues;
 use records::{ChildStat, Creation, NEWEST, Slot};
 use retired::{Leftovers, Retirement};
 use std::{
@@ -74,6 +76,7 @@ struct Shared {
     newest: Newest,
     table: Table,
     hasher: PathHasher,
+    long_values: LongValues,
     /// Advanced by the writer after it unlinked something; see [`retired`].
     epoch: AtomicU64,
     root: AtomicPtr<Slot>,
@@ -148,6 +151,7 @@ impl Znodes {
             newest: Newest(AtomicI64::new(0)),
             table,
             hasher: PathHasher::new(hash_seed),
+            long_values: LongValues::new(),
             epoch: AtomicU64::new(0),
             root: AtomicPtr::new(std::ptr::null_mut()),
             leftovers: Mutex::default(),
@@ -168,6 +172,7 @@ impl Znodes {
     }
 
     fn add_root(&mut self, stat: &StatPersisted, acl: NodeAcl, data: Option<&[u8]>) {
+        self.shared.long_values.note(data, || self.key(ROOT).hash);
         let heap = self.heap();
         let head = Version::allocate(heap, ALL_VIEWS, acl, Changed::of(stat), data);
         let root =
@@ -404,6 +409,7 @@ impl<'a> NodeMut<'a> {
 
     #[inline(always)]
     fn push_version(&mut self, zxid: Zxid, acl: NodeAcl, changed: Changed, data: Option<&[u8]>) {
+        self.znodes.shared.long_values.note(data, || self.znodes.key(self.node().path()).hash);
         let version = Version::allocate(self.znodes.heap(), zxid.0, acl, changed, data);
         let older = self.slot().push_version(version);
         self.znodes.retirement.retire_version(self.slot, older, version);
@@ -442,6 +448,7 @@ impl<'a> NodeMut<'a> {
         self.znodes.retirement.note_allocated(key.path.len() + new_node.data.map_or(0, <[u8]>::len));
         self.znodes.acl_bytes.add(new_node.acl.as_deref());
         let NewNode { czxid, ctime_ms, owner, acl, data } = new_node;
+        self.znodes.shared.long_values.note(data, || key.hash);
         let heap = self.znodes.heap();
         let head = Version::allocate(heap, zxid.0, acl, Changed::initial(czxid, ctime_ms), data);
         let creation = Creation { czxid, ctime_ms, owner, is_loaded: false };
@@ -465,6 +472,7 @@ impl<'a> NodeMut<'a> {
     ) -> NodeMut<'_> {
         self.count_loaded_child();
         self.znodes.acl_bytes.add(acl.as_deref());
+        self.znodes.shared.long_values.note(data, || key.hash);
         let heap = self.znodes.heap();
         let head = Version::allocate(heap, ALL_VIEWS, acl, Changed::of(stat), data);
         let child = Slot::allocate(heap, key.path, self.slot.as_ptr(), Creation::loaded(stat, owner), head);

@@ -121,6 +121,17 @@ impl ZnodeReader {
         self.find(self.shared.hash(path), path)
     }
 
+    /// An upper bound for the bytes of data at `path`. It needs no lookup if that path has only had short
+    /// values.
+    #[inline]
+    pub fn data_bytes_max(&self, path: &[u8]) -> usize {
+        let hash = self.shared.hash(path);
+        if !self.shared.long_values.may_contain(hash) {
+            return crate::long_values::SHORT_VALUE_BYTES;
+        }
+        self.find(hash, path).map_or(0, |node| node.data_bytes())
+    }
+
     #[inline]
     fn find(&self, hash: u64, path: &[u8]) -> Option<NodeRef<'_>> {
         assert!(self.is_active, "an idle reader cannot read");

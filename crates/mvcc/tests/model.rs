@@ -486,6 +486,23 @@ fn loaded(count: usize, data: &[u8]) -> Znodes {
     store
 }
 
+/// Danger: a long value is taken for a short one, and a client core reserves too little memory for its gets.
+#[test]
+fn bound_of_a_value_holds_however_the_value_was_stored() {
+    let (long, stat) = (vec![7; 5000], StatPersisted::default());
+    let mut store = loaded(1, b"short");
+    let [short, set, created, from_snapshot] = ["/0", "/", "/created", "/loaded"].map(|path| store.key(path));
+    store.root_mut().load_child(from_snapshot, &stat, Owner::Nobody, None, Some(&long));
+    store.node_mut(set).unwrap().set_data(Zxid(1), 1, 1, Some(&long));
+    let node = NewNode { czxid: Zxid(1), ctime_ms: 1, owner: Owner::Nobody, acl: None, data: Some(&long) };
+    store.root_mut().create_child(created, node, Children { cversion: 1, pzxid: Zxid(1) });
+    store.finish(Zxid(1));
+    let reader = store.reading(true, None);
+    assert!(reader.node(short).is_some());
+    let bounds = ["/0", "/", "/created", "/loaded"].map(|path| reader.data_bytes_max(path.as_bytes()));
+    assert_eq!(bounds, [1024, 5000, 5000, 5000]);
+}
+
 /// Danger: a fuzzy snapshot's znode, whose mzxid is ahead of the view, has no visible version.
 #[test]
 fn loaded_znode_keeps_its_stat_at_every_view() {

@@ -80,6 +80,14 @@ impl Reader {
         self.reading.node_named(path)
     }
 
+    /// An upper bound for the bytes of data at `path`, at most 1 KiB too high. It is usually cheaper than
+    /// [`Self::node`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn data_bytes_max(&self, path: &[u8]) -> usize {
+        self.reading.data_bytes_max(if path.is_empty() { path::ROOT.as_bytes() } else { path })
+    }
+
     /// Fetches into the caches what reading these paths will touch. Any bytes may be given. Has no other effect.
     pub fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
         self.reading.prefetch(paths);
