@@ -202,6 +202,9 @@ impl Core {
     pub fn closed(&mut self, id: ConnectionId) {
         let Some(mut connection) = self.connections.remove(id) else { return };
         self.context.counters.connections.decrement();
+        if connection.hold.early_bytes() > 0 {
+            self.warn_if_input_was_stopped(&connection);
+        }
         self.replies.discard(&mut connection);
         self.replies.note_freed(connection.input.capacity());
         self.replies.note_freed(connection.hold.early_bytes());
@@ -220,6 +223,22 @@ impl Core {
         }
         // Last, because `note_closed` looks for a closeSession in the queue.
         intake::forget_outstanding(&self.context, &mut self.load, &mut connection);
+    }
+
+    /// Explains the end of a connection whose client may have been blocked in a send.
+    #[cold]
+    fn warn_if_input_was_stopped(&self, connection: &Connection) {
+        let early_bytes = connection.hold.early_bytes();
+        if !connection.output.is_empty() && !gate::may_receive(early_bytes, self.context.memory.spare_bytes())
+        {
+            log::warn!(
+                "{} ended with {} KiB of requests that were not executed. The server had stopped receiving, because \
+                 the client sent that much without reading its replies. Make the client read while it sends, or send \
+                 fewer requests at once.",
+                connection.name(),
+                early_bytes >> 10
+            );
+        }
     }
 
     /// Has the connection flushed when the turn ends.
@@ -268,8 +287,8 @@ impl Core {
                 Some(_) => keeper_output::sent(&mut self.replies, connection, count),
             };
             self.replies.sent(connection, count);
-            // The pings of a waiting connection may be unread, and its client takes any output as proof that its session
-            // is alive.
+            // The pings of a waiting connection may be unread, and its client takes any output as proof that
+            // its session is alive.
             if count > 0 && connection.hold.is_waiting() && connection.phase == Phase::Serving {
                 self.liveness.touch(connection, now_ms);
             }
@@ -286,12 +305,13 @@ impl Core {
         self.connections.get(id).is_some_and(|connection| connection.hold.is_waiting())
     }
 
-    /// Whether to read a socket that is full for sending, although its connection does not [want input](Self::wants_input).
+    /// Whether to read a socket that is full for sending, although its connection does not [want
+    /// input](Self::wants_input).
     pub(super) fn takes_early_input(&mut self, id: ConnectionId) -> bool {
-        let has_spare = self.context.memory.has_spare();
+        let spare_bytes = self.context.memory.spare_bytes();
         !self.is_stopping()
             && self.connections.get(id).is_some_and(|connection| match connection.phase {
-                Phase::Serving => gate::may_receive(connection.hold.early_bytes(), has_spare),
+                Phase::Serving => gate::may_receive(connection.hold.early_bytes(), spare_bytes),
                 // The input is discarded.
                 Phase::Finishing => connection.session != SessionId(0),
                 Phase::Fresh | Phase::Opening { .. } | Phase::Collecting | Phase::Dead => false,
@@ -313,7 +333,8 @@ impl Core {
         self.mode == ServingMode::Stopping
     }
 
-    /// Retries waiting connections, continues long work and wakes the pipeline. Call before flushing the sockets.
+    /// Retries waiting connections, continues long work and wakes the pipeline. Call before flushing the
+    /// sockets.
     pub fn end_turn(&mut self) {
         if !self.downlink.backlog.is_empty() {
             self.catch_up();

@@ -28,7 +28,14 @@ struct Holder {
     age_ms: u64,
 }
 
-/// Since when the client has left output unread, or a large request unfinished. `is_full` is the state of its socket.
+impl Holder {
+    fn is_stalled(&self) -> bool {
+        self.weight > self.bytes
+    }
+}
+
+/// Since when the client has left output unread, or a large request unfinished. `is_full` is the state of its
+/// socket.
 fn stalled_since_ms(connection: &Connection, is_full: bool) -> Option<u64> {
     if is_full && !connection.output.is_empty() {
         return Some(connection.activity.last_io_ms());
@@ -66,10 +73,13 @@ impl Core {
         if self.context.memory.must_evict(is_sweep) && !self.watches.is_freeing() {
             holders
                 .sort_unstable_by_key(|one| (one.weight >> 12, one.age_ms >= NEW_CONNECTION_MS, !one.age_ms));
+            let mut has_closed_stalled = false;
             while self.context.memory.must_evict(is_sweep)
                 && self.context.memory.is_largest(holders.last().map_or(0, |holder| holder.weight))
-                && let Some(holder) = holders.pop()
+                && let Some(holder) =
+                    holders.pop_if(|holder| !has_closed_stalled || self.may_follow_stalled(holder))
             {
+                has_closed_stalled |= holder.is_stalled();
                 evicted.push(holder.id);
                 if !self.evict(&holder) {
                     // Other cores must not take their own holders for the largest meanwhile.
@@ -81,6 +91,12 @@ impl Core {
         let largest = holders.iter().map(|holder| holder.weight).max().unwrap_or(0);
         self.context.memory.end_review(if self.watches.is_freeing() { usize::MAX } else { largest });
         evicted
+    }
+
+    /// Whether to close `holder` in the review that has closed a stalled client. Unless memory is exhausted,
+    /// the waiting requests first take turns with the memory of that client.
+    fn may_follow_stalled(&self, holder: &Holder) -> bool {
+        holder.is_stalled() || self.context.memory.left_bytes() < 0
     }
 
     fn measure(&mut self, mut measure_socket: impl FnMut(ConnectionId) -> (usize, bool)) -> Vec<Holder> {

@@ -1,8 +1,8 @@
 //! The epoll loop of a client core, which moves bytes between its sockets and its state.
 //!
-//! A turn waits for work, then reads each ready socket into one shared buffer. At its end it retries waiting connections, wakes
-//! the pipeline, flushes each connection with output once, and publishes the view. So all replies and events of a turn leave
-//! in one send per connection.
+//! A turn waits for work, then reads each ready socket into one shared buffer. At its end it retries waiting
+//! connections, wakes the pipeline, flushes each connection with output once, and publishes the view. So all
+//! replies and events of a turn leave in one send per connection.
 //!
 //! Deliveries are handled after bytes are received and before they are decoded. A client that learned of a write from
 //! another client therefore sees it: the write was in the lane before any client saw it, or the lane is marked as
@@ -264,7 +264,8 @@ impl ClientCore {
             if !socket.has_input() {
                 return;
             }
-            // A waiting connection is queued again when it goes on (`take_rearmed`), or its socket becomes full.
+            // A waiting connection is queued again when it goes on (`take_rearmed`), or its socket becomes
+            // full.
             let may_read =
                 self.core.wants_input(id) || socket.is_blocked() && self.core.takes_early_input(id);
             if !may_read {

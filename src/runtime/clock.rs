@@ -55,7 +55,8 @@ impl ManualTime {
         self.leap(i64::try_from(by.as_millis()).unwrap_or(i64::MAX));
     }
 
-    /// From now on each reading of the monotonic clock advances it by `ns`, so that time slices end within a turn.
+    /// From now on each reading of the monotonic clock advances it by `ns`, so that time slices end within a
+    /// turn.
     pub fn set_reading_ns(&self, ns: u64) {
         self.reading_ns.store(ns, Ordering::Relaxed);
     }

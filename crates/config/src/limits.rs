@@ -83,8 +83,8 @@ pub const SWEEPS_PER_TICK: u32 = 4;
 /// for being idle during that time. Twice the longest sweep interval.
 pub const SWEEP_LATE_MS: u64 = 1000;
 
-/// Bytes of replies that one connection may leave unread before its requests wait. Events do not count. Reads that a
-/// write of their session has passed are still answered.
+/// Bytes of replies that one connection may leave unread before its requests wait. Events do not count. Reads
+/// that a write of their session has passed are still answered.
 pub const OUT_BUFFER_BYTES_PAUSE: usize = 1 << 20;
 
 /// Unused: a write waits until the replies to the reads before it can be reserved.

@@ -1,7 +1,8 @@
-//! What a simulator changes in a client core: its limits, its rules of order, and the timing of other threads.
+//! What a simulator changes in a client core: its limits, its rules of order, and the timing of other
+//! threads.
 //!
-//! At their shipped values the limits hardly ever act, so each seed shrinks them. As with [`Mutation`](crate::Mutation),
-//! a build without the feature `mutations` has only the shipped constants.
+//! At their shipped values the limits hardly ever act, so each seed shrinks them. As with
+//! [`Mutation`](crate::Mutation), a build without the feature `mutations` has only the shipped constants.
 
 #[cfg(feature = "mutations")]
 use std::cell::{Cell, RefCell};
@@ -89,7 +90,8 @@ impl OrderFault {
         Self::injected() == Some(self)
     }
 
-    /// Whether they have any. The core's own check of the order is then off, so that the simulator must find the fault.
+    /// Whether they have any. The core's own check of the order is then off, so that the simulator must find
+    /// the fault.
     #[inline(always)]
     pub fn is_any_on() -> bool {
         Self::injected().is_some()
@@ -102,8 +104,8 @@ impl OrderFault {
     }
 }
 
-/// Marks a place within a turn at which it matters what other threads have done meanwhile. A simulator has only one
-/// thread, and runs the pipelines here.
+/// Marks a place within a turn at which it matters what other threads have done meanwhile. A simulator has
+/// only one thread, and runs the pipelines here.
 #[inline(always)]
 pub fn interleave() {
     #[cfg(feature = "mutations")]

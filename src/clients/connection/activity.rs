@@ -47,7 +47,8 @@ impl ConnectionActivity {
         self.last_packet_ms
     }
 
-    /// When it last sent, began to finish, or received with nothing left to send. Unsent output has not moved since.
+    /// When it last sent, began to finish, or received with nothing left to send. Unsent output has not moved
+    /// since.
     pub(crate) fn last_io_ms(&self) -> u64 {
         self.last_io_ms
     }

@@ -205,7 +205,8 @@ impl Connection {
         self.next_record_ns = 0;
     }
 
-    /// The bytes of its unanswered requests, their reserved replies, a large request that is partly read, and early input.
+    /// The bytes of its unanswered requests, their reserved replies, a large request that is partly read, and
+    /// early input.
     pub(crate) fn request_bytes(&self) -> usize {
         self.outstanding
             .iter()

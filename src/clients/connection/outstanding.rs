@@ -168,13 +168,8 @@ impl Outstanding {
         self.queue.len() > self.passed as usize
     }
 
-    /// The requests that have no estimate yet, oldest first.
-    pub(crate) fn unestimated(&self) -> impl ExactSizeIterator<Item = &Waiting> {
-        self.queue.range(self.estimated as usize..)
-    }
-
-    /// Estimates each request that no write has passed, once, and returns the sum. Stops as soon as that exceeds
-    /// `bytes_max`.
+    /// Estimates each request that no write has passed, once, and returns the sum. Stops as soon as that
+    /// exceeds `bytes_max`.
     #[inline]
     pub(crate) fn estimate(&mut self, bytes_max: usize, of: impl Fn(&WaitsFor) -> usize) -> usize {
         assert!(bytes_max < BARRIER_BYTES);
@@ -270,7 +265,8 @@ impl Outstanding {
         }
     }
 
-    /// Whether the queue has a submitted write. It has then passed the head, and the request that was last taken out.
+    /// Whether the queue has a submitted write. It has then passed the head, and the request that was last
+    /// taken out.
     #[inline]
     pub fn has_write(&self) -> bool {
         self.passed > 0

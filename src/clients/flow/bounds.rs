@@ -1,6 +1,8 @@
-//! The limits of bytes and time within a client core. They are functions, so that a simulator can shrink them.
+//! The limits of bytes and time within a client core. They are functions, so that a simulator can shrink
+//! them.
 //!
-//! In the server each is a constant. [`zkfast_config::limits`] has the reasons for the values that come from there.
+//! In the server each is a constant. [`zkfast_config::limits`] has the reasons for the values that come from
+//! there.
 
 use zkfast_config::limits;
 use zkfast_mutation::client_core::Limit;
@@ -26,13 +28,13 @@ bounds! {
     read_bytes: usize = ReadBytes(limits::READ_CHUNK_BYTES);
     /// The unread replies at which a connection's requests wait, while memory is free.
     unread_reply_bytes: usize = UnreadReplyBytes(limits::OUT_BUFFER_BYTES_PAUSE);
-    /// The replies that one connection may have unread or reserved when a write passes its reads. A client that gets
-    /// and deletes values of 100 kB then shares each flush among 40 of them.
+    /// The replies that one connection may have unread or reserved when a write passes its reads. A client
+    /// that gets and deletes values of 100 kB then shares each flush among 40 of them.
     reserved_bytes: usize = ReservedBytes(4 << 20);
     /// The reserved replies of a whole core. One commit can make all of them due, and they take 3 to 20 ms.
     core_reserved_bytes: usize = CoreReservedBytes(8 << 20);
-    /// The most early input of one connection. kazoo sends one request for each reply that it reads, so this covers
-    /// 250 large gets followed by as many large sets.
+    /// The most early input of one connection. kazoo sends one request for each reply that it reads, so this
+    /// covers 250 large gets followed by as many large sets.
     early_input_bytes: usize = EarlyInputBytes(256 << 20);
     /// The unanswered requests of one connection.
     connection_requests: usize = ConnectionRequests(limits::OUTSTANDING_PER_CONNECTION);

@@ -7,9 +7,9 @@
 //! | [`may_answer`], [`may_run`] | The oldest request is answered. |
 //! | [`may_receive`] | The socket of a waiting connection is read. |
 //!
-//! A read must not show a later write of its session (S18), and the view does not wait for a slow client. So the choice
-//! is made before the write is submitted. **Once a write has passed a read, no table applies to that read**: it is
-//! answered as soon as it reaches the head of the queue. Otherwise:
+//! A read must not show a later write of its session (S18), and the view does not wait for a slow client. So
+//! the choice is made before the write is submitted. **Once a write has passed a read, no table applies to
+//! that read**: it is answered as soon as it reaches the head of the queue. Otherwise:
 //!
 //! 1. A client sends a get and a delete for each item of a queue, and reads slowly.
 //! 2. A get is postponed, because many replies are unread. Its delete is already submitted, and commits.
@@ -53,7 +53,8 @@ pub(crate) struct UnreadReplies {
 /// Whether a connection with a session may start its next request.
 #[inline(always)]
 pub(crate) fn may_take(next: &NextRequest, load: &Load) -> Result<(), Wait> {
-    // As with Apache's globalOutstandingLimit, a connection without outstanding requests may always send one (O40).
+    // As with Apache's globalOutstandingLimit, a connection without outstanding requests may always send one
+    // (O40).
     let has_outstanding = next.own_requests > 0;
     let has_share =
         || load.share.admits(next.own_requests, next.latency_ns, next.now_ns, next.core_requests_max);
@@ -72,7 +73,8 @@ pub(crate) fn may_take(next: &NextRequest, load: &Load) -> Result<(), Wait> {
     }
 }
 
-/// Whether a new connection may start its handshake or four-letter command. `is_lagging` is false for a command.
+/// Whether a new connection may start its handshake or four-letter command. `is_lagging` is false for a
+/// command.
 pub(crate) fn may_greet(has_lane_room: bool, is_lagging: bool) -> Result<(), Wait> {
     match () {
         () if !has_lane_room => Err(Wait::Lane),
@@ -103,8 +105,8 @@ pub(crate) struct EarlierReads {
     pub(crate) own_bytes_max: usize,
 }
 
-/// Whether a write may be submitted although earlier reads of its session are unanswered. Holding back every such write
-/// would end group commit: 1,000 pairs of a get and a set would take 1,000 flushes.
+/// Whether a write may be submitted although earlier reads of its session are unanswered. Holding back every
+/// such write would end group commit: 1,000 pairs of a get and a set would take 1,000 flushes.
 #[inline]
 pub(crate) fn may_submit(reads: &EarlierReads, load: &Load) -> Result<(), Wait> {
     let own_bytes = reads.own_bytes + reads.new_bytes;
@@ -127,8 +129,8 @@ pub(crate) struct OldestRequest {
     pub(crate) is_slice_over: bool,
 }
 
-/// Whether the head of a connection's queue, which no write has passed, may be answered. A request takes less memory
-/// than its reply.
+/// Whether the head of a connection's queue, which no write has passed, may be answered. A request takes less
+/// memory than its reply.
 #[inline(always)]
 pub(crate) fn may_answer(oldest: &OldestRequest) -> Result<(), Wait> {
     match () {
@@ -157,8 +159,8 @@ pub(crate) struct LongReadTurn {
     pub(crate) is_building: bool,
 }
 
-/// Whether a long read, which no write has passed, may run. With one build at a time no view is held for long, and the
-/// readers of a changing list share its next version.
+/// Whether a long read, which no write has passed, may run. With one build at a time no view is held for
+/// long, and the readers of a changing list share its next version.
 pub(crate) fn may_run(demand: Demand, turn: LongReadTurn) -> Result<(), Wait> {
     match demand {
         Demand::Walk | Demand::Pieces if turn.is_paused => Err(Wait::LongReads),
@@ -167,13 +169,16 @@ pub(crate) fn may_run(demand: Demand, turn: LongReadTurn) -> Result<(), Wait> {
     }
 }
 
-/// Whether to read from a waiting connection whose socket is full for sending, and which has `early_bytes` of such
-/// input. kazoo reads nothing while a send blocks, so both sides would otherwise wait for each other. The pings of a
-/// slow reader arrive this way too.
-pub(crate) fn may_receive(early_bytes: usize, has_spare_memory: bool) -> bool {
+/// Whether to read from a waiting connection whose socket is full for sending, and which has `early_bytes` of
+/// such input. kazoo reads nothing while a send blocks, so both sides would otherwise wait for each other.
+/// The pings of a slow reader arrive this way too.
+///
+/// A connection leaves as much spare memory as it takes. A bulk client that reads slowly looks the same as
+/// one that blocks, and must not use up the memory of the next.
+pub(crate) fn may_receive(early_bytes: usize, spare_bytes: usize) -> bool {
     match early_bytes {
         _ if OrderFault::OutputStopsInput.is_on() => false,
         bytes if bytes < EARLY_BYTES_MIN => true,
-        bytes => has_spare_memory && bytes < bounds::early_input_bytes(),
+        bytes => bytes < spare_bytes.min(bounds::early_input_bytes()),
     }
 }

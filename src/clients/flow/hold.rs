@@ -21,7 +21,7 @@ pub(super) struct WaitSeries {
     pub(super) is_retried: bool,
     /// From when the series counts as overload (R8). For [`Wait::RateLimit`], that is the end of the delay.
     pub(super) overload_since_ns: u64,
-    /// When the connection last started a request, or the series began.
+    /// Since when the buffered input has waited, at least.
     pub(super) input_since_ns: u64,
     /// The longest wait since then, and its length.
     pub(super) longest: (Wait, u64),
@@ -57,7 +57,8 @@ pub(crate) struct Hold {
     pub(super) series: Option<Box<WaitSeries>>,
     /// Present only while the connection waits or is retried.
     pub(super) early_input: Option<Box<EarlyInput>>,
-    /// The length of a large request that is partly read, or 0. All of it is charged already, so that it can be completed.
+    /// The length of a large request that is partly read, or 0. All of it is charged already, so that it can
+    /// be completed.
     pub(super) large_frame_bytes: u32,
     memory_wait: Option<Box<MemoryWait>>,
 }
@@ -89,14 +90,17 @@ impl Hold {
         self.series.as_ref().map_or(0, |series| now_ns.saturating_sub(series.overload_since_ns) / 1_000_000)
     }
 
-    /// Records that a request has left the input. Returns the main reason for its wait there, and the length of that wait
-    /// in nanoseconds.
-    pub(crate) fn note_taken(&mut self, now_ns: u64) -> Option<(Wait, u64)> {
-        let series = self.series.as_mut()?;
-        let waited = (series.longest.0, now_ns.saturating_sub(series.input_since_ns));
-        series.input_since_ns = now_ns;
-        series.longest.1 = 0;
-        Some(waited)
+    /// The main reason for which the buffered input has waited, and for how many nanoseconds.
+    pub(crate) fn input_wait(&self, now_ns: u64) -> Option<(Wait, u64)> {
+        self.series.as_ref().map(|series| (series.longest.0, now_ns.saturating_sub(series.input_since_ns)))
+    }
+
+    /// Restarts that time for a piece of early input, which may have arrived only now.
+    pub(crate) fn restart_input_wait(&mut self, now_ns: u64) {
+        if let Some(series) = &mut self.series {
+            series.input_since_ns = now_ns;
+            series.longest.1 = 0;
+        }
     }
 
     /// The memory of its early input, bytes.

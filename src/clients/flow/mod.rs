@@ -1,7 +1,7 @@
 //! Decides when a connection waits, and retries it. Start with [`wait`], which lists every reason.
 //!
-//! A limit may delay a request, but never changes its answer or its order. Nothing here uses a socket, the tree or a
-//! clock: `requests` collects the facts, and passes each `Err(Wait)` up to the scheduler.
+//! A limit may delay a request, but never changes its answer or its order. Nothing here uses a socket, the
+//! tree or a clock: `requests` collects the facts, and passes each `Err(Wait)` up to the scheduler.
 
 pub(super) mod bounds;
 pub(super) mod fair_share;

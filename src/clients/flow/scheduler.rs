@@ -1,7 +1,7 @@
 //! Keeps the waiting connections of a client core, and shares the core's time among them (rows R5, R9).
 //!
-//! At the end of each turn the connections are retried, starting with the one that was served least recently. A retry
-//! asks the gate again, so nothing needs to report the end of a wait. Only a rate limit has a timer.
+//! At the end of each turn the connections are retried, starting with the one that was served least recently.
+//! A retry asks the gate again, so nothing needs to report the end of a wait. Only a rate limit has a timer.
 
 use super::{
     bounds,
@@ -30,7 +30,8 @@ pub(crate) struct Scheduler {
     counters: Arc<CoreCounters>,
     /// Includes connections that have closed since.
     queue: VecDeque<ConnectionId>,
-    /// Connections that made progress in this round of retries, and wait again. They go to the end of the queue.
+    /// Connections that made progress in this round of retries, and wait again. They go to the end of the
+    /// queue.
     served: Vec<ConnectionId>,
     /// By their times and slots.
     timers: BTreeMap<(u64, u32), ConnectionId>,
@@ -133,7 +134,8 @@ impl Scheduler {
         self.queue.len()
     }
 
-    /// The next connection of the round. Pass it to [`Self::begin_retry`] or [`Self::skip`], unless it has closed.
+    /// The next connection of the round. Pass it to [`Self::begin_retry`] or [`Self::skip`], unless it has
+    /// closed.
     pub(crate) fn pop(&mut self) -> Option<ConnectionId> {
         self.queue.pop_front()
     }
@@ -175,7 +177,7 @@ impl Scheduler {
             self.counters.waits.increment(wait.reason as usize);
         }
         // Neither a rate limit nor the end of a time slice is overload.
-        if wait.due_ns.is_some() || wait.reason == Wait::TimeSlice {
+        if wait.due_ns.is_some() || matches!(wait.reason, Wait::TimeSlice | Wait::EarlyInput) {
             series.overload_since_ns = wait.due_ns.unwrap_or(wait.now_ns);
         }
         series.is_retried = false;
@@ -186,7 +188,8 @@ impl Scheduler {
         self.queue.extend(self.served.drain(..));
     }
 
-    /// A read that is not short has taken `ns`. After too many, the rest of this turn and the next are for other requests.
+    /// A read that is not short has taken `ns`. After too many, the rest of this turn and the next are for
+    /// other requests.
     pub(crate) fn add_read_time(&mut self, ns: u64) {
         self.long_reads_ns += ns;
         if self.long_reads_ns > bounds::long_reads_ns() {

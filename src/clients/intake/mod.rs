@@ -1,4 +1,5 @@
-//! Counts a connection's requests in the core's load, from their first bytes to their answers (rows R2, R5, R9).
+//! Counts a connection's requests in the core's load, from their first bytes to their answers (rows R2, R5,
+//! R9).
 
 pub(super) mod rate_limit;
 
@@ -97,7 +98,7 @@ pub(crate) fn drop_stale(context: &CoreContext, connection: &mut Connection, hel
 }
 
 /// Takes the head of the queue out, to be answered now.
-#[inline]
+#[inline(always)]
 pub(crate) fn pop_waiting(
     context: &CoreContext,
     load: &mut Load,

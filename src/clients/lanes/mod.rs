@@ -1,4 +1,5 @@
-//! A client core's lanes to and from the pipeline: submissions, session touches, deliveries, and the backlog of events.
+//! A client core's lanes to and from the pipeline: submissions, session touches, deliveries, and the backlog
+//! of events.
 
 pub(super) mod backlog;
 pub(super) mod downlink;

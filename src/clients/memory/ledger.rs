@@ -100,7 +100,8 @@ impl Ledger {
         self.headroom(budget).0
     }
 
-    /// The part of `free` bytes that a few connections may take for themselves. The rest is left for the others.
+    /// The part of `free` bytes that a few connections may take for themselves. The rest is left for the
+    /// others.
     fn spare_bytes(&self, budget: MemoryBudget, free: isize) -> usize {
         (free.max(0) as usize).saturating_sub(self.capacity_bytes(budget) / 4)
     }
@@ -227,13 +228,13 @@ impl MemoryAccount {
         self.connections.set(count);
     }
 
-    /// Whether a connection may buffer more early input.
-    pub(crate) fn has_spare(&self) -> bool {
-        self.spare.get() > 0
+    /// The free memory that connections may take beyond their equal shares.
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.spare.get()
     }
 
-    /// The most replies that a connection may have unread or reserved when a write passes its reads. An equal share alone
-    /// would let many idle connections take group commit from a busy one.
+    /// The most replies that a connection may have unread or reserved when a write passes its reads. An equal
+    /// share alone would let many idle connections take group commit from a busy one.
     pub(crate) fn reserved_bytes_max(&self) -> usize {
         (self.spare.get() / 16).max(self.pause.get()).min(bounds::reserved_bytes())
     }
@@ -325,7 +326,8 @@ impl MemoryAccount {
         (self.left_bytes() / 4 / self.ledger.entries.len() as isize).max(limits::SEND_BYTES_PER_TURN as isize)
     }
 
-    /// Charges `bytes` for the connection's next reply. If they do not fit, records that the connection needs them.
+    /// Charges `bytes` for the connection's next reply. If they do not fit, records that the connection needs
+    /// them.
     #[cold]
     pub(crate) fn reserve_reply(&self, connection: &mut Connection, bytes: usize) -> Result<(), Wait> {
         let floor = self.reply_floor_bytes(connection, bytes);
@@ -339,8 +341,8 @@ impl MemoryAccount {
         self.reserve(connection, bytes, floor).then_some(()).ok_or(Wait::RequestMemory)
     }
 
-    /// As [`Self::reserve_input`], for a request. Many large ones leave room for the memory that they cause before
-    /// it is measured: the kernel's buffers, the copies on the way to the log, and old versions.
+    /// As [`Self::reserve_input`], for a request. Many large ones leave room for the memory that they cause
+    /// before it is measured: the kernel's buffers, the copies on the way to the log, and old versions.
     pub(crate) fn reserve_frame(
         &self,
         connection: &mut Connection,
@@ -390,8 +392,8 @@ impl MemoryAccount {
         fits
     }
 
-    /// As [`Self::floor_bytes`]. A read that a write has passed cannot wait (S18), so it may overdraw the memory. The next
-    /// review then closes the largest holder, which may be another connection.
+    /// As [`Self::floor_bytes`]. A read that a write has passed cannot wait (S18), so it may overdraw the
+    /// memory. The next review then closes the largest holder, which may be another connection.
     fn reply_floor_bytes(&self, connection: &Connection, bytes: usize) -> isize {
         match connection.outstanding.has_write() {
             true => -2 * self.margin_bytes() as isize,
@@ -405,7 +407,8 @@ impl MemoryAccount {
         if connection.output.is_empty()
             && (bytes < bounds::gather_bytes() || connection.hold.early_bytes() > 0)
         {
-            // A socket usually takes a short reply at once. Early input is freed only when its connection goes on.
+            // A socket usually takes a short reply at once. Early input is freed only when its connection
+            // goes on.
             -margin / 2
         } else if self.overdue_bytes(connection) > 0 {
             0

@@ -40,12 +40,14 @@ impl Socket {
         self.has_input() && !std::mem::replace(&mut self.is_queued, true)
     }
 
-    /// Whether the socket is full for sending while its client may still send. Both sides may then be waiting for each other.
+    /// Whether the socket is full for sending while its client may still send. Both sides may then be waiting
+    /// for each other.
     pub(crate) fn is_blocked(&self) -> bool {
         self.stream.is_full() && !self.has_ended
     }
 
-    /// As [`Stream::receive`]. The end is returned again at each call, because its connection may not be ready for it.
+    /// As [`Stream::receive`]. The end is returned again at each call, because its connection may not be
+    /// ready for it.
     #[inline]
     pub(crate) fn receive(&mut self, buffer: &mut [u8]) -> Received {
         let received = if self.has_ended { Received::End } else { self.stream.receive(buffer) };

@@ -138,7 +138,8 @@ impl OutBuffer {
         }
     }
 
-    /// The bytes for the next send: all that are ready, or [`bounds::gather_bytes`] at least. They may be copied into `scratch`.
+    /// The bytes for the next send: all that are ready, or [`bounds::gather_bytes`] at least. They may be
+    /// copied into `scratch`.
     pub(crate) fn front<'a>(&'a self, blocks: &'a Blocks, scratch: &'a mut Vec<u8>) -> &'a [u8] {
         let Some(sealed) = &self.sealed else { return &self.tail };
         let first = blocks.bytes(sealed.segments[0]);

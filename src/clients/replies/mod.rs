@@ -28,8 +28,8 @@ const COPIED_EVENT_BYTES: usize = 4 << 10;
 /// The same for all copies of one run of events. Their page faults take about 2 ms for each MiB.
 const EVENT_COPIES_BYTES: usize = 4 << 20;
 
-/// Values from this length on are shared once a connection has much output. Gets that a write has passed are answered
-/// however their znode has grown since the estimate, and thousands of them can name the same one.
+/// Values from this length on are shared once a connection has much output. Gets that a write has passed are
+/// answered however their znode has grown since the estimate, and thousands of them can name the same one.
 const SHARED_VALUE_BYTES_MIN: usize = 512;
 
 /// The output side of one client core.

@@ -139,7 +139,11 @@ impl Core {
             Delivery::NotReadOnly { connection } => self.session_opener().refuse_read_only(connection),
             Delivery::LocalClosed { asker: reply_to, session } => {
                 self.complete(reply_to, view, Completion::Write(&Answer::SessionClosed, None));
-                self.session_ended(session, Some(reply_to.connection));
+                // A learner closes a local session without its leader, so an earlier sync may still be
+                // unanswered. The stored reply then ends the connection in its turn.
+                if self.connections.get(reply_to.connection).is_none_or(|connection| connection.is_ending()) {
+                    self.session_ended(session, Some(reply_to.connection));
+                }
             }
             Delivery::StopServing => self.stop_serving(),
             Delivery::View(view) => self.reader.set_view(view),
@@ -446,8 +450,9 @@ impl Core {
         self.replies.put_back(&mut self.connections, connection);
     }
 
-    /// The view has passed a write while an earlier read of its session is unanswered. The gate and the pipeline's order of
-    /// answers rule that out. If they fail, a lost connection is better than a wrong answer or a stopped server.
+    /// The view has passed a write while an earlier read of its session is unanswered. The gate and the
+    /// pipeline's order of answers rule that out. If they fail, a lost connection is better than a wrong
+    /// answer or a stopped server.
     #[cold]
     fn close_overtaken(&mut self, connection: &mut Connection) {
         debug_assert!(false, "a write of {} completed before an earlier read", connection.name());

@@ -1,6 +1,6 @@
 //! Estimates the time and memory that a read needs at the current view, without answering it (row R9).
 
-use super::{keeper, reads::RESTORED_BYTES_FACTOR};
+use super::keeper;
 use crate::clients::{
     connection::outstanding::BARRIER_BYTES,
     flow::{bounds, gate::Demand},
@@ -13,10 +13,14 @@ use zkfast_wire::{Decoder, Id, OpCode, Request, jute::leading_buffer};
 /// A shorter setWatches costs less than its connection's handshake.
 const FEW_WATCHES_BYTES: usize = 512;
 
+/// The memory of restored watches, as a multiple of their request. It is exact for paths of 7 bytes.
+pub(super) const RESTORED_BYTES_FACTOR: usize = 8;
+
 /// The estimate of any reply without its data: the header and a stat, with room to spare for a watch.
 const REPLY_BYTES: usize = 128;
 
-/// The estimate for visiting one znode of a list or count. It takes as long as copying this many bytes, or longer.
+/// The estimate for visiting one znode of a list or count. It takes as long as copying this many bytes, or
+/// longer.
 pub(super) const NODE_WORK_BYTES: usize = 32;
 
 /// Bytes of a znode's ACL in a reply.
@@ -59,11 +63,12 @@ pub(super) fn of_read(reader: &Reader, op: OpCode, body: &[u8]) -> Option<Demand
     is_long.then_some(demand)
 }
 
-/// The bytes to reserve before a write passes this read: its reply, its watches and its work. [`BARRIER_BYTES`] or more
-/// if no write may pass it.
+/// The bytes to reserve before a write passes this read: its reply, its watches and its work.
+/// [`BARRIER_BYTES`] or more if no write may pass it.
 ///
-/// The read will also show the connection's submitted writes, which have `write_bytes`. They cannot lengthen a list or
-/// an ACL by more than that. A value that has grown is shared instead, so that a get has no such addition.
+/// The read will also show the connection's submitted writes, which have `write_bytes`. They cannot lengthen
+/// a list or an ACL by more than that. A value that has grown is shared instead, so that a get has no such
+/// addition.
 #[inline]
 pub(super) fn reply_bytes(
     reader: &Reader,
@@ -76,7 +81,7 @@ pub(super) fn reply_bytes(
     let count_bytes =
         |node| lists::short_count(&node).map_or(BARRIER_BYTES, |count| count as usize * NODE_WORK_BYTES);
     let bytes = match op {
-        OpCode::GetData => node().map_or(0, |node| node.data_bytes()),
+        OpCode::GetData => leading_buffer(body).map_or(0, |path| reader.data_bytes_max(path)),
         OpCode::GetAcl => write_bytes + node().map_or(0, acl_bytes),
         OpCode::GetChildren | OpCode::GetChildren2 => {
             write_bytes + node().map_or(0, |node| list_bytes(&node))
@@ -109,13 +114,8 @@ pub(super) fn sum_of_parts(mut parts: impl Iterator<Item = usize>) -> usize {
 }
 
 /// The node whose path a request begins with.
-#[inline]
 fn node_of<'a>(reader: &'a Reader, body: &[u8]) -> Option<NodeRef<'a>> {
-    match leading_buffer(body)? {
-        // The empty path also names the root.
-        [] => reader.node(""),
-        path => reader.node_named(path),
-    }
+    reader.node(str::from_utf8(leading_buffer(body)?).ok()?)
 }
 
 fn multi_read_bytes(reader: &Reader, body: &[u8]) -> usize {

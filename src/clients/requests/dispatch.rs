@@ -5,7 +5,7 @@
 //!
 //! If a function here returns a reason to wait, its request is in the connection's queue.
 
-use super::{input::Chunk, keeper};
+use super::{chunk::Chunk, keeper};
 use crate::{
     clients::{
         connection::{
@@ -64,7 +64,7 @@ impl Core {
             return Ok(());
         }
         if connection.hold.is_retried() {
-            self.end_input_wait(connection, op, body);
+            self.log_input_wait(connection, op, body);
             if self.is_overdue(connection) && op.is_some_and(may_be_throttled) {
                 self.context.counters.throttled.increment();
                 return self.refuse_in_turn(connection, header.xid, WaitsFor::Throttled);
@@ -120,8 +120,8 @@ impl Core {
 
     /// Logs a request that has waited in the input, if that was slow.
     #[inline(never)]
-    fn end_input_wait(&mut self, connection: &mut Connection, op: Option<OpCode>, body: &[u8]) {
-        let Some(waited) = connection.hold.note_taken(self.context.clock.now_ns()) else { return };
+    fn log_input_wait(&mut self, connection: &Connection, op: Option<OpCode>, body: &[u8]) {
+        let Some(waited) = connection.hold.input_wait(self.context.clock.now_ns()) else { return };
         if waited.1 >= self.context.config.reporting.slow_request_ns {
             // Keeper's operations have no code of their own.
             let op = op.unwrap_or(OpCode::Multi);
@@ -136,7 +136,7 @@ impl Core {
     }
 
     /// Gives a request its place in the queue. It counts as `work_bytes` against the connection's limit.
-    #[inline]
+    #[inline(always)]
     fn enqueue(
         &mut self,
         connection: &mut Connection,

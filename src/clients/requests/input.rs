@@ -2,7 +2,7 @@
 //!
 //! A request that must wait stays in the input, and its reason is returned to the caller.
 
-use super::{demand, dispatch::may_be_throttled, keeper, prefetch};
+use super::{chunk::Chunk, demand, dispatch::may_be_throttled, keeper, prefetch};
 use crate::clients::{
     connection::{
         Connection, LoginStage, Phase,
@@ -17,44 +17,12 @@ use crate::clients::{
     intake::{self, rate_limit},
     session::handshake::{self, Protocol},
 };
-use bytes::Bytes;
-use std::ops::Range;
 use zkfast_config::limits;
 use zkfast_mutation::client_core::OrderFault;
-use zkfast_wire::{Decoder, OpCode, RequestHeader, Xid, frame};
+use zkfast_wire::{OpCode, Xid, frame};
 
 /// The bytes of input that were handled, and whether the connection must wait afterwards.
 pub(super) type Consumed = (usize, Result<(), Wait>);
-
-/// Bytes read from one socket, of which parts must outlive the read buffer: bodies that go to the pipeline or wait.
-///
-/// Neighbouring bodies share one allocation; a block is small, because a single body keeps all of it alive.
-pub(super) struct Chunk<'a> {
-    pub(super) bytes: &'a [u8],
-    block_start: usize,
-    block: Bytes,
-}
-
-impl<'a> Chunk<'a> {
-    const BLOCK_BYTES: usize = 16 << 10;
-
-    fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, block_start: 0, block: Bytes::new() }
-    }
-
-    pub(super) fn share(&mut self, range: Range<usize>) -> Bytes {
-        if range.is_empty() {
-            return Bytes::new();
-        }
-        let is_inside = range.start >= self.block_start && range.end <= self.block_start + self.block.len();
-        if !is_inside {
-            let end = range.end.max((range.start + Self::BLOCK_BYTES).min(self.bytes.len()));
-            self.block_start = range.start;
-            self.block = Bytes::copy_from_slice(&self.bytes[range.start..end]);
-        }
-        self.block.slice(range.start - self.block_start..range.end - self.block_start)
-    }
-}
 
 impl Core {
     /// Handles `bytes`, which follow the connection's buffered input, and buffers the rest.
@@ -224,9 +192,6 @@ impl Core {
     #[inline(never)]
     fn may_submit(&mut self, connection: &mut Connection) -> Result<(), Wait> {
         let Connection { outstanding, identities, output, .. } = connection;
-        if outstanding.unestimated().len() > 1 {
-            prefetch::for_reads(&self.reader, outstanding.unestimated().take(limits::PREFETCHED));
-        }
         let write_bytes = outstanding.write_bytes();
         let bytes_max = bounds::reserved_bytes().max(bounds::large_message_bytes());
         let new_bytes = outstanding.estimate(bytes_max, |request| match request.read() {
@@ -282,9 +247,9 @@ impl Core {
 }
 
 /// The operation number in a request's header.
-#[inline]
+#[inline(always)]
 fn number_of(payload: &[u8]) -> Option<i32> {
-    RequestHeader::decode(&mut Decoder::new(payload)).ok().map(|header| header.op)
+    payload.get(size_of::<Xid>()..)?.first_chunk().copied().map(i32::from_be_bytes)
 }
 
 /// Whether a request may become a transaction.
@@ -294,20 +259,4 @@ fn is_write(payload: &[u8]) -> bool {
         Some(op) => op.is_write(),
         None => keeper::is_write(number, &payload[size_of::<Xid>()..]),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Danger: one small write keeps a whole read buffer alive, or a body is cut at the wrong place.
-    #[test]
-    fn bodies_share_small_blocks() {
-        let bytes: Vec<u8> = (0..100_000u32).map(|value| value as u8).collect();
-        let mut chunk = Chunk::new(&bytes);
-        for range in [3..9, 9..9, 9..200, 16_000..17_000, 20_000..90_000, 90_000..100_000, 5..7] {
-            let body = chunk.share(range.clone());
-            assert_eq!(body, &bytes[range.clone()], "{range:?}");
-        }
-    }
 }

@@ -3,6 +3,7 @@
 pub(super) mod answers;
 pub(super) mod batch;
 mod catch_up;
+mod chunk;
 mod deliver;
 pub(super) mod demand;
 mod dispatch;

@@ -3,7 +3,7 @@
 //! A lookup takes three dependent cache misses even in a small tree, because system calls evict it between turns. Without
 //! prefetching, these misses are 50 % of a read's user time.
 
-use crate::clients::connection::outstanding::{Outstanding, Waiting, WaitsFor};
+use crate::clients::connection::outstanding::{Outstanding, WaitsFor};
 use zkfast_config::limits;
 use zkfast_tree::Reader;
 use zkfast_wire::{Decoder, OpCode, RequestHeader, frame, jute::leading_buffer};
@@ -27,13 +27,8 @@ pub(crate) fn for_frames(reader: &Reader, bytes: &[u8]) -> usize {
 /// Prefetches for the reads that are queued after writes.
 #[inline]
 pub(crate) fn for_waiting(reader: &Reader, outstanding: &mut Outstanding) {
-    outstanding.peek_ahead(limits::PREFETCHED).into_iter().for_each(|next| for_reads(reader, next));
-}
-
-/// Prefetches for the getData and exists requests among `requests`.
-#[inline]
-pub(crate) fn for_reads<'a>(reader: &Reader, requests: impl Iterator<Item = &'a Waiting>) {
-    reader.prefetch(requests.filter_map(|waiting| match &waiting.waits_for {
+    let Some(next) = outstanding.peek_ahead(limits::PREFETCHED) else { return };
+    reader.prefetch(next.filter_map(|waiting| match &waiting.waits_for {
         WaitsFor::Local(OpCode::GetData | OpCode::Exists, body) => leading_buffer(body),
         _ => None,
     }));

@@ -1,4 +1,5 @@
-//! Answers a connection's queued requests in their order, until one waits for the pipeline or for a limit (rows C18, S18).
+//! Answers a connection's queued requests in their order, until one waits for the pipeline or for a limit
+//! (rows C18, S18).
 
 use super::{
     demand, keeper, prefetch,
@@ -30,8 +31,8 @@ use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, Xid, Zxid};
 const SHORT_REPLY_BYTES: usize = 1024;
 
 impl Core {
-    /// Answers the queued requests that need no answer from the pipeline. No limit applies to those that a write has passed,
-    /// because the view may reach that write next.
+    /// Answers the queued requests that need no answer from the pipeline. No limit applies to those that a
+    /// write has passed, because the view may reach that write next.
     #[inline]
     pub(super) fn answer_queue(&mut self, connection: &mut Connection) -> Result<(), Wait> {
         let until_ns = self.context.clock.now_ns() + bounds::connection_ns();
@@ -60,7 +61,8 @@ impl Core {
         Ok(())
     }
 
-    /// Asks the gate whether the head of the queue may be answered. The connection's time slice ends at `until_ns`.
+    /// Asks the gate whether the head of the queue may be answered. The connection's time slice ends at
+    /// `until_ns`.
     fn may_answer(&mut self, connection: &Connection, head: &WaitsFor, until_ns: u64) -> Result<(), Wait> {
         let oldest = OldestRequest {
             is_behind: self.watches.is_behind(connection.id),
@@ -137,8 +139,8 @@ impl Core {
         Err(wait)
     }
 
-    /// A read that a write has passed does not fit into memory, and cannot wait. Its znode has grown since the estimate, or
-    /// the memory has shrunk.
+    /// A read that a write has passed does not fit into memory, and cannot wait. Its znode has grown since
+    /// the estimate, or the memory has shrunk.
     #[cold]
     fn close_outgrown(&mut self, connection: &mut Connection) {
         let client = self.context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
@@ -150,8 +152,8 @@ impl Core {
         intake::close_after_flush(&self.context, &mut self.load, connection);
     }
 
-    /// Submits a getEphemerals, unless it is malformed. The pipeline answers from its own tree, so only the head of the queue
-    /// may be submitted: a follower would not wait for an earlier `sync`.
+    /// Submits a getEphemerals, unless it is malformed. The pipeline answers from its own tree, so only the
+    /// head of the queue may be submitted: a follower would not wait for an earlier `sync`.
     #[cold]
     pub(super) fn submit_ephemerals(&mut self, connection: &Connection, xid: Xid, body: &[u8]) -> bool {
         let Ok(Request::GetEphemerals(prefix)) =

@@ -28,9 +28,6 @@ use zkfast_wire::{
     watch::{AddWatchMode, WatcherKind, put_notification},
 };
 
-/// The memory of restored watches, as a multiple of their request. It is exact for paths of 7 bytes.
-pub(super) const RESTORED_BYTES_FACTOR: usize = 8;
-
 /// The tree as one connection may see it.
 pub(crate) struct ClientView<'a, 'i> {
     reader: &'a Reader,
@@ -55,8 +52,8 @@ impl<'a, 'i> ClientView<'a, 'i> {
     }
 }
 
-/// The fast path for a successful getData without a watch. Returns `None` in all other cases. A path that matches a node is
-/// valid UTF-8, so decoding is skipped, which saves 10 % of the time.
+/// The fast path for a successful getData without a watch. Returns `None` in all other cases. A path that
+/// matches a node is valid UTF-8, so decoding is skipped, which saves 10 % of the time.
 #[inline]
 pub(crate) fn serve_plain_get(
     context: &CoreContext,
@@ -97,7 +94,7 @@ impl LocalReads<'_> {
         if matches!(op, OpCode::SetWatches | OpCode::SetWatches2)
             && body.len() >= bounds::large_message_bytes()
         {
-            self.reserve(connection, RESTORED_BYTES_FACTOR * body.len())?;
+            self.reserve(connection, demand::RESTORED_BYTES_FACTOR * body.len())?;
         }
         match Request::decode(op, &mut Decoder::new(body)) {
             Ok(request) => self.serve(connection, xid, request),

@@ -73,9 +73,10 @@ impl Core {
         self.consume_buffered(connection)?;
         for _ in 0..PIECES_PER_RETRY {
             let Some(piece) = self.load.pop_early_input(&mut connection.hold) else { return Ok(()) };
+            connection.hold.restart_input_wait(self.context.clock.now_ns());
             self.replies.note_freed(piece.capacity());
             self.take_input(connection, &piece)?;
         }
-        if connection.hold.early_bytes() > 0 { Err(Wait::TimeSlice) } else { Ok(()) }
+        if connection.hold.early_bytes() > 0 { Err(Wait::EarlyInput) } else { Ok(()) }
     }
 }

@@ -31,14 +31,6 @@ fn is_session_new(connection: &Connection, now_ms: u64) -> bool {
     connection.has_created_session && age_ms < u64::from(connection.timeout_ms.unsigned_abs()) / 2
 }
 
-/// Whether the connection's output has not moved for its session's timeout. That alone closes nothing, as in Apache: TCP
-/// reports a slow reader's progress only in steps of up to 1/16 of its receive buffer.
-fn has_stopped_reading(connection: &Connection, now_ms: u64) -> bool {
-    connection.phase == Phase::Serving
-        && !connection.output.is_empty()
-        && now_ms > connection.activity.last_io_ms() + u64::from(connection.timeout_ms.unsigned_abs())
-}
-
 /// S13, S14, R9: closes the connections whose `idle_until_ms` has passed, and those whose [`Lease`] is over.
 /// A sweep over all connections, a few times a tick: cheaper than a timer for each.
 pub(crate) fn close_idle(
@@ -57,17 +49,12 @@ pub(crate) fn close_idle(
         let is_promise_broken = connection.phase == Phase::Serving
             && connection.keeper_features().has(Features::WRITES)
             && !context.registry().keeper().features().has(Features::WRITES);
-        let is_stalled = !context.memory.has_spare() && has_stopped_reading(connection, now_ms);
-        if has_lease && !is_promise_broken && !is_stalled && now_ms < connection.idle_until_ms(sessionless_ms)
-        {
+        if has_lease && !is_promise_broken && now_ms < connection.idle_until_ms(sessionless_ms) {
             continue;
         }
         let why = match connection.phase {
             _ if !has_lease => NO_LEASE,
             _ if is_promise_broken => BROKEN_PROMISE,
-            _ if is_stalled => {
-                "it has read nothing for its session's timeout, and other clients need the memory"
-            }
             Phase::Finishing => "it does not take its last answers",
             Phase::Serving => "nothing came or went for longer than its session's timeout",
             _ => {

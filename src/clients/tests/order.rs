@@ -33,7 +33,8 @@ fn value_of(got: &Got) -> &[u8] {
     data
 }
 
-/// S18, R9. Danger: the reads between two writes fill the memory, or their clients are disconnected although they read.
+/// S18, R9. Danger: the reads between two writes fill the memory, or their clients are disconnected although
+/// they read.
 #[test]
 fn reads_between_writes_are_all_answered_in_bounded_memory() {
     let mut story = small_core();
@@ -53,7 +54,8 @@ fn reads_between_writes_are_all_answered_in_bounded_memory() {
     assert_eq!(story.core.load.charged_bytes(), 0);
 }
 
-/// Danger: a value is empty when the gets are estimated, and each of them then takes a copy of what was written to it.
+/// Danger: a value is empty when the gets are estimated, and each of them then takes a copy of what was
+/// written to it.
 #[test]
 fn gets_share_a_value_that_has_grown_since_their_estimate() {
     for bytes in [2000, 10_000, 100_000] {
@@ -72,7 +74,8 @@ fn gets_share_a_value_that_has_grown_since_their_estimate() {
     }
 }
 
-/// Danger: a parent is empty when its lists are estimated, and the session's own creates make each list longer.
+/// Danger: a parent is empty when its lists are estimated, and the session's own creates make each list
+/// longer.
 #[test]
 fn estimate_of_a_list_includes_the_writes_before_it() {
     let mut story = Story::with_lane(8192, |_| {});
@@ -109,7 +112,8 @@ fn connection_is_closed_if_its_passed_reads_outgrow_the_memory() {
     story.core.check();
 }
 
-/// S18. Danger: the connection begins to wait between the receive and the decoding, and its write overtakes the reads.
+/// S18. Danger: the connection begins to wait between the receive and the decoding, and its write overtakes
+/// the reads.
 #[test]
 fn input_of_a_waiting_connection_stays_undecoded() {
     let mut story = Story::new();
@@ -128,7 +132,8 @@ fn input_of_a_waiting_connection_stays_undecoded() {
     assert!(got[1..10].iter().all(|reply| value_of(reply).len() == 600_000));
 }
 
-/// OP25, S23. Danger: the pipeline answers a getEphemerals before the sync that precedes it, or after the write that follows.
+/// OP25, S23. Danger: the pipeline answers a getEphemerals before the sync that precedes it, or after the
+/// write that follows.
 #[test]
 fn get_ephemerals_is_submitted_from_the_head_and_holds_later_writes_back() {
     let mut story = Story::new();
@@ -142,7 +147,8 @@ fn get_ephemerals_is_submitted_from_the_head_and_holds_later_writes_back() {
     }
 }
 
-/// R9. Danger: a client that sends without reading takes the memory of all others.
+/// R9. Danger: a client that sends without reading takes the memory of all others, or of the next such
+/// client.
 #[test]
 fn early_input_leaves_memory_for_other_clients() {
     let mut story = Story::with_free_memory(30 << 20);
@@ -153,32 +159,37 @@ fn early_input_leaves_memory_for_other_clients() {
         story.core.takes_early_input(id)
     });
     let bytes = pieces.count() * limits::READ_CHUNK_BYTES;
-    assert!((15 << 20..25 << 20).contains(&bytes), "{bytes}");
+    assert!((8 << 20..12 << 20).contains(&bytes), "{bytes}");
     assert_eq!(story.data(other, "/a").len(), 600_000);
     story.core.closed(id);
     assert_eq!(story.core.load.charged_bytes(), 0);
 }
 
-/// S5, R9. Danger: unread events stop a client's requests; or a client that pings and never reads keeps needed memory.
+/// S5, R9. Danger: unread events stop a client's requests; or a client that pings and never reads keeps
+/// needed memory.
 #[test]
 fn client_that_pings_without_reading_is_closed_only_if_memory_is_needed() {
-    for (free_bytes, expected) in [(30 << 20, Phase::Serving), (12 << 20, Phase::Dead)] {
-        let mut story = Story::with_free_memory(free_bytes);
-        let name = format!("/{}", "n".repeat(100_000));
-        let (writer, watcher) = (writer_of(&mut story, &name, 0), story.client());
-        story.ask(watcher, 1, &Request::AddWatch(name.as_str().into(), 0));
-        for _ in 0..40 {
+    let mut story = Story::with_free_memory(2 << 20);
+    let name = format!("/{}", "n".repeat(100_000));
+    let (writer, watcher) = (writer_of(&mut story, &name, 0), story.client());
+    story.ask(watcher, 1, &Request::AddWatch(name.as_str().into(), 0));
+    let change = |story: &mut Story, count| {
+        for _ in 0..count {
             story.ask(writer, 1, &set(&name, b""));
             story.commit();
+            story.got(writer);
         }
-        story.core.closed(writer);
-        // The session timeout is 10 s.
-        for step in 0..22 {
-            assert!(story.core.wants_input(watcher) || step > 19);
-            story.ask(watcher, -2, &Request::Ping);
-            pass(&mut story, 500);
-            story.core.sweep();
-        }
-        assert_eq!(story.phase(watcher), expected);
+    };
+    change(&mut story, 15);
+    // The session timeout is 10 s.
+    for _ in 0..50 {
+        assert!(story.core.wants_input(watcher));
+        story.ask(watcher, -2, &Request::Ping);
+        story.ask(writer, -2, &Request::Ping);
+        pass(&mut story, 500);
+        story.core.sweep();
     }
+    assert_eq!((story.review_after(0), story.phase(watcher)), (vec![], Phase::Serving));
+    change(&mut story, 50);
+    assert_eq!(story.review_after(0), [watcher]);
 }

@@ -35,6 +35,29 @@ fn get_ephemerals_after_sync_omits_a_deleted_znode() {
     assert_eq!(Decoder::new(&paths).texts("paths").expect("a list"), ["/kept"]);
 }
 
+/// Danger: a follower closes a local session by itself, and drops the requests that still wait for the
+/// leader.
+#[test]
+fn close_of_a_local_session_is_answered_after_an_earlier_sync() {
+    let shape = Shape { proxied: true, ..Shape::with(&["localSessionsEnabled=true"]) };
+    let cluster = Cluster::start(&[Kind::under_test(); 3], shape);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let mut client = cluster.server(follower).client(LONG_SESSION_MS);
+    cluster.set_way(leader, follower, Way::Hold);
+    let xids = [
+        client.submit(OpCode::Sync, &client::path_alone("/")),
+        client.submit(OpCode::Exists, &client::path_watch("/", false)),
+        client.submit(OpCode::CloseSession, &[]),
+    ];
+    client.flush().expect("an open connection");
+    assert!(client.is_silent_for(Duration::from_millis(300)), "a sync waits for the leader");
+    cluster.heal();
+    for xid in xids {
+        client.reply(xid).expect("a reply");
+    }
+    assert_eq!(client.next(), None, "the connection ends after the last reply");
+}
+
 /// Danger: a busy follower interrupts a session's short reads to serve other clients, and meanwhile submits
 /// the session's next write. The remaining reads then show that write (S18).
 ///

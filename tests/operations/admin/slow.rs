@@ -3,7 +3,7 @@
 use super::LINES;
 use std::{thread, time::Duration};
 use support::{
-    Kind, client,
+    Kind, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
 };
 use zkfast_wire::{Acl, OpCode};
@@ -38,4 +38,25 @@ fn slow_request_log_names_the_slow_stage() {
         "{line}"
     );
     assert_eq!(server.monitor("zk_request_threshold_exceed_count").as_deref(), Some("1"));
+}
+
+/// Danger: an operator looks for the cause in the server, and it was a client that did not read.
+#[test]
+fn slow_request_log_and_metrics_name_the_reason_for_a_wait() {
+    let server = Server::fresh(Kind::Zkfast, &Settings::with(&["request.warningthresholdms=200"]));
+    let mut client = server.client(30_000);
+    client.create("/large", &vec![7; 900_000], 0).expect("a node");
+    let get = client::path_watch("/large", false);
+    let gets = [(); 100].map(|()| client.submit(OpCode::GetData, &get));
+    client.flush().expect("small requests fit into the sockets");
+    let waits = |reason: &str| server.monitor(&format!("zk_{reason}_client_waits")).expect("a metric");
+    await_that("the connection waits", || waits("unread_replies") != "0");
+    // The sleep makes the gets slow. It also outlasts the limit of one such log line per second.
+    thread::sleep(Duration::from_millis(1100));
+    gets.into_iter().for_each(|xid| drop(client.reply(xid).expect("a get")));
+    server.await_log(&[
+        "slow request: GetData of \"/large\"",
+        "it waited for its client to read earlier replies",
+    ]);
+    assert_eq!(waits("rate_limit"), "0");
 }

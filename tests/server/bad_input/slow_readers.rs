@@ -54,7 +54,6 @@ fn a_client_that_does_not_read_is_held_back_and_misses_nothing() {
 /// Danger: requests that fill every buffer on their way are cut wrong when they go on, or block the core for others.
 #[test]
 fn a_client_that_writes_more_than_is_taken_is_answered_in_order() {
-    // Their answers together stay below what one connection may leave unread: then each read shows its own write.
     const WRITES: usize = 24;
     for cores in [1, 2] {
         let settings = Settings { cores, ..Settings::default() };
@@ -176,26 +175,26 @@ fn costly_reads_of_one_client_leave_room_for_the_others() {
 #[test]
 fn memory_of_slow_readers_goes_back_to_the_system() {
     // The pipeline reacts only to 1/32 of the limit, so the client core must return these 18 MB by itself.
-    check_memory_is_returned(16, 11);
-    check_memory_is_returned(20, 120);
+    check_memory_is_returned(16, 11, 100_000);
+    check_memory_is_returned(60, 75, 50_000);
 }
 
-fn check_memory_is_returned(clients: u64, reads: u64) {
-    /// Larger values would be shared.
-    const BYTES: usize = 100_000;
+/// Larger values, or fewer of them, would be shared. One client's replies must be few enough for a write to
+/// pass them.
+fn check_memory_is_returned(clients: u64, reads: u64, bytes: usize) {
     // The allocator's timer must not return the memory in place of the server.
     let launcher = ["env", "MIMALLOC_PURGE_DELAY=600000"].map(String::from).into();
     let server = Server::fresh(Kind::Zkfast, &Settings { launcher, cores: 2, ..small_pages() });
     let mut good = server.client(LONG_SESSION_MS);
     for read in 0..reads {
-        good.create(&format!("/large{read}"), &vec![7; BYTES], 0).expect("a node");
+        good.create(&format!("/large{read}"), &vec![7; bytes], 0).expect("a node");
     }
     good.create("/small", b"", 0).expect("a node");
     let before = server.resident_kib();
     // Reads between two writes of one session, taken in together, are answered although nobody reads the answers.
-    let held = clients * reads * BYTES as u64 / 1024;
-    let deaf: Vec<_> = (0..clients)
-        .map(|_| {
+    let held = clients * reads * bytes as u64 / 1024;
+    let deaf: Vec<_> = (1..=clients as i32)
+        .map(|number| {
             let mut client = server.client(LONG_SESSION_MS);
             client.submit(OpCode::SetData, &client::set("/small", None, -1));
             for read in 0..reads {
@@ -203,6 +202,9 @@ fn check_memory_is_returned(clients: u64, reads: u64) {
             }
             client.submit(OpCode::SetData, &client::set("/small", None, -1));
             client.flush().expect("small requests fit into the sockets");
+            await_that("both writes are applied", || {
+                good.exists("/small", false).expect("a node").version == 2 * number
+            });
             client
         })
         .collect();

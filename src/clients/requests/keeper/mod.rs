@@ -54,7 +54,8 @@ pub(super) fn may_answer(op: OpCode, body: &[u8]) -> bool {
         || body.get(size_of::<i32>()..).is_some_and(|path| path.starts_with(nodes::PREFIX.as_bytes()))
 }
 
-/// Whether a request with an operation number that Apache lacks is a write. `request` is its frame after the xid.
+/// Whether a request with an operation number that Apache lacks is a write. `request` is its frame after the
+/// xid.
 pub(super) fn is_write(number: i32, request: &[u8]) -> bool {
     OPERATION_NUMBERS.contains(&number) && counted_as(OpCode::KEEPER, request).0.is_write()
 }
