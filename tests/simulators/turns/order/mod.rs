@@ -1,11 +1,12 @@
-//! The order of a session's requests under tiny limits, with the real turn of the client cores and real sockets.
+//! The order of a session's requests under tiny limits, with the real turn of the client cores and real
+//! sockets.
 //!
-//! Each seed shrinks the limits of bytes and time to a few requests. Several sessions then pipeline every kind of
-//! operation on the same znodes, and read promptly, slowly, or not while they send. `oracle` holds each packet against
-//! the transaction log. It knows only what ZooKeeper promises.
+//! Each seed shrinks the limits of bytes and time to a few requests. Several sessions then pipeline every
+//! kind of operation on the same znodes, and read promptly, slowly, or not while they send. `oracle` holds
+//! each packet against the transaction log. It knows only what ZooKeeper promises.
 //!
-//! `ZKFAST_TURNS_SEEDS=10000 cargo test -p simulators turns::order` makes a long run, and `ZKFAST_TURNS_SEED=n` repeats
-//! one seed.
+//! `ZKFAST_TURNS_SEEDS=10000 cargo test -p simulators turns::order` makes a long run, and
+//! `ZKFAST_TURNS_SEED=n` repeats one seed.
 
 mod answers;
 mod client;
@@ -23,10 +24,12 @@ use zkfast_mutation::client_core::OrderFault;
 /// The seeds among which a fault must be found.
 const SEARCHED_SEEDS: u64 = 300;
 
-/// The reasons to wait that these clients cannot cause: they use no Kerberos, and no request above `jute.maxbuffer`.
-const UNUSED_WAITS: [&str; 2] = ["earlier_requests", "login"];
+/// The reasons to wait that a short run need not reach. The clients use no Kerberos and no request above
+/// `jute.maxbuffer`, and a test of its own looks for the last reason.
+const RARE_WAITS: [&str; 3] = ["earlier_requests", "login", "reply_memory"];
 
-/// S18, C18, W16, R9. Danger: a limit changes an answer or its order, loses a request, or disconnects a healthy client.
+/// S18, C18, W16, R9. Danger: a limit changes an answer or its order, loses a request, or disconnects a
+/// healthy client.
 #[test]
 fn sessions_keep_their_order_under_tiny_limits() {
     zkfast::runtime::memory::keep_freed();
@@ -49,8 +52,14 @@ fn sessions_keep_their_order_under_tiny_limits() {
     let runs = seeds(1).count();
     println!("{runs} runs in {:.1} s, with these waits: {waits:?}", begun.elapsed().as_secs_f64());
     assert_eq!(failed, Vec::<u64>::new(), "seeds that failed");
-    let unused = Vec::from_iter(waits.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name));
-    assert!(runs < 100 || unused == UNUSED_WAITS, "these limits never acted: {unused:?}");
+    waits.retain(|name, count| *count == 0 && !RARE_WAITS.contains(&name.as_str()));
+    assert!(runs < 100 || waits.is_empty(), "these limits never acted: {waits:?}");
+}
+
+#[test]
+fn replies_that_wait_for_memory_keep_their_order() {
+    let has_waited = |seed| run(&Plan::new(seed, Focus::LowMemory))["reply_memory"] > 0;
+    assert!((0..SEARCHED_SEEDS).any(has_waited), "no reply has waited for memory");
 }
 
 /// Asserts that some seed fails with `symptom` if the cores have `fault`, and passes without it.

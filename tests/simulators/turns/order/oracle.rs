@@ -78,7 +78,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Checks the packets up to the last reply with the zxid of `applied`. After the last reply, checks events.
+    /// Checks the packets up to the last reply with the zxid of `applied`. After the last reply, checks
+    /// events.
     fn check_packets(&mut self, tree: &Tree, applied: &Applied, writes: &Writes) {
         let is_event = |packet: &&Packet| packet.header.xid == Xid::NOTIFICATION;
         while let Some(events) = self.packets.iter().position(|packet| !is_event(packet)) {

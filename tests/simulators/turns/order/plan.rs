@@ -6,7 +6,8 @@ use std::{num::NonZeroU32, ops::Range};
 use zkfast::clients::EdgeConfig;
 use zkfast_mutation::client_core::{Limit, OrderFault};
 
-/// The tiny values of each limit. The clients' values have up to 6 kB, and a reading of the clock takes 100 ns.
+/// The tiny values of each limit. The clients' values have up to 6 kB, and a reading of the clock takes 100
+/// ns.
 const TINY: [(Limit, Range<u64>); 21] = [
     (Limit::LargeMessageBytes, 64..2000),
     (Limit::GatherBytes, 64..4000),
@@ -43,7 +44,8 @@ pub enum Focus {
     SlowWatcher,
     /// Sessions on different members delete each other's ephemerals.
     Ephemerals,
-    /// Large messages wait for memory. The run is too short for the server to close a connection because of that.
+    /// Large messages wait for memory. The run is too short for the server to close a connection because of
+    /// that.
     LowMemory,
 }
 
@@ -171,7 +173,10 @@ impl Plan {
                 (self.core_requests, self.core_write_bytes) = (None, None);
                 let sizes = [Limit::LargeMessageBytes, Limit::GatherBytes, Limit::CoreWriteBytesMin];
                 self.limits.extend(sizes.map(|limit| (limit, within(random, 64..1000))));
-                self.limits.push((Limit::ClientMemoryBytes, within(random, 32_000..48_000)));
+                // A connection that waits holds up to 16 kB: its fixed cost, its socket's input and one request.
+                // With less than that for each, the server has more connections than memory, and must close some.
+                let bytes = 16_000 * self.clients.len() + within(random, 0..4000);
+                self.limits.push((Limit::ClientMemoryBytes, bytes));
                 (self.timeout_ms, self.round_ms_max, self.requests_per_second) = (40_000, 0, None);
                 self.value_bytes_max = 6000;
             }

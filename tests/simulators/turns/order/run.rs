@@ -1,4 +1,5 @@
-//! One run: servers, client cores and clients take turns in the order that the seed decides, until all clients have ended.
+//! One run: servers, client cores and clients take turns in the order that the seed decides, until all
+//! clients have ended.
 
 use super::{
     client::{Client, Surroundings},
