@@ -67,12 +67,13 @@ pub struct BufferLimits {
 }
 
 impl BufferLimits {
-    /// One core's share. However many cores there are, each can work on two messages of the default `jute.maxbuffer`.
+    /// One core's share. However many cores there are, each can work on two requests of the default `jute.maxbuffer`
+    /// while the pool has room.
     pub(crate) fn new(budget: MemoryBudget, client_cores: usize) -> Self {
-        let share = |total: usize| (total / client_cores).max(3 << 20);
         Self {
-            request_bytes: share(budget.request_bytes()).min(limits::OUTSTANDING_BYTES_PER_CORE),
-            output_bytes: share(budget.connection_buffer_bytes().min(limits::OUTPUT_BYTES)),
+            request_bytes: (budget.request_bytes() / client_cores)
+                .clamp(3 << 20, limits::OUTSTANDING_BYTES_PER_CORE),
+            output_bytes: budget.connection_buffer_bytes().min(limits::OUTPUT_BYTES) / client_cores,
             budget,
         }
     }

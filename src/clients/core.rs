@@ -13,7 +13,7 @@ use super::{
     flow::{gate, load::Load, scheduler::Scheduler},
     intake,
     lanes::{downlink::Downlink, liveness::Liveness, uplink::Uplink},
-    memory::ledger::MemoryAccount,
+    memory::{account::MemoryAccount, ledger::Charge},
     replies::{ReplyWriter, keeper_output},
     reporting::request_log::RequestLog,
     session::{auth::ClientAuthenticator, handshake::SessionOpener, sweep},
@@ -48,8 +48,8 @@ pub struct Core {
     pub(super) replies: ReplyWriter,
     pub(super) request_log: RequestLog,
     pub(super) workers: Workers,
-    /// The fixed costs and the buffers of all connections, and the backlog, at the last review, bytes.
-    pub(super) measured_bytes: usize,
+    /// The fixed costs and the buffers of all connections, and the backlog, at the last review.
+    pub(super) measured: Charge,
 }
 
 impl Core {
@@ -87,7 +87,7 @@ impl Core {
             replies: ReplyWriter::new(Arc::clone(&counters), config.buffers.output_bytes),
             request_log: RequestLog::new(config.reporting.audit.clone()),
             workers: Workers::default(),
-            measured_bytes: 0,
+            measured: Charge::default(),
             context: CoreContext { clock: CachedClock::new(config.clock), config, shared, counters, memory },
         }
     }
@@ -305,6 +305,11 @@ impl Core {
         self.connections.get(id).is_some_and(|connection| connection.hold.is_waiting())
     }
 
+    /// Whether the connection has sent only a part of a large request.
+    pub(super) fn is_in_large_frame(&mut self, id: ConnectionId) -> bool {
+        self.connections.get(id).is_some_and(|connection| connection.hold.large_frame_bytes().is_some())
+    }
+
     /// Whether to read a socket that is full for sending, although its connection does not [want
     /// input](Self::wants_input).
     pub(super) fn takes_early_input(&mut self, id: ConnectionId) -> bool {
@@ -384,7 +389,7 @@ impl Core {
         let connections = Vec::from_iter(self.connections.iter().map(|connection| &*connection));
         self.scheduler.check(connections.iter().map(|connection| (connection.id, &connection.hold)));
         let bytes: usize = connections.iter().map(|connection| connection.request_bytes()).sum();
-        assert_eq!(bytes, self.load.charged_bytes());
+        assert_eq!(bytes, self.load.input_bytes() + self.load.reserved_bytes());
     }
 
     /// Publishes this core's view, so that the tree can free older versions. Call once per turn, with no node borrowed.
@@ -438,7 +443,7 @@ impl Core {
         let idle_from_ms = self.liveness.begin_sweep(now_ms);
         sweep::close_idle(&self.context, &mut self.connections, &mut self.replies, idle_from_ms);
         let CoreContext { shared, config, memory, counters, .. } = &self.context;
-        counters.readiness.report(shared.obstacle(config.connection_limits, memory.is_low()));
+        counters.readiness.report(shared.obstacle(config.connection_limits, memory.is_crowded()));
         if let Some(audit) = self.request_log.audit() {
             audit.sweep(now_ms);
         }

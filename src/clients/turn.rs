@@ -15,11 +15,11 @@ use super::{
     connection::Phase,
     context::cached_clock::TimeSlice,
     core::Core,
-    flow::bounds,
     intake,
     net::{
         busy_poll::BusyPoller,
         inbox::{Accepted, ClientInbox},
+        input_caps::InputCaps,
         linger::{self, Lingering},
         listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
         socket::Socket,
@@ -97,6 +97,7 @@ pub struct ClientCore {
     buffer: Box<[u8]>,
     ids: Vec<ConnectionId>,
     lingering: Lingering,
+    input_caps: InputCaps,
     next_sweep_ms: u64,
     /// Something is left for the next turn, which therefore must not wait.
     has_work_left: bool,
@@ -138,6 +139,7 @@ impl ClientCore {
         core.workers = Workers::start(index, has_kerberos, tasks, bell.doorbell())?;
         Ok(Self {
             reloads: core.context.shared.reloads.clone(),
+            input_caps: InputCaps::new(core.context.memory.socket_input_bytes()),
             core,
             bell,
             inbox,
@@ -205,7 +207,9 @@ impl ClientCore {
             self.review_memory(true);
             self.queue_blocked();
             self.next_sweep_ms = now_ms + self.core.sweep_interval_ms();
-        } else if self.core.context.memory.take_review_request() || self.core.context.memory.is_review_due() {
+        } else if self.core.context.memory.take_review_request() {
+            self.review_memory(true);
+        } else if self.core.context.memory.is_review_due() {
             self.review_memory(false);
         }
         self.end_turn();
@@ -217,16 +221,15 @@ impl ClientCore {
     /// Measures the connections for the ledger, and resets those that the core evicts.
     #[cold]
     fn review_memory(&mut self, is_sweep: bool) {
-        let measure = |id| {
-            socket(&mut self.sockets, id)
-                .map_or((0, false), |socket| (socket.measure(), socket.stream.is_full()))
-        };
+        let measure = |id| socket(&mut self.sockets, id).map(Socket::measure).unwrap_or_default();
         for id in self.core.review_memory(is_sweep, measure) {
             socket(&mut self.sockets, id).inspect(|socket| socket.discard_on_close());
             self.close(id);
             self.core.context.memory.request_review();
             self.has_work_left = true;
         }
+        self.input_caps.set(self.core.context.memory.socket_input_bytes());
+        self.sockets.iter_mut().flatten().for_each(|socket| self.input_caps.apply(socket));
         if self.core.has_freed_much() {
             memory::give_back();
         }
@@ -278,8 +281,8 @@ impl ClientCore {
             match received {
                 Received::Bytes(count) => {
                     socket.buffered_bytes += count;
-                    if count >= bounds::large_message_bytes() && self.core.context.memory.narrows_sockets() {
-                        socket.limit_input();
+                    if self.input_caps.hinders(id, count) {
+                        self.input_caps.exempt(socket, |id| !self.core.is_in_large_frame(*id));
                     }
                     self.core.received(id, &self.buffer[..count]);
                 }
@@ -369,6 +372,10 @@ impl ClientCore {
         let name = EventData::new_u64(u64::from(id.slot) | u64::from(id.generation) << 32);
         let watched = epoll::add(&self.epoll, &stream, name, WATCHED);
         let socket = self.sockets[slot].insert(Socket::new(stream, host, id));
+        self.input_caps.apply(socket);
+        if self.core.context.memory.socket_input_bytes() < self.input_caps.bytes() {
+            self.core.context.memory.request_review();
+        }
         // Epoll does not report data that was read together with the end of a TLS handshake.
         if socket.must_queue() {
             self.queued.push_back(id);

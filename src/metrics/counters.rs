@@ -221,6 +221,13 @@ pub struct BackupCounters {
 pub(crate) struct MemoryCounters {
     pub(crate) limit_bytes: Gauge,
     pub(crate) used_bytes: Gauge,
+    /// The container's memory outside the process, as far as it counts towards the limit.
+    pub(crate) outside_bytes: Gauge,
+    /// The clients' part of the process, and the rest of it at the last measurement.
+    pub(crate) client_bytes: Gauge,
+    pub(crate) uncharged_bytes: Gauge,
+    /// The part of the tree's share that watches and connections use.
+    pub(crate) lent_bytes: Gauge,
     pub(crate) tree_limit_bytes: Gauge,
     pub(crate) tree_bytes: Gauge,
     /// Old versions that snapshots and backups retain.

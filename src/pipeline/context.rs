@@ -1,6 +1,6 @@
 //! The settings, metrics and current time, which every part of the pipeline may read.
 
-use super::options::PipelineOptions;
+use super::options::{MemberOptions, PipelineOptions};
 use crate::{
     metrics::{MetricsRegistry, PipelineCounters, histogram::Histogram},
     runtime::{clock::Clock, stage_times::Milestone},
@@ -9,10 +9,15 @@ use std::sync::Arc;
 use zkfast_config::MemoryBudget;
 use zkfast_wire::Zxid;
 
+/// A standalone server has no `syncLimit`. This is its usual value.
+const STANDALONE_SYNC_LIMIT_TICKS: u64 = 5;
+
 /// Only the turn changes it.
 pub(super) struct TurnContext {
     pub(super) options: PipelineOptions,
     pub(super) budget: MemoryBudget,
+    /// For how long writes wait for a snapshot that makes no progress, milliseconds.
+    pub(super) sync_limit_ms: u64,
     pub(super) clock: Clock,
     pub(super) counters: Arc<PipelineCounters>,
     /// The server's clock at the start of this turn, milliseconds.
@@ -29,6 +34,7 @@ impl TurnContext {
     pub(super) fn new(options: PipelineOptions, clock: Clock, counters: Arc<PipelineCounters>) -> Self {
         let (now_ms, wall_ms) = (clock.now_ms(), clock.wall_ms());
         Self {
+            sync_limit_ms: STANDALONE_SYNC_LIMIT_TICKS * u64::from(options.tick_ms),
             options,
             budget: MemoryBudget::UNLIMITED,
             clock,
@@ -41,8 +47,10 @@ impl TurnContext {
     }
 
     /// Converts the context for a member of an ensemble.
-    pub(super) fn of_member(self, registry: Arc<MetricsRegistry>, leader_serves: bool) -> Self {
-        Self { registry: Some(registry), leader_serves, ..self }
+    pub(super) fn of_member(self, member: &MemberOptions) -> Self {
+        let (registry, keys) = (Some(Arc::clone(&member.board)), &member.config.keys);
+        let sync_limit_ms = keys.tick_ms * keys.sync_limit_ticks;
+        Self { registry, leader_serves: member.leader_serves, sync_limit_ms, ..self }
     }
 
     pub(super) fn read_clocks(&mut self) {

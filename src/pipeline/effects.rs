@@ -175,7 +175,7 @@ impl<F: LogDisk> Pipeline<F> {
             },
             (Effect::Touched { link, data }, peers) => {
                 if let Some(server) = peers.and_then(|peers| peers.links.server_at(link)) {
-                    store.note_report(server, &data);
+                    store.note_report(context, server, &data);
                 }
                 match role {
                     ServingRole::Leader(leader) => leader.with(owners).touch_forwarded(link, &data),
@@ -380,7 +380,12 @@ impl<F: LogDisk> Pipeline<F> {
         let mut received = peers.receive();
         let any = !received.is_empty();
         for mut event in received.drain(..) {
-            self.with_peers(|peers, owners, role| peers.inspect(&owners.context, role, &mut event));
+            self.with_peers(|peers, owners, role| {
+                peers.inspect(&owners.context, role, &mut event);
+                if let Some(zxid) = peers.history.near_from(&owners.context, &event) {
+                    owners.store.replication.configure().set_near_from(zxid);
+                }
+            });
             let is_heartbeat = matches!(&event, Event::Packet { packet, .. } if packet.is_heartbeat());
             match event {
                 Event::Batch { link, batch } => self.receive_batch(link, batch),

@@ -149,7 +149,7 @@ impl<F: LogDisk> Pipeline<F> {
         let local = member.local_sessions.map(|upgrades| LocalSessions::new(upgrades, options.tick_ms));
         // A thread that busy-polls its lanes does not read the links.
         let context = TurnContext::new(PipelineOptions { looks_out: false, ..options }, clock, counters)
-            .of_member(Arc::clone(&member.board), member.leader_serves);
+            .of_member(&member);
         let mut this = Self::idle(context, tree, log, cores, Replication::new(node, effects));
         this.owners.clients.local = local;
         Ok(Self { peers: Some(Box::new(Peers::new(member, links, doorbell, clock))), ..this })

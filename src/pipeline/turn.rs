@@ -252,7 +252,12 @@ impl<F: LogDisk> Pipeline<F> {
         self.owners.log.check_space(self.role.is_leader(), self.owners.context.now_ms, || {
             self.owners.store.replication.node().can_hand_over()
         });
-        self.owners.store.watch_budgets(&self.owners.context, self.role.is_leader());
+        if self.owners.store.watch_budgets(&self.owners.context, self.role.is_leader())
+            && self.role.is_learner()
+            && let Some(peers) = &mut self.peers
+        {
+            peers.heartbeats.hasten();
+        }
         self.watch_capacity();
         self.watch_link_queues();
     }
@@ -578,7 +583,11 @@ impl<F: LogDisk> Pipeline<F> {
     /// For how long the pipeline sleeps if nothing wakes it.
     pub fn sleep_limit(&self) -> Duration {
         let state = &self.owners.store.state;
-        if self.owners.clients.fanout.is_lagging() || state.awaits_helper() || state.pauses_writes() {
+        if self.owners.clients.fanout.is_lagging()
+            || state.awaits_helper()
+            || state.pauses_writes()
+            || state.credit() == Some(0)
+        {
             return READER_POLL;
         }
         let Some(peers) = &self.peers else { return SLEEP_MAX };

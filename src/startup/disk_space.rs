@@ -3,7 +3,7 @@
 
 use crate::metrics::{MetricsRegistry, snapshot::DiskSpace};
 use std::{path::Path, sync::Arc};
-use zkfast_storage::DataDirs;
+use zkfast_storage::{DataDirs, Space};
 
 /// Reports the space of both directories until the registry is dropped.
 pub(super) fn report(registry: &Arc<MetricsRegistry>, dirs: &DataDirs) {
@@ -18,9 +18,10 @@ pub(super) fn report(registry: &Arc<MetricsRegistry>, dirs: &DataDirs) {
     }
 }
 
-/// `None` if the file system reports no size. Free is what a user other than root may take.
+/// `None` if the file system reports no size.
 fn space(directory: &'static str, path: &Path) -> Option<DiskSpace> {
-    let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize).min(i64::MAX as u64);
-    Some(DiskSpace { directory, free_bytes: bytes(disk.f_bavail), total_bytes: bytes(disk.f_blocks) })
+    let disk = Space::of(path).ok().filter(|disk| disk.total_bytes > 0)?;
+    let [free_bytes, total_bytes] =
+        [disk.free_bytes, disk.total_bytes].map(|bytes| bytes.min(i64::MAX as u64));
+    Some(DiskSpace { directory, free_bytes, total_bytes })
 }

@@ -4,6 +4,7 @@ mod access;
 mod admin;
 pub mod checks;
 mod command;
+mod container;
 mod disk_space;
 pub(crate) mod embedded;
 mod expiry;

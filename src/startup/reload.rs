@@ -56,6 +56,21 @@ impl Reloader {
         Ok(())
     }
 
+    /// Applies the memory limit again if the container's has changed. Unlike a reload, it cannot refuse.
+    pub(super) fn follow_container(&mut self) {
+        let before = self.current.cfg.memory_limit;
+        self.current.follow_container();
+        let limit = self.current.cfg.memory_limit;
+        if limit != before {
+            let tree_mib = limit.budget().tree_bytes() >> 20;
+            log::info!(
+                "the memory limit has changed from {before} to {limit}, of which the tree may take {tree_mib} MiB"
+            );
+            memory::fit_into(limit.bytes());
+            self.clients.reloads.publish(self.current.clone());
+        }
+    }
+
     fn reload(&mut self) -> Result<Value, Box<dyn Error>> {
         let running = &self.current.cfg;
         let file =

@@ -188,6 +188,13 @@ impl RunningServer {
         let mut settings = Reloader { current: live, dirs: dirs.clone(), clients, purged, purging: None };
         settings.start_purging(purges_unasked).map_err(StartError::thread)?;
         *locked(&reloader) = Some(settings);
+        if signals.is_some()
+            && let Err(error) = super::container::follow(&reloader)
+        {
+            log::warn!(
+                "Cannot spawn a thread ({error}): the server does not follow its container's memory. Restart it."
+            );
+        }
         cores.announce(options, &dirs, started);
         if let Some(audit) = &mut audit {
             audit.started();

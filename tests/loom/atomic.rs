@@ -67,6 +67,7 @@ macro_rules! read_modify_write {
 
 atomic!(AtomicBool, bool);
 atomic!(AtomicU8, u8);
+atomic!(AtomicU32, u32);
 atomic!(AtomicI64, i64);
 atomic!(AtomicU64, u64);
 read_modify_write!(AtomicBool, bool, swap);

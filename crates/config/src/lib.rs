@@ -31,7 +31,10 @@ pub use admin::{AdminKeys, HttpAddress};
 pub use ensemble::{Ensemble, EnsembleSettings, Member, MemberKeys, PeerAddress, PeerType};
 pub use environment::Environment;
 pub use error::ConfigError;
-pub use host::{cgroup::available_memory, cpus};
+pub use host::{
+    cgroup::{ContainerMemory, available_memory},
+    cpus,
+};
 pub use java_flags::JavaFlags;
 #[doc(hidden)]
 pub use keys::keeper::KeeperKeys;

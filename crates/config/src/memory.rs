@@ -1,7 +1,8 @@
 //! `memoryLimit`, and the budgets that follow from it.
 //!
 //! Every large buffer of the pipeline is a share of the limit, between a floor and a ceiling. The tree's share is fixed by
-//! earlier releases. Clients have no shares: the server's memory ledger gives them all memory that is free.
+//! earlier releases. Clients have a pool of buffers, which the server's memory ledger extends by the memory that
+//! is free.
 
 use crate::{error::ConfigError, host::cgroup, keys::row::KeyReader, limits};
 use std::{fmt, path::Path};
@@ -115,6 +116,11 @@ impl MemoryBudget {
     /// Every buffer has its ceiling, and the tree may grow without end.
     pub const UNLIMITED: Self = Self::of(u64::MAX);
 
+    /// The memory of each core after the second: 2 MiB when idle, mostly lanes, and its buffers for reading and
+    /// sending.
+    #[doc(hidden)]
+    pub const CORE_BYTES: usize = 5 << 19;
+
     /// The shares of a limit of so many bytes.
     pub const fn of(limit_bytes: u64) -> Self {
         Self { limit: limit_bytes }
@@ -142,6 +148,19 @@ impl MemoryBudget {
     #[inline]
     pub const fn connection_buffer_bytes(self) -> usize {
         self.share(32, 4, 1 << 30)
+    }
+
+    /// The requests, replies and socket buffers for which there is always room.
+    #[doc(hidden)]
+    #[inline]
+    pub const fn pool_bytes(self) -> usize {
+        self.share(20, 4, 1 << 40)
+    }
+
+    /// The most cores that a server starts by default. Those beyond two take at most 1/32 of the limit.
+    #[doc(hidden)]
+    pub const fn default_cores_max(self) -> usize {
+        2 + self.share(32, 0, 1 << 30) / Self::CORE_BYTES
     }
 
     /// Writes of all client cores together that wait for the pipeline.
@@ -247,18 +266,17 @@ impl MemoryBudget {
         self.limit / 100 * 75
     }
 
-    /// The memory of the process from which slow backups are cancelled, and writes that make it grow are
-    /// slowed.
+    /// The memory of the process up to which old versions and clients' buffers may borrow what is free.
     #[inline]
     pub const fn resident_full_bytes(self) -> u64 {
         self.limit / 100 * 85
     }
 
-    /// The memory of the process from which connections are closed, and at last the tree counts as full.
+    /// The memory of the process from which writes that add data are refused.
     #[doc(hidden)]
     #[inline]
     pub const fn resident_critical_bytes(self) -> u64 {
-        self.limit / 100 * 92
+        self.limit / 100 * 90
     }
 
     /// Asserts how the shares relate.

@@ -11,7 +11,7 @@
 //!
 //! `tests/loom` compiles this file with loom's atomics, so it must import nothing else from the crate.
 
-use crate::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering, fence};
+use crate::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering, fence};
 use std::sync::Arc;
 
 /// In place of an epoch: the reader is idle.
@@ -30,7 +30,10 @@ pub(crate) struct ReaderCell {
     pin_id: Option<u32>,
     /// The bytes of the old records that this pin sees. Only the writer changes it.
     retained_bytes: AtomicU64,
+    /// The part of its work that this pin has done, as the bits of an `f32`. Only the reader changes it.
+    progress: AtomicU32,
     is_optional: AtomicBool,
+    is_hurried: AtomicBool,
     is_cancelled: AtomicBool,
     /// The client core that owns the reader, if any.
     core: Option<u16>,
@@ -83,6 +86,14 @@ impl ReaderCell {
         self.is_optional.store(true, Ordering::Relaxed);
     }
 
+    pub(crate) fn set_progress(&self, fraction: f32) {
+        self.progress.store(fraction.to_bits(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_hurried(&self) -> bool {
+        self.is_hurried.load(Ordering::Relaxed)
+    }
+
     #[inline]
     pub(crate) fn is_cancelled(&self) -> bool {
         self.is_cancelled.load(Ordering::Relaxed)
@@ -120,6 +131,16 @@ impl Pin<'_> {
     /// Whether the reader has declared that the server can do without it.
     pub fn is_optional(self) -> bool {
         self.0.is_optional.load(Ordering::Relaxed)
+    }
+
+    /// The part of its work that the reader has done, from 0 to about 1.
+    pub fn progress(self) -> f32 {
+        f32::from_bits(self.0.progress.load(Ordering::Relaxed))
+    }
+
+    /// Tells the reader that writes wait for it.
+    pub fn hurry(self) {
+        self.0.is_hurried.store(true, Ordering::Relaxed);
     }
 
     /// Tells the reader to stop. It is evicted as soon as the writer finds it idle.
@@ -164,7 +185,9 @@ impl ReaderList {
             is_pinned,
             pin_id: if is_pinned { self.unused_pin_ids.next() } else { None },
             retained_bytes: AtomicU64::new(0),
+            progress: AtomicU32::new(0),
             is_optional: AtomicBool::new(false),
+            is_hurried: AtomicBool::new(false),
             is_cancelled: AtomicBool::new(false),
             core,
         });

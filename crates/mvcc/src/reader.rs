@@ -81,6 +81,16 @@ impl ZnodeReader {
         self.cell.make_optional();
     }
 
+    /// Reports the [progress](crate::Pin::progress) of this pinned reader.
+    pub fn set_progress(&self, fraction: f32) {
+        self.cell.set_progress(fraction);
+    }
+
+    /// Whether the writer has asked this reader to [hurry](crate::Pin::hurry).
+    pub fn is_hurried(&self) -> bool {
+        self.cell.is_hurried()
+    }
+
     /// Whether the writer has [cancelled](crate::Pin::cancel) this reader. An active reader may still read, but should stop.
     #[inline]
     pub fn is_cancelled(&self) -> bool {

@@ -20,6 +20,8 @@ pub mod snapshot;
 
 pub use compat::ReleasedRing;
 pub use data_dirs::DataDirs;
+#[doc(hidden)]
+pub use device::space::Space;
 pub use device::{DueWrite, LogDevice};
 pub use log::failure::{LogError, LogFailure};
 pub use log::gauges::LogGauges;

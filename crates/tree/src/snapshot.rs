@@ -35,6 +35,9 @@ pub struct SnapshotWriter {
     reading: ZnodeReader,
     stage: Stage,
     node_count: usize,
+    written_bytes: u64,
+    /// The estimated memory of the tree, which is larger than its snapshot.
+    tree_bytes: u64,
     digest: u64,
     /// The sum that the writer keeps, where it keeps one.
     kept_digest: Option<i64>,
@@ -98,6 +101,12 @@ impl SnapshotWriter {
         self.reading.make_optional();
     }
 
+    /// Whether writes wait for this snapshot, so that it must not pause.
+    #[doc(hidden)]
+    pub fn is_hurried(&self) -> bool {
+        self.reading.is_hurried()
+    }
+
     /// Whether the chunks have ended early, because the writer has cancelled the snapshot: see [`Tree::pins`].
     #[doc(hidden)]
     pub fn is_cancelled(&self) -> bool {
@@ -119,6 +128,7 @@ impl SnapshotWriter {
             }
             return false;
         }
+        let before = out.len();
         self.stage = match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Sessions { sessions, written, lists } => put_sessions(sessions, written, lists, out),
             Stage::Lists { lists, written } => put_lists(lists, written, out),
@@ -126,6 +136,9 @@ impl SnapshotWriter {
             Stage::Nodes { at } => self.put_nodes(&at, out),
             over @ (Stage::Done | Stage::Cancelled) => over,
         };
+        // A chunk that only collects ACLs is progress too.
+        self.written_bytes += (out.len() - before).max(CHUNK_NODES) as u64;
+        self.reading.set_progress(self.written_bytes as f32 / self.tree_bytes as f32);
         self.reading.idle();
         !matches!(self.stage, Stage::Done)
     }
@@ -258,7 +271,17 @@ impl Tree {
         let mut reading = self.znodes.reading(true, None);
         reading.idle();
         let is_damaged = Arc::clone(&self.digests.is_damaged);
-        SnapshotWriter { reading, stage, node_count: 0, digest: 0, kept_digest, is_damaged }
+        let tree_bytes = self.memory_bytes();
+        SnapshotWriter {
+            reading,
+            stage,
+            node_count: 0,
+            written_bytes: 0,
+            tree_bytes,
+            digest: 0,
+            kept_digest,
+            is_damaged,
+        }
     }
 
     /// Deletes ephemerals whose session is not in the database (S8). To be called once, when snapshot and log are loaded,

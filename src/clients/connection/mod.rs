@@ -216,7 +216,7 @@ impl Connection {
             .sum()
     }
 
-    /// The memory of its buffers, identities and withheld changes, bytes. Blocks and requests are counted separately.
+    /// The memory of its input, identities and withheld changes, bytes. Output and requests are counted separately.
     pub(crate) fn buffered_bytes(&self) -> usize {
         let is_reserved = self.hold.large_frame_bytes().is_some();
         let input = if is_reserved { 0 } else { self.input.capacity() };
@@ -224,7 +224,7 @@ impl Connection {
             self.translator.as_ref().map_or(0, |translator| translator.buffered_bytes(is_reserved));
         let identities: usize = self.identities.iter().map(|id| size_of::<Id<'_>>() + id.id.len()).sum();
         let withheld = self.withheld.as_ref().map_or(0, |withheld| withheld.bytes());
-        input + self.output.tail_bytes() + translator + identities + withheld
+        input + translator + identities + withheld
     }
 
     /// When its last packet came, for the pipeline.

@@ -7,7 +7,7 @@ pub(super) mod mode;
 pub(super) mod shared;
 
 use crate::{
-    clients::{EdgeConfig, EdgeShared, connection::Connection, memory::ledger::MemoryAccount},
+    clients::{EdgeConfig, EdgeShared, connection::Connection, memory::account::MemoryAccount},
     metrics::{CoreCounters, MetricsRegistry},
     runtime::lease::Lease,
 };

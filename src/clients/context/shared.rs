@@ -19,7 +19,7 @@ use zkfast_config::protection::ConnectionThrottle;
 /// How long a listing holds back the next one at most, milliseconds: it may be stuck on a core that does not run.
 const LISTING_MS_MAX: u64 = 10_000;
 
-/// Connections that are still accepted once memory is low, for probes and operators.
+/// Connections that are still accepted once the ledger is crowded, for probes and operators.
 const SPARE_CONNECTIONS: u32 = 64;
 
 /// Connections that an address may have in any case, so that one client cannot use up the spare ones.
@@ -91,10 +91,9 @@ impl EdgeShared {
         }
     }
 
-    /// Whether the tree and the connections fit into `budget`, so that memory would not be low.
+    /// Whether the tree and the connections fit into `budget`, with room for more.
     pub(crate) fn fits(&self, budget: zkfast_config::MemoryBudget) -> bool {
-        self.board.pipeline().memory.tree_bytes.get() < budget.tree_bytes()
-            && self.ledger.free_bytes(budget) > 0
+        self.board.pipeline().memory.tree_bytes.get() < budget.tree_bytes() && !self.ledger.is_crowded(budget)
     }
 
     /// Whether `gather` may begin: the server makes one listing of watches or sessions at a time. It ends when it is dropped.
@@ -118,21 +117,21 @@ impl EdgeShared {
         self.large_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Whether `host` may connect, given whether memory is low.
-    pub(crate) fn has_memory_for(&self, host: IpAddr, is_low: bool) -> bool {
+    /// Whether `host` may connect, given whether the ledger is crowded.
+    pub(crate) fn has_memory_for(&self, host: IpAddr, is_crowded: bool) -> bool {
         let mut counts = locked(&self.counts);
-        counts.before_shortage = if is_low { counts.before_shortage.min(counts.all) } else { counts.all };
+        counts.before_shortage = if is_crowded { counts.before_shortage.min(counts.all) } else { counts.all };
         counts.all < counts.before_shortage + SPARE_CONNECTIONS
             || counts.by_host.get(&host).is_none_or(|own| *own < SPARE_PER_HOST)
     }
 
     /// Why new connections are refused, apart from the limit for each address.
-    pub(crate) fn obstacle(&self, limits: ConnectionLimits, is_low: bool) -> Option<&'static str> {
+    pub(crate) fn obstacle(&self, limits: ConnectionLimits, is_crowded: bool) -> Option<&'static str> {
         let counts = locked(&self.counts);
         if (1..=counts.all).contains(&limits.total) || counts.all >= limits.by_files {
             return Some("This server has reached maxCnxns or its limit on open files");
         }
-        (is_low && counts.all >= counts.before_shortage + SPARE_CONNECTIONS)
+        (is_crowded && counts.all >= counts.before_shortage + SPARE_CONNECTIONS)
             .then_some("This server is short of memory")
     }
 

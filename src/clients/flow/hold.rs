@@ -118,11 +118,9 @@ impl Hold {
         self.memory_wait.as_ref().map_or(0, |wait| wait.bytes)
     }
 
-    /// As [`Self::wanted_bytes`], but 0 until the wait is overdue.
-    pub(crate) fn overdue_bytes(&self, now_ms: impl FnOnce() -> u64) -> usize {
-        let overdue =
-            self.memory_wait.as_ref().filter(|wait| wait.due_ms.is_some_and(|due_ms| now_ms() >= due_ms));
-        overdue.map_or(0, |wait| wait.bytes)
+    /// Whether that wait has lasted too long.
+    pub(crate) fn is_overdue(&self, now_ms: impl FnOnce() -> u64) -> bool {
+        self.memory_wait.as_ref().and_then(|wait| wait.due_ms).is_some_and(|due_ms| now_ms() >= due_ms)
     }
 
     /// Records the memory that the connection needs. The first `due_ms` is kept.

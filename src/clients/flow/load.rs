@@ -37,13 +37,13 @@ impl Load {
         self.bytes
     }
 
-    pub(crate) fn reserved_bytes(&self) -> usize {
-        self.reserved_bytes
+    /// The same with the early input.
+    pub(crate) fn input_bytes(&self) -> usize {
+        self.bytes + self.early_bytes
     }
 
-    /// All that counts in the memory ledger.
-    pub(crate) fn charged_bytes(&self) -> usize {
-        self.bytes + self.reserved_bytes + self.early_bytes
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes
     }
 
     /// Whether a large request may begin although memory is low.

@@ -1,3 +1,4 @@
-//! The memory budgets of the connections. `eviction` closes the largest holders when they are exceeded.
+//! The memory budgets of the connections. `eviction` closes connections when they are exceeded.
 
+pub(super) mod account;
 pub(super) mod ledger;

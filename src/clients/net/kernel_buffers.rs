@@ -11,6 +11,8 @@ pub(crate) struct KernelBuffers {
     pub(crate) input: usize,
     /// Written and not acknowledged.
     pub(crate) output: usize,
+    /// The size of the receive buffer.
+    pub(crate) input_max: usize,
 }
 
 /// `SO_MEMINFO`. `None` where the kernel lacks it, as some sandboxes do.
@@ -31,5 +33,6 @@ pub(crate) fn of(socket: impl AsFd) -> Option<KernelBuffers> {
     (result == 0).then(|| KernelBuffers {
         input: values[libc::SK_MEMINFO_RMEM_ALLOC as usize] as usize,
         output: values[libc::SK_MEMINFO_WMEM_QUEUED as usize] as usize,
+        input_max: values[libc::SK_MEMINFO_RCVBUF as usize] as usize,
     })
 }

@@ -100,7 +100,7 @@ impl ClientAcceptor {
 
     /// Counts a connection from `host`, or returns why it is refused.
     fn add_connection(&self, host: IpAddr) -> Result<(), String> {
-        if !self.shared.has_memory_for(host, self.shared.ledger.free_bytes(self.config.buffers.budget) < 0) {
+        if !self.shared.has_memory_for(host, self.shared.ledger.is_crowded(self.config.buffers.budget)) {
             return Err(
                 "the server is short of memory. Close idle connections, or raise memoryLimit".to_owned()
             );

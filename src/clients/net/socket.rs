@@ -1,12 +1,23 @@
 //! A client's socket as the epoll loop tracks it, and the memory of its buffers.
 
 use super::kernel_buffers;
-use crate::clients::output::PIECE_BYTES;
+use crate::clients::{memory::ledger::SocketMemory, output::PIECE_BYTES};
 use crate::runtime::messages::ConnectionId;
 use socket2::SockRef;
 use std::{net::IpAddr, time::Duration};
 use zkfast_config::limits;
 use zkfast_tls::{Received, Sent, Stream};
+
+/// More than the kernel gives any socket.
+const INPUT_BYTES_MAX: usize = 1 << 30;
+
+/// The size of a socket's receive buffer, in bytes.
+#[derive(Clone, Copy)]
+enum InputBuffer {
+    /// As last measured. The kernel grows it to several MiB for a fast sender.
+    Tuned(usize),
+    Capped(usize),
+}
 
 /// A client's stream with its place among the others of its core.
 pub(crate) struct Socket {
@@ -16,6 +27,7 @@ pub(crate) struct Socket {
     pub(crate) id: ConnectionId,
     /// The last measurement of its buffers, plus the traffic since.
     pub(crate) buffered_bytes: usize,
+    input_buffer: InputBuffer,
     /// Whether its `TCP_NOTSENT_LOWAT` is lowered.
     is_narrowed: bool,
     /// Whether the socket is in the read queue.
@@ -27,7 +39,17 @@ pub(crate) struct Socket {
 impl Socket {
     pub(crate) fn new(mut stream: Stream, host: IpAddr, id: ConnectionId) -> Self {
         stream.end_records_at_messages();
-        Self { stream, host, id, buffered_bytes: 0, is_narrowed: false, is_queued: false, has_ended: false }
+        let input_buffer = InputBuffer::Tuned(SockRef::from(&stream).recv_buffer_size().unwrap_or(0));
+        Self {
+            stream,
+            host,
+            id,
+            input_buffer,
+            buffered_bytes: 0,
+            is_narrowed: false,
+            is_queued: false,
+            has_ended: false,
+        }
     }
 
     /// Whether [`Self::receive`] may return bytes or the end.
@@ -56,15 +78,20 @@ impl Socket {
     }
 
     /// The bytes in the kernel's buffers and those of TLS.
-    pub(crate) fn measure(&mut self) -> usize {
+    pub(crate) fn measure(&mut self) -> SocketMemory {
+        let is_full = self.stream.is_full();
         if self.buffered_bytes < PIECE_BYTES && !self.stream.has_input() {
-            return 0;
+            return SocketMemory { is_full, ..SocketMemory::default() };
         }
         let kernel = kernel_buffers::of(&self.stream);
-        let guess = if self.stream.is_full() { limits::SEND_BYTES_PER_TURN } else { 0 };
-        self.buffered_bytes =
-            kernel.map_or(guess, |kernel| kernel.input + kernel.output) + self.stream.buffered_bytes();
-        self.buffered_bytes
+        let guess = if is_full { limits::SEND_BYTES_PER_TURN } else { 0 };
+        let (input_bytes, output_bytes) = kernel.map_or((0, guess), |kernel| (kernel.input, kernel.output));
+        let output_bytes = output_bytes + self.stream.buffered_bytes();
+        if let (InputBuffer::Tuned(bytes), Some(kernel)) = (&mut self.input_buffer, kernel) {
+            *bytes = kernel.input_max;
+        }
+        self.buffered_bytes = input_bytes + output_bytes;
+        SocketMemory { input_bytes, output_bytes, is_full }
     }
 
     /// As [`Stream::send`]. If `narrows`, the socket gets a piece only when it has sent the last one. Otherwise the kernel would
@@ -96,13 +123,18 @@ impl Socket {
         Sent::Bytes(taken)
     }
 
-    /// Keeps the receive buffer at its size, which is at least the default. The kernel would grow it to several MiB for a fast sender,
-    /// and fill it while the next request waits.
-    #[cold]
-    pub(crate) fn limit_input(&self) {
-        let socket = SockRef::from(&self.stream);
-        // The kernel doubles the value.
-        let _ = socket.recv_buffer_size().and_then(|bytes| socket.set_recv_buffer_size(bytes / 2));
+    /// Limits the receive buffer to `bytes`. The kernel tunes it until it is first too large.
+    pub(crate) fn cap_input(&mut self, bytes: usize) {
+        let bytes = bytes.min(INPUT_BYTES_MAX);
+        let is_right = match self.input_buffer {
+            InputBuffer::Tuned(size) => size <= bytes,
+            InputBuffer::Capped(cap) => cap == bytes,
+        };
+        if !is_right {
+            // The kernel doubles the value. If it refuses, the buffer is still counted.
+            let _ = SockRef::from(&self.stream).set_recv_buffer_size(bytes / 2);
+            self.input_buffer = InputBuffer::Capped(bytes);
+        }
     }
 
     /// Makes the close a reset. After an ordinary close the kernel would keep the unsent output for minutes.

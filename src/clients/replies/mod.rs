@@ -6,7 +6,7 @@ use crate::{
     clients::{
         connection::{Connection, Connections},
         flow::{bounds, wait::Wait},
-        memory::ledger::MemoryAccount,
+        memory::account::MemoryAccount,
         output::{
             blocks::{BlockSegment, Blocks},
             cache::BlockCache,

@@ -1,6 +1,6 @@
 //! Charges the reply of a batch read to the ledger while the reply is built: a multiRead, or one of Keeper's lists.
 
-use crate::clients::{connection::Connection, flow::bounds, memory::ledger::MemoryAccount};
+use crate::clients::{connection::Connection, flow::bounds, memory::account::MemoryAccount};
 use zkfast_wire::ErrorCode;
 
 /// A core copies a reply in one turn, and a frame's length has 31 bits.
@@ -9,7 +9,7 @@ const REPLY_BYTES_MAX: usize = 1 << 30;
 /// The children that one multiRead may list. Each costs a cache miss, so 1 GiB of names would stop the core for many seconds.
 pub(crate) const NAMES_MAX: usize = 4 << 20;
 
-/// The error of a read whose reply would not fit even if no other client held memory, or did not fit in time.
+/// The error of a read whose reply would not fit even if no other client held a buffer.
 pub(crate) const TOO_LARGE: ErrorCode = ErrorCode::MARSHALLING_ERROR;
 
 /// Fails with BadArguments if `amount` exceeds `multiRead.maxOps` or `multiRead.maxResponseBytes`, as in Apache.
@@ -56,10 +56,7 @@ impl<'a> ReplyBudget<'a> {
             return Err(TOO_LARGE);
         }
         if !self.memory.extend_reply(self.connection, self.charged, bytes) {
-            // One request can name any amount of data, so a large batch must not displace healthy clients.
-            if self.memory.overdue_bytes(self.connection) <= self.memory.margin_bytes()
-                || self.memory.has_stalled_holder()
-            {
+            if !self.memory.waits_in_vain(self.connection, bytes) {
                 self.wanted = Some(bytes);
             } else {
                 log::warn!(

@@ -12,11 +12,13 @@ use crate::clients::{
     connection::Connection,
     context::CoreContext,
     flow::{bounds, wait::Wait},
+    memory::ledger::FREE_WATCH_BYTES,
     output::lists,
     replies::ReplyWriter,
     session::auth::user_name,
     watches::{Modes, registry::WatchRegistry},
 };
+use crate::metrics::limited::Limited;
 use bytes::BufMut;
 use std::borrow::Cow;
 use zkfast_config::protection::MultiReadLimits;
@@ -244,8 +246,7 @@ impl LocalReads<'_> {
         let outcome =
             budget.charge(connection.hold.wanted_bytes()).and_then(|()| body(&view, &mut budget, &mut out));
         if let Some(bytes) = budget.wanted {
-            self.context.memory.note_waiting(connection, bytes);
-            return Err(Wait::ReplyMemory);
+            return Err(self.context.memory.note_waiting(connection, bytes, Wait::ReplyMemory));
         }
         let (err, out) = outcome.map_or_else(|code| (code, Vec::new()), |()| (ErrorCode::OK, out));
         self.replies.write_body(connection, ReplyHeader { xid, zxid: self.reader.view(), err }, out);
@@ -332,6 +333,7 @@ impl LocalReads<'_> {
     }
 
     pub(crate) fn add_watch(&mut self, connection: &Connection, path: &str, modes: Modes) {
+        self.context.memory.note_new_watch();
         self.watches.add(self.reader, connection.id, path, modes);
     }
 
@@ -348,7 +350,10 @@ impl LocalReads<'_> {
     /// | exist | watch | NodeCreated (it is there) | - |
     /// | child | NodeDeleted | NodeChildrenChanged | watch |
     pub(super) fn restore_watches(&mut self, connection: &mut Connection, request: &SetWatchesRequest<'_>) {
-        let since = request.relative_zxid;
+        if connection.is_ending() {
+            return;
+        }
+        let (since, bytes_before) = (request.relative_zxid, self.watches.bytes());
         for path in &request.data {
             let missed = match self.reader.node(path).map(|node| node.persisted().mzxid) {
                 None => Some(EventKind::NodeDeleted),
@@ -370,11 +375,30 @@ impl LocalReads<'_> {
             self.notify_or_watch(connection, path, missed, Modes::CHILD);
         }
         for path in &request.persistent {
-            self.add_watch(connection, path, Modes::PERSISTENT);
+            self.watches.add(self.reader, connection.id, path, Modes::PERSISTENT);
         }
         for path in &request.persistent_recursive {
-            self.add_watch(connection, path, Modes::RECURSIVE);
+            self.watches.add(self.reader, connection.id, path, Modes::RECURSIVE);
         }
+        let growth = self.watches.bytes().saturating_sub(bytes_before);
+        if !self.context.memory.add_restored(growth)
+            && self.watches.table().bytes_of(connection.id.slot) > FREE_WATCH_BYTES
+        {
+            self.refuse_restored(connection);
+        }
+    }
+
+    /// Closing another holder would only make that one restore its watches in turn, without end.
+    #[cold]
+    fn refuse_restored(&mut self, connection: &mut Connection) {
+        let client = self.context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
+        log::warn!(
+            "Closing {}, client {client}: the server is short of memory, and the {} watches that it restores do not fit. It can \
+             try another server with its session. Check that client for a leak, delete znodes, or raise memoryLimit.",
+            connection.name(),
+            self.watches.table().count_of(connection.id.slot)
+        );
+        self.replies.disconnect(connection);
     }
 
     fn set_watches(&mut self, connection: &mut Connection, xid: Xid, request: &SetWatchesRequest<'_>) {
@@ -397,7 +421,7 @@ impl LocalReads<'_> {
                 if let Some(kind) = missed {
                     connection.withheld.get_or_insert_default().insert((path.into(), kind as i32));
                 }
-                self.add_watch(connection, path, modes);
+                self.watches.add(self.reader, connection.id, path, modes);
             }
         }
     }

@@ -56,9 +56,9 @@ fn watchers_share_their_events_and_only_stalled_ones_are_closed() {
 
 /// R9. Danger: many clients with one large reply each fill the memory, a short read waits with them, or more are closed than it takes.
 #[test]
-fn low_memory_defers_large_reads_and_then_closes_the_largest_holder() {
+fn empty_pool_defers_large_reads_and_then_closes_the_largest_stalled_client() {
     let mut story = small_core();
-    let probe = writer_of(&mut story, "/small", 140_000);
+    let probe = writer_of(&mut story, "/later", 400_000);
     let values = [("/a", 200_000), ("/b", 450_000), ("/c", 200_000), ("/d", 300_000)];
     let ids @ [_, largest, second, waiting] = values.map(|(path, bytes)| writer_of(&mut story, path, bytes));
     for (id, (path, _)) in ids.into_iter().zip(values) {
@@ -70,7 +70,7 @@ fn low_memory_defers_large_reads_and_then_closes_the_largest_holder() {
     assert_eq!(story.got(probe)[0].reply(), (3, ErrorCode::OK));
     assert_eq!(story.review_after(3300), [], "the session timeout is 10 s");
     assert_eq!(story.review_after(100), [largest]);
-    story.ask(probe, 4, &get("/small", false));
+    story.ask(probe, 4, &get("/later", false));
     assert_eq!(story.unsent(probe), 0, "it does not overtake the read that waits");
     story.core.end_turn();
     assert_eq!(story.got(waiting)[0].reply(), (1, ErrorCode::OK));
@@ -260,40 +260,4 @@ fn shared_value_is_never_stale() {
         assert!(story.data(id, "/a") == vec![byte; 200_000]);
     }
     assert!(matches!(story.got(slow)[0].body(OpCode::GetData), Reply::Data(Some([7, .., 7]), _)));
-}
-
-/// Danger: fragmentation and leaked watches together get the process killed, while the ledger still shows free memory.
-#[test]
-fn process_near_its_limit_closes_a_watch_leak_and_shortens_listings() {
-    let mut story = Story::with_free_memory(20 << 20);
-    let [leaker, modest] = [(); 2].map(|()| story.client());
-    for (id, count) in [(leaker, 300), (modest, 10)] {
-        for number in 0..count {
-            story.ask(id, 1, &exists(&format!("/{number:010000}"), true));
-            story.got(id);
-        }
-    }
-    // The limit is 64 MiB.
-    for (used_mib, evicted, listing_mib) in [(50, vec![], 8), (58, vec![], 1), (60, vec![leaker], 1)] {
-        story.core.context.memory.set_used_bytes(used_mib << 20);
-        assert_eq!(story.review_after(100), evicted, "{used_mib}");
-        assert_eq!(story.core.context.memory.listing_bytes_max() >> 20, listing_mib);
-    }
-}
-
-/// Danger: a short stall does not count, so stalled clients displace an active one that is slightly larger.
-#[test]
-fn briefly_stalled_reader_is_closed_before_a_slightly_larger_one() {
-    for (stalled_ms, is_long_enough) in [(50, false), (300, true)] {
-        let mut story = Story::with_free_memory(20 << 20);
-        let stalled = writer_of(&mut story, "/stalled", 800_000);
-        let active = writer_of(&mut story, "/active", 900_000);
-        story.ask(stalled, 1, &get("/stalled", false));
-        assert_eq!(story.review_after(stalled_ms), []);
-        story.ask(active, 1, &get("/active", false));
-        // The limit is 64 MiB, and the second core holds so much that this one closes both.
-        story.core.context.memory.set_used_bytes(63 << 20);
-        let order = if is_long_enough { [stalled, active] } else { [active, stalled] };
-        assert_eq!(story.review_after(0), order, "after {stalled_ms} ms");
-    }
 }

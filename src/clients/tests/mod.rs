@@ -28,6 +28,7 @@ mod budgets;
 mod bystanders;
 mod keeper_framing;
 mod lingering;
+mod memory;
 mod order;
 mod story;
 mod strain;

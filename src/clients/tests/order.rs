@@ -51,7 +51,7 @@ fn reads_between_writes_are_all_answered_in_bounded_memory() {
         replies.iter_mut().zip(ids).for_each(|(count, id)| *count += story.got(id).len());
     }
     assert_eq!(replies, [102; 20]);
-    assert_eq!(story.core.load.charged_bytes(), 0);
+    assert_eq!(story.core.load.input_bytes() + story.core.load.reserved_bytes(), 0);
 }
 
 /// Danger: a value is empty when the gets are estimated, and each of them then takes a copy of what was
@@ -162,7 +162,7 @@ fn early_input_leaves_memory_for_other_clients() {
     assert!((8 << 20..12 << 20).contains(&bytes), "{bytes}");
     assert_eq!(story.data(other, "/a").len(), 600_000);
     story.core.closed(id);
-    assert_eq!(story.core.load.charged_bytes(), 0);
+    assert_eq!(story.core.load.input_bytes() + story.core.load.reserved_bytes(), 0);
 }
 
 /// S5, R9. Danger: unread events stop a client's requests; or a client that pings and never reads keeps

@@ -1,7 +1,13 @@
 //! The test fixture: a client core and a scripted pipeline.
 
 use super::*;
-use crate::{clients::memory::ledger::MemoryAccount, runtime::clock::ManualTime};
+use crate::{
+    clients::memory::{
+        account::MemoryAccount,
+        ledger::{Charge, SocketMemory},
+    },
+    runtime::clock::ManualTime,
+};
 use zkfast_config::MemoryBudget;
 
 /// A core, and the pipeline that the test plays.
@@ -91,7 +97,7 @@ impl Story {
         let story = Self::with_lane(1024, |config| config.buffers.budget = budget);
         let context = &story.core.context;
         let other = MemoryAccount::new(Arc::clone(&context.shared.ledger), 1, budget, context.config.clock);
-        other.set_charge(other.capacity_bytes() - bytes);
+        other.set_charge(Charge { output: other.capacity_bytes() - bytes, ..Charge::default() });
         context.memory.report();
         story
     }
@@ -101,7 +107,8 @@ impl Story {
         self.core.context.config.clock.manual_time().unwrap().pass(std::time::Duration::from_millis(ms));
         self.core.end_turn();
         self.core.context.clock.refresh();
-        let evicted = self.core.review_memory(true, |_| (0, true));
+        let evicted =
+            self.core.review_memory(true, |_| SocketMemory { is_full: true, ..SocketMemory::default() });
         evicted.iter().for_each(|id| self.core.closed(*id));
         evicted
     }

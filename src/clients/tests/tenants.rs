@@ -88,30 +88,6 @@ fn session_limit_refuses_only_new_watches() {
     assert_eq!(code_of(&mut story, id, &get("/zookeeper", true)), ErrorCode::OK);
 }
 
-/// Danger: a small user of watches is closed for another's leak, a watch fails with a code, or restored watches bypass the ledger.
-#[test]
-fn largest_user_of_watches_is_closed() {
-    let mut story = Story::with_free_memory(1 << 20);
-    let [first, second, bystander, returning] = [(); 4].map(|()| story.client());
-    assert_eq!(code_of(&mut story, bystander, &get("/", true)), ErrorCode::OK);
-    for (id, count, evicted) in [(first, 400, vec![]), (second, 50, vec![first])] {
-        for number in 0..count {
-            let watch = format!("/{}/{number:010000}", id.slot);
-            assert_eq!(code_of(&mut story, id, &exists(&watch, true)), ErrorCode::NO_NODE);
-        }
-        assert_eq!(story.review_after(0), evicted);
-    }
-    let persistent = (0..80_000).map(|number| format!("/{number}").into()).collect();
-    story.ask(
-        returning,
-        1,
-        &Request::SetWatches(SetWatchesRequest { persistent, ..SetWatchesRequest::default() }),
-    );
-    assert_eq!(story.core.context.counters.watches.get(), 51);
-    assert_eq!(story.review_after(3400), [returning]);
-    assert_eq!(story.review_after(500), []);
-}
-
 /// T25, S18. Danger: a count of many nodes stops the core, or is wrong because the tree changes between its pieces.
 #[test]
 fn large_subtree_is_counted_in_pieces_at_the_view_of_its_request() {

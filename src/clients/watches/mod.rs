@@ -383,7 +383,7 @@ impl WatchTable {
     }
 
     /// The memory of a connection's watches, as if no other connection watched their paths.
-    pub(super) fn bytes_of(&self, slot: u32) -> usize {
+    pub(crate) fn bytes_of(&self, slot: u32) -> usize {
         self.watchers.get(slot as usize).map_or(0, |watcher| watcher.bytes)
     }
 

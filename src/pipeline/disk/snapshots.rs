@@ -38,7 +38,7 @@ const SMALL_TREE_BYTES: u64 = 64 << 20;
 /// A large tree is written again at the latest when the log is this many times as large.
 const LOG_PER_SNAPSHOT_MAX: u64 = 3;
 
-/// Pause before a failed snapshot is retried, if it found no file descriptor (R6) or replaces a missing file.
+/// Pause before a failed snapshot is retried, if it was interrupted or replaces a missing file.
 const RETRY_MS: u64 = 5000;
 
 /// Pause before a snapshot that can wait: after a failure, or where `zoo.cfg` sets its own schedule.
@@ -69,8 +69,13 @@ pub(in crate::pipeline) enum SnapshotReason {
 /// How an attempt ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Outcome {
-    Written { zxid: Zxid, bytes: u64, ended_ms: u64 },
-    NoDescriptor,
+    Written {
+        zxid: Zxid,
+        bytes: u64,
+        ended_ms: u64,
+    },
+    /// It found no file descriptor (R6), or was cancelled.
+    Interrupted,
     Failed,
 }
 
@@ -240,8 +245,8 @@ impl Snapshots {
     /// Otherwise: 1. Clients fill the disk with logs while a snapshot is late. 2. The snapshot does not fit.
     /// 3. No log can be purged without it, so writes are refused for good.
     pub(in crate::pipeline) fn kept_free_bytes(&self, tree: &Tree) -> std::ops::Range<u64> {
-        // If snapshots free nothing, the space is of more use to the log.
-        if !self.has_default_purging() || self.has_failed() {
+        // If snapshots free nothing, the space is of more use to the log. A failed one is tried again.
+        if !self.has_default_purging() {
             return 0..0;
         }
         let expected = self.expected_bytes(tree);
@@ -251,14 +256,14 @@ impl Snapshots {
         useful..expected + expected / 8
     }
 
-    /// Whether to make up for one that found no file descriptor.
+    /// Whether to make up for one that was interrupted.
     pub(in crate::pipeline) fn is_due_again(&self) -> bool {
-        self.outcome.get() == Some(&Outcome::NoDescriptor) && self.clock.now_ms() >= self.begun_ms + RETRY_MS
+        self.outcome.get() == Some(&Outcome::Interrupted) && self.clock.now_ms() >= self.begun_ms + RETRY_MS
     }
 
     /// Whether the last attempt failed.
     pub(in crate::pipeline) fn has_failed(&self) -> bool {
-        matches!(self.outcome.get(), Some(Outcome::NoDescriptor | Outcome::Failed))
+        matches!(self.outcome.get(), Some(Outcome::Interrupted | Outcome::Failed))
     }
 
     /// Whether a snapshot may start now for this reason.
@@ -341,12 +346,15 @@ impl Snapshots {
                 Err(error) => {
                     counters.snapshot_errors.increment();
                     if lacks_descriptors(&error.source) {
-                        outcome.get_or_init(|| Outcome::NoDescriptor);
+                        outcome.get_or_init(|| Outcome::Interrupted);
                         log::error!(
                             "{error}. It is tried again. Raise the limit on open files (ulimit -n, or LimitNOFILE= of \
                              its service)."
                         );
                     } else {
+                        if error.source.to_string() == snapshot::CANCELLED {
+                            outcome.get_or_init(|| Outcome::Interrupted);
+                        }
                         log::error!("{error}");
                     }
                 }
@@ -378,7 +386,7 @@ impl Snapshots {
     pub(in crate::pipeline) fn last_bytes(&self) -> u64 {
         match self.outcome.get() {
             Some(Outcome::Written { bytes, .. }) => *bytes,
-            Some(Outcome::NoDescriptor | Outcome::Failed) | None => self.last_bytes,
+            Some(Outcome::Interrupted | Outcome::Failed) | None => self.last_bytes,
         }
     }
 

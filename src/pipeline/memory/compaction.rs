@@ -25,8 +25,10 @@ const SLACK_BYTES: u64 = 32 << 20;
 /// A measurement of the process, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::pipeline) struct Usage {
-    /// On a running server, with the reserve for ending its sessions.
+    /// On a running server, with the reserve for ending its sessions, and with `outside_process`.
     pub(in crate::pipeline) resident: u64,
+    /// The container's memory outside the process.
+    pub(in crate::pipeline) outside_process: u64,
     /// The estimate of the tree, with the old versions that are kept for pinned readers.
     pub(in crate::pipeline) tree: u64,
     /// The free memory in the tree's heap, and among its ACLs.
@@ -43,6 +45,7 @@ impl Usage {
         let heap = tree.heap_usage();
         Self {
             resident,
+            outside_process: 0,
             tree: tree.memory_bytes() + pinned,
             free: heap.free_bytes + tree.acl_gap_bytes(),
             outside_heap: resident.saturating_sub(heap.used_bytes + heap.free_bytes),

@@ -1,39 +1,34 @@
 //! Refuses writes that grow the tree when the tree is full.
 //!
-//! The decision depends on two things only: the tree's content, and the smallest memory limit among the voters. A follower must
-//! apply whatever is committed, so it reports its limit in its PINGs, and the leader obeys the smallest. An observer's limit refuses
-//! nothing: see `peers/capacity.rs`. As its last step, the [ladder](super::ladder) lowers this server's
-//! limit.
+//! The decision depends on the tree's content, and on the smallest limit for the tree among the voters. A
+//! follower must apply whatever is committed, so it [reports](super::report) its limit, and the leader obeys
+//! the smallest. An observer's limit refuses nothing: see `peers/capacity.rs`.
+//!
+//! A server's limit is the tree's share. It is lower while watches use a part of that share, and while the
+//! [gauge](super::gauge) shows a full memory.
 
+use super::report::MemoryReport;
 use crate::metrics::PipelineCounters;
-use bytes::BytesMut;
 use std::{collections::BTreeMap, sync::Arc};
 use zkfast_config::MemoryBudget;
 use zkfast_tree::Tree;
-use zkfast_wire::{
-    ErrorCode, Request, ServerId, SessionId,
-    quorum::{put_touch, touches},
-};
+use zkfast_wire::{ErrorCode, Request, ServerId};
 
 /// The error code of a refused write.
 pub(in crate::pipeline) const REFUSAL: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
 
-/// A follower's report is a touch of this session. No client has it, so Apache's leader ignores it.
-const REPORT_SESSION: SessionId = SessionId(i64::MIN);
-
-/// A report is the tree's limit in MiB, shifted by so many bits. Earlier releases put the size of their process there.
-const REPORT_SHIFT: u32 = 2;
+/// A smaller tree is not the cause of a full memory, so it may still grow.
+const LOWERED_BYTES_MIN: u64 = 4 << 20;
 
 /// Owns the decision which writes are refused.
 #[derive(Debug)]
 pub(in crate::pipeline) struct MemoryGuard {
     budget: MemoryBudget,
-    /// The size at which the tree is full because the process is, bytes.
-    lowered_limit: Option<u64>,
+    own: MemoryReport,
     is_voter: bool,
-    /// On a leader: the other voters' limits for the tree, bytes. A limit holds while its voter is down, because the tree must fit
-    /// when it is back.
-    reports: BTreeMap<ServerId, u64>,
+    /// On a leader: the other voters' reports, and when their lowered limits end. A share holds while its voter is
+    /// down, because the tree must fit when it is back.
+    reports: BTreeMap<ServerId, (MemoryReport, u64)>,
     /// The smallest limit, and the voter that has it unless that is this server.
     limit: (u64, Option<ServerId>),
     is_full: bool,
@@ -47,7 +42,7 @@ impl MemoryGuard {
         let (reports, limit) = (BTreeMap::new(), (u64::MAX, None));
         let mut this = Self {
             budget,
-            lowered_limit: None,
+            own: MemoryReport::default(),
             is_voter: true,
             reports,
             limit,
@@ -61,22 +56,26 @@ impl MemoryGuard {
 
     pub(in crate::pipeline) fn set_budget(&mut self, budget: MemoryBudget) {
         self.budget = budget;
+        self.own = MemoryReport {
+            share: budget.limit_bytes().map(|_| budget.tree_bytes()),
+            ..MemoryReport::default()
+        };
         self.counters.memory.limit_bytes.set(budget.limit_bytes().unwrap_or(0));
         self.find_limit();
     }
 
-    /// Lowers this server's limit for the tree, or restores it.
-    pub(in crate::pipeline) fn lower_limit(&mut self, tree_bytes: Option<u64>) {
-        self.lowered_limit = tree_bytes;
+    /// Takes the results of this server's measurement.
+    pub(in crate::pipeline) fn note_own(&mut self, is_memory_full: bool, credit: Option<u64>) {
+        let lent = if is_memory_full { u64::MAX } else { self.counters.memory.lent_bytes.get() };
+        let lowered = self.budget.tree_bytes().saturating_sub(lent).max(LOWERED_BYTES_MIN);
+        self.own.lowered = (lent > 0).then_some(lowered);
+        self.own.credit = credit;
         self.find_limit();
     }
 
-    pub(in crate::pipeline) const fn is_limit_lowered(&self) -> bool {
-        self.lowered_limit.is_some()
-    }
-
-    fn own_limit_bytes(&self) -> u64 {
-        self.budget.tree_bytes().min(self.lowered_limit.unwrap_or(u64::MAX))
+    /// The report for this server's leader.
+    pub(in crate::pipeline) fn report(&self) -> MemoryReport {
+        if self.is_voter { self.own } else { MemoryReport::default() }
     }
 
     /// Whether any write may be refused now.
@@ -131,37 +130,36 @@ impl MemoryGuard {
     }
 
     /// Brings the voters up to date: whether this server is one, and the others whose limits it obeys.
-    pub(in crate::pipeline) fn note_voters(&mut self, is_voter: bool, is_obeyed: impl Fn(ServerId) -> bool) {
+    pub(in crate::pipeline) fn note_voters(
+        &mut self,
+        is_voter: bool,
+        is_obeyed: impl Fn(ServerId) -> bool,
+        now_ms: u64,
+    ) {
         self.is_voter = is_voter;
         self.reports.retain(|server, _| is_obeyed(*server));
+        for (report, until_ms) in self.reports.values_mut() {
+            report.lowered.take_if(|_| now_ms >= *until_ms);
+        }
         self.find_limit();
     }
 
     fn find_limit(&mut self) {
-        let own = self.own_limit_bytes();
+        let own = limit_of(self.own);
         // Reports are rounded down to MiB, so one that equals this server's own limit looks smaller.
-        let smaller = self.reports.iter().filter(|(_, bytes)| **bytes >> 20 < own >> 20);
-        let (bytes, voter) =
-            smaller.map(|(voter, bytes)| (*bytes, Some(*voter))).min().unwrap_or((own, None));
+        let others = self.reports.iter().map(|(voter, (report, _))| (limit_of(*report), Some(*voter)));
+        let (bytes, voter) = others.filter(|(bytes, _)| bytes >> 20 < own >> 20).min().unwrap_or((own, None));
         self.counters.memory.tree_limit_bytes.set(if bytes == u64::MAX { 0 } else { bytes });
         self.limit = (if self.is_voter { bytes } else { u64::MAX }, voter);
     }
 
-    /// Begins the touches of a follower's PING with its report.
-    pub(in crate::pipeline) fn put_report(&self, data: &mut BytesMut) {
-        if self.is_voter && self.own_limit_bytes() < u64::MAX {
-            let mib = (self.own_limit_bytes() >> 20).min(i32::MAX as u64 >> REPORT_SHIFT) as i32;
-            put_touch(REPORT_SESSION, mib << REPORT_SHIFT, data);
-        }
-    }
-
-    /// Takes the report from the touches of a voter's PING. A voter that sends none has no limit that is known.
-    pub(in crate::pipeline) fn note_report(&mut self, voter: ServerId, data: &[u8]) {
-        let first = touches(data).next().filter(|(session, _)| *session == REPORT_SESSION);
-        match first.and_then(|(_, number)| u64::try_from(number >> REPORT_SHIFT).ok()) {
-            Some(mib) => self.reports.insert(voter, mib << 20),
-            None => self.reports.remove(&voter),
-        };
+    /// Takes a voter's report, whose lowered limit holds until `until_ms`.
+    pub(in crate::pipeline) fn note_report(&mut self, voter: ServerId, report: MemoryReport, until_ms: u64) {
+        self.reports.insert(voter, (report, until_ms));
         self.find_limit();
     }
+}
+
+fn limit_of(report: MemoryReport) -> u64 {
+    report.lowered.or(report.share).unwrap_or(u64::MAX)
 }

@@ -1,7 +1,9 @@
 //! Keeps the tree and its old versions within the memory limit.
 
+pub(super) mod brake;
 pub(super) mod compaction;
-pub(super) mod ladder;
+pub(super) mod gauge;
 pub(super) mod memory_guard;
 pub(super) mod readers;
 pub(super) mod reclaim;
+pub(super) mod report;

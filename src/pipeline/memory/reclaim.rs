@@ -1,20 +1,14 @@
 //! Frees the old versions that transactions left behind, and returns their memory to the kernel: when the pipeline is idle, when
 //! the tree has shrunk, near the memory limit, and after each pass of [compaction](super::compaction).
 //!
-//! It also measures the process, for compaction and for the [`Ladder`].
+//! It also decides when the [`Gauge`] measures, and passes each measurement to compaction and to the [`Brake`].
 
-use super::{
-    compaction::{Compactor, Usage},
-    ladder::{Ladder, Measurement},
-};
+use super::{brake::Brake, compaction::Compactor, gauge::Gauge};
 use crate::{
     pipeline::context::TurnContext,
-    runtime::{
-        clock::Clock,
-        memory::{self, ProcessSize},
-    },
+    runtime::{clock::Clock, memory},
 };
-use zkfast_tree::{Release, Tree, TreeCounts};
+use zkfast_tree::{Release, Tree};
 
 /// Steps of [`Tree::reclaim`] in one turn. They delay a request by about 100 microseconds.
 const STEPS_PER_TURN: usize = 1024;
@@ -47,8 +41,8 @@ const GIVE_BACK_TIME_DIVISOR: u64 = 20;
 /// Between two measurements of the process, milliseconds, unless transactions of a 128th of the limit come sooner.
 const MEASURE_MS: u64 = 250;
 
-/// The same while writes are paused.
-const PAUSED_MEASURE_MS: u64 = 20;
+/// The same while the brake allows fewer writes than that.
+const BRAKED_MEASURE_MS: u64 = 20;
 
 /// Far from the limit, memory is given back once in this time at most, milliseconds.
 const TRIM_MS: u64 = 1000;
@@ -65,8 +59,6 @@ pub(in crate::pipeline) struct Reclaimer {
     /// Memory was given back once since the tree shrank. Readers may have held some of it then, so it is done twice.
     is_half_given_back: bool,
     next_give_back_ms: u64,
-    /// `None` without `/proc`.
-    process: Option<ProcessSize>,
     /// The next measurement is due at this time, or when so many bytes have been applied.
     next_measurement: (u64, u64),
     /// The least overhead of the process since memory was given back, and when that was.
@@ -76,28 +68,33 @@ pub(in crate::pipeline) struct Reclaimer {
     /// The writes have ended, so the gaps that they left will not be used soon.
     has_become_quiet: bool,
     compactor: Compactor,
-    ladder: Ladder,
-    is_paused: bool,
+    gauge: Gauge,
+    brake: Brake,
 }
 
 impl Reclaimer {
     pub(in crate::pipeline) fn new() -> Self {
-        Self { process: ProcessSize::open(), ..Self::default() }
+        Self { gauge: Gauge::new(), ..Self::default() }
     }
 
     /// The tree was replaced.
     pub(in crate::pipeline) fn note_new_tree(&mut self) {
         self.compactor = Compactor::default();
-        self.ladder = Ladder::default();
+        self.brake = Brake::default();
+        self.next_measurement = (0, 0);
     }
 
-    /// Whether writes must wait for compaction, or for memory to be released.
+    /// Whether writes must wait for compaction, or for a reader to end.
     pub(in crate::pipeline) fn is_behind(&self) -> bool {
-        self.compactor.is_behind() || self.is_paused
+        self.compactor.is_behind() || self.brake.is_overrun()
     }
 
-    pub(in crate::pipeline) const fn ladder(&self) -> &Ladder {
-        &self.ladder
+    pub(in crate::pipeline) const fn gauge(&self) -> &Gauge {
+        &self.gauge
+    }
+
+    pub(in crate::pipeline) const fn brake(&self) -> &Brake {
+        &self.brake
     }
 
     /// In every turn. Returns whether it has measured the process, which it does a few times a second.
@@ -116,35 +113,7 @@ impl Reclaimer {
         if is_due {
             self.measure(context, tree, applied_bytes, is_settled);
         }
-        self.is_paused = self.ladder.is_paused(context.now_ms);
         is_due
-    }
-
-    /// A simulation must not depend on the size of the process that runs it.
-    fn process(&self, context: &TurnContext) -> Option<&ProcessSize> {
-        self.process.as_ref().filter(|_| context.clock.manual_time().is_none())
-    }
-
-    fn usage(&self, context: &TurnContext, tree: &Tree) -> Usage {
-        let resident = self.process(context).map_or(0, ProcessSize::resident_bytes);
-        let resident = if resident > 0 { resident + closing_bytes(tree) } else { 0 };
-        context.counters.memory.used_bytes.set(context.budget.limit_bytes().map_or(0, |_| resident));
-        // In a host program, the size of the process is not the server's.
-        Usage::of(if memory::is_left_to_host() { 0 } else { resident }, tree)
-    }
-
-    /// The size that the ladder acts on. If the process cannot be measured, that is the size of the tree.
-    fn measurement(&self, context: &TurnContext, usage: Usage) -> Measurement {
-        let bytes = if usage.resident > 0 { usage.resident } else { usage.tree + usage.free };
-        let limit_bytes = context.budget.limit_bytes().unwrap_or(u64::MAX);
-        let memory = Measurement { bytes, limit_bytes, is_address_space: false };
-        let process = self.process(context).filter(|_| usage.resident > 0);
-        match process.and_then(ProcessSize::address_space) {
-            Some((bytes, limit_bytes)) => {
-                memory.tighter(Measurement { bytes, limit_bytes, is_address_space: true })
-            }
-            None => memory,
-        }
     }
 
     #[cold]
@@ -152,9 +121,9 @@ impl Reclaimer {
         let (budget, now_ms) = (context.budget, context.now_ms);
         let limit = budget.limit_bytes().unwrap_or(u64::MAX);
         context.counters.memory.pinned_bytes.set(tree.pins().map(|pin| pin.retained_bytes()).sum());
-        let mut usage = self.usage(context, tree);
+        let mut usage = self.gauge.usage(context, tree);
         self.trimmed.0 = self.trimmed.0.min(usage.overhead());
-        if self.is_paused {
+        if self.brake.credit() == Some(0) {
             // Writes wait anyway, so giving memory back need not be rationed.
             self.next_give_back_ms = 0;
         }
@@ -165,7 +134,7 @@ impl Reclaimer {
             || usage.resident >= budget.resident_high_bytes();
         if self.give_back(tree, is_urgent, is_settled, context.clock) {
             self.begin_release(tree, usage.release(budget));
-            usage = self.usage(context, tree);
+            usage = self.gauge.usage(context, tree);
             self.trimmed = (usage.overhead(), now_ms);
         }
         let is_quiet = !self.compactor.is_running() && std::mem::take(&mut self.has_become_quiet);
@@ -173,11 +142,13 @@ impl Reclaimer {
             self.begin_pass(context, tree, applied_bytes);
         }
 
-        let size = self.measurement(context, usage);
-        self.ladder.step(size, tree, applied_bytes, now_ms);
-        let interval_ms = if self.ladder.is_paused(now_ms) { PAUSED_MEASURE_MS } else { MEASURE_MS };
-        let interval_bytes = size.limit_bytes / if self.ladder.is_slowing() { 1024 } else { 128 };
-        self.next_measurement = (now_ms + interval_ms, applied_bytes + interval_bytes);
+        let size = self.gauge.record(context, tree, usage);
+        self.brake.step(size, tree, context.sync_limit_ms, now_ms);
+        let portion = size.limit_bytes / 128;
+        self.next_measurement = match self.brake.credit() {
+            Some(credit) if credit < portion => (now_ms + BRAKED_MEASURE_MS, applied_bytes + credit.max(1)),
+            Some(_) | None => (now_ms + MEASURE_MS, applied_bytes + portion),
+        };
     }
 
     fn begin_release(&mut self, tree: &mut Tree, release: Release) {
@@ -191,8 +162,8 @@ impl Reclaimer {
 
     /// Releases the memory that is free already, and compacts the tree if that frees enough more.
     fn begin_pass(&mut self, context: &TurnContext, tree: &mut Tree, applied_bytes: u64) {
-        self.begin_release(tree, self.usage(context, tree).release(context.budget));
-        let usage = self.usage(context, tree);
+        self.begin_release(tree, self.gauge.usage(context, tree).release(context.budget));
+        let usage = self.gauge.usage(context, tree);
         self.compactor.begin_pass(tree, usage, context.budget, applied_bytes);
     }
 
@@ -206,7 +177,7 @@ impl Reclaimer {
     ) -> bool {
         let (has_progress, is_pass_over) = self.compactor.step(tree, applied_bytes, is_idle);
         if has_progress && self.compactor.may_outgrow_limit() {
-            let usage = self.usage(context, tree);
+            let usage = self.gauge.usage(context, tree);
             self.compactor.limit_growth(tree, usage);
         }
         if is_pass_over {
@@ -281,12 +252,6 @@ impl Reclaimer {
             clock.now_ms() + (clock.now_ns() - begun_ns) * GIVE_BACK_TIME_DIVISOR / 1_000_000;
         true
     }
-}
-
-/// The memory that ending all sessions would need. It counts as used, because the end of a session is one
-/// transaction, which no step of the ladder can refuse or slow.
-fn closing_bytes(tree: &Tree) -> u64 {
-    TreeCounts { ephemerals: tree.ephemerals_count() as u64, ..TreeCounts::default() }.memory_bytes()
 }
 
 fn release(tree: &mut Tree, is_settled: bool) {

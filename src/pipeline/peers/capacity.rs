@@ -77,7 +77,7 @@ impl<L: PeerLinks> Peers<L> {
             self.dial(context, source);
         }
         let (bytes, share) = (context.counters.memory.tree_bytes.get(), context.budget.tree_bytes());
-        let is_process_full = store.memory.is_limit_lowered();
+        let is_process_full = store.state.gauge().is_exhausted();
         if bytes < share - share / 32 && !is_process_full
             || votes(&store.replication, context.options.server_id)
         {

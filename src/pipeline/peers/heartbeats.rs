@@ -16,10 +16,14 @@ use zkfast_zab::LinkId;
 /// Sessions in one PING: 12 bytes each, and Apache's leader takes packets of less than 1 MiB.
 const TOUCHES_PER_PING: usize = 65_536;
 
+/// The shortest time between two heartbeats, milliseconds.
+const INTERVAL_MS_MIN: u64 = 5;
+
 /// The heartbeat timer.
 #[derive(Default)]
 pub(in crate::pipeline) struct Heartbeats {
     next_ms: u64,
+    last_ms: u64,
 }
 
 impl Heartbeats {
@@ -35,12 +39,18 @@ impl Heartbeats {
         context.now_ms >= self.next_ms
     }
 
+    /// Sends the next heartbeat soon, because it has a new memory report.
+    pub(in crate::pipeline) fn hasten(&mut self) {
+        self.next_ms = self.next_ms.min(self.last_ms + INTERVAL_MS_MIN);
+    }
+
     /// The next heartbeat is due after `retry_ms`, or else after the lease's interval.
     pub(in crate::pipeline) fn schedule(&mut self, context: &TurnContext, retry_ms: Option<u64>) {
         let interval_ms = match Mutation::HeartbeatsByTick.is_on() {
             false => context.options.pulse.heartbeat_interval_ms(context.options.tick_ms),
             true => u64::from(context.options.tick_ms / 2),
         };
+        self.last_ms = context.now_ms;
         self.next_ms = context.now_ms + retry_ms.unwrap_or(interval_ms);
     }
 }
@@ -69,7 +79,7 @@ impl<L: PeerLinks> Peers<L> {
         let mut touched = touched.peekable();
         loop {
             let mut data = BytesMut::new();
-            memory.put_report(&mut data);
+            memory.report().put(&mut data);
             for (session, timeout_ms) in touched.by_ref().take(TOUCHES_PER_PING) {
                 put_touch(session, timeout_ms, &mut data);
             }

@@ -375,7 +375,7 @@ impl<L: PeerLinks> Peers<L> {
     /// The effects that do not depend on the role.
     #[inline]
     pub(super) fn carry_out<F: LogDisk>(&mut self, owners: &mut Owners<F>, effect: Effect) {
-        let Owners { context, log, store: ReplicatedStore { state, replication, .. }, .. } = owners;
+        let Owners { context, log, store: ReplicatedStore { replication, .. }, .. } = owners;
         match effect {
             Effect::SaveEpoch { file, epoch } => {
                 let stored = match file {
@@ -434,8 +434,14 @@ impl<L: PeerLinks> Peers<L> {
             Effect::SendSnapshot { link, zxid } => {
                 self.metrics.snapshots_sent += 1;
                 self.latency.begin_sync(link, SyncKind::Snapshot);
-                let started = self.history.send_snapshot(state, &mut self.links, link, zxid);
-                self.note_stream(replication, link, started);
+                let started = self.history.send_snapshot(
+                    &owners.context,
+                    &mut owners.store,
+                    &mut self.links,
+                    link,
+                    zxid,
+                );
+                self.note_stream(&mut owners.store.replication, link, started);
             }
             Effect::Notify { to, notification } => self.notify(owners, to, notification),
             Effect::Refused { leader, theirs, proven } => {

@@ -1,12 +1,12 @@
 //! A leader's admission control. It limits the bytes that are proposed but not applied, and pauses writes while a
-//! learner's send queue is long.
+//! learner's send queue is long, or a voter's [credit](crate::pipeline::memory::brake) is used up.
 //!
 //! Requests that are not admitted stay in their lanes, and the client cores stop reading their sockets.
 
 use std::collections::VecDeque;
 use zkfast_config::{MemoryBudget, limits};
 use zkfast_tree::Tree;
-use zkfast_wire::{OpCode, Request, SessionId, Zxid};
+use zkfast_wire::{OpCode, Request, ServerId, SessionId, Zxid};
 use zkfast_zab::LinkId;
 
 /// The overhead charged for a request, or a znode that it changes: roughly its entries in queues and tables.
@@ -20,6 +20,10 @@ pub(in crate::pipeline) const LARGE_SESSION_EPHEMERALS: usize = 4096;
 
 /// For how long writes may wait for slow links in a row, milliseconds. Over time they wait for half of it at most.
 const LINK_WAIT_MS: u64 = 1000;
+
+/// A voter renews its credit at least 4 times in this many milliseconds. Writes do not wait longer for one that
+/// has stopped.
+const CREDIT_MS: u64 = 1000;
 
 /// The work of a request with a body of so many bytes, in small requests. A turn does [`limits::SUBMITS_PER_TURN`] of it.
 pub(in crate::pipeline) const fn work_of(op: OpCode, body_bytes: usize) -> usize {
@@ -51,8 +55,11 @@ pub(in crate::pipeline) fn list_bytes(tree: &Tree, session: SessionId) -> usize 
 #[derive(Debug)]
 pub(in crate::pipeline) struct WriteAdmission {
     bytes_max: u64,
-    /// `bytes_max`, or less while writes are slowed.
-    bytes_allowed: u64,
+    /// The voters that are writing a snapshot. Each has the limit for `admitted` that follows from its credit, and
+    /// the time at which that expires.
+    credits: Vec<(ServerId, u64, u64)>,
+    /// The smallest of those limits.
+    admitted_max: u64,
     /// Sums since the start, bytes.
     admitted: u64,
     applied: u64,
@@ -67,7 +74,8 @@ impl WriteAdmission {
     pub(in crate::pipeline) fn new(budget: MemoryBudget) -> Self {
         Self {
             bytes_max: budget.in_flight_bytes() as u64,
-            bytes_allowed: budget.in_flight_bytes() as u64,
+            credits: Vec::new(),
+            admitted_max: u64::MAX,
             admitted: 0,
             applied: 0,
             turns: VecDeque::new(),
@@ -78,7 +86,6 @@ impl WriteAdmission {
 
     pub(in crate::pipeline) fn set_budget(&mut self, budget: MemoryBudget) {
         self.bytes_max = budget.in_flight_bytes() as u64;
-        self.bytes_allowed = self.bytes_max;
         self.links.pause_bytes = budget.link_pause_bytes();
     }
 
@@ -88,7 +95,10 @@ impl WriteAdmission {
 
     /// Whether no more requests should be taken.
     pub(in crate::pipeline) fn is_full(&self) -> bool {
-        self.in_flight_bytes() >= self.bytes_allowed || self.is_draining || !self.links.awaited.is_empty()
+        self.in_flight_bytes() >= self.bytes_max
+            || self.admitted >= self.admitted_max
+            || self.is_draining
+            || !self.links.awaited.is_empty()
     }
 
     /// A transaction was prepared, or a long answer waits for those that are.
@@ -101,9 +111,12 @@ impl WriteAdmission {
         self.admitted += (ENTRY_BYTES + bytes) as u64;
     }
 
-    /// While writes are slowed they are admitted in small portions, so that each pause is short.
-    pub(in crate::pipeline) const fn set_slowed(&mut self, is_slowed: bool) {
-        self.bytes_allowed = if is_slowed { self.bytes_max / 16 } else { self.bytes_max };
+    /// Replaces a voter's credit: the bytes that may be admitted after those that are applied. Also drops the
+    /// credits that have expired.
+    pub(in crate::pipeline) fn grant(&mut self, voter: ServerId, credit: Option<u64>, now_ms: u64) {
+        self.credits.retain(|(server, _, until_ms)| *server != voter && now_ms < *until_ms);
+        self.credits.extend(credit.map(|bytes| (voter, self.applied + bytes, now_ms + CREDIT_MS)));
+        self.admitted_max = self.credits.iter().map(|(_, bytes, _)| *bytes).min().unwrap_or(u64::MAX);
     }
 
     /// Admits nothing more until everything is applied.

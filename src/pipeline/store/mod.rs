@@ -11,7 +11,7 @@ mod used_up_counters;
 
 use super::{
     context::TurnContext,
-    memory::memory_guard::MemoryGuard,
+    memory::{memory_guard::MemoryGuard, report::MemoryReport},
     replication::{
         Replication,
         admission::{self, WriteAdmission},
@@ -112,23 +112,31 @@ impl ReplicatedStore {
         !self.memory.is_refusing() && self.state.tree().accepts(draft)
     }
 
-    /// Once a turn, before requests are taken: brings the budgets up to date.
-    pub(super) fn watch_budgets(&mut self, context: &TurnContext, is_leader: bool) {
+    /// Once a turn, before requests are taken: brings the budgets up to date. Returns whether the memory report
+    /// has changed, so that a follower must send it soon.
+    pub(super) fn watch_budgets(&mut self, context: &TurnContext, is_leader: bool) -> bool {
         let Self { state, memory, admission, replication, .. } = self;
         admission.release(state.last_ordered(), state.last_applied());
+        let mut has_news = false;
         if state.watch_memory(context) {
-            memory.lower_limit(state.ladder().tree_bytes_max());
-            let is_voter = !context.is_member() || votes(replication, context.options.server_id);
-            memory.note_voters(is_voter, |server| is_leader && votes(replication, server));
+            let (own_id, report) = (context.options.server_id, memory.report());
+            let is_voter = !context.is_member() || votes(replication, own_id);
+            memory.note_voters(is_voter, |server| is_leader && votes(replication, server), context.now_ms);
+            memory.note_own(state.gauge().is_full(), state.credit());
+            admission.grant(own_id, state.credit(), context.now_ms);
+            // Each credit is new, because it counts from the writes that are applied by now.
+            has_news = memory.report() != report || memory.report().credit.is_some();
         }
-        admission.set_slowed(state.ladder().is_slowing());
         memory.watch_tree(state.tree().memory_bytes());
+        has_news
     }
 
-    /// Takes the memory limit from the touches of a learner's PING, if the learner votes.
-    pub(super) fn note_report(&mut self, learner: ServerId, data: &[u8]) {
+    /// Takes the memory report from the touches of a learner's PING, if the learner votes.
+    pub(super) fn note_report(&mut self, context: &TurnContext, learner: ServerId, data: &[u8]) {
         if votes(&self.replication, learner) {
-            self.memory.note_report(learner, data);
+            let report = MemoryReport::read(data);
+            self.memory.note_report(learner, report, context.now_ms + context.sync_limit_ms);
+            self.admission.grant(learner, report.credit, context.now_ms);
         }
     }
 

@@ -10,7 +10,7 @@ use crate::{
         disk::snapshots::Snapshots,
         fatal::end_process,
         memory::{
-            ladder::Ladder,
+            gauge::Gauge,
             memory_guard::REFUSAL,
             readers::{HelperWatch, kept_bytes, kept_for_changes},
             reclaim::Reclaimer,
@@ -507,8 +507,13 @@ impl StateMachine {
         self.reclaimer.is_behind()
     }
 
-    pub(in crate::pipeline) const fn ladder(&self) -> &Ladder {
-        self.reclaimer.ladder()
+    pub(in crate::pipeline) const fn gauge(&self) -> &Gauge {
+        self.reclaimer.gauge()
+    }
+
+    /// See [`Brake::credit`](crate::pipeline::memory::brake::Brake::credit).
+    pub(in crate::pipeline) const fn credit(&self) -> Option<u64> {
+        self.reclaimer.brake().credit()
     }
 
     /// Checks for stalled helper threads. Called once a turn.

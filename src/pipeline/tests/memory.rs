@@ -3,9 +3,12 @@
 use super::fixture::{Fixture, author, zxid};
 use crate::pipeline::{
     memory::{
-        ladder::{Ladder, Measurement},
+        brake::Brake,
+        gauge::{Gauge, Measurement},
         memory_guard::{MemoryGuard, REFUSAL},
+        report::MemoryReport,
     },
+    replication::admission::WriteAdmission,
     store::state::Proposal,
 };
 use bytes::BytesMut;
@@ -15,7 +18,7 @@ use zkfast_config::MemoryBudget;
 use zkfast_storage::snapshot::verify_content;
 use zkfast_tree::{Answer, Ask, SnapshotWriter, Tree, snapshot};
 use zkfast_wire::{
-    Acl, Id, OpCode, Perms, Request, ServerId, SessionId,
+    Acl, Id, OpCode, Perms, Request, ServerId, SessionId, Zxid,
     quorum::put_touch,
     request::{CreateRequest, PathVersion, SetAclRequest, SetDataRequest},
 };
@@ -85,7 +88,7 @@ fn refusal_depends_only_on_the_tree_and_the_voters_limits() {
             if server <= 4 {
                 let mib = if server == 4 { 0 } else { mib };
                 put_touch(SessionId(i64::MIN), (mib as i32) << 2 | random.i32(0..3), &mut report);
-                store.note_report(ServerId(server as _), &report);
+                store.note_report(context, ServerId(server as _), &report);
                 limits_mib.get_mut(server - 2).into_iter().for_each(|limit| *limit = mib);
             }
             if random.u8(..10) == 0 {
@@ -144,7 +147,7 @@ fn growth_of_a_multi_counts_acls_and_each_delete_once() {
 }
 
 fn size(percent: u64) -> Measurement {
-    Measurement { bytes: 64 * MIB / 100 * percent, limit_bytes: 64 * MIB, is_address_space: false }
+    Measurement { bytes: 64 * MIB / 100 * percent, limit_bytes: 64 * MIB, ..Measurement::default() }
 }
 
 /// A tree of 10 MB.
@@ -154,89 +157,152 @@ fn filled() -> Tree {
     tree
 }
 
-/// Danger: a slow backup slows the writes; a snapshot that the server needs is cancelled at once, or never;
-/// or a reader is cancelled although that frees nothing.
+const SYNC_LIMIT_MS: u64 = 10_000;
+
+/// Replaces the values of these znodes.
+fn rewrite(tree: &mut Tree, numbers: impl Iterator<Item = usize>) {
+    numbers.for_each(|number| write(tree, &set(format!("/{number}"), VALUE.len())));
+    tree.settle();
+}
+
+/// The size of a process that had `percent` of its limit before its readers retained anything.
+fn size_with_readers(percent: u64, tree: &Tree) -> Measurement {
+    let retained: u64 = tree.pins().map(|pin| pin.retained_bytes()).sum();
+    Measurement { bytes: size(percent).bytes + retained, ..size(percent) }
+}
+
+/// Danger: a backup slows the writes, fills the memory, or is cancelled although that frees nothing.
 #[test]
-fn ladder_cancels_a_backup_and_then_a_snapshot_if_they_hold_memory() {
-    let (mut tree, mut ladder) = (filled(), Ladder::default());
-    let (backup, mut snapshot) = (tree.snapshot(), tree.snapshot());
+fn backup_is_cancelled_only_when_its_versions_have_used_the_free_memory() {
+    let (mut tree, mut brake) = (filled(), Brake::default());
+    let mut backup = tree.snapshot();
     backup.make_optional();
-    Ladder::default().step(size(99), &tree, 0, 0);
-    assert_eq!(tree.pins().count(), 2, "they retain nothing");
-    (0..50).for_each(|number| write(&mut tree, &set(format!("/{number}"), VALUE.len())));
-    tree.settle();
     let mut step = |tree: &Tree, percent| {
-        ladder.step(size(percent), tree, percent * MIB, percent * 1000);
-        (Vec::from_iter(tree.pins().map(|pin| pin.is_optional())), ladder.is_paused(percent * 1000))
+        brake.step(size(percent), tree, SYNC_LIMIT_MS, 0);
+        assert_eq!(brake.credit(), None);
+        tree.pins().count()
     };
-    assert_eq!(step(&tree, 84), (vec![true, false], false));
-    assert_eq!(step(&tree, 86), (vec![false], false));
-    assert_eq!(step(&tree, 89), (vec![false], true));
-    assert_eq!(step(&tree, 90), (vec![], false));
+    assert_eq!(step(&tree, 99), 1, "it retains nothing");
+    rewrite(&mut tree, 0..50);
+    assert_eq!([84, 86].map(|percent| step(&tree, percent)), [1, 0]);
     tree.settle();
-    assert_eq!(tree.waiting_count(), 0, "their old versions are freed while they still exist");
-    assert!(!snapshot.next_chunk(&mut Vec::new()));
-    assert!(verify_content(&snapshot).expect_err("it is incomplete").to_string().contains("cancelled"));
+    assert_eq!(tree.waiting_count(), 0, "its old versions are freed while it still exists");
+    assert!(!backup.next_chunk(&mut Vec::new()));
+    assert!(verify_content(&backup).expect_err("it is incomplete").to_string().contains("cancelled"));
 }
 
-/// Danger: a cancelled backup slows the writes while its memory is being freed, or excuses any growth.
+/// Danger: a slow snapshot is cancelled and starts again for ever, takes more than the free memory, or stops
+/// all writes until it ends.
 #[test]
-fn ladder_gives_a_cancellation_time_before_it_slows_writes() {
-    for (has_snapshot, now_ms, percent, is_paused) in
-        [(false, 50, 88, false), (false, 50, 90, true), (false, 1000, 88, true), (true, 50, 88, true)]
-    {
-        let (mut tree, mut ladder) = (filled(), Ladder::default());
-        let (backup, _snapshot) = (tree.snapshot(), has_snapshot.then(|| tree.snapshot()));
-        backup.make_optional();
-        (0..50).for_each(|number| write(&mut tree, &set(format!("/{number}"), VALUE.len())));
+fn writes_keep_pace_with_a_slow_snapshot() {
+    // Also when other memory has already passed the mark.
+    for (percent, bytes_max) in [(75, 64 * MIB / 10), (89, 2 * MIB)] {
+        let (mut tree, mut brake) = (filled(), Brake::default());
+        let mut snapshot = tree.snapshot();
+        // The writer begins at the end of the tree, so each write retains a version.
+        let (mut numbers, mut now_ms, mut late_writes) = ((0..100).rev(), 0, 0);
+        while snapshot.next_chunk(&mut Vec::new()) {
+            now_ms += SYNC_LIMIT_MS - 1;
+            brake.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now_ms);
+            while brake.credit() != Some(0)
+                && let Some(number) = numbers.next()
+            {
+                rewrite(&mut tree, number..=number);
+                late_writes += usize::from(now_ms > 2 * SYNC_LIMIT_MS);
+                brake.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now_ms);
+            }
+            let pin = tree.pins().next().expect("it is not cancelled");
+            assert!(
+                pin.retained_bytes() < bytes_max + VALUE.len() as u64,
+                "{percent} %: {}",
+                pin.retained_bytes()
+            );
+            assert!(snapshot.is_hurried() && !brake.is_overrun());
+        }
+        verify_content(&snapshot).expect("it is complete");
+        assert!(late_writes >= 5, "{percent} %: {late_writes} writes");
+    }
+}
+
+/// Danger: writes wait for ever for a snapshot whose disk hangs, or a backup outlasts the snapshot.
+#[test]
+fn snapshot_without_progress_is_cancelled_after_the_backup_and_sync_limit() {
+    let (mut tree, mut brake) = (filled(), Brake::default());
+    let (backup, _snapshot) = (tree.snapshot(), tree.snapshot());
+    backup.make_optional();
+    brake.step(size(80), &tree, SYNC_LIMIT_MS, 0);
+    rewrite(&mut tree, 0..60);
+    for (now_ms, readers) in [(1, vec![false]), (SYNC_LIMIT_MS - 1, vec![false]), (SYNC_LIMIT_MS, vec![])] {
+        brake.step(size(89), &tree, SYNC_LIMIT_MS, now_ms);
+        assert_eq!(Vec::from_iter(tree.pins().map(|pin| pin.is_optional())), readers, "{now_ms}");
+        assert_eq!(brake.credit(), Some(0));
+        assert!(now_ms > 1 || brake.is_overrun(), "the writes have ignored their credit");
+    }
+    brake.step(size(89), &tree, SYNC_LIMIT_MS, SYNC_LIMIT_MS);
+    assert!(brake.credit().is_none() && !brake.is_overrun());
+}
+
+/// Danger: the deletes that would free a full server wait for its snapshot.
+#[test]
+fn deletes_use_no_credit() {
+    let (mut tree, mut brake) = (filled(), Brake::default());
+    let _snapshot = tree.snapshot();
+    for number in 0..100 {
+        brake.step(size(91), &tree, SYNC_LIMIT_MS, 0);
+        assert!(brake.credit() > Some(0), "delete {number}");
+        write(&mut tree, &delete(format!("/{number}")));
         tree.settle();
-        ladder.step(size(86), &tree, 0, 0);
-        ladder.step(size(percent), &tree, 10 * MIB, now_ms);
-        assert_eq!(ladder.is_paused(now_ms), is_paused, "{percent} % after {now_ms} ms, {has_snapshot}");
     }
 }
 
-/// Danger: a large process that does not grow is slow for good, a follower pauses for so long that it loses
-/// its leader, or the last step comes too early or never ends.
+/// Danger: growth is refused too early or for good, or other programs' memory stops an observer.
 #[test]
-fn ladder_pauses_only_for_growth_and_limits_the_tree_last() {
-    let (tree, mut ladder) = (filled(), Ladder::default());
-    let full = Some(tree.memory_bytes() / 16 * 15);
-    for (now_ms, percent, applied_mib, is_paused, tree_bytes_max) in [
-        (0, 84, 10, false, None),
-        (10, 89, 20, true, None),
-        (200, 90, 30, true, None),
-        // The pause was not extended.
-        (260, 89, 30, false, None),
-        (300, 89, 40, false, None),
-        // The writes did not cause this growth.
-        (400, 91, 40, false, None),
-        (500, 93, 50, true, None),
-        (1400, 93, 60, false, None),
-        (1500, 93, 70, false, full),
-        (1600, 91, 80, false, full),
-        (1700, 89, 90, false, None),
-    ] {
-        ladder.step(size(percent), &tree, applied_mib * MIB, now_ms);
-        assert_eq!(
-            (ladder.is_paused(now_ms), ladder.tree_bytes_max()),
-            (is_paused, tree_bytes_max),
-            "{now_ms}"
-        );
+fn gauge_is_full_from_90_percent() {
+    let (tree, mut gauge) = (author(), Gauge::default());
+    for (percent, is_full) in [(89, false), (90, true), (89, true), (88, false), (96, true)] {
+        gauge.note(size(percent), &tree, 0);
+        assert_eq!((gauge.is_full(), gauge.is_exhausted()), (is_full, percent > 95), "{percent} %");
     }
+    gauge.note(Measurement { outside_bytes: 20 * MIB, ..size(96) }, &tree, 0);
+    assert!(gauge.is_full() && !gauge.is_exhausted());
 }
 
-/// Danger: a follower that cannot free memory is killed, because its leader goes on growing the tree.
+fn sent(follower: &MemoryGuard) -> MemoryReport {
+    let mut data = BytesMut::new();
+    follower.report().put(&mut data);
+    put_touch(SessionId(7), 4000, &mut data);
+    MemoryReport::read(&data)
+}
+
+/// Danger: a follower that cannot free memory is killed, because its leader goes on growing the tree. Or the
+/// ensemble refuses writes for as long as that follower is down.
 #[test]
-fn lowered_limit_of_a_follower_makes_its_leader_refuse() {
+fn full_memory_of_a_follower_makes_its_leader_refuse() {
     let [mut follower, mut leader] = [(); 2].map(|()| MemoryGuard::new(BUDGET, Arc::default()));
-    for lowered in [Some(10 * MIB), None] {
-        let mut report = BytesMut::new();
-        follower.lower_limit(lowered);
-        follower.put_report(&mut report);
-        leader.note_report(ServerId(2), &report);
+    for (is_full, now_ms, is_refusing) in [(true, 0, true), (false, 0, false), (true, SYNC_LIMIT_MS, false)] {
+        follower.note_own(is_full, None);
+        leader.note_report(ServerId(2), sent(&follower), SYNC_LIMIT_MS);
+        leader.note_voters(true, |_| true, now_ms);
         leader.watch_tree(10 * MIB);
-        assert_eq!(leader.is_refusing(), lowered.is_some());
+        assert_eq!(leader.is_refusing(), is_refusing);
+    }
+}
+
+/// Danger: a follower's snapshot is overrun by its leader's writes, or a follower that has died stops them.
+#[test]
+fn leader_admits_the_credit_of_a_follower_until_it_expires() {
+    let (mut follower, mut admission) =
+        (MemoryGuard::new(BUDGET, Arc::default()), WriteAdmission::new(BUDGET));
+    follower.note_own(false, Some(50_000));
+    admission.grant(ServerId(2), sent(&follower).credit, 0);
+    for is_full in [false, true] {
+        admission.admit(30_000);
+        admission.release(Zxid(1), Zxid(1));
+        assert_eq!(admission.is_full(), is_full);
+    }
+    for (now_ms, is_full) in [(999, true), (1000, false)] {
+        admission.grant(ServerId(1), None, now_ms);
+        assert_eq!(admission.is_full(), is_full);
     }
 }
 

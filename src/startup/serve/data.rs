@@ -271,7 +271,7 @@ fn when_to_snapshot(cfg: &ZooCfg, dirs: &DataDirs) -> SnapshotPolicy {
 /// The default limit for one log file, and for the log between two snapshots: 1/16 of the disk, in bytes. The retained logs take
 /// about 4 times as much, plus 2 files that are not full.
 fn part_of_disk(logs: &Path) -> u64 {
-    rustix::fs::statvfs(logs).map_or(u64::MAX, |disk| disk.f_blocks.saturating_mul(disk.f_frsize) / 16)
+    zkfast_storage::Space::of(logs).map_or(u64::MAX, |disk| disk.total_bytes / 16)
 }
 
 /// Removes the `initialize` file, which is valid for one start only (P4).

@@ -1,7 +1,7 @@
 //! A large multiRead takes free memory. It must hurt neither other clients nor the growth of the tree.
 
 use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, long_sessions};
-use crate::memory::SHORTAGE;
+use crate::memory::{SHORTAGE, create_when_there_is_room};
 use support::{Client, Kind, Server, Settings, client};
 use zkfast_wire::{ErrorCode, OpCode};
 
@@ -61,7 +61,7 @@ fn batch_waits_for_memory_that_another_core_holds() {
 }
 
 #[test]
-fn overdue_batch_displaces_the_largest_holder() {
+fn overdue_batch_displaces_a_stalled_client() {
     let (server, mut bystander) = start(8);
     let (stalled, _) = slow_reader(&server, 150);
     assert!(
@@ -76,7 +76,7 @@ fn growing_tree_takes_its_memory_back() {
     let (server, mut writer) = start(2);
     let (mut reader, _) = slow_reader(&server, 180);
     for _ in 0..100 {
-        writer.create("/filler-", &vec![7; VALUE_BYTES], 2).expect("room for a znode");
+        create_when_there_is_room(&mut writer, "/filler-", &vec![7; VALUE_BYTES]);
     }
     server.await_log(&[SHORTAGE, &reader.session.to_string()]);
     assert!(reader.next().is_none(), "the connection is closed");

@@ -313,26 +313,21 @@ fn dump_is_truncated_at_its_memory_budget() {
     assert!(dump.contains(&format!("\nTruncated: {omitted} ephemeral")), "{omitted} are omitted");
 }
 
-/// Danger: a growing tree reduces the memory for connections, and no client can connect to delete znodes.
+/// Danger: a growing tree takes the memory of connections, or no client can connect to delete znodes.
 #[test]
 #[ignore = "slow"]
-fn excess_connections_give_way_to_new_clients() {
+fn tree_gives_way_to_many_connections() {
+    const IDLE: usize = 5260;
     super::raise_own_file_limit();
     let server = start(3, "memoryLimit=64m\nforceSync=no");
     let mut oldest = server.client(TIMEOUT_MS);
-    // There is memory for about 5,100 beside a full tree.
-    let _idle: Vec<Client> = (0..5260).map(|_| server.client(TIMEOUT_MS)).collect();
-    // Sleeps because younger connections are not closed.
-    std::thread::sleep(Duration::from_secs(2));
-    // Short requests, so that the writer is not the largest holder.
+    // There is memory for about 4,700 beside the tree's whole share of 20 MiB.
+    let _idle: Vec<Client> = (0..IDLE).map(|_| server.client(TIMEOUT_MS)).collect();
+    await_that("the tree's limit falls", || metric(&server, "zk_memory_tree_limit_bytes") < 19 << 20);
     while oldest.create("/fill", &[7; 3000], 2).is_ok() {}
-    server.await_log(&["Closing 127.0.0.1:", SHORTAGE]);
-    await_that("enough connections are closed", || {
-        (1..=5110).contains(&metric(&server, "zk_num_alive_connections"))
-    });
-    await_that("they are counted", || (150..1000).contains(&metric(&server, DISCONNECTS)));
     server.client(TIMEOUT_MS).delete("/fill0000000001", -1).expect("a new client can free memory");
-    oldest.ping();
+    assert_eq!(metric(&server, "zk_connection_drop_count"), 0);
+    assert!(anonymous_peak_kib(&server) < 64 << 10, "{} KiB", anonymous_peak_kib(&server));
 }
 
 /// Danger: a create counts as harmless because its znode exists, although a delete of that znode is in flight.

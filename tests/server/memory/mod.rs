@@ -6,7 +6,7 @@ mod replies;
 
 use crate::busy_machine::{LONG_SESSION_MS, anonymous_peak_kib, long_sessions, metric, peak_kib};
 use std::{io::Read, thread, time::Duration};
-use support::{Client, Kind, Server, Settings, await_that, client, tunnel};
+use support::{Client, Kind, Server, Settings, await_ok, await_that, client, tunnel};
 use zkfast_wire::{Acl, ErrorCode, OpCode, Perms};
 
 const MIB: u64 = 1 << 20;
@@ -50,6 +50,14 @@ fn create_many(client: &mut Client, count: usize, bytes: usize) {
     pipeline(client, (OpCode::Create, ErrorCode::OK), count, create);
 }
 
+/// Creates a sequential znode, and returns its path. Growth may be refused while other clients fill the memory.
+pub fn create_when_there_is_room(client: &mut Client, prefix: &str, value: &[u8]) -> String {
+    await_ok("there is room for a znode", || {
+        let created = client.create(prefix, value, 2).map(|(path, _)| path);
+        created.inspect_err(|code| assert_eq!(*code, ErrorCode::QUOTA_EXCEEDED.0))
+    })
+}
+
 /// Clients that have each requested `/value` `gets` times.
 fn fetchers(server: &Server, count: usize, gets: usize) -> Vec<Client> {
     let mut clients: Vec<_> = (0..count).map(|_| server.client(LONG_SESSION_MS)).collect();
@@ -81,6 +89,7 @@ fn read_slowly(clients: Vec<Client>, bytes: usize, rate: usize) {
 
 fn assert_nobody_was_hurt(server: &Server) {
     assert_eq!(metric(server, "zk_connection_drop_count") + metric(server, "zk_connection_rejected"), 0);
+    assert_eq!(metric(server, "zk_memory_refused_count"), 0);
     assert!(!server.log_text().contains(SHORTAGE), "{}", server.log_text());
 }
 

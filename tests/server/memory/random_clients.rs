@@ -3,7 +3,7 @@
 //! `ZKFAST_SEED` selects the mix. With `ZKFAST_SCENES=full`, each test plays five seeds with each number of cores.
 
 use super::{
-    MIB, SHORTAGE, assert_nobody_was_hurt, create_many, pipeline,
+    MIB, SHORTAGE, assert_nobody_was_hurt, create_many, create_when_there_is_room, pipeline,
     replies::{self, Read},
     tunnel::Tunnel,
 };
@@ -64,7 +64,7 @@ fn batch(dice: &mut Dice, values: usize) -> Vec<u8> {
 
 /// Creates a znode with a long path and a persistent watch. Returns a multi that causes `events` events of about 1 kB.
 fn burst(client: &mut Client, events: usize) -> Vec<u8> {
-    let path = client.create(&format!("/{:01000}", 0), b"", 2).expect("a znode").0;
+    let path = create_when_there_is_room(client, &format!("/{:01000}", 0), b"");
     client.call(OpCode::AddWatch, &client::path_version(&path, 0)).expect("a watch");
     client::multi(&vec![(OpCode::SetData, client::set(&path, None, -1)); events])
 }
@@ -171,7 +171,7 @@ fn play(
         let growth = scope.spawn(|| {
             // Each core takes 2.5 MiB.
             for _ in 0..45 - cores * 5 / 2 {
-                writer.create("/filler-", &vec![7; 1_000_000], 2).expect("room for a znode");
+                create_when_there_is_room(&mut writer, "/filler-", &vec![7; 1_000_000]);
                 socket_bytes = socket_bytes.max(metric(&server, "zk_memory_socket_bytes"));
             }
         });

@@ -5,30 +5,73 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The smallest memory limit of this process's cgroups, version 1 or 2, in bytes. `root` is `/`, except in tests.
+/// The memory of a cgroup, version 1 or 2, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ContainerMemory {
+    pub limit_bytes: u64,
+    /// The part of its charge that the kernel cannot reclaim: anonymous memory, tmpfs files and sockets.
+    pub used_bytes: u64,
+}
+
+impl ContainerMemory {
+    /// Reads the cgroup of this process that has the smallest limit. `None` if the machine has less memory.
+    pub fn read() -> Option<Self> {
+        let root = Path::new("/");
+        let machine_bytes = machine_memory(root).unwrap_or(u64::MAX);
+        Self::smallest(root).filter(|group| group.limit_bytes < machine_bytes)
+    }
+
+    /// `root` is `/`, except in tests.
+    fn smallest(root: &Path) -> Option<Self> {
+        groups(root).into_iter().min_by_key(|group| (group.limit_bytes, group.room_bytes()))
+    }
+
+    /// `None` if the group has no limit. Above `memory.high` the kernel slows a process to a crawl.
+    fn of_group(group: &Path) -> Option<Self> {
+        let read = |name: &str| fs::read_to_string(group.join(name)).ok();
+        // Version 2 writes "max" for no limit, version 1 a huge number.
+        let own = ["memory.max", "memory.high", "memory.limit_in_bytes"]
+            .map(|name| read(name)?.trim().parse().ok());
+        let stat = read("memory.stat").unwrap_or_default();
+        // Version 1 also shows the limits of groups that a container cannot see.
+        let inherited = value_after(&stat, "hierarchical_memory_limit ");
+        let limit_bytes = own.into_iter().chain([inherited]).flatten().min()?;
+        // The two versions have different names, and only version 2 charges sockets.
+        let parts: [&[&str]; 3] = [&["total_rss ", "anon "], &["total_shmem ", "shmem "], &["sock "]];
+        let used = parts.iter().filter_map(|names| names.iter().find_map(|name| value_after(&stat, name)));
+        Some(Self { limit_bytes, used_bytes: used.sum() })
+    }
+
+    const fn room_bytes(self) -> u64 {
+        self.limit_bytes.saturating_sub(self.used_bytes)
+    }
+}
+
+/// The smallest memory limit of this process's cgroups, in bytes.
 pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
-    least_of_groups(root, limit_of)
+    ContainerMemory::smallest(root).map(|group| group.limit_bytes)
 }
 
 /// The bytes that this process can take now, without taking them from another process of the machine or of
 /// its cgroups. `None` if the system does not say.
 pub fn available_memory() -> Option<u64> {
     let root = Path::new("/");
-    least_of_groups(root, room_in).into_iter().chain(meminfo(root, "MemAvailable:")).min()
+    groups(root).into_iter().map(ContainerMemory::room_bytes).chain(meminfo(root, "MemAvailable:")).min()
 }
 
-/// The smallest `value` of this process's cgroups and of those above them.
-fn least_of_groups(root: &Path, value: fn(&Path) -> Option<u64>) -> Option<u64> {
-    let memberships = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
-    let mounts = fs::read(root.join("proc/self/mountinfo")).ok()?;
+/// This process's cgroups and those above them, if they have a limit.
+fn groups(root: &Path) -> Vec<ContainerMemory> {
+    let memberships = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+    let mounts = fs::read(root.join("proc/self/mountinfo")).unwrap_or_default();
     let mounts = String::from_utf8_lossy(&mounts);
-    let limits = mounts.lines().filter_map(Mount::parse).filter_map(|mount| {
+    let hierarchies = mounts.lines().filter_map(Mount::parse).filter_map(|mount| {
         let top = root.join(mount.point.strip_prefix("/").ok()?);
         // A container sees a part of the hierarchy, and perhaps a path from outside that part.
         let below = mount.own_group(&memberships)?.strip_prefix(&mount.root).unwrap_or(Path::new(""));
-        below.ancestors().filter_map(|group| value(&top.join(group))).min()
+        Some(below.ancestors().filter_map(move |group| ContainerMemory::of_group(&top.join(group))))
     });
-    limits.min()
+    hierarchies.flatten().collect()
 }
 
 /// `MemTotal`, bytes.
@@ -75,23 +118,6 @@ impl Mount {
 
 fn has_memory(controllers: &str) -> bool {
     controllers.split(',').any(|controller| controller == "memory")
-}
-
-/// Version 2 writes "max" for no limit, version 1 a huge number. Above `memory.high` the kernel slows a process to a crawl.
-fn limit_of(group: &Path) -> Option<u64> {
-    let read = |name: &str| fs::read_to_string(group.join(name)).ok();
-    let own =
-        ["memory.max", "memory.high", "memory.limit_in_bytes"].map(|name| read(name)?.trim().parse().ok());
-    // Version 1 also shows the limits of groups that a container cannot see.
-    let inherited = read("memory.stat").and_then(|text| value_after(&text, "hierarchical_memory_limit "));
-    own.into_iter().chain([inherited]).flatten().min()
-}
-
-/// The limit, less the memory that the kernel cannot reclaim. The two versions name that differently.
-fn room_in(group: &Path) -> Option<u64> {
-    let text = fs::read_to_string(group.join("memory.stat")).unwrap_or_default();
-    let used = |names: [&str; 2]| names.iter().find_map(|name| value_after(&text, name)).unwrap_or(0);
-    Some(limit_of(group)?.saturating_sub(used(["total_rss ", "anon "]) + used(["total_shmem ", "shmem "])))
 }
 
 fn value_after(text: &str, name: &str) -> Option<u64> {
@@ -156,13 +182,18 @@ mod tests {
         for (name, limit, stat, room) in [
             ("memory.max", "1000", "anon 600\nfile 350\nshmem 50\nanon_thp 9", Some(350)),
             ("memory.limit_in_bytes", "1000", "rss 1\nshmem 1\ntotal_rss 600\ntotal_shmem 50", Some(350)),
+            ("memory.max", "1000", "anon 600\nsock 300\nsock_throttled 7", Some(100)),
             ("memory.high", "500", "anon 600", Some(0)),
             ("memory.max", "max", "anon 600", None),
         ] {
             let group = tempfile::tempdir().unwrap();
             fs::write(group.path().join(name), limit).unwrap();
             fs::write(group.path().join("memory.stat"), stat).unwrap();
-            assert_eq!(room_in(group.path()), room, "{name}");
+            assert_eq!(
+                ContainerMemory::of_group(group.path()).map(ContainerMemory::room_bytes),
+                room,
+                "{name}"
+            );
         }
     }
 }

@@ -107,6 +107,11 @@ impl LiveConfig {
         KeyReader::new(&self.settings).get(key)
     }
 
+    /// Derives the memory limit again, from the same settings and the container's present limit.
+    pub fn follow_container(&mut self) {
+        self.cfg.memory_limit = self.get(server::MEMORY_LIMIT);
+    }
+
     /// The warning about an unknown key that was probably meant to be `key`.
     pub fn misspelling_of<T>(&self, key: ConfigKey<T>) -> Option<&str> {
         let found = self.report.warnings.iter().find(|one| one.kind == WarningKind::Misspelt(key.name));

@@ -7,7 +7,7 @@ use std::{ffi::OsString, net::IpAddr, path::PathBuf};
 #[derive(Clone, Debug, Default, Args)]
 pub struct Arguments {
     /// Threads that process requests: one orders writes, and the others serve clients. With 1, one thread does both.
-    /// [default: the CPUs this process may use, at most 8]
+    /// [default: the CPUs this process may use, at most 8, and fewer with a memory limit below 480 MiB]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub cores: Option<u16>,
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::address;
 use super::arguments::Arguments;
 use zkfast_config::{
-    EnsembleSettings, JavaFlags, LiveConfig, StartError, ZooCfg,
+    EnsembleSettings, JavaFlags, LiveConfig, MemoryBudget, StartError, ZooCfg,
     cpus::{self, Pinning},
     keys::server,
     limits,
@@ -100,7 +100,9 @@ impl ServeOptions {
         let ensemble = cfg.ensemble_settings();
         let (allowed, usable) = (cpus::allowed_cpus().len(), cpus::usable_cpus());
         let overprovisioned = arguments.overprovisioned;
-        let (cores, notice) = check_cores(arguments.cores.map(usize::from), overprovisioned, allowed, usable);
+        let wanted =
+            arguments.cores.map_or_else(|| default_cores(usable, cfg.memory_limit.budget()), usize::from);
+        let (cores, notice) = check_cores(wanted, overprovisioned, allowed, usable);
         Ok(Self {
             cores,
             overprovisioned,
@@ -125,15 +127,18 @@ impl ServeOptions {
     }
 }
 
+fn default_cores(usable: usize, budget: MemoryBudget) -> usize {
+    usable.min(budget.default_cores_max()).clamp(limits::CORES_MIN, CORES_DEFAULT_MAX)
+}
+
 /// The number of cores to run, and any notice for the operator.
 fn check_cores(
-    wanted: Option<usize>,
+    count: usize,
     overprovisioned: bool,
     allowed: usize,
     usable: usize,
 ) -> (usize, Option<String>) {
     let most = limits::CLIENT_CORES_MAX + 1;
-    let count = wanted.unwrap_or_else(|| usable.clamp(limits::CORES_MIN, CORES_DEFAULT_MAX));
     if overprovisioned && count > most {
         let notice = format!("--cores {count}: started with {most}, the most that a server can use");
         return (most, Some(notice));
@@ -212,22 +217,24 @@ mod tests {
     /// Danger: the command of every example refuses to start on a small machine.
     #[test]
     fn cores_are_limited_to_the_cpus_with_a_notice() {
-        assert_eq!(check_cores(None, false, 2, 2), (2, None));
-        assert_eq!(check_cores(None, false, 64, 64), (8, None));
-        assert_eq!(check_cores(Some(4), false, 4, 4), (4, None));
-        assert_eq!(check_cores(Some(64), true, 2, 2), (64, None));
-        assert_eq!(check_cores(None, false, 1, 1), (1, None));
-        assert_eq!(check_cores(Some(1), false, 1, 1), (1, None));
+        assert_eq!([1, 2, 64].map(|usable| default_cores(usable, MemoryBudget::UNLIMITED)), [1, 2, 8]);
+        assert_eq!(
+            [64, 128, 256, 512].map(|mib| default_cores(64, MemoryBudget::of(mib << 20))),
+            [2, 3, 5, 8]
+        );
+        assert_eq!(check_cores(4, false, 4, 4), (4, None));
+        assert_eq!(check_cores(64, true, 2, 2), (64, None));
+        assert_eq!(check_cores(1, false, 1, 1), (1, None));
         let said = |wanted, allowed, usable, count, words: &[&str]| {
             let (given, notice) = check_cores(wanted, false, allowed, usable);
             let notice = notice.expect("a word about it");
             assert_eq!(given, count);
             assert!(words.iter().all(|word| notice.contains(word)), "{notice}");
         };
-        said(Some(8), 2, 2, 2, &["--cores 8: started with 2", "CPUs"]);
-        said(Some(3), 4, 2, 2, &["--cores 3: started with 2", "quota"]);
-        said(Some(65), 128, 128, 64, &["--cores 65: started with 64"]);
-        said(Some(8), 1, 1, 1, &["--cores 8: started with 1"]);
-        assert!(matches!(check_cores(Some(65), true, 128, 128), (64, Some(_))));
+        said(8, 2, 2, 2, &["--cores 8: started with 2", "CPUs"]);
+        said(3, 4, 2, 2, &["--cores 3: started with 2", "quota"]);
+        said(65, 128, 128, 64, &["--cores 65: started with 64"]);
+        said(8, 1, 1, 1, &["--cores 8: started with 1"]);
+        assert!(matches!(check_cores(65, true, 128, 128), (64, Some(_))));
     }
 }

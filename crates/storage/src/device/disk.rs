@@ -4,6 +4,7 @@
 //! is real. The crash tests put a simulated one here, which loses unsynced data. With the real one both are compiled
 //! away.
 
+use super::space::{Space, file_system, require_memory};
 use crate::{
     data_dirs,
     log::{
@@ -182,15 +183,6 @@ pub(crate) fn writes_through(directory: &Path) -> bool {
     read("fua").trim() == "1" || read("write_cache").trim() == "write through"
 }
 
-fn file_system(directory: &Path) -> u32 {
-    rustix::fs::statfs(directory).map_or(0, |found| found.f_type as u32)
-}
-
-/// Whether `directory` is on a tmpfs, which has nothing to flush.
-pub(crate) fn is_in_memory(directory: &Path) -> bool {
-    file_system(directory) == libc::TMPFS_MAGIC as u32
-}
-
 pub(crate) fn copies_on_write(directory: &Path) -> bool {
     COPY_ON_WRITE.contains(&file_system(directory))
 }
@@ -329,6 +321,10 @@ impl Directory for LogDirectory {
     }
 
     fn reserve(&mut self, file: &Self::File, bytes: u64) -> io::Result<()> {
+        // One block is enough to start a server.
+        if bytes > BLOCK_BYTES as u64 {
+            require_memory(&self.path, bytes)?;
+        }
         match rustix::fs::fallocate(&file.zeros, FallocateFlags::empty(), 0, bytes) {
             Ok(()) => Ok(()),
             // NFS, FUSE and others have no fallocate: the zeros themselves reserve the space.
@@ -344,7 +340,7 @@ impl Directory for LogDirectory {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let found = rustix::fs::fstatvfs(&self.names)?;
-        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+        Ok(Space::of_disk(&found).within_container(&self.path).free_bytes)
     }
 
     fn overwrites_in_place(&self) -> bool {

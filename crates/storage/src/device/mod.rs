@@ -17,6 +17,7 @@ mod mapped;
 #[allow(unsafe_code)]
 #[doc(hidden)]
 pub mod ring;
+pub(crate) mod space;
 mod write_back;
 #[allow(unsafe_code)]
 mod write_map;
@@ -27,11 +28,10 @@ use crate::log::{
     log_config::LogConfig,
     window::Half,
 };
-use disk::{
-    Durability, EndedWrite, Flusher, LogWrite, SegmentFile, copies_on_write, is_in_memory, writes_through,
-};
+use disk::{Durability, EndedWrite, Flusher, LogWrite, SegmentFile, copies_on_write, writes_through};
 use mapped::{AfterCopy, Copier, MappedWriter};
 use ring::{Ring, RingCall, duplicate};
+use space::is_in_memory;
 use std::{
     fmt, io,
     os::fd::{OwnedFd, RawFd},

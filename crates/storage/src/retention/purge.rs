@@ -7,6 +7,7 @@
 
 use crate::{
     data_dirs::{DataDirs, NamedFile, first_log_after, hex, list, sync_names},
+    device::space::Space,
     markers::watched::locked,
     recovery::{cut_off, rebuild::COPY_PREFIX},
     snapshot::{SUPERSEDED_PREFIX, snapshot_scan::is_whole_uncached},
@@ -150,11 +151,10 @@ impl Purger {
         let snapshots = dirs.snapshots().unwrap_or_default();
         let snapshot_bytes = total_bytes(snapshots.last());
         let is_short = |directory: &Path, divisor: u64| {
-            rustix::fs::statvfs(directory).is_ok_and(|disk| {
-                let log_bytes = (disk.f_blocks / 8).saturating_mul(disk.f_frsize);
+            Space::of(directory).is_ok_and(|disk| {
+                let log_bytes = disk.total_bytes / 8;
                 let reserve = 2 * snapshot_bytes + log_bytes.clamp(LOG_RESERVE_BYTES.0, LOG_RESERVE_BYTES.1);
-                // A file system without a limit reports no blocks.
-                disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < reserve / divisor
+                disk.total_bytes > 0 && disk.free_bytes < reserve / divisor
             })
         };
         remove_folders(&dirs, SUPERSEDED_PREFIX, &mut removed, |folder, _| is_short(&folder.path, 1))?;
@@ -280,7 +280,7 @@ fn total_bytes<'a>(files: impl IntoIterator<Item = &'a NamedFile>) -> u64 {
 }
 
 fn free_bytes(directory: &Path) -> u64 {
-    rustix::fs::statvfs(directory).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    Space::of(directory).map_or(u64::MAX, |disk| disk.free_bytes)
 }
 
 /// How much more history may be kept.

@@ -17,7 +17,7 @@ pub mod snapshot_scan;
 
 use crate::{
     data_dirs::{DataDirs, create_anew, sync_names},
-    device::map::FileMap,
+    device::{map::FileMap, space::require_memory},
     read_ahead::{Feed, ReadAhead},
 };
 use compression::{Compression, Packer, Unpacker};
@@ -122,6 +122,7 @@ fn put(snapshot: &mut SnapshotWriter, path: &Path, zxid: Zxid, options: Snapshot
     let mut chunk = Vec::new();
     loop {
         let has_more = snapshot.next_chunk(&mut chunk);
+        out.is_hurried = snapshot.is_hurried();
         out.put(&chunk)?;
         chunk.clear();
         if !has_more {
@@ -157,19 +158,29 @@ pub fn verify_content(snapshot: &SnapshotWriter) -> io::Result<()> {
 }
 
 struct Output {
+    path: PathBuf,
     packer: Packer<File>,
     sum: Adler32,
     bytes: u64,
     unsynced_bytes: u64,
     is_paced: bool,
+    /// Writes wait for this snapshot.
+    is_hurried: bool,
 }
 
 impl Output {
     /// Creates the file and writes the header.
     fn create(path: &Path, options: SnapshotOptions) -> io::Result<Self> {
         let packer = Packer::new(options.compression, create_anew(path)?)?;
-        let mut out =
-            Self { packer, sum: Adler32::new(), bytes: 0, unsynced_bytes: 0, is_paced: options.is_paced };
+        let mut out = Self {
+            path: path.to_owned(),
+            packer,
+            sum: Adler32::new(),
+            bytes: 0,
+            unsynced_bytes: 0,
+            is_paced: options.is_paced,
+            is_hurried: false,
+        };
         out.put(&SNAPSHOT_HEADER)?;
         Ok(out)
     }
@@ -181,12 +192,16 @@ impl Output {
         self.unsynced_bytes += bytes.len() as u64;
         if self.unsynced_bytes >= SYNC_BYTES {
             self.unsynced_bytes = 0;
+            // The last bytes have fitted only if some room is left.
+            require_memory(&self.path, 1)?;
             let started = Instant::now();
             self.packer.inner().sync_data()?;
             if self.is_paced {
                 // Dropping the cached pages lets the next writes reuse them. In a virtual machine, fresh pages for a whole
                 // snapshot cost more than all its other work, and they evict other cached data. Only a hint.
                 let _ = rustix::fs::fadvise(self.packer.inner(), 0, None, rustix::fs::Advice::DontNeed);
+            }
+            if self.is_paced && !self.is_hurried {
                 std::thread::sleep(started.elapsed().min(Duration::from_millis(200)));
             }
         }

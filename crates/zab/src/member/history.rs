@@ -15,6 +15,7 @@ pub(crate) struct LogPositions {
     proven: Zxid,
     replayed: Zxid,
     cheap_from: Zxid,
+    near_from: Zxid,
     /// The last reconfig that was appended.
     last_reconfig: Option<(Zxid, Bytes)>,
 }
@@ -28,6 +29,7 @@ impl LogPositions {
             proven,
             replayed,
             cheap_from: Zxid(i64::MAX),
+            near_from: Zxid(i64::MIN),
             last_reconfig: None,
         }
     }
@@ -67,6 +69,15 @@ impl LogPositions {
     /// The records after this zxid are cheaper to send than a snapshot.
     pub(crate) const fn cheap_from(&self) -> Zxid {
         self.cheap_from
+    }
+
+    /// The records after this zxid are so short that live traffic may wait behind them.
+    pub(crate) const fn near_from(&self) -> Zxid {
+        self.near_from
+    }
+
+    pub(crate) const fn set_near_from(&mut self, zxid: Zxid) {
+        self.near_from = zxid;
     }
 
     pub(crate) const fn set_cheap_from(&mut self, zxid: Zxid) {

@@ -162,6 +162,14 @@ impl Node {
         }
     }
 
+    /// A learner that lacks `zxid` is too many bytes behind for live traffic, and is first sent more history.
+    #[doc(hidden)]
+    pub fn set_near_from(&mut self, zxid: Zxid) {
+        if let State::Member(member, _) = &mut self.state {
+            member.history.set_near_from(zxid);
+        }
+    }
+
     /// Whether observer masters are enabled.
     pub fn has_observer_masters(&self) -> bool {
         matches!(&self.state, State::Member(member, _) if member.masters.is_some())

@@ -109,7 +109,8 @@ impl Synchroniser<'_> {
         self.advance(member, through, step)
     }
 
-    /// The learner has everything through `sent`. If it is far behind, it is sent another batch of history and no live traffic.
+    /// The learner has everything through `sent`. If it is far behind in records or in bytes, it is sent another
+    /// batch of history and no live traffic, which would pile up in its link's queue.
     /// Otherwise one step sends the remaining history, the outstanding proposals and NEWLEADER, and starts live traffic. (A
     /// learner that must acknowledge NEWLEADER is sent every proposal from here on, Q52.)
     fn advance(mut self, member: &Replica, sent: Zxid, step: &mut Step) -> Outcome {
@@ -122,7 +123,8 @@ impl Synchroniser<'_> {
         } else {
             sent
         };
-        if member.history.tail().records(after, committed) > member.config.join_records_max {
+        let records = member.history.tail().records(after, committed);
+        if records > member.config.join_records_max || records > 0 && after < member.history.near_from() {
             self.transferring(member, committed, Transfer::History)?;
             step.effects.push(Effect::SendHistory { link, after, through: committed, committed });
             return Ok(());

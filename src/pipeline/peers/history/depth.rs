@@ -67,7 +67,11 @@ impl LogDepth {
         if snapshot_bytes == 0 {
             return Zxid(i64::MIN);
         }
-        let most = ((snapshot_bytes as f64 * factor) as u64).max(ALWAYS_BYTES);
+        self.within(((snapshot_bytes as f64 * factor) as u64).max(ALWAYS_BYTES))
+    }
+
+    /// The records above this one take at most `most` bytes.
+    pub(super) fn within(&self, most: u64) -> Zxid {
         let first = self.marks.partition_point(|(_, bytes)| self.bytes - bytes > most);
         self.marks.get(first).map_or(Zxid(i64::MAX), |(zxid, _)| *zxid)
     }

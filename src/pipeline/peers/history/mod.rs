@@ -15,10 +15,11 @@ mod window;
 use crate::{
     peers::PeerLinks,
     pipeline::{
+        context::TurnContext,
         options::{LogDisk, MemberOptions},
         owners::Owners,
         peers::name_of,
-        store::state::StateMachine,
+        store::{ReplicatedStore, votes},
     },
 };
 use depth::LogDepth;
@@ -40,11 +41,17 @@ use zkfast_storage::{
     history::LogReader,
     purge::{LogHold, PurgeMark},
 };
-use zkfast_wire::{TxnHeader, Zxid, extension::PeerExtension, quorum::Proposals};
-use zkfast_zab::LinkId;
+use zkfast_wire::{Packet, TxnHeader, Zxid, extension::PeerExtension, quorum::Proposals};
+use zkfast_zab::{Event, LinkId};
 
 /// Newest records of a long stretch that are sent from memory, and more of them where the disk is slower than the others'.
 pub(super) const FROM_MEMORY_MAX: usize = 32_768;
+
+/// A learner that lacks so few bytes gets live traffic, however slow its link is.
+const NEAR_BYTES: u64 = 1 << 20;
+
+/// The writes of so many milliseconds are a short delay for the live traffic behind them.
+const NEAR_MS: u64 = 1000;
 
 /// The end of the log, as other servers may need it.
 #[derive(Debug)]
@@ -61,8 +68,9 @@ pub(in crate::pipeline) struct History {
     gaps: u64,
     /// The purge position, as last passed to `zab`.
     purged: Zxid,
-    /// Protects the logs that each synchronizing learner needs from a purge.
-    holds: BTreeMap<LinkId, LogHold>,
+    /// For each synchronizing learner: the hold that protects its logs from a purge, and when its last transfer
+    /// began, in milliseconds.
+    holds: BTreeMap<LinkId, (LogHold, u64)>,
     /// The last zxid of the newest DIFF that could not be read from the files. Learners that lack it are sent a snapshot.
     unreadable: Arc<AtomicI64>,
     /// The zxid and timestamp of the last transaction before the start.
@@ -167,6 +175,21 @@ impl History {
         (std::mem::replace(&mut self.cheap_from, floor) != floor).then_some(floor)
     }
 
+    /// If `event` continues a learner's synchronization: the record from which that learner may get live traffic.
+    ///
+    /// Otherwise: 1. A learner on a slow link lacks a few large records. 2. Live traffic queues behind them, until
+    /// the link is closed. 3. It lacks even more, and its transfer starts again.
+    #[inline]
+    pub(in crate::pipeline) fn near_from(&self, context: &TurnContext, event: &Event) -> Option<Zxid> {
+        let (Event::Transferred { link, .. } | Event::Packet { link, packet: Packet::AckEpoch { .. } }) =
+            event
+        else {
+            return None;
+        };
+        let is_recent = self.holds.get(link).is_some_and(|(_, begun_ms)| context.now_ms < begun_ms + NEAR_MS);
+        Some(self.depth.within(if is_recent { context.budget.link_pause_bytes() as u64 } else { NEAR_BYTES }))
+    }
+
     /// How far the log was purged, if that has changed.
     pub(in crate::pipeline) fn newly_purged(&mut self) -> Option<Zxid> {
         let floor = self.purge_mark.floor().max(Zxid(self.unreadable.load(Relaxed)));
@@ -195,7 +218,7 @@ impl History {
         let hold = self.purge_mark.hold(after);
         if through == committed {
             // More may follow. Proposals that are not committed are the last stretch.
-            self.holds.insert(link, hold.clone());
+            self.holds.insert(link, (hold.clone(), context.now_ms));
         }
         let window = &self.window;
         let is_in_memory = after >= window.base();
@@ -260,15 +283,20 @@ impl History {
     /// Queues SNAP, a snapshot of the tree as it is now, and the signature.
     pub(super) fn send_snapshot(
         &mut self,
-        state: &mut StateMachine,
+        context: &TurnContext,
+        ReplicatedStore { state, replication, .. }: &mut ReplicatedStore,
         links: &mut impl PeerLinks,
         link: LinkId,
         zxid: Zxid,
     ) -> io::Result<()> {
         let shown = state.last_applied();
         assert!(shown == zxid, "the tree shows {shown}, not {zxid}");
-        self.holds.insert(link, self.purge_mark.hold(zxid));
-        let mut source = SnapshotSource::new(state.snapshot());
+        self.holds.insert(link, (self.purge_mark.hold(zxid), context.now_ms));
+        let snapshot = state.snapshot();
+        if !links.server_at(link).is_some_and(|server| votes(replication, server)) {
+            snapshot.make_optional();
+        }
+        let mut source = SnapshotSource::new(snapshot);
         let stream = Box::new(move |out: &mut Vec<u8>| source.next_piece(out));
         let started = links.stream(link, zxid, stream);
         log::info!("sending a snapshot at {zxid} to {}", name_of(links, link));

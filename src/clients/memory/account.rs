@@ -1,0 +1,442 @@
+//! One client core's access to the memory ledger: it reserves memory for large messages, and decides when a
+//! connection must be closed.
+
+use super::ledger::{Balance, Charge, Holding, Ledger, Shortfall};
+use crate::{
+    clients::{
+        connection::Connection,
+        flow::{bounds, wait::Wait},
+    },
+    runtime::{clock::Clock, lanes::Doorbell, memory::is_left_to_host},
+};
+use std::{
+    cell::Cell,
+    sync::{Arc, atomic::Ordering::SeqCst},
+};
+use zkfast_config::{MemoryBudget, limits};
+
+/// A client that has moved no byte for so many milliseconds has stopped, unless a waiting client has more time.
+const STALL_MS: u64 = 1000;
+
+/// The smallest cap for a socket's receive buffer.
+const SOCKET_INPUT_BYTES_MIN: usize = 32 << 10;
+
+/// A core reports its charge when that has changed by 64 KiB, so short requests access no shared counter.
+#[inline(always)]
+fn chunk_bytes() -> usize {
+    4 * bounds::large_message_bytes()
+}
+
+/// A wait is overdue after 1/3 of the session timeout. Clients disconnect after 2/3.
+fn patience_ms(connection: &Connection) -> u64 {
+    u64::from(connection.timeout_ms.unsigned_abs()) / 3
+}
+
+/// All sizes are bytes.
+pub(crate) struct MemoryAccount {
+    ledger: Arc<Ledger>,
+    core: usize,
+    budget: MemoryBudget,
+    clock: Clock,
+    charge: Cell<Charge>,
+    reported: Cell<Charge>,
+    /// As of the last report.
+    balance: Cell<Balance>,
+    pause: Cell<usize>,
+    /// Of the connections that have waited since the last retries began, and as last reported.
+    shortfall: Cell<Shortfall>,
+    reported_shortfall: Cell<Shortfall>,
+    /// Traffic and growth that are allowed before the next review. Any byte that is sent or received may stay in a buffer.
+    credit: Cell<isize>,
+    /// Whether a watch was set since the last review, other than by a setWatches.
+    has_new_watch: Cell<bool>,
+    narrows_sockets: Cell<bool>,
+    next_warning_ms: Cell<u64>,
+}
+
+impl MemoryAccount {
+    pub(crate) fn new(ledger: Arc<Ledger>, core: u16, budget: MemoryBudget, clock: Clock) -> Self {
+        Self {
+            balance: ledger.balance(budget).into(),
+            ledger,
+            core: core.into(),
+            budget,
+            clock,
+            charge: Cell::default(),
+            reported: Cell::default(),
+            pause: bounds::unread_reply_bytes().into(),
+            shortfall: Cell::default(),
+            reported_shortfall: Cell::default(),
+            credit: 0.into(),
+            has_new_watch: false.into(),
+            narrows_sockets: false.into(),
+            next_warning_ms: 0.into(),
+        }
+    }
+
+    pub(crate) fn set_budget(&mut self, budget: MemoryBudget) {
+        self.budget = budget;
+        self.report();
+        self.request_review();
+    }
+
+    /// Lets other cores wake this one when it has the largest holder.
+    pub(crate) fn set_bell(&self, bell: Doorbell) {
+        self.ledger.set_bell(self.core, bell);
+    }
+
+    // The charge
+
+    /// Sets the core's whole charge.
+    #[inline]
+    pub(crate) fn set_charge(&self, charge: Charge) {
+        self.charge.set(charge);
+        if charge.total().abs_diff(self.reported.get().total()) >= chunk_bytes() {
+            self.report();
+        }
+    }
+
+    #[cold]
+    pub(crate) fn report(&self) {
+        let charge = self.charge.get();
+        let (before, balance) =
+            (self.reported.replace(charge), self.ledger.report(self.core, charge, self.budget));
+        self.balance.set(balance);
+        let share = balance.free.max(0) as usize / 4 / self.all_connections(self.ledger.core_count());
+        self.pause.set(share.max(bounds::large_message_bytes() / 8).min(bounds::unread_reply_bytes()).max(1));
+        // Other cores can reuse freed memory only after a review has returned it to the kernel.
+        self.note_traffic(charge.total().abs_diff(before.total()));
+        let has_outgrown = balance.rest_room < 0 && charge.rest > before.rest && self.has_new_watch.get();
+        self.credit.set(self.credit.get().min(if has_outgrown { 0 } else { self.full_credit() }));
+    }
+
+    /// Connections are spread evenly over `cores`.
+    fn all_connections(&self, cores: usize) -> usize {
+        self.ledger.registry.cores()[self.core].connections.get().max(1) as usize * cores.max(1)
+    }
+
+    // Limits that follow from the free memory
+
+    /// Whether the pool is empty.
+    #[inline]
+    pub(crate) fn is_low(&self) -> bool {
+        self.balance.get().free < 0
+    }
+
+    /// See [`Ledger::is_crowded`].
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.balance.get().is_crowded
+    }
+
+    pub(crate) fn pool_bytes(&self) -> usize {
+        self.budget.pool_bytes()
+    }
+
+    /// The most that the buffers of all connections can take beside the tree and the watches.
+    pub(crate) fn capacity_bytes(&self) -> usize {
+        self.balance.get().capacity_max
+    }
+
+    /// The most that the watches of one request can take.
+    pub(crate) fn restored_bytes_max(&self) -> usize {
+        self.capacity_bytes().max(self.balance.get().rest_room.max(0) as usize)
+    }
+
+    /// The free memory that a few connections may take for themselves. A quarter of the pool's capacity is left
+    /// for the others.
+    pub(crate) fn spare_bytes(&self) -> usize {
+        let balance = self.balance.get();
+        (balance.free.max(0) as usize).saturating_sub(balance.capacity / 4)
+    }
+
+    /// The most replies that a connection may have unread or reserved when a write passes its reads. An equal
+    /// share alone would let many idle connections take group commit from a busy one.
+    pub(crate) fn reserved_bytes_max(&self) -> usize {
+        (self.spare_bytes() / 16).max(self.pause.get()).min(bounds::reserved_bytes())
+    }
+
+    /// The unsent output at which a connection's requests wait, and up to which it gets its own copy of a value or list. All
+    /// connections may read at once, so this is an equal share of at most 25 % of the free memory.
+    #[inline]
+    pub(crate) fn pause_bytes(&self) -> usize {
+        self.pause.get()
+    }
+
+    /// The cap for each socket's receive buffer. All clients may send at once, also while the server is paused,
+    /// so this is an equal share of the pool's capacity, and of the memory above it that is left for the kernel.
+    pub(crate) fn socket_input_bytes(&self) -> usize {
+        let bytes = self.balance.get().capacity + 2 * self.pool_bytes();
+        let share = bytes / self.all_connections(self.ledger.core_count() - 1);
+        1 << share.max(SOCKET_INPUT_BYTES_MIN).ilog2()
+    }
+
+    /// Whether the kernel's send buffers must stay small. They grow by themselves, so this begins before the pool
+    /// is empty.
+    pub(crate) fn narrows_sockets(&self) -> bool {
+        self.narrows_sockets.get()
+    }
+
+    /// The memory for a listing of watches or ephemerals. A short one always fits.
+    pub(crate) fn listing_bytes_max(&self) -> isize {
+        self.balance.get().free.max(self.pool_bytes() as isize / 2)
+    }
+
+    /// The charge for one value, list or listing. An operator must be able to list the znodes that fill the tree, so a reply that
+    /// can never fit is charged less. Only one such reply fits at a time.
+    pub(crate) fn reply_charge(&self, bytes: usize) -> usize {
+        if bytes < bounds::gather_bytes() { bytes } else { bytes.min(self.balance.get().capacity / 4 * 3) }
+    }
+
+    /// Whether a reply that is [charged less](Self::reply_charge) than its size fits into the memory at all.
+    pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
+        let memory = &self.ledger.registry.pipeline().memory;
+        let used = memory.used_bytes.get() + memory.outside_bytes.get() + bytes as u64;
+        is_left_to_host() || self.budget.limit_bytes().is_none_or(|limit| used <= limit / 100 * 95)
+    }
+
+    /// Whether a list of children fits however wrong its estimate is. Its names are a part of the tree, and a
+    /// buffer that grows holds them twice.
+    pub(crate) fn has_room_for_any_list(&self) -> bool {
+        self.has_room_for(2 * self.ledger.registry.pipeline().memory.tree_bytes.get() as usize)
+    }
+
+    // Reservations. Each lasts until `set_charge`.
+
+    /// Charges `bytes` for the connection's next reply. If they do not fit, records that the connection needs
+    /// them.
+    #[cold]
+    pub(crate) fn reserve_reply(&self, connection: &mut Connection, bytes: usize) -> Result<(), Wait> {
+        if bytes < bounds::large_message_bytes() || self.extend_reply(connection, 0, bytes) {
+            return Ok(());
+        }
+        Err(self.note_waiting(connection, bytes, Wait::ReplyMemory))
+    }
+
+    /// Raises the charge for one reply from `held` to `bytes`, if that fits.
+    pub(crate) fn extend_reply(&self, connection: &Connection, held: usize, bytes: usize) -> bool {
+        let more = Charge { output: bytes - held, ..Charge::default() };
+        if connection.outstanding.has_write() {
+            // A read that a write has passed cannot wait (S18).
+            return self.add(connection, more, |balance| self.overdraft_max() - balance.overdraft);
+        }
+        // A socket usually takes a short reply at once, so that need not wait behind the long ones.
+        let is_short = bytes < bounds::gather_bytes() && connection.output.is_empty();
+        let kept = if is_short { -(self.pool_bytes() as isize) / 4 } else { self.awaited_bytes(connection) };
+        self.add(connection, more, |balance| balance.reply_room - kept)
+    }
+
+    /// As [`Self::reserve_reply`], for input.
+    #[cold]
+    pub(crate) fn reserve_input(&self, connection: &mut Connection, bytes: usize) -> Result<(), Wait> {
+        self.reserve_frame(connection, bytes, 0)
+    }
+
+    /// As [`Self::reserve_input`], for a request beside `accepted` bytes of others. As much must be free for
+    /// their copies on the way to the log.
+    pub(crate) fn reserve_frame(
+        &self,
+        connection: &mut Connection,
+        bytes: usize,
+        accepted: usize,
+    ) -> Result<(), Wait> {
+        let more = Charge { input: bytes, ..Charge::default() };
+        let kept = self.awaited_bytes(connection).max(accepted as isize - bytes as isize);
+        if bytes < bounds::large_message_bytes() || self.add(connection, more, |balance| balance.free - kept)
+        {
+            return Ok(());
+        }
+        Err(self.note_waiting(connection, bytes, Wait::RequestMemory))
+    }
+
+    /// The memory that the connection must leave for the replies that have waited longer. Those of other cores
+    /// count only for a newcomer, or two cores would wait for each other.
+    fn awaited_bytes(&self, connection: &Connection) -> isize {
+        let own = self.shortfall.get().reply_bytes;
+        let all =
+            if connection.hold.wanted_bytes() == 0 { self.balance.get().shortfall.reply_bytes } else { 0 };
+        own.max(all).min(self.pool_bytes()) as isize
+    }
+
+    /// Adds `more` to the charge, if that fits into the `room` of the balance.
+    fn add(&self, connection: &Connection, more: Charge, room: impl Fn(Balance) -> isize) -> bool {
+        let before = self.charge.get();
+        let may_fit = || room(self.balance.get()) >= more.total() as isize;
+        // Retries use the report of `begin_retries`.
+        if (more.total() >= chunk_bytes() || !may_fit()) && connection.hold.wanted_bytes() == 0 {
+            self.report();
+        }
+        // Other cores would take a charge that cannot fit for an overdraft.
+        if !may_fit() {
+            return false;
+        }
+        self.set_charge(before.plus(more));
+        let fits = room(self.balance.get()) >= 0;
+        if !fits {
+            self.set_charge(before);
+        }
+        fits
+    }
+
+    // Waiting
+
+    /// Records that the connection needs `bytes`, and returns `reason`. The wait counts only once its client has
+    /// read all earlier output.
+    pub(crate) fn note_waiting(&self, connection: &mut Connection, bytes: usize, reason: Wait) -> Wait {
+        self.warn();
+        let is_blameless = connection.output.is_empty() && connection.timeout_ms > 0;
+        let patience_ms = patience_ms(connection);
+        connection.hold.want_memory(bytes, is_blameless.then_some(self.clock.now_ms() + patience_ms));
+        if is_blameless {
+            let earlier = self.shortfall.get();
+            let overdue_after_ms = self.is_overdue(connection).then_some(patience_ms);
+            self.shortfall.set(Shortfall {
+                bytes: earlier.bytes + bytes,
+                reply_bytes: earlier.reply_bytes + if reason == Wait::ReplyMemory { bytes } else { 0 },
+                overdue_after_ms: overdue_after_ms.into_iter().chain(earlier.overdue_after_ms).min(),
+            });
+        }
+        reason
+    }
+
+    fn is_overdue(&self, connection: &Connection) -> bool {
+        connection.hold.is_overdue(|| self.clock.now_ms())
+    }
+
+    /// Whether the connection has waited long for a reply that would not fit even into an empty pool.
+    pub(crate) fn waits_in_vain(&self, connection: &Connection, bytes: usize) -> bool {
+        bytes > self.balance.get().capacity && self.is_overdue(connection)
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.shortfall.get().bytes > 0
+    }
+
+    /// Call before the waiting connections are retried. The connections that still wait are recorded again.
+    pub(crate) fn begin_retries(&self) {
+        if self.shortfall.take().bytes > 0 || self.is_low() {
+            self.report();
+        }
+    }
+
+    /// Call after the waiting connections were retried.
+    pub(crate) fn end_retries(&self) {
+        let shortfall = self.shortfall.get();
+        if self.reported_shortfall.replace(shortfall) != shortfall {
+            self.ledger.report_shortfall(self.core, shortfall);
+            self.report();
+        }
+    }
+
+    // Watches
+
+    #[inline]
+    pub(crate) fn note_new_watch(&self) {
+        self.has_new_watch.set(true);
+    }
+
+    /// Charges `bytes` of watches that a setWatches has restored. Returns whether they fit.
+    pub(crate) fn add_restored(&self, bytes: usize) -> bool {
+        let before = self.charge.get();
+        self.charge.set(Charge { rest: before.rest + bytes, ..before });
+        self.report();
+        self.balance.get().rest_room >= 0
+    }
+
+    // Reviews
+
+    /// All cores together may use 25 % of the pool's room before they measure again.
+    fn full_credit(&self) -> isize {
+        let room = self.pool_bytes() as isize - self.balance.get().overdraft;
+        (room / 4 / self.ledger.core_count() as isize).max(limits::SEND_BYTES_PER_TURN as isize)
+    }
+
+    /// Counts bytes that may have changed the size of a buffer that only a review measures.
+    #[inline]
+    pub(crate) fn note_traffic(&self, bytes: usize) {
+        self.credit.set(self.credit.get() - bytes as isize);
+    }
+
+    #[inline]
+    pub(crate) fn is_review_due(&self) -> bool {
+        self.credit.get() <= 0
+    }
+
+    pub(crate) fn request_review(&self) {
+        self.credit.set(0);
+    }
+
+    #[inline]
+    pub(crate) fn take_review_request(&self) -> bool {
+        self.ledger.take_review_request(self.core)
+    }
+
+    /// Takes the measurements of a review, after the charge is set. `in_transit` are this core's bytes in sockets
+    /// and requests. Sockets are narrowed if twice as many more would not fit.
+    pub(crate) fn note_review(&self, in_transit: usize) {
+        self.report();
+        let balance = self.balance.get();
+        self.narrows_sockets.set((2 * in_transit * self.ledger.core_count()) as isize > balance.free);
+        if self.has_new_watch.take() || balance.rest_room >= 0 {
+            self.ledger.has_unfit_watch.store(balance.rest_room < 0, SeqCst);
+        }
+    }
+
+    /// Whether the largest holder of watches must be closed.
+    pub(crate) fn lacks_watch_room(&self) -> bool {
+        self.balance.get().rest_room < 0 && self.ledger.has_unfit_watch.load(SeqCst)
+    }
+
+    /// Set if a client that does not keep up must be closed: the milliseconds for which it must have been stalled.
+    /// The first row that applies decides. Most count only at a sweep, so that the clients that were served after
+    /// the last one have had time to read.
+    pub(crate) fn fatal_stall_ms(&self, is_sweep: bool) -> Option<u64> {
+        let (balance, pool) = (self.balance.get(), self.pool_bytes() as isize);
+        match () {
+            // Events would fill the memory.
+            () if balance.overdraft > pool => Some(0),
+            () if !is_sweep => None,
+            () if balance.overdraft > pool / 2 || balance.blocks_growth => Some(STALL_MS),
+            () if balance.free < balance.shortfall.bytes as isize => balance.shortfall.overdue_after_ms,
+            () => None,
+        }
+    }
+
+    /// The overdraft at which not even a read that cannot wait is answered.
+    fn overdraft_max(&self) -> isize {
+        self.pool_bytes() as isize / 2 * 3
+    }
+
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        self.balance.get().overdraft > self.overdraft_max()
+    }
+
+    /// See [`Ledger::is_largest`]. The core that has a larger one may not be running, so a very large holder does
+    /// not wait for it.
+    pub(crate) fn is_largest(&self, holding: Holding, weight: usize) -> bool {
+        let pool = self.pool_bytes();
+        let is_urgent = match holding {
+            Holding::Buffers => self.is_overdrawn(),
+            Holding::Watches => self.balance.get().rest_room < -(pool as isize),
+        };
+        self.ledger.is_largest(self.core, holding, weight) || is_urgent && weight > pool
+    }
+
+    /// Records the weight of the core's largest holder.
+    pub(crate) fn set_largest(&self, holding: Holding, weight: usize) {
+        self.ledger.set_largest(self.core, holding, weight);
+    }
+
+    pub(crate) fn end_review(&self) {
+        self.credit.set(self.full_credit());
+    }
+
+    fn warn(&self) {
+        if self.clock.now_ms() >= self.next_warning_ms.get() {
+            self.next_warning_ms.set(self.clock.now_ms() + 60_000);
+            log::warn!(
+                "Delaying large requests and replies: the server is short of memory. No data is lost. Look for clients that \
+                 read slowly, or raise memoryLimit."
+            );
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Tests of who is closed when memory is short, and of who is not. The limit is 64 MiB.
+
+use super::{budgets::writer_of, *};
+use crate::{clients::memory::ledger::SocketMemory, metrics::PipelineCounters};
+use zkfast_config::MemoryBudget;
+
+const MIB: u64 = 1 << 20;
+const PATH_BYTES: usize = 10_000;
+
+/// The tree has its whole share, which leaves about 20 MiB for watches.
+fn full_server() -> Story {
+    let story = Story::with_lane(1024, |config| config.buffers.budget = MemoryBudget::of(64 * MIB));
+    pipeline(&story).memory.tree_bytes.set(20 * MIB);
+    story
+}
+
+fn pipeline(story: &Story) -> Arc<PipelineCounters> {
+    story.core.context.shared.board.pipeline()
+}
+
+fn paths(id: ConnectionId, mib: usize) -> impl Iterator<Item = String> {
+    (0..(mib << 20) / PATH_BYTES).map(move |number| format!("/{}/{number:0PATH_BYTES$}", id.slot))
+}
+
+/// A new client with about `mib` MiB of watches.
+fn watcher(story: &mut Story, mib: usize) -> ConnectionId {
+    let id = story.client();
+    for path in paths(id, mib) {
+        story.ask(id, 1, &exists(&path, true));
+        assert_eq!(story.got(id)[0].reply().1, ErrorCode::NO_NODE, "a watch never fails");
+    }
+    id
+}
+
+/// Danger: a small user of watches is closed for another's leak, or the leak is never closed.
+#[test]
+fn new_watch_that_does_not_fit_closes_the_largest_holder() {
+    let mut story = full_server();
+    let [largest, _] = [15, 3].map(|mib| watcher(&mut story, mib));
+    assert_eq!(story.review_after(0), []);
+    watcher(&mut story, 3);
+    assert_eq!(story.review_after(0), [largest]);
+    assert_eq!(story.review_after(500), []);
+}
+
+/// Danger: each victim's setWatches closes the next holder, without end. Or a client with one watch cannot
+/// come back to a server whose memory others hold.
+#[test]
+fn restored_watches_that_do_not_fit_close_only_their_own_connection() {
+    let mut story = full_server();
+    let holder = watcher(&mut story, 18);
+    assert_eq!(story.review_after(0), []);
+    let [returning, modest] = [(); 2].map(|()| story.client());
+    let restore = |story: &mut Story, id, path: &str| {
+        let persistent = vec![path.into()];
+        story.ask(
+            id,
+            1,
+            &Request::SetWatches(SetWatchesRequest { persistent, ..SetWatchesRequest::default() }),
+        );
+        story.got(id)
+    };
+    paths(returning, 4).for_each(|path| _ = restore(&mut story, returning, &path));
+    assert_eq!(restore(&mut story, modest, "/lock")[0].reply(), (1, ErrorCode::OK));
+    assert_eq!(story.review_after(0), []);
+    assert_eq!([holder, returning].map(|id| story.phase(id)), [Phase::Serving, Phase::Dead]);
+}
+
+/// Danger: a growing tree takes the memory of watches, and their holders are closed or a large read starves.
+#[test]
+fn watches_borrow_from_the_tree_and_are_not_closed_for_it_or_for_a_read() {
+    let mut story = full_server();
+    pipeline(&story).memory.tree_bytes.set(0);
+    watcher(&mut story, 30);
+    assert_eq!(story.review_after(0), []);
+    assert!((10..14).contains(&(pipeline(&story).memory.lent_bytes.get() / MIB)));
+    // An Apache leader lets the tree grow all the same.
+    pipeline(&story).memory.tree_bytes.set(20 * MIB);
+    assert_eq!(story.review_after(0), []);
+    let reader = writer_of(&mut story, "/large", 900_000);
+    assert_eq!(story.data(reader, "/large").len(), 900_000);
+    assert_eq!(story.review_after(60_000), []);
+}
+
+/// Danger: fragmentation and leaked watches together get the process killed, while the estimates show free
+/// memory. Or other programs' memory closes a client.
+#[test]
+fn watches_borrow_only_memory_that_the_process_really_has() {
+    for (uncharged_mib, outside_mib, is_closed) in [(20, 0, false), (20, 40, false), (40, 0, true)] {
+        let mut story = full_server();
+        pipeline(&story).memory.tree_bytes.set(0);
+        pipeline(&story).memory.uncharged_bytes.set(uncharged_mib * MIB);
+        pipeline(&story).memory.outside_bytes.set(outside_mib * MIB);
+        let leaker = watcher(&mut story, 30);
+        assert_eq!(story.review_after(0), Vec::from_iter(is_closed.then_some(leaker)));
+    }
+}
+
+/// Clients that have each asked for a value of 1 MB of their own, and read nothing yet.
+fn fetchers(story: &mut Story, count: usize) -> Vec<ConnectionId> {
+    let fetch = |number| {
+        let path = format!("/{number}");
+        let id = writer_of(story, &path, 1_000_000);
+        story.ask(id, 1, &get(&path, false));
+        id
+    };
+    (0..count).map(fetch).collect()
+}
+
+/// Danger: a request that has waited long closes a client that reads its replies.
+#[test]
+fn overdue_read_waits_for_clients_that_keep_reading() {
+    let mut story = Story::with_free_memory(2_500_000);
+    let [first, second, waiting] = fetchers(&mut story, 3)[..] else { unreachable!() };
+    for _ in 0..10 {
+        assert_eq!((story.review_after(1000), story.unsent(waiting)), (vec![], 0));
+        [first, second].iter().for_each(|id| _ = story.take_piece(*id, 1000, &mut Vec::new()));
+    }
+    story.take_bytes(first);
+    story.core.end_turn();
+    assert!(story.unsent(waiting) > 1_000_000);
+}
+
+/// Danger: replies wait for the requests in the kernel's buffers, which are read only after them.
+#[test]
+fn input_cannot_take_the_pool_from_replies() {
+    let mut story = full_server();
+    let reader = writer_of(&mut story, "/large", 900_000);
+    let flooded = SocketMemory { input_bytes: 40 << 20, ..SocketMemory::default() };
+    assert_eq!(story.core.review_memory(true, |_| flooded), []);
+    assert!(story.core.context.memory.is_low());
+    assert_eq!(story.data(reader, "/large").len(), 900_000);
+}
+
+/// Danger: a client that never reads keeps the memory for lack of which writes are refused. Or it is closed for
+/// other programs' memory, or while it still reads.
+#[test]
+fn borrowed_memory_is_taken_back_only_from_stalled_clients() {
+    let mut story = full_server();
+    let ids = fetchers(&mut story, 12);
+    pipeline(&story).memory.outside_bytes.set(60 * MIB);
+    assert_eq!(story.review_after(5000), []);
+    pipeline(&story).memory.uncharged_bytes.set(56 * MIB);
+    ids[1..].iter().for_each(|id| _ = story.take_piece(*id, 1000, &mut Vec::new()));
+    assert_eq!(story.review_after(0), [ids[0]]);
+}

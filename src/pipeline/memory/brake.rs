@@ -1,0 +1,132 @@
+//! Keeps the old versions that pinned readers retain within the free memory.
+//!
+//! A snapshot, and a voter's copy of the tree, would only start again if they were cancelled. So the server
+//! slows its writes for such a *needed* reader, and gives up only on one that makes no progress. An *optional*
+//! reader, such as a backup, is cancelled instead.
+//!
+//! A reader frees its versions only when it ends. If writes could use up all room at once, they would then
+//! stand still until that end. So they get half of the room at once, and the rest as the reader advances.
+
+use super::gauge::Measurement;
+use zkfast_tree::{Pin, Tree};
+use zkfast_wire::Zxid;
+
+/// Old versions may take one part in this many of the limit, however full the memory is.
+const LEAST_SHARE: u64 = 32;
+
+/// All sizes are bytes. The *footprint* is the tree, its old versions and the gaps among them. Deletes do not
+/// raise it, and gaps count because compaction cannot move old versions.
+#[derive(Debug, Default)]
+pub(in crate::pipeline) struct Brake {
+    /// The smallest footprint since readers last retained nothing.
+    least_footprint: u64,
+    /// How far the footprint may grow beyond that, until the slowest needed reader advances.
+    allowed: u64,
+    /// The progress of that reader, and since when it has been there, in milliseconds.
+    slowest: Option<(f32, u64)>,
+    credit: Option<u64>,
+    is_overrun: bool,
+    is_logged: bool,
+}
+
+impl Brake {
+    /// The bytes of writes that may be applied before the next step. `None` without a needed reader.
+    pub(in crate::pipeline) const fn credit(&self) -> Option<u64> {
+        self.credit
+    }
+
+    /// Whether the writes have ignored the credit and used up all room, so that a learner must stop reading
+    /// them. No leader waits for an observer, and Apache's waits for nobody.
+    pub(in crate::pipeline) const fn is_overrun(&self) -> bool {
+        self.is_overrun
+    }
+
+    /// Follows a measurement. Writes wait up to `stall_ms_max` for a reader that makes no progress.
+    pub(in crate::pipeline) fn step(
+        &mut self,
+        size: Measurement,
+        tree: &Tree,
+        stall_ms_max: u64,
+        now_ms: u64,
+    ) {
+        let taken = self.measure_growth(tree);
+        let least = size.limit_bytes / LEAST_SHARE;
+        let free = size.budget().resident_full_bytes().saturating_sub(size.bytes);
+        let room = free.max(least.saturating_sub(taken));
+
+        let needed = tree.pins().filter(|pin| !pin.is_optional() && size.budget().limit_bytes().is_some());
+        let Some(reader) = needed.min_by(|one, other| one.progress().total_cmp(&other.progress())) else {
+            *self = Self { least_footprint: self.least_footprint, ..Self::default() };
+            if room == 0 {
+                cancel_optional_readers(size, tree);
+            }
+            return;
+        };
+        let stalled_ms = self.follow(reader, taken, room, now_ms);
+        let credit = self.allowed.saturating_sub(taken);
+        self.credit = Some(credit);
+        self.is_overrun = room == 0 && taken > self.allowed + least;
+        if credit > 0 || cancel_optional_readers(size, tree) {
+            return;
+        }
+        if stalled_ms >= stall_ms_max {
+            return cancel_stalled_reader(reader, stalled_ms, size, tree);
+        }
+        tree.pins().for_each(Pin::hurry);
+        if !std::mem::replace(&mut self.is_logged, true) {
+            log::warn!(
+                "writes are slowed until the snapshot of {} is complete: {}. No data is lost. If this repeats, \
+                 raise the memory limit, or check the disk and the links to the learners",
+                Zxid(reader.view()),
+                size.describe(tree)
+            );
+        }
+    }
+
+    /// The growth of the footprint that the readers have caused.
+    fn measure_growth(&mut self, tree: &Tree) -> u64 {
+        let retained: u64 = tree.pins().map(Pin::retained_bytes).sum();
+        let footprint = tree.memory_bytes() + retained + tree.heap_usage().free_bytes;
+        self.least_footprint = if retained == 0 { footprint } else { self.least_footprint.min(footprint) };
+        footprint - self.least_footprint.max(tree.memory_bytes())
+    }
+
+    /// Divides `room` evenly over the work that the reader has left. Returns for how many milliseconds it has
+    /// not advanced.
+    fn follow(&mut self, reader: Pin<'_>, taken: u64, room: u64, now_ms: u64) -> u64 {
+        let progress = reader.progress();
+        let (before, since_ms) = self.slowest.unwrap_or((progress, now_ms));
+        let share = ((progress - before) / (1.0 - before).max(f32::EPSILON)).clamp(0.0, 1.0);
+        let earned = (room as f32 * share) as u64;
+        self.allowed = (self.allowed + earned).clamp((taken + room) / 2, taken + room);
+        let since_ms = if progress.to_bits() == before.to_bits() { since_ms } else { now_ms };
+        self.slowest = Some((progress, since_ms));
+        now_ms - since_ms
+    }
+}
+
+/// Cancels the optional readers that retain anything. Returns whether there were any.
+fn cancel_optional_readers(size: Measurement, tree: &Tree) -> bool {
+    let holders = Vec::from_iter(tree.pins().filter(|pin| pin.is_optional() && pin.retained_bytes() > 0));
+    for pin in &holders {
+        log::warn!(
+            "cancelling a backup, an export or an observer's snapshot of {}: it is read so slowly that it retains \
+             {} MiB of old versions, and {}. No data is lost. Its reader gets an error",
+            Zxid(pin.view()),
+            pin.retained_bytes().div_ceil(1 << 20),
+            size.describe(tree)
+        );
+        pin.cancel();
+    }
+    !holders.is_empty()
+}
+
+fn cancel_stalled_reader(reader: Pin<'_>, stalled_ms: u64, size: Measurement, tree: &Tree) {
+    log::warn!(
+        "cancelling a snapshot of {}: it has made no progress for {stalled_ms} ms, writes wait for it, and {}. No \
+         data is lost. It will be tried again; check the disk and the links to the learners",
+        Zxid(reader.view()),
+        size.describe(tree)
+    );
+    reader.cancel();
+}

@@ -1,0 +1,171 @@
+//! Measures how full the memory is. No step that follows depends on the cause, so an unforeseen one is
+//! covered too.
+//!
+//! | size | step | where |
+//! |---|---|---|
+//! | 75 % | Return free memory, and compact the tree. | `reclaim` |
+//! | 85 % | Old versions and clients' buffers borrow no more. | `brake`, the clients' ledger |
+//! | 90 % | Refuse writes that add data. | `memory_guard` |
+//!
+//! The rest is for the clients' pool and for the kernel's own memory. The last step refuses writes instead of
+//! pausing them, because a paused write would block the reads and deletes that are queued after it.
+
+use super::compaction::Usage;
+use crate::{
+    pipeline::context::TurnContext,
+    runtime::memory::{self, ProcessSize},
+};
+use zkfast_config::MemoryBudget;
+use zkfast_tree::{Tree, TreeCounts};
+
+/// The first step is logged again after this long below its mark, milliseconds.
+const CALM_MS: u64 = 600_000;
+
+/// The memory in use, and the limit that applies to it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::pipeline) struct Measurement {
+    pub(in crate::pipeline) bytes: u64,
+    /// The part of `bytes` that the container has outside this process.
+    pub(in crate::pipeline) outside_bytes: u64,
+    pub(in crate::pipeline) limit_bytes: u64,
+    /// Whether these are addresses and `ulimit -v`, instead of memory.
+    pub(in crate::pipeline) is_address_space: bool,
+}
+
+impl Measurement {
+    /// The one that is closer to its limit.
+    fn tighter(self, other: Self) -> Self {
+        let product = |a: Self, b: Self| u128::from(a.bytes) * u128::from(b.limit_bytes);
+        if product(other, self) > product(self, other) { other } else { self }
+    }
+
+    pub(super) const fn budget(self) -> MemoryBudget {
+        MemoryBudget::of(self.limit_bytes)
+    }
+
+    /// For the log.
+    pub(super) fn describe(self, tree: &Tree) -> String {
+        let gaps = tree.heap_usage().free_bytes + tree.acl_gap_bytes();
+        let [own, outside, limit, tree, gaps] = [
+            self.bytes - self.outside_bytes,
+            self.outside_bytes,
+            self.limit_bytes,
+            tree.memory_bytes(),
+            gaps,
+        ]
+        .map(|bytes| bytes >> 20);
+        let share = match self.is_address_space {
+            true => format!("of addresses, of the {limit} MiB that ulimit -v allows"),
+            false => format!("of its limit of {limit} MiB"),
+        };
+        let rest = match outside {
+            0 => String::new(),
+            _ => format!("; other programs, tmpfs files and sockets of its container take {outside} MiB"),
+        };
+        format!("the process takes {own} MiB {share} (tree {tree} MiB, fragmentation {gaps} MiB{rest})")
+    }
+}
+
+/// Owns the last measurement.
+#[derive(Debug, Default)]
+pub(in crate::pipeline) struct Gauge {
+    /// `None` without `/proc`.
+    process: Option<ProcessSize>,
+    last: Measurement,
+    is_full: bool,
+    /// When the size was last above the first mark, milliseconds of the server's clock.
+    high_at_ms: Option<u64>,
+    /// The clients' part of the process at the last measurement.
+    client_bytes: u64,
+}
+
+impl Gauge {
+    pub(super) fn new() -> Self {
+        Self { process: ProcessSize::open(), ..Self::default() }
+    }
+
+    /// Whether writes that add data must be refused.
+    pub(in crate::pipeline) const fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// Whether the process itself is about to be killed. Only an observer's can get here, because its limit
+    /// refuses no write.
+    pub(in crate::pipeline) const fn is_exhausted(&self) -> bool {
+        self.last.bytes - self.last.outside_bytes > self.last.limit_bytes / 100 * 95
+    }
+
+    /// A simulation must not depend on the size of the process that runs it.
+    fn process(&self, context: &TurnContext) -> Option<&ProcessSize> {
+        self.process.as_ref().filter(|_| context.clock.manual_time().is_none())
+    }
+
+    /// Reads the size of the process. The rest of its container is up to 1 s old.
+    pub(super) fn usage(&self, context: &TurnContext, tree: &Tree) -> Usage {
+        let counters = &context.counters.memory;
+        let resident = self.process(context).map_or(0, ProcessSize::resident_bytes);
+        let resident = if resident > 0 { resident + closing_bytes(tree) } else { 0 };
+        counters.used_bytes.set(context.budget.limit_bytes().map_or(0, |_| resident));
+        // In a host program, the size of the process is not the server's.
+        let own = if memory::is_left_to_host() { 0 } else { resident };
+        let outside = if own > 0 { counters.outside_bytes.get() } else { 0 };
+        Usage { outside_process: outside, ..Usage::of(own + outside, tree) }
+    }
+
+    /// Records a measurement, before which free memory has been returned.
+    pub(super) fn record(&mut self, context: &TurnContext, tree: &Tree, usage: Usage) -> Measurement {
+        self.tell_clients(context, usage);
+        let size = self.tightest(context, usage);
+        self.note(size, tree, context.now_ms);
+        size
+    }
+
+    /// Publishes the part of the process that clients cannot have.
+    fn tell_clients(&mut self, context: &TurnContext, usage: Usage) {
+        let counters = &context.counters.memory;
+        let earlier = std::mem::replace(&mut self.client_bytes, counters.client_bytes.get());
+        // Memory that they have just freed may not be back with the kernel yet.
+        let process = usage.resident - usage.outside_process;
+        counters.uncharged_bytes.set(process.saturating_sub(self.client_bytes.max(earlier)));
+    }
+
+    /// If the process cannot be measured, its size is that of the tree.
+    fn tightest(&self, context: &TurnContext, usage: Usage) -> Measurement {
+        let memory = Measurement {
+            bytes: if usage.resident > 0 { usage.resident } else { usage.tree + usage.free },
+            outside_bytes: usage.outside_process,
+            limit_bytes: context.budget.limit_bytes().unwrap_or(u64::MAX),
+            is_address_space: false,
+        };
+        let process = self.process(context).filter(|_| usage.resident > 0);
+        process.and_then(ProcessSize::address_space).map_or(memory, |(bytes, limit_bytes)| {
+            memory.tighter(Measurement { bytes, outside_bytes: 0, limit_bytes, is_address_space: true })
+        })
+    }
+
+    pub(in crate::pipeline) fn note(&mut self, size: Measurement, tree: &Tree, now_ms: u64) {
+        self.last = size;
+        if size.bytes >= size.budget().resident_high_bytes()
+            && self.high_at_ms.replace(now_ms).is_none_or(|high_at_ms| now_ms >= high_at_ms + CALM_MS)
+        {
+            log::info!("{}: returning free memory at once, and compacting the tree", size.describe(tree));
+        }
+        // The state ends a little below its mark, so that it does not flap.
+        let slack = if self.is_full { size.limit_bytes / 64 } else { 0 };
+        let is_full = size.bytes >= size.budget().resident_critical_bytes() - slack;
+        if is_full && !self.is_full {
+            log::warn!(
+                "{} and cannot free more: the tree counts as full. No data is lost. Delete znodes, restart this \
+                 server, or raise that limit",
+                size.describe(tree)
+            );
+        }
+        self.is_full = is_full;
+    }
+}
+
+/// The memory that ending all sessions would need. It counts as used, because the end of a session is one
+/// transaction, which cannot be refused.
+fn closing_bytes(tree: &Tree) -> u64 {
+    TreeCounts { ephemerals: tree.ephemerals_count() as u64, ..TreeCounts::default() }.memory_bytes()
+}

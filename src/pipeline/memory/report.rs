@@ -1,0 +1,47 @@
+//! A voter's report of its memory to its leader, at the start of the touches of each PING.
+//!
+//! Each number is the timeout in a touch of a session that no client has. So a leader that does not know the
+//! number ignores it, as Apache's ignores all.
+
+use bytes::BytesMut;
+use zkfast_wire::{
+    SessionId,
+    quorum::{put_touch, touches},
+};
+
+/// The session of each field, and the bytes of its unit.
+const FIELDS: [(SessionId, u64); 3] =
+    [(SessionId(i64::MIN), 1 << 18), (SessionId(i64::MIN + 1), 1 << 20), (SessionId(i64::MIN + 2), 1 << 10)];
+
+/// Shares are whole MiB. Earlier releases put the size of their process into the last two bits of that field.
+const SHARE_MASK: u64 = !0 << 20;
+
+/// All sizes are bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(in crate::pipeline) struct MemoryReport {
+    /// The tree's share of the voter's limit.
+    pub(in crate::pipeline) share: Option<u64>,
+    /// A lower limit for the tree, while the voter's memory is in other use.
+    pub(in crate::pipeline) lowered: Option<u64>,
+    /// The writes that the voter can apply while it writes a snapshot.
+    pub(in crate::pipeline) credit: Option<u64>,
+}
+
+impl MemoryReport {
+    pub(in crate::pipeline) fn put(self, data: &mut BytesMut) {
+        let values = [self.share.map(|bytes| bytes & SHARE_MASK), self.lowered, self.credit];
+        for ((session, unit), bytes) in FIELDS.into_iter().zip(values) {
+            if let Some(bytes) = bytes {
+                put_touch(session, (bytes / unit).min(1 << 30) as i32, data);
+            }
+        }
+    }
+
+    pub(in crate::pipeline) fn read(data: &[u8]) -> Self {
+        let [share, lowered, credit] = FIELDS.map(|(wanted, unit)| {
+            let (_, number) = touches(data).take(FIELDS.len()).find(|(session, _)| *session == wanted)?;
+            Some(u64::try_from(number).ok()? * unit)
+        });
+        Self { share: share.map(|bytes| bytes & SHARE_MASK), lowered, credit }
+    }
+}
