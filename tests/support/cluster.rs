@@ -508,6 +508,11 @@ impl Cluster {
         self.ways[from][to].set(way);
     }
 
+    /// The bytes that the proxies have carried from `from` to `to`.
+    pub fn carried_bytes(&self, from: usize, to: usize) -> u64 {
+        self.ways[from][to].passed_bytes()
+    }
+
     /// Nothing between this server and all others.
     pub fn isolate(&self, index: usize) {
         for other in (0..self.size()).filter(|other| *other != index) {

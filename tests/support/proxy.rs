@@ -38,13 +38,14 @@ pub struct Direction {
 struct State {
     way: Way,
     is_over: bool,
+    passed_bytes: u64,
 }
 
 impl Direction {
     /// A direction that passes everything.
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
-            state: Mutex::new(State { way: Way::Pass, is_over: false }),
+            state: Mutex::new(State { way: Way::Pass, is_over: false, passed_bytes: 0 }),
             changed: Condvar::new(),
         })
     }
@@ -57,6 +58,11 @@ impl Direction {
     pub fn set(&self, way: Way) {
         self.lock().way = way;
         self.changed.notify_all();
+    }
+
+    /// The bytes that it has let through so far.
+    pub fn passed_bytes(&self) -> u64 {
+        self.lock().passed_bytes
     }
 
     fn finish(&self) {
@@ -264,6 +270,7 @@ fn copy(mut from: TcpStream, mut to: TcpStream, direction: &Direction) {
         if !direction.pass(Instant::now(), count) {
             return;
         }
+        direction.lock().passed_bytes += count as u64;
         if count == 0 || to.write_all(&chunk[..count]).is_err() {
             // The other direction ends when its own reader sees it.
             let _ = to.shutdown(Shutdown::Write);

@@ -9,9 +9,12 @@ mod compaction;
 mod large_session;
 mod memory_limit;
 mod probe;
+mod progress;
 mod real_size;
 mod slow_snapshot;
+mod snapshot_disk;
 mod soak;
+mod watcher;
 
 use std::time::Duration;
 use support::{Client, Server, cluster::Cluster, is_full_size as is_full};

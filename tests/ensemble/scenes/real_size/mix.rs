@@ -1,20 +1,15 @@
-//! The generator: rounds of creates, sets, ACLs, deletes, watches and stalled backups, chosen by a seed.
-//!
-//! A write may be refused before the tree is full, and a connection may be closed, only while a server is
-//! above 70 % of its limit.
+//! The generator's clients: rounds of creates, sets, ACLs, deletes, reads, watches, crowds of writers and
+//! stalled backups, chosen by a seed.
 
 use super::{
-    peak::Peak,
-    requests::{Closed, acl_of, call, reply, send, set_acls, stalled_backup},
+    promise::Promise,
+    requests::{Closed, acl_of, call, crowd, reply, send, set_acls, stalled_backup},
     session::Session,
+    site::Site,
 };
-use crate::scenes::{MIB, QUOTA_EXCEEDED, is_full, probe::anonymous_bytes};
-use std::{
-    net::TcpStream,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Instant,
-};
-use support::{Dice, Server, await_ok, client, variable};
+use crate::scenes::{MIB, QUOTA_EXCEEDED, TIMEOUT_MS, is_full, metric, watcher::Watcher};
+use std::net::TcpStream;
+use support::{Client, Dice, Handshake, Server, await_ok, await_that, client};
 use zkfast_wire::{Acl, OpCode};
 
 const VALUE_BYTES_MAX: usize = 1_000_000;
@@ -26,10 +21,6 @@ pub fn shuffled(dice: &mut Dice, numbers: &[usize]) -> Vec<usize> {
     let mut numbers = numbers.to_vec();
     (1..numbers.len()).rev().for_each(|last| numbers.swap(last, dice.below(last + 1)));
     numbers
-}
-
-fn metric(server: &Server, name: &str) -> Result<u64, Closed> {
-    Ok(server.monitor(name).ok_or(Closed)?.parse().expect("a number"))
 }
 
 /// The znodes `/ID/NUMBER` that one round has created.
@@ -70,113 +61,106 @@ impl Lengths {
     }
 }
 
-/// What the servers have done to clients near the limit.
-#[derive(Debug, Default)]
-struct Harm {
-    early_refusals: usize,
-    closed_watchers: usize,
-    closed_others: usize,
+/// A client that holds a large share of the watches, and may therefore be disconnected.
+struct Hoarder {
+    watcher: Watcher,
+    /// An upper bound of the memory for its watches.
+    bytes: u64,
+    /// Its disconnections that were judged, and the evictions among them.
+    disconnections: usize,
+    evictions: usize,
 }
 
 /// The clients and readers of the generator.
 pub struct Mix {
     dice: Dice,
     limit_mib: u64,
-    peak: Arc<Peak>,
-    /// The peak of the round before. A follower that fell behind then loses its clients only later.
-    earlier_bytes: u64,
+    promise: Promise,
     /// Incompressible, so that a compressed snapshot is slow.
     value: Vec<u8>,
     writer: Session,
     groups: Vec<Group>,
-    watchers: Vec<Session>,
+    /// Clients with a few watches each.
+    bystanders: Vec<Watcher>,
+    hoarders: Vec<Hoarder>,
     backups: Vec<TcpStream>,
     round: usize,
-    harm: Harm,
+}
+
+/// The paths `/PREFIX-NUMBER`, which nobody creates.
+fn unused_paths(prefix: &str, count: usize, width: usize) -> Vec<String> {
+    (0..count).map(|number| format!("/{prefix}-{number:0width$}")).collect()
 }
 
 impl Mix {
-    /// The writer connects to `server`.
-    pub fn new(mut dice: Dice, limit_mib: u64, peak: Arc<Peak>, server: &Server) -> Self {
+    pub fn new(mut dice: Dice, site: &Site) -> Self {
         let mut value = vec![0; VALUE_BYTES_MAX];
         dice.fill(&mut value);
-        let writer = Session::open(server).expect("a session");
-        let (earlier_bytes, groups, watchers, backups, round, harm) = Default::default();
-        Self { dice, limit_mib, peak, earlier_bytes, value, writer, groups, watchers, backups, round, harm }
+        let writer = Session::open(site.entrance(&mut dice).0).expect("a session");
+        writer.client().create("/small", &value[..100], 0).expect("a znode");
+        let bystanders = (0..4)
+            .map(|_| Watcher::start(site.entrance(&mut dice).0.address, unused_paths("idle", 200, 40)))
+            .collect();
+        let (limit_mib, promise) = (site.draw.limit_mib, Promise::new(site));
+        let (groups, hoarders, backups, round) = Default::default();
+        Self { dice, limit_mib, promise, value, writer, groups, bystanders, hoarders, backups, round }
     }
 
-    /// Plays all rounds. `disturb` acts on the learners before each, and returns the server and AdminServer
-    /// that the round's new clients use.
-    pub fn play<T>(
-        mut self,
-        servers: &mut T,
-        mut disturb: impl for<'a> FnMut(&'a mut T, &mut Dice) -> (&'a Server, u16),
-    ) {
-        let (begun, seconds) = (Instant::now(), variable("ZKFAST_MEMORY_SECONDS"));
-        // A round draws a number for each znode, and how many fit varies from run to run.
-        let mut seeds = Dice::new(self.dice.next());
-        while seconds.map_or(self.round < 20, |seconds| begun.elapsed().as_secs() < seconds) {
-            self.round += 1;
-            self.dice = Dice::new(seeds.next());
-            let (server, admin_port) = disturb(servers, &mut self.dice);
-            let outcome = self.act(server, admin_port).and_then(|action| self.touch_all().map(|()| action));
-            let action = outcome.as_deref().unwrap_or("a connection is closed");
-            let what = format!("seed {}, round {}, {action}", Dice::seed(), self.round);
-            let recent_mib = self.peak.recent_bytes.load(Relaxed) / MIB;
-            println!("{what}: {recent_mib} MiB at most, after {} s", begun.elapsed().as_secs());
-            self.peak.assert_below(self.limit_mib, &what);
-            if outcome.is_err() {
-                assert!(self.peak.are_all_running(), "{what}: a server has ended");
-                self.assert_near_limit("a connection is closed");
-                self.harm.closed_others += 1;
-                await_ok("the clients are back", || self.recover());
-            }
-            self.earlier_bytes = self.peak.recent_bytes.swap(anonymous_bytes(server.pid()), Relaxed);
-        }
-        let percent = self.peak.kib().into_iter().fold(0, u64::max) * 100 / (self.limit_mib << 10);
-        let Harm { early_refusals, closed_watchers, closed_others } = self.harm;
-        println!(
-            "{} rounds: a peak of {percent} %, {early_refusals} early refusals, {closed_watchers} closed \
-             watchers, {closed_others} other disconnections",
-            self.round
-        );
-        assert!(percent >= 60, "the load is too small: {percent} %");
+    /// Plays one round, checks the promise, and returns what it has done.
+    pub fn play(&mut self, site: &Site, dice: Dice) -> String {
+        (self.round, self.dice) = (self.round + 1, dice);
+        let (server, admin_port) = site.entrance(&mut self.dice);
+        let outcome = self.act(server, admin_port).and_then(|action| self.touch_all().map(|()| action));
+        site.check();
+        let action = outcome.expect("a client that keeps up is disconnected");
+        self.judge_watchers(server);
+        format!("{action}: {} MiB at most", self.promise.end_round(server) / MIB)
     }
 
-    /// Resumes the sessions, and reads which znodes exist.
-    fn recover(&mut self) -> Result<(), Closed> {
-        self.groups.iter().filter_map(|group| group.owner.as_ref()).for_each(Session::resume);
-        self.writer.resume();
-        let writer = &mut self.writer.client();
-        call(writer, OpCode::Sync, &client::path_alone("/"))?.expect("a sync");
-        let exists = |path: &str| client::path_watch(path, false);
-        for index in (0..self.groups.len()).rev() {
-            let group = &mut self.groups[index];
-            let Ok(root) = call(writer, OpCode::GetData, &exists(&format!("/{}", group.id)))? else {
-                self.groups.swap_remove(index);
-                continue;
-            };
-            // A list of the children may not fit into the server's memory.
-            let (count, mut numbers) = (client::data_and_stat(&root).1.num_children as usize, Vec::new());
-            for first in (0..CREATES_MAX).step_by(1000) {
-                if numbers.len() == count {
-                    break;
-                }
-                (first..first + 1000)
-                    .for_each(|at| _ = writer.submit(OpCode::Exists, &exists(&group.path(at))));
-                for number in first..first + 1000 {
-                    numbers.extend(reply(writer)?.map(|_| number));
-                }
-            }
-            group.numbers = numbers;
+    /// Ends the load, and checks that all work goes on.
+    pub fn finish(mut self, site: &Site) {
+        self.backups.clear();
+        // The others may not fit even beside an empty tree.
+        while self.hoarders.iter().map(|hoarder| hoarder.bytes).sum::<u64>() > self.limit_mib * MIB / 4 {
+            self.keep_hoarders(self.hoarders.len() - 1);
         }
-        Ok(())
+        site.await_members();
+        let (server, _) = site.entrance(&mut self.dice);
+        let are_settled = |this: &Self| this.hoarders.iter().all(|hoarder| hoarder.watcher.fate().is_settled);
+        let value = self.value[..200_000].to_vec();
+        let create = |this: &Self| this.writer.client().create("/last", &value, 0);
+        if !are_settled(&self) || create(&self).inspect_err(|_| self.promise.note_refusal(server)).is_err() {
+            while !self.groups.is_empty() {
+                self.remove(0).expect("a client that deletes is disconnected");
+            }
+            await_that("all watches are restored", || are_settled(&self));
+            await_ok("writes that add data are accepted", || create(&self));
+        }
+
+        let disconnections = |this: &Self| {
+            Vec::from_iter(this.hoarders.iter().map(|hoarder| hoarder.watcher.fate().disconnections()))
+        };
+        let before = disconnections(&self);
+        site.await_snapshots(|| {
+            let set = (OpCode::SetData, client::set("/last", Some(&value), -1));
+            let sets = std::iter::repeat_n(set, 40).enumerate();
+            assert!(
+                send(&mut self.writer.client(), sets).expect("the writer is disconnected").1,
+                "a refusal"
+            );
+        });
+        self.writer.client().get("/last", false).expect("a znode");
+        self.touch_all().expect("a client is disconnected after the load");
+        assert_eq!(disconnections(&self), before, "watchers are disconnected after the load");
+        self.assert_bystanders_stay();
+        site.await_members();
+        site.check();
+        self.promise.report();
     }
 
     /// Returns what it has done.
     fn act(&mut self, server: &Server, admin_port: u16) -> Result<String, Closed> {
-        let has_room =
-            metric(server, "zk_memory_tree_bytes")? < metric(server, "zk_memory_tree_limit_bytes")? / 2;
+        let has_room = metric(server, "zk_memory_tree_bytes") < self.promise.share_bytes / 2;
         if self.groups.is_empty() || has_room && !self.dice.one_in(4) {
             return self.fill(server);
         }
@@ -185,17 +169,26 @@ impl Mix {
         let index =
             if self.groups[one].numbers.len() > self.groups[other].numbers.len() { one } else { other };
         // Each round touches the sessions of all groups.
-        match if self.groups.len() > 12 { 8 } else { self.dice.below(12) } {
+        match if self.groups.len() > 12 { 8 } else { self.dice.below(16) } {
             0 | 1 => self.fill(server),
             2..=4 => self.resize(index, server),
             5 => self.change_acls(index, server),
             6 | 7 => self.thin_out(index),
             8 => self.remove(one),
-            9 => self.watch(server),
+            9 | 10 => Ok(self.watch(server)),
+            11 => self.read(index),
+            12 => self.gather_crowd(server),
+            13 => {
+                for hoarder in &self.hoarders {
+                    hoarder.watcher.disconnect();
+                    self.promise.note_abandoned_watches(hoarder.bytes);
+                }
+                Ok(format!("{} watchers reconnect; {}", self.hoarders.len(), self.read(index)?))
+            }
             _ => {
                 self.backups.truncate(self.dice.below(2));
                 let percent = self.dice.below(100) as u64;
-                let bytes = metric(server, "zk_approximate_data_size")? * percent / 100;
+                let bytes = metric(server, "zk_approximate_data_size") * percent / 100;
                 self.backups.push(stalled_backup(admin_port, bytes)?);
                 Ok(format!("a backup stalls at {percent} %; {}", self.resize(index, server)?))
             }
@@ -215,8 +208,14 @@ impl Mix {
         if let Err(code) = created {
             assert_eq!(code, QUOTA_EXCEEDED);
             self.groups.pop();
-            self.note_refusal(server)?;
-            return self.thin_out(id % self.groups.len());
+            self.promise.note_refusal(server);
+            return match id.checked_rem(self.groups.len()) {
+                Some(index) => self.thin_out(index),
+                None => {
+                    self.keep_hoarders(0);
+                    Ok("all large watchers leave".to_owned())
+                }
+            };
         }
         let create = |number: usize| {
             let acl = acl_of(&format!("{id}-{}", number / sharers), entries);
@@ -231,7 +230,7 @@ impl Mix {
         );
         group.numbers = numbers;
         if !is_complete {
-            self.note_refusal(server)?;
+            self.promise.note_refusal(server);
         }
         Ok(what)
     }
@@ -253,7 +252,7 @@ impl Mix {
         });
         let (numbers, is_complete) = send(&mut writer.client(), sets)?;
         if !is_complete {
-            self.note_refusal(server)?;
+            self.promise.note_refusal(server);
         }
         Ok(format!("{} sets, {lengths:?}", numbers.len()))
     }
@@ -265,7 +264,7 @@ impl Mix {
             .map(|number| (group.path(number), acl_of(&format!("{}-{number}", self.round), entries)));
         let is_complete = set_acls(&mut self.writer.client(), changes)?;
         if !is_complete {
-            self.note_refusal(server)?;
+            self.promise.note_refusal(server);
         }
         Ok(format!("ACLs of {entries}"))
     }
@@ -285,7 +284,6 @@ impl Mix {
     }
 
     fn remove(&mut self, index: usize) -> Result<String, Closed> {
-        // If the connection is closed first, nobody knows whether the session has ended. So it is left alone.
         let root = match self.groups[index].owner.is_some() {
             true => {
                 let group = self.groups.swap_remove(index);
@@ -303,46 +301,72 @@ impl Mix {
         Ok("a group is removed".to_owned())
     }
 
-    /// A new client sets watches of up to 30 % of the limit.
-    fn watch(&mut self, server: &Server) -> Result<String, Closed> {
-        self.watchers.truncate(self.dice.below(3));
-        let (width, percent) = ([100, 1000][self.dice.below(2)], 1 + self.dice.below(30));
-        let watcher = &mut self.watchers.push_mut(Session::open(server)?).client();
-        for first in (0..(self.limit_mib * MIB) as usize * percent / 100 / (width + 80)).step_by(100) {
-            for number in first..first + 100 {
-                let path = format!("/{}-{number:0width$}", self.round);
-                watcher.submit(OpCode::Exists, &client::path_watch(&path, true));
-            }
-            if (0..100).any(|_| reply(watcher).is_err()) {
-                break;
-            }
+    /// Reads up to 200 values, all at once.
+    fn read(&mut self, index: usize) -> Result<String, Closed> {
+        let (group, reader) = (&self.groups[index], &mut self.writer.client());
+        let numbers = &group.numbers[..group.numbers.len().min(200)];
+        for number in numbers {
+            reader.submit(OpCode::GetData, &client::path_watch(&group.path(*number), false));
         }
-        Ok(format!("watches of {percent} %"))
+        numbers.iter().try_for_each(|_| reply(reader).map(|body| _ = body.expect("a znode")))?;
+        Ok(format!("{} reads", numbers.len()))
+    }
+
+    /// Many new clients send small sets at one moment.
+    fn gather_crowd(&mut self, server: &Server) -> Result<String, Closed> {
+        let count = 1 + self.dice.below(self.limit_mib as usize * 2);
+        let connect = |_| Client::handshake(server.address, &Handshake::new(TIMEOUT_MS)).map_err(|_| Closed);
+        let mut clients = (0..count).map(connect).collect::<Result<Vec<_>, _>>()?;
+        if crowd(&mut clients, "/small", &self.value[..100]) > 0 {
+            return Err(Closed);
+        }
+        clients.iter_mut().try_for_each(|client| call(client, OpCode::CloseSession, &[]).map(drop))?;
+        Ok(format!("a crowd of {count} writers"))
+    }
+
+    /// A new client sets watches of up to 30 % of the limit.
+    fn watch(&mut self, server: &Server) -> String {
+        let kept = self.dice.below(3);
+        self.keep_hoarders(kept);
+        let (width, percent) = ([100, 1000][self.dice.below(2)], 1 + self.dice.below(30));
+        let count = (self.limit_mib * MIB) as usize * percent / 100 / (width + 80);
+        let watcher = Watcher::start(server.address, unused_paths(&self.round.to_string(), count, width));
+        let bytes = (count * (width + 150)) as u64;
+        self.hoarders.push(Hoarder { watcher, bytes, disconnections: 0, evictions: 0 });
+        self.promise.note_new_watches(bytes);
+        format!("watches of {percent} %")
+    }
+
+    fn keep_hoarders(&mut self, count: usize) {
+        for hoarder in self.hoarders.drain(count.min(self.hoarders.len())..) {
+            self.promise.note_removed_watches(hoarder.bytes);
+        }
     }
 
     fn touch_all(&mut self) -> Result<(), Closed> {
-        let closed = self.watchers.extract_if(.., |watcher| watcher.touch().is_err()).count();
-        if closed > 0 {
-            self.assert_near_limit("a watcher is closed");
-            self.harm.closed_watchers += closed;
-        }
         self.groups.iter().filter_map(|group| group.owner.as_ref()).try_for_each(Session::touch)?;
         // The writer's server may not have applied the writes of another session yet.
         call(&mut self.writer.client(), OpCode::Sync, &client::path_alone("/")).map(drop)
     }
 
-    fn note_refusal(&mut self, server: &Server) -> Result<(), Closed> {
-        // The tree's share of these limits is at least 60 %, and writes in flight may have shrunk the tree.
-        if metric(server, "zk_memory_tree_bytes")? < self.limit_mib * MIB * 55 / 100 {
-            self.assert_near_limit("a write is refused");
-            self.harm.early_refusals += 1;
+    fn assert_bystanders_stay(&self) {
+        for fate in self.bystanders.iter().map(Watcher::fate) {
+            assert_eq!(fate.disconnections(), 0, "a client with few watches is disconnected");
         }
-        Ok(())
     }
 
-    fn assert_near_limit(&self, what: &str) {
-        let percent =
-            self.peak.recent_bytes.load(Relaxed).max(self.earlier_bytes) * 100 / (self.limit_mib * MIB);
-        assert!(percent >= 70, "seed {}, round {}: {what} at {percent} %", Dice::seed(), self.round);
+    fn judge_watchers(&mut self, server: &Server) {
+        self.assert_bystanders_stay();
+        for hoarder in &mut self.hoarders {
+            let fate = hoarder.watcher.fate();
+            if fate.disconnections() > hoarder.disconnections {
+                self.promise.note_closed_watcher(server, fate.evictions > hoarder.evictions);
+            }
+            (hoarder.disconnections, hoarder.evictions) = (fate.disconnections(), fate.evictions);
+        }
+        // Each attempt sends all watches again, which costs much CPU time.
+        for hoarder in self.hoarders.extract_if(.., |hoarder| hoarder.disconnections > 5) {
+            self.promise.note_removed_watches(hoarder.bytes);
+        }
     }
 }

@@ -1,25 +1,20 @@
 //! The measured size of a server never passes its memory limit, whatever the clients and readers do.
-//!
-//! The generator runs each server in a memory cgroup. It plays a few rounds of the seed `ZKFAST_SEED`, or
-//! plays for `ZKFAST_MEMORY_SECONDS`.
 
+mod generator;
 mod mix;
-mod peak;
-mod requests;
+pub(super) mod peak;
+mod promise;
+pub(super) mod requests;
 mod session;
+mod site;
 
 use super::{MIB, TIMEOUT_LINE, TIMEOUT_MS, is_full, metric, probe::anonymous_bytes};
-use crate::UNREACHED_TICKS;
-use mix::{Mix, shuffled};
+use mix::shuffled;
 use peak::Peak;
 use requests::{acl_of, send, set_acls, stalled_backup};
-use std::{path::Path, sync::Arc};
+use std::path::Path;
 use support::{
-    Client, Container, Dice, Kind, Server, Settings, await_that, client,
-    cluster::{Cluster, Shape},
-    http::admin_lines,
-    proxy::Way,
-    server::free_port,
+    Client, Dice, Kind, Server, Settings, await_that, client, http::admin_lines, server::free_port,
 };
 use zkfast_storage::DataDirs;
 use zkfast_wire::{Acl, ErrorCode, OpCode};
@@ -37,68 +32,6 @@ fn settings(lines: Vec<String>) -> Settings {
 
 fn limit_mib() -> u64 {
     if is_full() { 256 } else { 128 }
-}
-
-#[test]
-#[ignore = "needs root"]
-fn one_server_stays_within_its_limit_under_a_random_mix() {
-    let (admin_port, peak) = (free_port(), Peak::start());
-    let mut lines = lines(limit_mib(), admin_port);
-    lines.push("snapshot.compression.method=gz\ntxnLogSizeLimitInKb=200000".to_owned());
-    let container = Container::new(limit_mib());
-    let mut server =
-        Server::fresh(Kind::Zkfast, &Settings { launcher: container.launcher(), ..settings(lines) });
-    peak.follow(0, &server);
-    let mix = Mix::new(Dice::new(Dice::seed()), limit_mib(), peak, &server);
-    mix.play(&mut server, |server, _| (server, admin_port));
-}
-
-/// Clients use two of the servers. The third is slow, or is killed and fetches a snapshot slowly.
-#[test]
-#[ignore = "needs root"]
-fn three_servers_stay_within_their_limit_under_a_random_mix() {
-    const LATE: usize = 2;
-    let (admin_ports, peak) = ([(); 3].map(|()| free_port()), Peak::start());
-    let containers = [(); 3].map(|()| Container::new(limit_mib()));
-    let launchers = containers.iter().map(Container::launcher).collect();
-    let mut cluster =
-        Cluster::new(&[Kind::Zkfast; 3], Shape { proxied: true, launchers, ..Shape::default() });
-    let launch = |cluster: &mut Cluster, index: usize| {
-        let mut lines = lines(limit_mib(), admin_ports[index]);
-        lines.extend(["forceSnapshotSync=true".to_owned(), format!("initLimit={UNREACHED_TICKS}")]);
-        lines.push("txnLogSizeLimitInKb=200000".to_owned());
-        cluster.set_lines(lines);
-        cluster.launch(index);
-        peak.follow(index, cluster.server(index));
-    };
-    (0..LATE).for_each(|index| launch(&mut cluster, index));
-    cluster.leader();
-    launch(&mut cluster, LATE);
-    cluster.await_all();
-    let mut dice = Dice::new(Dice::seed() ^ 3 << 32);
-    let writer = cluster.server(dice.below(LATE));
-    Mix::new(dice, limit_mib(), Arc::clone(&peak), writer).play(&mut cluster, |cluster, dice| {
-        match dice.below(10) {
-            0 => {
-                let way = Way::Rate(1_000_000 + dice.below(20_000_000) as u32);
-                (0..LATE).for_each(|index| cluster.set_way(index, LATE, way));
-            }
-            // Without its leader the ensemble would close connections for another reason than memory.
-            1 if cluster.mode(LATE).as_deref() != Some("leader") => {
-                assert!(peak.are_all_running(), "a server has ended");
-                cluster.kill(LATE);
-                launch(cluster, LATE);
-            }
-            2 => cluster.heal(),
-            _ => {}
-        }
-        let index = dice.below(LATE);
-        (cluster.server(index), admin_ports[index])
-    });
-    cluster.heal();
-    cluster.await_all();
-    peak.assert_below(limit_mib(), "the late server catches up");
-    (0..3).for_each(|index| assert_eq!(metric(cluster.server(index), "zk_digest_mismatches_count"), 0));
 }
 
 /// Creates the znodes `path(0)`, `path(1)` and so on until the tree is full. Returns their numbers.

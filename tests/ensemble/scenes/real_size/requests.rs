@@ -1,4 +1,4 @@
-//! Requests that report a closed connection, because a server near its limit may close one.
+//! Requests that report a closed connection, and that wait for as long as a server slows its writes down.
 
 use crate::scenes::{QUOTA_EXCEEDED, TIMEOUT_MS};
 use std::{
@@ -13,7 +13,7 @@ use support::{
 };
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 
-/// A large request may wait for a third of its session timeout, until the largest holder is closed.
+/// A client that keeps up may wait, for example while a slow snapshot frees memory.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS as u64 * 3 / 4);
 
 /// The server has closed the connection, or does not serve.
@@ -110,4 +110,19 @@ pub fn stalled_backup(port: u16, bytes: u64) -> Result<TcpStream, Closed> {
     }
     io::copy(&mut (&stream).take(bytes), &mut io::sink()).expect("a response");
     Ok(stream)
+}
+
+/// Each client sends 100 sets of `path` before any reads a reply. Returns how many were disconnected.
+pub fn crowd(clients: &mut [Client], path: &str, value: &[u8]) -> usize {
+    const IN_FLIGHT: usize = 100;
+    let body = client::set(path, Some(value), -1);
+    for client in &mut *clients {
+        (0..IN_FLIGHT).for_each(|_| _ = client.submit(OpCode::SetData, &body));
+    }
+    // A closed connection also fails in the next step.
+    clients.iter_mut().for_each(|client| _ = client.flush());
+    let read = |client: &mut Client| {
+        (0..IN_FLIGHT).try_for_each(|_| reply(client).map(|set| _ = set.expect("a write that adds no data")))
+    };
+    clients.iter_mut().map(read).filter(Result::is_err).count()
 }

@@ -4,7 +4,6 @@
 use super::requests::{Closed, call};
 use crate::scenes::TIMEOUT_MS;
 use std::{
-    net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard,
         mpsc::{self, RecvTimeoutError, Sender},
@@ -12,7 +11,7 @@ use std::{
     time::Duration,
 };
 use support::{
-    Client, Server, await_ok,
+    Client, Server,
     client::{self, Handshake},
 };
 use zkfast_wire::OpCode;
@@ -21,7 +20,6 @@ const HEARTBEAT: Duration = Duration::from_millis(TIMEOUT_MS as u64 / 6);
 
 pub struct Session {
     client: Arc<Mutex<Client>>,
-    address: SocketAddr,
     /// The heartbeats end when this is dropped.
     _alive: Sender<()>,
 }
@@ -38,7 +36,7 @@ impl Session {
                 let _ = shared.try_lock().map(|mut idle| touch(&mut idle));
             }
         });
-        Ok(Self { client, address: server.address, _alive: alive })
+        Ok(Self { client, _alive: alive })
     }
 
     pub fn client(&self) -> MutexGuard<'_, Client> {
@@ -47,12 +45,6 @@ impl Session {
 
     pub fn touch(&self) -> Result<(), Closed> {
         touch(&mut self.client())
-    }
-
-    /// Afterwards, no request of the old connection can take effect.
-    pub fn resume(&self) {
-        let mut client = self.client();
-        *client = await_ok("the session is resumed", || client.again(self.address));
     }
 }
 

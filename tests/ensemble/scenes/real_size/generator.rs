@@ -1,0 +1,75 @@
+//! The memory generator: servers in memory cgroups under a random load, with a random limit, number of cores,
+//! slow links and slow snapshot disks.
+//!
+//! It plays a few rounds of the seed `ZKFAST_SEED`. With `ZKFAST_MEMORY_SECONDS` it plays for that long, and
+//! starts new servers with the next seed every few minutes.
+
+use super::{
+    mix::Mix,
+    site::{Draw, Site},
+};
+use std::{
+    panic::{self, AssertUnwindSafe},
+    time::{Duration, Instant},
+};
+use support::{Dice, variable};
+
+/// How long a long run plays one seed.
+const SEED_TIME: Duration = Duration::from_secs(180);
+
+/// Danger: a server passes its limit, or stays below it by destroying work that comes straight back.
+#[test]
+#[ignore = "needs root"]
+fn one_server_stays_within_its_limit_under_a_random_mix() {
+    generate(1, 40);
+}
+
+/// Danger: the same in an ensemble. Clients use two of the servers. The third has a slow link, or is killed
+/// and catches up.
+#[test]
+#[ignore = "needs root"]
+fn three_servers_stay_within_their_limit_under_a_random_mix() {
+    generate(3, 20);
+}
+
+/// Plays at least `rounds` of each seed.
+fn generate(servers: usize, rounds: usize) {
+    let (begun, total) = (Instant::now(), variable("ZKFAST_MEMORY_SECONDS").map(Duration::from_secs));
+    for seed in (0..).map(|number| Dice::seed().wrapping_add(number)) {
+        let time = total.map(|total| total.saturating_sub(begun.elapsed()).min(SEED_TIME));
+        let mut dice = Dice::new(seed ^ (servers as u64) << 32);
+        let draw = Draw::new(&mut dice, servers, time.is_some());
+        println!("seed {seed}: {draw:?}");
+        let mut stage = "the start".to_owned();
+        if let Err(error) =
+            panic::catch_unwind(AssertUnwindSafe(|| play(draw, dice, rounds, time, &mut stage)))
+        {
+            let message = error.downcast_ref::<String>().map(String::as_str);
+            let message = message.or(error.downcast_ref::<&str>().copied()).unwrap_or_default();
+            panic!("ZKFAST_SEED={seed}, {stage}, {draw:?}: {message}");
+        }
+        if total.is_none_or(|total| begun.elapsed() >= total) {
+            return;
+        }
+    }
+}
+
+/// Plays one seed for at least `rounds` and `time`. `stage` tells a failure message how far it has come.
+fn play(draw: Draw, mut seeds: Dice, rounds: usize, time: Option<Duration>, stage: &mut String) {
+    let (begun, mut site) = (Instant::now(), Site::start(draw));
+    let mut mix = Mix::new(Dice::new(seeds.next()), &site);
+    for round in 1.. {
+        *stage = format!("round {round}");
+        // A round draws a number for each znode, and how many fit varies from run to run.
+        let mut dice = Dice::new(seeds.next());
+        let fault = site.disturb(&mut dice);
+        let action = mix.play(&site, dice);
+        println!("{stage}: {fault}{action}, after {} s", begun.elapsed().as_secs());
+        if round >= rounds && time.is_none_or(|time| begun.elapsed() >= time) {
+            break;
+        }
+    }
+    "after the load".clone_into(stage);
+    site.heal();
+    mix.finish(&site);
+}

@@ -1,0 +1,143 @@
+//! The generator's oracle for refused writes and disconnected watchers. It has the promise to users, with a
+//! margin, and none of the server's rules:
+//!
+//! - A write that adds data is refused only if the tree and the watches have the tree's share, or a container
+//!   is about 90 % full.
+//! - A large holder of watches is disconnected only in the same state. Once the server has accepted all its
+//!   watches, only another client's new watch evicts it.
+
+use super::{peak::Peak, site::Site};
+use crate::scenes::{MIB, metric, probe::anonymous_bytes};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::{Duration, Instant},
+};
+use support::{Dice, Server};
+
+/// A server may act on a measurement or a closed connection this much later.
+const LAG: Duration = Duration::from_secs(5);
+
+/// The kernel's memory for a process, and separately the writes that were in flight with a refused one.
+const MARGIN_BYTES: u64 = 4 * MIB;
+
+/// The memory that a server keeps free for the end of an ephemeral's session, rounded up.
+const EPHEMERAL_BYTES: u64 = 128;
+
+/// When something has happened.
+#[derive(Clone, Copy)]
+struct Moment {
+    round: usize,
+    time: Instant,
+}
+
+pub struct Promise {
+    limit_bytes: u64,
+    /// The tree's share, as the idle server has announced it.
+    pub share_bytes: u64,
+    peak: Arc<Peak>,
+    round: usize,
+    /// Upper bounds for the watches of the present clients, and for those of closed connections.
+    watch_bytes: u64,
+    abandoned: Vec<(Moment, u64)>,
+    last_new_watch: Option<Moment>,
+    last_full_share: Option<Moment>,
+    last_full_container: Option<Moment>,
+    refusals: usize,
+    closed_watchers: usize,
+}
+
+impl Promise {
+    pub fn new(site: &Site) -> Self {
+        Self {
+            limit_bytes: site.draw.limit_mib * MIB,
+            share_bytes: metric(site.entrance(&mut Dice::new(0)).0, "zk_memory_tree_limit_bytes"),
+            peak: Arc::clone(&site.peak),
+            round: 0,
+            watch_bytes: 0,
+            abandoned: Vec::new(),
+            last_new_watch: None,
+            last_full_share: None,
+            last_full_container: None,
+            refusals: 0,
+            closed_watchers: 0,
+        }
+    }
+
+    fn now(&self) -> Moment {
+        Moment { round: self.round, time: Instant::now() }
+    }
+
+    /// Whether `moment` can explain what this round shows. A round may take any time.
+    fn is_recent(&self, moment: Option<Moment>) -> bool {
+        moment.is_some_and(|moment| moment.round + 1 >= self.round || moment.time.elapsed() < LAG)
+    }
+
+    pub fn note_new_watches(&mut self, bytes: u64) {
+        self.watch_bytes += bytes;
+        self.last_new_watch = Some(self.now());
+    }
+
+    pub fn note_removed_watches(&mut self, bytes: u64) {
+        self.watch_bytes -= bytes;
+        self.note_abandoned_watches(bytes);
+    }
+
+    /// A connection with these watches is closed, which the server may not have noticed yet.
+    pub fn note_abandoned_watches(&mut self, bytes: u64) {
+        self.abandoned.push((self.now(), bytes));
+    }
+
+    /// Returns whether the tree's share is used up now, and the sizes for a failure message.
+    fn measure(&mut self, server: &Server) -> (bool, String) {
+        let abandoned = self.abandoned.iter().filter(|(moment, _)| self.is_recent(Some(*moment)));
+        let watches = self.watch_bytes + abandoned.map(|(_, bytes)| bytes).sum::<u64>();
+        let tree = metric(server, "zk_memory_tree_bytes");
+        let is_share_full = tree + watches + MARGIN_BYTES >= self.share_bytes * 95 / 100;
+        if is_share_full {
+            self.last_full_share = Some(self.now());
+        }
+        let size =
+            self.peak.recent_bytes.load(Relaxed) + EPHEMERAL_BYTES * metric(server, "zk_ephemerals_count");
+        if size + MARGIN_BYTES >= self.limit_bytes * 85 / 100 {
+            self.last_full_container = Some(self.now());
+        }
+        let [tree, watches, share, size] = [tree, watches, self.share_bytes, size].map(|bytes| bytes / MIB);
+        (
+            is_share_full,
+            format!("a tree of {tree} MiB, watches of {watches}, a share of {share}, a size of {size}"),
+        )
+    }
+
+    pub fn note_refusal(&mut self, server: &Server) {
+        let (is_share_full, sizes) = self.measure(server);
+        assert!(is_share_full || self.is_recent(self.last_full_container), "a write is refused with {sizes}");
+        self.refusals += 1;
+    }
+
+    /// `is_evicted`: the server had accepted all its watches.
+    pub fn note_closed_watcher(&mut self, server: &Server, is_evicted: bool) {
+        let (_, sizes) = self.measure(server);
+        let was_full = self.is_recent(self.last_full_share) || self.is_recent(self.last_full_container);
+        assert!(was_full, "a watcher is disconnected with {sizes}");
+        let is_explained = !is_evicted || self.is_recent(self.last_new_watch);
+        assert!(is_explained, "a watcher is evicted although no watch was added, with {sizes}");
+        self.closed_watchers += 1;
+    }
+
+    /// Returns the largest size of a server in this round.
+    pub fn end_round(&mut self, server: &Server) -> u64 {
+        self.measure(server);
+        self.round += 1;
+        self.peak.recent_bytes.swap(anonymous_bytes(server.pid()), Relaxed)
+    }
+
+    /// Prints a summary, and asserts that the load has reached a limit.
+    pub fn report(&self) {
+        let percent = (self.peak.kib().into_iter().fold(0, u64::max) << 10) * 100 / self.limit_bytes;
+        let Self { round, refusals, closed_watchers, .. } = self;
+        println!(
+            "{round} rounds: a peak of {percent} %, {refusals} refusals, {closed_watchers} closed watchers"
+        );
+        assert!(*refusals > 0 || percent >= 60, "the load is too small");
+    }
+}

@@ -1,0 +1,225 @@
+//! The generator's servers, with their containers, snapshot disks and links.
+
+use super::peak::Peak;
+use crate::{
+    UNREACHED_TICKS,
+    scenes::{MIB, TIMEOUT_LINE, is_full, metric, snapshot_disk::SnapshotDisk},
+};
+use std::{sync::Arc, time::Duration};
+use support::{
+    Container, Dice, Kind, Server, Settings, await_ok, await_within,
+    cluster::{Cluster, Shape},
+    http::admin_lines,
+    proxy::Way,
+    server::{ask_for_cores, free_port},
+};
+
+/// Of the two members that start first, the one with the larger id leads.
+const LEADER: usize = 1;
+
+/// The member without clients.
+const LATE: usize = 2;
+
+/// How long a catch-up or a snapshot may take on a busy machine, once nothing slows it down.
+const PROGRESS_LIMIT: Duration = Duration::from_secs(120);
+
+/// What stays the same for one seed.
+#[derive(Clone, Copy, Debug)]
+pub struct Draw {
+    servers: usize,
+    pub limit_mib: u64,
+    cores: u32,
+    compression: &'static str,
+    forces_snapshot_sync: bool,
+    /// The slowest link or disk takes this long for as many bytes as the limit has.
+    slowest_s: usize,
+}
+
+impl Draw {
+    pub fn new(dice: &mut Dice, servers: usize, is_long: bool) -> Self {
+        Self {
+            servers,
+            limit_mib: [64, 96, 128, 192, 256][dice.below(5)] * if is_full() { 2 } else { 1 },
+            cores: [1, 2, 4, 8][dice.below(4)],
+            compression: ["", "", "snappy", "gz"][dice.below(4)],
+            forces_snapshot_sync: !dice.one_in(4),
+            slowest_s: if is_long { 40 } else { 6 },
+        }
+    }
+
+    fn lines(&self, admin_port: u16) -> Vec<String> {
+        let fixed = [TIMEOUT_LINE, "forceSync=no", "historyRetention=0", "txnLogSizeLimitInKb=200000"];
+        let drawn = [
+            format!("snapSizeLimitInKb={}", self.limit_mib << 10),
+            format!("snapshot.compression.method={}", self.compression),
+            format!("forceSnapshotSync={}", self.forces_snapshot_sync),
+            // A stall of a busy machine must not count as a lack of progress.
+            format!("initLimit={UNREACHED_TICKS}\nsyncLimit={UNREACHED_TICKS}"),
+            admin_lines(admin_port),
+        ];
+        fixed.map(String::from).into_iter().chain(drawn).collect()
+    }
+
+    /// Bytes per second of a slow link or disk.
+    fn rate(&self, dice: &mut Dice) -> u64 {
+        self.limit_mib * MIB / (1 + dice.below(self.slowest_s)) as u64
+    }
+}
+
+enum Servers {
+    One(Server),
+    Three {
+        cluster: Box<Cluster>,
+        /// The transfers that the leader had begun when the late member started.
+        earlier_transfers: u64,
+    },
+}
+
+pub struct Site {
+    pub draw: Draw,
+    pub peak: Arc<Peak>,
+    servers: Servers,
+    admin_ports: Vec<u16>,
+    disks: Vec<SnapshotDisk>,
+    /// They are dropped after their servers.
+    _containers: Vec<Container>,
+}
+
+fn transfers(cluster: &Cluster) -> u64 {
+    ["zk_snap_count", "zk_diff_count"].map(|name| metric(cluster.server(LEADER), name)).iter().sum()
+}
+
+/// A metric of a server that may not be serving.
+fn metric_if_serving(server: &Server, name: &str) -> Option<u64> {
+    server.mode().and_then(|_| server.monitor(name)).map(|value| value.parse().expect("a number"))
+}
+
+impl Site {
+    pub fn start(draw: Draw) -> Self {
+        let containers = Vec::from_iter((0..draw.servers).map(|_| Container::new(draw.limit_mib)));
+        let disks = Vec::from_iter((0..draw.servers).map(|_| SnapshotDisk::new()));
+        let admin_ports = Vec::from_iter((0..draw.servers).map(|_| free_port()));
+        let mut launchers = containers
+            .iter()
+            .zip(&disks)
+            .map(|(container, disk)| [container.launcher(), disk.launcher()].concat());
+        ask_for_cores(draw.cores);
+        let servers = if draw.servers == 1 {
+            let (launcher, lines) = (launchers.next().expect("a launcher"), draw.lines(admin_ports[0]));
+            let settings = Settings { has_default_files: true, launcher, lines, ..Settings::default() };
+            Servers::One(Server::fresh(Kind::Zkfast, &settings))
+        } else {
+            let shape = Shape { proxied: true, launchers: launchers.collect(), ..Shape::default() };
+            let mut cluster = Box::new(Cluster::new(&[Kind::Zkfast; 3], shape));
+            for (index, admin_port) in admin_ports.iter().enumerate().take(LATE) {
+                cluster.set_lines(draw.lines(*admin_port));
+                cluster.launch(index);
+            }
+            cluster.await_all();
+            assert_eq!(cluster.leader(), LEADER);
+            let earlier_transfers = transfers(&cluster);
+            cluster.set_lines(draw.lines(admin_ports[LATE]));
+            cluster.join(LATE);
+            Servers::Three { cluster, earlier_transfers }
+        };
+        let this = Self { draw, peak: Peak::start(), servers, admin_ports, disks, _containers: containers };
+        this.all().enumerate().for_each(|(index, server)| this.peak.follow(index, server));
+        this
+    }
+
+    fn server(&self, index: usize) -> &Server {
+        match &self.servers {
+            Servers::One(server) => server,
+            Servers::Three { cluster, .. } => cluster.server(index),
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Server> {
+        (0..self.draw.servers).map(|index| self.server(index))
+    }
+
+    /// A server for new clients, and the port of its AdminServer.
+    pub fn entrance(&self, dice: &mut Dice) -> (&Server, u16) {
+        let index = dice.below(self.draw.servers.min(LATE));
+        (self.server(index), self.admin_ports[index])
+    }
+
+    /// Begins or ends a fault before a round, or does nothing. Returns the start of the round's description.
+    pub fn disturb(&mut self, dice: &mut Dice) -> String {
+        let (choice, index, rate) = (dice.below(12), dice.below(self.draw.servers), self.draw.rate(dice));
+        match (choice, &mut self.servers) {
+            (0 | 1, _) => {
+                self.disks[index].set_rate(rate);
+                format!("disk {index} takes {} MiB/s; ", rate / MIB)
+            }
+            (2, _) => {
+                self.heal();
+                "all is fast; ".to_owned()
+            }
+            (3 | 4, Servers::Three { cluster, .. }) => {
+                cluster.set_way(LEADER, LATE, Way::Rate(rate as u32));
+                format!("the link carries {} MiB/s; ", rate / MIB)
+            }
+            (5, Servers::Three { cluster, earlier_transfers }) => {
+                assert!(self.peak.are_all_running(), "a server has ended");
+                cluster.kill(LATE);
+                cluster.break_links(LATE);
+                // After a write, the leader has handled all that the killed member had sent.
+                cluster.server(LEADER).client(crate::LONG_SESSION_MS).close();
+                *earlier_transfers = transfers(cluster);
+                cluster.launch(LATE);
+                self.peak.follow(LATE, cluster.server(LATE));
+                "a member is killed; ".to_owned()
+            }
+            _ => String::new(),
+        }
+    }
+
+    /// Makes all links and disks fast.
+    pub fn heal(&self) {
+        self.disks.iter().for_each(|disk| disk.set_rate(0));
+        if let Servers::Three { cluster, .. } = &self.servers {
+            cluster.heal();
+        }
+    }
+
+    /// Asserts that each server is within its limit, and has cancelled no snapshot and no transfer.
+    pub fn check(&self) {
+        assert!(self.peak.are_all_running(), "a server has ended, after peaks of {:?} KiB", self.peak.kib());
+        self.peak.assert_below(self.draw.limit_mib, "the size");
+        for (index, server) in self.all().enumerate() {
+            for name in ["zk_snapshot_error_count", "zk_digest_mismatches_count"] {
+                assert_eq!(metric_if_serving(server, name).unwrap_or(0), 0, "{name} of server {index}");
+            }
+        }
+        let Servers::Three { cluster, earlier_transfers } = &self.servers else { return };
+        // A member that serves has no transfer under way. It may count the last one a moment later.
+        await_ok("each transfer that the leader has begun is finished", || {
+            let begun = transfers(cluster) - earlier_transfers;
+            match metric_if_serving(cluster.server(LATE), "zk_cnt_follower_sync_time") {
+                Some(finished) if finished < begun => Err(format!("{} were cancelled", begun - finished)),
+                _ => Ok(()),
+            }
+        });
+    }
+
+    pub fn await_members(&self) {
+        await_within(PROGRESS_LIMIT, "every member has joined", || {
+            assert!(self.peak.are_all_running(), "a server has ended");
+            self.all().position(|server| server.mode().is_none()).map_or(Ok(()), Err)
+        });
+    }
+
+    /// Calls `write` until each server has finished another snapshot.
+    pub fn await_snapshots(&self, mut write: impl FnMut()) {
+        let counts =
+            || Vec::from_iter(self.all().map(|server| metric_if_serving(server, "zk_cnt_snapshottime")));
+        let before =
+            await_ok("every member serves", || counts().into_iter().collect::<Option<Vec<_>>>().ok_or(()));
+        await_within(PROGRESS_LIMIT, "every member has finished a snapshot", || {
+            write();
+            let now = counts();
+            now.iter().zip(&before).all(|(now, before)| *now > Some(*before)).then_some(()).ok_or(now)
+        });
+    }
+}
