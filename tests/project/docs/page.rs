@@ -13,6 +13,7 @@
 //! | `beside two hosts` | it expects the other servers of its first `properties` block |
 //! | `output` | this `text` block is all that the block before it prints, on stdout and stderr |
 //! | `over ssh` | it needs three hosts with sshd, and is run by `tests/operations/setup` |
+//! | `on a full disk` | it needs a server whose disk is full, and is run by `tests/ensemble/scenes/progress` |
 //! | `long` | it is run by `long`, on demand; always, its files, targets and options must exist |
 //! | `starts these tests` | it cannot be run by them |
 
@@ -41,7 +42,8 @@ pub struct Block<'a> {
 impl Block<'_> {
     /// Whether it is run with the rest of its page.
     pub fn is_run(&self) -> bool {
-        let is_apart = matches!(self.mark, Some("long" | "over ssh" | "starts these tests"));
+        let is_apart =
+            matches!(self.mark, Some("long" | "on a full disk" | "over ssh" | "starts these tests"));
         ["sh", "python"].contains(&self.language) && !is_apart
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! These tests assert only what a user sees, and never a rule by which the server gets there.
 
+mod full_disk;
 mod many_cores;
 mod many_watches;
 mod slow_link;
