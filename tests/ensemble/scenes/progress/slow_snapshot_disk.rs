@@ -79,6 +79,7 @@ fn follower_finishes_a_slow_snapshot_and_keeps_its_clients() {
             (0..8).for_each(|_| values.rewrite(&mut writer, MIB).expect("a write that adds no data"));
             written_mib += 8;
         }
+        assert!(cluster.mode(SLOW).is_some(), "the follower has lost its leader");
         (finished_snapshots(follower) > earlier_snapshots).then_some(()).ok_or(written_mib)
     });
     let seen = probe.finish();
