@@ -2,7 +2,7 @@
 
 use super::{LIMIT_MIB, Values, lines};
 use crate::scenes::{
-    TIMEOUT_MS, is_full, metric,
+    MIB, TIMEOUT_MS, is_full,
     real_size::{peak::Peak, requests::crowd},
 };
 use support::{Kind, Server, Settings};
@@ -18,11 +18,13 @@ fn eight_cores_disconnect_no_healthy_writer() {
     peak.follow(0, &server);
     let mut client = server.client(TIMEOUT_MS);
     client.create("/small", &[7; 100], 0).expect("a znode");
-    Values::create_up_to(&mut client, metric(&server, "zk_memory_tree_limit_bytes") * 88 / 100, 10_000);
+    // Until the tree has its share.
+    Values::create_up_to(&mut client, limit_mib * MIB, 10_000);
 
     let mut writers = Vec::from_iter((0..count).map(|_| server.client(TIMEOUT_MS)));
     for round in 0..2 {
         assert_eq!(crowd(&mut writers, "/small", &[8; 100]), 0, "disconnected writers in round {round}");
     }
+    println!("a peak of {} KiB", peak.kib()[0]);
     peak.assert_below(limit_mib, "the writers");
 }

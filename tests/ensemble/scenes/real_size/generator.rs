@@ -29,7 +29,7 @@ fn one_server_stays_within_its_limit_under_a_random_mix() {
 #[test]
 #[ignore = "needs root"]
 fn three_servers_stay_within_their_limit_under_a_random_mix() {
-    generate(3, 20);
+    generate(3, 17);
 }
 
 /// Plays at least `rounds` of each seed.
@@ -62,9 +62,9 @@ fn play(draw: Draw, mut seeds: Dice, rounds: usize, time: Option<Duration>, stag
         *stage = format!("round {round}");
         // A round draws a number for each znode, and how many fit varies from run to run.
         let mut dice = Dice::new(seeds.next());
-        let fault = site.disturb(&mut dice);
-        let action = mix.play(&site, dice);
-        println!("{stage}: {fault}{action}, after {} s", begun.elapsed().as_secs());
+        println!("{stage}{}", site.disturb(&mut dice));
+        let mib = mix.play(&site, dice) >> 20;
+        println!("  {mib} MiB at most, after {} s", begun.elapsed().as_secs());
         if round >= rounds && time.is_none_or(|time| begun.elapsed() >= time) {
             break;
         }

@@ -106,15 +106,16 @@ impl Mix {
         Self { dice, limit_mib, promise, value, writer, groups, bystanders, hoarders, backups, round }
     }
 
-    /// Plays one round, checks the promise, and returns what it has done.
-    pub fn play(&mut self, site: &Site, dice: Dice) -> String {
+    /// Plays one round, checks the promise, and returns the largest size of a server.
+    pub fn play(&mut self, site: &Site, dice: Dice) -> u64 {
         (self.round, self.dice) = (self.round + 1, dice);
         let (server, admin_port) = site.entrance(&mut self.dice);
         let outcome = self.act(server, admin_port).and_then(|action| self.touch_all().map(|()| action));
+        println!("  {}", outcome.as_deref().unwrap_or("a connection is closed"));
         site.check();
-        let action = outcome.expect("a client that keeps up is disconnected");
+        outcome.expect("a client that keeps up is disconnected");
         self.judge_watchers(server);
-        format!("{action}: {} MiB at most", self.promise.end_round(server) / MIB)
+        self.promise.end_round(server)
     }
 
     /// Ends the load, and checks that all work goes on.
@@ -217,6 +218,7 @@ impl Mix {
                 }
             };
         }
+        println!("  creating: {lengths:?}, names of {width}, flags {flags}, ACLs of {entries} for {sharers}");
         let create = |number: usize| {
             let acl = acl_of(&format!("{id}-{}", number / sharers), entries);
             let value = &self.value[..lengths.next(dice)];
@@ -224,10 +226,7 @@ impl Mix {
         };
         let count = if is_full() { CREATES_MAX } else { CREATES_MAX / 10 };
         let (numbers, is_complete) = send(&mut session.client(), (0..count).map(create))?;
-        let what = format!(
-            "{} creates, {lengths:?}, names of {width}, flags {flags}, ACLs of {entries} for {sharers}",
-            numbers.len()
-        );
+        let what = format!("{} creates", numbers.len());
         group.numbers = numbers;
         if !is_complete {
             self.promise.note_refusal(server);
@@ -246,6 +245,7 @@ impl Mix {
             true => Lengths::draw(dice),
             false => Lengths { largest: length * (50 + dice.below(51)) / 100, is_fixed: true },
         };
+        println!("  setting {} values of {length} bytes: {lengths:?}", group.numbers.len());
         let sets = shuffled(dice, &group.numbers).into_iter().map(|number| {
             let value = &self.value[..lengths.next(dice)];
             (number, (OpCode::SetData, client::set(&group.path(number), Some(value), -1)))
@@ -254,11 +254,12 @@ impl Mix {
         if !is_complete {
             self.promise.note_refusal(server);
         }
-        Ok(format!("{} sets, {lengths:?}", numbers.len()))
+        Ok(format!("{} sets", numbers.len()))
     }
 
     fn change_acls(&mut self, index: usize, server: &Server) -> Result<String, Closed> {
         let (entries, group) = (self.dice.below(8), &self.groups[index]);
+        println!("  setting {} ACLs of {entries}", group.numbers.len());
         let changes = shuffled(&mut self.dice, &group.numbers)
             .into_iter()
             .map(|number| (group.path(number), acl_of(&format!("{}-{number}", self.round), entries)));
@@ -266,7 +267,7 @@ impl Mix {
         if !is_complete {
             self.promise.note_refusal(server);
         }
-        Ok(format!("ACLs of {entries}"))
+        Ok("new ACLs".to_owned())
     }
 
     fn thin_out(&mut self, index: usize) -> Result<String, Closed> {
@@ -315,13 +316,14 @@ impl Mix {
     /// Many new clients send small sets at one moment.
     fn gather_crowd(&mut self, server: &Server) -> Result<String, Closed> {
         let count = 1 + self.dice.below(self.limit_mib as usize * 2);
+        println!("  connecting {count} writers");
         let connect = |_| Client::handshake(server.address, &Handshake::new(TIMEOUT_MS)).map_err(|_| Closed);
         let mut clients = (0..count).map(connect).collect::<Result<Vec<_>, _>>()?;
         if crowd(&mut clients, "/small", &self.value[..100]) > 0 {
             return Err(Closed);
         }
         clients.iter_mut().try_for_each(|client| call(client, OpCode::CloseSession, &[]).map(drop))?;
-        Ok(format!("a crowd of {count} writers"))
+        Ok("a crowd has written".to_owned())
     }
 
     /// A new client sets watches of up to 30 % of the limit.

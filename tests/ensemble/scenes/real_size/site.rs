@@ -144,21 +144,21 @@ impl Site {
         (self.server(index), self.admin_ports[index])
     }
 
-    /// Begins or ends a fault before a round, or does nothing. Returns the start of the round's description.
+    /// Begins or ends a fault before a round, or does nothing. Returns the end of the round's heading.
     pub fn disturb(&mut self, dice: &mut Dice) -> String {
         let (choice, index, rate) = (dice.below(12), dice.below(self.draw.servers), self.draw.rate(dice));
         match (choice, &mut self.servers) {
             (0 | 1, _) => {
                 self.disks[index].set_rate(rate);
-                format!("disk {index} takes {} MiB/s; ", rate / MIB)
+                format!(": disk {index} takes {} MiB/s", rate / MIB)
             }
             (2, _) => {
                 self.heal();
-                "all is fast; ".to_owned()
+                ": all is fast".to_owned()
             }
             (3 | 4, Servers::Three { cluster, .. }) => {
                 cluster.set_way(LEADER, LATE, Way::Rate(rate as u32));
-                format!("the link carries {} MiB/s; ", rate / MIB)
+                format!(": the link carries {} MiB/s", rate / MIB)
             }
             (5, Servers::Three { cluster, earlier_transfers }) => {
                 assert!(self.peak.are_all_running(), "a server has ended");
@@ -169,7 +169,7 @@ impl Site {
                 *earlier_transfers = transfers(cluster);
                 cluster.launch(LATE);
                 self.peak.follow(LATE, cluster.server(LATE));
-                "a member is killed; ".to_owned()
+                ": a member is killed".to_owned()
             }
             _ => String::new(),
         }
@@ -221,5 +221,15 @@ impl Site {
             let now = counts();
             now.iter().zip(&before).all(|(now, before)| *now > Some(*before)).then_some(()).ok_or(now)
         });
+    }
+}
+
+/// A server that the kernel has killed first shows as a closed connection or a missing metric.
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let state = if self.peak.are_all_running() { "all servers run" } else { "a server has ended" };
+            eprintln!("{state}, after peaks of {:?} KiB", self.peak.kib());
+        }
     }
 }
