@@ -54,6 +54,12 @@ pub struct EdgeConfig {
     pub(crate) expires_ahead: bool,
 }
 
+/// A lane holds the submissions of 4 turns of the pipeline at least.
+const LANE_SLOTS_MIN: usize = 4 * limits::SUBMITS_PER_TURN;
+
+/// The memory of an unanswered request apart from its body: its draft, its transaction, and its entries in queues.
+pub(super) const REQUEST_BYTES: usize = 1 << 10;
+
 /// Memory of one client core for requests and replies.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -194,6 +200,12 @@ impl EdgeConfig {
         self.reporting.slow_request_ns = new.reporting.slow_request_ns;
     }
 
+    /// The length of a core's lane to the pipeline. Even an empty lane takes 200 bytes for each slot.
+    pub(crate) fn submit_lane_slots(&self) -> usize {
+        fitting_requests(self.buffers.budget, self.client_cores)
+            .clamp(LANE_SLOTS_MIN, limits::SUBMIT_LANE_SLOTS)
+    }
+
     /// The longest multiRead of Keeper's form, bytes. It may exceed `jute.maxbuffer`, because reads never reach the log.
     pub(super) fn keeper_request_bytes(&self, registry: &MetricsRegistry) -> usize {
         let unused =
@@ -220,8 +232,13 @@ fn connections_by_files(files: u64, client_cores: usize) -> u32 {
 }
 
 /// Unanswered requests that one client core holds: its share of `request_throttle_max_requests` (R8), if the operator
-/// set that, and no more than `globalOutstandingLimit` (O40).
+/// set that, and no more than `globalOutstandingLimit` (O40) or its part of the pool.
 fn outstanding_limit(cfg: &ZooCfg, client_cores: usize) -> usize {
     let share = cfg.protection.requests_max.map_or(usize::MAX, |most| most.div_ceil(client_cores));
-    share.min(cfg.outstanding_limit as usize)
+    share.min(cfg.outstanding_limit as usize).min(fitting_requests(cfg.memory_limit.budget(), client_cores))
+}
+
+/// The requests that fit into one core's part of the pool.
+fn fitting_requests(budget: MemoryBudget, client_cores: usize) -> usize {
+    budget.pool_bytes() / client_cores / REQUEST_BYTES
 }

@@ -4,6 +4,7 @@
 //! A watch that does not fit closes only the largest holders of watches.
 
 use super::{
+    config::REQUEST_BYTES,
     connection::{CONNECTION_BYTES, Connection, TLS_CONNECTION_BYTES},
     intake,
     memory::ledger::{Charge, FREE_WATCH_BYTES, Holding, SocketMemory},
@@ -57,7 +58,7 @@ impl Core {
     pub(crate) fn update_charge(&self, unsealed_bytes: usize) {
         let replies = self.replies.blocks().used_bytes() + self.load.reserved_bytes() + unsealed_bytes;
         self.context.memory.set_charge(Charge {
-            input: self.measured.input + self.load.input_bytes(),
+            input: self.measured.input + self.load.input_bytes() + self.load.requests() * REQUEST_BYTES,
             output: self.measured.output + replies,
             rest: self.measured.rest + self.watches.bytes(),
         });

@@ -208,8 +208,7 @@ impl Ledger {
 
         let gap = WATCH_GAP_PERCENT * percent;
         let own_rest = (TREE_PERCENT * percent - fixed - share).max(gap);
-        let borrowed_room = (own_rest + share - tree - rest).min(left);
-        let rest_room = (own_rest - rest).max(borrowed_room) + gap;
+        let rest_room = (own_rest + share - tree - rest).min(left).max(-rest) + gap;
         Balance {
             capacity,
             capacity_max: at_least_pool(estimated),

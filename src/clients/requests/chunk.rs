@@ -6,18 +6,26 @@ use std::ops::Range;
 /// Bytes read from one socket, of which parts must outlive the read buffer: bodies that go to the pipeline or
 /// wait.
 ///
-/// Neighbouring bodies share one allocation; a block is small, because a single body keeps all of it alive.
+/// Neighbouring bodies share one allocation. A single body keeps its whole block alive, and the connection may
+/// have to wait after any request. So the first block is small, and each further one twice as large.
 pub(super) struct Chunk<'a> {
     pub(super) bytes: &'a [u8],
     block_start: usize,
     block: Bytes,
+    next_block_bytes: usize,
 }
 
 impl<'a> Chunk<'a> {
-    const BLOCK_BYTES: usize = 16 << 10;
+    const BLOCK_BYTES_MAX: usize = 16 << 10;
 
-    pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, block_start: 0, block: Bytes::new() }
+    /// A connection that `has_waited` usually gets to start only a few requests.
+    pub(super) fn new(bytes: &'a [u8], has_waited: bool) -> Self {
+        Self {
+            bytes,
+            block_start: 0,
+            block: Bytes::new(),
+            next_block_bytes: if has_waited { 512 } else { 4096 },
+        }
     }
 
     pub(super) fn share(&mut self, range: Range<usize>) -> Bytes {
@@ -26,7 +34,8 @@ impl<'a> Chunk<'a> {
         }
         let is_inside = range.start >= self.block_start && range.end <= self.block_start + self.block.len();
         if !is_inside {
-            let end = range.end.max((range.start + Self::BLOCK_BYTES).min(self.bytes.len()));
+            let end = range.end.max((range.start + self.next_block_bytes).min(self.bytes.len()));
+            self.next_block_bytes = (2 * self.next_block_bytes).min(Self::BLOCK_BYTES_MAX);
             self.block_start = range.start;
             self.block = Bytes::copy_from_slice(&self.bytes[range.start..end]);
         }
@@ -42,7 +51,9 @@ mod tests {
     #[test]
     fn bodies_share_small_blocks() {
         let bytes: Vec<u8> = (0..100_000u32).map(|value| value as u8).collect();
-        let mut chunk = Chunk::new(&bytes);
+        let mut chunk = Chunk::new(&bytes, true);
+        chunk.share(0..100);
+        assert!(chunk.block.len() < 1000, "{} bytes for one short body", chunk.block.len());
         for range in [3..9, 9..9, 9..200, 16_000..17_000, 20_000..90_000, 90_000..100_000, 5..7] {
             let body = chunk.share(range.clone());
             assert_eq!(body, &bytes[range.clone()], "{range:?}");

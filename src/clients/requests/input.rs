@@ -100,7 +100,7 @@ impl Core {
         bytes: &[u8],
         taken: &mut usize,
     ) -> Result<(), Wait> {
-        let (mut chunk, mut fetched) = (Chunk::new(bytes), 0);
+        let (mut chunk, mut fetched) = (Chunk::new(bytes, connection.hold.is_retried()), 0);
         let until_ns = self.context.clock.now_ns() + bounds::connection_ns();
         if connection.oversized.is_some() {
             let outcome;

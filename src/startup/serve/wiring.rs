@@ -76,7 +76,7 @@ impl Wiring<'_> {
             };
             let inbox = ClientInbox::default();
             built.inboxes.push((inbox.clone(), core_bell.clone()));
-            let (submit, submissions) = lane(limits::SUBMIT_LANE_SLOTS, self.bell.clone());
+            let (submit, submissions) = lane(config.submit_lane_slots(), self.bell.clone());
             let (deliver, deliveries) = lane(limits::COMMIT_LANE_SLOTS, core_bell);
             let (touched, touches) = lane(limits::TOUCH_LANE_SLOTS, self.bell.clone());
             built.lane_lengths.push([Box::new(submit.watch()), Box::new(deliver.watch())]);
