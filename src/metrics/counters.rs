@@ -226,6 +226,8 @@ pub(crate) struct MemoryCounters {
     /// The clients' part of the process, and the rest of it at the last measurement.
     pub(crate) client_bytes: Gauge,
     pub(crate) uncharged_bytes: Gauge,
+    /// The requests, replies and socket buffers of all clients.
+    pub(crate) buffer_bytes: Gauge,
     /// The part of the tree's share that watches and connections use.
     pub(crate) lent_bytes: Gauge,
     pub(crate) tree_limit_bytes: Gauge,

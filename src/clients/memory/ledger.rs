@@ -193,7 +193,8 @@ impl Ledger {
         // By the gauge.
         let uncharged = memory.uncharged_bytes.get() as isize;
         let measured = budget.resident_full_bytes() as isize - uncharged - rest;
-        let left = budget.resident_critical_bytes() as isize - uncharged - rest - buffers;
+        let committed = uncharged + rest + buffers.max(budget.pool_bytes() as isize);
+        let left = budget.resident_critical_bytes() as isize - committed;
 
         let at_least_pool =
             |bytes: isize| Limit::ClientMemoryBytes.of(budget.pool_bytes().max(bytes.max(0) as usize));
@@ -238,6 +239,7 @@ impl Ledger {
         let in_process =
             cores.iter().map(|one| one.charged_bytes.get().saturating_sub(one.socket_memory_bytes.get()));
         memory.client_bytes.set(in_process.sum());
+        memory.buffer_bytes.set((balance.capacity as isize - balance.free) as u64);
         memory.lent_bytes.set(balance.lent as u64);
         balance
     }

@@ -51,7 +51,7 @@ impl Brake {
     ) {
         let taken = self.measure_growth(tree);
         let least = size.limit_bytes / LEAST_SHARE;
-        let free = size.budget().resident_full_bytes().saturating_sub(size.bytes);
+        let free = size.budget().resident_full_bytes().saturating_sub(size.committed_bytes());
         let room = free.max(least.saturating_sub(taken));
 
         let needed = tree.pins().filter(|pin| !pin.is_optional() && size.budget().limit_bytes().is_some());

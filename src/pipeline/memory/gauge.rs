@@ -7,7 +7,8 @@
 //! | 85 % | Old versions and clients' buffers borrow no more. | `brake`, the clients' ledger |
 //! | 90 % | Refuse writes that add data. | `memory_guard` |
 //!
-//! The rest is for the clients' pool and for the kernel's own memory. The last step refuses writes instead of
+//! For the last two, the clients' pool counts in full, so that nothing else takes it. The rest is for the
+//! allocator and for the kernel's own memory. The last step refuses writes instead of
 //! pausing them, because a paused write would block the reads and deletes that are queued after it.
 
 use super::compaction::Usage;
@@ -27,6 +28,8 @@ pub(in crate::pipeline) struct Measurement {
     pub(in crate::pipeline) bytes: u64,
     /// The part of `bytes` that the container has outside this process.
     pub(in crate::pipeline) outside_bytes: u64,
+    /// The part of the clients' pool that is not in use, and so not in `bytes`.
+    pub(in crate::pipeline) unused_pool_bytes: u64,
     pub(in crate::pipeline) limit_bytes: u64,
     /// Whether these are addresses and `ulimit -v`, instead of memory.
     pub(in crate::pipeline) is_address_space: bool,
@@ -35,8 +38,13 @@ pub(in crate::pipeline) struct Measurement {
 impl Measurement {
     /// The one that is closer to its limit.
     fn tighter(self, other: Self) -> Self {
-        let product = |a: Self, b: Self| u128::from(a.bytes) * u128::from(b.limit_bytes);
+        let product = |a: Self, b: Self| u128::from(a.committed_bytes()) * u128::from(b.limit_bytes);
         if product(other, self) > product(self, other) { other } else { self }
+    }
+
+    /// The memory that is in use or promised.
+    pub(super) const fn committed_bytes(self) -> u64 {
+        self.bytes + self.unused_pool_bytes
     }
 
     pub(super) const fn budget(self) -> MemoryBudget {
@@ -134,12 +142,19 @@ impl Gauge {
         let memory = Measurement {
             bytes: if usage.resident > 0 { usage.resident } else { usage.tree + usage.free },
             outside_bytes: usage.outside_process,
+            unused_pool_bytes: (context.budget.pool_bytes() as u64)
+                .saturating_sub(context.counters.memory.buffer_bytes.get()),
             limit_bytes: context.budget.limit_bytes().unwrap_or(u64::MAX),
             is_address_space: false,
         };
         let process = self.process(context).filter(|_| usage.resident > 0);
         process.and_then(ProcessSize::address_space).map_or(memory, |(bytes, limit_bytes)| {
-            memory.tighter(Measurement { bytes, outside_bytes: 0, limit_bytes, is_address_space: true })
+            memory.tighter(Measurement {
+                bytes,
+                limit_bytes,
+                is_address_space: true,
+                ..Measurement::default()
+            })
         })
     }
 
@@ -152,7 +167,7 @@ impl Gauge {
         }
         // The state ends a little below its mark, so that it does not flap.
         let slack = if self.is_full { size.limit_bytes / 64 } else { 0 };
-        let is_full = size.bytes >= size.budget().resident_critical_bytes() - slack;
+        let is_full = size.committed_bytes() >= size.budget().resident_critical_bytes() - slack;
         if is_full && !self.is_full {
             log::warn!(
                 "{} and cannot free more: the tree counts as full. No data is lost. Delete znodes, restart this \
