@@ -1,5 +1,6 @@
 //! No client waits for, is refused by or is disconnected because of another client's memory while the server has room.
 
+mod containers;
 mod crowds;
 mod random_clients;
 mod replies;

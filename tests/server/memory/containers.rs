@@ -1,0 +1,354 @@
+//! A server survives in a container whose limit changes, or that is also charged for a tmpfs, sockets or
+//! other programs.
+//!
+//! The tests assert only what a client or an operator sees, and no threshold or log line. They work with both
+//! versions of cgroups. `tests/run --long cgroup2` runs them with v2 on a machine that has v1.
+
+use crate::busy_machine::{LONG_SESSION_MS, long_sessions, metric};
+use socket2::SockRef;
+use std::{
+    collections::HashMap,
+    fs,
+    io::Read,
+    process::{Command, Stdio},
+    thread,
+    time::{Duration, Instant},
+};
+use support::{
+    Client, Container, Kind, Process, Server, Settings, await_ok, await_that, client,
+    small_disk::{Medium, SmallDisk},
+};
+use zkfast_wire::{ErrorCode, OpCode};
+
+/// The size of the values that fill the tree.
+const VALUE_BYTES: usize = 100_000;
+
+const EPHEMERAL: i32 = 1;
+
+fn settings(container: &Container, lines: &[&str]) -> Settings {
+    let launcher = container.launcher();
+    long_sessions(Settings { cores: 2, has_default_files: true, launcher, ..Settings::with(lines) })
+}
+
+fn value(number: usize) -> Vec<u8> {
+    vec![number as u8; VALUE_BYTES]
+}
+
+/// A client that creates the znodes `/0`, `/1` and so on.
+struct Writer {
+    client: Client,
+    acknowledged: usize,
+}
+
+impl Writer {
+    fn new(server: &Server) -> Self {
+        Self { client: server.client(LONG_SESSION_MS), acknowledged: 0 }
+    }
+
+    /// Adds one znode. The only error allowed is QuotaExceeded.
+    fn grow(&mut self) -> Result<(), ErrorCode> {
+        let path = format!("/{}", self.acknowledged);
+        if let Err(code) = self.client.create(&path, &value(self.acknowledged), 0) {
+            assert_eq!(ErrorCode(code), ErrorCode::QUOTA_EXCEEDED, "{path}");
+            return Err(ErrorCode(code));
+        }
+        self.acknowledged += 1;
+        Ok(())
+    }
+
+    /// Adds `bytes` of values. The server may need a moment to accept them.
+    #[track_caller]
+    fn grow_by(&mut self, bytes: usize) {
+        for _ in 0..bytes / VALUE_BYTES {
+            await_ok("the tree can grow", || self.grow());
+        }
+    }
+
+    /// Adds znodes until one is refused.
+    fn fill(&mut self, container: &Container) {
+        while self.grow().is_ok() {
+            assert!(
+                ((self.acknowledged * VALUE_BYTES) as u64) < container.limit_bytes,
+                "no write is refused"
+            );
+        }
+    }
+
+    /// Deletes the `count` newest znodes.
+    fn shrink(&mut self, count: usize) {
+        for _ in 0..count {
+            self.acknowledged -= 1;
+            self.client.delete(&format!("/{}", self.acknowledged), -1).expect("a delete");
+        }
+    }
+
+    /// Checks that reads, deletes and sessions work.
+    fn assert_service_continues(&mut self, server: &Server) {
+        let mut newcomer = server.client(LONG_SESSION_MS);
+        assert!(newcomer.get("/0", false).expect("a read").0 == Some(value(0)));
+        newcomer.close();
+        self.shrink(1);
+    }
+
+    /// Checks that the server has every acknowledged znode, and not the refused one.
+    fn assert_kept_by(&self, server: &Server) {
+        let mut reader = server.client(LONG_SESSION_MS);
+        for number in 0..self.acknowledged {
+            let stat = reader.exists(&format!("/{number}"), false);
+            assert_eq!(stat.map(|stat| stat.data_length as usize), Ok(VALUE_BYTES), "/{number}");
+        }
+        let last = self.acknowledged - 1;
+        assert!(reader.get(&format!("/{last}"), false).expect("a read").0 == Some(value(last)));
+        assert_eq!(reader.exists(&format!("/{}", last + 1), false).err(), Some(ErrorCode::NO_NODE.0));
+    }
+}
+
+#[track_caller]
+fn resize(container: &mut Container, server: &Server, limit_mib: u64) {
+    container.resize(limit_mib);
+    await_ok("the server has the new limit", || match metric(server, "zk_memory_limit_bytes") {
+        bytes if bytes == container.limit_bytes => Ok(()),
+        bytes => Err(bytes),
+    });
+}
+
+/// Danger: the server keeps the limit that it read at its start, and the kernel kills it when the tree grows.
+#[test]
+#[ignore = "needs root"]
+fn shrunk_container_limits_the_tree() {
+    let (home, mut container) = (support::directory(), Container::require_cgroup(1024));
+    let settings = settings(&container, &["forceSync=no"]);
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let mut writer = Writer::new(&server);
+    writer.grow_by(10_000_000);
+
+    resize(&mut container, &server, 256);
+    writer.grow_by(50_000_000);
+    writer.fill(&container);
+    writer.assert_service_continues(&server);
+    writer.shrink(300);
+    writer.grow_by(1_000_000);
+
+    server.kill();
+    writer.assert_kept_by(&Server::start(Kind::Zkfast, home.path(), &settings));
+    assert_eq!(container.kill_count(), 0);
+}
+
+/// Danger: an operator gives a full server more memory, and it still refuses writes; or it stops serving when
+/// a lower limit leaves its tree too large.
+#[test]
+#[ignore = "needs root"]
+fn tree_follows_a_container_that_grows_and_shrinks_again() {
+    let mut container = Container::require_cgroup(64);
+    let server = Server::fresh(Kind::Zkfast, &settings(&container, &[]));
+    let mut writer = Writer::new(&server);
+    writer.fill(&container);
+
+    resize(&mut container, &server, 128);
+    writer.grow_by(5_000_000);
+
+    resize(&mut container, &server, 64);
+    writer.fill(&container);
+    writer.assert_service_continues(&server);
+    writer.shrink(writer.acknowledged / 2);
+    writer.grow_by(1_000_000);
+    writer.assert_kept_by(&server);
+    assert_eq!(container.kill_count(), 0);
+}
+
+/// Rewrites a tree of 5 MB until the logs would have filled the container twice, with a crash halfway and at
+/// the end. The tmpfs is far larger than the container, as its default size is half of the machine's RAM.
+fn check_data_on_a_tmpfs(lines: &[&str]) {
+    const ZNODES: usize = 50;
+    let home = support::directory();
+    let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 16 << 10, "rw") else { return };
+    let container = Container::require_cgroup(256);
+    let mut settings = settings(&container, lines);
+    settings.launcher.extend(disk.launcher());
+    let start = || {
+        let server = Server::start(Kind::Zkfast, home.path(), &settings);
+        // A session is a write, which a full disk refuses.
+        let handshake = client::Handshake::new(LONG_SESSION_MS);
+        let client = await_ok("a session is granted", || Client::handshake(server.address, &handshake));
+        (server, client)
+    };
+    let (mut server, mut client) = start();
+    (0..ZNODES).for_each(|number| _ = client.create(&format!("/{number}"), b"", 0).expect("a znode"));
+
+    let (rounds, mut version) = (container.limit_bytes as usize / (ZNODES * VALUE_BYTES) + 1, 0);
+    for _ in 0..2 {
+        for _ in 0..rounds {
+            let value = value(version as usize + 1);
+            for path in (0..ZNODES).map(|number| format!("/{number}")) {
+                await_ok("writes are accepted", || {
+                    client.set(&path, &value, version).inspect_err(|code| {
+                        let code = ErrorCode(*code);
+                        assert!(
+                            [ErrorCode::SYSTEM_ERROR, ErrorCode::QUOTA_EXCEEDED].contains(&code),
+                            "{code:?}"
+                        );
+                        client.exists(&path, false).expect("reads continue");
+                    })
+                });
+            }
+            version += 1;
+        }
+        server.kill();
+        (server, client) = start();
+        for number in 0..ZNODES {
+            let (data, stat) = client.get(&format!("/{number}"), false).expect("a znode");
+            assert_eq!(stat.version, version, "/{number}");
+            assert!(data == Some(value(version as usize)), "/{number}");
+        }
+    }
+    await_ok("the tree can grow", || client.create("/new", &value(0), 0));
+    assert_eq!(container.kill_count(), 0);
+}
+
+/// Danger: the log's files count against the container but not against `memoryLimit`. The kernel kills the
+/// server, and again at each start.
+#[test]
+#[ignore = "needs namespaces, root"]
+fn logs_on_a_tmpfs_fit_beside_a_lower_memory_limit() {
+    check_data_on_a_tmpfs(&["memoryLimit=64m"]);
+}
+
+/// Danger: the same, when the server takes the container's whole limit as its own.
+#[test]
+#[ignore = "needs namespaces, root"]
+fn logs_on_a_tmpfs_fit_into_the_container() {
+    check_data_on_a_tmpfs(&[]);
+}
+
+/// The input that the kernel holds for the server's connections, without the kernel's overhead.
+fn unread_bytes(server: &Server) -> u64 {
+    let port = format!(":{:04X}", server.address.port());
+    let table = fs::read_to_string("/proc/net/tcp").expect("the table of sockets");
+    // The columns are the slot, the local address, the remote address, the state and `tx_queue:rx_queue`.
+    let rows = table.lines().map(|row| Vec::from_iter(row.split_whitespace().take(5)));
+    // A table that changes while it is read can repeat rows.
+    let queues = rows.filter(|row| row[1].ends_with(&port)).map(|row| (row[2], row[4]));
+    let queues = HashMap::<_, _>::from_iter(queues);
+    queues.values().map(|queues| u64::from_str_radix(&queues[9..], 16).expect("a hexadecimal number")).sum()
+}
+
+/// 700 clients each send a request of 120 kB to a paused server. Each has sent `earlier` such requests.
+/// cgroup v1 does not charge sockets, so the test also adds up what v2 would charge.
+fn check_requests_during_a_pause(earlier: i32) {
+    const REQUEST_BYTES: usize = 120_000;
+    crate::bad_input::raise_own_file_limit();
+    let container = Container::require_cgroup(128);
+    let server = Server::fresh(Kind::Zkfast, &settings(&container, &["forceSync=no"]));
+    let mut writer = Writer::new(&server);
+    writer.client.create("/target", &[7; REQUEST_BYTES], 0).expect("a znode");
+    writer.grow_by(55_000_000);
+    let mut clients = Vec::from_iter((0..700).map(|_| server.client(LONG_SESSION_MS)));
+    let set = client::set("/target", Some(&[8; REQUEST_BYTES]), -1);
+    for client in &mut clients {
+        (0..earlier).for_each(|_| _ = client.call(OpCode::SetData, &set).expect("a write that adds no data"));
+    }
+
+    server.freeze(true);
+    let send = |client: &mut Client| {
+        // The client's kernel takes the part of the request that the server's kernel does not accept yet.
+        SockRef::from(client.stream()).set_send_buffer_size(2 * REQUEST_BYTES).expect("SO_SNDBUF");
+        let xid = client.submit(OpCode::SetData, &set);
+        client.flush().expect("an open connection");
+        xid
+    };
+    let xids = Vec::from_iter(clients.iter_mut().map(send));
+    // Sleeps for the rest of the pause, in which delayed acknowledgements let more input arrive.
+    thread::sleep(Duration::from_millis(500));
+    let (process_bytes, socket_bytes) = (container.anonymous_bytes(), unread_bytes(&server));
+    println!("the paused server has {process_bytes} bytes, and its sockets have {socket_bytes}");
+    server.freeze(false);
+
+    for (client, xid) in clients.iter_mut().zip(xids) {
+        client.reply(xid).expect("a write that adds no data");
+    }
+    assert_eq!(writer.client.exists("/target", false).map(|stat| stat.version), Ok(700 * (earlier + 1)));
+    writer.grow_by(1_000_000);
+    writer.assert_kept_by(&server);
+    assert_eq!(container.kill_count(), 0);
+    assert!(
+        process_bytes + socket_bytes < container.limit_bytes,
+        "the sockets have overfilled the container"
+    );
+}
+
+/// Danger: cgroup v2 charges the receive buffers of sockets, which fill up while the server gets no CPU. When
+/// the server continues, the kernel kills it, or it disconnects clients that did nothing wrong.
+#[test]
+#[ignore = "needs root"]
+fn first_requests_that_arrive_during_a_pause_fit_into_the_container() {
+    check_requests_during_a_pause(0);
+}
+
+/// Danger: the same, after earlier requests have made the kernel enlarge the receive windows.
+#[test]
+#[ignore = "needs root"]
+fn later_requests_that_arrive_during_a_pause_fit_into_the_container() {
+    check_requests_during_a_pause(1);
+}
+
+/// Starts a program in the container that holds `bytes` of memory until it is dropped.
+fn start_neighbour(container: &Container, bytes: u64) -> Process {
+    let words = container.launcher();
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]).args(["dd", "if=/dev/zero", "count=1", &format!("bs={bytes}")]);
+    let mut neighbour = Process::spawn(command.stdout(Stdio::piped()));
+    // dd fills its buffer before it writes the first byte, and then blocks on the pipe.
+    neighbour.0.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("dd has its memory");
+    neighbour
+}
+
+/// Danger: the server lets its tree grow into memory that another program of its container has taken; or it
+/// disconnects its clients for that program's memory.
+#[test]
+#[ignore = "needs root"]
+fn container_that_another_program_fills_refuses_growth_and_keeps_its_clients() {
+    let container = Container::require_cgroup(256);
+    let server = Server::fresh(Kind::Zkfast, &settings(&container, &[]));
+    let mut writer = Writer::new(&server);
+    writer.grow_by(2_000_000);
+    let mut clients = Vec::from_iter((0..20).map(|_| server.client(LONG_SESSION_MS)));
+    for (number, client) in clients.iter_mut().enumerate() {
+        client.create(&format!("/lock-{number}"), b"", EPHEMERAL).expect("a lock");
+        assert_eq!(client.exists("/awaited", true).err(), Some(ErrorCode::NO_NODE.0));
+    }
+
+    // The server can return memory at any time, which further neighbours then take.
+    let (mut neighbours, mut probes) = (Vec::new(), 0..);
+    let mut is_growth_refused = |client: &mut Client| {
+        let missing_bytes = (container.limit_bytes * 93 / 100).saturating_sub(container.anonymous_bytes());
+        if missing_bytes > container.limit_bytes / 100 {
+            neighbours.push(start_neighbour(&container, missing_bytes));
+        }
+        let path = format!("/probe-{}", probes.next().expect("a number"));
+        client
+            .create(&path, b"", 0)
+            .inspect_err(|code| assert_eq!(*code, ErrorCode::QUOTA_EXCEEDED.0))
+            .is_err()
+    };
+    await_that("growth is refused", || is_growth_refused(&mut writer.client));
+    let begun = Instant::now();
+    while begun.elapsed() < Duration::from_secs(3) {
+        for client in &mut clients {
+            assert!(client.get("/1", false).expect("a read").0 == Some(value(1)));
+        }
+        writer.client.set("/1", &value(1), -1).expect("a write that adds no data");
+        await_that("growth is still refused", || is_growth_refused(&mut writer.client));
+        // Sleeps, so that the server measures the full container several times under this load.
+        thread::sleep(Duration::from_millis(250));
+    }
+    writer.assert_service_continues(&server);
+    clients.pop().expect("a client").close();
+    assert_eq!(writer.client.exists("/lock-19", false).err(), Some(ErrorCode::NO_NODE.0));
+
+    drop(neighbours);
+    writer.grow_by(5_000_000);
+    writer.client.create("/awaited", b"", 0).expect("a znode");
+    clients.iter_mut().for_each(|client| assert_eq!(client.event().1, "/awaited"));
+    writer.assert_kept_by(&server);
+    assert_eq!(container.kill_count(), 0);
+}
