@@ -302,15 +302,12 @@ fn start_neighbour(container: &Container, bytes: u64) -> Process {
     neighbour
 }
 
-/// Danger: the server lets its tree grow into memory that another program of its container has taken; or it
-/// disconnects its clients for that program's memory.
-#[test]
-#[ignore = "needs root"]
-fn container_that_another_program_fills_refuses_growth_and_keeps_its_clients() {
+/// Other programs fill the container to 93 %, and then end.
+fn check_neighbours(tree_bytes: usize) {
     let container = Container::require_cgroup(256);
     let server = Server::fresh(Kind::Zkfast, &settings(&container, &[]));
     let mut writer = Writer::new(&server);
-    writer.grow_by(2_000_000);
+    writer.grow_by(tree_bytes);
     let mut clients = Vec::from_iter((0..20).map(|_| server.client(LONG_SESSION_MS)));
     for (number, client) in clients.iter_mut().enumerate() {
         client.create(&format!("/lock-{number}"), b"", EPHEMERAL).expect("a lock");
@@ -351,4 +348,19 @@ fn container_that_another_program_fills_refuses_growth_and_keeps_its_clients() {
     clients.iter_mut().for_each(|client| assert_eq!(client.event().1, "/awaited"));
     writer.assert_kept_by(&server);
     assert_eq!(container.kill_count(), 0);
+}
+
+/// Danger: the server lets its tree grow into memory that another program of its container has taken; or it
+/// disconnects its clients for that program's memory.
+#[test]
+#[ignore = "needs root"]
+fn container_that_another_program_fills_refuses_growth_and_keeps_its_clients() {
+    check_neighbours(10_000_000);
+}
+
+/// Danger: the same, when the tree is too small to be the cause of the shortage.
+#[test]
+#[ignore = "needs root"]
+fn container_that_another_program_fills_refuses_the_growth_of_a_small_tree() {
+    check_neighbours(2_000_000);
 }
