@@ -7,7 +7,7 @@ use crate::{
     metrics::mutex::locked,
     runtime::memory::{self, ProcessSize},
 };
-use std::{io, sync::Arc, thread, time::Duration};
+use std::{fs::File, io, sync::Arc, thread, time::Duration};
 use zkfast_config::{ContainerMemory, MemoryBudget};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -17,25 +17,38 @@ pub(super) fn follow(reloader: &SharedReloader) -> io::Result<()> {
     let (reloader, process) = (Arc::clone(reloader), ProcessSize::open());
     let follow = move || {
         memory::stay_small();
-        let own_bytes = || process.as_ref().map_or(u64::MAX, ProcessSize::resident_bytes);
+        let mut limit_bytes = None;
         loop {
-            // The process may grow or shrink while the files are read.
-            let before = own_bytes();
-            let container = ContainerMemory::read();
-            let own = before.max(own_bytes());
-            if let Some(reloader) = locked(&reloader).as_mut() {
-                reloader.follow_container();
-                let budget = reloader.current.cfg.memory_limit.budget();
-                let outside = container.map_or(0, |container| {
-                    let used = container.used_bytes.saturating_sub(own);
-                    outside_bytes(used, MemoryBudget::of(container.limit_bytes), budget)
-                });
-                reloader.clients.board.pipeline().memory.outside_bytes.set(outside);
+            // Without a free descriptor, the container would seem to have no limit.
+            if File::open("/proc/self/cgroup").is_ok() {
+                update(&reloader, process.as_ref(), &mut limit_bytes);
             }
             thread::sleep(INTERVAL);
         }
     };
     thread::Builder::new().name("container".to_owned()).spawn(follow).map(drop)
+}
+
+/// `applied` is the container's limit, or its absence, from which the server's limit was last derived.
+fn update(reloader: &SharedReloader, process: Option<&ProcessSize>, applied: &mut Option<Option<u64>>) {
+    let own_bytes = || process.map_or(u64::MAX, ProcessSize::resident_bytes);
+    // The process may grow or shrink while the files are read.
+    let before = own_bytes();
+    let container = ContainerMemory::read();
+    let own = before.max(own_bytes());
+
+    let mut reloader = locked(reloader);
+    let Some(reloader) = reloader.as_mut() else { return };
+    let limit_bytes = container.map(|container| container.limit_bytes);
+    if applied.replace(limit_bytes) != Some(limit_bytes) {
+        reloader.follow_container();
+    }
+    let outside = container.map_or(0, |container| {
+        let (used, budget) =
+            (container.used_bytes.saturating_sub(own), reloader.current.cfg.memory_limit.budget());
+        outside_bytes(used, MemoryBudget::of(container.limit_bytes), budget)
+    });
+    reloader.clients.board.pipeline().memory.outside_bytes.set(outside);
 }
 
 /// The part of the `used` bytes outside the process that counts towards the server's own limit. With it, that

@@ -91,9 +91,9 @@ impl EdgeShared {
         }
     }
 
-    /// Whether the tree and the connections fit into `budget`, with room for more.
+    /// Whether the tree and the connections fit into `budget`.
     pub(crate) fn fits(&self, budget: zkfast_config::MemoryBudget) -> bool {
-        self.board.pipeline().memory.tree_bytes.get() < budget.tree_bytes() && !self.ledger.is_crowded(budget)
+        self.board.pipeline().memory.tree_bytes.get() < budget.tree_bytes() && self.ledger.fits(budget)
     }
 
     /// Whether `gather` may begin: the server makes one listing of watches or sessions at a time. It ends when it is dropped.

@@ -103,7 +103,10 @@ impl MemoryAccount {
             (self.reported.replace(charge), self.ledger.report(self.core, charge, self.budget));
         self.balance.set(balance);
         let share = balance.free.max(0) as usize / 4 / self.all_connections(self.ledger.core_count());
-        self.pause.set(share.max(bounds::large_message_bytes() / 8).min(bounds::unread_reply_bytes()).max(1));
+        // Short replies never wait for memory, so only this limit keeps them within the pool.
+        let is_tight = balance.free < self.pool_bytes() as isize;
+        let least = bounds::large_message_bytes().div_ceil(if is_tight { 8 } else { 1 });
+        self.pause.set(share.max(least).min(bounds::unread_reply_bytes()));
         // Other cores can reuse freed memory only after a review has returned it to the kernel.
         self.note_traffic(charge.total().abs_diff(before.total()));
         let has_outgrown = balance.rest_room < 0 && charge.rest > before.rest && self.has_new_watch.get();

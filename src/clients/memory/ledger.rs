@@ -7,7 +7,7 @@
 //!
 //! The ledger works with estimates. Memory is borrowed only if the pipeline's gauge also shows it as free.
 
-use crate::{metrics::MetricsRegistry, runtime::lanes::Doorbell};
+use crate::{clients::connection::CONNECTION_BYTES, metrics::MetricsRegistry, runtime::lanes::Doorbell};
 use std::sync::{
     Arc, OnceLock,
     atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
@@ -124,7 +124,7 @@ pub(super) struct Balance {
     pub(super) blocks_growth: bool,
     /// The room for watches.
     pub(super) rest_room: isize,
-    /// Whether the rest has no room for more connections.
+    /// Whether the rest has no room for more connections. Watches cannot keep the first few hundred out.
     pub(super) is_crowded: bool,
     pub(super) shortfall: Shortfall,
     /// The part of the tree's share that the rest uses.
@@ -157,6 +157,15 @@ impl Ledger {
     /// Whether the watches and connections leave no room for more connections.
     pub(crate) fn is_crowded(&self, budget: MemoryBudget) -> bool {
         self.balance(budget).is_crowded
+    }
+
+    /// Whether the present watches and connections would fit into `budget`.
+    pub(crate) fn fits(&self, budget: MemoryBudget) -> bool {
+        self.balance(budget).rest_room > 0
+    }
+
+    fn connection_bytes(&self) -> usize {
+        self.registry.cores().iter().map(|core| core.connections.get() as usize * CONNECTION_BYTES).sum()
     }
 
     fn sum(&self, number: impl Fn(&CoreEntry) -> &AtomicUsize) -> usize {
@@ -218,7 +227,7 @@ impl Ledger {
             overdraft: output - output_mark.max(pool),
             blocks_growth: left < gap && output > pool,
             rest_room,
-            is_crowded: rest_room < gap / 2,
+            is_crowded: rest_room < gap / 2 && self.connection_bytes() > budget.pool_bytes() / 2,
             shortfall: self.shortfall(),
             lent: (rest - own_rest).max(0) as usize,
             output_mark: output_mark as usize,

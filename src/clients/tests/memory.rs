@@ -63,6 +63,7 @@ fn restored_watches_that_do_not_fit_close_only_their_own_connection() {
     paths(returning, 4).for_each(|path| _ = restore(&mut story, returning, &path));
     assert_eq!(restore(&mut story, modest, "/lock")[0].reply(), (1, ErrorCode::OK));
     assert_eq!(story.review_after(0), []);
+    assert!(!story.core.context.memory.is_crowded(), "watches keep no client from connecting");
     assert_eq!([holder, returning].map(|id| story.phase(id)), [Phase::Serving, Phase::Dead]);
 }
 

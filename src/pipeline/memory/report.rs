@@ -9,9 +9,14 @@ use zkfast_wire::{
     quorum::{put_touch, touches},
 };
 
+const CREDIT_UNIT_BYTES: u64 = 1 << 10;
+
 /// The session of each field, and the bytes of its unit.
-const FIELDS: [(SessionId, u64); 3] =
-    [(SessionId(i64::MIN), 1 << 18), (SessionId(i64::MIN + 1), 1 << 20), (SessionId(i64::MIN + 2), 1 << 10)];
+const FIELDS: [(SessionId, u64); 3] = [
+    (SessionId(i64::MIN), 1 << 18),
+    (SessionId(i64::MIN + 1), 1 << 20),
+    (SessionId(i64::MIN + 2), CREDIT_UNIT_BYTES),
+];
 
 /// Shares are whole MiB. Earlier releases put the size of their process into the last two bits of that field.
 const SHARE_MASK: u64 = !0 << 20;
@@ -29,7 +34,10 @@ pub(in crate::pipeline) struct MemoryReport {
 
 impl MemoryReport {
     pub(in crate::pipeline) fn put(self, data: &mut BytesMut) {
-        let values = [self.share.map(|bytes| bytes & SHARE_MASK), self.lowered, self.credit];
+        // A credit is rounded up. Otherwise the leader could wait for a snapshot that its voter has no reason
+        // to give up.
+        let credit = self.credit.map(|bytes| bytes.next_multiple_of(CREDIT_UNIT_BYTES));
+        let values = [self.share.map(|bytes| bytes & SHARE_MASK), self.lowered, credit];
         for ((session, unit), bytes) in FIELDS.into_iter().zip(values) {
             if let Some(bytes) = bytes {
                 put_touch(session, (bytes / unit).min(1 << 30) as i32, data);

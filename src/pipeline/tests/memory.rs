@@ -293,6 +293,8 @@ fn full_memory_of_a_follower_makes_its_leader_refuse() {
 fn leader_admits_the_credit_of_a_follower_until_it_expires() {
     let (mut follower, mut admission) =
         (MemoryGuard::new(BUDGET, Arc::default()), WriteAdmission::new(BUDGET));
+    follower.note_own(false, Some(1));
+    assert!(sent(&follower).credit > Some(0), "the follower would not notice that writes wait");
     follower.note_own(false, Some(50_000));
     admission.grant(ServerId(2), sent(&follower).credit, 0);
     for is_full in [false, true] {
