@@ -305,11 +305,6 @@ impl Core {
         self.connections.get(id).is_some_and(|connection| connection.hold.is_waiting())
     }
 
-    /// Whether the connection has sent only a part of a large request.
-    pub(super) fn is_in_large_frame(&mut self, id: ConnectionId) -> bool {
-        self.connections.get(id).is_some_and(|connection| connection.hold.large_frame_bytes().is_some())
-    }
-
     /// Whether to read a socket that is full for sending, although its connection does not [want
     /// input](Self::wants_input).
     pub(super) fn takes_early_input(&mut self, id: ConnectionId) -> bool {

@@ -19,7 +19,6 @@ use super::{
     net::{
         busy_poll::BusyPoller,
         inbox::{Accepted, ClientInbox},
-        input_caps::InputCaps,
         linger::{self, Lingering},
         listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
         socket::Socket,
@@ -97,7 +96,6 @@ pub struct ClientCore {
     buffer: Box<[u8]>,
     ids: Vec<ConnectionId>,
     lingering: Lingering,
-    input_caps: InputCaps,
     next_sweep_ms: u64,
     /// Something is left for the next turn, which therefore must not wait.
     has_work_left: bool,
@@ -139,7 +137,6 @@ impl ClientCore {
         core.workers = Workers::start(index, has_kerberos, tasks, bell.doorbell())?;
         Ok(Self {
             reloads: core.context.shared.reloads.clone(),
-            input_caps: InputCaps::new(core.context.memory.socket_input_bytes()),
             core,
             bell,
             inbox,
@@ -228,8 +225,8 @@ impl ClientCore {
             self.core.context.memory.request_review();
             self.has_work_left = true;
         }
-        self.input_caps.set(self.core.context.memory.socket_input_bytes());
-        self.sockets.iter_mut().flatten().for_each(|socket| self.input_caps.apply(socket));
+        let input_bytes_max = self.core.context.memory.socket_input_bytes();
+        self.sockets.iter_mut().flatten().for_each(|socket| socket.limit_input(input_bytes_max));
         if self.core.has_freed_much() {
             memory::give_back();
         }
@@ -274,16 +271,14 @@ impl ClientCore {
             if !may_read {
                 return;
             }
-            let read_bytes = intake::read_bytes(&mut self.core.connections, &self.core.scheduler, id);
+            let read_bytes =
+                intake::read_bytes(&self.core.context, &mut self.core.connections, &self.core.scheduler, id);
             let received = socket.receive(&mut self.buffer[..read_bytes]);
             client_core::interleave();
             self.core.drain();
             match received {
                 Received::Bytes(count) => {
                     socket.buffered_bytes += count;
-                    if self.input_caps.hinders(id, count) {
-                        self.input_caps.exempt(socket, |id| !self.core.is_in_large_frame(*id));
-                    }
                     self.core.received(id, &self.buffer[..count]);
                 }
                 // With TLS, a record may contain no application data.
@@ -372,10 +367,6 @@ impl ClientCore {
         let name = EventData::new_u64(u64::from(id.slot) | u64::from(id.generation) << 32);
         let watched = epoll::add(&self.epoll, &stream, name, WATCHED);
         let socket = self.sockets[slot].insert(Socket::new(stream, host, id));
-        self.input_caps.apply(socket);
-        if self.core.context.memory.socket_input_bytes() < self.input_caps.bytes() {
-            self.core.context.memory.request_review();
-        }
         // Epoll does not report data that was read together with the end of a TLS handshake.
         if socket.must_queue() {
             self.queued.push_back(id);

@@ -125,6 +125,10 @@ impl EdgeShared {
             || counts.by_host.get(&host).is_none_or(|own| *own < SPARE_PER_HOST)
     }
 
+    pub(crate) fn connection_count(&self) -> u32 {
+        locked(&self.counts).all
+    }
+
     /// Why new connections are refused, apart from the limit for each address.
     pub(crate) fn obstacle(&self, limits: ConnectionLimits, is_crowded: bool) -> Option<&'static str> {
         let counts = locked(&self.counts);

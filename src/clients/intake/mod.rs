@@ -19,6 +19,9 @@ const HEADER_BYTES: usize = RequestHeader::ENCODED_BYTES;
 /// With this many waiting connections, sockets are read in small pieces.
 const MANY_WAITING: usize = 64;
 
+/// The size of a read while the pool is empty. The kernel refills its own buffer, so each byte counts twice.
+const SHORT_READ_BYTES: usize = 4 << 10;
+
 /// `bytes` are the beginning of a frame. If it is large, it is counted before more of it is read.
 pub(crate) fn await_rest(
     context: &CoreContext,
@@ -26,7 +29,9 @@ pub(crate) fn await_rest(
     connection: &mut Connection,
     bytes: &[u8],
 ) -> Result<(), Wait> {
-    if bytes.len() < bounds::large_message_bytes() {
+    // A length alone reserves nothing, unless the beginnings of many requests would overdraw the pool.
+    let known_bytes = if context.memory.is_low() { frame_bytes(bytes) } else { bytes.len() };
+    if known_bytes < bounds::large_message_bytes() {
         return Ok(());
     }
     if !load.is_nearly_empty() {
@@ -39,15 +44,22 @@ pub(crate) fn await_rest(
 }
 
 /// How many bytes to read from the socket at once. Input that cannot be handled yet stays in memory.
-pub(crate) fn read_bytes(connections: &mut Connections, scheduler: &Scheduler, id: ConnectionId) -> usize {
-    if scheduler.queued_count() < MANY_WAITING {
+pub(crate) fn read_bytes(
+    context: &CoreContext,
+    connections: &mut Connections,
+    scheduler: &Scheduler,
+    id: ConnectionId,
+) -> usize {
+    let is_low = context.memory.is_low();
+    if scheduler.queued_count() < MANY_WAITING && !is_low {
         return bounds::read_bytes();
     }
-    let missing = |connection: &mut Connection| {
-        connection.hold.large_frame_bytes()?.checked_sub(connection.input.len())
-    };
-    let missing = connections.get(id).and_then(missing).unwrap_or(0);
-    missing.max(limits::READ_CHUNK_BYTES_SMALL).min(bounds::read_bytes())
+    let Some(connection) = connections.get(id) else { return bounds::read_bytes() };
+    let missing = connection.hold.large_frame_bytes().unwrap_or(0).saturating_sub(connection.input.len());
+    // TLS needs room for a whole record.
+    let least =
+        if is_low && !connection.is_secure { SHORT_READ_BYTES } else { limits::READ_CHUNK_BYTES_SMALL };
+    missing.max(least).min(bounds::read_bytes())
 }
 
 /// R2: whether a large request may be taken in beside those that are in the server.

@@ -18,9 +18,6 @@ use zkfast_config::{MemoryBudget, limits};
 /// A client that has moved no byte for so many milliseconds has stopped, unless a waiting client has more time.
 const STALL_MS: u64 = 1000;
 
-/// The smallest cap for a socket's receive buffer.
-const SOCKET_INPUT_BYTES_MIN: usize = 32 << 10;
-
 /// A core reports its charge when that has changed by 64 KiB, so short requests access no shared counter.
 #[inline(always)]
 fn chunk_bytes() -> usize {
@@ -102,7 +99,7 @@ impl MemoryAccount {
         let (before, balance) =
             (self.reported.replace(charge), self.ledger.report(self.core, charge, self.budget));
         self.balance.set(balance);
-        let share = balance.free.max(0) as usize / 4 / self.all_connections(self.ledger.core_count());
+        let share = balance.free.max(0) as usize / 4 / self.all_connections();
         // Short replies never wait for memory, so only this limit keeps them within the pool.
         let is_tight = balance.free < self.pool_bytes() as isize;
         let least = bounds::large_message_bytes().div_ceil(if is_tight { 8 } else { 1 });
@@ -113,9 +110,9 @@ impl MemoryAccount {
         self.credit.set(self.credit.get().min(if has_outgrown { 0 } else { self.full_credit() }));
     }
 
-    /// Connections are spread evenly over `cores`.
-    fn all_connections(&self, cores: usize) -> usize {
-        self.ledger.registry.cores()[self.core].connections.get().max(1) as usize * cores.max(1)
+    /// An upper estimate. Connections are spread evenly over the cores.
+    fn all_connections(&self) -> usize {
+        self.ledger.registry.cores()[self.core].connections.get().max(1) as usize * self.ledger.core_count()
     }
 
     // Limits that follow from the free memory
@@ -165,12 +162,10 @@ impl MemoryAccount {
         self.pause.get()
     }
 
-    /// The cap for each socket's receive buffer. All clients may send at once, also while the server is paused,
-    /// so this is an equal share of the pool's capacity, and of the memory above it that is left for the kernel.
+    /// The size to which a socket's receive buffer may grow. All clients may send at once, also while the server
+    /// is paused, so this is an equal share of the pool's capacity.
     pub(crate) fn socket_input_bytes(&self) -> usize {
-        let bytes = self.balance.get().capacity + 2 * self.pool_bytes();
-        let share = bytes / self.all_connections(self.ledger.core_count() - 1);
-        1 << share.max(SOCKET_INPUT_BYTES_MIN).ilog2()
+        self.balance.get().capacity / self.all_connections()
     }
 
     /// Whether the kernel's send buffers must stay small. They grow by themselves, so this begins before the pool

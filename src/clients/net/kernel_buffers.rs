@@ -1,8 +1,20 @@
-//! Asks the kernel how much memory a socket's buffers take. A cgroup is charged for it.
+//! Measures and caps the memory of a socket's buffers. A cgroup is charged for it.
 //!
-//! `unsafe` here: one call of getsockopt, for an option that neither rustix nor socket2 offers.
+//! A receive buffer is never made smaller. The client may already send a whole window, the kernel would drop
+//! the excess, and retransmissions back off for up to minutes. So a small buffer must come from the listener.
+//!
+//! `unsafe` here: getsockopt and setsockopt, for options that neither rustix nor socket2 offers.
 
+use socket2::SockRef;
 use std::os::fd::{AsFd, AsRawFd};
+
+/// Linux's default receive buffer, and the smallest that a listener gives its sockets.
+pub(crate) const INPUT_BYTES_DEFAULT: usize = 128 << 10;
+const INPUT_BYTES_MIN: usize = 32 << 10;
+
+/// `SO_BUF_LOCK` of Linux 5.14, and its bit for the receive buffer.
+const SO_BUF_LOCK: libc::c_int = 72;
+const SOCK_RCVBUF_LOCK: libc::c_int = 2;
 
 /// Bytes of a socket's queues, with the kernel's overhead.
 #[derive(Clone, Copy, Debug)]
@@ -35,4 +47,26 @@ pub(crate) fn of(socket: impl AsFd) -> Option<KernelBuffers> {
         output: values[libc::SK_MEMINFO_WMEM_QUEUED as usize] as usize,
         input_max: values[libc::SK_MEMINFO_RCVBUF as usize] as usize,
     })
+}
+
+/// Keeps the kernel from enlarging the receive buffer, or lets it again. Returns whether the kernel can.
+pub(crate) fn lock_input(socket: impl AsFd, is_locked: bool) -> bool {
+    let (socket, value) = (socket.as_fd().as_raw_fd(), if is_locked { SOCK_RCVBUF_LOCK } else { 0 });
+    let length = size_of_val(&value) as libc::socklen_t;
+    // SAFETY: the kernel reads `length` bytes of `value`.
+    unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, SO_BUF_LOCK, (&raw const value).cast(), length) == 0 }
+}
+
+/// Sets and locks the receive buffer. If the kernel refuses, the buffer is still counted.
+pub(crate) fn set_input(socket: impl AsFd, bytes: usize) {
+    // The kernel doubles the value.
+    let _ = SockRef::from(&socket).set_recv_buffer_size(bytes / 2);
+}
+
+/// Gives the next sockets of `listener` a receive buffer of about `bytes`, or at most the kernel's own.
+pub(crate) fn cap_next_sockets(listener: impl AsFd, bytes: usize) {
+    set_input(&listener, bytes.clamp(INPUT_BYTES_MIN, INPUT_BYTES_DEFAULT));
+    if bytes >= INPUT_BYTES_DEFAULT {
+        lock_input(&listener, false);
+    }
 }

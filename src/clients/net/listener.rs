@@ -2,6 +2,7 @@
 //!
 //! `accept` decides on which thread this runs.
 
+use super::kernel_buffers;
 use crate::{
     clients::{EdgeConfig, EdgeShared, reporting::log_throttle::LogThrottle},
     metrics::CoreCounters,
@@ -47,6 +48,8 @@ pub struct ClientAcceptor {
     refusals: LogThrottle,
     errors: LogThrottle,
     reloads: Reloads,
+    /// Whether the receive buffer of a listener was ever changed.
+    has_capped: bool,
 }
 
 impl ClientAcceptor {
@@ -59,6 +62,7 @@ impl ClientAcceptor {
             counters,
             refusals: LogThrottle::default(),
             errors: LogThrottle::default(),
+            has_capped: false,
         }
     }
 
@@ -95,7 +99,19 @@ impl ClientAcceptor {
         if let Err(error) = set_tcp_nodelay(&socket, true) {
             log::debug!("{peer}: TCP_NODELAY cannot be set: {error}.");
         }
+        self.cap_next_sockets(listener);
         AcceptOutcome::New(NewSocket { socket, peer, host })
+    }
+
+    /// The more connections there are, the smaller is the receive buffer of the next. The tree may still grow, so
+    /// only the pool counts, and as much again of the memory that the gauge leaves for the kernel.
+    fn cap_next_sockets(&mut self, listener: &TcpListener) {
+        let bytes =
+            2 * self.config.buffers.budget.pool_bytes() / self.shared.connection_count().max(1) as usize;
+        self.has_capped |= bytes < kernel_buffers::INPUT_BYTES_DEFAULT;
+        if self.has_capped {
+            kernel_buffers::cap_next_sockets(listener, bytes);
+        }
     }
 
     /// Counts a connection from `host`, or returns why it is refused.

@@ -2,7 +2,6 @@
 
 pub(super) mod busy_poll;
 pub(super) mod inbox;
-pub(super) mod input_caps;
 #[allow(unsafe_code)]
 mod kernel_buffers;
 pub(super) mod linger;

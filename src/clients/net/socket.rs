@@ -8,17 +8,6 @@ use std::{net::IpAddr, time::Duration};
 use zkfast_config::limits;
 use zkfast_tls::{Received, Sent, Stream};
 
-/// More than the kernel gives any socket.
-const INPUT_BYTES_MAX: usize = 1 << 30;
-
-/// The size of a socket's receive buffer, in bytes.
-#[derive(Clone, Copy)]
-enum InputBuffer {
-    /// As last measured. The kernel grows it to several MiB for a fast sender.
-    Tuned(usize),
-    Capped(usize),
-}
-
 /// A client's stream with its place among the others of its core.
 pub(crate) struct Socket {
     pub(crate) stream: Stream,
@@ -27,7 +16,9 @@ pub(crate) struct Socket {
     pub(crate) id: ConnectionId,
     /// The last measurement of its buffers, plus the traffic since.
     pub(crate) buffered_bytes: usize,
-    input_buffer: InputBuffer,
+    /// The size of its receive buffer at the last measurement, and whether that is locked.
+    input_buffer_bytes: usize,
+    is_input_locked: bool,
     /// Whether its `TCP_NOTSENT_LOWAT` is lowered.
     is_narrowed: bool,
     /// Whether the socket is in the read queue.
@@ -39,12 +30,13 @@ pub(crate) struct Socket {
 impl Socket {
     pub(crate) fn new(mut stream: Stream, host: IpAddr, id: ConnectionId) -> Self {
         stream.end_records_at_messages();
-        let input_buffer = InputBuffer::Tuned(SockRef::from(&stream).recv_buffer_size().unwrap_or(0));
+        let input_buffer_bytes = SockRef::from(&stream).recv_buffer_size().unwrap_or(0);
         Self {
             stream,
             host,
             id,
-            input_buffer,
+            input_buffer_bytes,
+            is_input_locked: false,
             buffered_bytes: 0,
             is_narrowed: false,
             is_queued: false,
@@ -87,9 +79,7 @@ impl Socket {
         let guess = if is_full { limits::SEND_BYTES_PER_TURN } else { 0 };
         let (input_bytes, output_bytes) = kernel.map_or((0, guess), |kernel| (kernel.input, kernel.output));
         let output_bytes = output_bytes + self.stream.buffered_bytes();
-        if let (InputBuffer::Tuned(bytes), Some(kernel)) = (&mut self.input_buffer, kernel) {
-            *bytes = kernel.input_max;
-        }
+        self.input_buffer_bytes = kernel.map_or(self.input_buffer_bytes, |kernel| kernel.input_max);
         self.buffered_bytes = input_bytes + output_bytes;
         SocketMemory { input_bytes, output_bytes, is_full }
     }
@@ -123,17 +113,15 @@ impl Socket {
         Sent::Bytes(taken)
     }
 
-    /// Limits the receive buffer to `bytes`. The kernel tunes it until it is first too large.
-    pub(crate) fn cap_input(&mut self, bytes: usize) {
-        let bytes = bytes.min(INPUT_BYTES_MAX);
-        let is_right = match self.input_buffer {
-            InputBuffer::Tuned(size) => size <= bytes,
-            InputBuffer::Capped(cap) => cap == bytes,
-        };
-        if !is_right {
-            // The kernel doubles the value. If it refuses, the buffer is still counted.
-            let _ = SockRef::from(&self.stream).set_recv_buffer_size(bytes / 2);
-            self.input_buffer = InputBuffer::Capped(bytes);
+    /// Keeps the receive buffer at its size while it is near `bytes_max`. The kernel would grow it to several MiB
+    /// for a fast sender, and fill it while the next request waits.
+    pub(crate) fn limit_input(&mut self, bytes_max: usize) {
+        let must_lock = bytes_max < self.input_buffer_bytes * if self.is_input_locked { 8 } else { 2 };
+        if std::mem::replace(&mut self.is_input_locked, must_lock) != must_lock
+            && !kernel_buffers::lock_input(&self.stream, must_lock)
+            && must_lock
+        {
+            kernel_buffers::set_input(&self.stream, self.input_buffer_bytes);
         }
     }
 

@@ -302,12 +302,15 @@ fn start_neighbour(container: &Container, bytes: u64) -> Process {
     neighbour
 }
 
-/// Other programs fill the container to 93 %, and then end.
-fn check_neighbours(tree_bytes: usize) {
+/// Danger: the server lets its tree grow into memory that another program of its container has taken; or it
+/// disconnects its clients for that program's memory. The programs fill the container to 93 %, and then end.
+#[test]
+#[ignore = "needs root"]
+fn container_that_another_program_fills_refuses_growth_and_keeps_its_clients() {
     let container = Container::require_cgroup(256);
     let server = Server::fresh(Kind::Zkfast, &settings(&container, &[]));
     let mut writer = Writer::new(&server);
-    writer.grow_by(tree_bytes);
+    writer.grow_by(10_000_000);
     let mut clients = Vec::from_iter((0..20).map(|_| server.client(LONG_SESSION_MS)));
     for (number, client) in clients.iter_mut().enumerate() {
         client.create(&format!("/lock-{number}"), b"", EPHEMERAL).expect("a lock");
@@ -350,17 +353,19 @@ fn check_neighbours(tree_bytes: usize) {
     assert_eq!(container.kill_count(), 0);
 }
 
-/// Danger: the server lets its tree grow into memory that another program of its container has taken; or it
-/// disconnects its clients for that program's memory.
+/// Danger: a neighbour that always fills the container stops a small lock service, which takes no memory worth
+/// refusing; or that exception lets the tree grow until the kernel kills a process.
 #[test]
 #[ignore = "needs root"]
-fn container_that_another_program_fills_refuses_growth_and_keeps_its_clients() {
-    check_neighbours(10_000_000);
-}
-
-/// Danger: the same, when the tree is too small to be the cause of the shortage.
-#[test]
-#[ignore = "needs root"]
-fn container_that_another_program_fills_refuses_the_growth_of_a_small_tree() {
-    check_neighbours(2_000_000);
+fn small_tree_grows_a_little_in_a_container_that_another_program_fills() {
+    let container = Container::require_cgroup(256);
+    let server = Server::fresh(Kind::Zkfast, &settings(&container, &[]));
+    let mut writer = Writer::new(&server);
+    let _neighbour =
+        start_neighbour(&container, container.limit_bytes * 91 / 100 - container.anonymous_bytes());
+    await_that("the server has noticed", || metric(&server, "zk_memory_tree_limit_bytes") < 10 << 20);
+    writer.client.create("/lock", b"", EPHEMERAL).expect("a lock");
+    writer.fill(&container);
+    assert!((20..60).contains(&writer.acknowledged), "{} values", writer.acknowledged);
+    assert_eq!(container.kill_count(), 0);
 }
