@@ -57,7 +57,8 @@ pub struct EdgeConfig {
 /// A lane holds the submissions of 4 turns of the pipeline at least.
 const LANE_SLOTS_MIN: usize = 4 * limits::SUBMITS_PER_TURN;
 
-/// The memory of an unanswered request apart from its body: its draft, its transaction, and its entries in queues.
+/// The memory of an unanswered request apart from its body: its draft, its transaction, and its entries in
+/// queues.
 pub(super) const REQUEST_BYTES: usize = 1 << 10;
 
 /// Memory of one client core for requests and replies.
@@ -73,8 +74,8 @@ pub struct BufferLimits {
 }
 
 impl BufferLimits {
-    /// One core's share. However many cores there are, each can work on two requests of the default `jute.maxbuffer`
-    /// while the pool has room.
+    /// One core's share. However many cores there are, each can work on two requests of the default
+    /// `jute.maxbuffer` while the pool has room.
     pub(crate) fn new(budget: MemoryBudget, client_cores: usize) -> Self {
         Self {
             request_bytes: (budget.request_bytes() / client_cores)

@@ -1,7 +1,7 @@
 //! Measures a client core's connections for the ledger, and closes those that the ledger requires (row R9).
 //!
-//! The two reasons do not mix. A lack of buffers closes only clients that do not keep up, whatever they watch.
-//! A watch that does not fit closes only the largest holders of watches.
+//! The two reasons do not mix. A lack of buffers closes only clients that do not keep up, whatever they
+//! watch. A watch that does not fit closes only the largest holders of watches.
 
 use super::{
     config::REQUEST_BYTES,
@@ -64,8 +64,8 @@ impl Core {
         });
     }
 
-    /// Measures all connections, and disconnects as many as the ledger requires. Returns those; the caller closes
-    /// their sockets. `is_sweep` is also set if another core has asked for this review.
+    /// Measures all connections, and disconnects as many as the ledger requires. Returns those; the caller
+    /// closes their sockets. `is_sweep` is also set if another core has asked for this review.
     #[cold]
     pub(crate) fn review_memory(
         &mut self,

@@ -1,8 +1,8 @@
 //! `memoryLimit`, and the budgets that follow from it.
 //!
-//! Every large buffer of the pipeline is a share of the limit, between a floor and a ceiling. The tree's share is fixed by
-//! earlier releases. Clients have a pool of buffers, which the server's memory ledger extends by the memory that
-//! is free.
+//! Every large buffer of the pipeline is a share of the limit, between a floor and a ceiling. The tree's
+//! share is fixed by earlier releases. Clients have a pool of buffers, which the server's memory ledger
+//! extends by the memory that is free.
 
 use crate::{error::ConfigError, host::cgroup, keys::row::KeyReader, limits};
 use std::{fmt, path::Path};
@@ -116,8 +116,8 @@ impl MemoryBudget {
     /// Every buffer has its ceiling, and the tree may grow without end.
     pub const UNLIMITED: Self = Self::of(u64::MAX);
 
-    /// The memory of each core after the second: 2 MiB when idle, mostly lanes, and its buffers for reading and
-    /// sending.
+    /// The memory of each core after the second: 2 MiB when idle, mostly lanes, and its buffers for reading
+    /// and sending.
     #[doc(hidden)]
     pub const CORE_BYTES: usize = 5 << 19;
 

@@ -216,7 +216,8 @@ impl Connection {
             .sum()
     }
 
-    /// The memory of its input, identities and withheld changes, bytes. Output and requests are counted separately.
+    /// The memory of its input, identities and withheld changes, bytes. Output and requests are counted
+    /// separately.
     pub(crate) fn buffered_bytes(&self) -> usize {
         let is_reserved = self.hold.large_frame_bytes().is_some();
         let input = if is_reserved { 0 } else { self.input.capacity() };

@@ -15,7 +15,8 @@ use std::{
 };
 use zkfast_config::{MemoryBudget, limits};
 
-/// A client that has moved no byte for so many milliseconds has stopped, unless a waiting client has more time.
+/// A client that has moved no byte for so many milliseconds has stopped, unless a waiting client has more
+/// time.
 const STALL_MS: u64 = 1000;
 
 /// A core reports its charge when that has changed by 64 KiB, so short requests access no shared counter.
@@ -43,7 +44,8 @@ pub(crate) struct MemoryAccount {
     /// Of the connections that have waited since the last retries began, and as last reported.
     shortfall: Cell<Shortfall>,
     reported_shortfall: Cell<Shortfall>,
-    /// Traffic and growth that are allowed before the next review. Any byte that is sent or received may stay in a buffer.
+    /// Traffic and growth that are allowed before the next review. Any byte that is sent or received may stay
+    /// in a buffer.
     credit: Cell<isize>,
     /// Whether a watch was set since the last review, other than by a setWatches.
     has_new_watch: Cell<bool>,
@@ -142,8 +144,8 @@ impl MemoryAccount {
         self.capacity_bytes().max(self.balance.get().rest_room.max(0) as usize)
     }
 
-    /// The free memory that a few connections may take for themselves. A quarter of the pool's capacity is left
-    /// for the others.
+    /// The free memory that a few connections may take for themselves. A quarter of the pool's capacity is
+    /// left for the others.
     pub(crate) fn spare_bytes(&self) -> usize {
         let balance = self.balance.get();
         (balance.free.max(0) as usize).saturating_sub(balance.capacity / 4)
@@ -155,21 +157,22 @@ impl MemoryAccount {
         (self.spare_bytes() / 16).max(self.pause.get()).min(bounds::reserved_bytes())
     }
 
-    /// The unsent output at which a connection's requests wait, and up to which it gets its own copy of a value or list. All
-    /// connections may read at once, so this is an equal share of at most 25 % of the free memory.
+    /// The unsent output at which a connection's requests wait, and up to which it gets its own copy of a
+    /// value or list. All connections may read at once, so this is an equal share of at most 25 % of the free
+    /// memory.
     #[inline]
     pub(crate) fn pause_bytes(&self) -> usize {
         self.pause.get()
     }
 
-    /// The size to which a socket's receive buffer may grow. All clients may send at once, also while the server
-    /// is paused, so this is an equal share of the pool's capacity.
+    /// The size to which a socket's receive buffer may grow. All clients may send at once, also while the
+    /// server is paused, so this is an equal share of the pool's capacity.
     pub(crate) fn socket_input_bytes(&self) -> usize {
         self.balance.get().capacity / self.all_connections()
     }
 
-    /// Whether the kernel's send buffers must stay small. They grow by themselves, so this begins before the pool
-    /// is empty.
+    /// Whether the kernel's send buffers must stay small. They grow by themselves, so this begins before the
+    /// pool is empty.
     pub(crate) fn narrows_sockets(&self) -> bool {
         self.narrows_sockets.get()
     }
@@ -179,8 +182,8 @@ impl MemoryAccount {
         self.balance.get().free.max(self.pool_bytes() as isize / 2)
     }
 
-    /// The charge for one value, list or listing. An operator must be able to list the znodes that fill the tree, so a reply that
-    /// can never fit is charged less. Only one such reply fits at a time.
+    /// The charge for one value, list or listing. An operator must be able to list the znodes that fill the
+    /// tree, so a reply that can never fit is charged less. Only one such reply fits at a time.
     pub(crate) fn reply_charge(&self, bytes: usize) -> usize {
         if bytes < bounds::gather_bytes() { bytes } else { bytes.min(self.balance.get().capacity / 4 * 3) }
     }
@@ -246,8 +249,8 @@ impl MemoryAccount {
         Err(self.note_waiting(connection, bytes, Wait::RequestMemory))
     }
 
-    /// The memory that the connection must leave for the replies that have waited longer. Those of other cores
-    /// count only for a newcomer, or two cores would wait for each other.
+    /// The memory that the connection must leave for the replies that have waited longer. Those of other
+    /// cores count only for a newcomer, or two cores would wait for each other.
     fn awaited_bytes(&self, connection: &Connection) -> isize {
         let own = self.shortfall.get().reply_bytes;
         let all =
@@ -277,8 +280,8 @@ impl MemoryAccount {
 
     // Waiting
 
-    /// Records that the connection needs `bytes`, and returns `reason`. The wait counts only once its client has
-    /// read all earlier output.
+    /// Records that the connection needs `bytes`, and returns `reason`. The wait counts only once its client
+    /// has read all earlier output.
     pub(crate) fn note_waiting(&self, connection: &mut Connection, bytes: usize, reason: Wait) -> Wait {
         self.warn();
         let is_blameless = connection.output.is_empty() && connection.timeout_ms > 0;
@@ -368,8 +371,8 @@ impl MemoryAccount {
         self.ledger.take_review_request(self.core)
     }
 
-    /// Takes the measurements of a review, after the charge is set. `in_transit` are this core's bytes in sockets
-    /// and requests. Sockets are narrowed if twice as many more would not fit.
+    /// Takes the measurements of a review, after the charge is set. `in_transit` are this core's bytes in
+    /// sockets and requests. Sockets are narrowed if twice as many more would not fit.
     pub(crate) fn note_review(&self, in_transit: usize) {
         self.report();
         let balance = self.balance.get();
@@ -384,9 +387,9 @@ impl MemoryAccount {
         self.balance.get().rest_room < 0 && self.ledger.has_unfit_watch.load(SeqCst)
     }
 
-    /// Set if a client that does not keep up must be closed: the milliseconds for which it must have been stalled.
-    /// The first row that applies decides. Most count only at a sweep, so that the clients that were served after
-    /// the last one have had time to read.
+    /// Set if a client that does not keep up must be closed: the milliseconds for which it must have been
+    /// stalled. The first row that applies decides. Most count only at a sweep, so that the clients that were
+    /// served after the last one have had time to read.
     pub(crate) fn fatal_stall_ms(&self, is_sweep: bool) -> Option<u64> {
         let (balance, pool) = (self.balance.get(), self.pool_bytes() as isize);
         match () {
@@ -408,8 +411,8 @@ impl MemoryAccount {
         self.balance.get().overdraft > self.overdraft_max()
     }
 
-    /// See [`Ledger::is_largest`]. The core that has a larger one may not be running, so a very large holder does
-    /// not wait for it.
+    /// See [`Ledger::is_largest`]. The core that has a larger one may not be running, so a very large holder
+    /// does not wait for it.
     pub(crate) fn is_largest(&self, holding: Holding, weight: usize) -> bool {
         let pool = self.pool_bytes();
         let is_urgent = match holding {

@@ -268,8 +268,8 @@ impl Ledger {
         self.entries[core].largest[holding as usize].store(weight, SeqCst);
     }
 
-    /// Whether a holder of this weight is about the largest of the server. If not, wakes the core that has the
-    /// largest.
+    /// Whether a holder of this weight is about the largest of the server. If not, wakes the core that has
+    /// the largest.
     pub(super) fn is_largest(&self, core: usize, holding: Holding, weight: usize) -> bool {
         self.set_largest(core, holding, weight);
         let largest = |entry: &CoreEntry| entry.largest[holding as usize].load(SeqCst);

@@ -103,8 +103,8 @@ impl ClientAcceptor {
         AcceptOutcome::New(NewSocket { socket, peer, host })
     }
 
-    /// The more connections there are, the smaller is the receive buffer of the next. The tree may still grow, so
-    /// only the pool counts, and as much again of the memory that the gauge leaves for the kernel.
+    /// The more connections there are, the smaller is the receive buffer of the next. The tree may still
+    /// grow, so only the pool counts, and as much again of the memory that the gauge leaves for the kernel.
     fn cap_next_sockets(&mut self, listener: &TcpListener) {
         let bytes =
             2 * self.config.buffers.budget.pool_bytes() / self.shared.connection_count().max(1) as usize;

@@ -113,8 +113,8 @@ impl Socket {
         Sent::Bytes(taken)
     }
 
-    /// Keeps the receive buffer at its size while it is near `bytes_max`. The kernel would grow it to several MiB
-    /// for a fast sender, and fill it while the next request waits.
+    /// Keeps the receive buffer at its size while it is near `bytes_max`. The kernel would grow it to several
+    /// MiB for a fast sender, and fill it while the next request waits.
     pub(crate) fn limit_input(&mut self, bytes_max: usize) {
         let must_lock = bytes_max < self.input_buffer_bytes * if self.is_input_locked { 8 } else { 2 };
         if std::mem::replace(&mut self.is_input_locked, must_lock) != must_lock

@@ -6,8 +6,8 @@ use std::ops::Range;
 /// Bytes read from one socket, of which parts must outlive the read buffer: bodies that go to the pipeline or
 /// wait.
 ///
-/// Neighbouring bodies share one allocation. A single body keeps its whole block alive, and the connection may
-/// have to wait after any request. So the first block is small, and each further one twice as large.
+/// Neighbouring bodies share one allocation. A single body keeps its whole block alive, and the connection
+/// may have to wait after any request. So the first block is small, and each further one twice as large.
 pub(super) struct Chunk<'a> {
     pub(super) bytes: &'a [u8],
     block_start: usize,

@@ -133,8 +133,8 @@ fn input_cannot_take_the_pool_from_replies() {
     assert_eq!(story.data(reader, "/large").len(), 900_000);
 }
 
-/// Danger: a client that never reads keeps the memory for lack of which writes are refused. Or it is closed for
-/// other programs' memory, or while it still reads.
+/// Danger: a client that never reads keeps the memory for lack of which writes are refused. Or it is closed
+/// for other programs' memory, or while it still reads.
 #[test]
 fn borrowed_memory_is_taken_back_only_from_stalled_clients() {
     let mut story = full_server();

@@ -1,8 +1,8 @@
 //! Keeps the old versions that pinned readers retain within the free memory.
 //!
 //! A snapshot, and a voter's copy of the tree, would only start again if they were cancelled. So the server
-//! slows its writes for such a *needed* reader, and gives up only on one that makes no progress. An *optional*
-//! reader, such as a backup, is cancelled instead.
+//! slows its writes for such a *needed* reader, and gives up only on one that makes no progress. An
+//! *optional* reader, such as a backup, is cancelled instead.
 //!
 //! A reader frees its versions only when it ends. If writes could use up all room at once, they would then
 //! stand still until that end. So they get half of the room at once, and the rest as the reader advances.

@@ -26,8 +26,8 @@ pub(in crate::pipeline) struct MemoryGuard {
     budget: MemoryBudget,
     own: MemoryReport,
     is_voter: bool,
-    /// On a leader: the other voters' reports, and when their lowered limits end. A share holds while its voter is
-    /// down, because the tree must fit when it is back.
+    /// On a leader: the other voters' reports, and when their lowered limits end. A share holds while its
+    /// voter is down, because the tree must fit when it is back.
     reports: BTreeMap<ServerId, (MemoryReport, u64)>,
     /// The smallest limit, and the voter that has it unless that is this server.
     limit: (u64, Option<ServerId>),

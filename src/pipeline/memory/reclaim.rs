@@ -1,7 +1,8 @@
 //! Frees the old versions that transactions left behind, and returns their memory to the kernel: when the pipeline is idle, when
 //! the tree has shrunk, near the memory limit, and after each pass of [compaction](super::compaction).
 //!
-//! It also decides when the [`Gauge`] measures, and passes each measurement to compaction and to the [`Brake`].
+//! It also decides when the [`Gauge`] measures, and passes each measurement to compaction and to the
+//! [`Brake`].
 
 use super::{brake::Brake, compaction::Compactor, gauge::Gauge};
 use crate::{

@@ -21,8 +21,8 @@ pub(in crate::pipeline) const LARGE_SESSION_EPHEMERALS: usize = 4096;
 /// For how long writes may wait for slow links in a row, milliseconds. Over time they wait for half of it at most.
 const LINK_WAIT_MS: u64 = 1000;
 
-/// A voter renews its credit at least 4 times in this many milliseconds. Writes do not wait longer for one that
-/// has stopped.
+/// A voter renews its credit at least 4 times in this many milliseconds. Writes do not wait longer for one
+/// that has stopped.
 const CREDIT_MS: u64 = 1000;
 
 /// The work of a request with a body of so many bytes, in small requests. A turn does [`limits::SUBMITS_PER_TURN`] of it.
@@ -55,8 +55,8 @@ pub(in crate::pipeline) fn list_bytes(tree: &Tree, session: SessionId) -> usize 
 #[derive(Debug)]
 pub(in crate::pipeline) struct WriteAdmission {
     bytes_max: u64,
-    /// The voters that are writing a snapshot. Each has the limit for `admitted` that follows from its credit, and
-    /// the time at which that expires.
+    /// The voters that are writing a snapshot. Each has the limit for `admitted` that follows from its
+    /// credit, and the time at which that expires.
     credits: Vec<(ServerId, u64, u64)>,
     /// The smallest of those limits.
     admitted_max: u64,

@@ -112,8 +112,8 @@ impl ReplicatedStore {
         !self.memory.is_refusing() && self.state.tree().accepts(draft)
     }
 
-    /// Once a turn, before requests are taken: brings the budgets up to date. Returns whether the memory report
-    /// has changed, so that a follower must send it soon.
+    /// Once a turn, before requests are taken: brings the budgets up to date. Returns whether the memory
+    /// report has changed, so that a follower must send it soon.
     pub(super) fn watch_budgets(&mut self, context: &TurnContext, is_leader: bool) -> bool {
         let Self { state, memory, admission, replication, .. } = self;
         admission.release(state.last_ordered(), state.last_applied());

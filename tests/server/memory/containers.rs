@@ -353,8 +353,8 @@ fn container_that_another_program_fills_refuses_growth_and_keeps_its_clients() {
     assert_eq!(container.kill_count(), 0);
 }
 
-/// Danger: a neighbour that always fills the container stops a small lock service, which takes no memory worth
-/// refusing; or that exception lets the tree grow until the kernel kills a process.
+/// Danger: a neighbour that always fills the container stops a small lock service, which takes no memory
+/// worth refusing; or that exception lets the tree grow until the kernel kills a process.
 #[test]
 #[ignore = "needs root"]
 fn small_tree_grows_a_little_in_a_container_that_another_program_fills() {

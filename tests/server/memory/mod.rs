@@ -51,7 +51,8 @@ fn create_many(client: &mut Client, count: usize, bytes: usize) {
     pipeline(client, (OpCode::Create, ErrorCode::OK), count, create);
 }
 
-/// Creates a sequential znode, and returns its path. Growth may be refused while other clients fill the memory.
+/// Creates a sequential znode, and returns its path. Growth may be refused while other clients fill the
+/// memory.
 pub fn create_when_there_is_room(client: &mut Client, prefix: &str, value: &[u8]) -> String {
     await_ok("there is room for a znode", || {
         let created = client.create(prefix, value, 2).map(|(path, _)| path);

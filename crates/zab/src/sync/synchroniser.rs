@@ -109,9 +109,9 @@ impl Synchroniser<'_> {
         self.advance(member, through, step)
     }
 
-    /// The learner has everything through `sent`. If it is far behind in records or in bytes, it is sent another
-    /// batch of history and no live traffic, which would pile up in its link's queue.
-    /// Otherwise one step sends the remaining history, the outstanding proposals and NEWLEADER, and starts live traffic. (A
+    /// The learner has everything through `sent`. If it is far behind in records or in bytes, it is sent
+    /// another batch of history and no live traffic, which would pile up in its link's queue. Otherwise one
+    /// step sends the remaining history, the outstanding proposals and NEWLEADER, and starts live traffic. (A
     /// learner that must acknowledge NEWLEADER is sent every proposal from here on, Q52.)
     fn advance(mut self, member: &Replica, sent: Zxid, step: &mut Step) -> Outcome {
         let Self { link, end: committed, .. } = self;

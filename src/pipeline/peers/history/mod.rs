@@ -68,8 +68,8 @@ pub(in crate::pipeline) struct History {
     gaps: u64,
     /// The purge position, as last passed to `zab`.
     purged: Zxid,
-    /// For each synchronizing learner: the hold that protects its logs from a purge, and when its last transfer
-    /// began, in milliseconds.
+    /// For each synchronizing learner: the hold that protects its logs from a purge, and when its last
+    /// transfer began, in milliseconds.
     holds: BTreeMap<LinkId, (LogHold, u64)>,
     /// The last zxid of the newest DIFF that could not be read from the files. Learners that lack it are sent a snapshot.
     unreadable: Arc<AtomicI64>,
@@ -175,10 +175,11 @@ impl History {
         (std::mem::replace(&mut self.cheap_from, floor) != floor).then_some(floor)
     }
 
-    /// If `event` continues a learner's synchronization: the record from which that learner may get live traffic.
+    /// If `event` continues a learner's synchronization: the record from which that learner may get live
+    /// traffic.
     ///
-    /// Otherwise: 1. A learner on a slow link lacks a few large records. 2. Live traffic queues behind them, until
-    /// the link is closed. 3. It lacks even more, and its transfer starts again.
+    /// Otherwise: 1. A learner on a slow link lacks a few large records. 2. Live traffic queues behind them,
+    /// until the link is closed. 3. It lacks even more, and its transfer starts again.
     #[inline]
     pub(in crate::pipeline) fn near_from(&self, context: &TurnContext, event: &Event) -> Option<Zxid> {
         let (Event::Transferred { link, .. } | Event::Packet { link, packet: Packet::AckEpoch { .. } }) =

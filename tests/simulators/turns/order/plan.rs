@@ -173,10 +173,7 @@ impl Plan {
                 (self.core_requests, self.core_write_bytes) = (None, None);
                 let sizes = [Limit::LargeMessageBytes, Limit::GatherBytes, Limit::CoreWriteBytesMin];
                 self.limits.extend(sizes.map(|limit| (limit, within(random, 64..1000))));
-                // A connection that waits holds up to 16 kB: its fixed cost, its socket's input and one request.
-                // With less than that for each, the server has more connections than memory, and must close some.
-                let bytes = 16_000 * self.clients.len() + within(random, 0..4000);
-                self.limits.push((Limit::ClientMemoryBytes, bytes));
+                self.limits.push((Limit::ClientMemoryBytes, within(random, 32_000..48_000)));
                 (self.timeout_ms, self.round_ms_max, self.requests_per_second) = (40_000, 0, None);
                 self.value_bytes_max = 6000;
             }
