@@ -76,7 +76,7 @@ impl Measurement {
 
 /// Owns the last measurement.
 #[derive(Debug, Default)]
-pub(in crate::pipeline) struct Gauge {
+pub(in crate::pipeline) struct MemoryGauge {
     /// `None` without `/proc`.
     process: Option<ProcessSize>,
     last: Measurement,
@@ -87,7 +87,7 @@ pub(in crate::pipeline) struct Gauge {
     client_bytes: u64,
 }
 
-impl Gauge {
+impl MemoryGauge {
     pub(super) fn new() -> Self {
         Self { process: ProcessSize::open(), ..Self::default() }
     }

@@ -1,10 +1,10 @@
 //! Frees the old versions that transactions left behind, and returns their memory to the kernel: when the pipeline is idle, when
 //! the tree has shrunk, near the memory limit, and after each pass of [compaction](super::compaction).
 //!
-//! It also decides when the [`Gauge`] measures, and passes each measurement to compaction and to the
+//! It also decides when the [`MemoryGauge`] measures, and passes each measurement to compaction and to the
 //! [`Brake`].
 
-use super::{brake::Brake, compaction::Compactor, gauge::Gauge};
+use super::{brake::Brake, compaction::Compactor, gauge::MemoryGauge};
 use crate::{
     pipeline::context::TurnContext,
     runtime::{clock::Clock, memory},
@@ -69,13 +69,13 @@ pub(in crate::pipeline) struct Reclaimer {
     /// The writes have ended, so the gaps that they left will not be used soon.
     has_become_quiet: bool,
     compactor: Compactor,
-    gauge: Gauge,
+    gauge: MemoryGauge,
     brake: Brake,
 }
 
 impl Reclaimer {
     pub(in crate::pipeline) fn new() -> Self {
-        Self { gauge: Gauge::new(), ..Self::default() }
+        Self { gauge: MemoryGauge::new(), ..Self::default() }
     }
 
     /// The tree was replaced.
@@ -90,7 +90,7 @@ impl Reclaimer {
         self.compactor.is_behind() || self.brake.is_overrun()
     }
 
-    pub(in crate::pipeline) const fn gauge(&self) -> &Gauge {
+    pub(in crate::pipeline) const fn gauge(&self) -> &MemoryGauge {
         &self.gauge
     }
 

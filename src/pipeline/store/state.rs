@@ -10,7 +10,7 @@ use crate::{
         disk::snapshots::Snapshots,
         fatal::end_process,
         memory::{
-            gauge::Gauge,
+            gauge::MemoryGauge,
             memory_guard::REFUSAL,
             readers::{HelperWatch, kept_bytes, kept_for_changes},
             reclaim::Reclaimer,
@@ -507,7 +507,7 @@ impl StateMachine {
         self.reclaimer.is_behind()
     }
 
-    pub(in crate::pipeline) const fn gauge(&self) -> &Gauge {
+    pub(in crate::pipeline) const fn gauge(&self) -> &MemoryGauge {
         self.reclaimer.gauge()
     }
 

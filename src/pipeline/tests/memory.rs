@@ -4,7 +4,7 @@ use super::fixture::{Fixture, author, zxid};
 use crate::pipeline::{
     memory::{
         brake::Brake,
-        gauge::{Gauge, Measurement},
+        gauge::{Measurement, MemoryGauge},
         memory_guard::{MemoryGuard, REFUSAL},
         report::MemoryReport,
     },
@@ -258,7 +258,7 @@ fn deletes_use_no_credit() {
 /// Danger: growth is refused too early or for good, or other programs' memory stops an observer.
 #[test]
 fn gauge_is_full_from_90_percent() {
-    let (tree, mut gauge) = (author(), Gauge::default());
+    let (tree, mut gauge) = (author(), MemoryGauge::default());
     for (percent, is_full) in [(89, false), (90, true), (89, true), (88, false), (96, true)] {
         gauge.note(size(percent), &tree, 0);
         assert_eq!((gauge.is_full(), gauge.is_exhausted()), (is_full, percent > 95), "{percent} %");
