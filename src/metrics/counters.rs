@@ -228,6 +228,8 @@ pub(crate) struct MemoryCounters {
     pub(crate) uncharged_bytes: Gauge,
     /// The requests, replies and socket buffers of all clients.
     pub(crate) buffer_bytes: Gauge,
+    /// 1 while writes may soon be slowed for a snapshot.
+    pub(crate) braking: Gauge,
     /// The part of the tree's share that watches and connections use.
     pub(crate) lent_bytes: Gauge,
     pub(crate) tree_limit_bytes: Gauge,

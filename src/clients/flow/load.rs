@@ -8,6 +8,8 @@ pub(crate) struct Load {
     requests: usize,
     /// Request bodies and partly read large frames.
     bytes: usize,
+    /// The part of them in the partly read frames that [are long](is_long).
+    long_frame_bytes: usize,
     /// The part of them that waits for the pipeline.
     write_bytes: usize,
     write_bytes_max: usize,
@@ -16,6 +18,11 @@ pub(crate) struct Load {
     /// The early input of all connections.
     early_bytes: usize,
     pub(crate) share: FairShare,
+}
+
+/// Whether a request is too long for a socket's default receive buffer.
+fn is_long(frame_bytes: usize) -> bool {
+    frame_bytes >= bounds::gather_bytes()
 }
 
 impl Load {
@@ -46,9 +53,11 @@ impl Load {
         self.reserved_bytes
     }
 
-    /// Whether a large request may begin although memory is low.
-    pub(crate) fn is_nearly_empty(&self) -> bool {
-        self.bytes < bounds::core_write_bytes_min()
+    /// Whether a large request of `frame_bytes` may begin although memory is low. A shorter one does not wait
+    /// for the longest, whose clients may take seconds to send them.
+    pub(crate) fn is_nearly_empty(&self, frame_bytes: usize) -> bool {
+        let ignored = if is_long(frame_bytes) { 0 } else { self.long_frame_bytes };
+        self.bytes - ignored < bounds::core_write_bytes_min()
     }
 
     /// Whether the queue to the pipeline takes one more request of any size.
@@ -87,13 +96,16 @@ impl Load {
     pub(crate) fn begin_large_frame(&mut self, hold: &mut Hold, bytes: usize) {
         assert!(hold.large_frame_bytes == 0, "frames come one after the other");
         self.bytes += bytes;
+        self.long_frame_bytes += if is_long(bytes) { bytes } else { 0 };
         hold.large_frame_bytes = u32::try_from(bytes).expect("jute.maxbuffer is below 4 GiB");
         hold.end_memory_wait();
     }
 
     /// Stops counting a large frame, because it was handled.
     pub(crate) fn end_large_frame(&mut self, hold: &mut Hold) {
-        self.bytes -= std::mem::take(&mut hold.large_frame_bytes) as usize;
+        let bytes = std::mem::take(&mut hold.large_frame_bytes) as usize;
+        self.bytes -= bytes;
+        self.long_frame_bytes -= if is_long(bytes) { bytes } else { 0 };
     }
 
     /// Stores input of a connection that waits.

@@ -34,7 +34,7 @@ pub(crate) fn await_rest(
     if known_bytes < bounds::large_message_bytes() {
         return Ok(());
     }
-    if !load.is_nearly_empty() {
+    if !load.is_nearly_empty(frame_bytes(bytes)) {
         context.memory.reserve_frame(connection, frame_bytes(bytes), load.bytes())?;
     }
     // The client is not stalled: it may have waited for this server.

@@ -125,6 +125,13 @@ impl MemoryAccount {
         self.balance.get().free < 0
     }
 
+    /// Whether the queue of large writes must stay short. If writes are slowed, each small write and each new
+    /// session would otherwise wait for all of it.
+    #[inline]
+    pub(crate) fn shortens_write_queue(&self) -> bool {
+        self.is_low() | self.balance.get().is_braking
+    }
+
     /// See [`Ledger::is_crowded`].
     pub(crate) fn is_crowded(&self) -> bool {
         self.balance.get().is_crowded
@@ -232,8 +239,8 @@ impl MemoryAccount {
         self.reserve_frame(connection, bytes, 0)
     }
 
-    /// As [`Self::reserve_input`], for a request beside `accepted` bytes of others. As much must be free for
-    /// their copies on the way to the log.
+    /// As [`Self::reserve_input`], for a request beside `accepted` bytes of others. As much, up to the pool,
+    /// must be free for their copies on the way to the log.
     pub(crate) fn reserve_frame(
         &self,
         connection: &mut Connection,
@@ -241,7 +248,8 @@ impl MemoryAccount {
         accepted: usize,
     ) -> Result<(), Wait> {
         let more = Charge { input: bytes, ..Charge::default() };
-        let kept = self.awaited_bytes(connection).max(accepted as isize - bytes as isize);
+        let kept =
+            self.awaited_bytes(connection).max(accepted.min(self.pool_bytes()) as isize - bytes as isize);
         if bytes < bounds::large_message_bytes() || self.add(connection, more, |balance| balance.free - kept)
         {
             return Ok(());
@@ -436,7 +444,7 @@ impl MemoryAccount {
             self.next_warning_ms.set(self.clock.now_ms() + 60_000);
             log::warn!(
                 "Delaying large requests and replies: the server is short of memory. No data is lost. Look for clients that \
-                 read slowly, or raise memoryLimit."
+                 read or send slowly, or raise memoryLimit."
             );
         }
     }

@@ -127,6 +127,8 @@ pub(super) struct Balance {
     /// Whether the rest has no room for more connections. Watches cannot keep the first few hundred out.
     pub(super) is_crowded: bool,
     pub(super) shortfall: Shortfall,
+    /// Whether writes may soon be slowed for a snapshot.
+    pub(super) is_braking: bool,
     /// The part of the tree's share that the rest uses.
     lent: usize,
     /// The output from which `overdraft` counts.
@@ -229,6 +231,7 @@ impl Ledger {
             rest_room,
             is_crowded: rest_room < gap / 2 && self.connection_bytes() > budget.pool_bytes() / 2,
             shortfall: self.shortfall(),
+            is_braking: memory.braking.get() != 0,
             lent: (rest - own_rest).max(0) as usize,
             output_mark: output_mark as usize,
         }

@@ -169,7 +169,7 @@ impl Core {
             is_lagging,
             is_behind: may_delay && !is_lagging && self.watches.is_behind(connection.id),
             is_verifying_login: matches!(connection.login, LoginStage::Verifying),
-            is_memory_low: self.context.memory.is_low(),
+            is_memory_low: self.context.memory.shortens_write_queue(),
             unread: self.unread_replies(connection),
             own_requests: connection.outstanding.len(),
             own_cost: connection.outstanding.cost(),

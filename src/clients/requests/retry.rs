@@ -62,6 +62,12 @@ impl Core {
             self.load.forget_input(&mut connection.hold);
             outcome = Ok(());
         }
+        // The client has read everything, and its pings are behind a request that this server holds back.
+        if matches!(outcome, Err(Wait::RequestMemory | Wait::ReplyMemory | Wait::WriteBytes))
+            && connection.output.is_empty()
+        {
+            self.liveness.touch(connection, self.context.clock.now_ms());
+        }
         let wait = outcome.err().map(|reason| self.new_wait(connection, reason));
         let was_served = packets(connection) != before;
         self.scheduler.end_retry(connection.id, &mut connection.hold, wait, was_served);

@@ -1,6 +1,9 @@
 //! Tests of who is closed when memory is short, and of who is not. The limit is 64 MiB.
 
-use super::{budgets::writer_of, *};
+use super::{
+    budgets::{frame_of, writer_of},
+    *,
+};
 use crate::{clients::memory::ledger::SocketMemory, metrics::PipelineCounters};
 use zkfast_config::MemoryBudget;
 
@@ -144,4 +147,26 @@ fn borrowed_memory_is_taken_back_only_from_stalled_clients() {
     pipeline(&story).memory.uncharged_bytes.set(56 * MIB);
     ids[1..].iter().for_each(|id| _ = story.take_piece(*id, 1000, &mut Vec::new()));
     assert_eq!(story.review_after(0), [ids[0]]);
+}
+
+/// Danger: a write waits for the slow uploads of other clients, and its session expires because its pings are
+/// not read meanwhile.
+#[test]
+fn slow_uploads_delay_no_short_write_and_expire_no_session() {
+    let mut story = Story::with_free_memory(1_500_000);
+    let writer = writer_of(&mut story, "/a", 0);
+    let [long, short] = [600_000, 100_000].map(|bytes| frame_of(&set("/a", &vec![7; bytes])));
+    let uploaders @ [.., waiting] = [(); 3].map(|()| story.client());
+    uploaders.iter().for_each(|id| story.core.received(*id, &long[..20_000]));
+    let flooded = SocketMemory { input_bytes: 1 << 20, ..SocketMemory::default() };
+    assert_eq!(story.core.review_memory(true, |_| flooded), []);
+
+    story.core.received(writer, &short[..20_000]);
+    assert_eq!([writer, waiting].map(|id| story.core.wants_input(id)), [true, false]);
+    story.core.sweep();
+    while story.touches.pop().is_some() {}
+    story.core.end_turn();
+    story.core.sweep();
+    let touched = std::iter::from_fn(|| story.touches.pop()).flatten().map(|touch| touch.connection);
+    assert_eq!(Vec::from_iter(touched), [waiting]);
 }

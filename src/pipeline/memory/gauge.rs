@@ -22,14 +22,20 @@ use zkfast_tree::{Tree, TreeCounts};
 /// The first step is logged again after this long below its mark, milliseconds.
 const CALM_MS: u64 = 600_000;
 
+/// The least room for the pool and the copies of a few writes of 1 MiB: on their way to the log, and also to
+/// two followers.
+const RESERVE_BYTES_MIN: usize = 8 << 20;
+const MEMBER_RESERVE_BYTES_MIN: usize = 12 << 20;
+
 /// The memory in use, and the limit that applies to it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::pipeline) struct Measurement {
     pub(in crate::pipeline) bytes: u64,
     /// The part of `bytes` that the container has outside this process.
     pub(in crate::pipeline) outside_bytes: u64,
-    /// The part of the clients' pool that is not in use, and so not in `bytes`.
-    pub(in crate::pipeline) unused_pool_bytes: u64,
+    /// The unused part of the clients' pool, and the [reserve for writes](write_reserve_bytes). They are not
+    /// in `bytes`.
+    pub(in crate::pipeline) reserved_bytes: u64,
     pub(in crate::pipeline) limit_bytes: u64,
     /// Whether these are addresses and `ulimit -v`, instead of memory.
     pub(in crate::pipeline) is_address_space: bool,
@@ -44,7 +50,7 @@ impl Measurement {
 
     /// The memory that is in use or promised.
     pub(super) const fn committed_bytes(self) -> u64 {
-        self.bytes + self.unused_pool_bytes
+        self.bytes + self.reserved_bytes
     }
 
     pub(super) const fn budget(self) -> MemoryBudget {
@@ -133,7 +139,7 @@ impl MemoryGauge {
         let counters = &context.counters.memory;
         let earlier = std::mem::replace(&mut self.client_bytes, counters.client_bytes.get());
         // Memory that they have just freed may not be back with the kernel yet.
-        let process = usage.resident - usage.outside_process;
+        let process = usage.resident - usage.outside_process + write_reserve_bytes(context);
         counters.uncharged_bytes.set(process.saturating_sub(self.client_bytes.max(earlier)));
     }
 
@@ -142,8 +148,9 @@ impl MemoryGauge {
         let memory = Measurement {
             bytes: if usage.resident > 0 { usage.resident } else { usage.tree + usage.free },
             outside_bytes: usage.outside_process,
-            unused_pool_bytes: (context.budget.pool_bytes() as u64)
-                .saturating_sub(context.counters.memory.buffer_bytes.get()),
+            reserved_bytes: (context.budget.pool_bytes() as u64)
+                .saturating_sub(context.counters.memory.buffer_bytes.get())
+                + write_reserve_bytes(context),
             limit_bytes: context.budget.limit_bytes().unwrap_or(u64::MAX),
             is_address_space: false,
         };
@@ -176,6 +183,16 @@ impl MemoryGauge {
             );
         }
         self.is_full = is_full;
+    }
+}
+
+/// The room beside the pool for the copies of writes, which are made even while the tree does not grow. A
+/// member needs it for the queue of a slow learner.
+fn write_reserve_bytes(context: &TurnContext) -> u64 {
+    let beside_pool = |bytes: usize| bytes.saturating_sub(context.budget.pool_bytes());
+    match context.is_member() {
+        true => beside_pool(MEMBER_RESERVE_BYTES_MIN).max(context.budget.link_pause_bytes()) as u64,
+        false => beside_pool(RESERVE_BYTES_MIN) as u64,
     }
 }
 

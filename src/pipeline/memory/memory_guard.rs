@@ -25,6 +25,8 @@ const LOWERED_BYTES_MIN: u64 = 4 << 20;
 pub(in crate::pipeline) struct MemoryGuard {
     budget: MemoryBudget,
     own: MemoryReport,
+    /// Whether the tree is full only because of this server's watches and connections.
+    are_watches_cause: bool,
     is_voter: bool,
     /// On a leader: the other voters' reports, and when their lowered limits end. A share holds while its
     /// voter is down, because the tree must fit when it is back.
@@ -43,6 +45,7 @@ impl MemoryGuard {
         let mut this = Self {
             budget,
             own: MemoryReport::default(),
+            are_watches_cause: false,
             is_voter: true,
             reports,
             limit,
@@ -69,6 +72,16 @@ impl MemoryGuard {
         let lent = if is_memory_full { u64::MAX } else { self.counters.memory.lent_bytes.get() };
         let lowered = self.budget.tree_bytes().saturating_sub(lent).max(LOWERED_BYTES_MIN);
         self.own.lowered = (lent > 0).then_some(lowered);
+        let is_cause =
+            !is_memory_full && lent > 0 && self.is_voter && self.counters.memory.tree_bytes.get() >= lowered;
+        if is_cause && !self.are_watches_cause {
+            log::warn!(
+                "the watches and connections of this server take {} MiB of the tree's share, so writes that add data are \
+                 refused. No data is lost. Close the session with the most watches, or raise the memory limit",
+                lent >> 20
+            );
+        }
+        self.are_watches_cause = is_cause;
         self.own.credit = credit;
         self.find_limit();
     }
@@ -116,7 +129,7 @@ impl MemoryGuard {
             log::warn!(
                 "the tree takes {} MiB, all that the memory limit of {} leaves for it: writes that grow the tree are refused with \
                  QUOTAEXCEEDED. No data is lost; reads, deletes and sessions go on. Delete znodes, or raise the limit (memoryLimit, \
-                 or that of the container)",
+                 or that of the container). If the tree is small, that server's log names another cause",
                 tree_bytes >> 20,
                 voter.map_or("this server".to_owned(), |id| format!("server {id}"))
             );

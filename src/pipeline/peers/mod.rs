@@ -434,13 +434,7 @@ impl<L: PeerLinks> Peers<L> {
             Effect::SendSnapshot { link, zxid } => {
                 self.metrics.snapshots_sent += 1;
                 self.latency.begin_sync(link, SyncKind::Snapshot);
-                let started = self.history.send_snapshot(
-                    &owners.context,
-                    &mut owners.store,
-                    &mut self.links,
-                    link,
-                    zxid,
-                );
+                let started = self.history.send_snapshot(owners, self.tasks, &mut self.links, link, zxid);
                 self.note_stream(&mut owners.store.replication, link, started);
             }
             Effect::Notify { to, notification } => self.notify(owners, to, notification),

@@ -119,6 +119,11 @@ impl WriteAdmission {
         self.admitted_max = self.credits.iter().map(|(_, bytes, _)| *bytes).min().unwrap_or(u64::MAX);
     }
 
+    /// The bytes that the smallest credit has left.
+    pub(in crate::pipeline) const fn credit_bytes(&self) -> u64 {
+        self.admitted_max.saturating_sub(self.admitted)
+    }
+
     /// Admits nothing more until everything is applied.
     pub(in crate::pipeline) const fn drain(&mut self) {
         self.is_draining = true;

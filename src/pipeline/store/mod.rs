@@ -124,6 +124,8 @@ impl ReplicatedStore {
             memory.note_voters(is_voter, |server| is_leader && votes(replication, server), context.now_ms);
             memory.note_own(state.gauge().is_full(), state.credit());
             admission.grant(own_id, state.credit(), context.now_ms);
+            let queued_bytes_max = context.budget.request_bytes() + context.budget.in_flight_bytes();
+            context.counters.memory.braking.set((admission.credit_bytes() < queued_bytes_max as u64).into());
             // Each credit is new, because it counts from the writes that are applied by now.
             has_news = memory.report() != report || memory.report().credit.is_some();
         }

@@ -108,7 +108,7 @@ impl Core {
             return Ok(());
         }
         if let (None, Some(bytes)) = (reserved, bytes)
-            && !self.load.is_nearly_empty()
+            && !self.load.is_nearly_empty(bytes)
         {
             self.context.memory.reserve_input(connection, bytes)?;
         }

@@ -2,7 +2,8 @@
 //! [`divergence`] refuses a conflicting history.
 //!
 //! [`window`] caches the newest records, [`depth`] measures the size of a DIFF, [`pace`] limits its rate, and
-//! [`sources`] encodes it on a helper thread. [`proof`] stores the committed zxid.
+//! [`sources`] encodes it on a helper thread. [`spool`] frees the writes from a slow link, and
+//! [`proof`] stores the committed zxid.
 
 pub(super) mod catch_up;
 mod depth;
@@ -10,9 +11,11 @@ pub(super) mod divergence;
 mod pace;
 pub(super) mod proof;
 mod sources;
+mod spool;
 mod window;
 
 use crate::{
+    metrics::mutex::locked,
     peers::PeerLinks,
     pipeline::{
         context::TurnContext,
@@ -21,15 +24,17 @@ use crate::{
         peers::name_of,
         store::{ReplicatedStore, votes},
     },
+    runtime::background::BackgroundTasks,
 };
 use depth::LogDepth;
 use pace::{Appended, Pace};
 use sources::{HistorySource, SnapshotSource};
+use spool::Spool;
 use std::{
     collections::BTreeMap,
     io,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicI64, Ordering::Relaxed},
     },
     time::Instant,
@@ -282,10 +287,10 @@ impl History {
     }
 
     /// Queues SNAP, a snapshot of the tree as it is now, and the signature.
-    pub(super) fn send_snapshot(
+    pub(super) fn send_snapshot<F: LogDisk>(
         &mut self,
-        context: &TurnContext,
-        ReplicatedStore { state, replication, .. }: &mut ReplicatedStore,
+        Owners { context, store: ReplicatedStore { state, replication, .. }, .. }: &mut Owners<F>,
+        tasks: BackgroundTasks,
         links: &mut impl PeerLinks,
         link: LinkId,
         zxid: Zxid,
@@ -297,8 +302,14 @@ impl History {
         if !links.server_at(link).is_some_and(|server| votes(replication, server)) {
             snapshot.make_optional();
         }
-        let mut source = SnapshotSource::new(snapshot);
-        let stream = Box::new(move |out: &mut Vec<u8>| source.next_piece(out));
+        let spool = Arc::new(Mutex::new(Spool::new(SnapshotSource::new(snapshot))));
+        if context.budget.limit_bytes().is_some() && context.clock.manual_time().is_none() {
+            let (spool, directory) = (Arc::downgrade(&spool), context.options.dirs.snapshots.clone());
+            let tree_bytes = state.tree().memory_bytes();
+            // Without the thread, writes wait for the link.
+            let _ = tasks.start("spool", move || spool::write_when_hurried(&spool, &directory, tree_bytes));
+        }
+        let stream = Box::new(move |out: &mut Vec<u8>| locked(&spool).next_piece(out));
         let started = links.stream(link, zxid, stream);
         log::info!("sending a snapshot at {zxid} to {}", name_of(links, link));
         started

@@ -77,6 +77,11 @@ impl SnapshotSource {
         Self { snapshot, is_begun: false }
     }
 
+    /// Whether writes wait for this snapshot.
+    pub(super) fn is_hurried(&self) -> bool {
+        self.snapshot.is_hurried()
+    }
+
     /// Appends the next piece; true while there is more.
     pub(super) fn next_piece(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
         if !std::mem::replace(&mut self.is_begun, true) {

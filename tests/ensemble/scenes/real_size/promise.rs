@@ -32,6 +32,8 @@ struct Moment {
 
 pub struct Promise {
     limit_bytes: u64,
+    /// The room for buffers, which counts as used (docs/reference/limits.md, "Memory").
+    reserve_bytes: u64,
     /// The tree's share, as the idle server has announced it.
     pub share_bytes: u64,
     peak: Arc<Peak>,
@@ -48,8 +50,14 @@ pub struct Promise {
 
 impl Promise {
     pub fn new(site: &Site) -> Self {
+        let limit_bytes = site.draw.limit_mib * MIB;
+        let reserve_bytes = match site.draw.servers {
+            1 => (limit_bytes / 20).max(8 * MIB),
+            _ => (limit_bytes / 12).max(12 * MIB),
+        };
         Self {
-            limit_bytes: site.draw.limit_mib * MIB,
+            limit_bytes,
+            reserve_bytes,
             share_bytes: metric(site.entrance(&mut Dice::new(0)).0, "zk_memory_tree_limit_bytes"),
             peak: Arc::clone(&site.peak),
             round: 0,
@@ -98,7 +106,7 @@ impl Promise {
         }
         let size =
             self.peak.recent_bytes.load(Relaxed) + EPHEMERAL_BYTES * metric(server, "zk_ephemerals_count");
-        if size + MARGIN_BYTES >= self.limit_bytes * 85 / 100 {
+        if size + self.reserve_bytes + MARGIN_BYTES >= self.limit_bytes * 90 / 100 {
             self.last_full_container = Some(self.now());
         }
         let [tree, watches, share, size] = [tree, watches, self.share_bytes, size].map(|bytes| bytes / MIB);

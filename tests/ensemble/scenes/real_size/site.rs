@@ -26,7 +26,7 @@ const PROGRESS_LIMIT: Duration = Duration::from_secs(120);
 /// What stays the same for one seed.
 #[derive(Clone, Copy, Debug)]
 pub struct Draw {
-    servers: usize,
+    pub servers: usize,
     pub limit_mib: u64,
     cores: u32,
     compression: &'static str,
