@@ -9,7 +9,7 @@ use std::sync::Arc;
 use zkfast_config::MemoryBudget;
 use zkfast_wire::Zxid;
 
-/// A standalone server has no `syncLimit`. This is its usual value.
+/// The `syncLimit` of a standalone server that sets none.
 const STANDALONE_SYNC_LIMIT_TICKS: u64 = 5;
 
 /// Only the turn changes it.

@@ -251,6 +251,15 @@ impl<F: LogDisk> Pipeline<F> {
         self
     }
 
+    /// Sets a standalone server's `syncLimit`. With 0 it keeps the default.
+    pub(crate) fn with_sync_limit(mut self, ticks: u64) -> Self {
+        let context = &mut self.owners.context;
+        if ticks > 0 {
+            context.sync_limit_ms = ticks * u64::from(context.options.tick_ms);
+        }
+        self
+    }
+
     fn set_budget(&mut self, budget: MemoryBudget) {
         let owners = &mut self.owners;
         owners.context.budget = budget;

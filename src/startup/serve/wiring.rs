@@ -116,9 +116,9 @@ impl Wiring<'_> {
             (self.options.cfg.memory_limit.budget(), self.options.cfg.frame_bytes_limit);
         let (Some(settings), Some(data), Some(bell_end)) = (&self.options.ensemble, member, bell_end) else {
             let _ = listening.send(());
-            return Ok(
-                Pipeline::new(options, self.clock, tree, log, lanes, counters).with_memory_budget(budget)
-            );
+            return Ok(Pipeline::new(options, self.clock, tree, log, lanes, counters)
+                .with_memory_budget(budget)
+                .with_sync_limit(self.options.cfg.member.protocol.sync_limit_ticks));
         };
         let mut link_options =
             LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
