@@ -27,7 +27,8 @@ const FREE_TREES_MIN: u64 = 3;
 /// Written bytes that may wait in the page cache, which a container is charged for.
 const SYNC_BYTES: u64 = 4 << 20;
 
-/// A snapshot on its way to a link. Its bytes come from the file, then from `unwritten`, then from the source.
+/// A snapshot on its way to a link. Its bytes come from the file, then from `unwritten`, then from the
+/// source.
 pub(super) struct Spool {
     file: Option<Arc<File>>,
     read_bytes: u64,

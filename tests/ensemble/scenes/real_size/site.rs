@@ -70,7 +70,7 @@ enum Servers {
     One(Server),
     Three {
         cluster: Box<Cluster>,
-        /// The transfers that the leader had begun when the late member started.
+        /// The transfers of the tree that the leader had begun when the late member started.
         earlier_transfers: u64,
     },
 }
@@ -86,7 +86,7 @@ pub struct Site {
 }
 
 fn transfers(cluster: &Cluster) -> u64 {
-    ["zk_snap_count", "zk_diff_count"].map(|name| metric(cluster.server(LEADER), name)).iter().sum()
+    metric(cluster.server(LEADER), "zk_snap_count")
 }
 
 /// A metric of a server that may not be serving.
@@ -193,10 +193,15 @@ impl Site {
             }
         }
         let Servers::Three { cluster, earlier_transfers } = &self.servers else { return };
-        // A member that serves has no transfer under way. It may count the last one a moment later.
+        // A member that serves has no transfer under way. Before that it may have been dropped for being
+        // slower than the writes, like any follower.
         await_ok("each transfer that the leader has begun is finished", || {
             let begun = transfers(cluster) - earlier_transfers;
-            match metric_if_serving(cluster.server(LATE), "zk_cnt_follower_sync_time") {
+            let late = cluster.server(LATE);
+            match late
+                .mode()
+                .map(|_| late.log_text().matches("installed the leader's snapshot").count() as u64)
+            {
                 Some(finished) if finished < begun => Err(format!("{} were cancelled", begun - finished)),
                 _ => Ok(()),
             }
