@@ -184,9 +184,12 @@ impl MemoryAccount {
         self.narrows_sockets.get()
     }
 
-    /// The memory for a listing of watches or ephemerals. A short one always fits.
+    /// The memory for a listing of watches or ephemerals. A short one always fits. A listing cannot wait, so
+    /// like a long list it may go beyond the measured size at which the pool stops borrowing.
     pub(crate) fn listing_bytes_max(&self) -> isize {
-        self.balance.get().free.max(self.pool_bytes() as isize / 2)
+        let balance = self.balance.get();
+        let estimated = balance.free + (balance.capacity_max - balance.capacity) as isize;
+        estimated.min(self.unused_bytes()).max(self.pool_bytes() as isize / 2)
     }
 
     /// The charge for one value, list or listing. An operator must be able to list the znodes that fill the
@@ -197,9 +200,14 @@ impl MemoryAccount {
 
     /// Whether a reply that is [charged less](Self::reply_charge) than its size fits into the memory at all.
     pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
+        isize::try_from(bytes).is_ok_and(|bytes| bytes <= self.unused_bytes())
+    }
+
+    /// The measured memory that is left below 95 % of the limit.
+    fn unused_bytes(&self) -> isize {
+        let Some(limit) = self.budget.limit_bytes().filter(|_| !is_left_to_host()) else { return isize::MAX };
         let memory = &self.ledger.registry.pipeline().memory;
-        let used = memory.used_bytes.get() + memory.outside_bytes.get() + bytes as u64;
-        is_left_to_host() || self.budget.limit_bytes().is_none_or(|limit| used <= limit / 100 * 95)
+        (limit / 100 * 95) as isize - (memory.used_bytes.get() + memory.outside_bytes.get()) as isize
     }
 
     /// Whether a list of children fits however wrong its estimate is. Its names are a part of the tree, and a
