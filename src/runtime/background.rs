@@ -54,12 +54,30 @@ impl BackgroundTasks {
         work: impl FnOnce() + Send + 'static,
     ) -> io::Result<BackgroundTask> {
         self.start(name, move || {
-            // On Linux this lowers only this thread's priority. If it fails, the task competes with the cores.
-            if self.time.is_none() {
-                let _ = rustix::process::nice(BACKGROUND_NICE);
-            }
+            self.lower_priority();
             work();
         })
+    }
+
+    /// Runs `work` on a low-priority thread, which inherits the caller's name, and waits for it. If no thread
+    /// can be created, `work` is not run.
+    pub(crate) fn try_in_background(self, work: impl FnOnce() + Send) {
+        if self.time.is_some() {
+            return work();
+        }
+        std::thread::scope(|scope| {
+            let _ = std::thread::Builder::new().spawn_scoped(scope, || {
+                self.lower_priority();
+                work();
+            });
+        });
+    }
+
+    /// On Linux this lowers only the calling thread's priority. If it fails, the task competes with the cores.
+    pub(crate) fn lower_priority(self) {
+        if self.time.is_none() {
+            let _ = rustix::process::nice(BACKGROUND_NICE);
+        }
     }
 }
 

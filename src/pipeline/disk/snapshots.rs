@@ -16,9 +16,9 @@ use zkfast_storage::{
     compression::Compression,
     preparer::lacks_descriptors,
     purge::Purger,
-    snapshot::{self, SnapshotOptions},
+    snapshot::{self, SnapshotError, SnapshotOptions, Written},
 };
-use zkfast_tree::Tree;
+use zkfast_tree::{SnapshotWriter, Tree};
 use zkfast_wire::Zxid;
 
 /// The most transactions that a restart with a small tree replays, unless `snapCount` is set. Two busy CPUs replay about 500,000 sets of
@@ -318,12 +318,12 @@ impl Snapshots {
         let pinned = Mutation::SnapshotPins.is_on().then(|| tree.reader());
         let dirs = self.dirs.clone();
         let counters = Arc::clone(&self.counters);
-        let purger = self.purger.clone();
+        let (purger, tasks) = (self.purger.clone(), self.tasks);
         let options = SnapshotOptions { is_paced, ..self.policy.snapshot };
         let work = move || {
             let _pinned = pinned;
             purger.as_deref().into_iter().for_each(make_room);
-            match snapshot::write(snapshot, &dirs, options) {
+            match write(snapshot, &dirs, options, tasks) {
                 Ok(written) => {
                     outcome.get_or_init(|| Outcome::Written {
                         zxid: written.zxid,
@@ -360,11 +360,7 @@ impl Snapshots {
                 }
             }
         };
-        let spawned = match is_paced {
-            true => self.tasks.start_in_background("snapshot", work),
-            false => self.tasks.start("snapshot", work),
-        };
-        match spawned {
+        match tasks.start("snapshot", work) {
             Ok(running) => self.running = Some(running),
             Err(error) => {
                 log::error!("cannot start a thread for a snapshot: {error}");
@@ -451,6 +447,21 @@ impl Snapshots {
             self.note_written(zxid, bytes);
         }
     }
+}
+
+/// A paced snapshot has a low priority unless writes wait for it. So has the purge that follows on this thread.
+fn write(
+    snapshot: SnapshotWriter,
+    dirs: &DataDirs,
+    options: SnapshotOptions,
+    tasks: BackgroundTasks,
+) -> Result<Written, SnapshotError> {
+    if !options.is_paced {
+        return snapshot::write(snapshot, dirs, options);
+    }
+    let outcome = snapshot::write_with(snapshot, dirs, options, &|work| tasks.try_in_background(work));
+    tasks.lower_priority();
+    outcome
 }
 
 /// The age of the snapshot at `zxid`, by the time of its file.

@@ -88,9 +88,24 @@ pub struct SnapshotError {
 /// # Errors
 /// [`SnapshotError`]; no file of that name appears then.
 pub fn write(
-    mut snapshot: SnapshotWriter,
+    snapshot: SnapshotWriter,
     dirs: &DataDirs,
     options: SnapshotOptions,
+) -> Result<Written, SnapshotError> {
+    write_with(snapshot, dirs, options, &|_| {})
+}
+
+/// Runs a piece of work at a low priority and waits for it, or does not run it at all.
+type InBackground<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send));
+
+/// As [`write()`]. `in_background` is offered the work until writes wait for the snapshot. The calling thread
+/// does the rest, because a thread cannot raise its priority again.
+#[doc(hidden)]
+pub fn write_with(
+    snapshot: SnapshotWriter,
+    dirs: &DataDirs,
+    options: SnapshotOptions,
+    in_background: InBackground<'_>,
 ) -> Result<Written, SnapshotError> {
     let started = Instant::now();
     let zxid = snapshot.zxid();
@@ -100,8 +115,8 @@ pub fn write(
     let thread = rustix::thread::gettid().as_raw_nonzero();
     let writing = dirs.snapshots.join(format!("{WRITING_PREFIX}{name}.{thread}"));
     let mut action = "write";
-    let mut attempt = || {
-        let bytes = put(&mut snapshot, &writing, zxid, options)?;
+    let attempt = || {
+        let bytes = put(snapshot, &writing, options, in_background)?;
         action = "rename";
         fs::rename(&writing, &path)?;
         action = "make durable the name of";
@@ -117,21 +132,24 @@ pub fn write(
     }
 }
 
-fn put(snapshot: &mut SnapshotWriter, path: &Path, zxid: Zxid, options: SnapshotOptions) -> io::Result<u64> {
+fn put(
+    mut snapshot: SnapshotWriter,
+    path: &Path,
+    options: SnapshotOptions,
+    in_background: InBackground<'_>,
+) -> io::Result<u64> {
     let mut out = Output::create(path, options)?;
-    let mut chunk = Vec::new();
-    loop {
-        let has_more = snapshot.next_chunk(&mut chunk);
-        out.is_hurried = snapshot.is_hurried();
-        out.put(&chunk)?;
-        chunk.clear();
-        if !has_more {
-            break;
-        }
+    let mut has_more = Ok(true);
+    in_background(&mut || has_more = out.put_chunks(&mut snapshot, SnapshotWriter::is_hurried));
+    if has_more? {
+        out.put_chunks(&mut snapshot, |_| false)?;
     }
-    verify_content(snapshot)?;
+    verify_content(&snapshot)?;
+    let (zxid, digest) = (snapshot.zxid(), snapshot.digest());
+    // Its old versions are freed without waiting for the last flushes.
+    drop(snapshot);
     out.seal()?;
-    if let Some(digest) = snapshot.digest().filter(|_| options.has_digest) {
+    if let Some(digest) = digest.filter(|_| options.has_digest) {
         out.put(&zxid.0.to_be_bytes())?;
         out.put(&SnapshotWriter::DIGEST_VERSION.to_be_bytes())?;
         out.put(&digest.to_be_bytes())?;
@@ -183,6 +201,22 @@ impl Output {
         };
         out.put(&SNAPSHOT_HEADER)?;
         Ok(out)
+    }
+
+    /// Writes chunks until the snapshot ends or `stops`. Returns whether it has more.
+    fn put_chunks(
+        &mut self,
+        snapshot: &mut SnapshotWriter,
+        stops: fn(&SnapshotWriter) -> bool,
+    ) -> io::Result<bool> {
+        let (mut chunk, mut has_more) = (Vec::new(), true);
+        while has_more && !stops(snapshot) {
+            chunk.clear();
+            has_more = snapshot.next_chunk(&mut chunk);
+            self.is_hurried = snapshot.is_hurried();
+            self.put(&chunk)?;
+        }
+        Ok(has_more)
     }
 
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
