@@ -20,7 +20,10 @@ use crate::{
 };
 use zkfast_storage::rebuild::Rebuild;
 use zkfast_tree::TreeConfig;
-use zkfast_wire::quorum::{Batch, BatchedRequest, Proposals};
+use zkfast_wire::{
+    extension::PeerExtension,
+    quorum::{Batch, BatchedRequest, Proposals},
+};
 use zkfast_zab::{Effect, Event, IntegrityEvent, LinkId, Role, Service, Trouble};
 
 /// How long a heartbeat is put off while a client core has touches that did not fit into its lane, milliseconds.
@@ -258,9 +261,13 @@ impl<F: LogDisk> Pipeline<F> {
         });
     }
 
-    /// Once a turn: a long queue for a learner pauses a leader's writes.
+    /// Once a turn: a long queue for a learner pauses a leader's writes, and slowed writes shorten the
+    /// learners' queues.
     pub(in crate::pipeline) fn watch_link_queues(&mut self) {
-        self.with_peers(|peers, owners, role| peers.watch_queues(owners, role.is_leader()));
+        self.with_peers(|peers, owners, role| {
+            peers.watch_queues(owners, role.is_leader());
+            peers.announce_braking(owners);
+        });
     }
 
     /// Once a turn: an observer leaves its leader when the tree has outgrown its memory limit.
@@ -389,6 +396,11 @@ impl<F: LogDisk> Pipeline<F> {
             let is_heartbeat = matches!(&event, Event::Packet { packet, .. } if packet.is_heartbeat());
             match event {
                 Event::Batch { link, batch } => self.receive_batch(link, batch),
+                Event::Packet { ref packet, .. }
+                    if PeerExtension::Braking.is(packet) && self.role.is_learner() =>
+                {
+                    self.owners.store.admission.note_leader_brakes(self.owners.context.now_ms);
+                }
                 event => self.step_deferred(event),
             }
             if is_heartbeat {

@@ -10,6 +10,8 @@ const REPAIR: i64 = i64::MAX;
 const FLAGS: i64 = i64::MAX - 1;
 const HEARTBEAT: i64 = i64::MAX - 2;
 const JOINT: i64 = i64::MAX - 3;
+const SNAPSHOT_RECEIPT: i64 = i64::MAX - 4;
+const BRAKING: i64 = i64::MAX - 5;
 
 /// The int after the long of a `REPAIR` message.
 const REPORT: &[u8] = &2_i32.to_be_bytes();
@@ -51,11 +53,15 @@ pub enum PeerExtension {
         sent_ms: u64,
         is_slow: bool,
     },
+    /// Follows a snapshot. The learner sends it back when it has installed that snapshot.
+    SnapshotReceipt,
+    /// The leader slows writes for a snapshot, so the learner should forward few at a time.
+    Braking,
 }
 
 impl PeerExtension {
     /// PINGs from this zxid on are extensions, even if this release cannot decode them.
-    pub const FIRST_ZXID: Zxid = Zxid(JOINT);
+    pub const FIRST_ZXID: Zxid = Zxid(BRAKING);
 
     pub fn packet(self) -> Packet {
         let (zxid, longs, rest): (_, &[u64], &[u8]) = match self {
@@ -69,9 +75,18 @@ impl PeerExtension {
             }
             Self::Echo { sent_ms, is_slow: false } => (HEARTBEAT, &[sent_ms], &[]),
             Self::Echo { sent_ms, is_slow: true } => (HEARTBEAT, &[sent_ms, 1], &[]),
+            Self::SnapshotReceipt => (SNAPSHOT_RECEIPT, &[], &[]),
+            Self::Braking => (BRAKING, &[], &[]),
         };
         let data = longs.iter().flat_map(|long| long.to_be_bytes()).chain(rest.iter().copied());
         Packet::Ping { zxid: Zxid(zxid), touched: Some(data.collect()) }
+    }
+
+    /// Whether `packet` is this message.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is(self, packet: &Packet) -> bool {
+        matches!(packet, Packet::Ping { zxid, touched } if Self::decode(*zxid, touched.as_ref()) == Some(self))
     }
 
     /// Decodes the fields of a PING.
@@ -93,6 +108,8 @@ impl PeerExtension {
                 round_trip_ms: long(3).unwrap_or(0),
             }),
             (HEARTBEAT, Some(sent_ms), slow, _) => Self::Echo { sent_ms, is_slow: slow == Some(1) },
+            (SNAPSHOT_RECEIPT, ..) => Self::SnapshotReceipt,
+            (BRAKING, ..) => Self::Braking,
             _ => return None,
         })
     }
@@ -172,6 +189,8 @@ mod tests {
             (PeerExtension::Echo { sent_ms: 9, is_slow: false }, 2, &[0, 9]),
             (PeerExtension::Echo { sent_ms: 9, is_slow: true }, 2, &[0, 9, 0, 1]),
             (PeerExtension::Joint { zxid: Zxid::new(Epoch(5), 6), time_ms: 7 }, 3, &[5, 6, 0, 7]),
+            (PeerExtension::SnapshotReceipt, 4, &[]),
+            (PeerExtension::Braking, 5, &[]),
         ] {
             let zxid = Zxid(i64::MAX - below_max);
             let data: Bytes = ints.iter().copied().flat_map(i32::to_be_bytes).collect();

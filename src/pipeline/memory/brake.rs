@@ -6,6 +6,10 @@
 //!
 //! A reader frees its versions only when it ends. If writes could use up all room at once, they would then
 //! stand still until that end. So they get half of the room at once, and the rest as the reader advances.
+//!
+//! The room can also vanish: other memory grows, a cancelled backup leaves gaps, or a follower receives the
+//! writes that were already on their way. The reader's progress then still earns a small credit, unless the
+//! memory is used up.
 
 use super::gauge::Measurement;
 use zkfast_tree::{Pin, Tree};
@@ -13,6 +17,9 @@ use zkfast_wire::Zxid;
 
 /// Old versions may take one part in this many of the limit, however full the memory is.
 const LEAST_SHARE: u64 = 32;
+
+/// Writes that have overdrawn their credit wait for at most one part in this many of the reader's work.
+const DEBT_SHARE: u64 = 8;
 
 /// All sizes are bytes. The *footprint* is the tree, its old versions and the gaps among them. Deletes do not
 /// raise it, and gaps count because compaction cannot move old versions.
@@ -35,7 +42,7 @@ impl Brake {
         self.credit
     }
 
-    /// Whether the writes have ignored the credit and used up all room, so that a learner must stop reading
+    /// Whether the writes have used up the memory despite the credit, so that a learner must stop reading
     /// them. No leader waits for an observer, and Apache's waits for nobody.
     pub(in crate::pipeline) const fn is_overrun(&self) -> bool {
         self.is_overrun
@@ -62,11 +69,13 @@ impl Brake {
             }
             return;
         };
-        let stalled_ms = self.follow(reader, taken, room, now_ms);
-        let credit = self.allowed.saturating_sub(taken);
+        let stalled_ms = self.follow(reader, taken, (room, least), now_ms);
+        self.is_overrun = size.is_used_up() && taken > 2 * least;
+        let credit = if self.is_overrun { 0 } else { self.allowed.saturating_sub(taken) };
         self.credit = Some(credit);
-        self.is_overrun = room == 0 && taken > self.allowed + least;
-        if credit > 0 || cancel_optional_readers(size, tree) {
+        // A tiny credit slows even the writes that retain nothing.
+        let is_ample = credit > least / DEBT_SHARE;
+        if is_ample || cancel_optional_readers(size, tree) {
             return;
         }
         if stalled_ms >= stall_ms_max {
@@ -91,14 +100,20 @@ impl Brake {
         footprint - self.least_footprint.max(tree.memory_bytes())
     }
 
-    /// Divides `room` evenly over the work that the reader has left. Returns for how many milliseconds it has
-    /// not advanced.
-    fn follow(&mut self, reader: Pin<'_>, taken: u64, room: u64, now_ms: u64) -> u64 {
+    /// Divides `room` evenly over the work that the reader has left, but grants at least `least` for all its
+    /// work. Returns for how many milliseconds it has not advanced.
+    fn follow(&mut self, reader: Pin<'_>, taken: u64, (room, least): (u64, u64), now_ms: u64) -> u64 {
         let progress = reader.progress();
+        if self.slowest.is_none() {
+            // Earlier readers have caused the growth so far.
+            self.allowed = taken + room.max(least) / 2;
+        }
         let (before, since_ms) = self.slowest.unwrap_or((progress, now_ms));
-        let share = ((progress - before) / (1.0 - before).max(f32::EPSILON)).clamp(0.0, 1.0);
-        let earned = (room as f32 * share) as u64;
-        self.allowed = (self.allowed + earned).clamp((taken + room) / 2, taken + room);
+        let advance = (progress - before).max(0.0);
+        let share = (advance / (1.0 - before).max(f32::EPSILON)).min(1.0);
+        let earned = (room as f32 * share).max(least as f32 * advance) as u64;
+        let carried = self.allowed.max(taken.saturating_sub(least / DEBT_SHARE));
+        self.allowed = (carried + earned).clamp((taken + room) / 2, taken + room.max(least / 2));
         let since_ms = if progress.to_bits() == before.to_bits() { since_ms } else { now_ms };
         self.slowest = Some((progress, since_ms));
         now_ms - since_ms

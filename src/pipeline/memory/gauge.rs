@@ -6,10 +6,11 @@
 //! | 75 % | Return free memory, and compact the tree. | `reclaim` |
 //! | 85 % | Old versions and clients' buffers borrow no more. | `brake`, the clients' ledger |
 //! | 90 % | Refuse writes that add data. | `memory_guard` |
+//! | 95 % | Also refuse new ACLs, and stop the growth of old versions. | `memory_guard`, `brake` |
 //!
-//! For the last two, the clients' pool counts in full, so that nothing else takes it. The rest is for the
-//! allocator and for the kernel's own memory. The last step refuses writes instead of
-//! pausing them, because a paused write would block the reads and deletes that are queued after it.
+//! From 85 % on, the clients' pool counts in full, so that nothing else takes it. The rest is for the
+//! allocator and for the kernel's own memory. Writes that add data are refused instead of paused, because a
+//! paused write would block the reads and deletes that are queued after it.
 
 use super::compaction::Usage;
 use crate::{
@@ -51,6 +52,15 @@ impl Measurement {
     /// The memory that is in use or promised.
     pub(super) const fn committed_bytes(self) -> u64 {
         self.bytes + self.reserved_bytes
+    }
+
+    const fn last_mark_bytes(self) -> u64 {
+        self.limit_bytes / 100 * 95
+    }
+
+    /// Whether any further growth would take memory that is promised to clients or needed by the kernel.
+    pub(super) const fn is_used_up(self) -> bool {
+        self.committed_bytes() >= self.last_mark_bytes()
     }
 
     pub(super) const fn budget(self) -> MemoryBudget {
@@ -98,15 +108,16 @@ impl MemoryGauge {
         Self { process: ProcessSize::open(), ..Self::default() }
     }
 
-    /// Whether writes that add data must be refused.
-    pub(in crate::pipeline) const fn is_full(&self) -> bool {
-        self.is_full
+    /// The limit for the tree while the memory is full. At first it is just below the tree's size, which
+    /// refuses only the writes that add data.
+    pub(in crate::pipeline) fn tree_bytes_max(&self, tree: &Tree) -> Option<u64> {
+        self.is_full.then(|| if self.last.is_used_up() { 0 } else { tree.memory_bytes() / 64 * 63 })
     }
 
     /// Whether the process itself is about to be killed. Only an observer's can get here, because its limit
     /// refuses no write.
     pub(in crate::pipeline) const fn is_exhausted(&self) -> bool {
-        self.last.bytes - self.last.outside_bytes > self.last.limit_bytes / 100 * 95
+        self.last.bytes - self.last.outside_bytes > self.last.last_mark_bytes()
     }
 
     /// A simulation must not depend on the size of the process that runs it.

@@ -67,13 +67,16 @@ impl MemoryGuard {
         self.find_limit();
     }
 
-    /// Takes the results of this server's measurement.
-    pub(in crate::pipeline) fn note_own(&mut self, is_memory_full: bool, credit: Option<u64>) {
-        let lent = if is_memory_full { u64::MAX } else { self.counters.memory.lent_bytes.get() };
-        let lowered = self.budget.tree_bytes().saturating_sub(lent).max(LOWERED_BYTES_MIN);
-        self.own.lowered = (lent > 0).then_some(lowered);
-        let is_cause =
-            !is_memory_full && lent > 0 && self.is_voter && self.counters.memory.tree_bytes.get() >= lowered;
+    /// Takes the results of this server's measurement: the gauge's limit for the tree, and the brake's credit.
+    pub(in crate::pipeline) fn note_own(&mut self, by_gauge: Option<u64>, credit: Option<u64>) {
+        let lent = self.counters.memory.lent_bytes.get();
+        let by_watches = self.budget.tree_bytes().saturating_sub(lent);
+        let lowered = by_watches.min(by_gauge.unwrap_or(u64::MAX)).max(LOWERED_BYTES_MIN);
+        self.own.lowered = (lent > 0 || by_gauge.is_some()).then_some(lowered);
+        let is_cause = by_gauge.is_none()
+            && lent > 0
+            && self.is_voter
+            && self.counters.memory.tree_bytes.get() >= lowered;
         if is_cause && !self.are_watches_cause {
             log::warn!(
                 "the watches and connections of this server take {} MiB of the tree's share, so writes that add data are \

@@ -5,12 +5,12 @@ use crate::{
     peers::PeerLinks,
     pipeline::{
         context::TurnContext, memory::memory_guard::MemoryGuard, options::LogDisk, owners::Owners,
-        roles::ServingRole,
+        replication::admission::CREDIT_MS, roles::ServingRole,
     },
 };
 use bytes::BytesMut;
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Packet, SessionId, Zxid, quorum::put_touch};
+use zkfast_wire::{Packet, SessionId, Zxid, extension::PeerExtension, quorum::put_touch};
 use zkfast_zab::LinkId;
 
 /// Sessions in one PING: 12 bytes each, and Apache's leader takes packets of less than 1 MiB.
@@ -19,11 +19,15 @@ const TOUCHES_PER_PING: usize = 65_536;
 /// The shortest time between two heartbeats, milliseconds.
 const INTERVAL_MS_MIN: u64 = 5;
 
+/// The time between two notices that writes are slowed, milliseconds.
+const NOTICE_MS: u64 = CREDIT_MS / 4;
+
 /// The heartbeat timer.
 #[derive(Default)]
 pub(in crate::pipeline) struct Heartbeats {
     next_ms: u64,
     last_ms: u64,
+    next_notice_ms: u64,
 }
 
 impl Heartbeats {
@@ -64,6 +68,19 @@ pub(in crate::pipeline) fn publish_lease<F: LogDisk>(owners: &Owners<F>, role: &
 }
 
 impl<L: PeerLinks> Peers<L> {
+    /// Notifies the learners while writes are slowed. Otherwise their small writes and new sessions would wait
+    /// behind all the large writes that they have forwarded. Called once a turn.
+    #[inline]
+    pub(in crate::pipeline) fn announce_braking<F: LogDisk>(&mut self, owners: &Owners<F>) {
+        let Owners { context, store, .. } = owners;
+        if store.admission.is_braking(context.now_ms) && context.now_ms >= self.heartbeats.next_notice_ms {
+            self.heartbeats.next_notice_ms = context.now_ms + NOTICE_MS;
+            for link in store.replication.node().flow_controlled_links() {
+                self.links.send(link, &PeerExtension::Braking.packet());
+            }
+        }
+    }
+
     /// Reports touched sessions to the leader, in at least one PING.
     pub(in crate::pipeline) fn report_touches(
         &mut self,

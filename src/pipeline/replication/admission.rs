@@ -23,7 +23,7 @@ const LINK_WAIT_MS: u64 = 1000;
 
 /// A voter renews its credit at least 4 times in this many milliseconds. Writes do not wait longer for one
 /// that has stopped.
-const CREDIT_MS: u64 = 1000;
+pub(in crate::pipeline) const CREDIT_MS: u64 = 1000;
 
 /// The work of a request with a body of so many bytes, in small requests. A turn does [`limits::SUBMITS_PER_TURN`] of it.
 pub(in crate::pipeline) const fn work_of(op: OpCode, body_bytes: usize) -> usize {
@@ -51,6 +51,10 @@ pub(in crate::pipeline) fn list_bytes(tree: &Tree, session: SessionId) -> usize 
     tree.ephemerals_count_of(session) * ENTRY_BYTES / 4
 }
 
+const fn queued_bytes_max(budget: MemoryBudget) -> u64 {
+    (budget.request_bytes() + budget.in_flight_bytes()) as u64
+}
+
 /// Decides whether a leader takes more requests.
 #[derive(Debug)]
 pub(in crate::pipeline) struct WriteAdmission {
@@ -60,6 +64,10 @@ pub(in crate::pipeline) struct WriteAdmission {
     credits: Vec<(ServerId, u64, u64)>,
     /// The smallest of those limits.
     admitted_max: u64,
+    /// The most bytes that wait for admission or for their commit.
+    queued_bytes_max: u64,
+    /// On a learner: until when its leader's last notice of slowed writes holds.
+    leader_brakes_until_ms: u64,
     /// Sums since the start, bytes.
     admitted: u64,
     applied: u64,
@@ -76,6 +84,8 @@ impl WriteAdmission {
             bytes_max: budget.in_flight_bytes() as u64,
             credits: Vec::new(),
             admitted_max: u64::MAX,
+            queued_bytes_max: queued_bytes_max(budget),
+            leader_brakes_until_ms: 0,
             admitted: 0,
             applied: 0,
             turns: VecDeque::new(),
@@ -86,6 +96,7 @@ impl WriteAdmission {
 
     pub(in crate::pipeline) fn set_budget(&mut self, budget: MemoryBudget) {
         self.bytes_max = budget.in_flight_bytes() as u64;
+        self.queued_bytes_max = queued_bytes_max(budget);
         self.links.pause_bytes = budget.link_pause_bytes();
     }
 
@@ -119,9 +130,14 @@ impl WriteAdmission {
         self.admitted_max = self.credits.iter().map(|(_, bytes, _)| *bytes).min().unwrap_or(u64::MAX);
     }
 
-    /// The bytes that the smallest credit has left.
-    pub(in crate::pipeline) const fn credit_bytes(&self) -> u64 {
-        self.admitted_max.saturating_sub(self.admitted)
+    /// Whether the queued writes could use up a credit, here or on this learner's leader.
+    pub(in crate::pipeline) const fn is_braking(&self, now_ms: u64) -> bool {
+        let credit_bytes = self.admitted_max.saturating_sub(self.admitted);
+        credit_bytes < self.queued_bytes_max || now_ms < self.leader_brakes_until_ms
+    }
+
+    pub(in crate::pipeline) const fn note_leader_brakes(&mut self, now_ms: u64) {
+        self.leader_brakes_until_ms = now_ms + CREDIT_MS;
     }
 
     /// Admits nothing more until everything is applied.

@@ -122,12 +122,14 @@ impl ReplicatedStore {
             let (own_id, report) = (context.options.server_id, memory.report());
             let is_voter = !context.is_member() || votes(replication, own_id);
             memory.note_voters(is_voter, |server| is_leader && votes(replication, server), context.now_ms);
-            memory.note_own(state.gauge().is_full(), state.credit());
+            memory.note_own(state.gauge().tree_bytes_max(state.tree()), state.credit());
             admission.grant(own_id, state.credit(), context.now_ms);
-            let queued_bytes_max = context.budget.request_bytes() + context.budget.in_flight_bytes();
-            context.counters.memory.braking.set((admission.credit_bytes() < queued_bytes_max as u64).into());
             // Each credit is new, because it counts from the writes that are applied by now.
             has_news = memory.report() != report || memory.report().credit.is_some();
+        }
+        let braking = admission.is_braking(context.now_ms).into();
+        if context.counters.memory.braking.get() != braking {
+            context.counters.memory.braking.set(braking);
         }
         memory.watch_tree(state.tree().memory_bytes());
         has_news

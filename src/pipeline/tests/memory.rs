@@ -196,7 +196,7 @@ fn backup_is_cancelled_only_when_its_versions_have_used_the_free_memory() {
 #[test]
 fn writes_keep_pace_with_a_slow_snapshot() {
     // Also when other memory has already passed the mark.
-    for (percent, bytes_max) in [(75, 64 * MIB / 10), (89, 2 * MIB)] {
+    for (percent, bytes_max) in [(75, 64 * MIB / 10 + MIB), (89, 3 * MIB)] {
         let (mut tree, mut brake) = (filled(), Brake::default());
         let mut snapshot = tree.snapshot();
         // The writer begins at the end of the tree, so each write retains a version.
@@ -224,6 +224,27 @@ fn writes_keep_pace_with_a_slow_snapshot() {
     }
 }
 
+/// Danger: the room for old versions is gone when a snapshot has barely begun, and all writes and new sessions
+/// stand still until it ends.
+#[test]
+fn progress_earns_credit_after_the_room_is_overdrawn() {
+    let (mut tree, mut brake) = (filled(), Brake::default());
+    let mut snapshot = tree.snapshot();
+    brake.step(size(86), &tree, SYNC_LIMIT_MS, 0);
+    // As on a follower whose leader had already sent them.
+    rewrite(&mut tree, 60..100);
+    let (mut numbers, mut has_credit) = ((0..60).rev(), Vec::new());
+    while snapshot.next_chunk(&mut Vec::new()) {
+        brake.step(size(92), &tree, SYNC_LIMIT_MS, 0);
+        has_credit.push(brake.credit() > Some(0));
+        if brake.credit() > Some(0) {
+            rewrite(&mut tree, numbers.next().into_iter());
+        }
+    }
+    let longest_pause = has_credit.split(|has_credit| *has_credit).map(<[bool]>::len).max();
+    assert!(longest_pause <= Some(has_credit.len() / 5), "{has_credit:?}");
+}
+
 /// Danger: writes wait for ever for a snapshot whose disk hangs, or a backup outlasts the snapshot.
 #[test]
 fn snapshot_without_progress_is_cancelled_after_the_backup_and_sync_limit() {
@@ -233,7 +254,7 @@ fn snapshot_without_progress_is_cancelled_after_the_backup_and_sync_limit() {
     brake.step(size(80), &tree, SYNC_LIMIT_MS, 0);
     rewrite(&mut tree, 0..60);
     for (now_ms, readers) in [(1, vec![false]), (SYNC_LIMIT_MS - 1, vec![false]), (SYNC_LIMIT_MS, vec![])] {
-        brake.step(size(89), &tree, SYNC_LIMIT_MS, now_ms);
+        brake.step(size(96), &tree, SYNC_LIMIT_MS, now_ms);
         assert_eq!(Vec::from_iter(tree.pins().map(|pin| pin.is_optional())), readers, "{now_ms}");
         assert_eq!(brake.credit(), Some(0));
         assert!(now_ms > 1 || brake.is_overrun(), "the writes have ignored their credit");
@@ -261,10 +282,14 @@ fn gauge_is_full_from_90_percent() {
     let (tree, mut gauge) = (author(), MemoryGauge::default());
     for (percent, is_full) in [(89, false), (90, true), (89, true), (88, false), (96, true)] {
         gauge.note(size(percent), &tree, 0);
-        assert_eq!((gauge.is_full(), gauge.is_exhausted()), (is_full, percent > 95), "{percent} %");
+        assert_eq!(
+            (gauge.tree_bytes_max(&tree).is_some(), gauge.is_exhausted()),
+            (is_full, percent > 95),
+            "{percent} %"
+        );
     }
     gauge.note(Measurement { outside_bytes: 20 * MIB, ..size(96) }, &tree, 0);
-    assert!(gauge.is_full() && !gauge.is_exhausted());
+    assert!(gauge.tree_bytes_max(&tree).is_some() && !gauge.is_exhausted());
 }
 
 fn sent(follower: &MemoryGuard) -> MemoryReport {
@@ -280,7 +305,7 @@ fn sent(follower: &MemoryGuard) -> MemoryReport {
 fn full_memory_of_a_follower_makes_its_leader_refuse() {
     let [mut follower, mut leader] = [(); 2].map(|()| MemoryGuard::new(BUDGET, Arc::default()));
     for (is_full, now_ms, is_refusing) in [(true, 0, true), (false, 0, false), (true, SYNC_LIMIT_MS, false)] {
-        follower.note_own(is_full, None);
+        follower.note_own(is_full.then_some(0), None);
         leader.note_report(ServerId(2), sent(&follower), SYNC_LIMIT_MS);
         leader.note_voters(true, |_| true, now_ms);
         leader.watch_tree(10 * MIB);
@@ -293,9 +318,9 @@ fn full_memory_of_a_follower_makes_its_leader_refuse() {
 fn leader_admits_the_credit_of_a_follower_until_it_expires() {
     let (mut follower, mut admission) =
         (MemoryGuard::new(BUDGET, Arc::default()), WriteAdmission::new(BUDGET));
-    follower.note_own(false, Some(1));
+    follower.note_own(None, Some(1));
     assert!(sent(&follower).credit > Some(0), "the follower would not notice that writes wait");
-    follower.note_own(false, Some(50_000));
+    follower.note_own(None, Some(50_000));
     admission.grant(ServerId(2), sent(&follower).credit, 0);
     for is_full in [false, true] {
         admission.admit(30_000);

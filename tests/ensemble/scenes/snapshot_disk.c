@@ -2,7 +2,7 @@
 // take on a slow disk. tests/build.rs builds it, and snapshot_disk.rs uses it.
 //
 // The directory SNAPSHOT_DISK has the file `rate`, in bytes per second; 0 means no delay. The library creates
-// the file `delayed` there when it delays a flush.
+// the file `delayed` there when it delays a flush, with the size of that snapshot.
 
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -52,7 +52,9 @@ static void delay(int descriptor) {
     flushed[slot].inode = file.st_ino;
     flushed[slot].bytes = file.st_size;
     for (double rate; bytes > 0 && (rate = read_rate()) > 0; bytes -= rate * STEP_S) {
-        close(open_control("delayed", O_WRONLY | O_CREAT));
+        int delayed = open_control("delayed", O_WRONLY | O_CREAT);
+        syscall(SYS_ftruncate, delayed, file.st_size);
+        close(delayed);
         usleep(1e6 * (bytes < rate * STEP_S ? bytes / rate : STEP_S));
     }
 }

@@ -30,9 +30,14 @@ impl SnapshotDisk {
         fs::write(&new, rate.to_string()).and_then(|()| fs::rename(new, path)).expect("a file");
     }
 
+    /// The size of a snapshot at the last flush that was delayed.
+    pub fn delayed_bytes(&self) -> u64 {
+        self.0.path().join("delayed").metadata().map_or(0, |file| file.len())
+    }
+
     /// Fails if the server writes its snapshots in a way that the library does not intercept.
     #[track_caller]
     pub fn assert_has_delayed(&self) {
-        assert!(self.0.path().join("delayed").exists(), "snapshot_disk.c has delayed no snapshot");
+        assert!(self.delayed_bytes() > 0, "snapshot_disk.c has delayed no snapshot");
     }
 }

@@ -306,6 +306,13 @@ impl Leading {
         }
     }
 
+    /// A learner has returned the receipt for its snapshot of `zxid`.
+    pub(super) fn snapshot_installed(&mut self, member: &Replica, link: LinkId, zxid: Zxid, step: &mut Step) {
+        if let Err(because) = self.transfer_on(member, link).advance(member, zxid, step) {
+            self.close(link, because, step.effects);
+        }
+    }
+
     /// `LeaderProcessACKLD`.
     pub(super) fn new_leader_acked(
         &mut self,

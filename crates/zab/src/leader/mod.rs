@@ -251,6 +251,9 @@ impl Leading {
             (Stage::AwaitAckEpoch, Packet::AckEpoch { last, current_epoch }) => {
                 self.ack_epoch(member, link, last, current_epoch, step);
             }
+            (Stage::AwaitReceipt { through }, packet) if PeerExtension::SnapshotReceipt.is(&packet) => {
+                self.snapshot_installed(member, link, through, step);
+            }
             (Stage::AwaitAck { committed }, Packet::Ack { zxid }) if zxid == Zxid::new(self.epoch, 0) => {
                 return self.new_leader_acked(member, link, committed, step);
             }
@@ -503,10 +506,7 @@ impl Leading {
         if dissents {
             member.trust.set(Condition::Intact, Zxid::ZERO);
         }
-        let is_any_synchronising = self
-            .links
-            .values()
-            .any(|learner| matches!(learner.stage, Stage::Transferring { .. } | Stage::AwaitAck { .. }));
+        let is_any_synchronising = self.links.values().any(|learner| learner.is_synchronising());
         if is_any_synchronising
             || self.repair_order.is_some_and(|(_, at_ms)| step.now_ms < at_ms + REPAIR_INTERVAL_MS)
         {

@@ -267,7 +267,9 @@ impl Learner {
         let is_leader = !self.capabilities.has(Capabilities::OBSERVER_MASTER);
         let optional = Capabilities::CLIENTS_WAIT.when(clients_wait)
             | Capabilities::RECONFIG.when(is_leader && member.members.is_dynamic());
-        Capabilities::ZKFAST | optional.when(self.capabilities.has(Capabilities::RECORDS_MOVES))
+        Capabilities::ZKFAST
+            | Capabilities::FLOW_CONTROL
+            | optional.when(self.capabilities.has(Capabilities::RECORDS_MOVES))
     }
 
     /// `FollowerProcessSyncMessage`.

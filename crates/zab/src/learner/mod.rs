@@ -189,6 +189,11 @@ impl Learner {
                     }
                     self.new_leader(member, catch_up, step.effects)
                 }
+                // The packets after a snapshot are read only once it is installed.
+                packet if PeerExtension::SnapshotReceipt.is(&packet) => {
+                    self.send(packet, step.effects);
+                    Ok(())
+                }
                 packet => self.history(member, packet, step.effects),
             },
             Stage::AwaitUpToDate(catch_up) => match packet {

@@ -14,6 +14,7 @@ use crate::{
 };
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
+    extension::PeerExtension,
     quorum::{LEASE_SESSION, LearnerInfo, PROTOCOL_VERSION},
 };
 
@@ -61,6 +62,9 @@ impl Observers {
             (Stage::AwaitAckEpoch, Packet::AckEpoch { last, .. }) => {
                 progress.epoch_acked(link, last, self.own, step.effects);
                 return self.synchronise(member, link, last, step);
+            }
+            (Stage::AwaitReceipt { through }, packet) if PeerExtension::SnapshotReceipt.is(&packet) => {
+                return self.transfer_on(member, link).advance(member, through, step);
             }
             (Stage::AwaitAck { .. }, Packet::Ack { zxid }) if zxid == Zxid::new(self.epoch, 0) => {
                 self.links.up_to_date(link, step.effects);

@@ -20,6 +20,7 @@ use crate::{
     membership::quorum::QuorumError,
     node::alone::Alone,
     sync::learner_links::LINKS_MAX,
+    sync::learner_links::LearnerLinks,
     sync::progress::Progress,
 };
 use bytes::Bytes;
@@ -214,9 +215,13 @@ impl Node {
     }
 
     fn progress_at(&self, link: LinkId) -> Option<&Progress> {
+        self.learner_links()?.get(link)
+    }
+
+    fn learner_links(&self) -> Option<&LearnerLinks> {
         match &self.state {
-            State::Member(_, MemberState::Leading(leading)) => leading.links().get(link),
-            State::Member(_, MemberState::Learning(learner)) => learner.observer_links()?.get(link),
+            State::Member(_, MemberState::Leading(leading)) => Some(leading.links()),
+            State::Member(_, MemberState::Learning(learner)) => learner.observer_links(),
             State::Alone(_) | State::Member(..) => None,
         }
     }

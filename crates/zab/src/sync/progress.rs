@@ -30,6 +30,8 @@ pub(crate) enum Stage {
     AwaitElection { last: Zxid },
     /// DIFF, TRUNC or SNAP was sent and history flows, through this zxid.
     Transferring { through: Zxid, by: Transfer },
+    /// A snapshot of this zxid was sent, and the learner has not returned its receipt yet.
+    AwaitReceipt { through: Zxid },
     /// NEWLEADER was sent; live traffic follows. Everything through `committed` was sent as committed.
     AwaitAck { committed: Zxid },
     /// It holds the history; the epoch is not established.
@@ -177,6 +179,11 @@ impl Progress {
         }
     }
 
+    /// Whether it is between DIFF, TRUNC or SNAP and its acknowledgement of NEWLEADER.
+    pub(crate) const fn is_synchronising(&self) -> bool {
+        matches!(self.stage, Stage::Transferring { .. } | Stage::AwaitReceipt { .. } | Stage::AwaitAck { .. })
+    }
+
     /// Whether live traffic goes to it.
     pub(crate) const fn is_live(&self) -> bool {
         matches!(self.stage, Stage::AwaitAck { .. } | Stage::Synced | Stage::Active)
@@ -239,6 +246,7 @@ impl Progress {
             | Stage::AwaitEpoch
             | Stage::AwaitAckEpoch
             | Stage::AwaitElection { .. }
+            | Stage::AwaitReceipt { .. }
             | Stage::AwaitAck { .. }
             | Stage::Synced => deadlines.init,
         };

@@ -12,7 +12,7 @@ use crate::{
     sync::sync_plan::{SyncInputs, SyncPlan, sync_plan},
 };
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Epoch, Packet, Zxid};
+use zkfast_wire::{Epoch, Packet, Zxid, extension::PeerExtension};
 
 /// The context for one step of a synchronisation.
 pub(crate) struct Synchroniser<'a> {
@@ -91,7 +91,7 @@ impl Synchroniser<'_> {
         };
         let is_same_kind = |progress: &Progress| matches!(progress.stage, Stage::Transferring { by: other, .. } if other == by);
         let progress = &self.links[self.link];
-        let is_admitted = progress.is_follower() || matches!(progress.stage, Stage::Transferring { .. });
+        let is_admitted = progress.is_follower() || progress.is_synchronising();
         if !is_admitted && self.links.values().filter(|progress| is_same_kind(progress)).count() >= most {
             return Err(Trouble::TooManyTransfers);
         }
@@ -100,12 +100,23 @@ impl Synchroniser<'_> {
     }
 
     /// A transfer has been written to the socket. The link may have closed since.
+    ///
+    /// Nothing follows a snapshot until the learner has installed it. Otherwise: 1. Live traffic begins while
+    /// the learner loads the snapshot, and reads nothing. 2. Its queue pauses the writes, and then overflows.
+    /// 3. The learner reconnects, and is so far behind that it is sent another snapshot.
     pub(crate) fn transferred(self, member: &Replica, through: Zxid, step: &mut Step) -> Outcome {
         let Some(progress) = self.links.get_mut(self.link) else { return Ok(()) };
-        if !matches!(progress.stage, Stage::Transferring { through: expected, .. } if expected == through) {
+        let by = match progress.stage {
+            Stage::Transferring { through: expected, by } if expected == through => by,
+            _ => return Ok(()),
+        };
+        progress.note_received(step.now_ms);
+        if by == Transfer::Snapshot && progress.capabilities.has(Capabilities::FLOW_CONTROL) {
+            progress.stage = Stage::AwaitReceipt { through };
+            step.effects
+                .push(Effect::Send { link: self.link, packet: PeerExtension::SnapshotReceipt.packet() });
             return Ok(());
         }
-        progress.note_received(step.now_ms);
         self.advance(member, through, step)
     }
 
@@ -113,7 +124,7 @@ impl Synchroniser<'_> {
     /// another batch of history and no live traffic, which would pile up in its link's queue. Otherwise one
     /// step sends the remaining history, the outstanding proposals and NEWLEADER, and starts live traffic. (A
     /// learner that must acknowledge NEWLEADER is sent every proposal from here on, Q52.)
-    fn advance(mut self, member: &Replica, sent: Zxid, step: &mut Step) -> Outcome {
+    pub(crate) fn advance(mut self, member: &Replica, sent: Zxid, step: &mut Step) -> Outcome {
         let Self { link, end: committed, .. } = self;
         if member.history.tail().at_or_below(sent).is_none() {
             return Err(Trouble::HistoryGone);

@@ -187,10 +187,10 @@ impl History {
     /// until the link is closed. 3. It lacks even more, and its transfer starts again.
     #[inline]
     pub(in crate::pipeline) fn near_from(&self, context: &TurnContext, event: &Event) -> Option<Zxid> {
-        let (Event::Transferred { link, .. } | Event::Packet { link, packet: Packet::AckEpoch { .. } }) =
-            event
-        else {
-            return None;
+        let link = match event {
+            Event::Transferred { link, .. } | Event::Packet { link, packet: Packet::AckEpoch { .. } } => link,
+            Event::Packet { link, packet } if PeerExtension::SnapshotReceipt.is(packet) => link,
+            _ => return None,
         };
         let is_recent = self.holds.get(link).is_some_and(|(_, begun_ms)| context.now_ms < begun_ms + NEAR_MS);
         Some(self.depth.within(if is_recent { context.budget.link_pause_bytes() as u64 } else { NEAR_BYTES }))

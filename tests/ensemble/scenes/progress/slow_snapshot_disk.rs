@@ -2,16 +2,21 @@
 
 use super::{LIMIT_MIB, Values, finished_snapshots, lines};
 use crate::scenes::{
-    MIB, TIMEOUT_MS, elections, is_full, metric, probe::Probe, real_size::peak::Peak,
+    MIB, TIMEOUT_MS, elections, is_full, metric,
+    probe::Probe,
+    real_size::{peak::Peak, requests::reply},
     snapshot_disk::SnapshotDisk,
 };
-use std::time::Duration;
+use std::{
+    sync::mpsc::{self, TryRecvError},
+    time::Duration,
+};
 use support::{
-    Kind, Server, Settings, await_ok, await_within,
+    Kind, Server, Settings, await_ok, await_that, await_within, client,
     cluster::{Cluster, Shape},
     small_disk::{Medium, SmallDisk},
 };
-use zkfast_wire::ErrorCode;
+use zkfast_wire::{ErrorCode, OpCode};
 
 const TREE_MIB: u64 = 67;
 const VALUE_BYTES: usize = 50_000;
@@ -89,4 +94,83 @@ fn follower_finishes_a_slow_snapshot_and_keeps_its_clients() {
     assert_eq!(metric(follower, "zk_digest_mismatches_count"), 0);
     snapshots.assert_has_delayed();
     peak.assert_below(LIMIT_MIB, "the snapshot");
+}
+
+/// Danger: while writes are slowed, a small write waits behind all the large ones that its follower has
+/// forwarded, which takes most of the snapshot's time.
+#[test]
+#[ignore = "slow"]
+fn small_write_of_a_follower_overtakes_a_slowed_bulk_writer() {
+    const LEADER: usize = 1;
+    const BULK_BYTES: usize = 20_000;
+    let snapshots = SnapshotDisk::new();
+    let lines_with = |line| lines(LIMIT_MIB, &["txnLogSizeLimitInKb=200000", line]);
+    let launchers = vec![Vec::new(), snapshots.launcher()];
+    let mut cluster =
+        Cluster::new(&[Kind::Zkfast; 3], Shape { launchers, lines: lines_with(""), ..Shape::default() });
+    cluster.launch(0);
+    // Only the leader takes a snapshot, after 70 to 140 MiB of log.
+    cluster.set_lines(lines_with("snapSizeLimitInKb=143360"));
+    cluster.join(LEADER);
+    cluster.await_all();
+    assert_eq!(cluster.leader(), LEADER, "the larger id leads");
+    let [mut writer, mut bystander] = [(); 2].map(|()| cluster.server(0).client(TIMEOUT_MS));
+    let mut values = Values::create(&mut writer, TREE_MIB, BULK_BYTES);
+    snapshots.set_rate(3_000_000);
+
+    let (running, stopped) = mpsc::channel::<()>();
+    let bulk = std::thread::spawn(move || {
+        while stopped.try_recv() == Err(TryRecvError::Empty) {
+            values.rewrite(&mut writer, 16 * MIB).expect("a write that adds no data");
+        }
+    });
+    await_within(Duration::from_secs(140), "writes are slowed", || {
+        cluster.server(LEADER).log_text().contains("writes are slowed").then_some(()).ok_or(())
+    });
+    // The read shows what was applied when the write arrived.
+    let mut writes_ahead = [(); 5].map(|()| {
+        bystander.submit(OpCode::Exists, &client::path_watch("/", false));
+        bystander.submit(OpCode::SetData, &client::set("/", Some(b""), -1));
+        let [arrived, applied] = [(); 2].map(|()| {
+            reply(&mut bystander).expect("an open connection").expect("the root");
+            bystander.last_zxid.0
+        });
+        (applied - arrived) as usize
+    });
+    drop(running);
+    snapshots.set_rate(0);
+    bulk.join().expect("the bulk writer stays connected");
+    writes_ahead.sort_unstable();
+    println!("{writes_ahead:?} writes were ahead");
+    assert!(writes_ahead[2] * BULK_BYTES < 600_000, "{writes_ahead:?} writes were ahead");
+    await_that("the snapshot is finished", || finished_snapshots(cluster.server(LEADER)) > 0);
+}
+
+/// Danger: writes queue up for a member that is still installing the leader's snapshot. They pause for it,
+/// and then its link is closed and it catches up again.
+#[test]
+#[ignore = "slow"]
+fn member_that_installs_a_snapshot_during_a_burst_joins_at_the_first_transfer() {
+    const LATE: usize = 0;
+    let snapshots = SnapshotDisk::new();
+    let lines = lines(64, &["forceSnapshotSync=true"]);
+    let shape = Shape { launchers: vec![snapshots.launcher()], lines, ..Shape::default() };
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape);
+    cluster.join_all([2, 1]);
+    let leader = cluster.leader();
+    let mut writer = cluster.server(leader).client(TIMEOUT_MS);
+    // So small a snapshot is flushed only after its last byte.
+    let mut values = Values::create(&mut writer, 3, VALUE_BYTES);
+    let earlier_transfers = metric(cluster.server(leader), "zk_snap_count");
+    snapshots.set_rate(10_000);
+    cluster.launch(LATE);
+    await_that("the member has received the snapshot", || snapshots.delayed_bytes() >= 2 * MIB);
+
+    (0..64).for_each(|_| values.rewrite(&mut writer, MIB).expect("a write that adds no data"));
+    writer.set("/", b"last", -1).expect("a write");
+    snapshots.set_rate(0);
+    cluster.await_all();
+    let mut reader = cluster.server(LATE).client(TIMEOUT_MS);
+    assert_eq!(reader.get("/", false).expect("the root").0.as_deref(), Some(&b"last"[..]));
+    assert_eq!(metric(cluster.server(leader), "zk_snap_count") - earlier_transfers, 1);
 }

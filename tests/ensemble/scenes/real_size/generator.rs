@@ -8,6 +8,7 @@ use super::{
     mix::Mix,
     site::{Draw, Site},
 };
+use crate::scenes::probe::Probe;
 use std::{
     panic::{self, AssertUnwindSafe},
     time::{Duration, Instant},
@@ -58,6 +59,7 @@ fn generate(servers: usize, rounds: usize) {
 fn play(draw: Draw, mut seeds: Dice, rounds: usize, time: Option<Duration>, stage: &mut String) {
     let (begun, mut site) = (Instant::now(), Site::start(draw));
     let mut mix = Mix::new(Dice::new(seeds.next()), &site);
+    let probe = Probe::start(site.server(0));
     for round in 1.. {
         *stage = format!("round {round}");
         // A round draws a number for each znode, and how many fit varies from run to run.
@@ -71,5 +73,8 @@ fn play(draw: Draw, mut seeds: Dice, rounds: usize, time: Option<Duration>, stag
     }
     "after the load".clone_into(stage);
     site.heal();
+    let seen = probe.finish();
+    println!("a bystander's longest write took {:?}", seen.longest_write);
+    assert_eq!(seen.refusals, 0, "a write that adds no data is refused");
     mix.finish(&site);
 }

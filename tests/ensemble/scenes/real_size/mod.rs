@@ -142,7 +142,7 @@ fn compaction_of_acls_stays_within_the_limit() {
     let changes = (0..3 * numbers.len()).map(|at| ("/0".to_owned(), acl_of(&format!("{at:06}"), 19)));
     let is_complete = set_acls(&mut client, changes).expect(OPEN);
     peak.assert_below(limit_mib(), "the pass");
-    assert!(is_complete || server.log_text().contains("cannot free more"), "{}", server.log_text());
+    assert!(is_complete, "{}", server.log_text());
 }
 
 /// Danger: writes that shrink the estimate are never refused, although they grow the process.

@@ -127,7 +127,8 @@ impl Site {
         this
     }
 
-    fn server(&self, index: usize) -> &Server {
+    /// In an ensemble, server 0 is the follower that has clients.
+    pub fn server(&self, index: usize) -> &Server {
         match &self.servers {
             Servers::One(server) => server,
             Servers::Three { cluster, .. } => cluster.server(index),
