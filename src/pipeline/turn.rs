@@ -174,6 +174,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
         if let Some(live) = self.reloads.take() {
             self.reload(&live.cfg);
+            self.reloads.confirm();
         }
         let stops = stop.is_raised();
         if stops && self.schedule.stop_by_ms.is_none() {

@@ -1,9 +1,12 @@
 //! Passes a reloaded configuration to the threads that have their own copies of settings.
 
 use crate::metrics::mutex::locked;
-use std::sync::{
-    Arc, Mutex,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    sync::{
+        Arc, Condvar, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 use zkfast_config::LiveConfig;
 
@@ -18,12 +21,29 @@ pub(crate) struct Reloads {
 struct NewestConfig {
     version: AtomicU64,
     cfg: Mutex<Option<Arc<LiveConfig>>>,
+    /// The version that the pipeline has applied.
+    confirmed: Mutex<u64>,
+    confirmation: Condvar,
 }
 
 impl Reloads {
     pub(crate) fn publish(&self, cfg: LiveConfig) {
         *locked(&self.newest.cfg) = Some(Arc::new(cfg));
         self.newest.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Waits up to `timeout` until the pipeline has applied the newest configuration. A turn that began earlier
+    /// would otherwise judge a later request by the old limits.
+    pub(crate) fn await_pipeline(&self, timeout: Duration) {
+        let NewestConfig { version, confirmed, confirmation, .. } = &*self.newest;
+        let version = version.load(Ordering::Acquire);
+        drop(confirmation.wait_timeout_while(locked(confirmed), timeout, |confirmed| *confirmed < version));
+    }
+
+    /// The pipeline has applied the configuration that it took last.
+    pub(crate) fn confirm(&self) {
+        *locked(&self.newest.confirmed) = self.seen;
+        self.newest.confirmation.notify_all();
     }
 
     /// The configuration, if it was reloaded since the last call. Use only the settings that need no restart.

@@ -29,6 +29,9 @@ use zkfast_tls::quorum::security::LinkSecurity;
 /// The timeout for sending a reply, and the pause after a failed accept.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a reload waits for a stalled pipeline, which then applies the settings in its next turn.
+const PIPELINE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Owns the current configuration, and the purge that follows from it.
 pub(super) struct Reloader {
     pub(super) current: LiveConfig,
@@ -92,6 +95,7 @@ impl Reloader {
         memory::fit_into(limit.bytes());
         self.clients.board.set_connections_per_host_limit(self.current.cfg.connections_per_host_limit);
         self.clients.reloads.publish(self.current.clone());
+        self.clients.reloads.await_pipeline(PIPELINE_TIMEOUT);
         if changes.iter().any(|change| purging::depends_on(&change.key)) {
             self.purging = None;
             if let Err(error) = self.start_purging(purge::is_unasked(&self.current.cfg, &self.dirs)) {
