@@ -268,7 +268,7 @@ impl History {
                     PeerExtension::Joint { zxid: after, time_ms }.packet().encode(out);
                 }
             }
-            let more = source.next_piece(out).map_err(|error| {
+            let more = source.next_piece(pace.piece_bytes(appended.get()), out).map_err(|error| {
                 if unreadable.fetch_max(files_end.0.min(committed.0), Relaxed) < files_end.0 {
                     log::warn!(
                         "cannot send a learner the log after {after}: {error}. It will be sent a snapshot; no data is lost. Run \

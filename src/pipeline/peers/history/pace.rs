@@ -51,6 +51,13 @@ impl Pace {
         Self { since: now, appended, sent: 0, last_appended: appended, last_new: None }
     }
 
+    /// The size of the next piece. The pipeline sends one piece in a turn, so short ones would fall behind
+    /// large writes.
+    pub(super) fn piece_bytes(&self, appended: u64) -> usize {
+        let owed = (TIMES_LIVE * (appended - self.appended)).saturating_sub(self.sent);
+        (owed as usize).clamp(limits::HISTORY_PIECE_BYTES, limits::STREAM_PIECE_BYTES)
+    }
+
     /// How long to wait after a piece of `bytes`, when `appended` bytes of transactions have been appended in all.
     pub(super) fn pause(&mut self, bytes: usize, now: Instant, appended: u64) -> Duration {
         let was_quiet = self.last_new.is_none_or(|last_new| now - last_new >= QUIET);
@@ -93,6 +100,19 @@ mod tests {
             sent += PIECE as u64;
         }
         sent
+    }
+
+    /// Danger: a busy leader orders more bytes in a turn than it sends, so its learner never catches up.
+    #[test]
+    fn one_piece_a_turn_outruns_large_writes() {
+        let (begun, live) = (Instant::now(), 100_000);
+        let (mut pace, mut sent) = (Pace::new(begun, 0), 0);
+        for turn in 1..=100 {
+            let bytes = pace.piece_bytes(turn * live);
+            pace.pause(bytes, begun + Duration::from_millis(turn), turn * live);
+            sent += bytes as u64;
+        }
+        assert!(sent > 2 * 100 * live, "{sent}");
     }
 
     /// Danger: writes are slow for as long as a learner catches up, or it never does.

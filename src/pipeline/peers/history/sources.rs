@@ -3,7 +3,6 @@
 use crate::runtime::memory;
 use bytes::Bytes;
 use std::io;
-use zkfast_config::limits;
 use zkfast_storage::{
     history::{HistoryError, LogReader},
     snapshot,
@@ -33,12 +32,12 @@ impl HistorySource {
         self.files = Some(files);
     }
 
-    /// Appends the next piece; true while there is more.
+    /// Appends a piece of about `bytes`; true while there is more.
     ///
     /// # Errors
     /// The files do not hold what they should: the link must be closed.
-    pub(super) fn next_piece(&mut self, out: &mut Vec<u8>) -> Result<bool, HistoryError> {
-        let end = out.len() + limits::HISTORY_PIECE_BYTES;
+    pub(super) fn next_piece(&mut self, bytes: usize, out: &mut Vec<u8>) -> Result<bool, HistoryError> {
+        let end = out.len() + bytes;
         while out.len() < end {
             if let Some(files) = &mut self.files {
                 match files.next_record()? {
