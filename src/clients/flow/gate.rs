@@ -30,6 +30,8 @@ pub(crate) struct NextRequest {
     pub(crate) is_behind: bool,
     pub(crate) is_verifying_login: bool,
     pub(crate) is_memory_low: bool,
+    /// Writes are slowed for a snapshot, so every queued byte delays the other clients.
+    pub(crate) is_braking: bool,
     pub(crate) unread: UnreadReplies,
     /// The number of the connection's unanswered requests, and the sum of their costs.
     pub(crate) own_requests: usize,
@@ -58,6 +60,7 @@ pub(crate) fn may_take(next: &NextRequest, load: &Load) -> Result<(), Wait> {
     let has_outstanding = next.own_requests > 0;
     let has_share =
         || load.share.admits(next.own_requests, next.latency_ns, next.now_ns, next.core_requests_max);
+    let exceeds_braked_share = || next.own_cost + next.frame_bytes > bounds::large_message_bytes();
     let is_small = || next.own_cost.max(next.frame_bytes) < bounds::large_message_bytes();
     match () {
         () if !next.has_lane_room => Err(Wait::Lane),
@@ -69,6 +72,9 @@ pub(crate) fn may_take(next: &NextRequest, load: &Load) -> Result<(), Wait> {
         () if has_outstanding && load.requests() >= next.core_requests_max => Err(Wait::CoreRequests),
         () if has_outstanding && !has_share() => Err(Wait::FairShare),
         () if !load.has_write_space(next.is_memory_low) && !is_small() => Err(Wait::WriteBytes),
+        () if !next.is_braking => Ok(()),
+        () if !load.has_braked_space(next.frame_bytes) && !is_small() => Err(Wait::WriteBytes),
+        () if has_outstanding && exceeds_braked_share() => Err(Wait::WriteBytes),
         () => Ok(()),
     }
 }

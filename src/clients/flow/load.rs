@@ -12,6 +12,8 @@ pub(crate) struct Load {
     long_frame_bytes: usize,
     /// The part of them that waits for the pipeline.
     write_bytes: usize,
+    /// The part of `write_bytes` in long requests.
+    long_write_bytes: usize,
     write_bytes_max: usize,
     /// The estimated replies of the reads that a write has passed.
     reserved_bytes: usize,
@@ -66,11 +68,22 @@ impl Load {
             || !is_memory_low && self.write_bytes < self.write_bytes_max
     }
 
+    /// The same while writes are slowed. A shorter request does not queue behind all the long ones, each of
+    /// which may take a second.
+    pub(super) fn has_braked_space(&self, frame_bytes: usize) -> bool {
+        let shorter_bytes = self.write_bytes - self.long_write_bytes;
+        let alike_bytes = if is_long(frame_bytes) { self.long_write_bytes } else { shorter_bytes };
+        alike_bytes < bounds::core_write_bytes_min()
+    }
+
     pub(crate) fn add_request(&mut self, body_bytes: usize, is_write: bool) {
         self.requests += 1;
         self.bytes += body_bytes;
         if is_write {
             self.write_bytes += body_bytes;
+            if is_long(body_bytes) {
+                self.long_write_bytes += body_bytes;
+            }
             self.share.add_write();
         }
     }
@@ -80,6 +93,9 @@ impl Load {
         self.bytes -= body_bytes;
         if is_write {
             self.write_bytes -= body_bytes;
+            if is_long(body_bytes) {
+                self.long_write_bytes -= body_bytes;
+            }
             self.share.remove_write();
         }
     }

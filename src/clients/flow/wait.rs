@@ -79,7 +79,8 @@ waits! {
     /// The core has `globalOutstandingLimit` unanswered requests. Ends when it has fewer, or the connection
     /// has none.
     CoreRequests = "core_requests", "other requests, because globalOutstandingLimit was reached";
-    /// Too many bytes of writes await their commit. Small requests are exempt. Ends when some are committed.
+    /// Too many bytes of writes await their commit. Small requests are exempt. While writes are slowed for a
+    /// snapshot, the limit is also 16 KiB for each connection. Ends when some are committed.
     WriteBytes = "write_bytes", "the commit of other large writes";
     /// Several clients write, and the core has its limit of writes in flight. Ends when some are committed,
     /// or fewer than 16 requests are the connection's.

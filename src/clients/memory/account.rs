@@ -125,11 +125,10 @@ impl MemoryAccount {
         self.balance.get().free < 0
     }
 
-    /// Whether the queue of large writes must stay short. If writes are slowed, each small write and each new
-    /// session would otherwise wait for all of it.
+    /// Whether writes may soon be slowed for a snapshot.
     #[inline]
-    pub(crate) fn shortens_write_queue(&self) -> bool {
-        self.is_low() | self.balance.get().is_braking
+    pub(crate) fn is_braking(&self) -> bool {
+        self.balance.get().is_braking
     }
 
     /// See [`Ledger::is_crowded`].
@@ -330,7 +329,7 @@ impl MemoryAccount {
 
     /// Call before the waiting connections are retried. The connections that still wait are recorded again.
     pub(crate) fn begin_retries(&self) {
-        if self.shortfall.take().bytes > 0 || self.is_low() {
+        if self.shortfall.take().bytes > 0 || self.is_low() || self.ledger.is_braking() != self.is_braking() {
             self.report();
         }
     }

@@ -166,6 +166,10 @@ impl Ledger {
         self.balance(budget).rest_room > 0
     }
 
+    pub(super) fn is_braking(&self) -> bool {
+        self.registry.pipeline().memory.braking.get() != 0
+    }
+
     fn connection_bytes(&self) -> usize {
         self.registry.cores().iter().map(|core| core.connections.get() as usize * CONNECTION_BYTES).sum()
     }
@@ -231,7 +235,7 @@ impl Ledger {
             rest_room,
             is_crowded: rest_room < gap / 2 && self.connection_bytes() > budget.pool_bytes() / 2,
             shortfall: self.shortfall(),
-            is_braking: memory.braking.get() != 0,
+            is_braking: self.is_braking(),
             lent: (rest - own_rest).max(0) as usize,
             output_mark: output_mark as usize,
         }

@@ -23,6 +23,9 @@ use zkfast_tree::{Tree, TreeCounts};
 /// The first step is logged again after this long below its mark, milliseconds.
 const CALM_MS: u64 = 600_000;
 
+/// The time that compaction gets for the gaps of a reader that has ended, milliseconds.
+const COMPACTION_MS: u64 = 1000;
+
 /// The least room for the pool and the copies of a few writes of 1 MiB: on their way to the log, and also to
 /// two followers.
 const RESERVE_BYTES_MIN: usize = 8 << 20;
@@ -37,6 +40,9 @@ pub(in crate::pipeline) struct Measurement {
     /// The unused part of the clients' pool, and the [reserve for writes](write_reserve_bytes). They are not
     /// in `bytes`.
     pub(in crate::pipeline) reserved_bytes: u64,
+    /// The part of `bytes` that has come recently, and may soon be gone: mostly copies of writes, for which
+    /// the reserve is counted already.
+    pub(in crate::pipeline) passing_bytes: u64,
     pub(in crate::pipeline) limit_bytes: u64,
     /// Whether these are addresses and `ulimit -v`, instead of memory.
     pub(in crate::pipeline) is_address_space: bool,
@@ -52,6 +58,11 @@ impl Measurement {
     /// The memory that is in use or promised.
     pub(super) const fn committed_bytes(self) -> u64 {
         self.bytes + self.reserved_bytes
+    }
+
+    /// The same without short peaks.
+    pub(super) const fn steady_bytes(self) -> u64 {
+        self.committed_bytes() - self.passing_bytes
     }
 
     const fn last_mark_bytes(self) -> u64 {
@@ -101,6 +112,10 @@ pub(in crate::pipeline) struct MemoryGauge {
     high_at_ms: Option<u64>,
     /// The clients' part of the process at the last measurement.
     client_bytes: u64,
+    /// The steady part of the process beside the tree and its old versions, and the time of that measurement.
+    overhead: Option<(u64, u64)>,
+    /// The most old versions of the last second, and until when their gaps count as old versions.
+    recently_retained: (u64, u64),
 }
 
 impl MemoryGauge {
@@ -141,8 +156,38 @@ impl MemoryGauge {
     pub(super) fn record(&mut self, context: &TurnContext, tree: &Tree, usage: Usage) -> Measurement {
         self.tell_clients(context, usage);
         let size = self.tightest(context, usage);
-        self.note(size, tree, context.now_ms);
+        let size = self.without_peaks(size, usage.tree, context.now_ms);
+        // The brake limits old versions, so they are no reason to refuse a write.
+        let old_version_bytes = self.old_version_bytes(usage, tree, context.now_ms);
+        self.note(size, old_version_bytes, tree, context.now_ms);
         size
+    }
+
+    /// Includes the gaps that old versions have just left, which compaction has had no time to close.
+    fn old_version_bytes(&mut self, usage: Usage, tree: &Tree, now_ms: u64) -> u64 {
+        let retained = usage.tree.saturating_sub(tree.memory_bytes());
+        let (recent, until_ms) = self.recently_retained;
+        if retained >= recent || now_ms >= until_ms {
+            self.recently_retained = (retained, now_ms + COMPACTION_MS);
+        }
+        self.recently_retained.0.min(retained + usage.free)
+    }
+
+    /// Lets the overhead beside `tree_bytes` fall at once, but rise by only 1 % of the limit in a second.
+    pub(in crate::pipeline) fn without_peaks(
+        &mut self,
+        size: Measurement,
+        tree_bytes: u64,
+        now_ms: u64,
+    ) -> Measurement {
+        let overhead = size.committed_bytes().saturating_sub(size.outside_bytes + tree_bytes);
+        let (before, before_ms) = self.overhead.unwrap_or((overhead, now_ms));
+        let rise = (size.limit_bytes / 100_000).saturating_mul(now_ms - before_ms);
+        // A peak beyond 5 % of the limit counts at once.
+        let least = overhead.saturating_sub(size.limit_bytes / 20);
+        let steady = before.saturating_add(rise).clamp(least, overhead);
+        self.overhead = Some((steady, now_ms));
+        Measurement { passing_bytes: overhead - steady, ..size }
     }
 
     /// Publishes the part of the process that clients cannot have.
@@ -162,6 +207,7 @@ impl MemoryGauge {
             reserved_bytes: (context.budget.pool_bytes() as u64)
                 .saturating_sub(context.counters.memory.buffer_bytes.get())
                 + write_reserve_bytes(context),
+            passing_bytes: 0,
             limit_bytes: context.budget.limit_bytes().unwrap_or(u64::MAX),
             is_address_space: false,
         };
@@ -176,7 +222,13 @@ impl MemoryGauge {
         })
     }
 
-    pub(in crate::pipeline) fn note(&mut self, size: Measurement, tree: &Tree, now_ms: u64) {
+    pub(in crate::pipeline) fn note(
+        &mut self,
+        size: Measurement,
+        old_version_bytes: u64,
+        tree: &Tree,
+        now_ms: u64,
+    ) {
         self.last = size;
         if size.bytes >= size.budget().resident_high_bytes()
             && self.high_at_ms.replace(now_ms).is_none_or(|high_at_ms| now_ms >= high_at_ms + CALM_MS)
@@ -185,12 +237,14 @@ impl MemoryGauge {
         }
         // The state ends a little below its mark, so that it does not flap.
         let slack = if self.is_full { size.limit_bytes / 64 } else { 0 };
-        let is_full = size.committed_bytes() >= size.budget().resident_critical_bytes() - slack;
+        let is_full = size.steady_bytes().saturating_sub(old_version_bytes)
+            >= size.budget().resident_critical_bytes() - slack;
         if is_full && !self.is_full {
             log::warn!(
-                "{} and cannot free more: the tree counts as full. No data is lost. Delete znodes, restart this \
-                 server, or raise that limit",
-                size.describe(tree)
+                "{} and cannot free more: with a reserve of {} MiB for buffers, the tree counts as full. No data is \
+                 lost. Delete znodes, restart this server, or raise that limit",
+                size.describe(tree),
+                size.reserved_bytes >> 20
             );
         }
         self.is_full = is_full;

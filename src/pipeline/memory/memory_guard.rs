@@ -7,7 +7,7 @@
 //! A server's limit is the tree's share. It is lower while watches use a part of that share, and while the
 //! [gauge](super::gauge) shows a full memory.
 
-use super::report::MemoryReport;
+use super::{brake::TRICKLE_RATE, report::MemoryReport};
 use crate::metrics::PipelineCounters;
 use std::{collections::BTreeMap, sync::Arc};
 use zkfast_config::MemoryBudget;
@@ -19,6 +19,9 @@ pub(in crate::pipeline) const REFUSAL: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
 
 /// A smaller tree is not the cause of a full memory, so it may still grow.
 const LOWERED_BYTES_MIN: u64 = 4 << 20;
+
+/// The least time between two warnings of a voter's slow snapshot, milliseconds.
+const WARNING_MS: u64 = 60_000;
 
 /// Owns the decision which writes are refused.
 #[derive(Debug)]
@@ -36,6 +39,7 @@ pub(in crate::pipeline) struct MemoryGuard {
     is_full: bool,
     /// The state that the log and the metric show. It ends a 32nd below the limit, so that it does not flap.
     is_reported_full: bool,
+    next_warning_ms: u64,
     counters: Arc<PipelineCounters>,
 }
 
@@ -51,6 +55,7 @@ impl MemoryGuard {
             limit,
             is_full: false,
             is_reported_full: false,
+            next_warning_ms: 0,
             counters,
         };
         this.set_budget(budget);
@@ -171,6 +176,13 @@ impl MemoryGuard {
 
     /// Takes a voter's report, whose lowered limit holds until `until_ms`.
     pub(in crate::pipeline) fn note_report(&mut self, voter: ServerId, report: MemoryReport, until_ms: u64) {
+        if report.credit.is_some_and(|bytes| bytes <= TRICKLE_RATE) && until_ms >= self.next_warning_ms {
+            self.next_warning_ms = until_ms + WARNING_MS;
+            log::warn!(
+                "writes are slowed until server {voter} has written its snapshot. No data is lost. If this repeats, \
+                 check that server's disk, or raise its memory limit"
+            );
+        }
         self.reports.insert(voter, (report, until_ms));
         self.find_limit();
     }

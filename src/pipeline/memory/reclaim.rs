@@ -4,7 +4,11 @@
 //! It also decides when the [`MemoryGauge`] measures, and passes each measurement to compaction and to the
 //! [`Brake`].
 
-use super::{brake::Brake, compaction::Compactor, gauge::MemoryGauge};
+use super::{
+    brake::{Brake, Moment},
+    compaction::Compactor,
+    gauge::MemoryGauge,
+};
 use crate::{
     pipeline::context::TurnContext,
     runtime::{clock::Clock, memory},
@@ -144,7 +148,9 @@ impl Reclaimer {
         }
 
         let size = self.gauge.record(context, tree, usage);
-        self.brake.step(size, tree, context.sync_limit_ms, now_ms);
+        // `applied_bytes` counts each record twice.
+        let moment = Moment { now_ms, written_bytes: applied_bytes / 2 };
+        self.brake.step(size, tree, context.sync_limit_ms, moment);
         let portion = size.limit_bytes / 128;
         self.next_measurement = match self.brake.credit() {
             Some(credit) if credit < portion => (now_ms + BRAKED_MEASURE_MS, applied_bytes + credit.max(1)),

@@ -3,6 +3,7 @@
 //!
 //! Requests that are not admitted stay in their lanes, and the client cores stop reading their sockets.
 
+use crate::pipeline::memory::brake::queued_bytes_max;
 use std::collections::VecDeque;
 use zkfast_config::{MemoryBudget, limits};
 use zkfast_tree::Tree;
@@ -49,10 +50,6 @@ pub(in crate::pipeline) fn overhead_of(tree: &Tree, session: SessionId, request:
 /// About the memory of a list of a session's ephemerals.
 pub(in crate::pipeline) fn list_bytes(tree: &Tree, session: SessionId) -> usize {
     tree.ephemerals_count_of(session) * ENTRY_BYTES / 4
-}
-
-const fn queued_bytes_max(budget: MemoryBudget) -> u64 {
-    (budget.request_bytes() + budget.in_flight_bytes()) as u64
 }
 
 /// Decides whether a leader takes more requests.

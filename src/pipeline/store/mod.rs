@@ -11,7 +11,7 @@ mod used_up_counters;
 
 use super::{
     context::TurnContext,
-    memory::{memory_guard::MemoryGuard, report::MemoryReport},
+    memory::{brake, memory_guard::MemoryGuard, report::MemoryReport},
     replication::{
         Replication,
         admission::{self, WriteAdmission},
@@ -119,6 +119,9 @@ impl ReplicatedStore {
         admission.release(state.last_ordered(), state.last_applied());
         let mut has_news = false;
         if state.watch_memory(context) {
+            if state.is_overrun() && replication.node().is_credit_ignored() {
+                brake::cancel_overrun_readers(state.tree());
+            }
             let (own_id, report) = (context.options.server_id, memory.report());
             let is_voter = !context.is_member() || votes(replication, own_id);
             memory.note_voters(is_voter, |server| is_leader && votes(replication, server), context.now_ms);

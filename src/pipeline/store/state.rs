@@ -502,6 +502,11 @@ impl StateMachine {
         self.reclaimer.watch(context, &mut self.tree, self.applied_bytes, self.pending.is_empty())
     }
 
+    /// Whether a snapshot's old versions have used up the memory.
+    pub(in crate::pipeline) const fn is_overrun(&self) -> bool {
+        self.reclaimer.brake().is_overrun()
+    }
+
     /// Whether writes must wait for a moment, for memory or for compaction.
     pub(in crate::pipeline) fn pauses_writes(&self) -> bool {
         self.reclaimer.is_behind()

@@ -3,7 +3,7 @@
 use super::fixture::{Fixture, author, zxid};
 use crate::pipeline::{
     memory::{
-        brake::Brake,
+        brake::{Brake, Moment},
         gauge::{Measurement, MemoryGauge},
         memory_guard::{MemoryGuard, REFUSAL},
         report::MemoryReport,
@@ -159,6 +159,10 @@ fn filled() -> Tree {
 
 const SYNC_LIMIT_MS: u64 = 10_000;
 
+const fn at(now_ms: u64) -> Moment {
+    Moment { now_ms, written_bytes: 0 }
+}
+
 /// Replaces the values of these znodes.
 fn rewrite(tree: &mut Tree, numbers: impl Iterator<Item = usize>) {
     numbers.for_each(|number| write(tree, &set(format!("/{number}"), VALUE.len())));
@@ -178,13 +182,13 @@ fn backup_is_cancelled_only_when_its_versions_have_used_the_free_memory() {
     let mut backup = tree.snapshot();
     backup.make_optional();
     let mut step = |tree: &Tree, percent| {
-        brake.step(size(percent), tree, SYNC_LIMIT_MS, 0);
+        brake.step(size(percent), tree, SYNC_LIMIT_MS, at(0));
         assert_eq!(brake.credit(), None);
         tree.pins().count()
     };
     assert_eq!(step(&tree, 99), 1, "it retains nothing");
     rewrite(&mut tree, 0..50);
-    assert_eq!([84, 86].map(|percent| step(&tree, percent)), [1, 0]);
+    assert_eq!([88, 89].map(|percent| step(&tree, percent)), [1, 0]);
     tree.settle();
     assert_eq!(tree.waiting_count(), 0, "its old versions are freed while it still exists");
     assert!(!backup.next_chunk(&mut Vec::new()));
@@ -196,31 +200,47 @@ fn backup_is_cancelled_only_when_its_versions_have_used_the_free_memory() {
 #[test]
 fn writes_keep_pace_with_a_slow_snapshot() {
     // Also when other memory has already passed the mark.
-    for (percent, bytes_max) in [(75, 64 * MIB / 10 + MIB), (89, 3 * MIB)] {
+    for percent in [75, 86] {
         let (mut tree, mut brake) = (filled(), Brake::default());
+        (100..300).for_each(|number| write(&mut tree, &create(format!("/{number}"), VALUE.len(), None)));
         let mut snapshot = tree.snapshot();
         // The writer begins at the end of the tree, so each write retains a version.
-        let (mut numbers, mut now_ms, mut late_writes) = ((0..100).rev(), 0, 0);
+        let (mut numbers, mut now, mut late_writes) = ((0..300).rev(), at(0), 0);
         while snapshot.next_chunk(&mut Vec::new()) {
-            now_ms += SYNC_LIMIT_MS - 1;
-            brake.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now_ms);
+            now.now_ms += 200;
+            brake.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now);
             while brake.credit() != Some(0)
                 && let Some(number) = numbers.next()
             {
                 rewrite(&mut tree, number..=number);
-                late_writes += usize::from(now_ms > 2 * SYNC_LIMIT_MS);
-                brake.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now_ms);
+                now.written_bytes += VALUE.len() as u64;
+                late_writes += usize::from(now.now_ms > SYNC_LIMIT_MS);
+                brake.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now);
             }
-            let pin = tree.pins().next().expect("it is not cancelled");
-            assert!(
-                pin.retained_bytes() < bytes_max + VALUE.len() as u64,
-                "{percent} %: {}",
-                pin.retained_bytes()
-            );
+            let bytes = size_with_readers(percent, &tree).bytes;
+            assert!(bytes < size(percent + 10).bytes, "{percent} %: {bytes}");
             assert!(snapshot.is_hurried() && !brake.is_overrun());
         }
         verify_content(&snapshot).expect("it is complete");
         assert!(late_writes >= 5, "{percent} %: {late_writes} writes");
+    }
+}
+
+/// Danger: all writes and new sessions stand still while a slow disk flushes a part of the snapshot.
+#[test]
+fn small_writes_trickle_between_two_steps_of_a_snapshot() {
+    let (mut tree, mut brake, mut now) = (filled(), Brake::default(), at(0));
+    let _snapshot = tree.snapshot();
+    brake.step(size(85), &tree, SYNC_LIMIT_MS, now);
+    rewrite(&mut tree, 0..50);
+    for second in 0..5 {
+        let before = now.written_bytes;
+        for _ in 0..50 {
+            now.now_ms += 20;
+            brake.step(size(92), &tree, SYNC_LIMIT_MS, now);
+            now.written_bytes += if brake.credit() > Some(0) { 10_000 } else { 0 };
+        }
+        assert!((50_000..=80_000).contains(&(now.written_bytes - before)), "second {second}: {now:?}");
     }
 }
 
@@ -230,12 +250,12 @@ fn writes_keep_pace_with_a_slow_snapshot() {
 fn progress_earns_credit_after_the_room_is_overdrawn() {
     let (mut tree, mut brake) = (filled(), Brake::default());
     let mut snapshot = tree.snapshot();
-    brake.step(size(86), &tree, SYNC_LIMIT_MS, 0);
+    brake.step(size(86), &tree, SYNC_LIMIT_MS, at(0));
     // As on a follower whose leader had already sent them.
-    rewrite(&mut tree, 60..100);
-    let (mut numbers, mut has_credit) = ((0..60).rev(), Vec::new());
+    rewrite(&mut tree, 40..100);
+    let (mut numbers, mut has_credit) = ((0..40).rev(), Vec::new());
     while snapshot.next_chunk(&mut Vec::new()) {
-        brake.step(size(92), &tree, SYNC_LIMIT_MS, 0);
+        brake.step(size(92), &tree, SYNC_LIMIT_MS, at(0));
         has_credit.push(brake.credit() > Some(0));
         if brake.credit() > Some(0) {
             rewrite(&mut tree, numbers.next().into_iter());
@@ -251,15 +271,15 @@ fn snapshot_without_progress_is_cancelled_after_the_backup_and_sync_limit() {
     let (mut tree, mut brake) = (filled(), Brake::default());
     let (backup, _snapshot) = (tree.snapshot(), tree.snapshot());
     backup.make_optional();
-    brake.step(size(80), &tree, SYNC_LIMIT_MS, 0);
+    brake.step(size(80), &tree, SYNC_LIMIT_MS, at(0));
     rewrite(&mut tree, 0..60);
     for (now_ms, readers) in [(1, vec![false]), (SYNC_LIMIT_MS - 1, vec![false]), (SYNC_LIMIT_MS, vec![])] {
-        brake.step(size(96), &tree, SYNC_LIMIT_MS, now_ms);
+        brake.step(size(96), &tree, SYNC_LIMIT_MS, at(now_ms));
         assert_eq!(Vec::from_iter(tree.pins().map(|pin| pin.is_optional())), readers, "{now_ms}");
         assert_eq!(brake.credit(), Some(0));
         assert!(now_ms > 1 || brake.is_overrun(), "the writes have ignored their credit");
     }
-    brake.step(size(89), &tree, SYNC_LIMIT_MS, SYNC_LIMIT_MS);
+    brake.step(size(89), &tree, SYNC_LIMIT_MS, at(SYNC_LIMIT_MS));
     assert!(brake.credit().is_none() && !brake.is_overrun());
 }
 
@@ -269,7 +289,7 @@ fn deletes_use_no_credit() {
     let (mut tree, mut brake) = (filled(), Brake::default());
     let _snapshot = tree.snapshot();
     for number in 0..100 {
-        brake.step(size(91), &tree, SYNC_LIMIT_MS, 0);
+        brake.step(size(91), &tree, SYNC_LIMIT_MS, at(0));
         assert!(brake.credit() > Some(0), "delete {number}");
         write(&mut tree, &delete(format!("/{number}")));
         tree.settle();
@@ -281,15 +301,36 @@ fn deletes_use_no_credit() {
 fn gauge_is_full_from_90_percent() {
     let (tree, mut gauge) = (author(), MemoryGauge::default());
     for (percent, is_full) in [(89, false), (90, true), (89, true), (88, false), (96, true)] {
-        gauge.note(size(percent), &tree, 0);
+        gauge.note(size(percent), 0, &tree, 0);
         assert_eq!(
             (gauge.tree_bytes_max(&tree).is_some(), gauge.is_exhausted()),
             (is_full, percent > 95),
             "{percent} %"
         );
     }
-    gauge.note(Measurement { outside_bytes: 20 * MIB, ..size(96) }, &tree, 0);
+    gauge.note(Measurement { outside_bytes: 20 * MIB, ..size(96) }, 0, &tree, 0);
     assert!(gauge.tree_bytes_max(&tree).is_some() && !gauge.is_exhausted());
+}
+
+/// Danger: creates fail now and then although the tree is below its share, because a burst of writes or a
+/// snapshot takes memory for a moment.
+#[test]
+fn neither_a_short_peak_nor_old_versions_fill_the_tree() {
+    let (tree, mut gauge) = (author(), MemoryGauge::default());
+    for (now_ms, percent, old_percent, is_full) in [
+        (0, 85, 0, false),
+        (100, 93, 0, false),
+        (200, 85, 0, false),
+        (9000, 93, 8, false),
+        (9100, 96, 0, true),
+        (9200, 85, 0, false),
+        (20_000, 91, 0, true),
+    ] {
+        let old_bytes = size(old_percent).bytes;
+        let measured = gauge.without_peaks(size(percent), old_bytes, now_ms);
+        gauge.note(measured, old_bytes, &tree, now_ms);
+        assert_eq!(gauge.tree_bytes_max(&tree).is_some(), is_full, "at {now_ms} ms");
+    }
 }
 
 fn sent(follower: &MemoryGuard) -> MemoryReport {

@@ -52,12 +52,13 @@ fn every_mutation_is_caught() {
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
         // Rare ones are looked for where they were found once.
         let from = match mutation {
-            Mutation::EpochBeforeHistory => 1_770,
-            Mutation::AcceptedEpochNotSaved => 366,
-            Mutation::CommittedGivenUp => 307,
-            Mutation::AcksOutliveLink => 684,
-            Mutation::EpochNotCompared => 1_837,
-            Mutation::ProvenForgotten => 929,
+            Mutation::EpochBeforeHistory => 12_447,
+            Mutation::AcceptedEpochNotSaved => 2_593,
+            Mutation::CommittedGivenUp => 8_922,
+            Mutation::AcksOutliveLink => 981,
+            Mutation::EpochNotCompared => 3_326,
+            Mutation::ProvenForgotten => 8_922,
+            Mutation::LeaderVouchesEarly => 223,
             _ => 0,
         };
         let caught = (from..from + 800).find_map(|seed| {

@@ -38,7 +38,8 @@ impl Capabilities {
     pub(crate) const HEARTBEATS: Self = Self(1 << 6);
     /// Leader: it takes ClickHouse Keeper's writes. A master passes its leader's flag on.
     pub(crate) const KEEPER_WRITES: Self = Self(1 << 7);
-    /// Learner: it handles [`PeerExtension::SnapshotReceipt`] and [`PeerExtension::Braking`].
+    /// Learner: it handles [`PeerExtension::SnapshotReceipt`] and [`PeerExtension::Braking`]. Leader: it
+    /// slows its writes for a voter's snapshot.
     pub(crate) const FLOW_CONTROL: Self = Self(1 << 8);
 
     /// Whether all of `flags` are set.

@@ -156,6 +156,11 @@ impl Learner {
             && (has_successor || matches!(because, Trouble::LinkDown | Trouble::Silent | Trouble::Deposed))
     }
 
+    /// No leader slows down for an observer. Apache's and those of earlier releases do so for nobody.
+    pub(crate) fn is_credit_ignored(&self) -> bool {
+        self.is_active() && (self.observes || !self.capabilities.has(Capabilities::FLOW_CONTROL))
+    }
+
     // Packets
 
     pub(crate) fn packet(

@@ -94,6 +94,7 @@ impl Replica {
     /// The flags that this server announces as a leader.
     pub(crate) fn leader_capabilities(&self) -> Capabilities {
         Capabilities::ZKFAST
+            | Capabilities::FLOW_CONTROL
             | Capabilities::RECORDS_MOVES.when(self.extensions.keeps_connections)
             | Capabilities::KEEPER_WRITES.when(self.extensions.keeper_writes)
             | Capabilities::COMPARES_DIGESTS.when(self.repairs.is_enabled)

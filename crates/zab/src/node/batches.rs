@@ -7,9 +7,7 @@ use super::{MemberState, Node, State, take_packet};
 use crate::{
     effect::Step,
     event::LinkId,
-    extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
-    sync::progress::Stage,
     tail::Run,
 };
 use zkfast_wire::{
@@ -22,16 +20,6 @@ const fn zxids_of(batch: &Proposals) -> Run {
 }
 
 impl Node {
-    /// The links of the serving learners that may be sent `PeerExtension::Braking`.
-    #[doc(hidden)]
-    pub fn flow_controlled_links(&self) -> impl Iterator<Item = LinkId> {
-        let learners = self.learner_links().into_iter().flat_map(|links| links.iter());
-        learners
-            .filter(|(_, learner)| learner.stage == Stage::Active)
-            .filter(|(_, learner)| learner.capabilities.has(Capabilities::FLOW_CONTROL))
-            .map(|(link, _)| *link)
-    }
-
     /// Submits transactions, none of which is a reconfig. Calls `send` with each link on which the driver must queue them. The driver
     /// then appends them, as for [`Effect::Append`].
     ///

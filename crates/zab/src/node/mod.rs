@@ -32,6 +32,7 @@ use zkfast_wire::{
 mod alone;
 mod batches;
 mod deposition;
+mod flow_control;
 mod integrity;
 mod members;
 mod recovery;

@@ -174,3 +174,32 @@ fn member_that_installs_a_snapshot_during_a_burst_joins_at_the_first_transfer() 
     assert_eq!(reader.get("/", false).expect("the root").0.as_deref(), Some(&b"last"[..]));
     assert_eq!(metric(cluster.server(leader), "zk_snap_count") - earlier_transfers, 1);
 }
+
+/// Danger: no leader slows down for an observer, so it stops serving until its slow snapshot has ended.
+#[test]
+#[ignore = "slow"]
+fn observer_keeps_its_clients_and_repeats_its_slow_snapshot() {
+    const OBSERVER: usize = 2;
+    let (snapshots, peak) = (SnapshotDisk::new(), Peak::start());
+    let lines = lines(LIMIT_MIB, &["txnLogSizeLimitInKb=200000", "snapSizeLimitInKb=143360"]);
+    let launchers = vec![Vec::new(), Vec::new(), snapshots.launcher()];
+    let cluster =
+        Cluster::start(&[Kind::Zkfast; 3], Shape { observers: 1, launchers, lines, ..Shape::default() });
+    let observer = cluster.server(OBSERVER);
+    peak.follow(0, observer);
+    let mut writer = observer.client(TIMEOUT_MS);
+    let mut values = Values::create(&mut writer, TREE_MIB, VALUE_BYTES);
+    snapshots.set_rate(200_000);
+    let mut rewrite =
+        |mib| (0..mib).for_each(|_| values.rewrite(&mut writer, MIB).expect("a write that adds no data"));
+    await_within(Duration::from_secs(140), "a snapshot has begun", || {
+        rewrite(4);
+        (snapshots.delayed_bytes() > 0).then_some(()).ok_or(())
+    });
+    rewrite(2 * TREE_MIB);
+    peak.assert_below(LIMIT_MIB, "the snapshot");
+
+    let earlier_snapshots = metric(observer, "zk_cnt_snapshottime");
+    snapshots.set_rate(0);
+    await_that("a snapshot is finished", || metric(observer, "zk_cnt_snapshottime") > earlier_snapshots);
+}
