@@ -127,8 +127,9 @@ fn draft_of(submission: &Submission) -> Option<&Draft> {
 /// Whether the group must end after this submission. A group is submitted whole, so it must fit into the log's
 /// reserve: short requests and one of the default `jute.maxbuffer`. Also, nothing may be admitted after the close of a
 /// large session, or after a reconfig that deposes the leader. A short Keeper write may have a long record.
+/// A setACL copies its znode's data.
 fn ends_group(submission: &Submission) -> bool {
-    matches!(submission, Submission::Write(write) if write.body.len() > GROUPED_BODY_BYTES_MAX || matches!(write.op, OpCode::CloseSession | OpCode::Reconfig | OpCode::KEEPER))
+    matches!(submission, Submission::Write(write) if write.body.len() > GROUPED_BODY_BYTES_MAX || matches!(write.op, OpCode::CloseSession | OpCode::Reconfig | OpCode::KEEPER | OpCode::SetAcl))
 }
 
 fn work_of_submission(tree: &Tree, submission: &Submission) -> usize {

@@ -73,7 +73,8 @@ impl BackgroundTasks {
         });
     }
 
-    /// On Linux this lowers only the calling thread's priority. If it fails, the task competes with the cores.
+    /// On Linux this lowers only the calling thread's priority. If it fails, the task competes with the
+    /// cores.
     pub(crate) fn lower_priority(self) {
         if self.time.is_none() {
             let _ = rustix::process::nice(BACKGROUND_NICE);

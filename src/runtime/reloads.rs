@@ -32,8 +32,8 @@ impl Reloads {
         self.newest.version.fetch_add(1, Ordering::Release);
     }
 
-    /// Waits up to `timeout` until the pipeline has applied the newest configuration. A turn that began earlier
-    /// would otherwise judge a later request by the old limits.
+    /// Waits up to `timeout` until the pipeline has applied the newest configuration. A turn that began
+    /// earlier would otherwise judge a later request by the old limits.
     pub(crate) fn await_pipeline(&self, timeout: Duration) {
         let NewestConfig { version, confirmed, confirmation, .. } = &*self.newest;
         let version = version.load(Ordering::Acquire);

@@ -449,7 +449,8 @@ impl Snapshots {
     }
 }
 
-/// A paced snapshot has a low priority unless writes wait for it. So has the purge that follows on this thread.
+/// A paced snapshot has a low priority unless writes wait for it. So has the purge that follows on this
+/// thread.
 fn write(
     snapshot: SnapshotWriter,
     dirs: &DataDirs,

@@ -102,7 +102,7 @@ impl Brake {
         let needed = tree.pins().filter(|pin| !pin.is_optional() && size.budget().limit_bytes().is_some());
         let Some(reader) = needed.min_by(|one, other| one.progress().total_cmp(&other.progress())) else {
             *self = Self { least_footprint: self.least_footprint, ..Self::default() };
-            if taken >= least && (size.steady_bytes() >= mark + least || size.is_used_up()) {
+            if size.is_used_up() || taken >= least && size.steady_bytes() >= mark + least {
                 cancel_optional_readers(size, tree);
             }
             return;
@@ -113,7 +113,7 @@ impl Brake {
         if size.steady_bytes() < size.budget().resident_critical_bytes() {
             self.trickle.limit_debt();
         }
-        self.is_overrun = size.is_used_up() && taken > 2 * least;
+        self.is_overrun = size.is_used_up() && taken > least;
         let credit = if self.is_overrun { 0 } else { allowance.max(trickle) };
         self.credit = Some(credit);
         // A tiny credit slows even the writes that retain nothing.

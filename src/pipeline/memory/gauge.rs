@@ -6,7 +6,7 @@
 //! | 75 % | Return free memory, and compact the tree. | `reclaim` |
 //! | 85 % | Old versions and clients' buffers borrow no more. | `brake`, the clients' ledger |
 //! | 90 % | Refuse writes that add data. | `memory_guard` |
-//! | 95 % | Also refuse new ACLs, and stop the growth of old versions. | `memory_guard`, `brake` |
+//! | 95 % | Stop the growth of old versions. | `brake` |
 //!
 //! From 85 % on, the clients' pool counts in full, so that nothing else takes it. The rest is for the
 //! allocator and for the kernel's own memory. Writes that add data are refused instead of paused, because a
@@ -25,6 +25,9 @@ const CALM_MS: u64 = 600_000;
 
 /// The time that compaction gets for the gaps of a reader that has ended, milliseconds.
 const COMPACTION_MS: u64 = 1000;
+
+/// Short peaks and new ACLs may exceed the mark for a full memory by one part in this many of the limit.
+const PEAK_SHARE: u64 = 32;
 
 /// The least room for the pool and the copies of a few writes of 1 MiB: on their way to the log, and also to
 /// two followers.
@@ -126,7 +129,10 @@ impl MemoryGauge {
     /// The limit for the tree while the memory is full. At first it is just below the tree's size, which
     /// refuses only the writes that add data.
     pub(in crate::pipeline) fn tree_bytes_max(&self, tree: &Tree) -> Option<u64> {
-        self.is_full.then(|| if self.last.is_used_up() { 0 } else { tree.memory_bytes() / 64 * 63 })
+        let size = self.last;
+        let is_far_above =
+            size.committed_bytes() >= size.budget().resident_critical_bytes() + size.limit_bytes / PEAK_SHARE;
+        self.is_full.then(|| if is_far_above { 0 } else { tree.memory_bytes() / 64 * 63 })
     }
 
     /// Whether the process itself is about to be killed. Only an observer's can get here, because its limit
@@ -157,7 +163,6 @@ impl MemoryGauge {
         self.tell_clients(context, usage);
         let size = self.tightest(context, usage);
         let size = self.without_peaks(size, usage.tree, context.now_ms);
-        // The brake limits old versions, so they are no reason to refuse a write.
         let old_version_bytes = self.old_version_bytes(usage, tree, context.now_ms);
         self.note(size, old_version_bytes, tree, context.now_ms);
         size
@@ -183,8 +188,7 @@ impl MemoryGauge {
         let overhead = size.committed_bytes().saturating_sub(size.outside_bytes + tree_bytes);
         let (before, before_ms) = self.overhead.unwrap_or((overhead, now_ms));
         let rise = (size.limit_bytes / 100_000).saturating_mul(now_ms - before_ms);
-        // A peak beyond 5 % of the limit counts at once.
-        let least = overhead.saturating_sub(size.limit_bytes / 20);
+        let least = overhead.saturating_sub(size.limit_bytes / PEAK_SHARE);
         let steady = before.saturating_add(rise).clamp(least, overhead);
         self.overhead = Some((steady, now_ms));
         Measurement { passing_bytes: overhead - steady, ..size }
@@ -237,8 +241,9 @@ impl MemoryGauge {
         }
         // The state ends a little below its mark, so that it does not flap.
         let slack = if self.is_full { size.limit_bytes / 64 } else { 0 };
-        let is_full = size.steady_bytes().saturating_sub(old_version_bytes)
-            >= size.budget().resident_critical_bytes() - slack;
+        // The brake limits old versions, so like short peaks they may use the reserve without a refusal.
+        let lasting_bytes = size.steady_bytes().saturating_sub(old_version_bytes);
+        let is_full = lasting_bytes.max(size.bytes) >= size.budget().resident_critical_bytes() - slack;
         if is_full && !self.is_full {
             log::warn!(
                 "{} and cannot free more: with a reserve of {} MiB for buffers, the tree counts as full. No data is \

@@ -72,7 +72,8 @@ impl MemoryGuard {
         self.find_limit();
     }
 
-    /// Takes the results of this server's measurement: the gauge's limit for the tree, and the brake's credit.
+    /// Takes the results of this server's measurement: the gauge's limit for the tree, and the brake's
+    /// credit.
     pub(in crate::pipeline) fn note_own(&mut self, by_gauge: Option<u64>, credit: Option<u64>) {
         let lent = self.counters.memory.lent_bytes.get();
         let by_watches = self.budget.tree_bytes().saturating_sub(lent);

@@ -68,8 +68,8 @@ pub(in crate::pipeline) fn publish_lease<F: LogDisk>(owners: &Owners<F>, role: &
 }
 
 impl<L: PeerLinks> Peers<L> {
-    /// Notifies the learners while writes are slowed. Otherwise their small writes and new sessions would wait
-    /// behind all the large writes that they have forwarded. Called once a turn.
+    /// Notifies the learners while writes are slowed. Otherwise their small writes and new sessions would
+    /// wait behind all the large writes that they have forwarded. Called once a turn.
     #[inline]
     pub(in crate::pipeline) fn announce_braking<F: LogDisk>(&mut self, owners: &Owners<F>) {
         let Owners { context, store, .. } = owners;

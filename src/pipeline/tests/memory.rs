@@ -200,7 +200,7 @@ fn backup_is_cancelled_only_when_its_versions_have_used_the_free_memory() {
 #[test]
 fn writes_keep_pace_with_a_slow_snapshot() {
     // Also when other memory has already passed the mark.
-    for percent in [75, 86] {
+    for percent in [75, 85] {
         let (mut tree, mut brake) = (filled(), Brake::default());
         (100..300).for_each(|number| write(&mut tree, &create(format!("/{number}"), VALUE.len(), None)));
         let mut snapshot = tree.snapshot();
@@ -244,8 +244,8 @@ fn small_writes_trickle_between_two_steps_of_a_snapshot() {
     }
 }
 
-/// Danger: the room for old versions is gone when a snapshot has barely begun, and all writes and new sessions
-/// stand still until it ends.
+/// Danger: the room for old versions is gone when a snapshot has barely begun, and all writes and new
+/// sessions stand still until it ends.
 #[test]
 fn progress_earns_credit_after_the_room_is_overdrawn() {
     let (mut tree, mut brake) = (filled(), Brake::default());
@@ -319,15 +319,17 @@ fn neither_a_short_peak_nor_old_versions_fill_the_tree() {
     let (tree, mut gauge) = (author(), MemoryGauge::default());
     for (now_ms, percent, old_percent, is_full) in [
         (0, 85, 0, false),
-        (100, 93, 0, false),
+        (100, 92, 0, false),
         (200, 85, 0, false),
         (9000, 93, 8, false),
         (9100, 96, 0, true),
         (9200, 85, 0, false),
         (20_000, 91, 0, true),
+        (20_100, 100, 20, true),
     ] {
+        let with_reserve = Measurement { reserved_bytes: size(10).bytes, ..size(percent - 10) };
         let old_bytes = size(old_percent).bytes;
-        let measured = gauge.without_peaks(size(percent), old_bytes, now_ms);
+        let measured = gauge.without_peaks(with_reserve, old_bytes, now_ms);
         gauge.note(measured, old_bytes, &tree, now_ms);
         assert_eq!(gauge.tree_bytes_max(&tree).is_some(), is_full, "at {now_ms} ms");
     }
