@@ -103,6 +103,7 @@ impl ServeOptions {
         let wanted =
             arguments.cores.map_or_else(|| default_cores(usable, cfg.memory_limit.budget()), usize::from);
         let (cores, notice) = check_cores(wanted, overprovisioned, allowed, usable);
+        let (cores, notice) = fit_cores(wanted, cores, cfg.memory_limit.budget()).unwrap_or((cores, notice));
         Ok(Self {
             cores,
             overprovisioned,
@@ -129,6 +130,19 @@ impl ServeOptions {
 
 fn default_cores(usable: usize, budget: MemoryBudget) -> usize {
     usable.min(budget.default_cores_max()).clamp(limits::CORES_MIN, CORES_DEFAULT_MAX)
+}
+
+/// Fewer than `cores`, and a notice, if they do not fit into the memory. A busy core takes about 5 MiB, so 8
+/// of them leave a container of 64 MiB no room for the tree.
+fn fit_cores(wanted: usize, cores: usize, budget: MemoryBudget) -> Option<(usize, Option<String>)> {
+    const LIMIT_MIB_PER_CORE: u64 = 16;
+    let limit_mib = budget.limit_bytes()? >> 20;
+    let most = ((limit_mib / LIMIT_MIB_PER_CORE) as usize).max(budget.default_cores_max());
+    let notice = format!(
+        "--cores {wanted}: started with {most}, because the memory limit of {limit_mib} MiB allows one core for \
+         each {LIMIT_MIB_PER_CORE} MiB"
+    );
+    (cores > most).then_some((most, Some(notice)))
 }
 
 /// The number of cores to run, and any notice for the operator.
@@ -236,5 +250,7 @@ mod tests {
         said(65, 128, 128, 64, &["--cores 65: started with 64"]);
         said(8, 1, 1, 1, &["--cores 8: started with 1"]);
         assert!(matches!(check_cores(65, true, 128, 128), (64, Some(_))));
+        let fitted = |mib: u64| fit_cores(8, 8, MemoryBudget::of(mib << 20)).map(|(cores, _)| cores);
+        assert_eq!([20, 64, 96, 128].map(fitted), [Some(2), Some(4), Some(6), None]);
     }
 }
