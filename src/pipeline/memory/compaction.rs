@@ -200,7 +200,9 @@ impl Compactor {
 /// unless a second copy of all ACLs fits well, a pass may take only a small part of the room that is left.
 fn outside_heap_max(usage: Usage, budget: MemoryBudget, acl_bytes: u64) -> Option<u64> {
     let room = budget.limit_bytes()?.saturating_sub(usage.resident);
-    (acl_bytes > room / 2).then_some(usage.outside_heap + room / 8)
+    // Repeated passes must not fill the memory themselves, which would refuse writes.
+    let borrowed = budget.resident_full_bytes().saturating_sub(usage.resident);
+    (acl_bytes > room / 2).then_some(usage.outside_heap + borrowed / 8)
 }
 
 fn log_usage(action: &str, usage: Usage) {
