@@ -31,6 +31,12 @@ impl<T> Chunks<T> {
         self.len
     }
 
+    /// The index of the entry that was appended last.
+    pub(crate) fn last_index(&self) -> u32 {
+        let index = u32::try_from(self.len - 1).ok().filter(|index| *index != u32::MAX);
+        index.expect("a core has fewer than 2^32 - 1 watches")
+    }
+
     /// The entry at `index`, if there is one.
     pub(crate) fn get(&self, index: u32) -> Option<&T> {
         self.pieces.get(index as usize / LENGTH)?.get(index as usize % LENGTH)

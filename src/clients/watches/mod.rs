@@ -12,11 +12,13 @@ pub(super) mod audience;
 mod chunks;
 pub(super) mod events;
 mod modes;
+mod path_texts;
 pub(super) mod registry;
 
 use chunks::{Chunks, Vacancies};
 use hashbrown::{DefaultHashBuilder, HashMap};
 pub use modes::Modes;
+use path_texts::PathTexts;
 use std::hash::BuildHasher;
 use zkfast_tree::{PrefixHasher, sharded::ShardedTable};
 use zkfast_wire::EventKind;
@@ -30,9 +32,9 @@ const WATCH_BYTES: usize = 32;
 /// The same for a path, without its text.
 const PATH_BYTES: usize = 48;
 
-/// The memory of a path of this length. The allocator has four size classes for each power of two.
-fn path_bytes(length: usize) -> usize {
-    PATH_BYTES + length.next_multiple_of((length.next_power_of_two() / 8).max(8))
+/// The memory of a path of this length.
+const fn path_bytes(length: usize) -> usize {
+    PATH_BYTES + length
 }
 
 /// Where the table registers the paths that are watched.
@@ -109,7 +111,7 @@ pub struct WatchTable {
     /// By watch.
     states: Chunks<State>,
     free_watches: Vacancies,
-    paths: Chunks<Box<str>>,
+    paths: PathTexts,
     /// By path: the first of its watches.
     firsts: Chunks<u32>,
     /// By path: what its recursive watches are.
@@ -246,7 +248,7 @@ impl WatchTable {
     #[inline]
     fn find_recursive(&self, path: &str, hash: u64) -> Option<u32> {
         let is_match =
-            |index: &u32| self.below[*index] != RecursiveCount::None && *self.paths[*index] == *path;
+            |index: &u32| self.below[*index] != RecursiveCount::None && self.paths[*index] == *path;
         self.by_path.find(hash, is_match).copied()
     }
 
@@ -335,14 +337,15 @@ impl WatchTable {
 
     /// The memory of the records and paths that were removed, and that only new watches can use.
     pub(super) const fn vacant_bytes(&self) -> usize {
-        self.free_watches.len() * WATCH_BYTES + self.free_paths.len() * PATH_BYTES
+        self.free_watches.len() * WATCH_BYTES + self.free_paths.len() * PATH_BYTES + self.paths.vacant_bytes()
     }
 
-    /// One step towards a table without vacant memory: frees the last record or path, or moves it to a vacant place. Returns the
-    /// work done, which is 0 at the end. Indices of paths change: `moved` gets the old and the new one.
+    /// One step towards a table without vacant memory: frees the last record or path, moves it to a vacant
+    /// place, or moves a path's text. Returns the work done, which is 0 at the end. Indices of paths change:
+    /// `moved` gets the old and the new one.
     pub(super) fn shrink(&mut self, moved: impl FnOnce(u32, u32)) -> usize {
         if self.free_watches.len() > 0 {
-            let last = last_of(&self.watches);
+            let last = self.watches.last_index();
             let (Watch { slot, path, .. }, modes) = (&self.watches[last], self.states[last].modes());
             if !modes.is_empty() {
                 return self.add_again(*path, &[(*slot, modes)], moved);
@@ -351,7 +354,7 @@ impl WatchTable {
             self.states.pop();
             self.free_watches.count_down();
         } else if self.free_paths.len() > 0 {
-            let last = last_of(&self.paths);
+            let last = self.firsts.last_index();
             if self.firsts[last] != NONE {
                 let watchers = Vec::from_iter(self.watchers_at(last).1);
                 return self.add_again(last, &watchers, moved);
@@ -361,7 +364,7 @@ impl WatchTable {
             self.below.pop();
             self.free_paths.count_down();
         } else {
-            return 0;
+            return self.paths.shrink();
         }
         1
     }
@@ -373,7 +376,7 @@ impl WatchTable {
             fn watch(&mut self, _: &str, _: bool) {}
             fn unwatch(&mut self, _: &str, _: bool) {}
         }
-        let path = self.paths[index].clone();
+        let path = self.paths[index].to_owned();
         watchers.iter().for_each(|(slot, modes)| _ = self.remove(*slot, &path, *modes, &mut Unchanged));
         watchers.iter().for_each(|(slot, modes)| self.add(*slot, &path, *modes, &mut Unchanged));
         // The newest watch of a connection is the first of its chain.
@@ -394,7 +397,7 @@ impl WatchTable {
             let watch = self.watches.get(index)?;
             let modes = self.states[index].modes();
             index = watch.next_of_slot;
-            Some((&*self.paths[watch.path], modes))
+            Some((&self.paths[watch.path], modes))
         })
     }
 
@@ -412,11 +415,11 @@ impl WatchTable {
             index = watch.next_of_path;
             Some((watch.slot, modes))
         });
-        (self.paths.get(path).map_or("", |path| path), watchers)
+        (self.paths.get(path).unwrap_or_default(), watchers)
     }
 
     pub(super) fn find_path(&self, path: &str) -> Option<u32> {
-        self.by_path.find(self.hasher.hash(path), |index| *self.paths[*index] == *path).copied()
+        self.by_path.find(self.hasher.hash(path), |index| self.paths[*index] == *path).copied()
     }
 
     fn find_pair(&self, slot: u32, path: u32) -> Option<u32> {
@@ -435,17 +438,16 @@ impl WatchTable {
         self.bytes += path_bytes(path.len());
         let index = match self.free_paths.pop() {
             Some(index) => {
-                self.paths[index] = path.into();
                 self.firsts[index] = NONE;
                 index
             }
             None => {
-                self.paths.push(path.into());
                 self.firsts.push(NONE);
                 self.below.push(RecursiveCount::None);
-                last_of(&self.paths)
+                self.paths.push()
             }
         };
+        self.paths.set(index, path);
         self.by_path.insert(index, |index| self.hasher.hash(&self.paths[*index]));
         index
     }
@@ -467,7 +469,7 @@ impl WatchTable {
             None => {
                 self.watches.push(watch);
                 self.states.push(State::NEW);
-                last_of(&self.watches)
+                self.watches.last_index()
             }
         };
         if next_of_path != NONE {
@@ -588,19 +590,13 @@ impl WatchTable {
 
     fn drop_path(&mut self, index: u32) {
         self.by_path.remove(&index, u32::eq, |index| self.hasher.hash(&self.paths[*index]));
-        self.bytes -= path_bytes(std::mem::take(&mut self.paths[index]).len());
+        self.bytes -= path_bytes(self.paths.clear(index));
         self.free_paths.push(index);
     }
 }
 
 fn pair_hash(hasher: &PrefixHasher<DefaultHashBuilder>, slot: u32, path: u32) -> u64 {
     hasher.inner().hash_one(u64::from(slot) << 32 | u64::from(path))
-}
-
-/// The index of the entry that was just appended.
-fn last_of<T>(chunks: &Chunks<T>) -> u32 {
-    let index = u32::try_from(chunks.len() - 1).ok().filter(|index| *index != NONE);
-    index.expect("a core has fewer than 2^32 - 1 watches")
 }
 
 #[cfg(test)]

@@ -214,6 +214,28 @@ fn burst_of_large_writes_beyond_the_limit_disconnects_nobody() {
     assert!(anonymous_peak_kib(&server) < 64 << 10, "{} KiB", anonymous_peak_kib(&server));
 }
 
+/// Danger: the few allocations among the watches of a leaking client, such as the console's samples of its
+/// requests, keep all their pages in the process.
+#[test]
+fn memory_of_a_closed_watcher_goes_back_to_the_kernel() {
+    let (server, mut leaker) = start("128m");
+    let mut bystander = server.client(LONG_SESSION_MS);
+    let used_bytes = || metric(&server, "zk_memory_used_bytes");
+    let before =
+        await_ok("the process is measured", || Some(used_bytes()).filter(|bytes| *bytes > 0).ok_or(()));
+    let watch = |number| client::path_watch(&format!("/{number:0110}"), true);
+    for first in (0..100_000).step_by(1000) {
+        pipeline(&mut leaker, (OpCode::Exists, ErrorCode::NO_NODE), 999, |number| watch(first + 1 + number));
+        pipeline(&mut bystander, (OpCode::Exists, ErrorCode::NO_NODE), 1, |_| watch(first));
+    }
+    await_that("the watches are measured", || used_bytes() > before + 15 * MIB);
+    leaker.close();
+    await_that("the memory is returned", || used_bytes() < before + 7 * MIB);
+    let path = format!("/{:0110}", 15_000);
+    server.client(LONG_SESSION_MS).create(&path, b"", 0).expect("a znode");
+    assert_eq!(bystander.event().1, path);
+}
+
 /// Danger: a batch displaces a healthy client; or freed watches stay in the process, and the batch comes on top of them.
 #[test]
 fn huge_batch_gets_the_memory_of_a_watcher_only_after_that_has_left() {
