@@ -5,6 +5,7 @@ use super::poller::Waker;
 use crate::runtime::placement::Everywhere;
 use bytes::Bytes;
 use std::{
+    collections::VecDeque,
     io,
     sync::{
         Arc,
@@ -73,15 +74,38 @@ struct Producer {
 /// Wakes the pipeline when it is dropped: a source that panicked must not leave the link waiting.
 struct WakeAtEnd(Waker);
 
+/// The pieces that a thread has sent, oldest first, so that it can fill them again. If the link freed them, the
+/// allocator would keep up to 100 before it used one again.
+#[derive(Default)]
+struct PieceBuffers(VecDeque<Bytes>);
+
+impl PieceBuffers {
+    /// An empty buffer.
+    fn take(&mut self) -> Vec<u8> {
+        let mut buffer = self.0.pop_front_if(|piece| piece.is_unique()).map(Vec::from).unwrap_or_default();
+        buffer.clear();
+        // The last record of a piece ends after the piece's usual length.
+        buffer.reserve(limits::STREAM_PIECE_BYTES / 4 * 5);
+        buffer
+    }
+
+    fn share(&mut self, buffer: Vec<u8>) -> Bytes {
+        let piece = Bytes::from(buffer);
+        self.0.push_back(piece.clone());
+        piece
+    }
+}
+
 impl Producer {
     fn run(self, mut source: Source) {
+        let mut buffers = PieceBuffers::default();
         let last = loop {
-            let mut piece = Vec::with_capacity(limits::STREAM_PIECE_BYTES);
+            let mut piece = buffers.take();
             let more = match source(&mut piece) {
                 Ok(more) => more,
                 Err(error) => break Err(error),
             };
-            if !piece.is_empty() && !self.send(Ok(Produced::Piece(piece.into()))) {
+            if !piece.is_empty() && !self.send(Ok(Produced::Piece(buffers.share(piece)))) {
                 return;
             }
             if !more {
@@ -105,5 +129,27 @@ impl Producer {
 impl Drop for WakeAtEnd {
     fn drop(&mut self) {
         self.0.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: each piece gets new memory, or a piece is overwritten while the link still sends it.
+    #[test]
+    fn buffer_is_filled_again_only_after_the_link_has_dropped_it() {
+        let mut buffers = PieceBuffers::default();
+        let mut send = |byte| {
+            let mut buffer = buffers.take();
+            buffer.push(byte);
+            buffers.share(buffer)
+        };
+        let (first, second) = (send(1), send(2));
+        assert_eq!([&first[..], &second[..]], [[1], [2]]);
+        drop(first);
+        let third = send(3);
+        assert_eq!([&second[..], &third[..]], [[2], [3]]);
+        assert_eq!(buffers.0.len(), 2);
     }
 }

@@ -324,7 +324,7 @@ pub const HISTORY_PIECE_BYTES: usize = 16 << 10;
 pub const HISTORY_BYTES_PER_SECOND: u64 = 72 << 20;
 
 /// Such pieces that wait in memory for one learner. Full: its thread waits.
-pub const STREAM_PIECES: usize = 4;
+pub const STREAM_PIECES: usize = 2;
 
 /// Servers for which a leader keeps queue and acknowledgement metrics, 8 KiB each; further servers get none. Any number of
 /// servers may connect to the quorum port.

@@ -1,6 +1,5 @@
 //! Encodes a DIFF or SNAP for a learner, in pieces, on a helper thread.
 
-use crate::runtime::memory;
 use bytes::Bytes;
 use std::io;
 use zkfast_storage::{
@@ -50,7 +49,6 @@ impl HistorySource {
                 return Ok(false);
             }
         }
-        memory::note_handed_over(out.len());
         Ok(true)
     }
 }
@@ -87,7 +85,6 @@ impl SnapshotSource {
             Packet::Snap { zxid: self.snapshot.zxid() }.encode(out);
         }
         if self.snapshot.next_chunk(out) {
-            memory::note_handed_over(out.len());
             return Ok(true);
         }
         snapshot::verify_content(&self.snapshot)?;

@@ -52,7 +52,6 @@ impl Spool {
             out.resize(start + bytes as usize, 0);
             file.read_exact_at(&mut out[start..], self.read_bytes)?;
             self.read_bytes += bytes;
-            crate::runtime::memory::note_handed_over(out.len());
             return Ok(true);
         }
         match self.unwritten.take() {
@@ -67,15 +66,16 @@ impl Spool {
         outcome
     }
 
-    /// Moves one piece from the source to `file`. Returns whether another may follow.
-    fn write_piece(&mut self, file: &Arc<File>) -> bool {
-        let mut piece = Vec::new();
-        if let Err(error) = self.take_from_source(&mut piece) {
+    /// Moves one piece from the source through the buffer `piece` to `file`. Returns whether another may
+    /// follow.
+    fn write_piece(&mut self, piece: &mut Vec<u8>, file: &Arc<File>) -> bool {
+        piece.clear();
+        if let Err(error) = self.take_from_source(piece) {
             self.unwritten = Some(Err(error));
             return false;
         }
-        if file.write_all_at(&piece, self.written_bytes).is_err() {
-            self.unwritten = Some(Ok(piece));
+        if file.write_all_at(piece, self.written_bytes).is_err() {
+            self.unwritten = Some(Ok(std::mem::take(piece)));
             return false;
         }
         self.file = Some(Arc::clone(file));
@@ -111,9 +111,9 @@ fn write_rest(spool: &Weak<Mutex<Spool>>, directory: &Path, tree_bytes: u64) -> 
     }
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
     let file = Arc::new(File::from(rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR)?));
-    let mut synced_bytes = 0;
+    let (mut piece, mut synced_bytes) = (Vec::new(), 0);
     while let Some(spool) = spool.upgrade()
-        && locked(&spool).write_piece(&file)
+        && locked(&spool).write_piece(&mut piece, &file)
     {
         let written_bytes = locked(&spool).written_bytes;
         if written_bytes - synced_bytes >= SYNC_BYTES {
