@@ -313,14 +313,15 @@ async fn install(service: &Service, body: Incoming) -> Result<Restored, String> 
         .await
         .map_err(|error| format!("the upload did not arrive whole: {error}"))?;
     let status = service.status(Word::Srvr).await?;
-    let (last, memory) = (status.last_zxid, status.memory);
+    let (last, limit_bytes) = (status.last_zxid, status.memory.limit_bytes);
+    let taken_bytes = service.sources.board.pipeline().memory.taken_bytes();
     let (dirs, backup) = (service.sources.dirs.clone(), &service.sources.backup);
     let (tree, options) = (backup.tree.clone(), backup.snapshot);
     let options = SnapshotOptions { is_paced: false, ..options };
     let restoring = move || {
         // Capture the whole `Upload`, so that the file is removed when this closure ends.
         let upload = upload;
-        restore::check_size(&upload.0, &memory)?;
+        restore::check_size(&upload.0, limit_bytes, taken_bytes)?;
         restore::restore(&upload.0, &dirs, tree, options, last)
     };
     tokio::task::spawn_blocking(restoring).await.map_err(|error| error.to_string())?

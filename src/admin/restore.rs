@@ -29,10 +29,10 @@ pub struct Restored {
 }
 
 /// Fails if the upload's tree does not fit into the memory limit beside the present one. Blocks.
-pub(super) fn check_size(upload: &Path, memory: &crate::metrics::MemoryStatus) -> Result<(), String> {
-    let free = (memory.limit_bytes / 8 * 7).saturating_sub(memory.used_bytes);
-    match (memory.limit_bytes > 0).then(|| zkfast_storage::snapshot_scan::tree_bytes(upload)).flatten() {
-        Some(bytes) if bytes > free.max(memory.limit_bytes / 64) => Err(format!(
+pub(super) fn check_size(upload: &Path, limit_bytes: u64, taken_bytes: u64) -> Result<(), String> {
+    let free = (limit_bytes / 8 * 7).saturating_sub(taken_bytes);
+    match (limit_bytes > 0).then(|| zkfast_storage::snapshot_scan::tree_bytes(upload)).flatten() {
+        Some(bytes) if bytes > free.max(limit_bytes / 64) => Err(format!(
             "its tree takes {} MiB, and the memory limit leaves {} MiB beside the present tree. Raise the limit, or stop the server \
              and use zkfast restore",
             bytes >> 20,

@@ -12,6 +12,11 @@ impl MemoryCounters {
             is_low: self.low.get() != 0,
         }
     }
+
+    /// The memory that counts towards the limit: the process, and the rest of its container.
+    pub(crate) fn taken_bytes(&self) -> u64 {
+        self.used_bytes.get() + self.outside_bytes.get()
+    }
 }
 
 /// How close the server is to its memory limit.

@@ -62,7 +62,7 @@ impl TurnContext {
     /// they or anything else grow, so it cannot take the process to its limit.
     pub(super) fn spare_bytes(&self) -> usize {
         let limit_bytes = self.budget.limit_bytes().unwrap_or(0);
-        (limit_bytes.saturating_sub(self.counters.memory.used_bytes.get()) / 2) as usize
+        (limit_bytes.saturating_sub(self.counters.memory.taken_bytes()) / 2) as usize
     }
 
     pub(super) const fn is_member(&self) -> bool {

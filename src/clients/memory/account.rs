@@ -206,7 +206,7 @@ impl MemoryAccount {
     fn unused_bytes(&self) -> isize {
         let Some(limit) = self.budget.limit_bytes().filter(|_| !is_left_to_host()) else { return isize::MAX };
         let memory = &self.ledger.registry.pipeline().memory;
-        (limit / 100 * 95) as isize - (memory.used_bytes.get() + memory.outside_bytes.get()) as isize
+        (limit / 100 * 95) as isize - memory.taken_bytes() as isize
     }
 
     /// Whether a list of children fits however wrong its estimate is. Its names are a part of the tree, and a

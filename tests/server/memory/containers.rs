@@ -16,6 +16,8 @@ use std::{
 };
 use support::{
     Client, Container, Kind, Process, Server, Settings, await_ok, await_that, client,
+    http::admin_lines,
+    server::free_port,
     small_disk::{Medium, SmallDisk},
 };
 use zkfast_wire::{ErrorCode, OpCode};
@@ -349,6 +351,29 @@ fn container_that_another_program_fills_refuses_growth_and_keeps_its_clients() {
     writer.grow_by(5_000_000);
     writer.client.create("/awaited", b"", 0).expect("a znode");
     clients.iter_mut().for_each(|client| assert_eq!(client.event().1, "/awaited"));
+    writer.assert_kept_by(&server);
+    assert_eq!(container.kill_count(), 0);
+}
+
+/// Danger: a restore builds a second tree in memory that another program of the container has taken.
+#[test]
+#[ignore = "needs root"]
+fn restore_is_refused_in_a_container_that_another_program_fills() {
+    let container = Container::require_cgroup(256);
+    let server = Server::fresh(Kind::Zkfast, &settings(&container, &[&admin_lines(free_port())]));
+    let mut writer = Writer::new(&server);
+    writer.grow_by(40_000_000);
+    let call = |request: &str, body: &[u8]| {
+        let headers = "Host: localhost\r\nAuthorization: ip\r\nConnection: close";
+        let head = format!("{request} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n", body.len());
+        support::http::exchange(server.admin_address(), &head, body)
+    };
+    let snapshot = call("GET /commands/snapshot?streaming=true", b"").body;
+    let _neighbour =
+        start_neighbour(&container, container.limit_bytes * 91 / 100 - container.anonymous_bytes());
+    await_that("the server has noticed", || metric(&server, "zk_memory_tree_limit_bytes") < 50 << 20);
+    let answer = call("POST /commands/restore", &snapshot).text();
+    assert!(answer.contains("beside the present tree"), "{answer}");
     writer.assert_kept_by(&server);
     assert_eq!(container.kill_count(), 0);
 }

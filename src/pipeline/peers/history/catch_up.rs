@@ -167,8 +167,7 @@ fn replace_tree(state: &mut StateMachine, fanout: &mut Fanout, tree: Tree) {
 /// Bytes that a second tree may take beside this server's own. A small tree is not worth freeing first.
 fn space_for_second_tree(context: &TurnContext, state: &StateMachine) -> u64 {
     let (own, most) = (state.tree().memory_bytes(), context.budget.tree_bytes());
-    let unused =
-        context.budget.resident_full_bytes().saturating_sub(context.counters.memory.used_bytes.get());
+    let unused = context.budget.resident_full_bytes().saturating_sub(context.counters.memory.taken_bytes());
     if own < most / 16 { u64::MAX } else { most.saturating_sub(own).min(unused) }
 }
 
