@@ -227,8 +227,10 @@ impl ClientCore {
         }
         let input_bytes_max = self.core.context.memory.socket_input_bytes();
         self.sockets.iter_mut().flatten().for_each(|socket| socket.limit_input(input_bytes_max));
-        if self.core.has_freed_much() {
-            memory::give_back();
+        match self.core.has_freed_much() {
+            true => memory::give_back(),
+            // The pipeline frees the requests.
+            false => memory::reuse_freed(),
         }
         memory::give_back_if_asked();
     }

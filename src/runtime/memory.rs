@@ -147,15 +147,20 @@ pub(crate) fn give_back_if_asked() {
     }
 }
 
-/// For a helper thread that has made a buffer of so many bytes, which another thread will free. The allocator would not use up to
-/// 100 such buffers again.
+/// Lets this thread use the large buffers again that it has allocated and other threads have freed. By itself,
+/// the allocator does so only after up to 100 more.
+pub(crate) fn reuse_freed() {
+    // SAFETY: as in `give_back`.
+    unsafe { libmimalloc_sys::mi_collect(false) }
+}
+
+/// For a helper thread that has made a buffer of so many bytes, which another thread will free.
 pub(crate) fn note_handed_over(bytes: usize) {
     thread_local!(static BYTES: Cell<usize> = const { Cell::new(0) });
     BYTES.set(BYTES.get() + bytes);
     if BYTES.get() >= 2 << 20 {
         BYTES.set(0);
-        // SAFETY: as in `give_back`.
-        unsafe { libmimalloc_sys::mi_collect(false) }
+        reuse_freed();
     }
 }
 

@@ -33,6 +33,10 @@ pub(in crate::pipeline) struct Usage {
     pub(in crate::pipeline) tree: u64,
     /// The free memory in the tree's heap, and among its ACLs.
     pub(in crate::pipeline) free: u64,
+    /// The part of `free` that is among the ACLs. The estimate begins at 0 again when a pass moves them.
+    pub(in crate::pipeline) acl_gaps: u64,
+    /// The memory that the gauge adds to `resident` for buffers.
+    pub(in crate::pipeline) reserved: u64,
     /// The process without the tree's heap. The ACLs are here.
     pub(in crate::pipeline) outside_heap: u64,
     /// Whether readers retain more than a few old versions, which cannot be moved.
@@ -48,6 +52,8 @@ impl Usage {
             outside_process: 0,
             tree: tree.memory_bytes() + pinned,
             free: heap.free_bytes + tree.acl_gap_bytes(),
+            acl_gaps: tree.acl_gap_bytes(),
+            reserved: 0,
             outside_heap: resident.saturating_sub(heap.used_bytes + heap.free_bytes),
             is_pinned: pinned > 4096,
         }
@@ -95,7 +101,7 @@ struct Run {
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct Compactor {
     run: Option<Run>,
-    /// The least free memory since the last run, which could not reduce it.
+    /// The least free memory in the heap since the last run, which could not reduce it.
     least_free: u64,
     /// A pinned reader may have kept the last run from freeing more.
     was_pinned: bool,
@@ -127,11 +133,11 @@ impl Compactor {
         if !usage.is_pinned && std::mem::take(&mut self.was_pinned) {
             self.least_free = 0;
         }
-        self.least_free = self.least_free.min(usage.free);
-        let slack = usage.slack(budget);
-        let is_tight =
-            usage.resident >= budget.resident_full_bytes() && applied_bytes - self.applied_bytes >= 2 * slack;
-        is_tight || usage.free - self.least_free > slack
+        self.least_free = self.least_free.min(usage.free - usage.acl_gaps);
+        let free = usage.free - self.least_free;
+        let slack = Usage { free, ..usage }.slack(budget);
+        let is_tight = usage.resident + usage.reserved >= budget.resident_full_bytes();
+        free > slack || is_tight && applied_bytes - self.applied_bytes >= 2 * slack
     }
 
     /// Begins a run, or its next pass. Ends the run if a pass would free too little.
@@ -144,7 +150,7 @@ impl Compactor {
     ) {
         let passes = self.run.take().map_or(0, |run| run.passes);
         self.applied_bytes = applied_bytes;
-        self.least_free = usage.free;
+        self.least_free = usage.free - usage.acl_gaps;
         self.was_pinned |= usage.is_pinned;
         if passes < PASSES_MAX && tree.begin_defragment(usage.gain_min(budget)) {
             log_usage("compacting", usage);
@@ -271,6 +277,24 @@ mod tests {
             let usage = Usage { resident: tree + free + (50 << 20), tree, free, ..Usage::default() };
             let decided = (Compactor::default().is_due(usage, budget, 0), usage.release(budget));
             assert_eq!(decided, (is_due, release), "{limit_mib} {tree_mib} {free_mib}");
+        }
+    }
+
+    /// Danger: the gaps that were left when a run ended hide those of further deletes, until writes are refused.
+    #[test]
+    fn new_gaps_begin_a_run_before_the_memory_is_full() {
+        let budget = MemoryBudget::of(128 << 20);
+        let usage = |resident_mib: u64, heap_mib: u64, acl_mib: u64| Usage {
+            resident: resident_mib << 20,
+            free: (heap_mib + acl_mib) << 20,
+            acl_gaps: acl_mib << 20,
+            ..Usage::default()
+        };
+        for (left, now) in [(usage(88, 0, 35), usage(88, 0, 35)), (usage(88, 35, 0), usage(97, 45, 0))] {
+            let mut compactor =
+                Compactor { run: Some(Run { passes: PASSES_MAX, ..Run::default() }), ..Compactor::default() };
+            compactor.begin_pass(&mut Tree::new(Default::default()), left, budget, 0);
+            assert!(compactor.is_due(now, budget, 0), "{now:?}");
         }
     }
 

@@ -6,7 +6,7 @@
 
 use super::{
     brake::{Brake, Moment},
-    compaction::Compactor,
+    compaction::{Compactor, Usage},
     gauge::MemoryGauge,
 };
 use crate::{
@@ -126,28 +126,32 @@ impl Reclaimer {
         let (budget, now_ms) = (context.budget, context.now_ms);
         let limit = budget.limit_bytes().unwrap_or(u64::MAX);
         context.counters.memory.pinned_bytes.set(tree.pins().map(|pin| pin.retained_bytes()).sum());
+        // The client cores free the records.
+        memory::reuse_freed();
         let mut usage = self.gauge.usage(context, tree);
         self.trimmed.0 = self.trimmed.0.min(usage.overhead());
-        if self.brake.credit() == Some(0) {
-            // Writes wait anyway, so giving memory back need not be rationed.
-            self.next_give_back_ms = 0;
-        }
         // Each thread's allocator retains freed memory.
         let excess_max = usage.slack(budget).min(limit / 32);
         let has_excess = usage.resident > 0 && usage.overhead() - self.trimmed.0 > excess_max as i64;
-        let is_urgent = has_excess && now_ms >= self.trimmed.1 + TRIM_MS
-            || usage.resident >= budget.resident_high_bytes();
+        let is_high = usage.resident >= budget.resident_high_bytes();
+        if is_high && has_excess || self.brake.credit() == Some(0) {
+            // It cannot wait, or the writes wait anyway.
+            self.next_give_back_ms = 0;
+        }
+        let is_urgent = is_high || has_excess && now_ms >= self.trimmed.1 + TRIM_MS;
         if self.give_back(tree, is_urgent, is_settled, context.clock) {
             self.begin_release(tree, usage.release(budget));
             usage = self.gauge.usage(context, tree);
             self.trimmed = (usage.overhead(), now_ms);
         }
+        let size = self.gauge.record(context, tree, usage);
+
         let is_quiet = !self.compactor.is_running() && std::mem::take(&mut self.has_become_quiet);
+        let usage = Usage { reserved: size.reserved_bytes, ..usage };
         if self.compactor.is_due(usage, budget, applied_bytes) || is_quiet {
             self.begin_pass(context, tree, applied_bytes);
         }
 
-        let size = self.gauge.record(context, tree, usage);
         // `applied_bytes` counts each record twice.
         let moment = Moment { now_ms, written_bytes: applied_bytes / 2 };
         self.brake.step(size, tree, context.sync_limit_ms, moment);
