@@ -16,7 +16,7 @@ use zkfast_config::MemoryBudget;
 use zkfast_tree::{Pin, Tree};
 use zkfast_wire::Zxid;
 
-/// A reader's progress earns at least one part in this many of the limit, however little room there is.
+/// Without room, a reader's progress still earns one part in this many of the limit.
 const LEAST_SHARE: u64 = 32;
 
 /// Writes that have overdrawn their credit pay for at most one part in this many of the reader's work.
@@ -146,9 +146,11 @@ impl Brake {
     /// Divides the room evenly over the work that the reader has left. Returns for how many milliseconds it
     /// has not advanced.
     fn follow(&mut self, reader: Pin<'_>, taken: u64, size: Measurement, now_ms: u64) -> u64 {
-        let (budget, least, progress) = (size.budget(), least_bytes(size), reader.progress());
+        let (budget, progress) = (size.budget(), reader.progress());
         let room = budget.resident_full_bytes().saturating_sub(size.steady_bytes());
-        let queued = queued_bytes_max(budget);
+        // Without room, the other half of the last memory is for the trickle, which would otherwise end early.
+        let [least, queued] =
+            [least_bytes(size), queued_bytes_max(budget)].map(|bytes| bytes.min(size.left_bytes() / 2));
         if self.slowest.is_none() {
             // Every later write waits for those that are queued already.
             self.allowed = taken + (room / 2).max(queued);

@@ -72,9 +72,13 @@ impl Measurement {
         self.limit_bytes / 100 * 95
     }
 
-    /// Whether any further growth would take memory that is promised to clients or needed by the kernel.
+    /// Growth beyond this would take memory that is promised to clients or needed by the kernel.
+    pub(super) const fn left_bytes(self) -> u64 {
+        self.last_mark_bytes().saturating_sub(self.committed_bytes())
+    }
+
     pub(super) const fn is_used_up(self) -> bool {
-        self.committed_bytes() >= self.last_mark_bytes()
+        self.left_bytes() == 0
     }
 
     pub(super) const fn budget(self) -> MemoryBudget {

@@ -199,8 +199,8 @@ fn backup_is_cancelled_only_when_its_versions_have_used_the_free_memory() {
 /// all writes until it ends.
 #[test]
 fn writes_keep_pace_with_a_slow_snapshot() {
-    // Also when other memory has already passed the mark.
-    for percent in [75, 85] {
+    // Also when other memory has already passed the mark, or is full.
+    for percent in [75, 85, 90] {
         let (mut tree, mut brake) = (filled(), Brake::default());
         (100..300).for_each(|number| write(&mut tree, &create(format!("/{number}"), VALUE.len(), None)));
         let mut snapshot = tree.snapshot();
@@ -218,7 +218,7 @@ fn writes_keep_pace_with_a_slow_snapshot() {
                 brake.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now);
             }
             let bytes = size_with_readers(percent, &tree).bytes;
-            assert!(bytes < size(percent + 10).bytes, "{percent} %: {bytes}");
+            assert!(bytes < size((percent + 10).min(95)).bytes, "{percent} %: {bytes}");
             assert!(snapshot.is_hurried() && !brake.is_overrun());
         }
         verify_content(&snapshot).expect("it is complete");
