@@ -16,6 +16,12 @@ use std::{
 use zkfast_config::log_writes::{LogWay, LogWriteKeys};
 
 #[doc(hidden)]
+#[deprecated = "only `txnLogWriter=mmap` maps the log"]
+pub const fn suits_mapping(_config: &LogConfig) -> bool {
+    false
+}
+
+#[doc(hidden)]
 impl Durability {
     #[deprecated = "`LogDevice` chooses how the log is written"]
     pub fn of_device(directory: &File) -> Self {

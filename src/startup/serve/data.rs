@@ -23,9 +23,7 @@ use zkfast_host::{
     },
 };
 use zkfast_storage::{
-    DataDirs, LogConfig, TxnLog,
-    device::suits_mapping,
-    needed_log, proven,
+    DataDirs, LogConfig, TxnLog, needed_log, proven,
     recovery::{self, Recovered, RecoveryOptions},
     replay::GapCause,
     snapshot::SnapshotOptions,
@@ -134,9 +132,7 @@ pub(super) fn open(
         None => None,
     };
     let log_config = log_config(options, dirs);
-    // A mapping needs a signal handler, which a host program must ask for.
-    let is_mapped = live.get(MAPS_LOG) || suits_mapping(&log_config) && !memory::is_left_to_host();
-    let open_log = if is_mapped { TxnLog::open_mapped } else { TxnLog::open };
+    let open_log = if live.get(MAPS_LOG) { TxnLog::open_mapped } else { TxnLog::open };
     let log = open_log(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
     let loaded = recovered.snapshot.as_ref();
     let start = StartStatus {

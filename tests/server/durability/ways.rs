@@ -1,12 +1,14 @@
 //! The ways in which the log is written, and what a killed server leaves to the next.
 
 use crate::busy_machine::has_io_uring;
+use rustix::fs::OFlags;
 use std::{
     fs::{self, File},
     path::Path,
+    time::{Duration, UNIX_EPOCH},
 };
 use support::{
-    Kind, Server, Settings, await_that, client, script,
+    Kind, Server, Settings, await_that, await_within, client, script,
     small_disk::{Medium, SmallDisk},
 };
 use zkfast_storage::{
@@ -17,6 +19,9 @@ use zkfast_storage::{
 use zkfast_wire::{OpCode, Zxid};
 
 const WRITERS: [&str; 3] = ["threads", "io_uring", "mmap"];
+
+/// With `forceSync=no`, `auto` is a writer of its own.
+const WRITERS_AND_AUTO: [&str; 4] = ["threads", "io_uring", "mmap", "auto"];
 
 /// Danger: a key forces nothing, or a container that forbids io_uring keeps a server from starting.
 #[test]
@@ -63,13 +68,80 @@ fn on_own_disk(medium: Medium, lines: &[&str]) -> Option<(tempfile::TempDir, Sma
     Some((home, disk, server))
 }
 
+/// Danger: `rsync -a` and incremental tar miss new writes, because the log keeps its size and its time.
 #[test]
-#[ignore = "needs namespaces"]
-fn log_in_memory_is_mapped_by_default() {
-    let Some((_home, _disk, server)) = on_own_disk(Medium::Tmpfs, &["txnLogWriter=auto"]) else { return };
-    server.client(10_000).create("/a", b"", 0).expect("create");
-    let maps = fs::read_to_string(format!("/proc/{}/maps", server.pid())).expect("a running server");
-    assert!(maps.lines().any(|line| line.contains("rw-s") && line.ends_with("/log.1")), "{maps}");
+#[ignore = "needs mkfs, namespaces, root"]
+fn each_write_changes_the_time_of_the_log() {
+    for (medium, sync) in [(Medium::Tmpfs, "forceSync=yes"), (Medium::Ext4, "forceSync=no")] {
+        let Some((_home, disk, server)) = on_own_disk(medium, &["txnLogWriter=auto", sync]) else { return };
+        let mut client = server.client(10_000);
+        let log = File::options().write(true).open(disk.file("version-2/log.1")).expect("a log");
+        for _ in 0..3 {
+            log.set_modified(UNIX_EPOCH).expect("a time");
+            client.set("/", b"", -1).expect("a set");
+            assert_ne!(
+                log.metadata().and_then(|found| found.modified()).ok(),
+                Some(UNIX_EPOCH),
+                "{medium:?}"
+            );
+        }
+    }
+}
+
+/// Whether the server has opened its first log with O_DIRECT.
+fn has_direct_log(server: &Server) -> bool {
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", server.pid())).expect("a running server").flatten();
+    let is_log = |entry: &fs::DirEntry| fs::read_link(entry.path()).is_ok_and(|path| path.ends_with("log.1"));
+    let flags = Vec::from_iter(descriptors.filter(is_log).filter_map(|entry| {
+        let info = format!("/proc/{}/fdinfo/{}", server.pid(), entry.file_name().display());
+        let info = fs::read_to_string(info).ok()?;
+        u32::from_str_radix(info.lines().find_map(|line| line.strip_prefix("flags:\t"))?, 8).ok()
+    }));
+    assert!(!flags.is_empty(), "the log is not open");
+    flags.into_iter().any(|flags| OFlags::from_bits_retain(flags).contains(OFlags::DIRECT))
+}
+
+/// Danger: with O_DIRECT, btrfs logs overlapping extents, and does not mount after a power cut. A failed mount
+/// would make the kernel warn, so the test checks the cause.
+#[test]
+#[ignore = "needs mkfs, namespaces, root"]
+fn log_on_btrfs_is_durable_without_direct_io() {
+    const OVERLAY: &str = r#"cd "$0" && mkdir lower upper work &&
+        mount -t overlay -o "lowerdir=$0/lower,upperdir=$0/upper,workdir=$0/work" none "$0""#;
+    for (medium, is_hidden) in [(Medium::Ext4, false), (Medium::Btrfs, false), (Medium::Btrfs, true)] {
+        for writer in WRITERS {
+            let home = support::directory();
+            let Some(disk) = SmallDisk::mount(home.path(), medium, 200, "rw") else { return };
+            if is_hidden {
+                let mut shell = script::command(&disk.launcher());
+                script::transcript(shell.args(["/bin/sh", "-c", OVERLAY]).arg(home.path().join("data")));
+            }
+            let settings = Settings::with(&[&format!("txnLogWriter={writer}")]);
+            let settings = Settings { cores: 2, launcher: disk.launcher(), ..settings };
+            let server = Server::start(Kind::Zkfast, home.path(), &settings);
+            server.client(10_000).set("/", b"acknowledged", -1).expect("a set");
+            let case = format!("{medium:?}, under overlayfs: {is_hidden}, {writer}");
+            assert_eq!(has_direct_log(&server), medium == Medium::Ext4, "{case}");
+            assert!(is_on_device(home.path(), "acknowledged"), "{case}");
+        }
+    }
+}
+
+/// Danger: with `forceSync=no`, the last writes stay in the page cache for as long as the kernel likes.
+#[test]
+#[ignore = "needs mkfs, namespaces, root"]
+fn unflushed_write_reaches_the_device_within_seconds() {
+    let lines = ["txnLogWriter=auto", "forceSync=no"];
+    let Some((home, disk, server)) = on_own_disk(Medium::Ext4, &lines) else { return };
+    server.await_log(&["written by buffered threads"]);
+    let mut client = server.client(10_000);
+    // That marker flushes the log once.
+    await_that("the log is recorded", || needed_log::read(&disk.file("version-2")) == Zxid(1));
+    client.set("/", b"acknowledged", -1).expect("a set");
+    // The kernel would take 30 s.
+    await_within(Duration::from_secs(20), "it is flushed", || {
+        is_on_device(home.path(), "acknowledged").then_some(()).ok_or(())
+    });
 }
 
 /// Danger: a write is acknowledged while it is only in the page cache.
@@ -102,7 +174,7 @@ fn is_on_device(home: &Path, text: &str) -> bool {
 #[test]
 #[ignore = "needs mkfs, namespaces, root"]
 fn unflushed_log_is_on_the_device_before_it_is_needed() {
-    for writer in WRITERS {
+    for writer in WRITERS_AND_AUTO {
         let line = format!("txnLogWriter={writer}");
         let Some((home, disk, server)) = on_own_disk(Medium::Ext4, &[&line, "forceSync=no"]) else { return };
         let _session = server.client(10_000);
@@ -117,7 +189,9 @@ fn unflushed_log_is_on_the_device_before_it_is_needed() {
 fn broken_disk_ends_the_server_with_a_message() {
     // The pages of a long write are not in the page cache yet.
     let cases = [("forceSync=yes", 10), ("forceSync=no", 10), ("forceSync=no", 900_000)];
-    for (writer, (sync, bytes)) in WRITERS.into_iter().flat_map(|writer| cases.map(|case| (writer, case))) {
+    for (writer, (sync, bytes)) in
+        WRITERS_AND_AUTO.into_iter().flat_map(|writer| cases.map(|case| (writer, case)))
+    {
         let line = format!("txnLogWriter={writer}");
         let Some((home, _disk, mut server)) = on_own_disk(Medium::Ext4, &[&line, sync]) else { return };
         let mut client = server.client(10_000);

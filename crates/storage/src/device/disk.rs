@@ -15,7 +15,7 @@ use crate::{
     markers::lock::is_at,
 };
 use memmap2::MmapMut;
-use rustix::fs::{FallocateFlags, IFlags, RenameFlags};
+use rustix::fs::{Advice, FallocateFlags, IFlags, RenameFlags};
 use std::{
     fs::{File, OpenOptions},
     io,
@@ -133,7 +133,7 @@ pub const ZERO_CHUNK_BYTES: u64 = 256 * 1024;
 /// An open log segment: the same file twice, since O_DSYNC is a property of the opening and zeros need none.
 #[derive(Debug)]
 pub struct SegmentFile {
-    /// For batches: O_DIRECT where the file system has it, and O_DSYNC with [`Durability::Dsync`].
+    /// For batches: O_DIRECT where [`LogDirectory::is_direct`], and O_DSYNC with [`Durability::Dsync`].
     pub batches: File,
     /// The way a batch is made durable.
     pub durability: Durability,
@@ -187,9 +187,19 @@ pub(crate) fn copies_on_write(directory: &Path) -> bool {
     COPY_ON_WRITE.contains(&file_system(directory))
 }
 
-/// File systems that write each block to a new place (`f_type` of statfs(2)): btrfs, bcachefs, ZFS and NILFS. Space that was
+/// Values of `f_type` in statfs(2).
+const BTRFS: u32 = 0x9123_683e;
+const OVERLAYFS: u32 = 0x794c_7630;
+
+/// File systems that write each block to a new place: btrfs, bcachefs, ZFS and NILFS. Space that was
 /// reserved there is space for the first write alone.
-const COPY_ON_WRITE: [u32; 4] = [0x9123_683e, 0xca45_1a4e, 0x2fc1_2fc1, 0x3434];
+const COPY_ON_WRITE: [u32; 4] = [BTRFS, 0xca45_1a4e, 0x2fc1_2fc1, 0x3434];
+
+/// When btrfs splits an O_DIRECT write into preallocated space, it can log overlapping extents (seen on Linux
+/// 7.3). After a power cut it then fails to mount. overlayfs hides whether it lies on btrfs.
+fn is_direct_io_safe(directory: &Path) -> bool {
+    ![BTRFS, OVERLAYFS].contains(&file_system(directory))
+}
 
 /// The real directory of logs.
 #[derive(Debug)]
@@ -197,7 +207,10 @@ pub struct LogDirectory {
     path: PathBuf,
     names: File,
     durability: Durability,
+    /// Whether the files are opened with O_DIRECT.
     direct: bool,
+    /// Batches go through the page cache in any case.
+    buffers_batches: bool,
     /// The file system writes each block to a new place, unless it is asked not to.
     copies_on_write: bool,
     /// Copy-on-write also applies to the log's files.
@@ -217,7 +230,8 @@ impl LogDirectory {
             path: path.to_owned(),
             names,
             durability,
-            direct: true,
+            direct: is_direct_io_safe(path),
+            buffers_batches: false,
             copies_on_write: copies_on_write(path),
             copies_logs: false,
             first_write_is_cheap: lacks_journal(path) && !writes_through(path),
@@ -225,13 +239,18 @@ impl LogDirectory {
         };
         // Remove these first: on a full disk they occupy the only available space.
         directory.remove_prepared_segments().map_err(io_error("remove a prepared segment"))?;
-        directory.direct = directory.probe_direct().map_err(io_error("create a file"))?;
+        directory.direct &= directory.probe_direct().map_err(io_error("create a file"))?;
         Ok(directory)
+    }
+
+    /// Has the batches of all further segments written through the page cache.
+    pub(crate) const fn buffer_batches(&mut self) {
+        self.buffers_batches = true;
     }
 
     /// Whether batches bypass the page cache here.
     pub fn is_direct(&self) -> bool {
-        self.direct
+        self.direct && !self.buffers_batches
     }
 
     /// Whether this file system takes O_DIRECT: tmpfs before Linux 6.6 and some overlays refuse it at open, others
@@ -265,13 +284,6 @@ impl LogDirectory {
         Ok(())
     }
 
-    fn flags(&self, synchronous: bool) -> i32 {
-        // Use libc's flags: rustix's DSYNC is O_SYNC, which also syncs the file's timestamps with each write.
-        let direct = if self.direct { libc::O_DIRECT } else { 0 };
-        let sync = if synchronous { libc::O_DSYNC } else { 0 };
-        direct | sync
-    }
-
     /// Bytes of the newest log file, 0 if there is none.
     pub fn last_log_bytes(&self) -> io::Result<u64> {
         match data_dirs::logs_in(&self.path)?.last() {
@@ -293,6 +305,13 @@ impl LogDirectory {
     }
 }
 
+const fn open_flags(is_direct: bool, is_synchronous: bool) -> i32 {
+    // Use libc's flags: rustix's DSYNC is O_SYNC, which also syncs the file's timestamps with each write.
+    let direct = if is_direct { libc::O_DIRECT } else { 0 };
+    let sync = if is_synchronous { libc::O_DSYNC } else { 0 };
+    direct | sync
+}
+
 impl Directory for LogDirectory {
     type File = Arc<SegmentFile>;
 
@@ -304,16 +323,20 @@ impl Directory for LogDirectory {
             .write(true)
             .create_new(true)
             .mode(0o644)
-            .custom_flags(self.flags(self.durability == Durability::Dsync))
+            .custom_flags(open_flags(self.is_direct(), self.durability == Durability::Dsync))
             .open(&path)?;
         // For `lock::await_last_writes`. If the file system does not support locks, continue without one.
         let _ = batches.try_lock();
-        let zeros =
-            match OpenOptions::new().read(true).write(true).custom_flags(self.flags(false)).open(&path) {
-                // Deleted already. It is replaced when it is to be named.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => batches.try_clone()?,
-                opened => opened?,
-            };
+        let zeros = match OpenOptions::new()
+            .read(true)
+            .write(true)
+            .custom_flags(open_flags(self.direct, false))
+            .open(&path)
+        {
+            // Deleted already. It is replaced when it is to be named.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => batches.try_clone()?,
+            opened => opened?,
+        };
         if self.copies_on_write {
             self.ask_for_place(&zeros);
         }
@@ -362,7 +385,12 @@ impl Directory for LogDirectory {
 
     fn write_zeros(&mut self, file: &Self::File, offset: u64, bytes: u64) -> io::Result<()> {
         assert!(offset.is_multiple_of(BLOCK_BYTES as u64) && bytes.is_multiple_of(BLOCK_BYTES as u64));
-        file.zeros.write_all_at(&self.zero_chunk[..bytes as usize], offset)
+        file.zeros.write_all_at(&self.zero_chunk[..bytes as usize], offset)?;
+        if !self.direct {
+            // This hint starts the writeback. Otherwise a whole segment of zeros would reach the disk at once.
+            let _ = rustix::fs::fadvise(&file.zeros, 0, None, Advice::DontNeed);
+        }
+        Ok(())
     }
 
     fn copy(&mut self, source: &Self::File, target: &Self::File, mut range: Range<u64>) -> io::Result<()> {

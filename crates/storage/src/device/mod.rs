@@ -2,7 +2,8 @@
 //!
 //! | device | pipeline | who writes |
 //! |---|---|---|
-//! | tmpfs, or `forceSync=no` | has its own thread | a mapping, where [`suits_mapping`] allows it |
+//! | tmpfs | has its own thread | threads, as below |
+//! | any, with `forceSync=no` | has its own thread | threads, into the page cache |
 //! | writes through, or has FUA | any | the ring, with O_DSYNC |
 //! | any other | has its own thread | threads; short writes the pipeline itself, while the disk is fast |
 //! | any other | shares it with clients | the ring, with a linked fsync |
@@ -22,6 +23,10 @@ mod write_back;
 #[allow(unsafe_code)]
 mod write_map;
 pub(crate) mod writer;
+
+#[allow(deprecated)]
+#[doc(hidden)]
+pub use crate::compat::suits_mapping;
 
 use crate::log::{
     failure::{LogError, LogFailure},
@@ -55,6 +60,8 @@ pub struct LogDevice {
     displaced: Vec<EndedWrite>,
     /// See [`LogConfig::writes_in_place`].
     is_in_place: bool,
+    /// Whether the batches stay in the page cache until a background flush.
+    pub(crate) is_buffered: bool,
     /// Why io_uring is unavailable, although it would suit this disk.
     refusal: Option<io::Error>,
     pub(crate) wake: Arc<OwnedFd>,
@@ -100,12 +107,10 @@ fn choose(config: &LogConfig, writes_through: bool) -> LogWay {
     config.writes.way.unwrap_or(if suits_ring { LogWay::Ring } else { LogWay::Threads })
 }
 
-/// Whether `txnLogWriter=auto` maps the log.
-#[doc(hidden)]
-pub fn suits_mapping(config: &LogConfig) -> bool {
-    let directory = &config.log_dir;
-    let suits_disk = || !config.force_sync && !copies_on_write(directory) && faults_lock_only_their_mapping();
-    config.writes.way.is_none() && config.writes_in_place && (is_in_memory(directory) || suits_disk())
+/// Whether `txnLogWriter=auto` leaves the batches in the page cache. A tmpfs has nothing to write back.
+fn suits_buffering(config: &LogConfig) -> bool {
+    let is_auto = config.writes.way.is_none();
+    is_auto && config.writes_in_place && !config.force_sync && !is_in_memory(&config.log_dir)
 }
 
 /// Before Linux 6.7, a page fault that waits for a hung disk blocks every thread that maps memory.
@@ -122,6 +127,9 @@ impl LogDevice {
     /// [`LogError`]: no thread, no file descriptor, or no ring where one is forced.
     pub fn open(config: &LogConfig, wake: RawFd, halves: &mut [Half; 2]) -> Result<Self, LogError> {
         let wake = duplicate(wake)?;
+        if suits_buffering(config) {
+            return Self::open_buffered(config, wake).map_err(|source| LogError::Helper { source });
+        }
         let writes_through = writes_through(&config.log_dir);
         let way = choose(config, writes_through);
         let (engine, refusal) = match (way == LogWay::Ring).then(|| Ring::new(Arc::clone(&wake), halves)) {
@@ -140,6 +148,12 @@ impl LogDevice {
             _ => Durability::Dsync,
         };
         Ok(Self { refusal, ..Self::of(engine, config, wake, durability) })
+    }
+
+    /// Fails if a thread cannot start.
+    fn open_buffered(config: &LogConfig, wake: Arc<OwnedFd>) -> io::Result<Self> {
+        let writer = Writer::start(Arc::clone(&wake), Some(Box::new(WriteBack::start()?)))?;
+        Ok(Self { is_buffered: true, ..Self::of(Engine::Threads(writer), config, wake, Durability::None) })
     }
 
     /// As [`Self::open`], for `txnLogWriter=mmap`.
@@ -185,7 +199,16 @@ impl LogDevice {
 
     fn of(engine: Engine, config: &LogConfig, wake: Arc<OwnedFd>, durability: Durability) -> Self {
         let is_in_place = config.writes_in_place;
-        Self { engine, is_busy: false, displaced: Vec::new(), is_in_place, refusal: None, wake, durability }
+        Self {
+            engine,
+            is_busy: false,
+            displaced: Vec::new(),
+            is_in_place,
+            is_buffered: false,
+            refusal: None,
+            wake,
+            durability,
+        }
     }
 
     pub(crate) const fn is_mapped(&self) -> bool {
@@ -214,6 +237,7 @@ impl fmt::Display for LogDevice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match &self.engine {
             Engine::Ring(_) => "io_uring",
+            Engine::Threads(_) if self.is_buffered => "buffered threads",
             Engine::Threads(_) => "threads",
             Engine::Mapped(MappedWriter { flushes: Some(_), .. }) => "mmap and io_uring",
             Engine::Mapped(_) => "mmap",

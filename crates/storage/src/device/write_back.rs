@@ -1,8 +1,11 @@
-//! Flushes a mapped log in the background, where no write waits for a flush (`forceSync=no`).
+//! Flushes a buffered or mapped log in the background, where no write waits for a flush (`forceSync=no`).
 //!
 //! The kernel would keep the pages for 30 s, and only a flush reports that it could not write them.
 
-use super::disk::SegmentFile;
+use super::{
+    disk::{LogWrite, SegmentFile},
+    writer::{BlockingWrite, write_from},
+};
 use std::{
     io,
     sync::{Arc, Mutex, MutexGuard},
@@ -69,6 +72,16 @@ impl WriteBack {
             }
         }
         Ok(())
+    }
+}
+
+/// A plain write into the page cache, which the thread flushes later.
+impl BlockingWrite for WriteBack {
+    fn write(&mut self, write: &LogWrite) -> io::Result<usize> {
+        let written = write_from(write, 0)?;
+        // Only now, or the flush could miss these bytes.
+        self.note_written(&write.file)?;
+        Ok(written)
     }
 }
 

@@ -62,7 +62,7 @@ struct Shared {
     slow_writes: AtomicU16,
     wake_wanted: AtomicBool,
     wake: Arc<OwnedFd>,
-    /// With `txnLogWriter=mmap`. Only the thread that has the write locks it.
+    /// For a mapped or buffered log. Only the thread that has the write locks it.
     copier: Option<Mutex<Box<dyn BlockingWrite>>>,
 }
 

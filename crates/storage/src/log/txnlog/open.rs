@@ -74,7 +74,10 @@ impl TxnLog {
         let device = open(&config, &mut halves)?;
         let shared = Shared::new(Some(Arc::clone(&device.wake)));
 
-        let directory = LogDirectory::open(&config.log_dir, durability.unwrap_or(device.durability))?;
+        let mut directory = LogDirectory::open(&config.log_dir, durability.unwrap_or(device.durability))?;
+        if device.is_buffered {
+            directory.buffer_batches();
+        }
         let (segment_bytes, most) = config.segment_bytes(&directory).map_err(at("look for logs"))?;
         let preparer = Preparer::new(directory, Arc::clone(&shared), segment_bytes);
         let mut preparer = if config.grows { preparer.growing_to(most) } else { preparer };
