@@ -6,6 +6,7 @@ mod sim;
 mod simulated;
 
 use sim::{
+    ailments::Ailment,
     plan::Plan,
     schedule::{self, Figures},
 };
@@ -30,6 +31,7 @@ Runs fault schedules of a simulated ensemble until one breaks an invariant.
   sim --seed S             one seed, with the last events before its end
   sim --lines N            so many events of it (100)
   sim --mutation NAME      with a fault in the protocol, to see it caught
+  sim --liveness NAME      heal only one quorum; the other voters keep this ailment, or any with `all`
 ";
 
 /// The schedule that runs.
@@ -42,11 +44,19 @@ struct Options {
     replay: bool,
     lines: usize,
     mutation: Option<Mutation>,
+    ailments: Vec<Ailment>,
 }
 
 fn options() -> Result<Options, String> {
-    let mut options =
-        Options { from: 0, seeds: u64::MAX, failures: 0, replay: false, lines: 100, mutation: None };
+    let mut options = Options {
+        from: 0,
+        seeds: u64::MAX,
+        failures: 0,
+        replay: false,
+        lines: 100,
+        mutation: None,
+        ailments: Vec::new(),
+    };
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         if word == "--help" {
@@ -63,6 +73,13 @@ fn options() -> Result<Options, String> {
             "--mutation" => {
                 let named = Mutation::named(&value);
                 options.mutation = Some(named.ok_or(format!("mutations: {:?}", Mutation::OF_ZAB))?);
+            }
+            "--liveness" => {
+                let is_named = |ailment: &Ailment| value == "all" || value == format!("{ailment:?}");
+                options.ailments = Ailment::ALL.into_iter().filter(is_named).collect();
+                if options.ailments.is_empty() {
+                    return Err(format!("ailments: all, {:?}", Ailment::ALL));
+                }
             }
             _ => return Err(format!("{word}: unknown\n\n{HELP}")),
         }
@@ -92,6 +109,7 @@ fn main() -> ExitCode {
         let seed = options.from + count;
         AT.store(seed, Ordering::Relaxed);
         let plan = Plan { mutation: options.mutation, ..Plan::from_seed(seed) };
+        let plan = if options.ailments.is_empty() { plan } else { plan.with_ailments(&options.ailments) };
         match schedule::run(&plan) {
             Ok(figures) => total.add(figures),
             Err(violation) if failures < options.failures => {

@@ -2,6 +2,7 @@
 //! network that take their time.
 
 use super::{
+    ailments::{Ailment, NEVER_US},
     checks::Check,
     plan::Sabotage,
     world::{Message, SYNC_LIMIT_TICKS, TICK_MS, What, World},
@@ -53,7 +54,7 @@ impl World {
                 self.links[link.0 as usize].held[side] = true;
             }
             Effect::SaveEpoch { file, epoch } => {
-                let delay_us = self.disk_us(server);
+                let delay_us = if self.is_data_dir_hung(server) { NEVER_US } else { self.disk_us(server) };
                 let free_at_us = self.servers[server].epochs_free_at_us.max(self.now_us) + delay_us;
                 self.servers[server].epochs_free_at_us = free_at_us;
                 let whom = self.whom(server);
@@ -201,6 +202,9 @@ impl World {
 
     /// How long a disk operation takes.
     pub fn disk_us(&mut self, server: usize) -> u64 {
+        if self.ails(server, Ailment::DiskHangs) {
+            return NEVER_US;
+        }
         let slow = if self.servers[server].slow_until_us > self.now_us { 100 } else { 1 };
         let max_us = self.plan.flush_us_max;
         self.rng.between(20, max_us.max(21)) * slow
@@ -210,7 +214,7 @@ impl World {
         let state = &mut self.servers[server];
         let count = state.disk.entries().len();
         let Some(node) = &state.node else { return };
-        let hangs = state.flush_us == Some(u64::MAX);
+        let hangs = state.flush_us == Some(u64::MAX) || count > state.records_max;
         if state.flushing || state.busy || hangs || count == state.disk.synced() {
             return;
         }
@@ -236,6 +240,14 @@ impl World {
         let is_over = since.is_some_and(|(_, at_us)| now_us - at_us >= SYNC_LIMIT_TICKS * TICK_MS * 1000);
         if is_over && self.plan.sabotage != Some(Sabotage::HangIsBorne) {
             return self.step(server, Event::GiveUp { because: Trouble::DiskHangs });
+        }
+        let leads = |world: &Self| world.servers[server].serving == Some(Service::Leading);
+        if self.ails(server, Ailment::DiskFull)
+            && leads(self)
+            && !self.servers[server].has_stepped_down_for_space
+        {
+            self.step(server, Event::GiveUp { because: Trouble::DiskFull })?;
+            self.servers[server].has_stepped_down_for_space = !leads(self);
         }
         Ok(())
     }
@@ -281,7 +293,7 @@ impl World {
             }
             What::Flushed { count, epoch, zxid, .. } => return self.flushed(server, count, epoch, zxid),
             What::EpochSaved { file, epoch } => {
-                if self.crash_at_disk_now() {
+                if self.crash_at_disk_now() || self.ails(server, Ailment::CrashesAtEpoch) {
                     if let Some(store) = &self.servers[server].store {
                         store.tear_epoch(file);
                     }
@@ -379,6 +391,7 @@ impl World {
             What::Reconfig => return self.reconfig(server),
             What::AskAgain => return self.ask_again(server),
             What::Prove => self.prove(server),
+            What::Crash => self.crash(server),
             What::Snapshot => {
                 self.prove(server);
                 self.snapshot(server)?;

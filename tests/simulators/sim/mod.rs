@@ -5,6 +5,7 @@
 #![allow(missing_docs, reason = "a test")]
 #![allow(dead_code, reason = "the endless mode, a crate of its own, uses more of these rooms")]
 
+pub mod ailments;
 mod batches;
 #[cfg(test)]
 mod changes;
@@ -14,6 +15,7 @@ mod damage;
 mod disk;
 mod driver;
 mod faults;
+mod liveness;
 mod members;
 mod network;
 pub mod plan;

@@ -2,6 +2,7 @@
 //! as TCP does. Election messages are also lost and repeated, as connections come and go.
 
 use super::{
+    ailments::Ailment,
     checks::Check,
     disk::Entry,
     plan::Sabotage,
@@ -30,7 +31,12 @@ impl World {
     }
 
     pub fn dialled(&mut self, server: usize, leader: usize, is_master: bool) -> Check {
-        let cut_off = self.blocked[server][leader] || self.blocked[leader][server];
+        if self.ails(leader, Ailment::PortDrops) {
+            return Ok(());
+        }
+        let cut_off = self.blocked[server][leader]
+            || self.blocked[leader][server]
+            || self.is_dial_refused(server, leader);
         if !self.is_up(leader) || cut_off || !self.can_dial(server, leader) {
             return self.step(server, Event::DialFailed { leader: ServerId(leader as i64 + 1) });
         }
@@ -44,6 +50,7 @@ impl World {
             free_at_us: [self.now_us, accepted_at_us],
             held: [false; 2],
             broken: false,
+            is_stalled: [false; 2],
         });
         let whom = self.whom(leader);
         self.at(accepted_at_us, whom, What::Accepted { link, is_master });
@@ -55,11 +62,12 @@ impl World {
     pub fn send(&mut self, link: LinkId, server: usize, message: Message) {
         let side = self.side(link, server);
         let latency_us = self.latency_us();
+        let (to, is_lost) = (1 - side, self.is_lost(server, &message));
         let state = &mut self.links[link.0 as usize];
-        if !state.open[side] || state.broken {
+        state.is_stalled[to] |= is_lost;
+        if !state.open[side] || state.broken || state.is_stalled[to] {
             return;
         }
-        let to = 1 - side;
         let at_us = state.free_at_us[to].max(self.now_us + latency_us);
         state.free_at_us[to] = at_us;
         state.wire[to].push_back((at_us, message));
@@ -172,7 +180,7 @@ impl World {
         }
         self.shut(link, side);
         let to = 1 - side;
-        if !self.links[link].open[to] {
+        if !self.links[link].open[to] || self.links[link].is_stalled[to] {
             return;
         }
         let abrupt = self.rng.chance(30);

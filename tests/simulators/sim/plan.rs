@@ -1,7 +1,7 @@
 //! The shape of one schedule: how many servers, which faults, how often. Each seed enables another subset (swarm
 //! testing): a fault that always hides another would hide it only in some seeds.
 
-use super::rng::Rng;
+use super::{ailments::Ailment, liveness, rng::Rng, world::INIT_LIMIT_TICKS};
 use zkfast_mutation::Mutation;
 use zkfast_zab::LEADER_TIMEOUT_MS_MIN;
 
@@ -128,6 +128,11 @@ pub struct Plan {
     pub masters: bool,
     /// An operator adds and removes the spares by rolling changes of the lines.
     pub rolls: bool,
+    /// The kinds of permanent faults. If there are any, the schedule is in [liveness mode](super::liveness).
+    pub ailments: Vec<Ailment>,
+    /// The weight of each voter, all in one group; empty for a plain majority.
+    pub weights: Vec<u64>,
+    pub init_limit_ticks: u64,
 }
 
 /// Every so many seeds the servers have real trees and real files: such a schedule costs some twenty others.
@@ -183,6 +188,9 @@ impl Plan {
             spares: 0,
             masters: false,
             rolls: false,
+            ailments: Vec::new(),
+            weights: Vec::new(),
+            init_limit_ticks: INIT_LIMIT_TICKS,
         };
         if seed >= MASTERS_FROM && seed % 9 == 1 {
             return plan.with_rolls();
@@ -213,6 +221,31 @@ impl Plan {
             loss: Loss::Never,
             active_us: 2 * self.active_us,
             write_every_us: self.write_every_us.max(5_000),
+            ..self
+        }
+    }
+
+    /// The same random faults in [liveness mode](super::liveness), for three or five voters.
+    pub fn with_ailments(self, ailments: &[Ailment]) -> Self {
+        let mut rng = Rng::new(self.seed.rotate_left(56));
+        let voters = *rng.pick(&[3, 5]);
+        let weighted = if rng.chance(25) { voters } else { 0 };
+        // The first voter has a weight in any case.
+        let weights = (0..weighted).map(|voter| rng.between(u64::from(voter == 0), 3)).collect();
+        Self {
+            ailments: ailments.to_vec(),
+            init_limit_ticks: liveness::INIT_LIMIT_TICKS,
+            voters,
+            weights,
+            groups: false,
+            active_us: self.active_us / 2,
+            first_counter: 1,
+            real: false,
+            leaves_down: false,
+            loss: Loss::Never,
+            reconfigs: false,
+            spares: 0,
+            rolls: false,
             ..self
         }
     }
@@ -262,6 +295,11 @@ impl Plan {
         }
         if self.groups {
             text += "group.1=1:2:3\ngroup.2=4:5\ngroup.3=6:7\nweight.1=2\nweight.5=2\n";
+        }
+        if !self.weights.is_empty() {
+            let ids: Vec<_> = (1..=self.voters).map(|id| id.to_string()).collect();
+            text += &format!("group.1={}\n", ids.join(":"));
+            text.extend(ids.iter().zip(&self.weights).map(|(id, weight)| format!("weight.{id}={weight}\n")));
         }
         text + "version=0"
     }

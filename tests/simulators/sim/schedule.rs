@@ -3,6 +3,7 @@
 use super::{
     checks::{Check, Violation},
     disk::Disk,
+    liveness,
     plan::Plan,
     rolling,
     world::{What, World},
@@ -75,6 +76,9 @@ fn figures(world: &World) -> Figures {
 fn live(world: &mut World) -> Check {
     if world.plan.rolls {
         return rolling::live(world);
+    }
+    if !world.plan.ailments.is_empty() {
+        return liveness::live(world);
     }
     let end_us = world.now_us + world.plan.active_us;
     if world.plan.leaves_down {

@@ -2,6 +2,7 @@
 //! time and, at equal times, by the order in which it was caused; everything else is chance from the seed.
 
 use super::{
+    ailments::Ailment,
     checks::{Check, Checks, Violation},
     clients::Clients,
     disk::{Disk, Entry},
@@ -108,6 +109,8 @@ pub enum What {
     Snapshot,
     /// What is known to be committed is stored.
     Prove,
+    /// The next crash of a crash loop.
+    Crash,
 }
 
 /// Whom it happens to.
@@ -173,6 +176,8 @@ pub struct Link {
     pub held: [bool; 2],
     /// Nothing passes any more; the ends have yet to notice.
     pub broken: bool,
+    /// Nothing more reaches this side, which is not told so.
+    pub is_stalled: [bool; 2],
 }
 
 pub struct Server {
@@ -209,6 +214,10 @@ pub struct Server {
     pub known: Option<(usize, Entry)>,
     pub members: Acquaintance,
     pub was_falsified: bool,
+    pub ailment: Option<Ailment>,
+    /// No flush completes beyond so many entries, because the disk is full.
+    pub records_max: usize,
+    pub has_stepped_down_for_space: bool,
 }
 
 pub struct World {
@@ -388,8 +397,8 @@ impl World {
         Config {
             keys: ProtocolKeys {
                 tick_ms: TICK_MS,
-                init_limit_ticks: INIT_LIMIT_TICKS,
-                connect_limit_ticks: INIT_LIMIT_TICKS,
+                init_limit_ticks: self.plan.init_limit_ticks,
+                connect_limit_ticks: self.plan.init_limit_ticks,
                 sync_limit_ticks: SYNC_LIMIT_TICKS,
                 notification_interval_ms_min: 40,
                 notification_interval_ms_max: 1000,
@@ -445,6 +454,7 @@ impl World {
         state.node = Some(node);
         self.servers.iter_mut().for_each(|other| other.alone_since_us = None);
         self.note(server, || "starts".to_owned());
+        self.plan_crash(server);
         let whom = self.whom(server);
         let delay_us = self.rng.below(10_000);
         self.after(delay_us, whom, What::Tick);
@@ -604,6 +614,9 @@ impl Server {
             clients: Clients::default(),
             known: None,
             was_falsified: false,
+            ailment: None,
+            records_max: usize::MAX,
+            has_stepped_down_for_space: false,
             members: Acquaintance::default(),
         }
     }

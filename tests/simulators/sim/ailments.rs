@@ -1,0 +1,130 @@
+//! Faults of one server that never heal, and what each does to its links and its disks.
+
+use super::{
+    checks::Check,
+    world::{Deed, Message, What, Whom, World},
+};
+use zkfast_wire::Packet;
+
+/// A disk operation of this duration outlasts every schedule.
+pub const NEVER_US: u64 = 1 << 50;
+
+/// A permanent fault of a server that keeps running.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Ailment {
+    /// Its quorum port refuses connections.
+    PortRejects,
+    /// Connections to its quorum port get no answer.
+    PortDrops,
+    /// Every learner link from it or to it ends in the handshake.
+    HandshakesFail,
+    /// It receives nothing.
+    Deaf,
+    /// Nothing that it sends arrives.
+    Mute,
+    /// It exchanges packets with only one other server.
+    OnePeer,
+    /// A learner link stalls at the first record or snapshot that this server sends on it.
+    LargePacketsLost,
+    /// As a leader it refuses writes. Its log takes [`RESERVE_RECORDS`] more records.
+    DiskFull,
+    /// No write to its only disk ends.
+    DiskHangs,
+    /// Its log works, and no other write ends.
+    DataDirHangs,
+    /// It crashes at each write of an epoch, and is restarted.
+    CrashesAtEpoch,
+    /// It crashes within 1 s of each start, and is restarted.
+    CrashesSoon,
+}
+
+/// The records that fit into the preallocated part of a full disk's log.
+const RESERVE_RECORDS: usize = 150;
+
+impl Ailment {
+    pub const ALL: [Self; 12] = [
+        Self::PortRejects,
+        Self::PortDrops,
+        Self::HandshakesFail,
+        Self::Deaf,
+        Self::Mute,
+        Self::OnePeer,
+        Self::LargePacketsLost,
+        Self::DiskFull,
+        Self::DiskHangs,
+        Self::DataDirHangs,
+        Self::CrashesAtEpoch,
+        Self::CrashesSoon,
+    ];
+
+    /// Whether only `initLimit` can end an attempt of this server to lead.
+    pub const fn is_silent(self) -> bool {
+        matches!(self, Self::PortDrops | Self::LargePacketsLost)
+    }
+}
+
+impl World {
+    pub fn ails(&self, server: usize, ailment: Ailment) -> bool {
+        self.servers[server].ailment == Some(ailment)
+    }
+
+    /// The ailment begins. Links that it does not concern stay up.
+    pub fn infect(&mut self, server: usize, ailment: Ailment) {
+        self.note(server, || format!("ails from {ailment:?}"));
+        self.servers[server].ailment = Some(ailment);
+        match ailment {
+            Ailment::Deaf => self.block(|_, to| to == server),
+            Ailment::Mute => self.block(|from, _| from == server),
+            Ailment::OnePeer => {
+                let peer = self.any_server();
+                self.block(|from, to| from == server && to != peer || to == server && from != peer);
+            }
+            Ailment::DiskFull => {
+                let state = &mut self.servers[server];
+                state.records_max = state.disk.entries().len() + RESERVE_RECORDS;
+            }
+            Ailment::DiskHangs => self.servers[server].flush_us = Some(u64::MAX),
+            Ailment::CrashesSoon => self.plan_crash(server),
+            Ailment::PortRejects
+            | Ailment::PortDrops
+            | Ailment::HandshakesFail
+            | Ailment::LargePacketsLost
+            | Ailment::DataDirHangs
+            | Ailment::CrashesAtEpoch => {}
+        }
+    }
+
+    /// Called at each start.
+    pub fn plan_crash(&mut self, server: usize) {
+        if self.ails(server, Ailment::CrashesSoon) {
+            let delay_us = self.rng.between(5_000, 1_000_000);
+            self.after(delay_us, self.whom(server), What::Crash);
+        }
+    }
+
+    /// Whether a dial of `server` cannot end in a link to `leader`.
+    pub fn is_dial_refused(&self, server: usize, leader: usize) -> bool {
+        self.ails(leader, Ailment::PortRejects)
+            || self.ails(leader, Ailment::HandshakesFail)
+            || self.ails(server, Ailment::HandshakesFail)
+    }
+
+    pub fn is_lost(&self, sender: usize, message: &Message) -> bool {
+        let is_large = matches!(
+            message,
+            Message::Image(..) | Message::Packet(Packet::Proposal { .. } | Packet::Inform { .. })
+        );
+        is_large && self.ails(sender, Ailment::LargePacketsLost)
+    }
+
+    pub fn is_data_dir_hung(&self, server: usize) -> bool {
+        self.ails(server, Ailment::DiskHangs) || self.ails(server, Ailment::DataDirHangs)
+    }
+
+    /// Stops a server, and starts it again after `down_us`.
+    pub fn restart(&mut self, server: usize, down_us: u64) -> Check {
+        self.kill(server);
+        self.after(down_us, Whom::World(Deed::Start(server)), What::Tick);
+        self.run(self.now_us + down_us, |_| false)
+    }
+}

@@ -1,0 +1,168 @@
+//! The liveness mode: after the random faults only one quorum heals, and each other voter gets an [`Ailment`].
+//!
+//! The healthy quorum must commit, commit again soon after a routine leader change, and then keep its leader.
+
+use super::{
+    ailments::Ailment,
+    checks::Check,
+    members::index_of,
+    records::session_of,
+    world::{SYNC_LIMIT_TICKS, TICK_MS, What, World},
+};
+use zkfast_zab::{Node, Service};
+
+/// The interval between the writes that test the service.
+const WRITE_EVERY_US: u64 = 50_000;
+
+/// The sessions of those writes belong to a life that no server reaches.
+const OWN_LIFE: u32 = 1 << 23;
+
+/// The time for an election with one failed attempt of a sick member, if no timeout of the protocol is needed.
+const ATTEMPT_US: u64 = 3_000_000;
+
+/// The epochs that one leader change may use for each voter.
+const EPOCHS_PER_VOTER: i64 = 2;
+
+/// `initLimit` in this mode. It is far above [`ATTEMPT_US`], so that a wait for it is a failure.
+pub const INIT_LIMIT_TICKS: u64 = 100;
+
+const INIT_LIMIT_US: u64 = INIT_LIMIT_TICKS * TICK_MS * 1000;
+const SYNC_LIMIT_US: u64 = SYNC_LIMIT_TICKS * TICK_MS * 1000;
+
+pub fn live(world: &mut World) -> Check {
+    world.run(world.now_us + world.plan.active_us + 1, |_| false)?;
+    // In the other schedules the ailments begin in whatever state the random faults have left.
+    if world.rng.chance(70) {
+        world.run(world.now_us + 4 * INIT_LIMIT_US, World::is_healthy)?;
+    }
+    let sick = choose_sick(world);
+    let has_longest_log = world.rng.chance(50);
+    for server in &sick {
+        let ailment = *world.rng.pick(&world.plan.ailments.clone());
+        world.infect(*server, ailment);
+    }
+    // The random faults may have left a wait for initLimit.
+    await_service(world, attempts_us(world, &sick) + 2 * INIT_LIMIT_US)?;
+
+    let epoch = newest_epoch(world);
+    change_leader(world, &sick, has_longest_log)?;
+    await_service(world, attempts_us(world, &sick))?;
+    await_lasting_leader(world, &sick)?;
+    let (used, crashes) =
+        (newest_epoch(world) - epoch, |server: &usize| world.ails(*server, Ailment::CrashesSoon));
+    if used > EPOCHS_PER_VOTER * world.plan.voters as i64 && !sick.iter().any(crashes) {
+        return world
+            .violated("FewEpochs", format!("{used} epochs for one leader change: {}", describe(world)));
+    }
+    Ok(())
+}
+
+/// As many voters as a quorum can do without, in some schedules fewer. High ids are preferred, because they win elections.
+fn choose_sick(world: &mut World) -> Vec<usize> {
+    let mut sick = Vec::new();
+    let voters: Vec<_> = world.checks.last_members().1.voters().map(|voter| index_of(voter.id)).collect();
+    for _ in 0..world.rng.between(1, 2 * voters.len() as u64) {
+        let server = *world.rng.pick(&voters).max(world.rng.pick(&voters));
+        if !sick.contains(&server) && is_quorum_without(world, &[&sick[..], &[server]].concat()) {
+            sick.push(server);
+        }
+    }
+    sick
+}
+
+fn is_quorum_without(world: &World, absent: &[usize]) -> bool {
+    let others = (0..world.servers.len()).filter(|server| !absent.contains(server));
+    world.can_go_on(&others.collect::<Vec<_>>())
+}
+
+/// The time in which a healthy quorum must commit: each sick member may fail once as the leader.
+fn attempts_us(world: &World, sick: &[usize]) -> u64 {
+    let attempt_us = |server: &usize| match world.servers[*server].ailment {
+        Some(ailment) if ailment.is_silent() => 2 * INIT_LIMIT_US + ATTEMPT_US,
+        _ => SYNC_LIMIT_US + ATTEMPT_US,
+    };
+    sick.iter().map(attempt_us).sum::<u64>().max(ATTEMPT_US)
+}
+
+/// A handover, a restart of the leader, or its end. With `has_longest_log`, a sick follower alone gets its last proposal.
+fn change_leader(world: &mut World, sick: &[usize], has_longest_log: bool) -> Check {
+    let Some(leader) = newest_leader(world) else { return Ok(()) };
+    if !has_longest_log && world.rng.chance(40) {
+        write(world)?;
+        world.after(0, world.whom(leader), What::HandOver);
+        return world.run(world.now_us + SYNC_LIMIT_US, |world| newest_leader(world) != Some(leader));
+    }
+    let holder = if has_longest_log { sick.first().copied() } else { None };
+    if holder.is_some() || world.rng.chance(50) {
+        for link in world.links.iter_mut().filter(|link| link.ends[1] == leader) {
+            link.is_stalled[0] |= Some(link.ends[0]) != holder;
+        }
+        write(world)?;
+        world.run(world.now_us + world.plan.latency_us_max + 2 * world.plan.flush_us_max, |_| false)?;
+    }
+    if world.rng.chance(50) && is_quorum_without(world, &[sick, &[leader]].concat()) {
+        world.down.push(leader);
+    }
+    let down_us = *world.rng.pick(&[5_000, 300_000, 3_000_000]);
+    world.restart(leader, down_us)
+}
+
+/// The leader with the latest epoch. An earlier one may not know yet that it was replaced.
+fn newest_leader(world: &World) -> Option<usize> {
+    let leaders =
+        (0..world.servers.len()).filter(|server| world.servers[*server].serving == Some(Service::Leading));
+    leaders.max_by_key(|server| world.servers[*server].node.as_ref().map(Node::epoch))
+}
+
+fn newest_epoch(world: &World) -> i64 {
+    world.servers.iter().filter_map(|server| server.disk.accepted_epoch).max().map_or(0, |epoch| epoch.0)
+}
+
+/// Submits one write, unless no leader takes it.
+fn write(world: &mut World) -> Check {
+    let takes_writes =
+        |leader: &usize| !world.ails(*leader, Ailment::DiskFull) && !world.servers[*leader].busy;
+    let Some(leader) = newest_leader(world).filter(takes_writes) else { return Ok(()) };
+    world.next_payload += 1;
+    let payload = world.next_payload;
+    world.submit(leader, session_of(leader, OWN_LIFE, payload), payload)
+}
+
+/// Writes until one of these writes is committed.
+fn await_service(world: &mut World, limit_us: u64) -> Check {
+    let (first, until_us) = (world.next_payload + 1, world.now_us + limit_us);
+    let has_committed =
+        |world: &World| world.checks.committed().last().is_some_and(|last| last.payload >= first);
+    while !has_committed(world) {
+        if world.now_us >= until_us {
+            return world
+                .violated("HealthyQuorumServes", format!("no commit in {limit_us} us: {}", describe(world)));
+        }
+        write(world)?;
+        world.run(world.now_us + WRITE_EVERY_US, has_committed)?;
+    }
+    Ok(())
+}
+
+/// One leader must commit for longer than any timeout. Each sick member may lose the leadership once before that.
+fn await_lasting_leader(world: &mut World, sick: &[usize]) -> Check {
+    for _ in 0..=2 * sick.len() + 1 {
+        let (epoch, until_us) =
+            (world.checks.committed_last().epoch(), world.now_us + INIT_LIMIT_US + ATTEMPT_US);
+        while world.checks.committed_last().epoch() == epoch {
+            if world.now_us >= until_us {
+                return Ok(());
+            }
+            world.run(world.now_us + 4 * WRITE_EVERY_US, |_| false)?;
+            await_service(world, attempts_us(world, sick))?;
+        }
+    }
+    world.violated("LeaderStays", describe(world))
+}
+
+fn describe(world: &World) -> String {
+    let servers = world.servers.iter().map(|server| {
+        (server.ailment, server.node.as_ref().map(|node| (node.role(), node.epoch().0, node.appended())))
+    });
+    format!("{:?}", servers.collect::<Vec<_>>())
+}
