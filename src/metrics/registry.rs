@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use zkfast_wire::{ServerId, Zxid};
 
+use super::DiskFault;
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters};
 use super::environment;
 use super::events::EnsembleEvents;
@@ -39,6 +40,7 @@ pub struct MetricsRegistry {
     /// By kind of port, then by certificate.
     certificate_days: Mutex<BTreeMap<&'static str, BTreeMap<String, f64>>>,
     disks: Mutex<Vec<DiskSpace>>,
+    disk_fault: Mutex<Option<DiskFault>>,
     events: Mutex<EnsembleEvents>,
     notice: Mutex<Option<String>>,
     settings: ConfStatus,
@@ -79,6 +81,7 @@ impl MetricsRegistry {
             core_cpu_ms: Mutex::default(),
             certificate_days: Mutex::default(),
             disks: Mutex::default(),
+            disk_fault: Mutex::default(),
             events: Mutex::new(EnsembleEvents::new(cfg.server_id.unwrap_or_default(), Instant::now())),
             settings: ConfStatus {
                 client_port,
@@ -183,6 +186,12 @@ impl MetricsRegistry {
     /// Sets the space of the data directories.
     pub(crate) fn set_disks(&self, disks: Vec<DiskSpace>) {
         *locked(&self.disks) = disks;
+    }
+
+    /// Sets or clears the fault of this member's disks. The pipeline calls it once a tick.
+    #[allow(dead_code, reason = "the pipeline does not report disk faults yet")]
+    pub(crate) fn set_disk_fault(&self, fault: Option<DiskFault>) {
+        *locked(&self.disk_fault) = fault;
     }
 
     /// The ensemble events. The pipeline takes this lock once a tick: hold it for no more than a moment.
