@@ -133,6 +133,12 @@ mutations! {
         CopyOutvotes,
         /// A leader that may have been replaced refills a member that has forgotten its promises.
         RefilledUnconfirmed,
+        /// A member stands for election again at once, whatever became of its last attempt.
+        UnfitMemberStands,
+        /// A member whose disk hangs takes part in elections.
+        HungMemberVotes,
+        /// A leader with a full disk hands over only once, although its followers report space.
+        FullLeaderStays,
     }
     server {
         /// A member votes although its log ends before what it recorded as committed.

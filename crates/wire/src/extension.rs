@@ -12,6 +12,7 @@ const HEARTBEAT: i64 = i64::MAX - 2;
 const JOINT: i64 = i64::MAX - 3;
 const SNAPSHOT_RECEIPT: i64 = i64::MAX - 4;
 const BRAKING: i64 = i64::MAX - 5;
+const DISK_REPORT: i64 = i64::MAX - 6;
 
 /// The int after the long of a `REPAIR` message.
 const REPORT: &[u8] = &2_i32.to_be_bytes();
@@ -57,11 +58,15 @@ pub enum PeerExtension {
     SnapshotReceipt,
     /// The leader slows writes for a snapshot, so the learner should forward few at a time.
     Braking,
+    /// Whether a learner's disks work and have space.
+    DiskReport {
+        has_space: bool,
+    },
 }
 
 impl PeerExtension {
     /// PINGs from this zxid on are extensions, even if this release cannot decode them.
-    pub const FIRST_ZXID: Zxid = Zxid(BRAKING);
+    pub const FIRST_ZXID: Zxid = Zxid(DISK_REPORT);
 
     pub fn packet(self) -> Packet {
         let (zxid, longs, rest): (_, &[u64], &[u8]) = match self {
@@ -77,6 +82,7 @@ impl PeerExtension {
             Self::Echo { sent_ms, is_slow: true } => (HEARTBEAT, &[sent_ms, 1], &[]),
             Self::SnapshotReceipt => (SNAPSHOT_RECEIPT, &[], &[]),
             Self::Braking => (BRAKING, &[], &[]),
+            Self::DiskReport { has_space } => (DISK_REPORT, &[has_space.into()], &[]),
         };
         let data = longs.iter().flat_map(|long| long.to_be_bytes()).chain(rest.iter().copied());
         Packet::Ping { zxid: Zxid(zxid), touched: Some(data.collect()) }
@@ -110,6 +116,7 @@ impl PeerExtension {
             (HEARTBEAT, Some(sent_ms), slow, _) => Self::Echo { sent_ms, is_slow: slow == Some(1) },
             (SNAPSHOT_RECEIPT, ..) => Self::SnapshotReceipt,
             (BRAKING, ..) => Self::Braking,
+            (DISK_REPORT, Some(space), ..) => Self::DiskReport { has_space: space == 1 },
             _ => return None,
         })
     }
@@ -191,6 +198,7 @@ mod tests {
             (PeerExtension::Joint { zxid: Zxid::new(Epoch(5), 6), time_ms: 7 }, 3, &[5, 6, 0, 7]),
             (PeerExtension::SnapshotReceipt, 4, &[]),
             (PeerExtension::Braking, 5, &[]),
+            (PeerExtension::DiskReport { has_space: true }, 6, &[0, 1]),
         ] {
             let zxid = Zxid(i64::MAX - below_max);
             let data: Bytes = ints.iter().copied().flat_map(i32::to_be_bytes).collect();

@@ -8,6 +8,19 @@ use zkfast_wire::{
     quorum::{Batch, ForwardedRequest},
 };
 
+/// The state of a member's disks.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DiskState {
+    #[default]
+    Working,
+    /// The log's disk has no space for another log file.
+    Full,
+    /// A write to one of them has not completed for syncLimit.
+    Hung,
+}
+
 /// Something that happened. The driver (the pipeline core, or the simulator) delivers events one at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -45,6 +58,10 @@ pub enum Event {
         /// The last record that the flush covered.
         zxid: Zxid,
     },
+    /// The state of the disks has changed. With a full disk a member lets others stand for election. With a hung
+    /// disk it abstains, and keeps only a role in which it already serves.
+    #[doc(hidden)]
+    Disk(DiskState),
     /// An epoch file is on disk: written, synced, renamed, directory synced.
     EpochSaved {
         /// Which file.
@@ -188,7 +205,7 @@ pub enum Event {
         /// Whether it lives.
         valid: bool,
     },
-    /// On the leader: step down and stay out of the next election, if the other voters are a quorum.
+    /// On the leader: step down, if the other voters are a quorum. For [`Trouble::DiskFull`] they must have space.
     /// A learner leaves its leader if the reason is [`Trouble::DiskHangs`].
     GiveUp {
         /// The reason for stepping down.

@@ -9,6 +9,9 @@ use zkfast_wire::Packet;
 /// A disk operation of this duration outlasts every schedule.
 pub const NEVER_US: u64 = 1 << 50;
 
+/// The least time for which a server in a crash loop is down: systemd's default `RestartSec`.
+pub const RESTART_US_MIN: u64 = 100_000;
+
 /// A permanent fault of a server that keeps running.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ailment {
@@ -117,8 +120,13 @@ impl World {
         is_large && self.ails(sender, Ailment::LargePacketsLost)
     }
 
-    pub fn is_data_dir_hung(&self, server: usize) -> bool {
-        self.ails(server, Ailment::DiskHangs) || self.ails(server, Ailment::DataDirHangs)
+    /// A write to dataDir begins. Returns whether it hangs.
+    pub fn begin_data_write(&mut self, server: usize) -> bool {
+        let hangs = self.ails(server, Ailment::DiskHangs) || self.ails(server, Ailment::DataDirHangs);
+        if hangs {
+            self.servers[server].data_hung_since_us.get_or_insert(self.now_us);
+        }
+        hangs
     }
 
     /// Stops a server, and starts it again after `down_us`.

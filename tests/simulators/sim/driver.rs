@@ -9,7 +9,7 @@ use super::{
 };
 use bytes::Bytes;
 use zkfast_wire::{Packet, Zxid, quorum::ForwardedRequest};
-use zkfast_zab::{Effect, EpochFile, Event, LinkId, MembersNotice, Node, Service, Trouble};
+use zkfast_zab::{DiskState, Effect, EpochFile, Event, LinkId, MembersNotice, Node, Service, Trouble};
 
 /// Troubles that no fault explains: FIFO links and this leader never cause them. (`Zab.tla`: `ShouldNotBeTriggered`.)
 const IMPOSSIBLE: [Trouble; 5] = [
@@ -54,7 +54,7 @@ impl World {
                 self.links[link.0 as usize].held[side] = true;
             }
             Effect::SaveEpoch { file, epoch } => {
-                let delay_us = if self.is_data_dir_hung(server) { NEVER_US } else { self.disk_us(server) };
+                let delay_us = if self.begin_data_write(server) { NEVER_US } else { self.disk_us(server) };
                 let free_at_us = self.servers[server].epochs_free_at_us.max(self.now_us) + delay_us;
                 self.servers[server].epochs_free_at_us = free_at_us;
                 let whom = self.whom(server);
@@ -229,7 +229,7 @@ impl World {
         self.after(delay_us, whom, what);
     }
 
-    /// A member gives up its role when its disk hangs (`pipeline/peers/disk.rs`).
+    /// Reports a full or hung disk, for which a member may give up its role (`pipeline/peers/disk.rs`).
     fn look_after_disk(&mut self, server: usize) -> Check {
         let now_us = self.now_us;
         let state = &mut self.servers[server];
@@ -237,19 +237,23 @@ impl World {
         let is_stuck = synced < state.disk.entries().len();
         let since = state.stuck_since_us.filter(|(count, _)| is_stuck && *count == synced);
         state.stuck_since_us = since.or_else(|| is_stuck.then_some((synced, now_us)));
-        let is_over = since.is_some_and(|(_, at_us)| now_us - at_us >= SYNC_LIMIT_TICKS * TICK_MS * 1000);
-        if is_over && self.plan.sabotage != Some(Sabotage::HangIsBorne) {
-            return self.step(server, Event::GiveUp { because: Trouble::DiskHangs });
+        let has_hung = |since_us: u64| now_us - since_us >= SYNC_LIMIT_TICKS * TICK_MS * 1000;
+        let is_log_hung = since.is_some_and(|(_, at_us)| has_hung(at_us))
+            && self.plan.sabotage != Some(Sabotage::HangIsBorne);
+        let is_full = state.ailment == Some(Ailment::DiskFull);
+        let disk_state = match (is_log_hung || state.data_hung_since_us.is_some_and(has_hung), is_full) {
+            (true, _) => DiskState::Hung,
+            (false, true) => DiskState::Full,
+            (false, false) => DiskState::Working,
+        };
+        if std::mem::replace(&mut state.disk_state, disk_state) != disk_state {
+            self.step(server, Event::Disk(disk_state))?;
         }
-        let leads = |world: &Self| world.servers[server].serving == Some(Service::Leading);
-        if self.ails(server, Ailment::DiskFull)
-            && leads(self)
-            && !self.servers[server].has_stepped_down_for_space
-        {
-            self.step(server, Event::GiveUp { because: Trouble::DiskFull })?;
-            self.servers[server].has_stepped_down_for_space = !leads(self);
+        match (is_log_hung, is_full) {
+            (true, _) => self.step(server, Event::GiveUp { because: Trouble::DiskHangs }),
+            (false, true) => self.step(server, Event::GiveUp { because: Trouble::DiskFull }),
+            (false, false) => Ok(()),
         }
-        Ok(())
     }
 
     fn apply(&mut self, server: usize, through: Zxid) -> Check {
@@ -382,6 +386,8 @@ impl World {
                     return self.step(server, Event::PeerUp { peer });
                 }
             }
+            // In the liveness mode, the links within the healthy quorum must be known to be up.
+            What::PeerDown { peer } if !self.plan.ailments.is_empty() && self.is_linked(server, peer) => {}
             What::PeerDown { peer } => {
                 let peer = zkfast_wire::ServerId(peer as i64 + 1);
                 return self.step(server, Event::PeerDown { peer });
@@ -454,6 +460,9 @@ impl World {
     }
 
     fn prove(&mut self, server: usize) {
+        if self.begin_data_write(server) {
+            return;
+        }
         let state = &mut self.servers[server];
         let Some(node) = state.node.as_ref().filter(|_| state.serving.is_some()) else { return };
         let proven = node.proven();

@@ -1,6 +1,7 @@
 //! What goes wrong, and how it ends.
 
 use super::{
+    ailments::RESTART_US_MIN,
     checks::Check,
     clients::Clients,
     disk::Disk,
@@ -8,7 +9,7 @@ use super::{
     plan::{Fault, Loss},
     world::{Deed, INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS, TICK_MS, What, Whom, World},
 };
-use zkfast_zab::{Node, Quorum, Role, Service};
+use zkfast_zab::{DiskState, Node, Quorum, Role, Service};
 
 impl World {
     pub fn deed(&mut self, deed: Deed) -> Check {
@@ -129,7 +130,8 @@ impl World {
             return;
         }
         self.kill(server);
-        let delay_us = self.rng.between(1_000, 400_000);
+        let least_us = if self.servers[server].ailment.is_some() { RESTART_US_MIN } else { 1_000 };
+        let delay_us = self.rng.between(least_us, 400_000);
         self.after(delay_us, Whom::World(Deed::Start(server)), What::Tick);
     }
 
@@ -156,6 +158,7 @@ impl World {
         state.flush_generation += 1;
         state.flushing = false;
         state.epochs_free_at_us = 0;
+        (state.disk_state, state.data_hung_since_us) = (DiskState::Working, None);
         state.installing = None;
         state.alone_since_us = None;
         self.drop_links(server);

@@ -44,8 +44,13 @@ pub fn live(world: &mut World) -> Check {
     // The random faults may have left a wait for initLimit.
     await_service(world, attempts_us(world, &sick) + 2 * INIT_LIMIT_US)?;
 
-    let epoch = newest_epoch(world);
+    // In a busy ensemble, the periodic write of committedZxid shows a hung dataDir.
+    if world.rng.chance(50) {
+        sick.iter().for_each(|server| world.after(0, world.whom(*server), What::Prove));
+        world.run(world.now_us + 2 * SYNC_LIMIT_US, |_| false)?;
+    }
     change_leader(world, &sick, has_longest_log)?;
+    let epoch = newest_epoch(world);
     await_service(world, attempts_us(world, &sick))?;
     await_lasting_leader(world, &sick)?;
     let (used, crashes) =
@@ -71,7 +76,9 @@ fn choose_sick(world: &mut World) -> Vec<usize> {
 }
 
 fn is_quorum_without(world: &World, absent: &[usize]) -> bool {
-    let others = (0..world.servers.len()).filter(|server| !absent.contains(server));
+    // A voter that has never joined does not vote while another one is absent.
+    let others =
+        (0..world.servers.len()).filter(|server| !absent.contains(server) && world.is_intact(*server));
     world.can_go_on(&others.collect::<Vec<_>>())
 }
 

@@ -232,6 +232,10 @@ impl World {
 
     // Election links
 
+    pub fn is_linked(&self, one: usize, other: usize) -> bool {
+        self.linked[one][other] && !self.blocked[one][other] && !self.blocked[other][one]
+    }
+
     pub fn connect_peers(&mut self, one: usize, other: usize) {
         if !self.is_up(one) || !self.is_up(other) || self.blocked[one][other] || self.blocked[other][one] {
             return;

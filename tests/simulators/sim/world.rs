@@ -21,8 +21,8 @@ use std::{
 };
 use zkfast_wire::{Ensemble, Epoch, Notification, Packet, SessionId, Zxid};
 use zkfast_zab::{
-    Config, Effect, EpochFile, Event, Extensions, LinkId, Node, ProtocolKeys, RecoveredHistory, Service,
-    Trouble,
+    Config, DiskState, Effect, EpochFile, Event, Extensions, LinkId, Node, ProtocolKeys, RecoveredHistory,
+    Service, Trouble,
 };
 
 /// tickTime of all servers: short, so that a schedule of seconds holds many elections.
@@ -217,7 +217,10 @@ pub struct Server {
     pub ailment: Option<Ailment>,
     /// No flush completes beyond so many entries, because the disk is full.
     pub records_max: usize,
-    pub has_stepped_down_for_space: bool,
+    /// What the node was last told about the disks.
+    pub disk_state: DiskState,
+    /// When the oldest unfinished write to dataDir began, if it will never end.
+    pub data_hung_since_us: Option<u64>,
 }
 
 pub struct World {
@@ -616,7 +619,8 @@ impl Server {
             was_falsified: false,
             ailment: None,
             records_max: usize::MAX,
-            has_stepped_down_for_space: false,
+            disk_state: DiskState::Working,
+            data_hung_since_us: None,
             members: Acquaintance::default(),
         }
     }

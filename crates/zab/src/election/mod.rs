@@ -7,6 +7,7 @@
 //! Safety does not depend on the election: the winner still needs a quorum in discovery and in synchronisation.
 
 pub(crate) mod discovery;
+mod outlook;
 
 use crate::{
     config::Config,
@@ -46,6 +47,9 @@ impl Vote {
 
     /// The zxid of a voter that is no candidate. Any vote beats it.
     pub(crate) const BLANK_ZXID: Zxid = Zxid(-2);
+
+    /// The epoch of an unfit voter. Every candidate beats it, also an empty one with a lower id.
+    pub(crate) const UNFIT_EPOCH: Epoch = Epoch(-1);
 
     pub(crate) const fn summary(&self) -> StateSummary {
         StateSummary { current_epoch: self.peer_epoch, last: self.zxid }
@@ -106,10 +110,9 @@ pub(crate) struct Elected {
 /// Delays before a server takes another role. A deadline in the past means no delay.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pauses {
-    /// Until this time the server receives and sends votes, but takes no role.
+    /// Until this time the server receives and sends votes, but takes no role under `held_leader`.
     pub(crate) hold_until_ms: u64,
-    /// Until this time the server does not take part in the election.
-    pub(crate) silent_until_ms: u64,
+    pub(crate) held_leader: ServerId,
     /// Clients are waiting, so notifications are resent sooner. Voters do not send the result to an observer, and a voter may
     /// have missed a vote that arrived while it was still following.
     pub(crate) is_urgent: bool,
@@ -141,6 +144,8 @@ pub(crate) struct ElectionContext<'a> {
     /// After a local failure: until this time the server joins no leader that the others have elected without
     /// it. A voter still takes part in elections, so it never pauses while the others have no quorum.
     pub(crate) rejoin_at_ms: u64,
+    /// This server could not store a promise, so it takes no role.
+    pub(crate) is_disk_hung: bool,
 }
 
 impl ElectionContext<'_> {
@@ -175,11 +180,10 @@ pub(crate) struct Election {
     out_of_election: BTreeMap<ServerId, ReceivedVote>,
     /// A quorum agrees: until when a better vote may still come.
     finalize_at_ms: Option<u64>,
-    /// The election does not end before this time: the backoff after failed roles.
+    /// The election does not end with `held_leader` before this time: the backoff after failed roles.
     hold_until_ms: u64,
-    /// Nothing is sent before: this server has stepped down, and the others elect among themselves.
-    silent_until_ms: u64,
-    /// A notification was ignored because of [`ElectionContext::rejoin_at_ms`].
+    held_leader: ServerId,
+    /// A notification was ignored because of [`ElectionContext::rejoin_at_ms`] or a hung disk.
     is_staying_out: bool,
     resend_at_ms: u64,
     resend_interval_ms: u64,
@@ -207,15 +211,13 @@ impl Election {
             out_of_election: BTreeMap::new(),
             finalize_at_ms: None,
             hold_until_ms: pauses.hold_until_ms,
-            silent_until_ms: if step.now_ms < pauses.silent_until_ms { pauses.silent_until_ms } else { 0 },
+            held_leader: pauses.held_leader,
             is_staying_out: false,
             resend_at_ms: step.now_ms + resend_interval_ms,
             resend_interval_ms,
             answered_ms: BTreeMap::new(),
         };
-        if !election.is_silent(step.now_ms) {
-            election.propose(own, context, step.effects);
-        }
+        election.propose(own, context, step.effects);
         election
     }
 
@@ -232,23 +234,9 @@ impl Election {
         (self.proposal != Vote::NONE).then_some(self.proposal.leader)
     }
 
-    /// Whether this server is still staying out of the election.
-    pub(crate) const fn is_silent(&self, now_ms: u64) -> bool {
-        now_ms < self.silent_until_ms
-    }
-
-    /// Whether this server may have ignored a leader, because it pauses after a local failure.
+    /// Whether this server may have ignored a leader, because of a local failure or a hung disk.
     pub(crate) const fn is_staying_out(&self) -> bool {
         self.is_staying_out
-    }
-
-    /// The silence is over: opens a round later than all that were seen, so that servers that are still looking reply.
-    fn break_silence(&mut self, context: &ElectionContext<'_>, step: &mut Step) {
-        self.silent_until_ms = 0;
-        self.clock = self.clock.wrapping_add(1);
-        self.received.clear();
-        self.resend_at_ms = step.now_ms + self.resend_interval_ms;
-        self.propose(self.own, context, step.effects);
     }
 
     pub(crate) fn notification(&self, context: &ElectionContext<'_>) -> Notification {
@@ -285,11 +273,9 @@ impl Election {
 
     /// Resends with growing intervals; ends the wait for a better vote.
     pub(crate) fn tick(&mut self, context: &ElectionContext<'_>, step: &mut Step) -> Option<Elected> {
-        if self.is_silent(step.now_ms) {
+        if context.is_disk_hung {
+            self.is_staying_out = true;
             return None;
-        }
-        if self.silent_until_ms != 0 {
-            self.break_silence(context, step);
         }
         if self.is_staying_out && step.now_ms >= context.rejoin_at_ms {
             // The ignored replies may be minutes old, so request new ones.
@@ -316,10 +302,7 @@ impl Election {
         context: &ElectionContext<'_>,
         step: &mut Step,
     ) -> Option<Elected> {
-        if self.is_silent(step.now_ms) {
-            if context.members.takes_part(from) && notification.state == ServerState::Looking {
-                self.clock = self.clock.max(notification.election_epoch);
-            }
+        if context.is_disk_hung {
             return None;
         }
         if !context.members.takes_part(from) {
@@ -431,7 +414,7 @@ impl Election {
                 || (voter != context.config.server && !context.is_alive(voter) && !is_first)
         });
         let finalize_at_ms = *self.finalize_at_ms.get_or_insert(now_ms + context.config.finalize_wait_ms);
-        if now_ms >= self.hold_until_ms && (unanimous || now_ms >= finalize_at_ms) {
+        if !self.is_held(self.proposal.leader, now_ms) && (unanimous || now_ms >= finalize_at_ms) {
             return Some(Elected { vote: self.proposal, election_epoch: self.clock });
         }
         None
@@ -450,7 +433,7 @@ impl Election {
         if context.refused.has(received.vote.leader, now_ms) {
             return None;
         }
-        let is_held = now_ms < self.hold_until_ms;
+        let is_held = self.is_held(received.vote.leader, now_ms);
         if received.election_epoch == self.clock {
             self.received.insert(from, received);
             if !is_held && self.settled(&self.received, received, context) {
@@ -467,6 +450,10 @@ impl Election {
             return Some(Elected { vote: received.vote, election_epoch: received.election_epoch });
         }
         None
+    }
+
+    fn is_held(&self, leader: ServerId, now_ms: u64) -> bool {
+        leader == self.held_leader && now_ms < self.hold_until_ms
     }
 
     /// Counts the votes of a settled ensemble that arrived during the pause.

@@ -34,6 +34,7 @@ impl Fixture {
             floor: None,
             is_empty: false,
             rejoin_at_ms: 0,
+            is_disk_hung: false,
         };
         act(&context, &mut self.effects)
     }

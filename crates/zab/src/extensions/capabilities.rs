@@ -41,6 +41,8 @@ impl Capabilities {
     /// Learner: it handles [`PeerExtension::SnapshotReceipt`] and [`PeerExtension::Braking`]. Leader: it
     /// slows its writes for a voter's snapshot.
     pub(crate) const FLOW_CONTROL: Self = Self(1 << 8);
+    /// Learner: it sends a [`PeerExtension::DiskReport`] at UPTODATE and at each change. Leader: it accepts them.
+    pub(crate) const DISK_REPORTS: Self = Self(1 << 9);
 
     /// Whether all of `flags` are set.
     pub(crate) const fn has(self, flags: Self) -> bool {

@@ -18,7 +18,7 @@ pub(crate) const MESSAGES_PER_TIMEOUT: u64 = 10;
 pub const OUTAGE_MS: u64 = 3000;
 
 /// The most time that counts between two ticks: twice their longest interval.
-const TICK_GAP_MS_MAX: u64 = 100;
+pub(crate) const TICK_GAP_MS_MAX: u64 = 100;
 
 /// Measures the time in which this server was running. A server that was stalled has read nothing, so that time says nothing
 /// about its peer.

@@ -1,6 +1,6 @@
 //! Establishes an epoch: a quorum accepts it, the leader stores currentEpoch, and a quorum acknowledges the leader's history.
 
-use super::{Leading, Phase};
+use super::{Leading, Phase, Stance};
 use crate::{
     effect::{Effect, EpochFile, Service, Step, Trouble},
     election::discovery::{Discovery, FORGOTTEN, StateSummary},
@@ -57,7 +57,7 @@ impl Leading {
         self.links[link].introduce(&info);
         let voter = self.links[link].voter(&member.members);
         if let Some(voter) = voter {
-            self.elsewhere.remove(&voter);
+            self.stances.insert(voter, Stance::Follows);
         }
         if decided || matches!(self.phase, Phase::Discovery(Discovery::Saving { .. })) {
             if voter.is_some() && info.accepted_epoch > self.epoch && !self.has_diverged(member, info.server)

@@ -8,29 +8,32 @@ use crate::{
     effect::{Effect, Step, Trouble},
     election::discovery::Discovery,
     event::LinkId,
+    extensions::capabilities::Capabilities,
     leader::tally::Acknowledgements,
     member::{Outcome, Replica},
     sync::learner_links::{LearnerLinks, Learners},
-    sync::progress::Stage,
+    sync::progress::{Progress, Stage},
     trust::health::Condition,
     trust::repair::Repair,
 };
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
-    Epoch, Notification, Packet, ServerId, Zxid,
+    Epoch, Packet, ServerId, Zxid,
     extension::PeerExtension,
     quorum::{LEASE_SESSION, LearnerInfo},
     vote::ServerState,
 };
 
 mod broadcast;
+mod candidacy;
 mod establish;
 mod heartbeats;
 mod lease;
 pub mod tally;
 
 use broadcast::{PendingSync, ProposedChange};
+use candidacy::Stance;
 use heartbeats::LeaderHeartbeats;
 pub use lease::PingRound;
 use lease::Pings;
@@ -58,8 +61,7 @@ pub(crate) struct Leading {
     /// The epoch; 0 until discovery has found it.
     epoch: Epoch,
     me: ServerId,
-    /// Voters whose last vote was for another leader or a later round, and that have not connected since.
-    elsewhere: BTreeSet<ServerId>,
+    stances: BTreeMap<ServerId, Stance>,
     /// From this time on a voter without any link is not expected any more. Before it, Apache's servers may be replacing their links.
     pub(crate) unlinked_gone_ms: u64,
     /// The other voters whose promises counted in discovery, and where their logs ended then.
@@ -93,7 +95,7 @@ impl Leading {
             phase_since_ms: step.now_ms,
             epoch: Epoch(0),
             me,
-            elsewhere: BTreeSet::new(),
+            stances: BTreeMap::new(),
             unlinked_gone_ms: step.now_ms + member.deadlines.half_tick,
             promised: BTreeMap::new(),
             confirmations: BTreeMap::new(),
@@ -156,45 +158,6 @@ impl Leading {
         let active =
             self.links.values().filter(|progress| progress.stage == Stage::Active && progress.is_follower());
         active.filter_map(|progress| Some((progress.server?, progress.acked)))
-    }
-
-    /// Records a vote. Returns whether this candidate has lost its voters by it.
-    pub(crate) fn is_outvoted(
-        &mut self,
-        member: &Replica,
-        from: ServerId,
-        vote: &Notification,
-        now_ms: u64,
-    ) -> bool {
-        if from == self.me || !member.members.votes(from) {
-            return false;
-        }
-        // A server that looks in a later round does not count this server's vote. Otherwise its learner link may be newer than its vote.
-        let has_gone_on = vote.state == ServerState::Looking && vote.election_epoch > member.voting.round();
-        if has_gone_on || vote.leader != self.me && self.links.link_of(from).is_none() {
-            self.elsewhere.insert(from);
-        } else {
-            self.elsewhere.remove(&from);
-        }
-        self.unlinked_gone_ms = if has_gone_on { now_ms } else { self.unlinked_gone_ms };
-        self.has_lost_voters(member, now_ms)
-    }
-
-    /// Whether too few voters are left to establish the epoch, in any phase: they have stopped, refused this server's history, or
-    /// elected another leader. Waiting for them would take initLimit, and no other voter could join meanwhile.
-    fn has_lost_voters(&self, member: &Replica, now_ms: u64) -> bool {
-        let is_expected = |voter| match self.links.link_of(voter) {
-            // After discovery, a learner at this stage itself waits until the epoch is established.
-            Some(link) => {
-                matches!(self.phase, Phase::Discovery(_))
-                    || !matches!(self.links[link].stage, Stage::AwaitElection { .. })
-            }
-            None => now_ms < self.unlinked_gone_ms || member.voting.peers_up().contains(&voter),
-        };
-        !self.is_established()
-            && !member
-                .members
-                .decides(|voter| voter == self.me || !self.elsewhere.contains(&voter) && is_expected(voter))
     }
 
     // Links
@@ -275,6 +238,7 @@ impl Leading {
             (Stage::Active, Packet::Ping { zxid, touched }) if zxid >= PeerExtension::FIRST_ZXID => {
                 match PeerExtension::decode(zxid, touched.as_ref()) {
                     Some(PeerExtension::DigestDelta(delta)) => progress.digest_delta = Some(delta),
+                    Some(PeerExtension::DiskReport { has_space }) => progress.has_space = has_space,
                     Some(reply @ (PeerExtension::Subscribe | PeerExtension::Echo { .. })) => {
                         self.heartbeats.receive(member, &self.links, (link, reply), step);
                     }
@@ -479,6 +443,16 @@ impl Leading {
     pub(crate) fn is_dispensable(&self, member: &Replica) -> bool {
         let is_active = |voter| self.links.follower(voter).is_some_and(|link| link.stage == Stage::Active);
         self.is_established() && member.members.decides(is_active)
+    }
+
+    /// Whether the others are such a quorum, and have disk space. `assumes_space` stands for those that send no reports.
+    pub(crate) fn has_successors_with_space(&self, member: &Replica, assumes_space: bool) -> bool {
+        let has_space = |link: &Progress| {
+            if link.capabilities.has(Capabilities::DISK_REPORTS) { link.has_space } else { assumes_space }
+        };
+        let is_ready = |link: &Progress| link.stage == Stage::Active && has_space(link);
+        self.is_established()
+            && member.members.decides(|voter| self.links.follower(voter).is_some_and(is_ready))
     }
 
     // Digests (`trust/repair.rs`)

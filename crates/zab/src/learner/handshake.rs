@@ -126,6 +126,7 @@ impl Learner {
 
     /// Whether the chosen leader, which has not answered yet, votes for another server, or is in another round: it was
     /// started again, perhaps. It would keep the link without a reply, and counts no follower's vote, until initLimit.
+    /// A later round also ends a synchronisation, because the end of a stalled link may never arrive.
     pub(crate) fn has_leader_withdrawn(
         &self,
         member: &Replica,
@@ -135,9 +136,14 @@ impl Learner {
         let is_other_round = notification.state == ServerState::Looking
             && notification.election_epoch != member.voting.round();
         let is_no_candidate = notification.state == ServerState::Looking && notification.zxid < Zxid::ZERO;
-        from == self.leader
-            && matches!(self.stage, Stage::Dialling { .. } | Stage::AwaitLeaderInfo)
-            && (notification.leader != from || is_other_round || is_no_candidate)
+        let has_withdrawn = match self.stage {
+            Stage::Dialling { .. } | Stage::AwaitLeaderInfo => {
+                notification.leader != from || is_other_round || is_no_candidate
+            }
+            Stage::Active { .. } => false,
+            _ => is_other_round && notification.election_epoch > member.voting.round(),
+        };
+        from == self.leader && has_withdrawn
     }
 
     /// The leader may not have finished its election yet, so retry for a while. If an observer master failed, try the next one.
@@ -155,11 +161,22 @@ impl Learner {
             self.dial_next(member, step);
             return Ok(());
         }
-        if tries >= member.config.dial_tries_max {
+        if tries >= member.config.dial_tries_max || self.has_lost_peer {
             return Err(Trouble::Unreachable);
         }
         self.stage =
             Stage::Dialling { tries, retry_at_ms: Some(step.now_ms + member.config.keys.dial_retry_ms) };
+        Ok(())
+    }
+
+    /// An elected leader that fails on both ports has stopped. In a crash loop it would be back before the last
+    /// dial, and win again. An Apache server that a reconfig has named only restarts its listeners.
+    pub(crate) fn peer_down(&mut self, peer: ServerId) -> Outcome {
+        self.has_lost_peer |= peer == self.leader && !self.is_appointed;
+        let has_failed_dial = matches!(self.stage, Stage::Dialling { retry_at_ms: Some(_), .. });
+        if self.has_lost_peer && has_failed_dial && self.master.is_none() {
+            return Err(Trouble::Unreachable);
+        }
         Ok(())
     }
 
@@ -267,6 +284,7 @@ impl Learner {
             | Capabilities::RECONFIG.when(self.master.is_none() && member.members.is_dynamic());
         Capabilities::ZKFAST
             | Capabilities::FLOW_CONTROL
+            | Capabilities::DISK_REPORTS
             | optional.when(self.capabilities.has(Capabilities::RECORDS_MOVES))
     }
 

@@ -4,7 +4,7 @@
 use crate::{
     deadlines::overdue,
     effect::{Effect, EpochFile, Service, Step, Trouble},
-    event::LinkId,
+    event::{DiskState, LinkId},
     extensions::capabilities::Capabilities,
     learner::catch_up::{CatchUp, log_proposal},
     masters::MasterChoice,
@@ -70,6 +70,10 @@ pub(crate) struct Learner {
     master: Option<ServerId>,
     /// Whether it is an observer on this link.
     observes: bool,
+    /// A reconfig or a repair has named the leader, without an election.
+    pub(crate) is_appointed: bool,
+    /// The election link to an elected leader has closed.
+    has_lost_peer: bool,
     link: Option<LinkId>,
     stage: Stage,
     /// The leader's epoch, once LEADERINFO has arrived.
@@ -103,6 +107,8 @@ impl Learner {
             leader,
             master: None,
             observes,
+            is_appointed: false,
+            has_lost_peer: false,
             link: None,
             stage: Stage::Dialling { tries: 1, retry_at_ms: None },
             epoch: Epoch(0),
@@ -342,7 +348,9 @@ impl Learner {
             self.send(PeerExtension::Subscribe.packet(), effects);
         }
         member.history.commit(committed, effects);
+        self.report_disk(member, effects);
         member.voting.note_established(self.epoch);
+        member.fitness.note_following();
         member.clients.note_followed(self.leader, self.epoch);
         member.masters.iter_mut().for_each(MasterChoice::note_served);
         let service = if self.observes { Service::Observing } else { Service::Following };
@@ -357,6 +365,14 @@ impl Learner {
         self.digests.synchronised = committed;
         self.acknowledge(member, member.history.durable(), effects);
         Ok(())
+    }
+
+    /// Reports whether this server could take the place of a leader whose disk is full.
+    pub(crate) fn report_disk(&self, member: &Replica, effects: &mut Vec<Effect>) {
+        if self.capabilities.has(Capabilities::DISK_REPORTS) {
+            let has_space = member.fitness.disk() == DiskState::Working;
+            self.send(PeerExtension::DiskReport { has_space }.packet(), effects);
+        }
     }
 
     /// Acknowledges each proposal that became durable. Proposals that the leader has already committed need no ACK.

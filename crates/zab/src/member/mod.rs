@@ -8,6 +8,7 @@ use crate::{
     effect::{Effect, Step, Trouble},
     election::discovery::StateSummary,
     election::{ElectionContext, Pauses, Vote},
+    event::DiskState,
     extensions::Extensions,
     extensions::capabilities::Capabilities,
     masters::MasterChoice,
@@ -29,16 +30,18 @@ use zkfast_wire::{
 
 mod clients;
 mod epochs;
+pub(crate) mod fitness;
 mod history;
 mod succession;
 mod voting;
 
 use clients::ClientService;
 use epochs::Epochs;
+use fitness::Fitness;
 use history::LogPositions;
 use succession::Succession;
-pub(crate) use voting::ROLE_PAUSE_MS_MAX;
 use voting::Voting;
+pub(crate) use voting::{FOLLOW_MS_MAX, ROLE_PAUSE_MS_MAX};
 
 /// The result of one step of a role. An error ends the role.
 pub(crate) type Outcome = Result<(), Trouble>;
@@ -56,6 +59,7 @@ pub(crate) struct Replica {
     pub(crate) ballot: Ballot,
     pub(crate) repairs: Repairs,
     pub(crate) voting: Voting,
+    pub(crate) fitness: Fitness,
     pub(crate) succession: Succession,
     pub(crate) clients: ClientService,
     /// `None` without observer masters.
@@ -84,6 +88,7 @@ impl Replica {
             history: LogPositions::new(recovered.tail, proven),
             repairs: Repairs::default(),
             voting: Voting::new(),
+            fitness: Fitness::default(),
             succession: Succession::default(),
             clients: ClientService::default(),
             masters: None,
@@ -95,6 +100,7 @@ impl Replica {
     pub(crate) fn leader_capabilities(&self) -> Capabilities {
         Capabilities::ZKFAST
             | Capabilities::FLOW_CONTROL
+            | Capabilities::DISK_REPORTS
             | Capabilities::RECORDS_MOVES.when(self.extensions.keeps_connections)
             | Capabilities::KEEPER_WRITES.when(self.extensions.keeper_writes)
             | Capabilities::COMPARES_DIGESTS.when(self.repairs.is_enabled)
@@ -191,9 +197,10 @@ impl Replica {
             refused: &self.trust.refused,
             deposed: self.voting.deposed(),
             health: self.announced_health(),
-            floor: if let Ballot::Supports(floor) = self.ballot { Some(floor) } else { None },
+            floor: self.ballot.floor(),
             is_empty: self.is_empty(),
             rejoin_at_ms: self.voting.rejoin_at_ms(),
+            is_disk_hung: self.fitness.disk() == DiskState::Hung,
         }
     }
 
@@ -236,20 +243,33 @@ impl Replica {
 
     /// The ballot that the voting rule allows, unless this server has a reason not to lead.
     pub(crate) fn choose_ballot(&self) -> Ballot {
-        let (me, electorate) = (self.config.server, self.electorate());
+        if self.fitness.disk() == DiskState::Hung {
+            return Ballot::Abstains;
+        }
+        let electorate = self.electorate();
         // Peers may consider this server electable because of a reconfig that was dropped, and would wait for it forever.
-        let is_weightless = self.members.is_dynamic() && !self.members.is_electable(me);
-        // It may have the longest history, and the fault for which it was deposed.
-        let is_deposed = self.voting.is_deposed(me) && self.voting.failed_roles() == 0;
-        let has_stepped_down =
-            is_deposed || self.voting.has_handed_over() && !Mutation::HandoverToItself.is_on();
-        let has_successors = electorate.present.values().all(|health| health.condition.is_intact())
-            || electorate.is_quorum(|voter, health| voter != me && health.condition.is_intact());
-        let yields = self.voting.stands_back() || is_weightless || has_stepped_down && has_successors;
+        let is_weightless = self.members.is_dynamic() && !self.members.is_electable(self.config.server);
         match electorate.ballot() {
-            Ballot::Stands(_) if yields && self.trust.condition().is_intact() => Ballot::Yields,
+            ballot @ Ballot::Stands(_) if !self.trust.condition().is_intact() => ballot,
+            Ballot::Stands(_) if self.voting.stands_back() || is_weightless => Ballot::Yields,
+            Ballot::Stands(history) if self.is_unfit() && !self.has_last_copy(&electorate) => {
+                Ballot::Defers(history)
+            }
             ballot => ballot,
         }
+    }
+
+    /// A voter that is a quorum by itself is never unfit.
+    fn is_unfit(&self) -> bool {
+        let is_ignored = Mutation::UnfitMemberStands.is_on()
+            || Mutation::HandoverToItself.is_on() && self.fitness.has_handed_over();
+        self.fitness.is_unfit() && !is_ignored && !self.members.decides(|voter| voter == self.config.server)
+    }
+
+    /// Whether a quorum lacks writes that this member knows to be committed, as after its time as a standalone
+    /// server. That quorum would elect a leader without them.
+    fn has_last_copy(&self, electorate: &Electorate<'_>) -> bool {
+        electorate.is_quorum(|_, health| health.last < self.history.proven())
     }
 
     /// The ballot as a vote that Apache's servers understand.
@@ -259,6 +279,11 @@ impl Replica {
             Ballot::Stands(history) => (history.current_epoch, history.last),
             // Every other candidate beats this vote. Silence would make the others wait for a better one (Q22).
             Ballot::Yields => (Epoch(0), Zxid::ZERO),
+            // The followers recognise a planned change by this vote.
+            Ballot::Defers(_) if self.fitness.has_handed_over() => (Epoch(0), Zxid::ZERO),
+            Ballot::Defers(_) => {
+                return Vote { leader: self.config.server, zxid: Zxid::ZERO, peer_epoch: Vote::UNFIT_EPOCH };
+            }
             Ballot::Supports(_) => (Epoch(0), Vote::BLANK_ZXID),
             Ballot::Abstains => (self.epochs.current(), Vote::ABSTENTION_ZXID),
         };

@@ -1,15 +1,15 @@
 //! Election state that outlives one election: the last result, the connected peers, and the backoff between roles.
 
-use crate::{
-    effect::Trouble,
-    election::{Elected, Pauses, Vote},
-};
+use crate::election::{Elected, Pauses, Vote};
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_wire::{Epoch, ServerId, extension::Leadership};
 
 /// The backoff between the starts of roles that fail before they serve clients. It doubles from the minimum to the maximum.
 const ROLE_PAUSE_MS_MIN: u64 = 40;
 pub(crate) const ROLE_PAUSE_MS_MAX: u64 = 1000;
+
+/// The servers that agree on a leader take their roles within this time of each other, despite that backoff.
+pub(crate) const FOLLOW_MS_MAX: u64 = ROLE_PAUSE_MS_MAX + 500;
 
 /// The first pause after a local failure, in ticks: 1 minute for an observer and 10 s for a voter by default.
 /// It doubles up to the maximum, because every attempt may cost the leader a snapshot.
@@ -20,9 +20,6 @@ const REJOIN_PAUSE_MS_MAX: u64 = 300_000;
 /// The pause is at least so many times as long as the failed transfer, so the leader spends at most 10 % of
 /// its time on such transfers.
 const TRANSFER_FACTOR: u64 = 9;
-
-/// How long a leader that has stepped down stays out of elections: several times the duration of one.
-const SILENCE_MS: u64 = 2000;
 
 /// A leader that is slow this soon after the last one probably has the same cause, such as the load.
 const SLOW_AGAIN_MS: u64 = 10_000;
@@ -38,12 +35,10 @@ pub(crate) struct Voting {
     /// Local failures since this server last began to serve.
     local_failures: u32,
     rejoin_at_ms: u64,
-    has_handed_over: bool,
     deposed: Option<Leadership>,
     stands_back: bool,
     /// When a leader was last found to be slow.
     slow_leader_ms: Option<u64>,
-    silent_until_ms: u64,
     next_observer_reply_ms: u64,
 }
 
@@ -58,11 +53,9 @@ impl Voting {
             role_began_ms: 0,
             local_failures: 0,
             rejoin_at_ms: 0,
-            has_handed_over: false,
             deposed: None,
             stands_back: false,
             slow_leader_ms: None,
-            silent_until_ms: 0,
             next_observer_reply_ms: 0,
         }
     }
@@ -147,15 +140,6 @@ impl Voting {
 
     // Yielding to other candidates
 
-    pub(crate) fn begin_election(&mut self, because: Trouble) {
-        self.has_handed_over = because == Trouble::HandedOver;
-    }
-
-    /// The last role ended with a handover, so this server supports any other candidate.
-    pub(crate) const fn has_handed_over(&self) -> bool {
-        self.has_handed_over
-    }
-
     /// This server's pending configuration cannot be committed, so it supports any other candidate.
     pub(crate) const fn stands_back(&self) -> bool {
         self.stands_back
@@ -164,11 +148,6 @@ impl Voting {
     /// Returns whether the value has changed.
     pub(crate) const fn set_stands_back(&mut self, stands_back: bool) -> bool {
         std::mem::replace(&mut self.stands_back, stands_back) != stands_back
-    }
-
-    /// Lets the others elect a leader among themselves. This server has the longest history, and would be elected again.
-    pub(crate) const fn keep_silent(&mut self, now_ms: u64) {
-        self.silent_until_ms = now_ms + SILENCE_MS;
     }
 
     /// Records that the current leader is slow. Returns whether that is new, so that another leader may do better.
@@ -181,6 +160,10 @@ impl Voting {
     /// The roles begun since this server last served clients.
     pub(crate) const fn failed_roles(&self) -> u32 {
         self.failed_roles
+    }
+
+    pub(crate) const fn role_began_ms(&self) -> u64 {
+        self.role_began_ms
     }
 
     pub(crate) const fn begin_role(&mut self, now_ms: u64) {
@@ -204,6 +187,11 @@ impl Voting {
         pause_ms
     }
 
+    /// The cause of the local failure may be gone. The next failure still doubles the pause.
+    pub(crate) const fn end_pause(&mut self) {
+        self.rejoin_at_ms = 0;
+    }
+
     /// See [`ElectionContext::rejoin_at_ms`](crate::election::ElectionContext::rejoin_at_ms).
     pub(super) const fn rejoin_at_ms(&self) -> u64 {
         self.rejoin_at_ms
@@ -215,7 +203,8 @@ impl Voting {
 
     /// A learner that refuses its leader finds the same leader again at once. Without a backoff that would cause thousands of
     /// elections and connections a second. (Apache's observers wait 200 ms before each election.) The first retry is immediate,
-    /// because the elected leader may just have died.
+    /// because the elected leader may just have died. So is an attempt under another leader: a server in a crash loop would
+    /// be back, and win again, before the backoff has ended.
     pub(super) fn pauses(&self, are_clients_waiting: bool) -> Pauses {
         let hold_until_ms = match self.failed_roles {
             0 | 1 => 0,
@@ -223,7 +212,7 @@ impl Voting {
         };
         Pauses {
             hold_until_ms,
-            silent_until_ms: self.silent_until_ms,
+            held_leader: self.vote.leader,
             is_urgent: are_clients_waiting && self.failed_roles == 0,
         }
     }

@@ -51,7 +51,7 @@ pub(super) fn receive(
     let misses = is_report && remark == own.map(Remark::Missed);
     // The sender counts this server's vote for another leader, or for none; or it learns that its leader is reachable.
     if is_report && (!misses || matches!(state, MemberState::Leading(_))) {
-        let vote = current_vote(member, state, step.now_ms);
+        let vote = current_vote(member, state);
         step.effects.extend(vote.map(|notification| Effect::Notify { to: from, notification }));
     }
     if !member.members.votes(from) {
@@ -111,7 +111,7 @@ fn leadership(member: &Replica, state: &MemberState) -> Option<Leadership> {
 /// Passes a deposition on to the observers, which cannot depose a leader. The election notifies only the voters.
 pub(super) fn notify_observers(member: &Replica, state: &MemberState, step: &mut Step) {
     if member.members.votes(member.config.server)
-        && let Some(notification) = current_vote(member, state, step.now_ms)
+        && let Some(notification) = current_vote(member, state)
     {
         let observers = member.voting.peers_up().iter().filter(|peer| !member.members.takes_part(**peer));
         step.effects

@@ -76,9 +76,10 @@ pub(super) fn try_end_transition(member: &mut Replica, state: &mut MemberState, 
             // Counts the acknowledgements again: fewer are enough now.
             leading.durable(member, step.effects)?;
             let others = member.members.voters().into_iter().filter(|voter| *voter != member.config.server);
-            step.effects.extend(others.filter_map(|to| {
-                Some(Effect::Notify { to, notification: current_vote(member, state, step.now_ms)? })
-            }));
+            step.effects
+                .extend(others.filter_map(|to| {
+                    Some(Effect::Notify { to, notification: current_vote(member, state)? })
+                }));
         }
         MemberState::Leading(leading) if since_ms.is_some_and(|since_ms| step.now_ms > since_ms) => {
             if leading.pinged_ms() <= since_ms

@@ -32,6 +32,7 @@ use zkfast_wire::{
 mod alone;
 mod batches;
 mod deposition;
+mod fitness;
 mod flow_control;
 mod integrity;
 mod members;
@@ -101,7 +102,12 @@ enum MemberState {
 struct Looking {
     election: Election,
     since_ms: u64,
+    ticked_ms: u64,
+    /// The rounds in which this server had votes, and which others ended before it was elected.
+    lost_rounds: u32,
     parked: Vec<(LinkId, Option<LearnerInfo>)>,
+    /// For how long learners have waited on those links.
+    parked_ms: u64,
 }
 
 impl Node {
@@ -375,11 +381,13 @@ impl Node {
         matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.is_dispensable(member))
     }
 
-    /// Whether a [handover](Event::HandOver) is under way. It ends when this server serves under its successor, when the first
-    /// election fails, or when too few other voters are left.
+    /// Whether a [handover](Event::HandOver) is under way. It ends when this server serves under its successor or
+    /// stands again, when too few other voters are left, or after one attempt for each voter.
     pub fn is_handing_over(&self) -> bool {
         let State::Member(member, state) = &self.state else { return false };
-        let awaits_successor = member.voting.has_handed_over() && member.are_others_a_quorum();
+        let awaits_successor = member.fitness.has_handed_over()
+            && member.are_others_a_quorum()
+            && (member.voting.failed_roles() as usize) < member.members.voters().len();
         match state {
             MemberState::Leading(leading) => leading.is_draining() && member.are_others_a_quorum(),
             MemberState::Looking(_) => awaits_successor,
@@ -473,6 +481,9 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             if let MemberState::Learning(learner) = state {
                 learner.adopt_leader(member, from, &notification);
             }
+            if let MemberState::Looking(looking) = state {
+                fitness::note_round(member, looking, &notification);
+            }
             recovery::receive(member, state, (from, &mut notification), step);
             members::receive(member, state, from, &notification, step)?;
             receive(member, state, from, &notification, step)
@@ -481,7 +492,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             member.voting.peer_up(peer);
             // The last notification for this peer may be stale. A restarted peer would count a stale vote for itself, and lead
             // without followers until initLimit.
-            if let Some(notification) = current_vote(member, state, step.now_ms) {
+            if let Some(notification) = current_vote(member, state) {
                 step.effects.push(Effect::Notify { to: peer, notification });
             }
             Ok(())
@@ -490,8 +501,12 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             member.voting.peer_down(peer);
             member.trust.forget_report(peer);
             recovery::review_vote(member, state, step);
-            // This peer may have been the last one that the round waited for.
-            if matches!(state, MemberState::Looking(_)) { tick(member, state, step) } else { Ok(()) }
+            match state {
+                // This peer may have been the last one that the round waited for.
+                MemberState::Looking(_) => tick(member, state, step),
+                MemberState::Learning(learner) => learner.peer_down(peer),
+                MemberState::Leading(_) => Ok(()),
+            }
         }
         Event::Durable { zxid, .. } => durable(member, state, zxid, step.effects),
         Event::Members { text } => {
@@ -511,16 +526,8 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             member.history.purge(floor);
             Ok(())
         }
-        Event::GiveUp { because } => match state {
-            MemberState::Leading(leading) if leading.is_dispensable(member) => {
-                member.voting.keep_silent(step.now_ms);
-                Err(because)
-            }
-            MemberState::Learning(learner) if learner.is_active() && because == Trouble::DiskHangs => {
-                Err(because)
-            }
-            MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_) => Ok(()),
-        },
+        Event::Disk(disk) => fitness::set_disk(member, state, disk, step),
+        Event::GiveUp { because } => fitness::give_up(member, state, because),
         Event::HandOver => match state {
             MemberState::Leading(leading) => leading.hand_over(member),
             MemberState::Looking(_) | MemberState::Learning(_) => Ok(()),
@@ -596,6 +603,7 @@ fn step_learning(member: &mut Replica, learner: &mut Learner, event: Event, step
 fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Step) -> Outcome {
     member.succession.close_overdue(step);
     members::tick(member, state, step);
+    fitness::tick(member, state, step);
     match state {
         MemberState::Looking(looking) => {
             reconsider(member, looking, step.now_ms)?;
@@ -609,11 +617,10 @@ fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Step) -> Outco
     }
 }
 
-/// This server's notification now; `None` if it keeps out of the election.
-fn current_vote(member: &Replica, state: &MemberState, now_ms: u64) -> Option<Notification> {
+/// This server's notification now; `None` from an observer that has a leader.
+fn current_vote(member: &Replica, state: &MemberState) -> Option<Notification> {
     match state {
-        MemberState::Looking(looking) => (!looking.election.is_silent(now_ms))
-            .then(|| looking.election.notification(&member.election_context())),
+        MemberState::Looking(looking) => Some(looking.election.notification(&member.election_context())),
         MemberState::Leading(_) => Some(member.settled_notification(ServerState::Leading)),
         MemberState::Learning(learner) => {
             (!learner.observes()).then(|| member.settled_notification(ServerState::Following))

@@ -147,6 +147,13 @@ impl Node {
         member.voting.note_local_failure(votes, member.config.keys.tick_ms, transfer_ms, now_ms)
     }
 
+    /// Ends that pause, because the cause may be gone.
+    pub fn end_pause(&mut self) {
+        if let State::Member(member, _) = &mut self.state {
+            member.voting.end_pause();
+        }
+    }
+
     /// Set while this member has no leader because voters are not intact, or have different histories.
     pub fn election_wait(&self) -> Option<ElectionWait> {
         let State::Member(member, MemberState::Looking(looking)) = &self.state else { return None };

@@ -5,7 +5,7 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, Step, Trouble},
     election::{Elected, Election, Vote},
-    event::LinkId,
+    event::{DiskState, LinkId},
     leader::Leading,
     learner::Learner,
     member::{Outcome, ROLE_PAUSE_MS_MAX, Replica},
@@ -22,9 +22,15 @@ const STAND_BACK_MS: u64 = 4 * STAND_MS;
 /// Opens an election.
 pub(super) fn look(member: &mut Replica, because: Trouble, step: &mut Step) -> MemberState {
     step.effects.push(Effect::Look { because });
-    member.voting.begin_election(because);
     let election = open_round(member, step);
-    let mut looking = Looking { election, since_ms: step.now_ms, parked: Vec::new() };
+    let mut looking = Looking {
+        election,
+        since_ms: step.now_ms,
+        ticked_ms: step.now_ms,
+        lost_rounds: 0,
+        parked: Vec::new(),
+        parked_ms: 0,
+    };
     // A single voter needs no other vote.
     match looking.election.tick(&member.election_context(), step) {
         Some(elected) => take_role(member, &mut looking, elected, step),
@@ -78,6 +84,7 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: Trou
                 member.succession.linger(leading.take_live_links(), step.now_ms + member.deadlines.sync);
             }
             leading.close_all(because, step.effects);
+            member.fitness.note_end(because);
             let suspends = because == Trouble::Rollover
                 || matches!(because, Trouble::HandedOver | Trouble::Reconfigured | Trouble::Deposed)
                     && member.extensions.keeps_connections;
@@ -112,17 +119,19 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: Trou
 
 /// Takes the role that a reconfig gives this server. Apache's servers hold no election then, so neither can this one (Q68).
 fn succeed(member: &mut Replica, leader: ServerId, because: Trouble, step: &mut Step) -> MemberState {
-    let is_unfit = leader == member.config.server && !member.trust.condition().is_intact();
-    if is_unfit || !member.members.is_electable(leader) {
+    let is_damaged = leader == member.config.server && !member.trust.condition().is_intact();
+    if is_damaged || member.fitness.disk() == DiskState::Hung || !member.members.is_electable(leader) {
         return look(member, because, step);
     }
     step.effects.push(Effect::Look { because });
     member.voting.appoint(leader);
     member.trust.promises_above = None;
     let mut state = begin(member, Vec::new(), step);
-    if let MemberState::Leading(leading) = &mut state {
-        // Apache's servers restart their election links now, and would not vote before initLimit.
-        leading.unlinked_gone_ms = step.now_ms + member.deadlines.init;
+    // Apache's servers restart their election links now, and would not vote before initLimit.
+    match &mut state {
+        MemberState::Leading(leading) => leading.unlinked_gone_ms = step.now_ms + member.deadlines.init,
+        MemberState::Learning(learner) => learner.is_appointed = true,
+        MemberState::Looking(_) => {}
     }
     state
 }
@@ -152,6 +161,7 @@ fn begin(member: &mut Replica, parked: Vec<(LinkId, Option<LearnerInfo>)>, step:
             (leading, Ok(())) => MemberState::Leading(leading),
             (mut leading, Err(because)) => {
                 leading.close_all(because, step.effects);
+                member.fitness.note_end(because);
                 look(member, because, step)
             }
         };

@@ -62,6 +62,8 @@ pub(crate) struct Progress {
     pub(crate) has_promised: bool,
     /// Its last digest report: see [`crate::trust::repair`].
     pub(crate) digest_delta: Option<i64>,
+    /// Its last disk report; false before the first.
+    pub(crate) has_space: bool,
     pub(crate) acked: Zxid,
     /// When NEWLEADER was queued for it.
     pub(crate) new_leader_ms: u64,
@@ -86,6 +88,7 @@ impl Progress {
             capabilities: Capabilities::NONE,
             has_promised: false,
             digest_delta: None,
+            has_space: false,
             acked: Zxid::ZERO,
             new_leader_ms: now_ms,
             followed_ms: None,

@@ -16,10 +16,22 @@ pub(crate) enum Ballot {
     Stands(StateSummary),
     /// It votes for any other candidate, unless there is none.
     Yields,
-    /// It votes for any other candidate with at least this history.
+    /// It is [unfit](crate::member::fitness), and votes for any other candidate with at least its history.
+    Defers(StateSummary),
+    /// It has a debt, and votes for any other candidate with at least this history.
     Supports(StateSummary),
     /// It only follows a leader that the others have elected.
     Abstains,
+}
+
+impl Ballot {
+    /// The least history for which a member votes that is no candidate.
+    pub(crate) const fn floor(self) -> Option<StateSummary> {
+        match self {
+            Self::Defers(floor) | Self::Supports(floor) => Some(floor),
+            Self::Stands(_) | Self::Yields | Self::Abstains => None,
+        }
+    }
 }
 
 /// The history that a member requires of a candidate.

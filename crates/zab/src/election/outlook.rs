@@ -1,0 +1,39 @@
+//! What the votes of a round show about its result, for a member that is or was a candidate.
+
+use super::{Election, ElectionContext};
+use crate::{member::fitness::Outlook, trust::ballot::Electorate};
+use zkfast_wire::{Notification, ServerId, vote::ServerState};
+
+impl Election {
+    pub(crate) fn outlook(&self, context: &ElectionContext<'_>, electorate: &Electorate<'_>) -> Outlook {
+        let members = context.members;
+        let vote_of = |voter| {
+            let received =
+                self.received.get(&voter).filter(|received| received.state == ServerState::Looking);
+            received.map(|received| received.vote)
+        };
+        let has_leader = |voter: &ServerId| context.is_alive(*voter) && vote_of(*voter).is_none();
+        let is_agreed = |vote| members.decides(|voter| vote_of(voter) == Some(vote));
+        let votes = || members.voters().into_iter().filter_map(vote_of);
+        if !members.decides(|voter| vote_of(voter).is_some())
+            || self.out_of_election.keys().any(has_leader)
+            || votes().any(is_agreed)
+        {
+            return Outlook::Open;
+        }
+        let best = votes().map(|vote| vote.summary()).max();
+        let may_agree = |voter| match vote_of(voter) {
+            Some(_) => electorate.present.get(&voter).is_none_or(|health| Some(health.owes()) <= best),
+            None => context.is_alive(voter),
+        };
+        if members.decides(may_agree) { Outlook::Stalled } else { Outlook::Deadlocked }
+    }
+
+    /// Whether `notification` ends a round in which another voter has voted for `me`.
+    pub(crate) fn loses_support(&self, me: ServerId, notification: &Notification) -> bool {
+        notification.state == ServerState::Looking
+            && notification.election_epoch > self.clock
+            && self.proposal.leader == me
+            && self.received.iter().any(|(voter, theirs)| *voter != me && theirs.vote == self.proposal)
+    }
+}

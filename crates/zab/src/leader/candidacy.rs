@@ -1,0 +1,74 @@
+//! Decides when a candidate stops waiting for its followers.
+//!
+//! Apache's candidate waits for initLimit, and no other server can lead meanwhile. This one returns to the
+//! election as soon as the voters that may still come are no quorum.
+
+use super::{Leading, Phase};
+use crate::{
+    deadlines::overdue,
+    member::{FOLLOW_MS_MAX, Replica},
+    sync::progress::Stage,
+};
+use zkfast_wire::{Notification, ServerId, vote::ServerState};
+
+/// What a voter has shown since this server was elected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stance {
+    /// It has connected, or has replied that it follows this server.
+    Follows,
+    /// Its last vote was for another server.
+    Elsewhere,
+    /// It has opened a later round, for example because it cannot connect. Only its link counts from then on.
+    GoneOn,
+}
+
+impl Leading {
+    /// Records a vote. Returns whether this candidate has lost its voters by it.
+    pub(crate) fn is_outvoted(
+        &mut self,
+        member: &Replica,
+        from: ServerId,
+        vote: &Notification,
+        now_ms: u64,
+    ) -> bool {
+        if from == self.me || !member.members.votes(from) {
+            return false;
+        }
+        let is_looking = vote.state == ServerState::Looking;
+        if is_looking && vote.election_epoch > member.voting.round() {
+            self.stances.insert(from, Stance::GoneOn);
+            self.unlinked_gone_ms = now_ms;
+        } else if self.stances.get(&from) != Some(&Stance::GoneOn) && self.links.link_of(from).is_none() {
+            match (vote.leader == self.me, is_looking) {
+                (false, _) => self.stances.insert(from, Stance::Elsewhere),
+                (true, false) => self.stances.insert(from, Stance::Follows),
+                (true, true) => self.stances.remove(&from),
+            };
+        }
+        self.has_lost_voters(member, now_ms)
+    }
+
+    /// Whether too few voters are left to establish the epoch, in any phase.
+    pub(super) fn has_lost_voters(&self, member: &Replica, now_ms: u64) -> bool {
+        !self.is_established()
+            && !member.members.decides(|voter| voter == self.me || self.is_expected(member, voter, now_ms))
+    }
+
+    fn is_expected(&self, member: &Replica, voter: ServerId, now_ms: u64) -> bool {
+        match (self.stances.get(&voter), self.links.link_of(voter)) {
+            (Some(Stance::Elsewhere | Stance::GoneOn), _) => false,
+            // In discovery its ACKEPOCH may not have counted. Afterwards it waits until the epoch is established.
+            (_, Some(link)) if matches!(self.links[link].stage, Stage::AwaitElection { .. }) => {
+                matches!(self.phase, Phase::Discovery(_)) && self.promised.contains_key(&voter)
+            }
+            (_, Some(_)) => true,
+            (_, None) if now_ms < self.unlinked_gone_ms => true,
+            (_, None) if !member.voting.peers_up().contains(&voter) => false,
+            (Some(Stance::Follows), None) => true,
+            // It takes its role, and replies to the next poll.
+            (None, None) => {
+                !overdue(now_ms, member.voting.role_began_ms(), member.deadlines.half_tick + FOLLOW_MS_MAX)
+            }
+        }
+    }
+}

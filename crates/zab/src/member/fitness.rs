@@ -1,0 +1,145 @@
+//! Decides whether a member stands for election, by the result of its last attempt and by its disks.
+//!
+//! 1. Server 3 has the longest log or the highest id, and its firewall rejects connections to its quorum port.
+//! 2. It wins, no follower reaches it, and it wins again, although 1 and 2 are a healthy quorum.
+//!
+//! The election's own links cannot show that fault. So a member is *unfit* after its leadership or candidacy
+//! has ended, and while its log disk is full. An unfit member lets the others stand, and stands again if they
+//! reach no result. Safety depends on none of this: discovery counts only followers that are not ahead.
+
+use crate::{effect::Trouble, event::DiskState};
+
+/// How long in total an unfit member waits while the voters are looking and agree on no candidate.
+const STALLED_MS_MAX: u64 = 2000;
+
+/// The same if their reports show that no other candidate can win. It is not 0, so that the member which
+/// failed last is the last to stand again: the others have used up some of their time.
+const DEADLOCKED_MS_MAX: u64 = 200;
+
+/// An election's chance of a result without this member as a candidate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Outlook {
+    /// A quorum agrees, or too few voters are looking, or one of them has a leader.
+    Open,
+    /// A quorum is looking, and agrees on no candidate.
+    Stalled,
+    /// Moreover, no candidate has the history that a quorum demands.
+    Deadlocked,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Fitness {
+    /// Why its last leadership or candidacy ended, until it has served under another leader.
+    ended_by: Option<Trouble>,
+    disk: DiskState,
+    /// The time for which elections have stalled since then.
+    stalled_ms: u64,
+    stands_again: bool,
+    /// In this shortage of disk space, the member has already handed over to voters that report nothing.
+    has_assumed_space: bool,
+}
+
+impl Fitness {
+    pub(crate) fn is_unfit(&self) -> bool {
+        (self.ended_by.is_some() || self.disk == DiskState::Full) && !self.stands_again
+    }
+
+    /// Whether it is unfit because of a planned handover.
+    pub(crate) fn has_handed_over(&self) -> bool {
+        self.ended_by == Some(Trouble::HandedOver) && !self.stands_again
+    }
+
+    /// This member's leadership or candidacy has ended.
+    pub(crate) fn note_end(&mut self, because: Trouble) {
+        // These only call for a new epoch, or for another configuration.
+        let is_routine = matches!(
+            because,
+            Trouble::Rollover | Trouble::OldEpoch | Trouble::Reconfigured | Trouble::OtherMembers
+        );
+        self.restart((!is_routine).then_some(because));
+    }
+
+    /// This member serves under another leader.
+    pub(crate) const fn note_following(&mut self) {
+        self.restart(None);
+    }
+
+    const fn restart(&mut self, ended_by: Option<Trouble>) {
+        (self.ended_by, self.stalled_ms, self.stands_again) = (ended_by, 0, false);
+    }
+
+    /// Counts `elapsed_ms` of an election that has lasted for `looking_ms`. `init_ms` is initLimit, the longest
+    /// time for which a voter stays with a failed candidate.
+    pub(crate) fn wait(&mut self, outlook: Outlook, elapsed_ms: u64, looking_ms: u64, init_ms: u64) {
+        if outlook != Outlook::Open {
+            self.stalled_ms += elapsed_ms;
+        }
+        let has_waited = match outlook {
+            Outlook::Open => false,
+            Outlook::Stalled => self.stalled_ms >= STALLED_MS_MAX,
+            Outlook::Deadlocked => self.stalled_ms >= DEADLOCKED_MS_MAX,
+        };
+        self.stands_again |= has_waited || looking_ms >= init_ms + STALLED_MS_MAX;
+    }
+
+    // Disks
+
+    pub(crate) const fn disk(&self) -> DiskState {
+        self.disk
+    }
+
+    pub(crate) fn set_disk(&mut self, disk: DiskState) {
+        self.disk = disk;
+        self.has_assumed_space &= disk != DiskState::Working;
+    }
+
+    /// Whether voters that report nothing about their disks count as having space. If they always did, Apache's
+    /// servers and this one could pass the leadership around for as long as all disks are full.
+    pub(crate) const fn may_assume_space(&self) -> bool {
+        !self.has_assumed_space
+    }
+
+    pub(crate) const fn note_assumed_space(&mut self) {
+        self.has_assumed_space = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INIT_MS: u64 = 20_000;
+
+    /// The time after which a member stands again, in an election with a constant outlook.
+    fn waits_ms(fitness: &mut Fitness, outlook: Outlook) -> u64 {
+        let mut looking_ms = 0;
+        while fitness.is_unfit() {
+            looking_ms += 10;
+            fitness.wait(outlook, 10, looking_ms, INIT_MS);
+        }
+        looking_ms
+    }
+
+    /// Danger: the rule prevents an election that needs this member as its leader.
+    #[test]
+    fn unfit_member_stands_again_with_any_outlook() {
+        for (outlook, expected_ms) in
+            [(Outlook::Deadlocked, 200), (Outlook::Stalled, 2000), (Outlook::Open, 22_000)]
+        {
+            let (mut failed, mut full) = (Fitness::default(), Fitness::default());
+            failed.note_end(Trouble::NoQuorum);
+            full.set_disk(DiskState::Full);
+            assert_eq!([&mut failed, &mut full].map(|it| waits_ms(it, outlook)), [expected_ms; 2]);
+        }
+    }
+
+    /// Danger: two unfit members stand again at the same moment, and the sick one wins each time.
+    #[test]
+    fn member_that_failed_earlier_stands_again_first() {
+        let (mut healthy, mut sick) = (Fitness::default(), Fitness::default());
+        healthy.note_end(Trouble::HandedOver);
+        healthy.wait(Outlook::Stalled, 1990, 1990, INIT_MS);
+        sick.note_end(Trouble::Outvoted);
+        assert_eq!([&mut healthy, &mut sick].map(|it| waits_ms(it, Outlook::Stalled)), [10, 2000]);
+    }
+}

@@ -1,0 +1,91 @@
+//! The events that change a member's [`Fitness`](crate::member::fitness::Fitness), in every role.
+
+use super::{Looking, MemberState, recovery::review_vote};
+use crate::{
+    effect::{Effect, Step, Trouble},
+    event::DiskState,
+    extensions::silence::TICK_GAP_MS_MAX,
+    member::{FOLLOW_MS_MAX, Outcome, Replica},
+};
+use zkfast_mutation::Mutation;
+use zkfast_wire::Notification;
+
+/// The rounds that a candidate may lose although it had votes. One is lost whenever a server with a later
+/// round joins.
+const LOST_ROUNDS_MAX: u32 = 1;
+
+/// See [`Event::Disk`](crate::Event::Disk).
+pub(super) fn set_disk(
+    member: &mut Replica,
+    state: &mut MemberState,
+    disk: DiskState,
+    step: &mut Step,
+) -> Outcome {
+    let is_hung = disk == DiskState::Hung;
+    if is_hung && Mutation::HungMemberVotes.is_on() {
+        return Ok(());
+    }
+    member.fitness.set_disk(disk);
+    match state {
+        MemberState::Looking(_) => review_vote(member, state, step),
+        MemberState::Leading(leading) if leading.is_established() => {}
+        MemberState::Learning(learner) if learner.is_active() => learner.report_disk(member, step.effects),
+        // The other servers would wait for this one until initLimit.
+        MemberState::Leading(_) | MemberState::Learning(_) if is_hung => return Err(Trouble::DiskHangs),
+        MemberState::Leading(_) | MemberState::Learning(_) => {}
+    }
+    Ok(())
+}
+
+/// See [`Event::GiveUp`](crate::Event::GiveUp).
+pub(super) fn give_up(member: &mut Replica, state: &MemberState, because: Trouble) -> Outcome {
+    let ends = match state {
+        MemberState::Leading(leading) if because == Trouble::DiskFull => {
+            let assumes =
+                member.fitness.may_assume_space() && leading.has_successors_with_space(member, true);
+            if assumes {
+                member.fitness.note_assumed_space();
+            }
+            assumes || leading.has_successors_with_space(member, false) && !Mutation::FullLeaderStays.is_on()
+        }
+        MemberState::Leading(leading) => leading.is_dispensable(member),
+        MemberState::Learning(learner) => learner.is_active() && because == Trouble::DiskHangs,
+        MemberState::Looking(_) => false,
+    };
+    if ends { Err(because) } else { Ok(()) }
+}
+
+/// Counts the time for which this member and its learners have waited. Called with each tick of an election.
+pub(super) fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Step) {
+    let MemberState::Looking(looking) = state else { return };
+    let elapsed_ms = step.now_ms.saturating_sub(std::mem::replace(&mut looking.ticked_ms, step.now_ms));
+    let has_learners = looking.parked.iter().any(|(_, info)| info.is_some());
+    looking.parked_ms = if has_learners { looking.parked_ms + elapsed_ms.min(TICK_GAP_MS_MAX) } else { 0 };
+    if looking.parked_ms > FOLLOW_MS_MAX {
+        // They have elected this server, which has too few votes or has withdrawn. They would wait until initLimit.
+        for (link, _) in looking.parked.drain(..) {
+            step.effects.push(Effect::Close { link, because: Trouble::NotLeading });
+        }
+        member.fitness.note_end(Trouble::NoQuorum);
+    }
+    if member.fitness.is_unfit() {
+        let outlook = looking.election.outlook(&member.election_context(), &member.electorate());
+        let looking_ms = step.now_ms.saturating_sub(looking.since_ms);
+        member.fitness.wait(outlook, elapsed_ms, looking_ms, member.deadlines.init);
+        review_vote(member, state, step);
+    }
+}
+
+/// Ends a candidacy that has not even become a role:
+///
+/// 1. Of five voters, only A reaches the candidate. A passes the candidate's vote on to the others.
+/// 2. They elect it and cannot connect, while the candidate has only two votes. It wins their next round too.
+pub(super) fn note_round(member: &mut Replica, looking: &mut Looking, notification: &Notification) {
+    if looking.election.loses_support(member.config.server, notification) {
+        looking.lost_rounds += 1;
+        if looking.lost_rounds > LOST_ROUNDS_MAX {
+            member.fitness.note_end(Trouble::Outvoted);
+            looking.lost_rounds = 0;
+        }
+    }
+}
