@@ -2,7 +2,6 @@
 
 /// A fault of this member's own disks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(dead_code, reason = "the pipeline does not report disk faults yet")]
 pub(crate) enum DiskFault {
     /// The disk of the transaction log has no space for writes.
     LogFull,

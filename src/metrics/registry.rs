@@ -188,8 +188,12 @@ impl MetricsRegistry {
         *locked(&self.disks) = disks;
     }
 
+    /// The free space in `dataDir`, measured at most 2 s ago.
+    pub(crate) fn data_free_bytes(&self) -> Option<u64> {
+        locked(&self.disks).iter().find(|disk| disk.directory == "data").map(|disk| disk.free_bytes)
+    }
+
     /// Sets or clears the fault of this member's disks. The pipeline calls it once a tick.
-    #[allow(dead_code, reason = "the pipeline does not report disk faults yet")]
     pub(crate) fn set_disk_fault(&self, fault: Option<DiskFault>) {
         *locked(&self.disk_fault) = fault;
     }

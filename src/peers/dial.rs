@@ -158,7 +158,13 @@ impl Dial {
                 self.prove(Opened::new(socket.into(), address), context)
             }
             Ok(()) => return Some(Opened::new(socket.into(), address)),
-            Err(error) => self.fail(address, &error),
+            Err(error) => {
+                // A host limits the rate of its ICMP errors, so it may never reject the other attempts.
+                for other in self.attempts.extract_if(.., |attempt| attempt.address == address) {
+                    context.unwatch(&other.socket, other.token);
+                }
+                self.fail(address, &error);
+            }
         }
         None
     }

@@ -157,7 +157,7 @@ impl<F: LogDisk> Pipeline<F> {
 
             // Changes of role.
             (effect @ Effect::SaveEpoch { .. }, Some(peers)) => {
-                // The write blocks, and the other servers can do theirs meanwhile.
+                // The pipeline waits for the write, and the other servers can do theirs meanwhile.
                 peers.links.flush();
                 let begun_ms = context.clock.now_ms();
                 peers.carry_out(owners, effect);
@@ -341,10 +341,11 @@ impl<F: LogDisk> Pipeline<F> {
         });
     }
 
-    /// A leader whose disk takes nothing steps down, if the others can do without it.
-    pub(in crate::pipeline) fn watch_disk(&mut self) {
-        let reason =
-            self.with_peers(|peers, owners, role| peers.disk.reason_to_step_down(owners, role.is_learner()));
+    /// Reports the state of the disks to `zab`. A leader whose disk takes nothing steps down, if the others can do without it.
+    fn watch_disk(&mut self) {
+        let reason = self.with_peers(|peers, owners, role| peers.watch_disks(owners, role));
+        self.deliver_queued();
+        self.apply_committed();
         if self.role.is_learner() && reason == Some(Trouble::DiskHangs) {
             log::warn!(target: "zkfast::pipeline::member", "leaving the ensemble until the disk of dataLogDir responds. No data is affected");
             self.step(Event::GiveUp { because: Trouble::DiskHangs });
@@ -355,9 +356,6 @@ impl<F: LogDisk> Pipeline<F> {
         if !self.role.is_leader() {
             self.owners.context.counters.leaderships_given_up.increment();
             log::warn!(target: "zkfast::pipeline::member", "stepped down, so that another server leads: {because}");
-            if because == Trouble::DiskFull {
-                self.with_peers(|peers, _, _| peers.disk.note_stepped_down_for_space());
-            }
         }
     }
 

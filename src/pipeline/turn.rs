@@ -105,15 +105,9 @@ impl Schedule {
         Self { next_tick_ms, ..Self::default() }
     }
 
-    /// Logs a slow write of an epoch file, which is then not reported as a pause.
+    /// The wait for an epoch file is not reported as a pause.
     pub(super) fn note_epoch_write(&mut self, elapsed_ms: u64) {
         self.meter.skip(elapsed_ms);
-        if elapsed_ms >= PAUSE_MS_MIN {
-            log::warn!(
-                "storing the new epoch took {elapsed_ms} ms, and an election waits for 3 such writes. No data is \
-                 affected. Check the disk of dataDir"
-            );
-        }
     }
 }
 

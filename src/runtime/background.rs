@@ -43,6 +43,14 @@ impl BackgroundTasks {
         Ok(BackgroundTask(Some(thread?)))
     }
 
+    /// Starts a task for which the caller is about to wait. With a manual clock, or if no thread can be created,
+    /// it runs on the calling thread.
+    pub(crate) fn start_or_run(self, name: &str, work: impl FnOnce() + Clone + Send + 'static) {
+        if self.time.is_some() || self.everywhere.spawn(name, work.clone()).is_err() {
+            work();
+        }
+    }
+
     /// Starts a low-priority task. With more threads than CPUs it gets 10 % of a core's share, so it progresses without
     /// noticeably delaying the cores.
     ///

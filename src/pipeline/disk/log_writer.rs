@@ -310,7 +310,7 @@ impl<F: LogDisk> LogWriter<F> {
         let effect = match (is_full, is_learner) {
             (false, _) => return log::warn!("{directory} has free space again: writes are accepted"),
             (true, true) => {
-                "this server keeps following for syncLimit, and exits if its leader has dropped it by then"
+                "this server follows until its current log file is full, and rejoins when there is space"
             }
             (true, false) => "writes and new sessions are refused until the next log file fits; reads go on",
         };

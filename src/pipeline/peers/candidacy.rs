@@ -5,7 +5,7 @@
 //! 3. It cannot lead until its log is durable, and a healthy quorum waits for initLimit.
 //!
 //! So a member's votes for itself are withheld, usually for one flush. To `zab` this looks like a slow network. Votes
-//! for other servers are sent at once.
+//! for other servers, and those of a member that is no candidate, are sent at once.
 
 use super::Peers;
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use zkfast_config::limits;
-use zkfast_wire::{Notification, ServerId, vote::ServerState};
+use zkfast_wire::{Notification, ServerId, Zxid, vote::ServerState};
 use zkfast_zab::Role;
 
 /// The newest notification for each server, where that is a vote which waits for the disk.
@@ -32,8 +32,9 @@ impl<L: PeerLinks> Peers<L> {
         notification: Notification,
     ) {
         let withheld = &mut self.candidacy.withheld;
-        let stands =
-            notification.state == ServerState::Looking && notification.leader == self.options.config.server;
+        let stands = notification.state == ServerState::Looking
+            && notification.leader == self.options.config.server
+            && notification.zxid > Zxid::ZERO;
         withheld.remove(&to);
         if !stands || owners.log.is_all_durable() {
             self.links.notify(to, notification);

@@ -1,78 +1,177 @@
-//! Decides when a leader steps down because of its disk (ZOOKEEPER-2247). It does so only if the other servers form a
-//! quorum. Apache's leader exits on a full disk, and keeps leading on a hanging disk.
+//! Detects a member's full or hung disks (ZOOKEEPER-2247), and reports them to `zab` and to the operator.
 //!
-//! - *Full*: once for each shortage. If all disks are full, the next leader stays, refuses writes and serves reads.
-//! - *Hanging*: no flush has completed for syncLimit, or the unwritten records have reached their memory limit. Until then the
-//!   followers commit without this disk. Stepping down disconnects this server's clients, because it cannot store the next epoch.
+//! `zab` decides what follows for elections, and whether the other servers can do without a leader that asks to
+//! step down. Apache's leader exits on a full disk, and keeps leading on a hanging disk.
 //!
-//! A learner with a hanging disk serves until that memory limit. Then it leaves, so that its clients move to other servers.
+//! - The *log* hangs if no flush has completed for syncLimit, or if the unwritten records have reached their
+//!   memory limit. Until then the followers commit without a leader's disk. A learner serves until that memory
+//!   limit. Then it leaves, so that its clients move to other servers.
+//! - *`dataDir`* hangs if a write of an epoch or of `committedZxid` has lasted for syncLimit. That ends no role
+//!   that serves, because only the next role needs that disk.
 
-use crate::pipeline::{disk::log_writer::PAUSE_MS_MIN, options::LogDisk, owners::Owners};
+use super::Peers;
+use crate::{
+    metrics::DiskFault,
+    peers::PeerLinks,
+    pipeline::{
+        context::TurnContext, disk::log_writer::PAUSE_MS_MIN, options::LogDisk, owners::Owners,
+        roles::ServingRole,
+    },
+};
 use zkfast_wire::Zxid;
-use zkfast_zab::Trouble;
+use zkfast_zab::{DiskState, Event, ProtocolKeys, Trouble};
 
 /// How long writes wait for one flush when no more unwritten records fit.
 const BLOCKED_MS_MAX: u64 = 1000;
 /// The same on a learner, where only its own clients wait.
 const LEARNER_BLOCKED_MS_MAX: u64 = 4000;
 
-/// Detects a full or hanging log disk.
-#[derive(Debug, Default)]
-pub(in crate::pipeline) struct DiskWatch {
-    /// syncLimit, in milliseconds.
-    timeout_ms: u64,
-    /// This shortage has cost the leadership already.
-    stepped_down_for_space: bool,
-    /// Durable so far, with more to come, and since when nothing was added; milliseconds of the server's clock.
-    stuck: Option<(Zxid, u64)>,
+/// Times the oldest unfinished write to one disk.
+#[derive(Debug)]
+struct WriteTimer<T> {
+    /// What identifies that write, and for how long this server has been running since it was first seen.
+    waiting: Option<(T, u64)>,
+    hangs: bool,
+}
+
+impl<T: PartialEq> WriteTimer<T> {
+    const fn new() -> Self {
+        Self { waiting: None, hangs: false }
+    }
+
+    fn waited_ms(&self) -> u64 {
+        self.waiting.as_ref().map_or(0, |(_, waited_ms)| *waited_ms)
+    }
+
+    /// A write that has reached `limit_ms` hangs until it ends, whatever the later limits are.
+    fn note(&mut self, write: Option<T>, elapsed_ms: u64, limit_ms: u64) {
+        match &mut self.waiting {
+            Some((known, waited_ms)) if Some(&*known) == write.as_ref() => {
+                *waited_ms += elapsed_ms;
+                self.hangs |= *waited_ms >= limit_ms;
+            }
+            _ => *self = Self { waiting: write.map(|write| (write, 0)), hangs: false },
+        }
+    }
+}
+
+/// All times are milliseconds of the server's clock.
+#[derive(Debug)]
+pub(super) struct DiskWatch {
+    sync_ms: u64,
+    init_ms: u64,
     checked_ms: u64,
+    /// A flush is identified by the last durable record, and a write to `dataDir` by its start.
+    log: WriteTimer<Zxid>,
+    data: WriteTimer<u64>,
+    /// Until then `dataDir` is known to be slow rather than hung.
+    slow_until_ms: u64,
+    state: DiskState,
+    fault: Option<DiskFault>,
 }
 
 impl DiskWatch {
-    pub(super) fn new(timeout_ms: u64) -> Self {
-        Self { timeout_ms, ..Self::default() }
-    }
-
-    /// How long nothing was completed though something is to be written, milliseconds.
-    fn stuck_ms(&mut self, appended: Zxid, durable: Zxid, now_ms: u64) -> u64 {
-        if durable >= appended {
-            self.stuck = None;
-            return 0;
+    pub(super) fn new(keys: &ProtocolKeys) -> Self {
+        Self {
+            sync_ms: keys.tick_ms * keys.sync_limit_ticks,
+            init_ms: keys.tick_ms * keys.init_limit_ticks,
+            checked_ms: 0,
+            log: WriteTimer::new(),
+            data: WriteTimer::new(),
+            slow_until_ms: 0,
+            state: DiskState::Working,
+            fault: None,
         }
-        let since = self.stuck.filter(|(before, _)| *before == durable);
-        let (_, since_ms) = *self.stuck.insert(since.unwrap_or((durable, now_ms)));
-        now_ms.saturating_sub(since_ms)
     }
 
-    /// Returns the disk fault for which the role should end, if any. Called at each tick of `zab`.
-    pub(in crate::pipeline) fn reason_to_step_down<F: LogDisk>(
+    /// The time since the last call. A pause of this process says nothing about its disks.
+    fn take_elapsed_ms(&mut self, now_ms: u64) -> u64 {
+        let elapsed_ms = now_ms - std::mem::replace(&mut self.checked_ms, now_ms);
+        if elapsed_ms < PAUSE_MS_MIN { elapsed_ms } else { 0 }
+    }
+
+    /// After a write that has ended later than syncLimit, the next ones get initLimit. Otherwise servers whose
+    /// disks are all that slow would never establish an epoch.
+    fn time_data_dir(&mut self, since_ms: Option<u64>, elapsed_ms: u64, now_ms: u64) {
+        let is_slow = now_ms < self.slow_until_ms;
+        let waited_ms = self.data.waited_ms();
+        self.data.note(
+            since_ms,
+            elapsed_ms,
+            if is_slow { self.init_ms.max(self.sync_ms) } else { self.sync_ms },
+        );
+        if waited_ms >= self.sync_ms && self.data.waited_ms() == 0 {
+            self.slow_until_ms = now_ms + 2 * self.init_ms;
+        }
+    }
+
+    fn find_fault(&self, is_full: bool) -> (DiskState, Option<DiskFault>) {
+        match (is_full, self.log.hangs, self.data.hangs) {
+            (false, false, false) => (DiskState::Working, None),
+            (true, false, false) => (DiskState::Full, Some(DiskFault::LogFull)),
+            // Its records wait for space.
+            (true, true, _) => (DiskState::Hung, Some(DiskFault::LogFull)),
+            (false, true, _) => (DiskState::Hung, Some(DiskFault::LogHangs)),
+            (_, false, true) => (DiskState::Hung, Some(DiskFault::DataHangs)),
+        }
+    }
+}
+
+impl<L: PeerLinks> Peers<L> {
+    /// Queues an event if the state of the disks has changed. Returns the fault for which a role that serves
+    /// should end, if any. Called at each tick of `zab`.
+    pub(in crate::pipeline) fn watch_disks<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
-        is_learner: bool,
+        role: &ServingRole,
     ) -> Option<Trouble> {
+        self.report_epochs(owners, std::time::Duration::ZERO);
         let Owners { context, log, store, .. } = owners;
-        let is_full = log.watch_disk(is_learner);
+        let (watch, now_ms) = (&mut self.disk, context.clock.now_ms());
+        let elapsed_ms = watch.take_elapsed_ms(now_ms);
+        let is_full = log.watch_disk(role.is_learner());
 
-        let (appended, now_ms) = (store.replication.node().appended(), context.clock.now_ms());
-        let was_paused = now_ms - std::mem::replace(&mut self.checked_ms, now_ms) >= PAUSE_MS_MIN;
         let is_blocked = log.backlog_bytes() > context.budget.unwritten_bytes();
-        let limit_ms = match (is_learner, is_blocked) {
-            (false, true) => BLOCKED_MS_MAX,
-            (false, false) => self.timeout_ms,
-            (true, true) if !is_full => LEARNER_BLOCKED_MS_MAX,
-            (true, _) => u64::MAX,
+        let blocked_ms_max = match role.is_leader() {
+            true => Some(BLOCKED_MS_MAX),
+            false => (role.is_learner() && !is_full).then_some(LEARNER_BLOCKED_MS_MAX),
         };
-        let hangs = self.stuck_ms(appended, log.durable(), now_ms) >= limit_ms && !was_paused;
-        self.stepped_down_for_space &= is_full;
-        if hangs {
-            return Some(Trouble::DiskHangs);
-        }
-        (is_full && !self.stepped_down_for_space).then_some(Trouble::DiskFull)
-    }
+        let blocked_ms_max = blocked_ms_max.filter(|_| is_blocked);
+        let flush = Some(log.durable()).filter(|durable| *durable < store.replication.node().appended());
+        watch.log.note(flush, elapsed_ms, watch.sync_ms.min(blocked_ms_max.unwrap_or(u64::MAX)));
+        let data_writes = [self.epochs.writing_since_ms(), self.proof.writing_since_ms()];
+        watch.time_data_dir(data_writes.into_iter().flatten().min(), elapsed_ms, now_ms);
 
-    pub(in crate::pipeline) const fn note_stepped_down_for_space(&mut self) {
-        self.stepped_down_for_space = true;
+        let (state, fault) = watch.find_fault(is_full);
+        if std::mem::replace(&mut watch.state, state) != state {
+            store.replication.queue(Event::Disk(state));
+        }
+        if std::mem::replace(&mut watch.fault, fault) != fault {
+            self.options.board.set_disk_fault(fault);
+            log_fault(context, fault);
+        }
+        let is_stuck = match role.is_leader() {
+            true => watch.log.hangs,
+            false => blocked_ms_max.is_some_and(|limit_ms| watch.log.waited_ms() >= limit_ms),
+        };
+        if is_stuck { Some(Trouble::DiskHangs) } else { is_full.then_some(Trouble::DiskFull) }
     }
+}
+
+#[cold]
+fn log_fault(context: &TurnContext, fault: Option<DiskFault>) {
+    const ABSTAINS: &str = "It takes no part in elections until that write ends";
+    let (me, dirs) = (context.options.server_id, &context.options.dirs);
+    let (directory, state, effect) = match fault {
+        None => return log::info!("the disks of server {me} work again, so it can lead"),
+        Some(DiskFault::LogFull) => (&dirs.logs, "has no space", "It lets other servers win elections"),
+        Some(DiskFault::LogHangs) => (&dirs.logs, "hangs", ABSTAINS),
+        Some(DiskFault::DataHangs) => (&dirs.snapshots, "hangs", ABSTAINS),
+    };
+    log::warn!(
+        "server {me} could not lead: the disk of {} {state}. {effect}. No data is lost. Check that disk",
+        directory.display()
+    );
 }
 
 #[cfg(test)]
@@ -82,17 +181,34 @@ mod tests {
     /// Danger: a disk that is slow, and gets on, is taken for one that hangs.
     #[test]
     fn disk_stall_time_resets_on_progress() {
-        let mut watch = DiskWatch::default();
-        let mut check = |appended, durable, now_ms, expected| {
-            assert_eq!(watch.stuck_ms(Zxid(appended), Zxid(durable), now_ms), expected, "at {now_ms} ms");
+        let mut timer = WriteTimer::new();
+        for (durable, elapsed_ms, expected) in [
+            (Some(5), 100, (0, false)),
+            (Some(5), 700, (700, false)),
+            (Some(6), 700, (0, false)),
+            (Some(6), 1000, (1000, true)),
+            (None, 100, (0, false)),
+        ] {
+            timer.note(durable, elapsed_ms, 1000);
+            assert_eq!((timer.waited_ms(), timer.hangs), expected);
+        }
+    }
+
+    /// Danger: where each write of an epoch takes longer than syncLimit, every attempt to lead is given up.
+    #[test]
+    fn slow_data_dir_hangs_only_once() {
+        let (mut watch, mut now_ms) = (DiskWatch::new(&ProtocolKeys::default()), 0);
+        let mut hangs = |duration_ms: u64| {
+            let mut has_hung = false;
+            let begun_ms = now_ms;
+            while now_ms <= begun_ms + duration_ms {
+                now_ms += 50;
+                watch.time_data_dir((now_ms <= begun_ms + duration_ms).then_some(begun_ms), 50, now_ms);
+                has_hung |= watch.data.hangs;
+            }
+            has_hung
         };
-        check(5, 5, 100, 0);
-        check(6, 5, 200, 0);
-        check(7, 5, 900, 700);
-        check(8, 6, 1000, 0);
-        check(8, 6, 1500, 500);
-        check(8, 8, 1600, 0);
-        check(9, 8, 9000, 0);
-        check(9, 8, 9001, 1);
+        let durations_ms = [9_000, 12_000, 12_000, 19_000, 12_000, 12_000, 21_000];
+        assert_eq!(durations_ms.map(&mut hangs), [false, true, false, false, false, false, true]);
     }
 }

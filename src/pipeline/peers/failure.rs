@@ -2,10 +2,51 @@
 //!
 //! The next attempt would fail too, and may cost the leader a snapshot of the whole tree. So the learner logs
 //! the error, and `zab` pauses before it joins that leader again. A broken link or a leader change causes no
-//! pause.
+//! pause. If a snapshot did not fit, the pause ends when its disk has more space.
 
-use crate::pipeline::{context::TurnContext, replication::Replication, store::votes};
+use super::Peers;
+use crate::{
+    peers::PeerLinks,
+    pipeline::{context::TurnContext, replication::Replication, store::votes},
+};
 use std::{fmt, time::Duration};
+
+/// Space counts as freed if it has grown by 1/8 and by so many bytes.
+const FREED_BYTES_MIN: u64 = 1 << 20;
+
+/// The free space is measured every 2 s.
+const GAUGE_AGE_MS_MAX: u64 = 2500;
+
+/// A snapshot could not be written to `dataDir`, which had `free_bytes` without it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SpaceShortage {
+    free_bytes: u64,
+    /// The gauge of the free space shows the time after the failure from then on.
+    measured_ms: u64,
+}
+
+impl SpaceShortage {
+    pub(super) const fn new(free_bytes: u64, now_ms: u64) -> Self {
+        Self { free_bytes, measured_ms: now_ms + GAUGE_AGE_MS_MAX }
+    }
+}
+
+impl<L: PeerLinks> Peers<L> {
+    /// Ends the pause if space was freed. Called at each tick of `zab`.
+    pub(super) fn watch_shortage(&mut self, context: &TurnContext, replication: &mut Replication) {
+        let has_ended = |shortage: &mut SpaceShortage| {
+            let enough_bytes = shortage.free_bytes + shortage.free_bytes / 8 + FREED_BYTES_MIN;
+            context.now_ms >= shortage.measured_ms
+                && self.options.board.data_free_bytes() >= Some(enough_bytes)
+        };
+        if self.shortage.take_if(has_ended).is_some() {
+            log::info!(
+                "dataDir has more free space, so this server tries again to replicate from the leader"
+            );
+            replication.configure().end_pause();
+        }
+    }
+}
 
 /// Logs `error` and begins the pause. `transfer` is the duration of the failed snapshot, if there was one.
 #[cold]

@@ -10,6 +10,7 @@
 //! | [`candidacy`] | withholds votes until the log is durable |
 //! | [`capacity`] | stops an observer that cannot hold the tree |
 //! | [`disk`] | detects a full or hanging disk |
+//! | [`epochs`] | writes the epoch files |
 //! | [`failure`] | pauses a learner that has failed for a local reason |
 //! | [`slow_leader`] | detects a leader that is much slower than its followers |
 //! | [`batching`] | batches log writes during catch-up |
@@ -20,6 +21,7 @@ mod batching;
 mod candidacy;
 mod capacity;
 mod disk;
+mod epochs;
 mod failure;
 mod health;
 mod heartbeats;
@@ -48,6 +50,8 @@ use batching::Batching;
 use candidacy::Candidacy;
 use capacity::Capacity;
 use disk::DiskWatch;
+use epochs::EpochWriter;
+use failure::SpaceShortage;
 pub(super) use failure::back_off;
 use health::HealthWatch;
 pub use health::StartHealth;
@@ -61,13 +65,12 @@ use slow_leader::SlowLeaderWatch;
 use status::RoleMetrics;
 use std::{io, time::Duration};
 use zkfast_mutation::Mutation;
-use zkfast_storage::epochs;
 use zkfast_wire::{
     Notification, Packet, ServerId, Txn, TxnHeader, Zxid,
     extension::PeerExtension,
     quorum::{Batch, Proposals},
 };
-use zkfast_zab::{Effect, EpochFile, Event, LinkId, Service, Trouble};
+use zkfast_zab::{Effect, Event, LinkId, Service, Trouble};
 pub(crate) use {
     health::store_health,
     history::{logged_time, proof::store_committed},
@@ -112,6 +115,7 @@ pub(super) struct Peers<L> {
     pub(super) history: History,
     pub(super) receiver: SnapshotReceiver,
     pub(super) divergence: Divergence,
+    epochs: EpochWriter,
     proof: Proof,
     health: HealthWatch,
     pub(super) batching: Batching,
@@ -120,7 +124,8 @@ pub(super) struct Peers<L> {
     /// This server has dialled a leader or an observer master since its last election began.
     is_learning: bool,
     pub(super) heartbeats: Heartbeats,
-    pub(super) disk: DiskWatch,
+    disk: DiskWatch,
+    shortage: Option<SpaceShortage>,
     pub(super) slow: SlowLeaderWatch,
     metrics: RoleMetrics,
     pub(super) latency: Latency,
@@ -161,6 +166,7 @@ impl<L: PeerLinks> Peers<L> {
             history: History::new(&options),
             receiver: SnapshotReceiver::new(),
             divergence: Divergence::default(),
+            epochs: EpochWriter::default(),
             proof: Proof::default(),
             health: HealthWatch::default(),
             batching: Batching::new(),
@@ -168,7 +174,8 @@ impl<L: PeerLinks> Peers<L> {
             capacity: Capacity::default(),
             is_learning: false,
             heartbeats: Heartbeats::default(),
-            disk: DiskWatch::new(options.config.keys.tick_ms * options.config.keys.sync_limit_ticks),
+            disk: DiskWatch::new(&options.config.keys),
+            shortage: None,
             slow: SlowLeaderWatch::default(),
             metrics: RoleMetrics::new(clock.now_ms()),
             latency: Latency::new(options.config.server),
@@ -332,6 +339,7 @@ impl<L: PeerLinks> Peers<L> {
     ) {
         let now_ms = owners.context.clock.now_ms();
         publish_lease(owners, role);
+        self.shortage = None;
         self.divergence.clear(&owners.context);
         if owners.store.replication.node().has_fallen_back_to_leader() {
             log::warn!(
@@ -347,17 +355,11 @@ impl<L: PeerLinks> Peers<L> {
 
     pub(super) fn begin_election<F: LogDisk>(
         &mut self,
-        owners: &mut Owners<F>,
+        owners: &Owners<F>,
         role: &ServingRole,
         because: Trouble,
     ) {
-        let Owners { context, log, store, .. } = owners;
-        let is_hung = because == Trouble::DiskHangs;
-        if std::mem::take(&mut self.is_learning) && (is_hung || log.is_starved()) {
-            let state = if is_hung { "hangs" } else { "is full" };
-            let error = format!("the disk of {} {state}", context.options.dirs.logs.display());
-            back_off(context, &mut store.replication, error, Duration::ZERO);
-        }
+        self.is_learning = false;
         log::info!("looking for a leader: {because}");
         if because == Trouble::HandedOver {
             self.note_handover(self.options.config.server);
@@ -407,29 +409,9 @@ impl<L: PeerLinks> Peers<L> {
     /// The effects that do not depend on the role.
     #[inline]
     pub(super) fn carry_out<F: LogDisk>(&mut self, owners: &mut Owners<F>, effect: Effect) {
-        let Owners { context, log, store: ReplicatedStore { replication, .. }, .. } = owners;
+        let Owners { log, store: ReplicatedStore { replication, .. }, .. } = owners;
         match effect {
-            Effect::SaveEpoch { file, epoch } => {
-                let stored = match file {
-                    EpochFile::Accepted => epochs::EpochFile::Accepted,
-                    EpochFile::Current => epochs::EpochFile::Current,
-                };
-                let health = replication.node().health();
-                if health.condition.is_recovering() {
-                    or_end("this member's state cannot be stored", self.health.store(context, health));
-                } else if self.health.is_recovering_on_disk() {
-                    // The debt is settled, and the next start must not find it again.
-                    self.proof
-                        .store_now(&context.options.dirs.snapshots, storable(replication, log.durable()));
-                }
-                or_end(
-                    "an epoch cannot be stored",
-                    epochs::write(&context.options.dirs.snapshots, stored, epoch),
-                );
-                // If the file stays, the next start only fetches another snapshot.
-                let _ = self.health.store(context, health);
-                replication.queue(Event::EpochSaved { file, epoch });
-            }
+            Effect::SaveEpoch { file, epoch } => self.save_epoch(owners, file, epoch),
             Effect::Dial { leader } => {
                 self.is_learning = true;
                 self.links.dial(leader);
@@ -545,11 +527,17 @@ impl<L: PeerLinks> Peers<L> {
     /// Called with each tick of `zab`, whose effects the caller carries out.
     pub(super) fn watch_health<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         self.links.set_spare_bytes(owners.context.spare_bytes());
-        self.health.check(&owners.context, &mut owners.store.replication, &self.options.board);
+        self.watch_shortage(&owners.context, &mut owners.store.replication);
+        // A recovering condition stays on disk until currentEpoch is stored.
+        if !self.epochs.is_busy() {
+            self.health.check(&owners.context, &mut owners.store.replication, &self.options.board);
+        }
     }
 
-    /// Stores the committed zxid and closes the links, at shutdown.
+    /// Closes the links and stores the committed zxid, at shutdown.
     pub(super) fn close(mut self, context: &TurnContext, replication: &Replication, durable: Zxid) {
+        drop(self.links);
+        while self.epochs.take_written(context, self.tasks, Duration::MAX).is_some() {}
         let _ = self.health.store(context, replication.node().health());
         if let committed @ Zxid(1..) = storable(replication, durable) {
             self.proof.store_now(&context.options.dirs.snapshots, committed);

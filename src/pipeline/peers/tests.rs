@@ -322,21 +322,6 @@ fn pings_report_all_touched_sessions() {
     assert_eq!(reported, count);
 }
 
-/// ZOOKEEPER-2247. Danger: a leader that stepped down for a full disk once never does again, however often its disk is full.
-#[test]
-fn a_leader_steps_down_once_for_each_shortage() {
-    let mut fixture = Fixture::new(1);
-    let shared = fixture.use_up_the_log();
-    fixture.peers().disk.note_stepped_down_for_space();
-    let (peers, owners) =
-        (fixture.pipeline.peers.as_mut().expect("the fixture is a member"), &mut fixture.pipeline.owners);
-    shared.find_space_after(1);
-    assert_eq!(peers.disk.reason_to_step_down(owners, false), None, "it is the same shortage");
-    assert_eq!(peers.disk.reason_to_step_down(owners, false), None, "there is space");
-    shared.find_space_after(1);
-    assert_eq!(peers.disk.reason_to_step_down(owners, false), Some(Trouble::DiskFull));
-}
-
 /// Danger: at each change of leader, clients that may read alone are served old state for a moment, and disconnected again.
 #[test]
 fn read_only_mode_starts_after_delay() {

@@ -14,7 +14,7 @@ use crate::{
         fatal::{end_process, or_end},
         options::LogDisk,
         owners::Owners,
-        peers::{Peers, back_off, capacity::installed_bytes_max, name_of},
+        peers::{Peers, SpaceShortage, back_off, capacity::installed_bytes_max, name_of},
         roles::ServingRole,
         sessions::{fanout::Fanout, served_clients::send_readers},
         store::{ReplicatedStore, state::StateMachine},
@@ -27,7 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_storage::{
-    DataDirs, cut_off, rebuild, recovery, replay,
+    DataDirs, Space, cut_off, rebuild, recovery, replay,
     snapshot::{self, IncomingSnapshot, SnapshotFile, StoredSnapshot},
     snapshot_scan,
 };
@@ -63,13 +63,13 @@ enum Failure {
     /// The connection broke or timed out.
     Link(String),
     /// This server cannot store or load it. `_link` keeps the link up, so that the pause begins before the
-    /// role ends.
-    Local { error: String, _link: Box<dyn Send> },
+    /// role ends. `free_bytes` is the space in `dataDir`, if the snapshot could not be written there.
+    Local { error: String, free_bytes: Option<u64>, _link: Box<dyn Send> },
 }
 
 impl Failure {
     fn local(error: String, link: impl Send + 'static) -> Self {
-        Self::Local { error, _link: Box::new(link) }
+        Self::Local { error, free_bytes: None, _link: Box::new(link) }
     }
 }
 
@@ -325,7 +325,8 @@ impl<L: PeerLinks> Peers<L> {
                 Failure::Link(error) => {
                     log::warn!("{snapshot} was cut off: {error}. This server keeps its data and tries again")
                 }
-                Failure::Local { error, .. } => {
+                Failure::Local { error, free_bytes, .. } => {
+                    self.shortage = free_bytes.map(|bytes| SpaceShortage::new(bytes, owners.context.now_ms));
                     let error = format!("{snapshot} cannot be used: {error}");
                     back_off(&owners.context, &mut owners.store.replication, error, transfer.begun.elapsed());
                 }
@@ -425,7 +426,11 @@ fn store_snapshot(
     match copy_snapshot(&mut reader, dirs, zxid) {
         Ok(stored) => Ok((stored, reader.finish().map_err(|error| Failure::Link(error.to_string()))?)),
         Err(error) if reader.has_link_failed() => Err(Failure::Link(error)),
-        Err(error) => Err(Failure::local(error, reader)),
+        Err(error) => {
+            // The partial file is gone by now.
+            let free_bytes = Space::of(&dirs.snapshots).ok().map(|space| space.free_bytes);
+            Err(Failure::Local { error, free_bytes, _link: Box::new(reader) })
+        }
     }
 }
 

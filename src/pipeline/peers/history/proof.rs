@@ -20,7 +20,8 @@ pub(in crate::pipeline::peers) struct Proof {
     stored: Option<Zxid>,
     next_ms: u64,
     was_idle: bool,
-    writer: Option<BackgroundTask>,
+    /// The thread of the last write, and when it began.
+    writer: Option<(BackgroundTask, u64)>,
 }
 
 impl<L: PeerLinks> Peers<L> {
@@ -32,7 +33,7 @@ impl<L: PeerLinks> Peers<L> {
         if std::mem::replace(&mut proof.was_idle, !has_role) == has_role {
             proof.next_ms = 0;
         }
-        let is_writing = proof.writer.as_ref().is_some_and(|writer| !writer.is_finished());
+        let is_writing = proof.writing_since_ms().is_some();
         if proof.stored == Some(committed) || committed == Zxid::ZERO || now_ms < proof.next_ms || is_writing
         {
             return;
@@ -40,7 +41,7 @@ impl<L: PeerLinks> Peers<L> {
         proof.next_ms = now_ms + WRITE_EVERY_MS;
         let directory = context.options.dirs.snapshots.clone();
         match self.tasks.start("proof", move || store_committed(&directory, committed)) {
-            Ok(writer) => (proof.writer, proof.stored) = (Some(writer), Some(committed)),
+            Ok(writer) => (proof.writer, proof.stored) = (Some((writer, now_ms)), Some(committed)),
             Err(error) => {
                 log::warn!(
                     "cannot spawn a thread to write {}: {error}. Retrying; no data is affected. If this repeats, raise ulimit -u or TasksMax",
@@ -52,9 +53,13 @@ impl<L: PeerLinks> Peers<L> {
 }
 
 impl Proof {
+    pub(in crate::pipeline::peers) fn writing_since_ms(&self) -> Option<u64> {
+        self.writer.as_ref().filter(|(writer, _)| !writer.is_finished()).map(|(_, begun_ms)| *begun_ms)
+    }
+
     /// Stores the committed zxid synchronously.
     pub(in crate::pipeline::peers) fn store_now(&mut self, directory: &Path, committed: Zxid) {
-        if let Some(writer) = self.writer.take() {
+        if let Some((writer, _)) = self.writer.take() {
             // It logs its own errors.
             let _ = writer.join();
         }
