@@ -79,7 +79,7 @@ part_sizes() {
 # Every test that calls `skip::measures`.
 part_timing() {
     with ZKFAST_MEASURE=1 long_tests 1 server::scenes:: ensemble::scenes::{bulk_writes,large_session,slow_snapshot}:: \
-        leadership::silent_leader:: an_isolated_leader stalled_follower_client_core interop::sessions::storm:: \
+        leadership::{sick_member,silent_leader}:: an_isolated_leader stalled_follower_client_core interop::sessions::storm:: \
         tree_of_a_follower
 }
 

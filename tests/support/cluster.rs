@@ -60,7 +60,7 @@ struct Member {
 pub struct Shape {
     /// Servers dial each other through proxies.
     pub proxied: bool,
-    /// The host of the last server's line, which then never runs.
+    /// The host of the last server's line. That server can run only if the host resolves to an address of its own.
     pub stranger: Option<&'static str>,
     /// Further lines of every zoo.cfg.
     pub lines: Vec<String>,

@@ -1,4 +1,4 @@
-//! Hosts as namespaces of the test's own, alone or three at one bridge. They need root or a user namespace.
+//! Hosts as namespaces of the test's own, alone or several at one bridge. They need root or a user namespace.
 
 use crate::{Process, process, script};
 use std::{env, fs::File, net::Ipv4Addr, os::unix::process::CommandExt, path::Path, process::Command};
@@ -57,10 +57,21 @@ impl Namespace {
     }
 }
 
-/// Three hosts with a link each to one bridge, at which the clients are.
+/// Hosts with a link each to one bridge, at which the clients are.
 pub struct Network {
     pub hub: Namespace,
     pub hosts: Vec<Namespace>,
+}
+
+/// How a firewall blocks a connection.
+#[derive(Clone, Copy, Debug)]
+pub enum Firewall {
+    /// It replies with an ICMP error.
+    Rejects,
+    /// It replies with a TCP reset.
+    Resets,
+    /// It sends no reply.
+    Drops,
 }
 
 /// Restarts an ordinary user's test in a user namespace, if the test has a process to itself, as under `tests/run`. A process with
@@ -82,8 +93,13 @@ pub fn restart_in_user_namespace() {
 }
 
 impl Network {
-    /// Call this, or [`restart_in_user_namespace`], before the test starts any server.
+    /// Three hosts. Call this, or [`restart_in_user_namespace`], before the test starts any server.
     pub fn new() -> Result<Self, String> {
+        Self::with_hosts(3)
+    }
+
+    /// The same with any number of hosts.
+    pub fn with_hosts(count: usize) -> Result<Self, String> {
         restart_in_user_namespace();
         let hub = Namespace::new()?;
         hub.run("nft", "list ruleset")?;
@@ -91,7 +107,7 @@ impl Network {
         hub.ip("addr add 10.99.0.254/24 dev bridge0")?;
         hub.ip("link set bridge0 up")?;
         let mut hosts = Vec::new();
-        for index in 0..3 {
+        for index in 0..count {
             let host = Namespace::new()?;
             hub.ip(&format!("link add port{index} type veth peer name eth0 netns {}", host.0.id()))?;
             hub.ip(&format!("link set port{index} master bridge0 up"))?;
@@ -115,6 +131,24 @@ impl Network {
             format!("ip saddr {{ {senders} }} numgen random mod 100 <= {last} drop;")
         });
         self.filter(to, &rule);
+    }
+
+    /// From now on the `receivers` drop each packet of the host `from` that is longer than 1400 bytes, as on a path whose MTU is
+    /// too small. No sender is notified.
+    pub fn lose_large_packets(&self, from: usize, receivers: &[usize]) {
+        let rule = format!("ip saddr {} ip length > 1400 drop;", address(from));
+        receivers.iter().for_each(|to| self.filter(*to, &rule));
+    }
+
+    /// From now on the host's firewall blocks new connections to these ports. Open and outgoing connections are not affected.
+    pub fn block_ports(&self, index: usize, ports: &[u16], firewall: Firewall) {
+        let ports = Vec::from_iter(ports.iter().map(u16::to_string)).join(", ");
+        let verdict = match firewall {
+            Firewall::Rejects => "reject",
+            Firewall::Resets => "reject with tcp reset",
+            Firewall::Drops => "drop",
+        };
+        self.filter(index, &format!("tcp dport {{ {ports} }} tcp flags & (syn | ack) == syn {verdict};"));
     }
 
     /// Silently drops the open connections to a host's port, as a firewall that has forgotten them. Returns their number.

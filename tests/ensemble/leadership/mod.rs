@@ -8,4 +8,5 @@ mod namespaces;
 pub mod partition;
 mod read_only;
 pub mod rollover;
+mod sick_member;
 pub mod silent_leader;

@@ -1,0 +1,181 @@
+//! Members whose disks are full or hang.
+
+use super::{
+    HEALTHY, RESUMES_WITHIN, SICK, SLACK, Trigger, Writer, assert_healthy_pair_serves, assert_within,
+    launch_sick, shape,
+};
+use crate::{LONG_SESSION_MS, machine::hang};
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+use support::{
+    Kind, await_that, await_within,
+    cluster::{Cluster, SHORT_SYNC_LIMIT_TICKS, Shape, TICK_MS},
+    small_disk::{Medium, SmallDisk},
+};
+use zkfast_procfs::ProcessStat;
+
+/// Some segments of the log, each of 8 MiB.
+const DISK_MEBIBYTES: u32 = 48;
+const DISK_BYTES: usize = (DISK_MEBIBYTES as usize) << 20;
+
+/// An ensemble that does not run yet, in which the sick member sees `disk`.
+fn cluster_with(disk: &SmallDisk, shape: &Shape) -> Cluster {
+    let launchers = vec![vec![], vec![], disk.launcher()];
+    Cluster::new(&[Kind::Zkfast; 3], Shape { launchers, ..shape.clone() })
+}
+
+// Full disks
+
+/// The sick member leads until its log disk is full, and then follows.
+fn beside_full_log_disk(trigger: Trigger) {
+    let home = support::directory();
+    let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, DISK_MEBIBYTES, "rw") else { return };
+    let mut cluster = cluster_with(&disk, &shape());
+    // A purge would free space.
+    let lines =
+        [format!("dataLogDir={}/data", home.path().display()), "autopurge.purgeInterval=0".to_owned()];
+    launch_sick(&mut cluster, &shape(), &lines);
+    cluster.join(HEALTHY[0]);
+    cluster.join(HEALTHY[1]);
+    assert_eq!(cluster.leader(), SICK, "the larger id leads");
+    let mut writer = Writer::new(&cluster, &HEALTHY);
+    writer.write_once();
+
+    disk.fill("filler", DISK_BYTES);
+    await_that("the member with the full disk follows", || {
+        // The writes use up the space that the log has reserved.
+        writer.session.connect(Duration::ZERO);
+        let _ = writer.session.set("/", &vec![7; 256 << 10]);
+        cluster.server(SICK).mode().as_deref() == Some("follower")
+    });
+    cluster.await_all();
+    assert_eq!(cluster.server(SICK).monitor("zk_log_space_low").as_deref(), Some("1"));
+    assert_healthy_pair_serves(&mut cluster, writer, trigger, RESUMES_WITHIN);
+}
+
+/// Danger: a member that has stepped down for its full disk is elected again, stays, and refuses all writes.
+#[test]
+#[ignore = "needs namespaces"]
+fn restart_succeeds_beside_a_full_log_disk() {
+    beside_full_log_disk(Trigger::Restart);
+}
+
+#[test]
+#[ignore = "needs namespaces"]
+fn handover_succeeds_beside_a_full_log_disk() {
+    beside_full_log_disk(Trigger::Handover);
+}
+
+/// Danger: a member that could not store a snapshot pauses on although it has space again. It has no vote until it is refilled,
+/// so the next restart of a follower costs the quorum.
+#[test]
+#[ignore = "needs namespaces"]
+fn emptied_member_rejoins_when_its_disk_has_space_again() {
+    const TREE_MEBIBYTES: usize = 4;
+    // Apache's member needs so long.
+    const REJOINS_WITHIN: Duration = Duration::from_secs(7);
+    let mut cluster = Cluster::start_led_by_last(&[Kind::Zkfast; 3], shape());
+    let mut client = cluster.server(SICK).client(LONG_SESSION_MS);
+    for index in 0..2 * TREE_MEBIBYTES {
+        client.create(&format!("/{index}"), &vec![7; 512 << 10], 0).expect("a znode");
+    }
+    cluster.stop(SICK);
+    let leader = cluster.leader();
+    let mut writer = Writer::new(&cluster, &[leader]);
+    writer.write_once();
+
+    let Some(disk) = SmallDisk::mount(cluster.home(SICK), Medium::Tmpfs, DISK_MEBIBYTES, "rw") else {
+        return;
+    };
+    disk.fill("filler", DISK_BYTES - (1 << 20));
+    // With this tick the first pause lasts for 5 minutes, as it does after a long series of failures.
+    cluster.set_lines(
+        [shape().lines, Shape::with(&["tickTime=60000", "minSessionTimeout=4000"]).lines].concat(),
+    );
+    cluster.launch_behind(SICK, disk.launcher(), &disk.file("myid"));
+    cluster.server(SICK).await_log(&["cannot replicate from the leader", "No space left on device"]);
+
+    fs::remove_file(disk.file("filler")).expect("free space");
+    let begun = Instant::now();
+    await_within(REJOINS_WITHIN + SLACK, "the member follows", || {
+        cluster.server(SICK).mode().ok_or("no mode")
+    });
+    assert_within("the member follows", begun.elapsed(), REJOINS_WITHIN);
+    writer.write_once();
+    cluster.stop(1 - leader);
+    writer.servers.push(SICK);
+    writer.finish(&cluster);
+}
+
+// Hung disks
+
+/// The directories on the disk that hangs.
+#[derive(Clone, Copy, PartialEq)]
+enum Hung {
+    BothDirectories,
+    DataDirOnly,
+}
+
+/// The threads of a process that wait for a disk.
+fn blocked_threads(pid: u32) -> Vec<std::path::PathBuf> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("a running server").flatten();
+    let paths = threads.map(|thread| thread.path());
+    paths.filter(|path| ProcessStat::read(path).is_some_and(|thread| thread.state == 'D')).collect()
+}
+
+/// Writes until one thread of the sick member has waited for its disk for longer than syncLimit.
+fn outlast_sync_limit(cluster: &Cluster, writer: &mut Writer) {
+    let long_enough = Duration::from_millis(u64::from(SHORT_SYNC_LIMIT_TICKS * TICK_MS) + 1000);
+    let (mut blocked, mut since) = (Vec::new(), Instant::now());
+    writer.write_until("a write has hung for syncLimit", || {
+        let blocked_now = blocked_threads(cluster.server(SICK).pid());
+        blocked.retain(|thread| blocked_now.contains(thread));
+        if blocked.is_empty() {
+            (blocked, since) = (blocked_now, Instant::now());
+        }
+        since.elapsed() > long_enough
+    });
+}
+
+fn beside_hung_disk(hung: Hung, trigger: Trigger) {
+    let shape = Shape { sync_limit_ticks: Some(SHORT_SYNC_LIMIT_TICKS), ..shape() };
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape.clone());
+    let Some(disk) = hang::disk(cluster.home(SICK), 200) else { return };
+    cluster.join_all(HEALTHY);
+    if hung == Hung::DataDirOnly {
+        let logs = cluster.home(SICK).join("logs");
+        fs::create_dir(&logs).expect("a directory");
+        cluster.set_lines([&shape.lines[..], &[format!("dataLogDir={}", logs.display())]].concat());
+    }
+    cluster.launch_behind(SICK, disk.launcher(), &disk.file("myid"));
+    cluster.set_lines(shape.lines);
+    cluster.await_all();
+    let mut writer = Writer::new(&cluster, &HEALTHY);
+    writer.write_once();
+
+    let _hang = hang::hang_disk(&disk);
+    outlast_sync_limit(&cluster, &mut writer);
+    assert_healthy_pair_serves(&mut cluster, writer, trigger, RESUMES_WITHIN);
+}
+
+/// Danger: the member still votes, and the winner waits until initLimit for it to store the new epoch.
+#[test]
+#[ignore = "needs mkfs, namespaces, root"]
+fn restart_succeeds_beside_a_hung_disk() {
+    beside_hung_disk(Hung::BothDirectories, Trigger::Restart);
+}
+
+/// Danger: the member's log is complete, so it is elected. Then it cannot store the new epoch.
+#[test]
+#[ignore = "needs mkfs, namespaces, root"]
+fn restart_succeeds_beside_a_hung_data_dir() {
+    beside_hung_disk(Hung::DataDirOnly, Trigger::Restart);
+}
+
+#[test]
+#[ignore = "needs mkfs, namespaces, root"]
+fn handover_succeeds_beside_a_hung_data_dir() {
+    beside_hung_disk(Hung::DataDirOnly, Trigger::Handover);
+}
