@@ -70,13 +70,15 @@ fn behind_firewall(healthy: Kind, shape: Shape, firewall: Firewall, trigger: Tri
     assert_serves_after(trigger, cluster, limit);
 }
 
-/// Danger: the member wins, nobody reaches it, and it wins again.
+/// Danger: Linux sends only one ICMP error a second to each host, after the first 6. A dial that repeats its SYN on a second
+/// socket gets that error there. If it still waits for its first socket, a rejecting firewall costs as much as a silent one.
 #[test]
 #[ignore = "needs iproute2, namespaces, nftables"]
 fn restart_succeeds_beside_a_rejecting_firewall() {
     behind_firewall(Kind::Zkfast, shape(), Firewall::Rejects, Trigger::Restart, RESUMES_WITHIN);
 }
 
+/// Danger: the member wins, nobody reaches it, and it wins again.
 #[test]
 #[ignore = "needs iproute2, namespaces, nftables"]
 fn handover_succeeds_beside_a_rejecting_firewall() {
