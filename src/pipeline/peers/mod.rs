@@ -36,7 +36,7 @@ use super::{
     fatal::or_end,
     options::{LogDisk, MemberOptions},
     owners::Owners,
-    replication::Replication,
+    replication::{Replication, admission::LinkQueue},
     roles::ServingRole,
     store::ReplicatedStore,
 };
@@ -508,12 +508,16 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    /// Passes the lengths of the followers' send queues to admission control. Called once a turn.
+    /// Passes the followers' long send queues to admission control. Called once a turn.
     pub(super) fn watch_queues<F: LogDisk>(&self, owners: &mut Owners<F>, is_leader: bool) {
         let Owners { context, store, .. } = owners;
         let resume_bytes = context.budget.link_resume_bytes();
-        let mut queues = if is_leader { self.links.queues_above(resume_bytes) } else { Vec::new() };
-        queues.retain(|(link, _)| !store.replication.node().is_observer_link(*link));
+        // The metrics are collected only while a queue is long, which is rare.
+        let has_long_queue = is_leader && !self.links.queues_above(resume_bytes).is_empty();
+        let links = if has_long_queue { self.links.link_figures() } else { Vec::new() };
+        let mut queues = Vec::from_iter(links.iter().map(LinkQueue::of));
+        queues.retain(|queue| queue.queued_bytes > resume_bytes);
+        queues.retain(|queue| !store.replication.node().is_observer_link(queue.link));
         for link in store.admission.watch_links(&queues, context.now_ms) {
             log::warn!(
                 target: "zkfast::pipeline::peers::queues",

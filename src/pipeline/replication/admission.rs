@@ -1,9 +1,9 @@
 //! A leader's admission control. It limits the bytes that are proposed but not applied, and pauses writes while a
-//! follower's send queue is long, or a voter's [credit](crate::pipeline::memory::brake) is used up.
+//! follower's long send queue drains, or a voter's [credit](crate::pipeline::memory::brake) is used up.
 //!
 //! Requests that are not admitted stay in their lanes, and the client cores stop reading their sockets.
 
-use crate::pipeline::memory::brake::queued_bytes_max;
+use crate::{metrics::LinkMetrics, pipeline::memory::brake::queued_bytes_max};
 use std::collections::VecDeque;
 use zkfast_config::{MemoryBudget, limits};
 use zkfast_tree::Tree;
@@ -21,6 +21,10 @@ pub(in crate::pipeline) const LARGE_SESSION_EPHEMERALS: usize = 4096;
 
 /// For how long writes may wait for slow links in a row, milliseconds. Over time they wait for half of it at most.
 const LINK_WAIT_MS: u64 = 1000;
+
+/// A link is stalled if it has sent nothing while the quorum was idle for so many milliseconds. A paused leader checks its links
+/// at least every 50 ms, so writes wait for a dead link for at most 150 ms.
+const LINK_STALL_MS: u64 = 100;
 
 /// A voter renews its credit at least 4 times in this many milliseconds. Writes do not wait longer for one
 /// that has stopped.
@@ -106,7 +110,7 @@ impl WriteAdmission {
         self.in_flight_bytes() >= self.bytes_max
             || self.admitted >= self.admitted_max
             || self.is_draining
-            || !self.links.awaited.is_empty()
+            || self.links.pauses_writes
     }
 
     /// A transaction was prepared, or a long answer waits for those that are.
@@ -157,58 +161,149 @@ impl WriteAdmission {
         }
     }
 
-    /// Once a turn, after [`release`](Self::release). `queues` has the links whose queues are above the mark for resuming, with
-    /// their bytes. Returns the links that are not waited for any more.
-    pub(in crate::pipeline) fn watch_links(
-        &mut self,
-        queues: &[(LinkId, usize)],
-        now_ms: u64,
-    ) -> Vec<LinkId> {
+    /// Once a turn, after [`release`](Self::release). `queues` has the queues that are above the mark for resuming. Returns the
+    /// links that are not waited for any more.
+    pub(in crate::pipeline) fn watch_links(&mut self, queues: &[LinkQueue], now_ms: u64) -> Vec<LinkId> {
         self.links.watch(queues, self.admitted == self.applied, now_ms)
     }
 }
 
-/// Pauses writes for a follower that is slightly slower than the quorum, but not for a much slower one.
+/// The send queue of a follower's link.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::pipeline) struct LinkQueue {
+    pub(in crate::pipeline) link: LinkId,
+    pub(in crate::pipeline) queued_bytes: usize,
+    /// The sum since the link came up.
+    sent_bytes: u64,
+}
+
+impl LinkQueue {
+    pub(in crate::pipeline) const fn of(link: &LinkMetrics) -> Self {
+        Self {
+            link: LinkId(link.link),
+            queued_bytes: link.queued_bytes as usize,
+            sent_bytes: link.traffic.bytes_sent,
+        }
+    }
+}
+
+/// Pauses writes for a follower that is slightly slower than the quorum, but not for a much slower one or a dead one.
 ///
 /// The bound on what is in flight keeps the quorum's queues short. Any other follower drifts behind, even on
-/// an equal link, until its queue overflows. So writes pause at a long queue, until it has shrunk by what may
-/// be in flight. While the quorum still works on that, the pause costs nothing. Only the time in which it has
-/// nothing to do is charged.
+/// an equal link, until its queue overflows. So writes pause while a long queue drains, until it has shrunk by
+/// what may be in flight. While the quorum still works on that, the pause costs nothing. Only the time in which it
+/// has nothing to do is charged.
+///
+/// The queue of a stalled link does not drain, so writes continue. That time is charged too. A follower that
+/// resumes in time is waited for again, so a short stall during a burst does not cost it its place.
 #[derive(Debug)]
 struct LinkThrottle {
     pause_bytes: usize,
-    awaited: Vec<LinkId>,
-    /// These are not waited for until their queues are short again.
-    too_slow: Vec<LinkId>,
+    long_queues: Vec<LongQueue>,
+    pauses_writes: bool,
     credit_ms: u64,
     watched_ms: u64,
+    /// These two describe the time since `watched_ms`.
+    is_quorum_idle: bool,
     is_charged: bool,
 }
 
-impl LinkThrottle {
-    fn new(pause_bytes: usize) -> Self {
-        let (awaited, too_slow) = (Vec::new(), Vec::new());
-        Self { pause_bytes, awaited, too_slow, credit_ms: LINK_WAIT_MS, watched_ms: 0, is_charged: false }
+/// A queue that is above the mark for resuming.
+#[derive(Debug)]
+struct LongQueue {
+    link: LinkId,
+    stage: Stage,
+    sent_bytes: u64,
+    /// The quorum's idle time since the link last sent anything. Other time does not count, because the links of a busy
+    /// quorum may be just as slow.
+    silent_ms: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    /// The queue has not reached the mark for pausing.
+    Growing,
+    /// Writes pause, unless the link is stalled.
+    Awaited,
+    /// The credit ran out while it was awaited.
+    TooSlow,
+}
+
+impl LongQueue {
+    const fn new(queue: &LinkQueue) -> Self {
+        Self { link: queue.link, stage: Stage::Growing, sent_bytes: queue.sent_bytes, silent_ms: 0 }
     }
 
-    fn watch(&mut self, queues: &[(LinkId, usize)], is_quorum_idle: bool, now_ms: u64) -> Vec<LinkId> {
-        let elapsed_ms = now_ms.saturating_sub(std::mem::replace(&mut self.watched_ms, now_ms));
+    fn update(&mut self, queue: &LinkQueue, idle_ms: u64, pause_bytes: usize) {
+        self.silent_ms = if queue.sent_bytes == self.sent_bytes { self.silent_ms + idle_ms } else { 0 };
+        self.sent_bytes = queue.sent_bytes;
+        if self.stage == Stage::Growing && queue.queued_bytes >= pause_bytes {
+            self.stage = Stage::Awaited;
+        }
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.stage == Stage::Awaited
+    }
+
+    fn pauses_writes(&self) -> bool {
+        self.is_awaited() && self.silent_ms < LINK_STALL_MS
+    }
+}
+
+impl LinkThrottle {
+    const fn new(pause_bytes: usize) -> Self {
+        Self {
+            pause_bytes,
+            long_queues: Vec::new(),
+            pauses_writes: false,
+            credit_ms: LINK_WAIT_MS,
+            watched_ms: 0,
+            is_quorum_idle: false,
+            is_charged: false,
+        }
+    }
+
+    fn watch(&mut self, queues: &[LinkQueue], is_quorum_idle: bool, now_ms: u64) -> Vec<LinkId> {
+        let elapsed_ms = now_ms.saturating_sub(self.watched_ms);
         self.credit_ms = match self.is_charged {
             true => self.credit_ms.saturating_sub(elapsed_ms),
             false => (self.credit_ms + elapsed_ms).min(LINK_WAIT_MS),
         };
-        let is_long = |link: &LinkId| queues.iter().any(|(long, _)| long == link);
-        self.awaited.retain(is_long);
-        self.too_slow.retain(is_long);
-        for (link, bytes) in queues {
-            if *bytes >= self.pause_bytes && !self.awaited.contains(link) && !self.too_slow.contains(link) {
-                self.awaited.push(*link);
+        self.update_queues(queues, if self.is_quorum_idle { elapsed_ms } else { 0 });
+        let timed_out = if self.credit_ms == 0 { self.stop_waiting() } else { Vec::new() };
+        self.pauses_writes = self.long_queues.iter().any(LongQueue::pauses_writes);
+        self.is_charged = match self.pauses_writes {
+            true => is_quorum_idle,
+            false => self.long_queues.iter().any(LongQueue::is_awaited),
+        };
+        self.is_quorum_idle = is_quorum_idle;
+        self.watched_ms = now_ms;
+        timed_out
+    }
+
+    fn update_queues(&mut self, queues: &[LinkQueue], idle_ms: u64) {
+        self.long_queues.retain(|long| queues.iter().any(|queue| queue.link == long.link));
+        for queue in queues {
+            match self.long_queues.iter_mut().find(|long| long.link == queue.link) {
+                Some(long) => long.update(queue, idle_ms, self.pause_bytes),
+                None => {
+                    let mut long = LongQueue::new(queue);
+                    long.update(queue, 0, self.pause_bytes);
+                    self.long_queues.push(long);
+                }
             }
         }
-        let timed_out = if self.credit_ms == 0 { std::mem::take(&mut self.awaited) } else { Vec::new() };
-        self.too_slow.extend(&timed_out);
-        self.is_charged = is_quorum_idle && !self.awaited.is_empty();
-        timed_out
+    }
+
+    /// Returns the links that were awaited.
+    fn stop_waiting(&mut self) -> Vec<LinkId> {
+        let mut links = Vec::new();
+        for long in self.long_queues.iter_mut().filter(|long| long.is_awaited()) {
+            long.stage = Stage::TooSlow;
+            links.push(long.link);
+        }
+        links
     }
 }
 
@@ -218,47 +313,102 @@ mod tests {
 
     const BUDGET: MemoryBudget = MemoryBudget::of(256 << 20);
 
-    /// A leader with busy clients and two links that take so many bytes a millisecond; the first makes the quorum. Returns the bytes
-    /// committed in ten seconds, and the longest queue of the second link.
-    fn run(fast: usize, slow: usize) -> (usize, usize) {
-        const RECORD: usize = 100_000;
-        let mut admission = WriteAdmission::new(BUDGET);
-        let (mut ordered, mut sent, mut queue, mut longest) = (0, 0, 0_usize, 0);
-        for now_ms in 0..10_000 {
-            sent = (sent + fast).min(ordered * RECORD);
-            queue = queue.saturating_sub(slow);
-            admission.release(Zxid(ordered as i64), Zxid((sent / RECORD) as i64));
-            let long = Some((LinkId(2), queue)).filter(|_| queue > BUDGET.link_resume_bytes());
-            admission.watch_links(long.as_slice(), now_ms);
-            // A turn takes a megabyte.
-            for _ in 0..10 {
-                if !admission.is_full() {
-                    admission.admit(RECORD);
-                    (ordered, queue) = (ordered + 1, queue + RECORD);
-                }
-            }
-            longest = longest.max(queue);
-        }
-        (sent, longest)
+    const RECORD_BYTES: usize = 100_000;
+
+    /// Rates in bytes a millisecond. Busy clients offer a megabyte in each turn.
+    const BUSY: usize = 1_000_000;
+    const FAST: usize = 62_500;
+
+    /// A socket takes data in steps.
+    const STEP_BYTES: usize = 256 << 10;
+
+    #[derive(Debug, Default)]
+    struct Outcome {
+        committed_bytes: usize,
+        /// Of the second link.
+        longest_queue_bytes: usize,
+        is_too_slow: bool,
+        /// The longest time for which no write was admitted, although the quorum was idle.
+        longest_wait_ms: u64,
     }
 
-    /// Danger: the follower outside the quorum drifts behind until its link is closed.
+    /// A leader with two links, for 10 s. The first link makes the quorum. The rate of the second one depends on the time.
+    fn run(offered: usize, first: usize, second: impl Fn(u64) -> usize) -> Outcome {
+        let (mut admission, mut outcome) = (WriteAdmission::new(BUDGET), Outcome::default());
+        let (mut ordered, mut carried_bytes, mut wait_ms) = (0, 0, 0);
+        for now_ms in 0..10_000 {
+            let ordered_bytes = ordered * RECORD_BYTES;
+            outcome.committed_bytes = (outcome.committed_bytes + first).min(ordered_bytes);
+            carried_bytes = (carried_bytes + second(now_ms)).min(ordered_bytes);
+            let sent_bytes = carried_bytes - carried_bytes % STEP_BYTES;
+            let queued_bytes = ordered_bytes - sent_bytes;
+            outcome.longest_queue_bytes = outcome.longest_queue_bytes.max(queued_bytes);
+
+            admission.release(Zxid(ordered as i64), Zxid((outcome.committed_bytes / RECORD_BYTES) as i64));
+            let queue = LinkQueue { link: LinkId(2), queued_bytes, sent_bytes: sent_bytes as u64 };
+            let long = Some(queue).filter(|_| queued_bytes > BUDGET.link_resume_bytes());
+            outcome.is_too_slow |= !admission.watch_links(long.as_slice(), now_ms).is_empty();
+            wait_ms = if admission.is_full() && admission.in_flight_bytes() == 0 { wait_ms + 1 } else { 0 };
+            outcome.longest_wait_ms = outcome.longest_wait_ms.max(wait_ms);
+
+            let due = (offered * now_ms as usize / RECORD_BYTES).min(ordered + BUSY / RECORD_BYTES);
+            while ordered < due && !admission.is_full() {
+                admission.admit(RECORD_BYTES);
+                ordered += 1;
+            }
+        }
+        outcome
+    }
+
+    fn assert_keeps_its_place(outcome: &Outcome, spare_bytes: usize) {
+        assert!(!outcome.is_too_slow, "{outcome:?}");
+        let limit_bytes = BUDGET.link_queue_bytes(limits::FRAME_BYTES_DEFAULT) + spare_bytes;
+        assert!(outcome.longest_queue_bytes < limit_bytes, "{outcome:?}");
+    }
+
+    /// Danger: the follower outside the quorum drifts behind until its link is closed. On the slowest links, it is taken
+    /// for dead between two steps.
     #[test]
     fn slightly_slower_follower_pauses_writes() {
-        for slow in [62_000, 55_000, 40_000] {
-            let (committed, longest) = run(62_500, slow);
-            assert!(longest < BUDGET.link_queue_bytes(limits::FRAME_BYTES_DEFAULT), "{slow}: {longest}");
-            assert!(committed > slow * 9_500, "{slow}: {committed}");
+        for (first, second) in
+            [(FAST, 62_000), (FAST, 55_000), (FAST, 40_000), (5_000, 4_000), (2_000, 1_900)]
+        {
+            let outcome = run(BUSY, first, |_| second);
+            assert_keeps_its_place(&outcome, 0);
+            assert!(outcome.committed_bytes > second * 9_500, "{second}: {outcome:?}");
+        }
+    }
+
+    /// Danger: after one short stall, a slightly slower follower is not waited for in the rest of the burst.
+    #[test]
+    fn follower_that_resumes_pauses_writes_again() {
+        const STALL_MS: u64 = 250;
+        for begin_ms in (2_000..3_000).step_by(50) {
+            let stall = begin_ms..begin_ms + STALL_MS;
+            let outcome = run(BUSY, FAST, |now_ms| if stall.contains(&now_ms) { 0 } else { 55_000 });
+            // The writes during the stall may need spare memory.
+            assert_keeps_its_place(&outcome, FAST * STALL_MS as usize);
         }
     }
 
     /// Danger: one follower with a bad link, or a stopped one, sets the pace of the whole ensemble.
     #[test]
     fn much_slower_follower_stops_pausing_writes() {
-        for slow in [0, 1_000, 12_500] {
-            let (committed, _) = run(62_500, slow);
-            assert!(committed > 62_500 * 8_000, "{slow}: {committed}");
+        for second in [0, 1_000, 12_500] {
+            let outcome = run(BUSY, FAST, |_| second);
+            assert!(outcome.is_too_slow, "{second}: {outcome:?}");
+            assert!(outcome.committed_bytes > FAST * 8_000, "{second}: {outcome:?}");
         }
+    }
+
+    /// Danger: all writes stop for a queue that cannot shrink.
+    #[test]
+    fn dead_link_barely_pauses_writes() {
+        let dies = |now_ms| if now_ms < 2_000 { 55_000 } else { 0 };
+        // At 4 MiB/s the stall is evident before the queue is long.
+        assert_eq!(run(4_194, FAST, dies).longest_wait_ms, 0);
+        let outcome = run(BUSY, FAST, dies);
+        assert!(outcome.longest_wait_ms <= LINK_STALL_MS, "{outcome:?}");
     }
 
     /// Danger: something is prepared on top of a closeSession whose changes are not noted.

@@ -1,10 +1,11 @@
 //! A healthy quorum serves, whatever ails the other members.
 //!
-//! In each test one member can follow but cannot lead, and would win the next election. Then the leader is restarted, or hands
+//! In most tests one member can follow but cannot lead, and would win the next election. Then the leader is restarted, or hands
 //! over. The fault never heals.
 //!
 //! Unless a test waits for them, syncLimit and initLimit are 120 s. So a test fails at its deadline if the servers depend on them.
 
+mod dead_link;
 mod disks;
 mod unreachable;
 
@@ -17,6 +18,7 @@ use std::{
 use support::{
     Process, await_that, await_within,
     cluster::{Cluster, Shape},
+    network::{Namespace, Network, address},
     server::{MODE_POLL_LIMIT, four_letter_within},
     session::{Failure, Session},
 };
@@ -47,6 +49,21 @@ fn shape() -> Shape {
     let init_limit = format!("initLimit={UNREACHED_TICKS}");
     let lines = [&init_limit, "admin.enableServer=true", "admin.serverPort=0"];
     Shape { sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::with(&lines) }
+}
+
+/// A network of `count` hosts, and `shape` with a server on each. The calling thread moves to their bridge for good.
+fn network_for(count: usize, mut shape: Shape) -> Option<(Network, Shape)> {
+    let network = Network::with_hosts(count)
+        .inspect_err(|why| {
+            support::skip::because(format!("this machine does not let the test make networks: {why}"))
+        })
+        .ok()?;
+    network.hub.enter();
+    // `zkfast handover` runs at the bridge.
+    shape.lines.push("admin.serverAddress=0.0.0.0".to_owned());
+    let hosts = (0..count).map(address).collect();
+    let launchers = network.hosts.iter().map(Namespace::launcher).collect();
+    Some((network, Shape { hosts, launchers, ..shape }))
 }
 
 /// Launches the sick member with further lines of zoo.cfg. The other members keep the lines of `shape`.

@@ -1,7 +1,8 @@
 //! Members that can dial the others, but cannot be reached as a leader.
 
 use super::{
-    HEALTHY, RESUMES_WITHIN, SICK, Trigger, VALUE, Writer, assert_healthy_pair_serves, launch_sick, shape,
+    HEALTHY, RESUMES_WITHIN, SICK, Trigger, VALUE, Writer, assert_healthy_pair_serves, launch_sick,
+    network_for, shape,
 };
 use crate::LONG_SESSION_MS;
 use std::{
@@ -14,7 +15,7 @@ use support::{
     authority::Authority,
     await_that, client,
     cluster::{Cluster, SHORT_SYNC_LIMIT_TICKS, Shape, TICK_MS},
-    network::{Firewall, Namespace, Network, address},
+    network::{Firewall, Network, address},
     server::free_port,
 };
 use zkfast_wire::{Acl, OpCode};
@@ -31,21 +32,6 @@ fn shape_for_silent_faults() -> Shape {
     shape.lines.retain(|line| !line.starts_with("initLimit="));
     shape.lines.push(format!("initLimit={SHORT_INIT_LIMIT_TICKS}"));
     shape
-}
-
-/// A network of `count` hosts, and `shape` with a server on each. The calling thread moves to their bridge for good.
-fn network_for(count: usize, mut shape: Shape) -> Option<(Network, Shape)> {
-    let network = Network::with_hosts(count)
-        .inspect_err(|why| {
-            support::skip::because(format!("this machine does not let the test make networks: {why}"))
-        })
-        .ok()?;
-    network.hub.enter();
-    // `zkfast handover` runs at the bridge.
-    shape.lines.push("admin.serverAddress=0.0.0.0".to_owned());
-    let hosts = (0..count).map(address).collect();
-    let launchers = network.hosts.iter().map(Namespace::launcher).collect();
-    Some((network, Shape { hosts, launchers, ..shape }))
 }
 
 fn block_peer_ports(network: &Network, cluster: &Cluster, index: usize, firewall: Firewall) {
