@@ -285,9 +285,14 @@ impl Outstanding {
     }
 
     /// The connection's identities are about to change: what waits keeps those that it came with.
+    ///
+    /// A setWatches does not. It only causes events, and those depend on the identities at the time when they
+    /// are sent. The C client restores its watches before it authenticates (W22).
     pub fn keep_identities(&mut self, identities: &Arc<[Id<'static>]>) {
         for waiting in &mut self.queue {
-            if let WaitsFor::Local(op, body) = &mut waiting.waits_for {
+            if let WaitsFor::Local(op, body) = &mut waiting.waits_for
+                && !matches!(op, OpCode::SetWatches | OpCode::SetWatches2)
+            {
                 let kept = (*op, std::mem::take(body), identities.clone());
                 waiting.waits_for = WaitsFor::LocalAs(Box::new(kept));
             }

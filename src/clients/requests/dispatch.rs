@@ -2,7 +2,7 @@
 //!
 //! Requests are answered in order (C18), except for authentication, and pings just after a
 //! [resumption](super::resumption). Authentication is answered at once and applies from the next packet on.
-//! Earlier requests keep the identities that they arrived with (C21, G16).
+//! Earlier requests, except setWatches, keep the identities that they arrived with (C21, G16).
 //!
 //! If a function here returns a reason to wait, its request is in the connection's queue.
 
