@@ -314,6 +314,10 @@ impl<F: LogDisk> Pipeline<F> {
             self.role.take_touches(&mut self.owners);
             self.owners.clients.sessions.begin_expiry(self.owners.context.clock.now_ms());
         }
+        if let ServingRole::Learner(learner) = &mut self.role {
+            learner.with(&mut self.owners).sync_writes();
+            self.settle();
+        }
         let Self { owners, role, peers, .. } = self;
         if owners.clients.local.is_some() && role.take_all_touches(owners) {
             role.expire_local(&owners.context, &mut owners.clients);

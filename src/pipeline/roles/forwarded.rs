@@ -27,6 +27,7 @@ pub(super) struct Forwarded {
     later: VecDeque<Queued>,
     /// Answers that also wait for a sync with the leader.
     syncs: VecDeque<Queued>,
+    syncs_sent: u64,
     /// These two maps are sorted, so that a simulator seed replays in the same order.
     revalidations: BTreeMap<SessionId, VecDeque<(ConnectionId, i32)>>,
     touched: BTreeMap<SessionId, i32>,
@@ -171,7 +172,16 @@ impl Forwarded {
     pub(super) fn sync(&mut self, answer: LaterAnswer) -> Box<ForwardedRequest> {
         let request = answer.to_sync();
         self.syncs.push_back(Queued { after: self.forwarded_count, answer });
+        self.syncs_sent += 1;
         request
+    }
+
+    pub(super) const fn syncs_sent(&self) -> u64 {
+        self.syncs_sent
+    }
+
+    pub(super) fn syncs_completed(&self) -> u64 {
+        self.syncs_sent - self.syncs.len() as u64
     }
 
     /// Completes the oldest sync (Q36). Also returns the earlier requests that have no transaction: the leader has
@@ -314,6 +324,11 @@ impl Forwarded {
         }
     }
 
+    /// Records a touch with the timeout of a revalidation that cannot be sent yet.
+    pub(super) fn touch_resuming(&mut self, session: SessionId, timeout_ms: i32) {
+        self.touched.insert(session, timeout_ms);
+    }
+
     /// The sessions that were touched since the last call, with their timeouts in milliseconds.
     pub(super) fn take_touched(&mut self) -> impl Iterator<Item = (SessionId, i32)> + use<> {
         std::mem::take(&mut self.touched).into_iter()
@@ -385,8 +400,7 @@ mod tests {
         assert!(forwarded.claim_later(&header(9, 7)).is_none(), "of another server");
         assert_eq!((forwarded.requests.len(), forwarded.request_bytes), (4, 40));
         assert!(forwarded.doubt(&header(3, 7)) && !forwarded.doubt(&header(3, 7)), "asked once");
-        let connection = reply_address(3, 0).connection;
-        forwarded.sync(LaterAnswer::Doubt { connection, session: SessionId(3) });
+        forwarded.sync(LaterAnswer::Doubt { session: SessionId(3) });
         let claimed = forwarded.claim_later(&header(3, 7)).expect("it is one of them");
         assert_eq!(claimed.reply_to(), Some(reply_address(3, 7)));
         forwarded.forward(write(5, 7, 10));

@@ -1,7 +1,10 @@
 //! The role of a follower or observer. It forwards writes to the leader, and answers each when its transaction is
 //! applied locally (rows Q45, S10, S11, S23).
 
-use super::{forwarded::Forwarded, learners::Owner, moves, observers::ObserversClients};
+use super::{
+    forwarded::Forwarded, learners::Owner, moves, observers::ObserversClients,
+    revalidations::HeldRevalidations,
+};
 use crate::{
     pipeline::{
         context::TurnContext,
@@ -20,7 +23,8 @@ use crate::{
 };
 use zkfast_tree::Applied;
 use zkfast_wire::{
-    Decoder, ErrorCode, OpCode, Packet, Request, SessionId, TxnHeader, quorum::ForwardedRequest,
+    Decoder, ErrorCode, OpCode, Packet, Request, SessionId, TxnHeader,
+    quorum::{ForwardedRequest, LEASE_SESSION},
 };
 use zkfast_zab::{Event, LinkId};
 
@@ -29,12 +33,14 @@ use zkfast_zab::{Event, LinkId};
 pub(in crate::pipeline) struct LearnerRole {
     pub(super) forwarded: Forwarded,
     pub(super) observers: ObserversClients,
+    pub(super) revalidations: HeldRevalidations,
 }
 
 /// A learner's state, with the owners through which it forwards requests and answers them.
 pub(in crate::pipeline) struct Forwarder<'a> {
     forwarded: &'a mut Forwarded,
     observers: &'a mut ObserversClients,
+    revalidations: &'a mut HeldRevalidations,
     context: &'a TurnContext,
     store: &'a mut ReplicatedStore,
     clients: &'a mut ServedClients,
@@ -47,7 +53,8 @@ impl LearnerRole {
         owners: &'a mut Owners<F>,
     ) -> Forwarder<'a> {
         let Owners { context, store, clients, .. } = owners;
-        Forwarder { forwarded: &mut self.forwarded, observers: &mut self.observers, context, store, clients }
+        let Self { forwarded, observers, revalidations } = self;
+        Forwarder { forwarded, observers, revalidations, context, store, clients }
     }
 
     /// The leader gets these with the next PING (S11).
@@ -81,8 +88,19 @@ impl Forwarder<'_> {
 
     pub(super) fn forward_write(&mut self, write: Write) {
         match refusal_of(self.store, &write) {
-            None => self.forward(PendingRequest::Write(write)),
+            None => {
+                self.note_write(write.session);
+                self.forward(PendingRequest::Write(write));
+            }
             Some(code) => self.answer_in_turn(LaterAnswer::Failed { reply_to: write.asker, code }),
+        }
+    }
+
+    /// A write of the session is about to go to the leader.
+    #[inline]
+    pub(super) fn note_write(&mut self, session: SessionId) {
+        if !self.store.replication.node().learns_from_zkfast() {
+            self.revalidations.note_write(session, self.forwarded.syncs_sent());
         }
     }
 
@@ -105,12 +123,38 @@ impl Forwarder<'_> {
         self.clients.leave_earlier(session, connection);
         self.forwarded.revalidate(session, connection, timeout_ms);
         self.observers.own(self.context, self.store, session, Owner::Here, timeout_ms);
-        self.store.replication.deliver(self.context, Event::Revalidate { session, timeout_ms });
+        if let Some(event) =
+            self.hold_revalidation(session, timeout_ms, Event::Revalidate { session, timeout_ms })
+        {
+            self.store.replication.deliver(self.context, event);
+        }
         if let Some(event) =
             self.observers.record(&self.store.replication, session, self.context.options.server_id)
         {
             self.store.replication.deliver(self.context, event);
         }
+    }
+
+    /// Sends a sync, if a revalidation would have to wait for one that is not sent yet.
+    pub(in crate::pipeline) fn sync_writes(&mut self) {
+        if self.revalidations.has_write_after(self.forwarded.syncs_sent()) {
+            self.answer_in_turn(LaterAnswer::Doubt { session: LEASE_SESSION });
+        }
+    }
+
+    /// Holds a revalidation that could overtake a write of its session. Returns any other, to be sent now.
+    fn hold_revalidation(&mut self, session: SessionId, timeout_ms: i32, event: Event) -> Option<Event> {
+        let awaited = self.revalidations.awaited_sync(session);
+        if awaited <= self.forwarded.syncs_completed() {
+            return Some(event);
+        }
+        if awaited > self.forwarded.syncs_sent() {
+            self.sync_writes();
+        }
+        // The sync may wait for a slow disk, and the session must not expire meanwhile.
+        self.forwarded.touch_resuming(session, timeout_ms);
+        self.revalidations.hold(awaited, event);
+        None
     }
 
     // As an observer master
@@ -122,6 +166,9 @@ impl Forwarder<'_> {
         link: LinkId,
         request: Box<ForwardedRequest>,
     ) -> bool {
+        if request.op != ForwardedRequest::SYNC {
+            self.note_write(request.session);
+        }
         self.observers.relay_request(&mut self.store.replication, link, request)
     }
 
@@ -136,9 +183,10 @@ impl Forwarder<'_> {
         self.forwarded.forget_touch(session);
         self.observers.note_served();
         self.observers.own(self.context, self.store, session, Owner::Learner(link), timeout_ms);
-        self.store
-            .replication
-            .queue(Event::Relay { link, packet: Packet::RevalidateAsk { session, timeout_ms } });
+        let relay = Event::Relay { link, packet: Packet::RevalidateAsk { session, timeout_ms } };
+        if let Some(event) = self.hold_revalidation(session, timeout_ms, relay) {
+            self.store.replication.queue(event);
+        }
         let server = self.store.replication.node().learner_at(link).unwrap_or(moves::NO_SERVER);
         if let Some(event) = self.observers.record(&self.store.replication, session, server) {
             self.store.replication.queue(event);
@@ -175,6 +223,9 @@ impl Forwarder<'_> {
         close_skipped(&mut self.clients.fanout, &skipped);
         self.answer_ready();
         self.clients.answer_now(self.context, &self.store.state, answer);
+        for event in self.revalidations.release(self.forwarded.syncs_completed()) {
+            self.store.replication.queue(event);
+        }
     }
 
     /// Sends the answers that wait for no forwarded request any more.
@@ -204,8 +255,8 @@ impl Forwarder<'_> {
             return self.answered_by(&pending, header);
         }
         // Usually the request came through another server, and the session has no connection here.
-        let connection = self.clients.sessions.connection(header.session)?;
-        self.resolve_doubt(header, connection, has_leader);
+        self.clients.sessions.connection(header.session)?;
+        self.resolve_doubt(header, has_leader);
         let pending = self.forwarded.claim_later(header)?;
         self.answered_by(&pending, header)
     }
@@ -252,7 +303,9 @@ impl Forwarder<'_> {
         if let Some(pending) = self.forwarded.claim_refused(header, current) {
             return pending.reply_to();
         }
-        self.resolve_doubt(header, current?, has_leader);
+        if current.is_some() {
+            self.resolve_doubt(header, has_leader);
+        }
         None
     }
 
@@ -268,9 +321,9 @@ impl Forwarder<'_> {
     /// - A client asks something here, as request 3, leaves its connection open and goes to F. It asks something else there, as
     ///   request 3 again, which is done. That is taken for the answer here, and what others asked here before it for dropped: they
     ///   lose their connections.
-    fn resolve_doubt(&mut self, header: &TxnHeader, connection: ConnectionId, has_leader: bool) {
+    fn resolve_doubt(&mut self, header: &TxnHeader, has_leader: bool) {
         if self.forwarded.doubt(header) && has_leader {
-            let request = self.forwarded.sync(LaterAnswer::Doubt { connection, session: header.session });
+            let request = self.forwarded.sync(LaterAnswer::Doubt { session: header.session });
             // Not at once: transactions are being applied.
             self.store.replication.queue(Event::Forward { request });
         }

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`submissions`] | dispatches each submission by role |
 //! | [`leader`] | orders writes: [`order`] for its own clients, [`learners`] for forwarded requests, [`expiry`] for sessions |
-//! | [`learner`] | tracks [`forwarded`] requests, and relays those of [`observers`] |
+//! | [`learner`] | tracks [`forwarded`] requests, relays those of [`observers`], and keeps [`revalidations`] behind both |
 //! | [`suspended`] | keeps clients connected during a leader change, except after session [`moves`] |
 //! | [`apply`] | applies committed transactions |
 
@@ -21,6 +21,7 @@ mod learners;
 mod moves;
 mod observers;
 mod order;
+mod revalidations;
 mod submissions;
 mod suspended;
 #[cfg(test)]

@@ -190,6 +190,7 @@ impl ServingRole {
             }
             Self::Learner(learner) if refusal_of(&owners.store, write).is_none() => {
                 let Some(link) = owners.store.replication.node().upstream() else { return false };
+                learner.with(owners).note_write(write.session);
                 send(link, request_of(write));
                 learner.forwarded.push(take_write(slot));
                 true

@@ -13,7 +13,10 @@
 //!
 //! [`Effect::Replay`]: zkfast_zab::Effect::Replay
 
-use super::{forwarded::Forwarded, learner::LearnerRole, learners::Owner, observers::ObserversClients};
+use super::{
+    forwarded::Forwarded, learner::LearnerRole, learners::Owner, observers::ObserversClients,
+    revalidations::HeldRevalidations,
+};
 use crate::{
     pipeline::{
         context::TurnContext,
@@ -129,10 +132,12 @@ impl Suspension {
         }
         clients.fanout.push_batch(store.state.tree());
         learner.observers = ObserversClients::default();
+        // The writes that they waited for went over the last link.
+        learner.revalidations = HeldRevalidations::default();
         let forwarded = &mut learner.forwarded;
         carry_sessions_over(owners, forwarded, leads);
-        let Owners { context, store, clients, .. } = owners;
         let resubmitted = if leads {
+            let clients = &mut owners.clients;
             clients.hold_first(
                 forwarded.take_unanswered().into_iter().chain(forwarded.take_revalidations()).collect(),
             );
@@ -140,8 +145,12 @@ impl Suspension {
         } else {
             let requests = forwarded.to_resend();
             let count = requests.len();
-            requests.into_iter().for_each(|request| store.replication.queue(Event::Forward { request }));
-            for (session, timeout_ms) in forwarded.awaited_revalidations() {
+            for request in requests {
+                learner.with(owners).note_write(request.session);
+                owners.store.replication.queue(Event::Forward { request });
+            }
+            let Owners { context, store, .. } = owners;
+            for (session, timeout_ms) in learner.forwarded.awaited_revalidations() {
                 learner.observers.own(context, store, session, Owner::Here, timeout_ms);
                 store.replication.queue(Event::Revalidate { session, timeout_ms });
             }

@@ -10,6 +10,11 @@ use zkfast_wire::{
     quorum::{BorrowedRequest, ForwardedRequest},
 };
 
+/// The reply address of an internal sync. An Apache master matches requests to transactions by session and xid,
+/// and no transaction has this xid.
+const NO_CLIENT: ReplyAddress =
+    ReplyAddress { connection: ConnectionId { core: 0, slot: u32::MAX, generation: 0 }, xid: Xid(-1) };
+
 /// A write as the leader receives it.
 pub(in crate::pipeline) fn request_of(write: &Write) -> BorrowedRequest<'_> {
     let Write { asker: reply_to, session, op, body, identities, .. } = write;
@@ -111,20 +116,21 @@ pub(in crate::pipeline) enum LaterAnswer {
     /// Fails a request that does not become a transaction.
     Failed { reply_to: ReplyAddress, code: ErrorCode },
     /// An internal sync, which reveals the requests that the leader refused or dropped. No client gets an answer.
-    Doubt { connection: ConnectionId, session: SessionId },
+    Doubt { session: SessionId },
 }
 
 impl LaterAnswer {
-    /// The reply address. The xid is 0 if the answer belongs to no request.
+    /// The reply address. The xid is 0 if the answer belongs to a handshake.
     pub(in crate::pipeline) fn reply_to(&self) -> ReplyAddress {
         match self {
             Self::Synced { reply_to, .. }
             | Self::Ephemerals { reply_to, .. }
             | Self::LocalClosed { reply_to, .. }
             | Self::Failed { reply_to, .. } => *reply_to,
-            Self::Resumed { connection, .. }
-            | Self::Ended { connection, .. }
-            | Self::Doubt { connection, .. } => ReplyAddress { connection: *connection, xid: Xid(0) },
+            Self::Resumed { connection, .. } | Self::Ended { connection, .. } => {
+                ReplyAddress { connection: *connection, xid: Xid(0) }
+            }
+            Self::Doubt { .. } => NO_CLIENT,
         }
     }
 
@@ -135,7 +141,7 @@ impl LaterAnswer {
             Self::Synced { session, .. }
             | Self::Resumed { session, .. }
             | Self::Ended { session, .. }
-            | Self::Doubt { session, .. } => Some(*session),
+            | Self::Doubt { session } => Some(*session),
             Self::Ephemerals { .. } | Self::LocalClosed { .. } | Self::Failed { .. } => None,
         }
     }

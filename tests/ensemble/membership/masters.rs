@@ -9,6 +9,7 @@ use crate::{
     },
     leadership::leader_changes::{hand_over, unnoticed},
     membership::reconfig,
+    sessions::moved::check_return,
 };
 use std::{
     net::{Ipv4Addr, TcpListener},
@@ -415,4 +416,18 @@ fn the_port_is_protected_as_the_quorum_port_is() {
     std::io::Write::write_all(&mut plain, &[0, 0, 0, 16, 0, 0, 0, 0, 0, 0, 0, 0])
         .expect("the start of OBSERVERINFO");
     cluster.server(0).await_log(&["on the port for observers", "does not speak TLS"]);
+}
+
+/// S12, S18. Danger: an Apache leader handles a relayed revalidation ahead of the master's earlier requests.
+#[test]
+#[ignore = "needs java"]
+fn old_write_stays_refused_when_its_session_returns_to_an_observer_under_an_apache_leader() {
+    let shape = Shape { sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::default() };
+    let mut cluster = behind_one_master(&[OURS, Kind::Apache, OURS, OURS, OURS], shape);
+    // The third voter keeps the quorum while the master is paused.
+    cluster.set_lines(Vec::new());
+    cluster.join(2);
+    for (paused, way) in [(3, (3, 3)), (0, (3, 4)), (0, (0, 3)), (0, (3, 0))] {
+        check_return(&cluster, paused, way);
+    }
 }

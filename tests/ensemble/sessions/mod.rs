@@ -4,7 +4,7 @@ mod expiry;
 pub mod leases;
 mod lifetimes;
 mod local_session;
-mod moved;
+pub mod moved;
 mod moving;
 mod order;
 mod session_carryover;

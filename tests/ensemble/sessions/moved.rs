@@ -1,12 +1,12 @@
 //! Sessions that went to another server while their old connection stands.
 
-use crate::{LONG_SESSION_MS, SHORT_SESSION_MS};
+use crate::{LONG_SESSION_MS, SHORT_SESSION_MS, UNREACHED_TICKS};
 use std::time::{Duration, Instant};
 use support::{
     Client, DEADLINE, Handshake, Incoming, Kind, Refusal, client,
     cluster::{Cluster, Shape, TICK_MS},
 };
-use zkfast_wire::{Acl, ErrorCode, OpCode, Xid, Zxid};
+use zkfast_wire::{Acl, ErrorCode, EventKind, Id, OpCode, Perms, Xid, Zxid};
 
 /// C28, E26, ZOOKEEPER-710. Danger: a client that is told that its session has moved asks the wrong server again and
 /// again. It is told nothing, and the connection ends; the write does not happen.
@@ -176,4 +176,95 @@ fn a_session_moves_with_its_password_alone() {
         }
         moved.close();
     }
+}
+
+/// W20, W22. Danger: the C client restores its watches before it authenticates. Its password overtakes the
+/// setWatches, which then finds a change that the client may not read. Apache has that race since 3.9.6.
+#[test]
+fn moved_session_gets_the_missed_event_of_a_protected_znode() {
+    let cluster = Cluster::start(&[Kind::under_test(); 3], Shape::default());
+    let mut writer = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
+    writer.auth("digest", b"ann:secret");
+    let own = [Acl { perms: Perms::ALL, id: Id::new("auth", "") }];
+    writer.call(OpCode::Create, &client::create("/own", None, &own, 0)).expect("a node");
+    let mut lost = Vec::new();
+    for (old, new) in (0..cluster.size()).flat_map(|old| (0..cluster.size()).map(move |new| (old, new))) {
+        let mut first = cluster.server(old).client(LONG_SESSION_MS);
+        first.sync("/");
+        let changed = writer.set("/own", b"changed", -1).expect("a node");
+        let ticket = Handshake { last_zxid: changed.mzxid, ..first.ticket() };
+        let mut second = cluster.resume(new, &ticket).expect("the same session");
+        let watches = client::set_watches(first.last_zxid, [&["/own".to_owned()], &[], &[]]);
+        second.submit_as(Xid::SET_WATCHES, OpCode::SetWatches.to_i32(), &watches);
+        second.submit_auth("digest", b"ann:secret");
+        let read = second.submit(OpCode::GetData, &client::path_watch("/own", false));
+        second.flush().expect("an open connection");
+        let mut events = Vec::new();
+        loop {
+            match second.next().expect("an open connection") {
+                Incoming::Reply { xid, .. } if xid == read => break,
+                Incoming::Reply { .. } => {}
+                Incoming::Event { kind, .. } => events.push(kind),
+            }
+        }
+        if events != [EventKind::NodeDataChanged as i32] {
+            lost.push((old, new, events));
+        }
+    }
+    assert!(lost.is_empty(), "{} of 9 moves: {lost:?}", lost.len());
+}
+
+/// Sessions leave writes at the server `old` while `paused` is frozen, write at the leader, and come to `back`.
+/// Asserts that their newer writes stay.
+pub fn check_return(cluster: &Cluster, paused: usize, (old, back): (usize, usize)) {
+    const ROUNDS: usize = 5;
+    const SESSIONS: usize = 16;
+    let leader = cluster.leader();
+    let mut overwritten = 0;
+    for round in 0..ROUNDS {
+        let path = |number| format!("/return-{old}-{back}-{round}-{number}");
+        // A master disconnects an observer whose writes come after the move.
+        let open = |_| cluster.resume(old, &Handshake::new(LONG_SESSION_MS)).expect("a session");
+        let mut firsts = Vec::from_iter((0..SESSIONS).map(open));
+        for (number, first) in firsts.iter_mut().enumerate() {
+            first.create(&path(number), b"", 0).expect("a node");
+        }
+        cluster.server(paused).freeze(true);
+        let mut returns = Vec::new();
+        for (number, first) in firsts.iter_mut().enumerate() {
+            // A single write has the xid of the second newer one, as with kazoo.
+            for _ in 0..[200, 1][number % 2] {
+                first.submit(OpCode::SetData, &client::set(&path(number), Some(b"old"), -1));
+            }
+            first.flush().expect("an open connection");
+            let mut second = cluster.resume(leader, &first.ticket()).expect("the same session");
+            for _ in 0..2 {
+                second.set(&path(number), b"new", -1).expect("a node");
+            }
+            let mut third = Client::over(client::dial(cluster.address(back)));
+            third.submit_raw(&second.ticket().frame());
+            third.flush().expect("an open connection");
+            returns.push((third, second.ticket()));
+        }
+        cluster.server(paused).freeze(false);
+        for (number, (third, ticket)) in returns.into_iter().enumerate() {
+            let third = third.finish_handshake().or_else(|_| cluster.resume(back, &ticket));
+            let mut third = third.expect("the same session");
+            third.sync("/");
+            let (value, _) = third.get(&path(number), false).expect("a node");
+            overwritten += usize::from(value.as_deref() != Some(b"new"));
+        }
+    }
+    assert_eq!(overwritten, 0, "of {} returns from {old} to {back}", ROUNDS * SESSIONS);
+}
+
+/// S12, S18. Danger: an Apache leader handles a revalidation ahead of the follower's earlier requests, and
+/// then takes those for the session's newest.
+#[test]
+#[ignore = "needs java"]
+fn old_write_stays_refused_when_its_session_returns_under_an_apache_leader() {
+    let kinds = [Kind::under_test(), Kind::under_test(), Kind::Apache];
+    let shape = Shape { sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::default() };
+    let cluster = Cluster::start_led_by_last(&kinds, shape);
+    check_return(&cluster, 0, (0, 0));
 }

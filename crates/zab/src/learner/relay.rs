@@ -186,6 +186,10 @@ impl Learner {
         Some(&self.observers()?.links)
     }
 
+    pub(crate) const fn learns_from_zkfast(&self) -> bool {
+        self.capabilities.has(Capabilities::ZKFAST)
+    }
+
     pub(crate) const fn records_moves(&self) -> bool {
         self.capabilities.has(Capabilities::RECORDS_MOVES)
     }

@@ -59,6 +59,12 @@ impl Node {
         let State::Member(_, MemberState::Learning(learner)) = &self.state else { return None };
         learner.link().filter(|_| learner.is_active())
     }
+
+    /// Whether this server learns from a zkfast leader or observer master.
+    #[inline]
+    pub fn learns_from_zkfast(&self) -> bool {
+        matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if learner.learns_from_zkfast())
+    }
 }
 
 pub(super) fn take_batch(

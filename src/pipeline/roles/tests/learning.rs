@@ -441,3 +441,34 @@ fn suspension_backlog_is_bounded() {
         assert_eq!(matches!(&fixture.take_deliveries()[..], [Delivery::StopServing]), is_over);
     }
 }
+
+/// S12. Danger: under an Apache leader, a revalidation overtakes a write that another server's transaction seems
+/// to have answered. Or the handshake of a session that has long been idle waits for the disks.
+#[test]
+fn revalidation_waits_only_for_a_write_that_no_sync_has_followed() {
+    let mut fixture = Fixture::new(1);
+    fixture.follow();
+    let pipeline = &mut fixture.pipeline;
+    let (reply_to, session) = (reply_address(1), SESSION);
+    let write = || {
+        // The path "/", no data, any version.
+        let (op, body) = (OpCode::SetData, b"\0\0\0\x01/\0\0\0\0\xff\xff\xff\xff"[..].into());
+        Submission::Write(Write { asker: reply_to, session, op, body, identities: [].into(), draft: None })
+    };
+    let resume = || {
+        let (connection, password) = (reply_to.connection, session::password(session));
+        Submission::ResumeSession { connection, session, password, timeout_ms: TIMEOUT_MS }
+    };
+    for is_idle in [false, true] {
+        pipeline.submit(0, write());
+        claim(&mut pipeline.role, &mut pipeline.owners, &applied(session, 1, Answer::Empty));
+        if is_idle {
+            pipeline.tick();
+            pipeline.carry_out(Effect::SyncDone);
+        }
+        pipeline.submit(0, resume());
+        pipeline.carry_out(Effect::SyncDone);
+        let released = queued(pipeline);
+        assert_eq!(matches!(&released[..], [Event::Revalidate { .. }]), !is_idle, "{released:?}");
+    }
+}
