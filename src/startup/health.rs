@@ -57,7 +57,7 @@ pub fn examine(
     let is_shared = last.epoch() > Epoch(0) && stored != proven::ALL && !diverged::exists(directory);
     let flushed_everywhere = last_time_ms.filter(|_| !rules.is_durable && is_shared).map(|time_ms| {
         // The lowest zxid still refuses an empty leader.
-        last_logged_by(dirs, last, time_ms - UNFLUSHED_MS_MAX).unwrap_or(Zxid(1))
+        last_that_may_be_old(dirs, recovered, time_ms - UNFLUSHED_MS_MAX).max(Zxid(1))
     });
     Ok((
         history,
@@ -65,18 +65,49 @@ pub fn examine(
     ))
 }
 
-/// The last transaction through `last` that is not later than `time_ms`, if the logs have one. Reads one log.
-fn last_logged_by(dirs: &DataDirs, last: Zxid, time_ms: i64) -> Option<Zxid> {
-    dirs.logs().ok()?.iter().rev().find_map(|log| {
-        let mut reader = LogReader::new(dirs, Zxid(log.zxid.0 - 1), last).ok()?;
-        let mut found = None;
-        while let Ok(Some((zxid, record))) = reader.next_record()
-            && TxnHeader::time_of(record).is_some_and(|logged_ms| logged_ms <= time_ms)
-        {
-            found = Some(zxid);
+/// The transaction after which all are known to be later than `time_ms`. The last one must be.
+///
+/// The logs lack the transactions that came in a leader's snapshot, or were purged. Those count as old, unless a
+/// znode shows otherwise.
+fn last_that_may_be_old(dirs: &DataDirs, recovered: &Recovered, time_ms: i64) -> Zxid {
+    let (old, recent) = logged_around(dirs, recovered.last, time_ms);
+    let unlogged = predecessor(dirs, old, recent);
+    if Some(unlogged) == old {
+        return unlogged;
+    }
+    let shown = recovered.tree.first_write_after(old.unwrap_or(Zxid::ZERO), time_ms);
+    shown.map_or(unlogged, |first| unlogged.min(Zxid(first.0 - 1)))
+}
+
+/// The last logged transaction that is not later than `time_ms`, if there is one, and the next logged one, which
+/// is `last` at most. Usually reads one log.
+fn logged_around(dirs: &DataDirs, last: Zxid, time_ms: i64) -> (Option<Zxid>, Zxid) {
+    let (mut old, mut recent) = (None, last);
+    for log in dirs.logs().unwrap_or_default().iter().rev() {
+        let Ok(mut reader) = LogReader::new(dirs, Zxid(log.zxid.0 - 1), last) else { break };
+        while let Ok(Some((zxid, record))) = reader.next_record() {
+            if TxnHeader::time_of(record).is_some_and(|logged_ms| logged_ms > time_ms) {
+                recent = zxid;
+                break;
+            }
+            old = Some(zxid);
         }
-        found
-    })
+        if old.is_some() {
+            break;
+        }
+    }
+    (old, recent)
+}
+
+/// The transaction before `zxid`. `logged` is the one before it in the logs.
+fn predecessor(dirs: &DataDirs, logged: Option<Zxid>, zxid: Zxid) -> Zxid {
+    let by_number = Zxid(zxid.0 - 1);
+    if zxid.counter() > 1 {
+        return by_number;
+    }
+    // Only the files show where the last epoch ended.
+    let snapshots = dirs.snapshots().unwrap_or_default().into_iter().map(|snapshot| snapshot.zxid);
+    snapshots.filter(|snapshot| *snapshot < zxid).chain(logged).max().unwrap_or(by_number)
 }
 
 /// Replaces a stored committed zxid by which future proposals would count as committed. That zxid may be the

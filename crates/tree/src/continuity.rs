@@ -51,6 +51,20 @@ impl Tree {
         shows_write_between(self, after, before)
     }
 
+    /// The first create or set that a znode records after the transaction `after`, and after all those that are not
+    /// later than `time_ms`. So a write by a leader whose clock was ahead does not count.
+    #[doc(hidden)]
+    pub fn first_write_after(&self, after: Zxid, time_ms: i64) -> Option<Zxid> {
+        let writes = || {
+            let lasting = subtree(Some(self.root())).filter(|node| is_lasting(node.path(), node.owner()));
+            let stats = lasting.map(|node| node.persisted());
+            stats.flat_map(|stat| [(stat.czxid, stat.ctime_ms), (stat.mzxid, stat.mtime_ms)])
+        };
+        let earlier = writes().filter(|(_, written_ms)| *written_ms <= time_ms);
+        let last_earlier = earlier.map(|(zxid, _)| zxid).fold(after, Zxid::max);
+        writes().map(|(zxid, _)| zxid).filter(|zxid| *zxid > last_earlier).min()
+    }
+
     fn root(&self) -> NodeRef<'_> {
         self.node(path::ROOT).expect("there is always a root")
     }

@@ -3,7 +3,7 @@
 use crate::{LONG_SESSION_MS, recovery::catch_up::same_state};
 use std::{fs, path::Path};
 use support::{
-    Client, Kind, Server, Settings, client,
+    Client, Kind, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
     naive_log,
 };
@@ -21,6 +21,11 @@ fn copy_files(from: &Path, to: &Path) {
 
 /// Servers 1 and 2 run on a backup. Server 3 is stopped, and has newer writes: `/app/newer-N`.
 fn restored_from_a_backup(shape: Shape) -> Cluster {
+    restored_after(shape, |_| {})
+}
+
+/// The same, with one more step before the servers stop.
+fn restored_after(shape: Shape, step: impl FnOnce(&mut Cluster)) -> Cluster {
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
     let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
     client.create("/app", b"", 0).expect("a node");
@@ -33,6 +38,7 @@ fn restored_from_a_backup(shape: Shape) -> Cluster {
         client.create(&format!("/app/newer-{number}"), b"acknowledged", 0).expect("a node");
     }
     client.close();
+    step(&mut cluster);
     same_state(&cluster);
     (0..3).rev().for_each(|index| cluster.stop(index));
     for index in 0..2 {
@@ -102,6 +108,46 @@ fn member_gives_up_recent_writes_that_the_others_have_not_flushed() {
 fn member_keeps_writes_that_the_others_must_have_flushed() {
     let mut cluster = restored_from_a_backup(Shape::with(&["forceSync=no"]));
     postdate_last_record(&cluster.data_dir(2).join("version-2"), 120_000);
+    check_stays_out(&mut cluster);
+}
+
+/// Leaves server 3 with a leader's snapshot, and a log of one transaction.
+fn refill(cluster: &mut Cluster) {
+    cluster.stop(2);
+    fs::remove_dir_all(cluster.data_dir(2).join("version-2")).expect("a directory");
+    cluster.join(2);
+    cluster.server(2).await_log(&["installed the leader's snapshot"]);
+    cluster.server(2).client(LONG_SESSION_MS);
+}
+
+/// Danger: the age of a write is known only from the log, so a member gives up all that is in its snapshot.
+#[test]
+fn member_keeps_old_writes_that_only_its_snapshot_has() {
+    let mut cluster = restored_after(Shape::with(&["forceSync=no"]), refill);
+    postdate_last_record(&cluster.data_dir(2).join("version-2"), 120_000);
+    check_stays_out(&mut cluster);
+}
+
+/// Danger: a member defends all that is in its snapshot, although the others need not have flushed it.
+#[test]
+fn member_gives_up_recent_writes_that_only_its_snapshot_has() {
+    let mut cluster = restored_after(Shape::with(&["forceSync=no"]), refill);
+    cluster.join(2);
+    same_state(&cluster);
+    assert!(!cluster.log_text(2).contains(REFUSAL));
+}
+
+/// Danger: a start with `forceSync=no` stores how little it defends, and the next start takes that over.
+#[test]
+fn start_without_flushes_does_not_weaken_the_next_start() {
+    let mut cluster = restored_from_a_backup(Shape::default());
+    (0..2).for_each(|index| cluster.stop(index));
+    cluster.set_lines(vec!["forceSync=no".to_owned()]);
+    cluster.launch(2);
+    await_that("server 3 runs", || cluster.server(2).four_letter("srvr").is_some());
+    cluster.stop(2);
+    cluster.set_lines(Vec::new());
+    cluster.join_all(0..2);
     check_stays_out(&mut cluster);
 }
 

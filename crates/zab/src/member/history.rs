@@ -13,6 +13,8 @@ pub(crate) struct LogPositions {
     tail: Tail,
     committed: Zxid,
     proven: Zxid,
+    /// `proven` at the start, before it was [limited](Self::limit_proven), as far as the log still has it.
+    recorded: Zxid,
     replayed: Zxid,
     cheap_from: Zxid,
     near_from: Zxid,
@@ -27,6 +29,7 @@ impl LogPositions {
             tail,
             committed: Zxid::ZERO,
             proven,
+            recorded: proven,
             replayed,
             cheap_from: Zxid(i64::MAX),
             near_from: Zxid(i64::MIN),
@@ -59,6 +62,11 @@ impl LogPositions {
     /// if disks were lost, and then this may be the last copy.
     pub(crate) const fn proven(&self) -> Zxid {
         self.proven
+    }
+
+    /// As [`Self::proven`], with the commits that this member would give up.
+    pub(crate) fn known_committed(&self) -> Zxid {
+        self.proven.max(self.recorded)
     }
 
     /// The last transaction handed to the driver to apply.
@@ -152,6 +160,7 @@ impl LogPositions {
         self.replayed = self.replayed.min(zxid);
         self.committed = self.committed.min(zxid);
         self.proven = self.proven.min(zxid);
+        self.recorded = self.recorded.min(zxid);
     }
 
     pub(crate) fn limit_proven(&mut self, zxid: Zxid) {
@@ -160,7 +169,7 @@ impl LogPositions {
 
     /// An operator has accepted that committed transactions are lost.
     pub(crate) const fn forget_commits(&mut self) {
-        (self.committed, self.proven) = (Zxid::ZERO, Zxid::ZERO);
+        (self.committed, self.proven, self.recorded) = (Zxid::ZERO, Zxid::ZERO, Zxid::ZERO);
     }
 
     /// A snapshot at `zxid` has replaced the log.
@@ -169,12 +178,13 @@ impl LogPositions {
         self.replayed = zxid;
         self.committed = self.committed.min(zxid);
         self.proven = self.proven.min(zxid);
+        self.recorded = self.proven;
     }
 
     pub(super) fn check(&self) {
         self.tail.check();
         assert!(self.committed <= self.proven);
-        assert!(self.proven <= self.appended());
+        assert!(self.known_committed() <= self.appended());
         assert!(self.replayed <= self.appended());
     }
 }

@@ -79,6 +79,13 @@ impl Node {
         }
     }
 
+    /// [`Self::proven`] without [that limit](Self::limit_proven). The driver stores this value, because the next
+    /// start may have no limit.
+    pub fn known_committed(&self) -> Zxid {
+        let State::Member(member, _) = &self.state else { return self.proven() };
+        member.history.known_committed()
+    }
+
     /// The driver stores this for the next start. A recovering condition must be durable before the next
     /// [`Effect::SaveEpoch`] or installed snapshot, and stay on disk until currentEpoch is stored.
     pub fn health(&self) -> Health {

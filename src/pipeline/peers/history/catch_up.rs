@@ -5,7 +5,7 @@
 //! snapshots after the truncation point, truncate the log, rename the new snapshot into place, and then remove the
 //! older files.
 
-use super::divergence::Candidate;
+use super::{divergence::Candidate, proof::storable};
 use crate::{
     peers::{PeerLinks, SnapshotEnd, SnapshotReader},
     pipeline::{
@@ -216,6 +216,10 @@ impl<L: PeerLinks> Peers<L> {
         shut_files(log, &mut store.state);
         let dirs = context.options.dirs.clone();
         save_above(context, log, store.replication.node(), zxid, self.options.log.force_sync);
+        // With `forceSync=no`, commits may be given up. The next start must not take them for a loss.
+        if storable(&store.replication, log.appended()) > zxid {
+            self.proof.store_now(&dirs.snapshots, zxid);
+        }
         or_end("a snapshot that must go cannot be removed", snapshot::remove_above(&dirs, zxid));
         let mut cut_and_rebuild = || -> Result<(), Box<dyn std::error::Error>> {
             replay::truncate(&dirs, zxid)?;

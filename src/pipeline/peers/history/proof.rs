@@ -68,7 +68,7 @@ impl Proof {
 /// the stored zxid of a recovering member is the evidence of that.
 pub(in crate::pipeline) fn storable(replication: &Replication, durable: Zxid) -> Zxid {
     let node = replication.node();
-    if node.health().condition.has_forgotten() { Zxid::ZERO } else { node.proven().min(durable) }
+    if node.health().condition.has_forgotten() { Zxid::ZERO } else { node.known_committed().min(durable) }
 }
 
 pub(crate) fn store_committed(directory: &Path, zxid: Zxid) {
