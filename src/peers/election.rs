@@ -12,7 +12,7 @@ use super::{
     context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, address_told, hosts_of},
     names::Found,
-    peer::{Peer, PeerState},
+    peer::{Origin, Peer, PeerState},
     poller::{Ready, Token},
     purpose::DialOwner,
     quorum::is_transient,
@@ -188,11 +188,12 @@ impl ElectionPort {
         peer.announced = greeting.addresses.iter().filter_map(|address| address_told(address)).collect();
         // A server without an id counts as larger than all: it has Long.MAX_VALUE on the wire.
         if id > me || greeting.server.is_none() {
-            return self.adopt(id, caller, Vec::new(), context);
+            return self.adopt(id, caller, Origin::Accepted, Vec::new(), context);
         }
         drop(caller);
         if peer.is_up_for(context.now).is_some_and(|age| age < CROSSING) {
-            return;
+            // That connection may be a proxy's, from just before the peer started, and about to end.
+            return peer.reset_backoff();
         }
         // The peer dials only if it has no connection, so any existing connection on this side is dead.
         if peer.disconnect(context) {
@@ -204,7 +205,14 @@ impl ElectionPort {
     // Connections
 
     /// Adopts an established connection as the one to keep for this peer.
-    fn adopt(&mut self, id: ServerId, mut opened: Opened, first: Vec<u8>, context: &mut LinkContext) {
+    fn adopt(
+        &mut self,
+        id: ServerId,
+        mut opened: Opened,
+        origin: Origin,
+        first: Vec<u8>,
+        context: &mut LinkContext,
+    ) {
         let peer = self.peers.get_mut(&id).expect("only known peers are adopted");
         let (address, heard) = (opened.address, std::mem::take(&mut opened.heard));
         let token = match context.watch(&opened.stream, SocketOwner::Peer(id)) {
@@ -216,7 +224,7 @@ impl ElectionPort {
         };
         // The peer may have a new address, which a later dial needs even if the resolver fails by then.
         peer.configured.iter().for_each(|address| _ = context.lookups.ask(&address.host));
-        peer.connect(opened, token, first, context);
+        peer.connect(opened, token, origin, first, context);
         context.events.push(Event::PeerUp { peer: id });
         self.mark_dirty(id);
         self.feed(id, &heard, context);
@@ -244,11 +252,16 @@ impl ElectionPort {
 
     fn feed(&mut self, id: ServerId, read: &[u8], context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let fed = peer.feed(read, |message| match Notification::decode(&message) {
-            Ok(notification) => context.events.push(Event::Notification { from: id, notification }),
-            // As in Apache: the message is dropped, the connection stays (Q19).
-            Err(error) => log::warn!("a vote of server {id} cannot be read: {error}"),
-        });
+        let mut messages = Vec::new();
+        let fed = peer.feed(read, |message| messages.push(message));
+        for message in messages {
+            peer.note_message(context.now);
+            match Notification::decode(&message) {
+                Ok(notification) => context.events.push(Event::Notification { from: id, notification }),
+                // As in Apache: the message is dropped, the connection stays (Q19).
+                Err(error) => log::warn!("a vote of server {id} cannot be read: {error}"),
+            }
+        }
         if let Err(length) = fed {
             self.troubles.garbage += 1;
             self.fall(id, &format!("a vote of {length} bytes is impossible"), context);
@@ -273,9 +286,10 @@ impl ElectionPort {
 
     fn fall(&mut self, id: ServerId, reason: &str, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if peer.disconnect(context) {
+        if let Some(state) = peer.state_after_loss(reason) {
+            peer.disconnect(context);
             context.events.push(Event::PeerDown { peer: id });
-            peer.say(PeerState::Lost(reason.to_owned()));
+            peer.say(state);
         }
         self.rest(id, context);
     }
@@ -369,7 +383,7 @@ impl ElectionPort {
             return;
         }
         if context.options.me > id {
-            return self.adopt(id, opened, greeting, context);
+            return self.adopt(id, opened, Origin::Dialled, greeting, context);
         }
         // Only a knock: the server with the larger id dials back.
         let address = opened.address;

@@ -39,11 +39,22 @@ pub(super) enum PeerState {
     Unreachable(String),
 }
 
+/// The side that has opened an election connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Origin {
+    /// The peer, which has sent its greeting.
+    Accepted,
+    /// This server. A TCP proxy accepts such a connection even if the peer is stopped.
+    Dialled,
+}
+
 struct Connection {
     stream: Arc<SharedStream>,
     token: Token,
     address: SocketAddr,
     up_at: Instant,
+    /// When the peer last sent a greeting or a message on this connection.
+    heard_at: Option<Instant>,
     /// The beginning of a message that is not whole yet.
     inbox: Vec<u8>,
     /// The message being written, of which the first `sent` bytes have been sent.
@@ -129,6 +140,7 @@ impl Peer {
         &mut self,
         opened: Opened,
         token: Token,
+        origin: Origin,
         first: Vec<u8>,
         context: &mut LinkContext,
     ) {
@@ -140,23 +152,49 @@ impl Peer {
         if let Err(error) = tune(stream.socket(), context) {
             log::debug!("{address} refuses a socket option: {error}");
         }
-        // With TLS 1.3 the peer may still reject this server's certificate, so the backoff keeps growing until the peer sends
-        // data.
-        if !stream.is_secure() {
-            self.pause = DIAL_PAUSE_MIN;
+        // The backoff keeps growing until the peer sends data: a proxy may have accepted the connection, and with TLS 1.3 the peer
+        // may still reject this server's certificate.
+        let is_accepted = origin == Origin::Accepted;
+        if is_accepted && !stream.is_secure() {
+            self.reset_backoff();
         }
         self.connection = Some(Connection {
             stream,
             token,
             address,
             up_at: context.now,
+            heard_at: is_accepted.then_some(context.now),
             inbox: Vec::new(),
             out: first.into(),
             wants_write: false,
         });
         self.connects += 1;
         self.retry_at = None;
+        if is_accepted {
+            self.say(PeerState::Up(address));
+        }
+    }
+
+    /// The peer has sent a message on its connection.
+    pub(super) fn note_message(&mut self, now: Instant) {
+        let Some(connection) = &mut self.connection else { return };
+        connection.heard_at = Some(now);
+        let address = connection.address;
+        self.reset_backoff();
         self.say(PeerState::Up(address));
+    }
+
+    /// The peer's state if its connection ends for `reason`; `None` without a connection.
+    pub(super) fn state_after_loss(&self, reason: &str) -> Option<PeerState> {
+        let Connection { heard_at, address, stream, .. } = self.connection.as_ref()?;
+        Some(match heard_at {
+            Some(_) => PeerState::Lost(reason.to_owned()),
+            None if stream.is_secure() => PeerState::Unreachable(format!("{address}: {reason}")),
+            // A proxy closes some connections and resets others, and each new reason would be a log line.
+            None => PeerState::Unreachable(format!(
+                "{address}: the connection ended before the server sent anything"
+            )),
+        })
     }
 
     /// Drops the connection; whether there was one.
@@ -189,7 +227,6 @@ impl Peer {
                 Err(error) => break Err(error.length),
             };
             take(Bytes::copy_from_slice(message));
-            self.pause = DIAL_PAUSE_MIN;
             self.traffic.packets_received += 1;
             at += frame::LENGTH_BYTES + message.len();
         };
@@ -237,6 +274,11 @@ impl Peer {
         }
         let earliest = self.dialled_at.map_or(now, |at| at + DIAL_PAUSE_MIN).max(now);
         self.retry_at = Some(self.retry_at.map_or(earliest, |at| at.min(earliest)));
+    }
+
+    /// The peer runs, so the next pause is the shortest.
+    pub(super) fn reset_backoff(&mut self) {
+        self.pause = DIAL_PAUSE_MIN;
     }
 
     /// Dials again after a pause that grows. Only for a peer without a connection and without a dial.
