@@ -55,6 +55,18 @@ groups:
           summary: "Server {{ $labels.key }} is {{ $value }} transactions behind the leader {{ $labels.instance }}"
           runbook_url: "docs/runbooks.md#a-follower-is-missing-or-behind"
 
+      - alert: ZooKeeperMemberCannotLead
+        # Several servers may report the same member and cause. They probe its quorum port once a minute.
+        expr: >-
+          label_replace(label_replace(
+            max by (job, cluster, namespace, ensemble, key) (cannot_lead{job=~"zookeeper.*"}) == 1,
+            "member", "$1", "key", "([^_]+)_.*"), "cause", "$1", "key", "[^_]+_(.*)")
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Server {{ $labels.member }} could not lead if it were elected, because of {{ $labels.cause }}: zkfast status --cluster has the details"
+          runbook_url: "docs/runbooks.md#a-member-could-not-lead"
+
       - alert: ZooKeeperDiskSpaceLow
         # Less than a tenth, and less than 10 GiB.
         expr: disk_free_bytes{job=~"zookeeper.*"} < clamp_max(disk_total_bytes{job=~"zookeeper.*"} / 10, 10 * 2^30)

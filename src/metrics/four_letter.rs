@@ -16,6 +16,7 @@ use super::{
     watch_list::{WatchRow, WatchRows, WatchSummary},
 };
 use zkfast_config::{Whitelist, calendar::java_date, limits, version};
+use zkfast_host::status::obstacles::Obstacle;
 
 macro_rules! words {
     ($($(#[$doc:meta])* $word:ident = $text:literal, $needs:ident;)*) => {
@@ -168,7 +169,7 @@ pub(crate) fn render_with(
     if let Some(refusal) = refusal(word, whitelist) {
         return refusal;
     }
-    let out = match word {
+    let mut out = match word {
         Word::Ruok => "imok".to_owned(),
         Word::Isro if !status.serving => "null".to_owned(),
         Word::Isro if status.mode == super::snapshot::Mode::ReadOnly => "ro".to_owned(),
@@ -197,6 +198,9 @@ pub(crate) fn render_with(
         Word::Apiv => keeper::apiv(status),
         Word::Lgif => keeper::lgif(status),
     };
+    if word == Word::Srvr {
+        out.extend(status.obstacles().iter().map(Obstacle::line));
+    }
     bounded(out)
 }
 

@@ -1,8 +1,14 @@
 //! The reasons why a member could not lead. They are shown to operators, and never influence an election.
 
+use std::collections::BTreeMap;
+use zkfast_host::status::obstacles::Obstacle;
+use zkfast_wire::ServerId;
+
+/// The most obstacles that are described. The tools read only 4 KiB of a reply to `srvr`.
+const DESCRIBED_MAX: usize = 8;
+
 /// A fault of this member's own disks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(dead_code, reason = "the pipeline does not report disk faults yet")]
 pub(crate) enum DiskFault {
     /// The disk of the transaction log has no space for writes.
     LogFull,
@@ -10,4 +16,98 @@ pub(crate) enum DiskFault {
     LogHangs,
     /// A write to `dataDir` has hung for `syncLimit`.
     DataHangs,
+}
+
+impl DiskFault {
+    const ALL: [Self; 3] = [Self::LogFull, Self::LogHangs, Self::DataHangs];
+
+    /// Its name in the key of the metric.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::LogFull => "log_full",
+            Self::LogHangs => "log_hangs",
+            Self::DataHangs => "data_hangs",
+        }
+    }
+
+    const fn reason(self) -> &'static str {
+        match self {
+            Self::LogFull => "the disk of its transaction log is full",
+            Self::LogHangs => "a write to its transaction log hangs",
+            Self::DataHangs => "a write to its dataDir hangs",
+        }
+    }
+}
+
+/// The state of this member's disks, and the results of its probes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Obstacles {
+    pub(super) disk: Option<DiskFault>,
+    /// The probed voters, each with the reason why connections to its quorum port fail, if they do.
+    pub(super) quorum_ports: BTreeMap<ServerId, Option<String>>,
+}
+
+impl Obstacles {
+    /// Each check as `ID_CAUSE`, and whether it fails.
+    pub(super) fn checks(&self, me: ServerId) -> Vec<(String, bool)> {
+        let disks = DiskFault::ALL.map(|fault| (format!("{me}_{}", fault.name()), self.disk == Some(fault)));
+        let ports =
+            self.quorum_ports.iter().map(|(id, failure)| (format!("{id}_quorum_port"), failure.is_some()));
+        disks.into_iter().chain(ports).collect()
+    }
+
+    /// The checks that fail.
+    pub(super) fn described(&self, me: ServerId) -> Vec<Obstacle> {
+        let disk = self.disk.map(|fault| Obstacle::new(me, me, fault.reason()));
+        let ports = self.quorum_ports.iter().filter_map(|(id, failure)| {
+            let reason = format!("connections to its quorum port fail: {}", failure.as_ref()?);
+            Some(Obstacle::new(*id, me, &reason))
+        });
+        disk.into_iter().chain(ports).take(DESCRIBED_MAX).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::{
+        MetricsRegistry, catalog,
+        four_letter::{Word, render},
+        prometheus,
+        snapshot::{Mode, QuorumStatus},
+    };
+    use zkfast_config::{JavaFlags, Whitelist, ZooCfg};
+    use zkfast_host::status::obstacles::sentences;
+
+    /// Danger: a member with a full or hung disk looks fit to lead, above all while it serves no clients; or the warning stays.
+    #[test]
+    fn disk_fault_is_shown_until_it_is_cleared() {
+        let cfg = ZooCfg::standalone("/nowhere".as_ref(), 0, &JavaFlags::default()).expect("defaults");
+        let registry = MetricsRegistry::new(1, &cfg, 2181);
+        registry.set_quorum(Mode::Follower, QuorumStatus::default());
+        let shown = |fault| {
+            registry.set_disk_fault(fault);
+            let status = registry.status(Word::Srvr);
+            let reply = render(Word::Srvr, &status, &Whitelist::parse(None, false));
+            let page = prometheus::page(&catalog::all(&status), false);
+            let raised = page.lines().filter(|line| line.starts_with("cannot_lead") && line.ends_with(" 1"));
+            let told = sentences(&Obstacle::all_in(&reply, ServerId(0))).into_iter().map(|(_, text)| text);
+            raised.map(str::to_owned).chain(told).collect::<Vec<_>>()
+        };
+        for (fault, is_serving, cause, reason) in [
+            (DiskFault::LogFull, true, "log_full", "the disk of its transaction log is full"),
+            (DiskFault::LogHangs, false, "log_hangs", "a write to its transaction log hangs"),
+            (DiskFault::DataHangs, true, "data_hangs", "a write to its dataDir hangs"),
+        ] {
+            registry.set_serving(is_serving);
+            let sample = format!("cannot_lead{{key=\"0_{cause}\"}} 1");
+            assert_eq!(
+                shown(Some(fault)),
+                [sample, format!("Server 0 could not lead if it were elected: {reason}.")]
+            );
+            assert_eq!(shown(None), [""; 0]);
+        }
+        registry.set_quorum(Mode::Observer, QuorumStatus { observes: true, ..QuorumStatus::default() });
+        assert_eq!(shown(Some(DiskFault::LogFull)), [""; 0]);
+    }
 }

@@ -20,6 +20,7 @@ use super::four_letter::Word;
 use super::keeper::KeeperOffer;
 use super::mutex::locked;
 use super::namespaces::NamespaceCounters;
+use super::obstacles::Obstacles;
 use super::sampling::Busiest;
 use super::snapshot::{
     ConfStatus, CoreStatus, DiskSpace, Mode, QuorumStatus, StartStatus, StatusSnapshot, Totals, server_state,
@@ -40,7 +41,7 @@ pub struct MetricsRegistry {
     /// By kind of port, then by certificate.
     certificate_days: Mutex<BTreeMap<&'static str, BTreeMap<String, f64>>>,
     disks: Mutex<Vec<DiskSpace>>,
-    disk_fault: Mutex<Option<DiskFault>>,
+    obstacles: Mutex<Obstacles>,
     events: Mutex<EnsembleEvents>,
     notice: Mutex<Option<String>>,
     settings: ConfStatus,
@@ -81,7 +82,7 @@ impl MetricsRegistry {
             core_cpu_ms: Mutex::default(),
             certificate_days: Mutex::default(),
             disks: Mutex::default(),
-            disk_fault: Mutex::default(),
+            obstacles: Mutex::default(),
             events: Mutex::new(EnsembleEvents::new(cfg.server_id.unwrap_or_default(), Instant::now())),
             settings: ConfStatus {
                 client_port,
@@ -191,7 +192,17 @@ impl MetricsRegistry {
     /// Sets or clears the fault of this member's disks. The pipeline calls it once a tick.
     #[allow(dead_code, reason = "the pipeline does not report disk faults yet")]
     pub(crate) fn set_disk_fault(&self, fault: Option<DiskFault>) {
-        *locked(&self.disk_fault) = fault;
+        locked(&self.obstacles).disk = fault;
+    }
+
+    /// Sets the result of probing a voter's quorum port: why connections fail, or `None` if they succeed.
+    pub(crate) fn set_quorum_port(&self, voter: ServerId, failure: Option<String>) {
+        locked(&self.obstacles).quorum_ports.insert(voter, failure);
+    }
+
+    /// The state of a voter's quorum port is no longer known.
+    pub(crate) fn forget_quorum_port(&self, voter: ServerId) {
+        locked(&self.obstacles).quorum_ports.remove(&voter);
     }
 
     /// The ensemble events. The pipeline takes this lock once a tick: hold it for no more than a moment.
@@ -303,6 +314,8 @@ impl MetricsRegistry {
         });
         let disks = locked(&self.disks).clone();
         let leader_changes = self.events().leader_changes();
+        let mut totals = self.totals().since(&marks);
+        totals.obstacles = locked(&self.obstacles).clone();
         StatusSnapshot {
             disks,
             leader_changes,
@@ -333,7 +346,7 @@ impl MetricsRegistry {
             cores: cores.collect(),
             core_cpu_ms,
             certificate_days: certificate_days.into_values().flatten().collect(),
-            totals: self.totals().since(&marks),
+            totals,
             response_bytes: sizes(self.cores.iter().map(|core| core.response_bytes.read())),
             record_bytes: self.pipeline.record_bytes.read(),
             settings: ConfStatus {

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 
+use zkfast_host::status::obstacles::Obstacle;
 use zkfast_wire::{OpCode, ServerId, SessionId, Zxid};
 
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters, STAGES};
@@ -17,6 +18,7 @@ use super::histogram::Reading;
 use super::limited::LimitedSeries;
 use super::links::LinkMetrics;
 use super::namespaces::NamespaceTraffic;
+use super::obstacles::Obstacles;
 use super::operations::{OPERATIONS, READS};
 
 /// The role that `srvr` and `zkServer.sh status` tell.
@@ -130,6 +132,18 @@ pub struct StatusSnapshot {
     /// The features of ClickHouse Keeper that the server offers at present.
     #[doc(hidden)]
     pub keeper_features: zkfast_wire::keeper::Features,
+}
+
+impl StatusSnapshot {
+    /// `None` unless this server is a voter.
+    pub(super) fn voter_obstacles(&self) -> Option<&Obstacles> {
+        self.quorum.as_ref().filter(|quorum| !quorum.observes).map(|_| &self.totals.obstacles)
+    }
+
+    /// Why this server or another voter could not lead.
+    pub(crate) fn obstacles(&self) -> Vec<Obstacle> {
+        self.voter_obstacles().map(|found| found.described(self.settings.server_id)).unwrap_or_default()
+    }
 }
 
 /// The file system of a data directory.
@@ -423,6 +437,8 @@ pub struct Totals {
     pub(crate) extremes: [u64; 3],
     pub(crate) frame_bytes_limit: u64,
     pub(crate) last_backup_seconds: u64,
+    /// Why members could not lead. It is here because the released [`StatusSnapshot`] can get no new field.
+    pub(super) obstacles: Obstacles,
 }
 
 impl Totals {
@@ -531,6 +547,7 @@ impl Totals {
                 .map(|(name, count)| (name.clone(), count - earlier.quota_refusals.get(name).unwrap_or(&0)))
                 .collect(),
             // The rest are gauges.
+            obstacles: self.obstacles.clone(),
             ..*self
         }
     }

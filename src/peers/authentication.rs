@@ -23,7 +23,7 @@ use zkfast_tls::{
     quorum::{
         exchange::Exchange,
         port::Port,
-        security::{Errand, LinkSecurity},
+        security::{Admitted, Errand, LinkSecurity, log_login},
     },
 };
 use zkfast_wire::vote::Greeting;
@@ -48,12 +48,19 @@ pub(super) struct Opened {
     pub(super) address: SocketAddr,
     /// The bytes already read beyond the authentication exchange.
     pub(super) heard: Vec<u8>,
+    /// The name under which a caller has logged in.
+    login: Option<String>,
 }
 
 impl Opened {
     /// Wraps a socket on which no bytes have been exchanged yet.
     pub(super) fn new(socket: TcpStream, address: SocketAddr) -> Self {
-        Self { stream: Arc::new(SharedStream::new(socket)), address, heard: Vec::new() }
+        Self { stream: Arc::new(SharedStream::new(socket)), address, heard: Vec::new(), login: None }
+    }
+
+    /// Logs the caller's login, if it has one. That waits until the connection is used, so that a probe leaves no line.
+    pub(super) fn log_login(&self) {
+        self.login.as_deref().into_iter().for_each(log_login);
     }
 }
 
@@ -82,8 +89,8 @@ struct HandshakeJob {
     deadline: Instant,
 }
 
-/// A caller's greeting, and what was received after the handshake.
-type Finding = (HandshakeId, io::Result<(Option<Greeting>, Vec<u8>)>);
+/// A caller's greeting and login, and what was received after the handshake.
+type Finding = (HandshakeId, io::Result<(Admitted, Vec<u8>)>);
 
 /// A thread pool with one job queue. The threads exit when the queue closes.
 struct Crew {
@@ -212,10 +219,13 @@ impl PeerAuthenticator {
             }
             let Some((port, caller)) = self.callers.remove(&id) else { continue };
             match found {
-                Ok((Some(greeting), heard)) => {
-                    return Some(Proved::Voter(greeting, Opened { heard, ..caller }));
+                Ok((Admitted { greeting, login, .. }, heard)) => {
+                    let opened = Opened { heard, login, ..caller };
+                    return Some(match greeting {
+                        Some(greeting) => Proved::Voter(greeting, opened),
+                        None => Proved::Learner(port, opened),
+                    });
                 }
-                Ok((None, heard)) => return Some(Proved::Learner(port, Opened { heard, ..caller })),
                 Err(error) if error.kind() == io::ErrorKind::NotConnected => {
                     log::debug!("{} disconnected before authenticating", caller.address)
                 }
@@ -268,12 +278,15 @@ impl Prover {
                 Exchange { stream: &stream, deadline, heard: Vec::new(), scratch: &mut scratch };
             let found = match task {
                 // A rejected peer may read the reason; its response is ignored.
-                Task::Admit { port, members } => {
-                    self.security.admit(&mut exchange, port, &members).inspect_err(|_| drop(exchange.leave()))
+                Task::Admit { port, members } => self
+                    .security
+                    .identify(&mut exchange, port, &members)
+                    .inspect_err(|_| drop(exchange.leave())),
+                Task::Call(errand) => {
+                    self.security.call(&mut exchange, &errand).map(|()| Admitted::default())
                 }
-                Task::Call(errand) => self.security.call(&mut exchange, &errand).map(|()| None),
             };
-            let found = found.map(|greeting| (greeting, exchange.heard));
+            let found = found.map(|admitted| (admitted, exchange.heard));
             // From here on the connection ends when the pipeline drops it.
             drop(stream);
             self.unfinished.fetch_sub(1, SeqCst);

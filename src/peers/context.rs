@@ -26,6 +26,8 @@ pub(super) enum SocketOwner {
     Listener(usize),
     /// An incoming election connection that has not sent its server id yet.
     Caller,
+    /// An incoming connection to the quorum port that has not sent anything yet.
+    QuorumCaller,
     /// An election connection.
     Peer(ServerId),
     /// An outgoing connection attempt.

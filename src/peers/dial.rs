@@ -83,7 +83,7 @@ impl Dial {
     ) -> Self {
         let limit = match owner {
             DialOwner::Peer(_) => context.options.election_dial_limit,
-            DialOwner::Learner => context.options.leader_dial_limit,
+            DialOwner::Learner | DialOwner::Probe(_) => context.options.leader_dial_limit,
         };
         let mut dial = Self {
             owner,

@@ -8,11 +8,12 @@
 //! message.
 
 use super::{
+    announcement,
     authentication::{CallOutcome, Opened},
     context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, address_told, hosts_of},
     names::Found,
-    peer::{Origin, Peer, PeerState},
+    peer::{Opener, Peer, PeerState},
     poller::{Ready, Token},
     purpose::DialOwner,
     quorum::is_transient,
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use std::{
     collections::BTreeMap,
     io::{Read, Write},
+    net::IpAddr,
     time::{Duration, Instant},
 };
 use zkfast_config::{
@@ -53,6 +55,8 @@ pub(super) struct ElectionPort {
     nameless: i64,
     dirty: Vec<ServerId>,
     own_id_told: bool,
+    /// Whether this server announces that it accepts probes.
+    pub(super) announces: bool,
     pub(super) troubles: LinkTroubles,
 }
 
@@ -79,7 +83,12 @@ impl ElectionPort {
         let mut message = Vec::with_capacity(
             4 + Notification::HEAD_BYTES + notification.config.as_ref().map_or(0, Bytes::len),
         );
-        frame::write(&mut message, |out| notification.encode(out));
+        frame::write(&mut message, |out| {
+            notification.encode(out);
+            if self.announces {
+                announcement::append(notification, out);
+            }
+        });
         let length = message.len() - frame::LENGTH_BYTES;
         if length > Notification::MESSAGE_BYTES_MAX {
             log::error!("a vote of {length} bytes is longer than the election port takes: not sent");
@@ -166,6 +175,7 @@ impl ElectionPort {
 
     /// Row Q13.
     pub(super) fn greeted(&mut self, greeting: &Greeting, caller: Opened, context: &mut LinkContext) {
+        caller.log_login();
         let me = context.options.me;
         let id = greeting.server.unwrap_or_else(|| {
             self.nameless -= 1;
@@ -188,7 +198,7 @@ impl ElectionPort {
         peer.announced = greeting.addresses.iter().filter_map(|address| address_told(address)).collect();
         // A server without an id counts as larger than all: it has Long.MAX_VALUE on the wire.
         if id > me || greeting.server.is_none() {
-            return self.adopt(id, caller, Origin::Accepted, Vec::new(), context);
+            return self.adopt(id, caller, Opener::Peer, Vec::new(), context);
         }
         drop(caller);
         if peer.is_up_for(context.now).is_some_and(|age| age < CROSSING) {
@@ -209,7 +219,7 @@ impl ElectionPort {
         &mut self,
         id: ServerId,
         mut opened: Opened,
-        origin: Origin,
+        opener: Opener,
         first: Vec<u8>,
         context: &mut LinkContext,
     ) {
@@ -224,7 +234,7 @@ impl ElectionPort {
         };
         // The peer may have a new address, which a later dial needs even if the resolver fails by then.
         peer.configured.iter().for_each(|address| _ = context.lookups.ask(&address.host));
-        peer.connect(opened, token, origin, first, context);
+        peer.connect(opened, token, opener, first, context);
         context.events.push(Event::PeerUp { peer: id });
         self.mark_dirty(id);
         self.feed(id, &heard, context);
@@ -257,7 +267,12 @@ impl ElectionPort {
         for message in messages {
             peer.note_message(context.now);
             match Notification::decode(&message) {
-                Ok(notification) => context.events.push(Event::Notification { from: id, notification }),
+                Ok(notification) => {
+                    if announcement::is_in(&message, &notification) {
+                        peer.note_announcement();
+                    }
+                    context.events.push(Event::Notification { from: id, notification });
+                }
                 // As in Apache: the message is dropped, the connection stays (Q19).
                 Err(error) => log::warn!("a vote of server {id} cannot be read: {error}"),
             }
@@ -383,7 +398,7 @@ impl ElectionPort {
             return;
         }
         if context.options.me > id {
-            return self.adopt(id, opened, Origin::Dialled, greeting, context);
+            return self.adopt(id, opened, Opener::ThisServer, greeting, context);
         }
         // Only a knock: the server with the larger id dials back.
         let address = opened.address;
@@ -397,6 +412,16 @@ impl ElectionPort {
     pub(super) fn look_at(&self, context: &LinkContext) -> Option<Instant> {
         let peers = self.peers.values().filter_map(|peer| peer.look_at(context.is_reachable));
         peers.chain(self.callers.values().map(|caller| caller.deadline)).min()
+    }
+
+    /// A peer's connection and the address at its other end, if the peer has announced on it that it accepts probes.
+    pub(super) fn announcing_connection(&self, id: ServerId) -> Option<(Token, IpAddr)> {
+        self.peers.get(&id)?.announcing_connection()
+    }
+
+    /// When a peer last sent something on its present connection.
+    pub(super) fn heard_at(&self, id: ServerId) -> Option<Instant> {
+        self.peers.get(&id)?.heard_at()
     }
 
     pub(super) fn figures(&self, now: Instant) -> Vec<PeerMetrics> {

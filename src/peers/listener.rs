@@ -256,17 +256,13 @@ impl Listener {
     }
 
     /// Accepts pending connections, a bounded number per turn.
-    pub(super) fn accept(
-        &mut self,
-        context: &mut LinkContext,
-        mut take: impl FnMut(TcpStream, SocketAddr, &mut LinkContext),
-    ) {
+    pub(super) fn accept(&mut self, context: &mut LinkContext, mut take: impl FnMut(TcpStream, SocketAddr)) {
         let State::Listening { socket, paused_until: pause @ None, .. } = &mut self.state else { return };
         for _ in 0..limits::LINK_ACCEPTS_PER_TURN {
             match socket.accept() {
                 Ok((stream, address)) => {
                     self.last_complaint.clear();
-                    take(stream, address, context);
+                    take(stream, address);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 // The peer closed the connection before it was accepted.

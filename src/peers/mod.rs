@@ -16,12 +16,16 @@
 //! poller     one epoll, and its wake-up          inbox, outbox    bytes to packets; what waits to be sent
 //! listener   the two ports                       stream, snapshot    what threads read for a learner, and from a leader
 //! dial       reaching a server                   names, threads   lookups, and where threads run
+//! probes     whether a voter could lead          callers           on the quorum port, before their first byte
+//! announcement     which servers accept probes
 //! authentication   threads that run `zkfast_tls::quorum` on new connections
 //! ```
 //!
 //! [`limits`]: zkfast_config::limits
 
+mod announcement;
 mod authentication;
+mod callers;
 mod context;
 mod dial;
 mod election;
@@ -33,6 +37,7 @@ mod outbox;
 mod peer;
 mod peer_links;
 mod poller;
+mod probes;
 mod purpose;
 mod quorum;
 mod snapshot;
@@ -46,19 +51,21 @@ pub use poller::Waker;
 pub use snapshot::{GivenUp, SnapshotEnd, SnapshotReader};
 pub use stream::Source;
 
-use crate::metrics::{LinkMetrics, links::LinksMetrics, snapshot::LearnerStatus};
+use crate::metrics::{LinkMetrics, MetricsRegistry, links::LinksMetrics, snapshot::LearnerStatus};
 use authentication::{Opened, Proved};
 use bytes::Bytes;
+use callers::QuorumCallers;
 use context::{LinkContext, SocketOwner};
 use election::ElectionPort;
 use listener::Listener;
+use probes::Prober;
 use purpose::DialOwner;
 use quorum::{QuorumPort, put_packet};
 use std::{
     collections::BTreeSet,
     io,
     os::fd::{AsFd, OwnedFd},
-    sync::mpsc::Sender,
+    sync::{Arc, mpsc::Sender},
     time::{Duration, Instant},
 };
 use zkfast_config::ensemble::{HostPort, Member, PeerAddress};
@@ -82,6 +89,9 @@ pub struct Links {
     listeners: Vec<Listener>,
     election: ElectionPort,
     quorum: QuorumPort,
+    callers: QuorumCallers,
+    /// See [`Self::enable_probes`].
+    prober: Option<Prober>,
     /// The last poll was skipped.
     has_skipped: bool,
     /// When [`Self::tend`] was called last.
@@ -120,6 +130,8 @@ impl Links {
             listeners,
             election,
             quorum: QuorumPort::default(),
+            callers: QuorumCallers::default(),
+            prober: None,
             has_skipped: false,
             tended: Instant::now(),
             observer_port: None,
@@ -127,6 +139,13 @@ impl Links {
             leads: false,
             on_listening: None,
         })
+    }
+
+    /// Probes the quorum ports of the other voters, and accepts their probes. The results go to `registry`. From now on, Up for a
+    /// connection to the quorum port waits for its first byte.
+    pub(crate) fn enable_probes(&mut self, tick: Duration, registry: Arc<MetricsRegistry>) {
+        self.prober = Some(Prober::new(tick, registry));
+        self.election.announces = true;
     }
 
     /// Sends on `sender` as soon as all ports are bound, which may be now.
@@ -202,7 +221,10 @@ impl Links {
 
     fn look_at(&self) -> Option<Instant> {
         let listeners = self.listeners.iter().filter_map(Listener::look_at);
-        listeners.chain(self.election.look_at(&self.context)).chain(self.quorum.look_at()).min()
+        let probes = self.prober.as_ref().and_then(Prober::look_at);
+        let others =
+            [self.election.look_at(&self.context), self.quorum.look_at(), self.callers.look_at(), probes];
+        listeners.chain(others.into_iter().flatten()).min()
     }
 
     /// Handles the descriptors that the last sleep found ready.
@@ -223,9 +245,17 @@ impl Links {
                 }
                 SocketOwner::Listener(index) => self.accept(index),
                 SocketOwner::Caller => self.election.caller_ready(ready.token, context),
+                SocketOwner::QuorumCaller => {
+                    if let Some(opened) = self.callers.ready(ready.token, context) {
+                        self.quorum.accepted(Port::Quorum, opened, context);
+                    }
+                }
                 SocketOwner::Peer(id) => self.election.peer_ready(id, ready, context),
                 SocketOwner::Dial(DialOwner::Peer(id)) => self.election.dial_ready(id, ready, context),
                 SocketOwner::Dial(DialOwner::Learner) => self.quorum.dial_ready(ready, context),
+                SocketOwner::Dial(DialOwner::Probe(id)) => {
+                    self.prober.iter_mut().for_each(|prober| prober.dial_ready(id, ready.token, context));
+                }
                 SocketOwner::Link(id) => self.quorum.ready(id, ready, context),
             }
         }
@@ -244,12 +274,17 @@ impl Links {
         }) {
             self.election.name_found(&host, &found);
             self.quorum.name_found(&host, &found);
+            self.prober.iter_mut().for_each(|prober| prober.name_found(&host, &found));
             for listener in &mut self.listeners {
                 listener.name_found(&host, &found, &mut self.context)?;
             }
         }
         self.election.tend(&mut self.context);
         self.quorum.tend(&mut self.context);
+        self.callers.tend(&mut self.context);
+        if let Some(prober) = &mut self.prober {
+            prober.tend(&self.voters, (&self.election, &self.quorum), &mut self.context);
+        }
         for listener in &mut self.listeners {
             listener.tend(&mut self.context)?;
         }
@@ -260,32 +295,52 @@ impl Links {
 
     fn accept(&mut self, index: usize) {
         let Some(listener) = self.listeners.get_mut(index) else { return };
-        let (context, election, quorum) = (&mut self.context, &mut self.election, &mut self.quorum);
         let port = listener.port;
-        listener.accept(context, |socket, address, context| {
+        let mut accepted = Vec::new();
+        listener.accept(&mut self.context, |socket, address| {
             if let Err(error) = socket.set_nonblocking(true) {
                 return log::warn!(target: "zkfast::links", "dropping a peer connection from {address}: {error}. A member reconnects; if this repeats, check ulimit -n and free memory");
             }
-            let opened = Opened::new(socket, address);
+            accepted.push(Opened::new(socket, address));
+        });
+        for opened in accepted {
+            let context = &mut self.context;
+            if let (Port::Quorum, Some(prober)) = (port, &mut self.prober) {
+                prober.note_caller(opened.address.ip(), context.now);
+            }
             match port {
                 _ if context.options.security.concerns_callers() => {
                     context.authenticator.admit(port, opened, &context.options)
                 }
-                Port::Election => election.accepted(opened, context),
-                Port::Quorum | Port::Observers => quorum.accepted(port, opened, context),
+                Port::Election => self.election.accepted(opened, context),
+                Port::Quorum | Port::Observers => self.take_learner(port, opened),
             }
-        });
+        }
+    }
+
+    /// Takes an authenticated connection to a port for learners. A silent one may be a probe.
+    fn take_learner(&mut self, port: Port, opened: Opened) {
+        if port == Port::Quorum && self.prober.is_some() && opened.heard.is_empty() {
+            self.callers.add(opened, &mut self.context);
+        } else {
+            self.quorum.accepted(port, opened, &mut self.context);
+        }
     }
 
     /// Passes connections whose handshakes have finished to their ports.
     fn take_proved(&mut self) {
-        let context = &mut self.context;
-        while let Some(proved) = context.authenticator.take_finished() {
+        while let Some(proved) = self.context.authenticator.take_finished() {
+            let context = &mut self.context;
             match proved {
                 Proved::Voter(greeting, opened) => self.election.greeted(&greeting, opened, context),
-                Proved::Learner(port, opened) => self.quorum.accepted(port, opened, context),
+                Proved::Learner(port, opened) => self.take_learner(port, opened),
                 Proved::Call(DialOwner::Peer(id), outcome) => self.election.dial_proved(id, outcome, context),
                 Proved::Call(DialOwner::Learner, outcome) => self.quorum.dial_proved(outcome, context),
+                Proved::Call(DialOwner::Probe(id), outcome) => {
+                    if let Some(prober) = &mut self.prober {
+                        prober.dial_proved(id, outcome, context);
+                    }
+                }
             }
         }
     }

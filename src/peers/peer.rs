@@ -5,7 +5,7 @@ use crate::metrics::links::{PeerMetrics, Traffic};
 use bytes::Bytes;
 use std::{
     io::{self, Read, Write},
-    net::{SocketAddr, TcpStream},
+    net::{IpAddr, SocketAddr, TcpStream},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -41,11 +41,11 @@ pub(super) enum PeerState {
 
 /// The side that has opened an election connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Origin {
+pub(super) enum Opener {
     /// The peer, which has sent its greeting.
-    Accepted,
+    Peer,
     /// This server. A TCP proxy accepts such a connection even if the peer is stopped.
-    Dialled,
+    ThisServer,
 }
 
 struct Connection {
@@ -55,6 +55,8 @@ struct Connection {
     up_at: Instant,
     /// When the peer last sent a greeting or a message on this connection.
     heard_at: Option<Instant>,
+    /// The peer has announced on this connection that it accepts probes.
+    accepts_probes: bool,
     /// The beginning of a message that is not whole yet.
     inbox: Vec<u8>,
     /// The message being written, of which the first `sent` bytes have been sent.
@@ -140,7 +142,7 @@ impl Peer {
         &mut self,
         opened: Opened,
         token: Token,
-        origin: Origin,
+        opener: Opener,
         first: Vec<u8>,
         context: &mut LinkContext,
     ) {
@@ -154,7 +156,7 @@ impl Peer {
         }
         // The backoff keeps growing until the peer sends data: a proxy may have accepted the connection, and with TLS 1.3 the peer
         // may still reject this server's certificate.
-        let is_accepted = origin == Origin::Accepted;
+        let is_accepted = opener == Opener::Peer;
         if is_accepted && !stream.is_secure() {
             self.reset_backoff();
         }
@@ -164,6 +166,7 @@ impl Peer {
             address,
             up_at: context.now,
             heard_at: is_accepted.then_some(context.now),
+            accepts_probes: false,
             inbox: Vec::new(),
             out: first.into(),
             wants_write: false,
@@ -182,6 +185,19 @@ impl Peer {
         let address = connection.address;
         self.reset_backoff();
         self.say(PeerState::Up(address));
+    }
+
+    pub(super) fn note_announcement(&mut self) {
+        self.connection.iter_mut().for_each(|connection| connection.accepts_probes = true);
+    }
+
+    pub(super) fn announcing_connection(&self) -> Option<(Token, IpAddr)> {
+        let connection = self.connection.as_ref().filter(|connection| connection.accepts_probes)?;
+        Some((connection.token, connection.address.ip()))
+    }
+
+    pub(super) fn heard_at(&self) -> Option<Instant> {
+        self.connection.as_ref()?.heard_at
     }
 
     /// The peer's state if its connection ends for `reason`; `None` without a connection.

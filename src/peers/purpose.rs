@@ -9,4 +9,6 @@ pub(super) enum DialOwner {
     Peer(ServerId),
     /// This server, to learn from a leader.
     Learner,
+    /// The probe of this voter's quorum port.
+    Probe(ServerId),
 }

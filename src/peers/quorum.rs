@@ -79,6 +79,8 @@ struct Link {
     /// The server id that the peer claims.
     introduced: Option<ServerId>,
     up_at: Instant,
+    /// When bytes last arrived.
+    heard_at: Instant,
     incoming: Incoming,
     inbox: Inbox,
     outbox: Outbox,
@@ -160,6 +162,7 @@ impl QuorumPort {
 
     /// Adds a connection that was accepted on a learner port and has passed any required authentication.
     pub(super) fn accepted(&mut self, port: Port, opened: Opened, context: &mut LinkContext) {
+        opened.log_login();
         if self.links.len() >= context.options.links_max {
             self.troubles.refused += 1;
             if !std::mem::replace(&mut self.refusal_told, true) {
@@ -181,7 +184,7 @@ impl QuorumPort {
         port: Port,
         context: &mut LinkContext,
     ) -> io::Result<()> {
-        let Opened { stream, address, heard } = opened;
+        let Opened { stream, address, heard, .. } = opened;
         if let Err(error) = tune(stream.socket(), context) {
             // The link works without these options, but is slower or takes longer to detect a dead peer.
             log::debug!("{address} refuses a socket option: {error}");
@@ -197,6 +200,7 @@ impl QuorumPort {
             dialled,
             introduced: None,
             up_at: context.now,
+            heard_at: context.now,
             incoming: Incoming::Packets,
             inbox: Inbox::new(direction, context.options.packet_bytes_max, self.batches),
             outbox: Outbox::default(),
@@ -222,13 +226,7 @@ impl QuorumPort {
         if let Some((_, mut dial)) = self.dial.take() {
             dial.cancel(context);
         }
-        let addresses = context.options.addresses.get(&leader).into_iter().flatten();
-        let hosts: Vec<HostPort> = addresses
-            .map(|address| HostPort {
-                host: address.host.clone(),
-                port: observer_port.unwrap_or(address.quorum_port),
-            })
-            .collect();
+        let hosts = learner_addresses(leader, observer_port, context);
         let errand = Errand { hosts: hosts_of(&hosts), ..Errand::default() };
         self.dial = Some((leader, Dial::start(DialOwner::Learner, hosts, errand, context)));
     }
@@ -304,6 +302,7 @@ impl QuorumPort {
             Err(error) if is_transient(&error) => return,
             Err(error) => return self.fall(id, &LinkTrouble::Broken(error), context),
         };
+        link.heard_at = context.now;
         link.traffic.bytes_received += read as u64;
         link.read_bytes = (7 * link.read_bytes + read) / 8;
         let scratch = std::mem::take(&mut context.scratch);
@@ -613,6 +612,11 @@ impl QuorumPort {
         self.links.get(&id)?.server()
     }
 
+    /// When a server last sent something on a link that is still open.
+    pub(super) fn heard_at(&self, server: ServerId) -> Option<Instant> {
+        self.links.values().filter(|link| link.server() == Some(server)).map(|link| link.heard_at).max()
+    }
+
     pub(super) fn learner_queues(&self) -> Vec<LearnerStatus> {
         let status = |(server, queue): (&ServerId, &Queue)| LearnerStatus {
             server: *server,
@@ -639,6 +643,21 @@ impl QuorumPort {
             })
             .collect()
     }
+}
+
+/// Where a learner dials `server`: at its quorum ports, or at `observer_port`.
+pub(super) fn learner_addresses(
+    server: ServerId,
+    observer_port: Option<u16>,
+    context: &LinkContext,
+) -> Vec<HostPort> {
+    let addresses = context.options.addresses.get(&server).into_iter().flatten();
+    addresses
+        .map(|address| HostPort {
+            host: address.host.clone(),
+            port: observer_port.unwrap_or(address.quorum_port),
+        })
+        .collect()
 }
 
 fn note_queue(queues: &mut BTreeMap<ServerId, Queue>, server: ServerId, outbox: &mut Outbox) {

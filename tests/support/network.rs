@@ -134,7 +134,8 @@ impl Network {
         rules.len()
     }
 
-    fn filter(&self, to: usize, rule: &str) {
+    /// Replaces the nftables rules for the packets that arrive at host `to`.
+    pub fn filter(&self, to: usize, rule: &str) {
         let table =
             format!("table ip loss {{ chain input {{ type filter hook input priority 0; {rule} }}; }}");
         self.hosts[to].run("nft", &format!("flush ruleset; {table}")).expect("nftables");

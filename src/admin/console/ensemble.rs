@@ -7,7 +7,10 @@ use crate::metrics::snapshot::{Mode, QuorumStatus, StatusSnapshot, server_state}
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use zkfast_config::version;
-use zkfast_host::status::cluster::{self, MemberStatus, State};
+use zkfast_host::status::{
+    cluster::{self, MemberStatus, State},
+    obstacles::Obstacle,
+};
 use zkfast_wire::{Ensemble, ServerId, ensemble::Member};
 
 /// One member.
@@ -45,6 +48,8 @@ pub(super) struct EnsembleView {
     pub(super) has_quorum: bool,
     /// How many more may fail. `None` without a quorum, or if it depends on members that cannot be asked.
     pub(super) failure_tolerance: Option<usize>,
+    /// Why members could not lead, as this server and the others report it.
+    pub(super) obstacles: Vec<Obstacle>,
 }
 
 impl EnsembleView {
@@ -86,6 +91,7 @@ impl EnsembleView {
             has_quorum: members.iter().any(MemberView::is_in_ensemble),
             failure_tolerance: tolerance(false)
                 .filter(|least| Some(*least) == tolerance(true) && leaders.len() < 2),
+            obstacles: [status.obstacles(), round.obstacles.clone()].concat(),
             leaders,
             members,
         }

@@ -15,7 +15,10 @@ use tokio::{
 };
 use zkfast_client::four_letter_command_over;
 use zkfast_config::ZooCfg;
-use zkfast_host::status::cluster::{self, MemberStatus, State, Target};
+use zkfast_host::status::{
+    cluster::{self, MemberStatus, State, Target},
+    obstacles::Obstacle,
+};
 use zkfast_wire::{ServerId, ServerLines, Zxid};
 
 /// How long a member may take to reply.
@@ -46,6 +49,8 @@ pub(super) struct ProbeRound {
     /// Its leader at that time.
     pub(super) led_by: Option<ServerId>,
     pub(super) others: Vec<MemberStatus>,
+    /// Why members could not lead, as the others report it.
+    pub(super) obstacles: Vec<Obstacle>,
     pub(super) resources: BTreeMap<ServerId, Resources>,
 }
 
@@ -118,7 +123,8 @@ impl Prober {
             self.tls = zkfast_tls::client_config(&cfg.member.tls.as_client, false).ok();
         }
         let own_zxid = status.last_zxid;
-        let found = cluster::probe_members(&ensemble, targets, self.tls.as_ref(), REPLY_TIMEOUT);
+        let (found, obstacles) =
+            cluster::survey_members(&ensemble, targets, self.tls.as_ref(), REPLY_TIMEOUT);
         let observes = self.registry.server_state() == "observer";
         let mut others = if observes { found.with_proven_quorum() } else { found }.members;
         if others.iter().any(|other| matches!(other.state, State::Unknown(_))) {
@@ -134,7 +140,7 @@ impl Prober {
             .filter_map(|other| Some((other.target.id, self.resources(&other.target, deadline)?)))
             .collect();
         others.extend(skipped);
-        ProbeRound { ended: Some(Instant::now()), own_zxid, led_by, others, resources }
+        ProbeRound { ended: Some(Instant::now()), own_zxid, led_by, others, obstacles, resources }
     }
 
     /// Quorum links are more reliable than probes: a leader has them to its learners, and a learner to its leader.

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::metrics::snapshot::{DiskSpace, Mode, StatusSnapshot, server_state};
 use zkfast_config::limits::FILES_RESERVED;
-use zkfast_host::status::cluster::split_brain;
+use zkfast_host::status::{cluster::split_brain, obstacles::sentences};
 
 /// A follower that lags by fewer is only busy.
 const BEHIND_MIN: u64 = 1000;
@@ -140,6 +140,7 @@ fn member_problems(view: &EnsembleView, leads: bool) -> Vec<String> {
     {
         last.push_str(" One more failure can stop the ensemble.");
     }
+    found.extend(sentences(&view.obstacles).into_iter().map(|(_, sentence)| sentence));
     found
 }
 
@@ -158,6 +159,8 @@ mod tests {
     use crate::{
         admin::console::probes::ProbeRound,
         metrics::{
+            DiskFault, MetricsRegistry,
+            four_letter::Word,
             links::LinkMetrics,
             snapshot::{LearnerStatus, QuorumStatus},
         },
@@ -262,6 +265,22 @@ mod tests {
             "Server 3 does not answer (refused).",
         ];
         check("leader election", &[], [State::NotServing, down()], &words, "critical", None);
+    }
+
+    /// Danger: the console stays green while this member's own disk would keep it from leading.
+    #[test]
+    fn own_disk_fault_is_a_problem() {
+        let cfg =
+            zkfast_config::ZooCfg::standalone("/nowhere".as_ref(), 0, &Default::default()).expect("defaults");
+        let registry = MetricsRegistry::new(1, &cfg, 2181);
+        let quorum = QuorumStatus::default();
+        registry.set_quorum(Mode::Follower, quorum.clone());
+        registry.set_serving(true);
+        registry.set_disk_fault(Some(DiskFault::DataHangs));
+        let status = registry.status(Word::Ruok);
+        let view = EnsembleView::of(&status, &quorum, &ProbeRound::default());
+        let problem = "Server 0 could not lead if it were elected: a write to its dataDir hangs.";
+        assert_eq!(judged(&status, Sample::default(), Some(&view)), (vec![problem.to_owned()], "warning"));
     }
 
     /// Danger: the on-call operator sees only metrics, with no description of the problem.

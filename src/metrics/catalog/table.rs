@@ -129,6 +129,8 @@ metrics! {
     synced_observers: gauge(quorum?.synced_observers),
     /// 1: this member has committed writes that the leader lacks, and stays out
     diverged: gauge(quorum.and(Some(status.has_diverged))?),
+    /// 1: this voter could not lead if it were elected; the key is its id and the cause
+    cannot_lead: each(status.voter_obstacles()?.checks(status.settings.server_id), |(key, fails)| Some((key, gauge(fails)))),
     /// new leaders or epochs that this member has joined, after its first
     leader_changes: counter(quorum.and(Some(status.leader_changes))?),
     /// leader elections that this server has entered

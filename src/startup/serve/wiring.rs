@@ -127,6 +127,8 @@ impl Wiring<'_> {
         }
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
         links.set_observer_port(settings.keys.observer_master_port, &data.config.ensemble.members);
+        let tick = std::time::Duration::from_millis(settings.keys.protocol.tick_ms);
+        links.enable_probes(tick, Arc::clone(&self.registry));
         links.tell_when_listening(listening);
         let mut masters = settings.keys.observer_masters;
         masters.seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), settings.me);

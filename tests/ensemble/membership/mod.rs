@@ -3,6 +3,7 @@
 mod guide;
 mod masters;
 mod members;
+mod probes;
 pub mod reconfig;
 mod shapes;
 mod start;

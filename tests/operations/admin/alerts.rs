@@ -37,6 +37,7 @@ const SCENARIOS: &[(&[&str], Scenario)] = &[
     (&["ZooKeeperNoLeader", "ZooKeeperServerDown"], quorum_lost),
     (&["ZooKeeperFollowerBehind"], follower_frozen),
     (&["ZooKeeperFrequentLeaderChanges"], leader_changed),
+    (&["ZooKeeperMemberCannotLead"], wrong_quorum_port),
     (&[], || disk_filled(0)),
     (&["ZooKeeperDiskSpaceLow"], || disk_filled(95)),
     (&["ZooKeeperDiskFull", "ZooKeeperDiskSpaceLow"], disk_full),
@@ -158,6 +159,22 @@ fn follower_frozen() -> Option<Vec<Step>> {
         (0..11).for_each(|_| write(cluster.server(leader), 1000));
         await_sample(addresses[leader], "learner_transactions_behind", |count| count > 10_000.0);
     })
+}
+
+/// Server 3 has another quorum port in its own line than in those of the others.
+fn wrong_quorum_port() -> Option<Vec<Step>> {
+    let (mut cluster, _) = ensemble(0, 100);
+    cluster.stop(2);
+    let leader = cluster.leader();
+    let [right, wrong] =
+        [cluster.quorum_port(2), support::server::free_port()].map(|port| format!(":{port}:"));
+    let config = fs::read_to_string(cluster.zoo_cfg(2)).expect("zoo.cfg");
+    fs::write(cluster.zoo_cfg(2), config.replace(&right, &wrong)).expect("zoo.cfg");
+    cluster.relaunch(2);
+    cluster.await_all();
+    let addresses = admin_addresses(&cluster);
+    await_sample(addresses[leader], "synced_followers", |count| count == 2.0);
+    around(&addresses, || await_sample(addresses[leader], "cannot_lead", |value| value == 1.0))
 }
 
 fn start_with(home: &std::path::Path, settings: Settings) -> (Server, SocketAddr) {

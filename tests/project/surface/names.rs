@@ -146,6 +146,8 @@ impl Surface {
         self.add("protocol packet", sources.variants("pub enum Packet {"));
         self.add("protocol extension-packet", sources.variants("pub enum PeerExtension {"));
         self.add("protocol election-remark", sources.variants("pub enum Remark {"));
+        let announcement = &sources.file_with("const ACCEPTS_PROBES:").text;
+        self.add("protocol election-announcement", literals(before(announcement, "fn append")));
         let lines = sources.file_with("struct Capabilities(").text.lines();
         let flags = lines.filter_map(|line| line.split_once("const ")?.1.split_once(": Self = "));
         let flags = flags.filter(|(name, _)| *name != "NONE");

@@ -19,6 +19,7 @@ use zkfast_wire::{
     ensemble::{HostPort, Member},
 };
 
+use super::obstacles::Obstacle;
 use zkfast_config::{
     ZooCfg,
     zoo_cfg::{is_any, literal},
@@ -336,6 +337,7 @@ enum Progress {
     /// The thread's socket, so that the caller can interrupt the wait.
     Connected(TcpStream),
     Reason(ServerId, String),
+    Obstacles(Vec<Obstacle>),
     Done(usize, State),
 }
 
@@ -347,6 +349,16 @@ pub fn probe_members(
     tls: Option<&Arc<ClientConfig>>,
     timeout: Duration,
 ) -> Cluster {
+    survey_members(ensemble, targets, tls, timeout).0
+}
+
+/// The same as [`probe_members`], and also returns the members' reports of why a member could not lead.
+pub fn survey_members(
+    ensemble: &ServerLines,
+    targets: Vec<Target>,
+    tls: Option<&Arc<ClientConfig>>,
+    timeout: Duration,
+) -> (Cluster, Vec<Obstacle>) {
     let deadline = Instant::now() + timeout;
     let (sender, receiver) = mpsc::channel();
     let silent = State::Down(format!("no reply within {} s", timeout.as_secs_f32()));
@@ -373,11 +385,12 @@ pub fn probe_members(
         }
     }
     drop(sender);
-    let (mut sockets, mut reasons) = (Vec::new(), BTreeMap::new());
+    let (mut sockets, mut reasons, mut obstacles) = (Vec::new(), BTreeMap::new(), Vec::new());
     while let Ok(progress) = receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
         match progress {
             Progress::Connected(socket) => sockets.push(socket),
             Progress::Reason(id, reason) => reasons.extend([(id, reason)]),
+            Progress::Obstacles(reported) => obstacles.extend(reported),
             Progress::Done(index, state) => states[index] = state,
         }
     }
@@ -385,7 +398,7 @@ pub fn probe_members(
         let _ = socket.shutdown(Shutdown::Both);
     }
     let members = targets.into_iter().zip(states).map(|(target, state)| MemberStatus { target, state });
-    Cluster { ensemble: ensemble.clone(), members: members.collect(), reasons }
+    (Cluster { ensemble: ensemble.clone(), members: members.collect(), reasons }, obstacles)
 }
 
 /// `None` if the time ran out.
@@ -412,6 +425,7 @@ fn ask(
     match exchange() {
         Ok(reply) => {
             let _ = stated_reason(&reply).map(|reason| progress.send(Progress::Reason(id, reason)));
+            let _ = progress.send(Progress::Obstacles(Obstacle::all_in(&reply, id)));
             Some(parse(&reply))
         }
         Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => None,

@@ -1,3 +1,4 @@
 //! The state of an ensemble's members.
 
 pub mod cluster;
+pub mod obstacles;

@@ -48,7 +48,12 @@ impl PeerLogins {
 
     /// Authenticates an incoming connection if a login is required or attempted. A failed login is always rejected. Apache
     /// tolerates it if no login is required, but a connecting Apache server then disconnects anyway.
-    pub(crate) fn admit(&self, exchange: &mut Exchange<'_>, members: &[String]) -> io::Result<()> {
+    /// Returns the name of the login, if there was one.
+    pub(crate) fn admit(
+        &self,
+        exchange: &mut Exchange<'_>,
+        members: &[String],
+    ) -> io::Result<Option<String>> {
         let begins =
             exchange.hear(|bytes| Ok(bytes.first_chunk().map(|first| (*first == LoginPacket::MAGIC, 0))));
         let begins = match begins {
@@ -57,11 +62,11 @@ impl PeerLogins {
             other => other?,
         };
         match (begins, self.stage == SaslStage::Required) {
-            (false, false) => Ok(()),
+            (false, false) => Ok(None),
             (false, true) => {
                 Err(io::Error::other("it does not log in, which quorum.auth.serverRequireSasl asks for"))
             }
-            (true, _) => self.judge(exchange, members).map_err(|error| {
+            (true, _) => self.judge(exchange, members).map(Some).map_err(|error| {
                 // If sending fails, the peer has already disconnected.
                 let _ = say(exchange, LoginStatus::Failure, &[]);
                 io::Error::other(format!("its login failed: {error}"))
@@ -69,7 +74,7 @@ impl PeerLogins {
         }
     }
 
-    fn judge(&self, exchange: &mut Exchange<'_>, members: &[String]) -> io::Result<()> {
+    fn judge(&self, exchange: &mut Exchange<'_>, members: &[String]) -> io::Result<String> {
         let mut accepting = self.acceptor.begin();
         for _ in 0..STEPS_MAX {
             let (_, token) = hear(exchange)?;
@@ -85,10 +90,7 @@ impl PeerLogins {
                     )));
                 }
                 LoginStep::Proven { token, name } => {
-                    log::info!(
-                        "Successfully authenticated learner: authenticationID={name};  authorizationID={name}."
-                    );
-                    return say(exchange, LoginStatus::Success, &token.unwrap_or_default());
+                    return say(exchange, LoginStatus::Success, &token.unwrap_or_default()).map(|()| name);
                 }
             }
         }

@@ -118,6 +118,21 @@ pub struct Errand {
     pub is_knock: bool,
 }
 
+/// What an authenticated caller has sent.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Admitted {
+    /// The identity that it claims; only on the election port.
+    pub greeting: Option<Greeting>,
+    /// The name of its SASL login, if it has logged in.
+    pub login: Option<String>,
+}
+
+/// Logs a caller's SASL login in Apache's words.
+pub fn log_login(name: &str) {
+    log::info!("Successfully authenticated learner: authenticationID={name};  authorizationID={name}.");
+}
+
 impl LinkSecurity {
     /// Reads the stores and the sections of the JAAS file that `cfg` asks for.
     ///
@@ -201,6 +216,18 @@ impl LinkSecurity {
         port: Port,
         members: &[String],
     ) -> io::Result<Option<Greeting>> {
+        let Admitted { greeting, login } = self.identify(exchange, port, members)?;
+        login.as_deref().into_iter().for_each(log_login);
+        Ok(greeting)
+    }
+
+    /// The same as [`Self::admit`], but returns the login instead of logging it.
+    pub fn identify(
+        &self,
+        exchange: &mut Exchange<'_>,
+        port: Port,
+        members: &[String],
+    ) -> io::Result<Admitted> {
         let mut first_by = exchange.deadline;
         if let Some(tls) = self.tls.as_ref().filter(|tls| tls.takes_plain) {
             let detection = Duration::from_millis(tls.credentials.keys().detection_timeout_ms.into());
@@ -231,10 +258,11 @@ impl LinkSecurity {
             },
             Port::Quorum | Port::Observers => None,
         };
-        if let Some(logins) = &self.logins {
-            logins.admit(exchange, members)?;
-        }
-        Ok(greeting)
+        let login = match &self.logins {
+            Some(logins) => logins.admit(exchange, members)?,
+            None => None,
+        };
+        Ok(Admitted { greeting, login })
     }
 
     /// Performs mutual authentication on an outgoing connection.

@@ -13,7 +13,7 @@ pub(super) fn reachable_members(connection: &ConnectionOptions) -> Vec<MemberSta
     };
     let is_here =
         connection.servers().is_ok_and(|named| named.servers.iter().all(|server| is_local(&server.host)));
-    let mut members = cluster.map(|cluster| cluster.members).unwrap_or_default();
+    let mut members = cluster.map(|(cluster, _)| cluster.members).unwrap_or_default();
     // A loopback address in the configuration of another host would lead to a different ensemble.
     members.retain(|member| {
         member.target.address.as_ref().is_some_and(|address| is_here || !is_local(&address.host))

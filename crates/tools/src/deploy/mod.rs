@@ -152,7 +152,7 @@ fn show_status(arguments: &EnsembleArguments, mut rollout: Rollout<'_>) -> ExitC
     let diverged = rollout.hosts.iter().filter(|host| rollout.has_diverged(host, &host.state));
     let diverged: Vec<_> = diverged.map(|host| rollout.id_of(host)).collect();
     let cluster = surveyed_cluster(&rollout);
-    cluster_status::print(&cluster, arguments.format.is_json(), &diverged)
+    cluster_status::print(&cluster, arguments.format.is_json(), &diverged, &[])
 }
 
 fn stop(arguments: &EnsembleArguments, rollout: &Rollout<'_>) -> Result<(), Report> {
@@ -210,7 +210,7 @@ fn launch<'a>(
         LaunchMode::Rolling => rollout.roll(Duration::from_secs(arguments.pause.into()))?,
     };
     print("\n");
-    cluster_status::print(&cluster, false, &[]);
+    cluster_status::print(&cluster, false, &[], &[]);
     show_addresses(&rollout, &cluster);
     Ok(())
 }

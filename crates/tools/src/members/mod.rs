@@ -21,7 +21,7 @@ use plan::MemberRequest;
 use session::EnsembleSession;
 use std::process::ExitCode;
 use zkfast_config::StartError;
-use zkfast_host::status::cluster::Cluster;
+use zkfast_host::status::{cluster::Cluster, obstacles::Obstacle};
 
 /// # Errors
 /// Why the change was refused, or is not known to be done.
@@ -42,12 +42,16 @@ fn list(access: &ClientAccess, json: bool) -> Result<ExitCode, ToolError> {
     if !json {
         print(&format!("{}\n", cluster_status::configuration_text(&ensemble)));
     }
-    Ok(cluster_status::print(&session.probe(&ensemble), json, &[]))
+    let (cluster, obstacles) = session.survey(&ensemble);
+    Ok(cluster_status::print(&cluster, json, &[], &obstacles))
 }
 
-/// The state of each member of the committed configuration.
-pub(crate) fn probe(connection: &ConnectionOptions, digest: Option<String>) -> Result<Cluster, ToolError> {
+/// The state of each member of the committed configuration, and why any could not lead.
+pub(crate) fn probe(
+    connection: &ConnectionOptions,
+    digest: Option<String>,
+) -> Result<(Cluster, Vec<Obstacle>), ToolError> {
     let (session, ensemble) =
         EnsembleSession::open(&ClientAccess { connection: connection.clone(), config: None }, digest)?;
-    Ok(session.probe(&ensemble))
+    Ok(session.survey(&ensemble))
 }

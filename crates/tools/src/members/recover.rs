@@ -121,7 +121,7 @@ pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> 
     others.retain(|id| id != me);
     let client =
         ConnectionOptions::default().added_to(JavaFlags::of_client_variable(&scripts::environment(&file)))?;
-    let (others, _) = cluster_status::probe(&cfg, &others, &client)?;
+    let others = cluster_status::probe(&cfg, &others, &client)?.cluster;
     print(&survivor.describe(&others));
 
     let has_diverged = diverged::exists(&dirs.snapshots).then(|| {

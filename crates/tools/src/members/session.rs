@@ -11,7 +11,10 @@ use zkfast_client::{Client, ClientError, ClientOptions, ConnectString, ServerAdd
 use zkfast_config::{JavaFlags, ZooCfg, ensemble::reconfig::has_wildcard_host};
 use zkfast_host::{
     installation::known_members,
-    status::cluster::{self, Cluster, Target},
+    status::{
+        cluster::{self, Cluster, Target},
+        obstacles::Obstacle,
+    },
     text::printable,
 };
 use zkfast_wire::{ServerId, ServerLines, Zxid, request::ReconfigRequest};
@@ -149,9 +152,15 @@ impl EnsembleSession {
 
     /// Queries the state of the members of `ensemble`.
     pub(super) fn probe(&self, ensemble: &ServerLines) -> Cluster {
+        self.survey(ensemble).0
+    }
+
+    /// The same, with the reasons why members could not lead.
+    pub(super) fn survey(&self, ensemble: &ServerLines) -> (Cluster, Vec<Obstacle>) {
         let targets = cluster::targets_of(&self.defaults, ensemble);
-        cluster::probe_members(ensemble, targets, self.options.tls.as_ref(), REPLY_TIMEOUT)
-            .with_silent_leader()
+        let (cluster, obstacles) =
+            cluster::survey_members(ensemble, targets, self.options.tls.as_ref(), REPLY_TIMEOUT);
+        (cluster.with_silent_leader(), obstacles)
     }
 
     /// Whether the operator has given a trust store, without which no TLS port can be probed.

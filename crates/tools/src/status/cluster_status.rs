@@ -12,7 +12,10 @@ use zkfast_config::{JavaFlags, Member, PeerAddress, StartError, ZooCfg, sasl::JA
 use zkfast_host::{
     installation::{known_members, scripts},
     launch::arguments::Arguments,
-    status::cluster::{self, Cluster, MemberStatus, Serving, State},
+    status::{
+        cluster::{self, Cluster, MemberStatus, Serving, State},
+        obstacles::{Obstacle, sentences},
+    },
     text::printable,
 };
 
@@ -39,7 +42,7 @@ pub(crate) fn run(
     }
     let client = connection.added_to(JavaFlags::of_client_variable(&environment))?;
     let known = known_members::at_start(&cfg, None);
-    let (mut found, tls) = probe(&cfg, &known, &client)?;
+    let Probed { cluster: mut found, mut obstacles, tls } = probe(&cfg, &known, &client)?;
     // With two leaders, the newest configuration could hide one of them.
     if cfg.member.reconfig_enabled && found.leaders().len() < 2 {
         let serving = found.members.iter().filter(|member| member.is_in_ensemble());
@@ -49,12 +52,12 @@ pub(crate) fn run(
             serving.map_while(|member| known_members::committed_at(&member.target, tls.as_ref())).collect();
         // This host's files may be older than the last reconfiguration.
         if let Some(newer) = committed.first().filter(|first| first.version > known.version) {
-            found = probe(&cfg, newer, &client)?.0;
+            Probed { cluster: found, obstacles, .. } = probe(&cfg, newer, &client)?;
         }
         // A member with another configuration may follow a second leader.
         for other in &committed {
             if other.voters().any(|voter| found.member(voter.id).is_none()) {
-                let mut leaders = probe(&cfg, other, &client)?.0.members;
+                let mut leaders = probe(&cfg, other, &client)?.cluster.members;
                 leaders
                     .retain(|member| member.role() == "leader" && found.member(member.target.id).is_none());
                 found.members.extend(leaders);
@@ -62,15 +65,19 @@ pub(crate) fn run(
         }
         found.members.sort_by_key(|member| member.target.id);
     }
-    Ok(print(&found, json, &[]))
+    Ok(print(&found, json, &[], &obstacles))
 }
 
-/// Asks the members of `ensemble`. Also returns the TLS configuration, if one was needed.
-pub(crate) fn probe(
-    cfg: &ZooCfg,
-    ensemble: &ServerLines,
-    client: &JavaFlags,
-) -> Result<(Cluster, Option<Arc<ClientConfig>>), StartError> {
+/// The replies of the members.
+pub(crate) struct Probed {
+    pub(crate) cluster: Cluster,
+    obstacles: Vec<Obstacle>,
+    /// The TLS configuration, if one was needed.
+    tls: Option<Arc<ClientConfig>>,
+}
+
+/// Asks the members of `ensemble`.
+pub(crate) fn probe(cfg: &ZooCfg, ensemble: &ServerLines, client: &JavaFlags) -> Result<Probed, StartError> {
     let targets = cluster::targets_of(cfg, ensemble);
     let mut tls = None;
     if targets.iter().any(|target| target.is_tls) {
@@ -89,10 +96,11 @@ pub(crate) fn probe(
         };
         tls = zkfast_tls::client_config(&keys, false).inspect_err(complain).ok();
     }
-    let found = cluster::probe_members(ensemble, targets, tls.as_ref(), TIMEOUT);
+    let (found, obstacles) = cluster::survey_members(ensemble, targets, tls.as_ref(), TIMEOUT);
     let observes = cfg.server_id.and_then(|id| found.member(id)).is_some_and(|own| own.role() == "observer");
     let found = if observes { found.with_proven_quorum() } else { found };
-    Ok((if cfg.member.leader_serves { found } else { found.with_silent_leader() }, tls))
+    let cluster = if cfg.member.leader_serves { found } else { found.with_silent_leader() };
+    Ok(Probed { cluster, obstacles, tls })
 }
 
 /// A server on this host as an ensemble of one.
@@ -103,11 +111,16 @@ fn standalone(id: ServerId) -> Ensemble {
 
 /// Prints the table or JSON. Exit code 0 if every member serves and only one leads, else 1.
 /// `diverged` is known only to a caller that has read the members' data directories.
-pub(crate) fn print(cluster: &Cluster, json: bool, diverged: &[ServerId]) -> ExitCode {
+pub(crate) fn print(
+    cluster: &Cluster,
+    json: bool,
+    diverged: &[ServerId],
+    obstacles: &[Obstacle],
+) -> ExitCode {
     table::print(&if json {
-        format!("{:#}\n", as_json(cluster, diverged))
+        format!("{:#}\n", as_json(cluster, diverged, obstacles))
     } else {
-        as_text(cluster, diverged)
+        as_text(cluster, diverged, obstacles)
     });
     if is_healthy(cluster) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -137,7 +150,7 @@ pub(crate) fn address(member: &MemberStatus) -> String {
     member.target.address.as_ref().map_or_else(|| member.target.host.clone(), ToString::to_string)
 }
 
-fn as_text(cluster: &Cluster, diverged: &[ServerId]) -> String {
+fn as_text(cluster: &Cluster, diverged: &[ServerId], obstacles: &[Obstacle]) -> String {
     let row = |member: &MemberStatus| {
         let cell = |text: fn(&Serving) -> String| member.serving().map_or("-".to_owned(), text);
         [
@@ -168,6 +181,7 @@ fn as_text(cluster: &Cluster, diverged: &[ServerId]) -> String {
     for member in cluster.ensemble.members.iter().filter(|member| cluster.member(member.id).is_none()) {
         text += &format!("Server {}: it was not asked, and does not count below\n", member.id);
     }
+    text.extend(sentences(obstacles).into_iter().map(|(_, sentence)| sentence + "\n"));
     text + &summary(cluster) + "\n"
 }
 
@@ -192,7 +206,8 @@ fn summary(cluster: &Cluster) -> String {
     }
 }
 
-fn as_json(cluster: &Cluster, diverged: &[ServerId]) -> Value {
+fn as_json(cluster: &Cluster, diverged: &[ServerId], obstacles: &[Obstacle]) -> Value {
+    let sentences = sentences(obstacles);
     let member = |member: &MemberStatus| {
         let mut fields = json!({ "id": member.target.id.0, "address": address(member), "voter": !member.target.is_observer });
         for (name, value) in state_json(&member.state).as_object().into_iter().flatten() {
@@ -203,6 +218,11 @@ fn as_json(cluster: &Cluster, diverged: &[ServerId]) -> Value {
             fields["error"] = DIVERGED.into();
         } else if let Some(reason) = cluster.reasons.get(&member.target.id) {
             fields["error"] = reason.as_str().into();
+        }
+        let own = sentences.iter().filter(|(server, _)| *server == member.target.id);
+        let own = Vec::from_iter(own.map(|(_, sentence)| sentence.as_str()));
+        if !own.is_empty() {
+            fields["cannotLead"] = own.into();
         }
         fields["lag"] = cluster.lag(member).into();
         fields

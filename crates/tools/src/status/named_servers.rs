@@ -4,7 +4,10 @@ use super::cluster_status;
 use crate::{connection::ConnectionOptions, error::ToolError, text::table};
 use std::process::ExitCode;
 use zkfast_client::ServerAddress;
-use zkfast_host::status::cluster::{self, Cluster, Target};
+use zkfast_host::status::{
+    cluster::{self, Cluster, Target},
+    obstacles::Obstacle,
+};
 use zkfast_wire::{ServerId, ServerLines, ensemble::HostPort};
 
 /// Prints the mode of each named server. Exit code 0 if all serve.
@@ -18,18 +21,18 @@ pub(crate) fn run(connection: &ConnectionOptions, json: bool) -> Result<ExitCode
 /// Prints the table of `members`. Without a quorum they cannot be read, and the named servers are shown instead.
 pub(crate) fn run_cluster(
     connection: &ConnectionOptions,
-    members: Result<Cluster, ToolError>,
+    members: Result<(Cluster, Vec<Obstacle>), ToolError>,
     json: bool,
 ) -> Result<ExitCode, ToolError> {
-    let cluster = members.or_else(|error| {
+    let (cluster, obstacles) = members.or_else(|error| {
         let named = probe(connection)?;
         if cluster_status::is_standalone(&named) {
-            return Ok(named);
+            return Ok((named, Vec::new()));
         }
         print(&named, json);
         Err(error)
     })?;
-    Ok(cluster_status::print(&cluster, json, &[]))
+    Ok(cluster_status::print(&cluster, json, &[], &obstacles))
 }
 
 /// The servers are numbered in the order in which they were named.
