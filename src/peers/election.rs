@@ -8,11 +8,12 @@
 //! message.
 
 use super::{
+    announcement,
     authentication::{CallOutcome, Opened},
     context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, address_told, hosts_of},
     names::Found,
-    peer::{Peer, PeerState},
+    peer::{Opener, Peer, PeerState},
     poller::{Ready, Token},
     purpose::DialOwner,
     quorum::is_transient,
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use std::{
     collections::BTreeMap,
     io::{Read, Write},
+    net::IpAddr,
     time::{Duration, Instant},
 };
 use zkfast_config::{
@@ -53,6 +55,8 @@ pub(super) struct ElectionPort {
     nameless: i64,
     dirty: Vec<ServerId>,
     own_id_told: bool,
+    /// Whether this server announces that it accepts probes.
+    pub(super) announces: bool,
     pub(super) troubles: LinkTroubles,
 }
 
@@ -79,7 +83,12 @@ impl ElectionPort {
         let mut message = Vec::with_capacity(
             4 + Notification::HEAD_BYTES + notification.config.as_ref().map_or(0, Bytes::len),
         );
-        frame::write(&mut message, |out| notification.encode(out));
+        frame::write(&mut message, |out| {
+            notification.encode(out);
+            if self.announces {
+                announcement::append(notification, out);
+            }
+        });
         let length = message.len() - frame::LENGTH_BYTES;
         if length > Notification::MESSAGE_BYTES_MAX {
             log::error!("a vote of {length} bytes is longer than the election port takes: not sent");
@@ -166,6 +175,7 @@ impl ElectionPort {
 
     /// Row Q13.
     pub(super) fn greeted(&mut self, greeting: &Greeting, caller: Opened, context: &mut LinkContext) {
+        caller.log_login();
         let me = context.options.me;
         let id = greeting.server.unwrap_or_else(|| {
             self.nameless -= 1;
@@ -188,11 +198,12 @@ impl ElectionPort {
         peer.announced = greeting.addresses.iter().filter_map(|address| address_told(address)).collect();
         // A server without an id counts as larger than all: it has Long.MAX_VALUE on the wire.
         if id > me || greeting.server.is_none() {
-            return self.adopt(id, caller, Vec::new(), context);
+            return self.adopt(id, caller, Opener::Peer, Vec::new(), context);
         }
         drop(caller);
         if peer.is_up_for(context.now).is_some_and(|age| age < CROSSING) {
-            return;
+            // That connection may be a proxy's, from just before the peer started, and about to end.
+            return peer.reset_backoff();
         }
         // The peer dials only if it has no connection, so any existing connection on this side is dead.
         if peer.disconnect(context) {
@@ -204,7 +215,14 @@ impl ElectionPort {
     // Connections
 
     /// Adopts an established connection as the one to keep for this peer.
-    fn adopt(&mut self, id: ServerId, mut opened: Opened, first: Vec<u8>, context: &mut LinkContext) {
+    fn adopt(
+        &mut self,
+        id: ServerId,
+        mut opened: Opened,
+        opener: Opener,
+        first: Vec<u8>,
+        context: &mut LinkContext,
+    ) {
         let peer = self.peers.get_mut(&id).expect("only known peers are adopted");
         let (address, heard) = (opened.address, std::mem::take(&mut opened.heard));
         let token = match context.watch(&opened.stream, SocketOwner::Peer(id)) {
@@ -216,7 +234,7 @@ impl ElectionPort {
         };
         // The peer may have a new address, which a later dial needs even if the resolver fails by then.
         peer.configured.iter().for_each(|address| _ = context.lookups.ask(&address.host));
-        peer.connect(opened, token, first, context);
+        peer.connect(opened, token, opener, first, context);
         context.events.push(Event::PeerUp { peer: id });
         self.mark_dirty(id);
         self.feed(id, &heard, context);
@@ -244,11 +262,21 @@ impl ElectionPort {
 
     fn feed(&mut self, id: ServerId, read: &[u8], context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let fed = peer.feed(read, |message| match Notification::decode(&message) {
-            Ok(notification) => context.events.push(Event::Notification { from: id, notification }),
-            // As in Apache: the message is dropped, the connection stays (Q19).
-            Err(error) => log::warn!("a vote of server {id} cannot be read: {error}"),
-        });
+        let mut messages = Vec::new();
+        let fed = peer.feed(read, |message| messages.push(message));
+        for message in messages {
+            peer.note_message(context.now);
+            match Notification::decode(&message) {
+                Ok(notification) => {
+                    if announcement::is_in(&message, &notification) {
+                        peer.note_announcement();
+                    }
+                    context.events.push(Event::Notification { from: id, notification });
+                }
+                // As in Apache: the message is dropped, the connection stays (Q19).
+                Err(error) => log::warn!("a vote of server {id} cannot be read: {error}"),
+            }
+        }
         if let Err(length) = fed {
             self.troubles.garbage += 1;
             self.fall(id, &format!("a vote of {length} bytes is impossible"), context);
@@ -273,9 +301,10 @@ impl ElectionPort {
 
     fn fall(&mut self, id: ServerId, reason: &str, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if peer.disconnect(context) {
+        if let Some(state) = peer.state_after_loss(reason) {
+            peer.disconnect(context);
             context.events.push(Event::PeerDown { peer: id });
-            peer.say(PeerState::Lost(reason.to_owned()));
+            peer.say(state);
         }
         self.rest(id, context);
     }
@@ -369,7 +398,7 @@ impl ElectionPort {
             return;
         }
         if context.options.me > id {
-            return self.adopt(id, opened, greeting, context);
+            return self.adopt(id, opened, Opener::ThisServer, greeting, context);
         }
         // Only a knock: the server with the larger id dials back.
         let address = opened.address;
@@ -383,6 +412,16 @@ impl ElectionPort {
     pub(super) fn look_at(&self, context: &LinkContext) -> Option<Instant> {
         let peers = self.peers.values().filter_map(|peer| peer.look_at(context.is_reachable));
         peers.chain(self.callers.values().map(|caller| caller.deadline)).min()
+    }
+
+    /// A peer's connection and the address at its other end, if the peer has announced on it that it accepts probes.
+    pub(super) fn announcing_connection(&self, id: ServerId) -> Option<(Token, IpAddr)> {
+        self.peers.get(&id)?.announcing_connection()
+    }
+
+    /// When a peer last sent something on its present connection.
+    pub(super) fn heard_at(&self, id: ServerId) -> Option<Instant> {
+        self.peers.get(&id)?.heard_at()
     }
 
     pub(super) fn figures(&self, now: Instant) -> Vec<PeerMetrics> {
