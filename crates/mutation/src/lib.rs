@@ -137,7 +137,7 @@ mutations! {
         UnfitMemberStands,
         /// A member whose disk hangs takes part in elections.
         HungMemberVotes,
-        /// A leader with a full disk hands over only once, although its followers report space.
+        /// A leader with a full disk stays, although its followers have space.
         FullLeaderStays,
     }
     server {

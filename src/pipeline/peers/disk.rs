@@ -169,7 +169,7 @@ fn log_fault(context: &TurnContext, fault: Option<DiskFault>) {
         Some(DiskFault::DataHangs) => (&dirs.snapshots, "hangs", ABSTAINS),
     };
     log::warn!(
-        "server {me} could not lead: the disk of {} {state}. {effect}. No data is lost. Check that disk",
+        "server {me} could not lead if it were elected: the disk of {} {state}. {effect}. No data is lost. Check that disk",
         directory.display()
     );
 }

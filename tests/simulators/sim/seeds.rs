@@ -1,6 +1,7 @@
 //! The seeds of every test run.
 
 use super::{
+    ailments::Ailment,
     plan::{Loss, MASTERS_FROM, Plan},
     schedule,
     schedule::Figures,
@@ -47,6 +48,10 @@ fn every_mutation_is_caught() {
         Mutation::WrongMemberStands,
         Mutation::CopyOutvotes,
         Mutation::RefilledUnconfirmed,
+        // See `liveness_mode_notices_each_missing_rule`.
+        Mutation::UnfitMemberStands,
+        Mutation::HungMemberVotes,
+        Mutation::FullLeaderStays,
     ];
     let told = [&told[..], &OF_MEMBERS.map(|(mutation, _)| mutation), &TOLD_OF_MEMBERS].concat();
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
@@ -78,6 +83,36 @@ fn every_mutation_is_caught() {
         });
         let (seed, violation) = caught.unwrap_or_else(|| panic!("{mutation:?} went unnoticed"));
         println!("{mutation:?}: seed {seed}: {}", violation.invariant);
+    }
+}
+
+/// Danger: a member that stays half alive stops a healthy quorum. `sim --liveness all --seed S` tells the story.
+#[test]
+fn healthy_quorum_serves_beside_sick_members() {
+    for seed in seeds_from(0, 300) {
+        if let Err(violation) = schedule::run(&Plan::from_seed(seed).with_ailments(&Ailment::ALL)) {
+            panic!("seed {seed}: {}: {}", violation.invariant, violation.story);
+        }
+    }
+}
+
+/// Danger: the liveness mode passes whatever the rules are.
+#[test]
+fn liveness_mode_notices_each_missing_rule() {
+    for (mutation, ailment) in [
+        (Mutation::UnfitMemberStands, Ailment::PortRejects),
+        (Mutation::UnfitMemberStands, Ailment::PortDrops),
+        (Mutation::UnfitMemberStands, Ailment::LargePacketsLost),
+        (Mutation::UnfitMemberStands, Ailment::OnePeer),
+        (Mutation::HungMemberVotes, Ailment::DiskHangs),
+        (Mutation::HungMemberVotes, Ailment::DataDirHangs),
+        (Mutation::FullLeaderStays, Ailment::DiskFull),
+    ] {
+        let plan =
+            |seed| Plan { mutation: Some(mutation), ..Plan::from_seed(seed).with_ailments(&[ailment]) };
+        let caught = (0..500).find_map(|seed| schedule::run(&plan(seed)).err());
+        let invariant = caught.map(|violation| violation.invariant);
+        assert_eq!(invariant, Some("HealthyQuorumServes"), "{mutation:?} with {ailment:?}");
     }
 }
 

@@ -53,3 +53,66 @@ impl Alone {
         assert!(self.tail.durable() <= self.tail.appended());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Event, Node};
+    use zkfast_wire::Epoch;
+
+    fn zxid(counter: u32) -> Zxid {
+        Zxid::new(Epoch(0), counter)
+    }
+
+    fn submit(node: &mut Node, effects: &mut Vec<Effect>) -> Zxid {
+        let zxid = node.next_zxid().expect("a free zxid");
+        node.step(0, Event::Submit { zxid, record: Bytes::from_static(b"record") }, effects);
+        zxid
+    }
+
+    /// Danger: an answer leaves before its transaction is on disk.
+    #[test]
+    fn alone_commits_only_what_is_durable() {
+        let mut node = Node::alone(zxid(41));
+        let mut effects = Vec::new();
+        for counter in 42..=44 {
+            assert_eq!(submit(&mut node, &mut effects), zxid(counter));
+        }
+        assert_eq!(effects.len(), 3);
+        assert!(effects.iter().all(|effect| matches!(effect, Effect::Append { .. })));
+        assert_eq!(node.committed(), zxid(41));
+
+        effects.clear();
+        node.step(0, Event::Durable { epoch: Epoch(0), zxid: zxid(43) }, &mut effects);
+        assert_eq!(effects, [Effect::Commit { through: zxid(43) }]);
+        assert_eq!(node.committed(), zxid(43));
+
+        // Late or repeated completions have no effect.
+        effects.clear();
+        node.step(0, Event::Durable { epoch: Epoch(0), zxid: zxid(42) }, &mut effects);
+        assert_eq!(effects, []);
+    }
+
+    /// Danger: the counter wraps into the epoch and order is lost (ZOOKEEPER-1277).
+    #[test]
+    fn alone_stops_at_the_end_of_its_epoch() {
+        let mut node = Node::alone(zxid(u32::MAX - 1));
+        let mut effects = Vec::new();
+        assert_eq!(submit(&mut node, &mut effects), zxid(u32::MAX));
+        assert_eq!(node.next_zxid(), None);
+    }
+
+    #[test]
+    #[should_panic(expected = "submitted where")]
+    fn a_gap_in_the_order_stops_the_server() {
+        let mut node = Node::alone(zxid(1));
+        node.step(0, Event::Submit { zxid: zxid(3), record: Bytes::new() }, &mut Vec::new());
+    }
+
+    #[test]
+    #[should_panic(expected = "durable but only")]
+    fn a_log_that_confirms_the_future_stops_the_server() {
+        let mut node = Node::alone(zxid(1));
+        node.step(0, Event::Durable { epoch: Epoch(0), zxid: zxid(2) }, &mut Vec::new());
+    }
+}

@@ -46,7 +46,8 @@ pub(super) fn give_up(member: &mut Replica, state: &MemberState, because: Troubl
             if assumes {
                 member.fitness.note_assumed_space();
             }
-            assumes || leading.has_successors_with_space(member, false) && !Mutation::FullLeaderStays.is_on()
+            (assumes || leading.has_successors_with_space(member, false))
+                && !Mutation::FullLeaderStays.is_on()
         }
         MemberState::Leading(leading) => leading.is_dispensable(member),
         MemberState::Learning(learner) => learner.is_active() && because == Trouble::DiskHangs,
