@@ -87,7 +87,7 @@ mutations! {
         ProvenForgotten,
         /// A learner that rejoins the same epoch sends its unanswered requests again.
         ResentInSameEpoch,
-        /// A leader that hands over stands for election with its whole history.
+        /// A member stands for election although it has just handed over, or failed to lead.
         HandoverToItself,
         /// A leader answers a sync without a quorum's confirmation, as Apache's does.
         SyncUnconfirmed,
@@ -133,12 +133,6 @@ mutations! {
         CopyOutvotes,
         /// A leader that may have been replaced refills a member that has forgotten its promises.
         RefilledUnconfirmed,
-        /// A member stands for election again at once, whatever became of its last attempt.
-        UnfitMemberStands,
-        /// A member whose disk hangs takes part in elections.
-        HungMemberVotes,
-        /// A leader with a full disk stays, although its followers have space.
-        FullLeaderStays,
     }
     server {
         /// A member votes although its log ends before what it recorded as committed.

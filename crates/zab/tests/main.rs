@@ -1,6 +1,7 @@
 //! Stories of one server, packet by packet.
 
 mod conversation;
+mod fitness;
 mod leader_changes;
 mod leases;
 mod masters;

@@ -337,7 +337,7 @@ fn a_deposed_leader_keeps_its_clients_and_supports_another_candidate() {
     let mut story = leading(1);
     story.on(vote(ServerState::Looking, FIRST, "\n#deposed 2 2"));
     assert!(story.asks(&DEPOSED) && story.asks(&Effect::Suspend));
-    story.receives_in(2, FIRST, FIRST, z(1, 1), ServerState::Looking);
+    story.receives_in(2, FIRST, FIRST, z(2, 0), ServerState::Looking);
     assert!(story.effects.iter().any(|effect| {
         matches!(effect, Effect::Notify { notification, .. } if notification.leader == FIRST)
     }));

@@ -267,56 +267,6 @@ fn over_a_new_connection_a_server_sends_its_current_state() {
     assert_eq!(sends(established()), [(1, ServerState::Leading, ME)]);
 }
 
-/// ZOOKEEPER-2247. Danger: a leader whose disk takes nothing leads for ever and serves nobody; or, having the longest
-/// history, is elected again as soon as it steps down; or steps down where nobody can take its place.
-#[test]
-fn zookeeper_2247_a_leader_steps_down_for_others_and_lets_them_elect() {
-    let mut story = elected(&[z(1, 1)], 1);
-    let third = LinkId(LINK.0 + 1);
-    let give_up = || Event::GiveUp { because: Trouble::DiskFull };
-    story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(2) });
-    for (link, server) in [(LINK, 1), (third, 3)] {
-        assert_eq!(story.on(give_up()), [], "the others are no quorum without it");
-        greet(&mut story, link, server, 1);
-        story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(2) });
-        promise(&mut story, link, z(1, 1), 1);
-        story.saved(2);
-        story.on(Event::Packet { link, packet: Packet::Ack { zxid: z(2, 0) } });
-    }
-    let because = Trouble::DiskFull;
-    story.on(give_up());
-    assert!(story.asks(&Effect::StopServing) && story.asks(&Effect::Look { because }));
-    assert!(story.asks(&Effect::Close { link: third, because }));
-    let is_silent =
-        |story: &Story| !story.effects.iter().any(|effect| matches!(effect, Effect::Notify { .. }));
-    assert!(is_silent(&story));
-    let begun_ms = story.now_ms;
-    for round in 0..19 {
-        story.receives(OTHER, OTHER, z(1, 1), ServerState::Looking);
-        assert!(is_silent(&story) && story.looks(), "round {round}");
-        story.on(Event::PeerUp { peer: ServerId(3) });
-        assert!(is_silent(&story));
-        story.now_ms += 98;
-        story.on(Event::Tick);
-        assert_eq!(is_silent(&story), story.now_ms < begun_ms + 2000, "{} ms", story.now_ms - begun_ms);
-    }
-    story.now_ms = begun_ms + 2000;
-    story.on(Event::Tick);
-    let rounds: Vec<i64> = story
-        .effects
-        .iter()
-        .filter_map(|effect| match effect {
-            Effect::Notify { notification, .. } => Some(notification.election_epoch),
-            _ => None,
-        })
-        .collect();
-    assert_eq!(rounds.len(), 2, "then it takes part again: {:?}", story.effects);
-    // A server that is still looking, in whatever round, answers a later one.
-    assert!(rounds[0] > 1);
-    story.on(Event::Tick);
-    assert!(is_silent(&story), "once");
-}
-
 fn looks_because(because: Trouble) -> impl Fn(&[Effect]) -> bool {
     move |effects| effects.contains(&Effect::Look { because })
 }

@@ -237,10 +237,12 @@ impl World {
         let is_stuck = synced < state.disk.entries().len();
         let since = state.stuck_since_us.filter(|(count, _)| is_stuck && *count == synced);
         state.stuck_since_us = since.or_else(|| is_stuck.then_some((synced, now_us)));
-        let has_hung = |since_us: u64| now_us - since_us >= SYNC_LIMIT_TICKS * TICK_MS * 1000;
-        let is_log_hung = since.is_some_and(|(_, at_us)| has_hung(at_us))
-            && self.plan.sabotage != Some(Sabotage::HangIsBorne);
-        let is_full = state.ailment == Some(Ailment::DiskFull);
+        let reports = |sabotage| self.plan.sabotage != Some(sabotage);
+        let has_hung = |since_us: u64| {
+            now_us - since_us >= SYNC_LIMIT_TICKS * TICK_MS * 1000 && reports(Sabotage::HangIsBorne)
+        };
+        let is_log_hung = since.is_some_and(|(_, at_us)| has_hung(at_us));
+        let is_full = state.ailment == Some(Ailment::DiskFull) && reports(Sabotage::ShortageIsBorne);
         let disk_state = match (is_log_hung || state.data_hung_since_us.is_some_and(has_hung), is_full) {
             (true, _) => DiskState::Hung,
             (false, true) => DiskState::Full,

@@ -32,7 +32,8 @@ const SYNC_LIMIT_US: u64 = SYNC_LIMIT_TICKS * TICK_MS * 1000;
 pub fn live(world: &mut World) -> Check {
     world.run(world.now_us + world.plan.active_us + 1, |_| false)?;
     // In the other schedules the ailments begin in whatever state the random faults have left.
-    if world.rng.chance(70) {
+    let begins_healthy = world.rng.chance(70);
+    if begins_healthy {
         world.run(world.now_us + 4 * INIT_LIMIT_US, World::is_healthy)?;
     }
     let sick = choose_sick(world);
@@ -41,8 +42,10 @@ pub fn live(world: &mut World) -> Check {
         let ailment = *world.rng.pick(&world.plan.ailments.clone());
         world.infect(*server, ailment);
     }
-    // The random faults may have left a wait for initLimit.
-    await_service(world, attempts_us(world, &sick) + 2 * INIT_LIMIT_US)?;
+    // A server that is just catching up with a sick leader waits for initLimit.
+    let rest_us = if begins_healthy { 0 } else { INIT_LIMIT_US };
+    world.run(world.now_us + rest_us, |_| false)?;
+    await_service(world, attempts_us(world, &sick) + rest_us)?;
 
     // In a busy ensemble, the periodic write of committedZxid shows a hung dataDir.
     if world.rng.chance(50) {

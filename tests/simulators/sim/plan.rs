@@ -60,8 +60,10 @@ pub enum Sabotage {
     HalfImageTaken,
     /// What an image takes the place of stays in the directory, and nobody looks at it twice (ZOOKEEPER-4925).
     HistoryAcrossImages,
-    /// A leader whose disk hangs is not told to give up (ZOOKEEPER-2247).
+    /// A disk that hangs is not reported, so a leader stays (ZOOKEEPER-2247).
     HangIsBorne,
+    /// The same for a full disk.
+    ShortageIsBorne,
     /// At the end of an epoch what clients asked is forgotten, and they are not told (S25).
     ForgottenOverEpochs,
     /// What is applied between two epochs is not taken for the answer to anything: it is asked twice.
@@ -242,7 +244,7 @@ impl Plan {
             first_counter: 1,
             real: false,
             leaves_down: false,
-            loss: Loss::Never,
+            loss: if self.loss == Loss::Any { Loss::Never } else { self.loss },
             reconfigs: false,
             spares: 0,
             rolls: false,

@@ -192,6 +192,8 @@ fn a_stray_snapshot_is_replaced(plan: Plan) -> Check {
 /// the new reign begins with.
 fn a_longer_history_wins(story: &mut Story, hangs: impl Fn(&mut Story, usize, usize)) -> Check {
     let (old, others) = (story.leader(), story.others());
+    // A disk may be slow for less than syncLimit, so safety must not depend on the report of a hang.
+    story.world.plan.sabotage = Some(Sabotage::HangIsBorne);
     story.world.block(|from, to| from == old || to == old);
     hangs(story, old, others[1]);
     story.unacknowledged(old, 5)?;

@@ -2,7 +2,7 @@
 
 use super::{
     ailments::Ailment,
-    plan::{Loss, MASTERS_FROM, Plan},
+    plan::{Loss, MASTERS_FROM, Plan, Sabotage},
     schedule,
     schedule::Figures,
 };
@@ -48,10 +48,6 @@ fn every_mutation_is_caught() {
         Mutation::WrongMemberStands,
         Mutation::CopyOutvotes,
         Mutation::RefilledUnconfirmed,
-        // See `liveness_mode_notices_each_missing_rule`.
-        Mutation::UnfitMemberStands,
-        Mutation::HungMemberVotes,
-        Mutation::FullLeaderStays,
     ];
     let told = [&told[..], &OF_MEMBERS.map(|(mutation, _)| mutation), &TOLD_OF_MEMBERS].concat();
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
@@ -99,20 +95,21 @@ fn healthy_quorum_serves_beside_sick_members() {
 /// Danger: the liveness mode passes whatever the rules are.
 #[test]
 fn liveness_mode_notices_each_missing_rule() {
-    for (mutation, ailment) in [
-        (Mutation::UnfitMemberStands, Ailment::PortRejects),
-        (Mutation::UnfitMemberStands, Ailment::PortDrops),
-        (Mutation::UnfitMemberStands, Ailment::LargePacketsLost),
-        (Mutation::UnfitMemberStands, Ailment::OnePeer),
-        (Mutation::HungMemberVotes, Ailment::DiskHangs),
-        (Mutation::HungMemberVotes, Ailment::DataDirHangs),
-        (Mutation::FullLeaderStays, Ailment::DiskFull),
+    let stands = (Some(Mutation::HandoverToItself), None);
+    let hang_is_borne = (None, Some(Sabotage::HangIsBorne));
+    for ((mutation, sabotage), ailment) in [
+        (stands, Ailment::PortRejects),
+        (stands, Ailment::PortDrops),
+        (stands, Ailment::LargePacketsLost),
+        (stands, Ailment::OnePeer),
+        (hang_is_borne, Ailment::DiskHangs),
+        (hang_is_borne, Ailment::DataDirHangs),
+        ((None, Some(Sabotage::ShortageIsBorne)), Ailment::DiskFull),
     ] {
-        let plan =
-            |seed| Plan { mutation: Some(mutation), ..Plan::from_seed(seed).with_ailments(&[ailment]) };
+        let plan = |seed| Plan { mutation, sabotage, ..Plan::from_seed(seed).with_ailments(&[ailment]) };
         let caught = (0..500).find_map(|seed| schedule::run(&plan(seed)).err());
         let invariant = caught.map(|violation| violation.invariant);
-        assert_eq!(invariant, Some("HealthyQuorumServes"), "{mutation:?} with {ailment:?}");
+        assert_eq!(invariant, Some("HealthyQuorumServes"), "{ailment:?}");
     }
 }
 

@@ -14,6 +14,9 @@ use crate::{
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState};
 
+/// The least time that counts as one failed dial, whatever the pause between two dials is.
+const TRY_MS_MIN: u64 = 100;
+
 /// See [`MasterChoice::next`](crate::masters::MasterChoice::next). Only a leader's history can show whether this server's has diverged.
 fn choose_master(member: &mut Replica, leader: ServerId, now_ms: u64) -> Option<(ServerId, u64)> {
     // A leader may need an observer that is being promoted, and no master serves before that leader is established.
@@ -161,7 +164,10 @@ impl Learner {
             self.dial_next(member, step);
             return Ok(());
         }
-        if tries >= member.config.dial_tries_max || self.has_lost_peer {
+        // A slow failure counts as several: a firewall that rejects sends only one ICMP error a second.
+        let tries_by_time =
+            step.now_ms.saturating_sub(self.started_ms) / member.config.keys.dial_retry_ms.max(TRY_MS_MIN);
+        if u64::from(tries).max(tries_by_time) >= member.config.dial_tries_max.into() || self.has_lost_peer {
             return Err(Trouble::Unreachable);
         }
         self.stage =

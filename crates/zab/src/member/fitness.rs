@@ -93,14 +93,10 @@ impl Fitness {
         self.has_assumed_space &= disk != DiskState::Working;
     }
 
-    /// Whether voters that report nothing about their disks count as having space. If they always did, Apache's
-    /// servers and this one could pass the leadership around for as long as all disks are full.
-    pub(crate) const fn may_assume_space(&self) -> bool {
-        !self.has_assumed_space
-    }
-
-    pub(crate) const fn note_assumed_space(&mut self) {
-        self.has_assumed_space = true;
+    /// Whether voters that report nothing count as having space: once in each shortage. If they always did,
+    /// the leadership could go round for as long as all disks are full.
+    pub(crate) const fn assume_space(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_assumed_space, true)
     }
 }
 

@@ -40,8 +40,8 @@ use epochs::Epochs;
 use fitness::Fitness;
 use history::LogPositions;
 use succession::Succession;
+pub(crate) use voting::FOLLOW_MS_MAX;
 use voting::Voting;
-pub(crate) use voting::{FOLLOW_MS_MAX, ROLE_PAUSE_MS_MAX};
 
 /// The result of one step of a role. An error ends the role.
 pub(crate) type Outcome = Result<(), Trouble>;
@@ -251,7 +251,7 @@ impl Replica {
         let is_weightless = self.members.is_dynamic() && !self.members.is_electable(self.config.server);
         match electorate.ballot() {
             ballot @ Ballot::Stands(_) if !self.trust.condition().is_intact() => ballot,
-            Ballot::Stands(_) if self.voting.stands_back() || is_weightless => Ballot::Yields,
+            Ballot::Stands(_) if is_weightless => Ballot::Yields,
             Ballot::Stands(history) if self.is_unfit() && !self.has_last_copy(&electorate) => {
                 Ballot::Defers(history)
             }
@@ -261,15 +261,15 @@ impl Replica {
 
     /// A voter that is a quorum by itself is never unfit.
     fn is_unfit(&self) -> bool {
-        let is_ignored = Mutation::UnfitMemberStands.is_on()
-            || Mutation::HandoverToItself.is_on() && self.fitness.has_handed_over();
+        let is_ignored = Mutation::HandoverToItself.is_on()
+            || Mutation::AbandonedChangeStands.is_on() && self.members.pending().is_some();
         self.fitness.is_unfit() && !is_ignored && !self.members.decides(|voter| voter == self.config.server)
     }
 
-    /// Whether a quorum lacks writes that this member knows to be committed, as after its time as a standalone
+    /// Whether an intact quorum lacks writes that this member knows to be committed, as after its time as a standalone
     /// server. That quorum would elect a leader without them.
     fn has_last_copy(&self, electorate: &Electorate<'_>) -> bool {
-        electorate.is_quorum(|_, health| health.last < self.history.proven())
+        electorate.is_quorum(|_, health| health.condition.is_intact() && health.last < self.history.proven())
     }
 
     /// The ballot as a vote that Apache's servers understand.

@@ -6,7 +6,7 @@ use zkfast_wire::{Epoch, ServerId, extension::Leadership};
 
 /// The backoff between the starts of roles that fail before they serve clients. It doubles from the minimum to the maximum.
 const ROLE_PAUSE_MS_MIN: u64 = 40;
-pub(crate) const ROLE_PAUSE_MS_MAX: u64 = 1000;
+const ROLE_PAUSE_MS_MAX: u64 = 1000;
 
 /// The servers that agree on a leader take their roles within this time of each other, despite that backoff.
 pub(crate) const FOLLOW_MS_MAX: u64 = ROLE_PAUSE_MS_MAX + 500;
@@ -36,7 +36,6 @@ pub(crate) struct Voting {
     local_failures: u32,
     rejoin_at_ms: u64,
     deposed: Option<Leadership>,
-    stands_back: bool,
     /// When a leader was last found to be slow.
     slow_leader_ms: Option<u64>,
     next_observer_reply_ms: u64,
@@ -54,7 +53,6 @@ impl Voting {
             local_failures: 0,
             rejoin_at_ms: 0,
             deposed: None,
-            stands_back: false,
             slow_leader_ms: None,
             next_observer_reply_ms: 0,
         }
@@ -138,18 +136,6 @@ impl Voting {
         is_due
     }
 
-    // Yielding to other candidates
-
-    /// This server's pending configuration cannot be committed, so it supports any other candidate.
-    pub(crate) const fn stands_back(&self) -> bool {
-        self.stands_back
-    }
-
-    /// Returns whether the value has changed.
-    pub(crate) const fn set_stands_back(&mut self, stands_back: bool) -> bool {
-        std::mem::replace(&mut self.stands_back, stands_back) != stands_back
-    }
-
     /// Records that the current leader is slow. Returns whether that is new, so that another leader may do better.
     pub(crate) fn note_slow_leader(&mut self, now_ms: u64) -> bool {
         self.slow_leader_ms.replace(now_ms).is_none_or(|last_ms| now_ms >= last_ms + SLOW_AGAIN_MS)
@@ -167,7 +153,6 @@ impl Voting {
     }
 
     pub(crate) const fn begin_role(&mut self, now_ms: u64) {
-        self.stands_back = false;
         (self.failed_roles, self.role_began_ms) = (self.failed_roles.saturating_add(1), now_ms);
     }
 

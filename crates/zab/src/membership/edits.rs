@@ -144,13 +144,6 @@ impl Membership {
             .any(|lines| lines.quorum.is_met_by(&agrees))
     }
 
-    /// Whether the connected voters are a quorum of the former lines only. This server cannot lead then, but an unchanged one can.
-    pub(super) fn lacks_new_voters(&self, is_up: impl Fn(ServerId) -> bool) -> bool {
-        let is_up = |voter| voter == self.me || is_up(voter);
-        self.edits.former().is_some_and(|former| former.quorum.is_met_by(is_up))
-            && !self.is_committed_quorum(is_up)
-    }
-
     /// Whether a text from another server holds the lines that the operator is replacing, and no later reconfig.
     pub(super) fn is_former(&self, text: &[u8]) -> bool {
         let replaced = self.fixed.as_ref().map_or(0, super::FixedMembers::replaced);

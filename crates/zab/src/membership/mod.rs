@@ -83,8 +83,6 @@ pub struct Membership {
     rumoured: BTreeMap<ServerId, (Member, bool)>,
     /// Each such voter's line in its own pending configuration, which is where it listens.
     own_lines: BTreeMap<ServerId, Member>,
-    /// The voters whose last notification showed no pending configuration.
-    unaware: BTreeSet<ServerId>,
     /// The voters that were reported as [`foreign`].
     foreign: BTreeSet<ServerId>,
     /// The text in notifications: the committed configuration, and the pending one and the former lines as comments.
@@ -129,7 +127,6 @@ impl Membership {
             fixed,
             rumoured: BTreeMap::new(),
             own_lines: BTreeMap::new(),
-            unaware: BTreeSet::new(),
             foreign: BTreeSet::new(),
             vote_text: Bytes::new(),
         };
@@ -319,14 +316,6 @@ impl Membership {
         self.fixed.as_ref().is_some_and(|fixed| fixed.are_uncertain(&self.committed.quorum))
     }
 
-    /// Whether the connected voters can elect a leader only without this server's change: those that lack the pending configuration
-    /// are a quorum, so that it was never committed, or too few voters of the edited lines are up.
-    pub(crate) fn is_pending_abandoned(&self, is_up: impl Fn(ServerId) -> bool) -> bool {
-        self.pending.is_some()
-            && self.is_committed_quorum(|voter| is_up(voter) && self.unaware.contains(&voter))
-            || self.lacks_new_voters(is_up)
-    }
-
     /// Takes note of the configuration in another server's notification. `may_adopt` is false while this server has a role: a
     /// stray file must not change a working ensemble. `lacks_history` means that this server is empty and the sender is not.
     /// Returns whether the election must begin again.
@@ -369,12 +358,8 @@ impl Membership {
         let next =
             str::from_utf8(text).ok().and_then(Ensemble::from_comment).and_then(Configuration::for_counting);
         let Some(next) = next.filter(|next| next.ensemble.version > self.committed().version) else {
-            if self.votes(from) {
-                self.unaware.insert(from);
-            }
             return;
         };
-        self.unaware.remove(&from);
         let (known, before) = (self.rumoured.len(), self.connect());
         for voter in
             next.ensemble.voters().filter(|_| known < RUMOURED_MAX && !Mutation::RumoursIgnored.is_on())
@@ -492,7 +477,6 @@ impl Membership {
         self.edits = HandEdits::default();
         self.rumoured.clear();
         self.own_lines.clear();
-        self.unaware.clear();
         std::mem::replace(&mut self.committed, configuration).ensemble.view().clone()
     }
 

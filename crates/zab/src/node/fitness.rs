@@ -7,7 +7,6 @@ use crate::{
     extensions::silence::TICK_GAP_MS_MAX,
     member::{FOLLOW_MS_MAX, Outcome, Replica},
 };
-use zkfast_mutation::Mutation;
 use zkfast_wire::Notification;
 
 /// The rounds that a candidate may lose although it had votes. One is lost whenever a server with a later
@@ -22,9 +21,6 @@ pub(super) fn set_disk(
     step: &mut Step,
 ) -> Outcome {
     let is_hung = disk == DiskState::Hung;
-    if is_hung && Mutation::HungMemberVotes.is_on() {
-        return Ok(());
-    }
     member.fitness.set_disk(disk);
     match state {
         MemberState::Looking(_) => review_vote(member, state, step),
@@ -41,13 +37,8 @@ pub(super) fn set_disk(
 pub(super) fn give_up(member: &mut Replica, state: &MemberState, because: Trouble) -> Outcome {
     let ends = match state {
         MemberState::Leading(leading) if because == Trouble::DiskFull => {
-            let assumes =
-                member.fitness.may_assume_space() && leading.has_successors_with_space(member, true);
-            if assumes {
-                member.fitness.note_assumed_space();
-            }
-            (assumes || leading.has_successors_with_space(member, false))
-                && !Mutation::FullLeaderStays.is_on()
+            leading.has_successors_with_space(member, false)
+                || leading.has_successors_with_space(member, true) && member.fitness.assume_space()
         }
         MemberState::Leading(leading) => leading.is_dispensable(member),
         MemberState::Learning(learner) => learner.is_active() && because == Trouble::DiskHangs,
@@ -63,7 +54,8 @@ pub(super) fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Ste
     let has_learners = looking.parked.iter().any(|(_, info)| info.is_some());
     looking.parked_ms = if has_learners { looking.parked_ms + elapsed_ms.min(TICK_GAP_MS_MAX) } else { 0 };
     if looking.parked_ms > FOLLOW_MS_MAX {
-        // They have elected this server, which has too few votes or has withdrawn. They would wait until initLimit.
+        // They have elected this server, and would wait until initLimit. It has withdrawn, has not received
+        // their votes, or also needs the voters of a reconfig that only its log has.
         for (link, _) in looking.parked.drain(..) {
             step.effects.push(Effect::Close { link, because: Trouble::NotLeading });
         }

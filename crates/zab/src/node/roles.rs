@@ -8,16 +8,12 @@ use crate::{
     event::{DiskState, LinkId},
     leader::Leading,
     learner::Learner,
-    member::{Outcome, ROLE_PAUSE_MS_MAX, Replica},
+    member::{Outcome, Replica},
 };
-use zkfast_mutation::Mutation;
 use zkfast_wire::{ServerId, quorum::LearnerInfo};
 
-/// How long a server stays a candidate before it yields to others: longer than any server's backoff between two roles.
-const STAND_MS: u64 = 2 * ROLE_PAUSE_MS_MAX;
-
-/// How long the server yields: long enough to overlap with all servers that have the same pending reconfig.
-const STAND_BACK_MS: u64 = 4 * STAND_MS;
+/// How long a vote for a server that is no voter here lasts: several attempts of that server to lead.
+const STRANGER_MS_MAX: u64 = 8000;
 
 /// Opens an election.
 pub(super) fn look(member: &mut Replica, because: Trouble, step: &mut Step) -> MemberState {
@@ -45,29 +41,14 @@ pub(super) fn open_round(member: &mut Replica, step: &mut Step) -> Election {
     Election::start(member.voting.round(), own, member.pauses(), &member.election_context(), step)
 }
 
-/// Restarts the election if this server must yield to other candidates, or has yielded for long enough.
-///
-/// 1. The leader of {1, 2, 3} logs a change to {1, 4, 5}, and no other server does. 4 and 5 die, and 1 steps down.
-/// 2. 2 and 3 vote for 1, which has the longest history and cannot lead without 4 or 5.
-///
-/// So after a while 1 lets the others elect one of themselves, which truncates the change. It tries again later, since Apache's servers
-/// do not show whether they have it.
-///
-/// A vote for a candidate that appears only in a peer's pending configuration also expires. If the candidate has died, voters
-/// that are unaware of it would not follow it, so its failure would go undetected.
-pub(super) fn reconsider(member: &mut Replica, looking: &Looking, now_ms: u64) -> Outcome {
-    let is_abandoned = member.members.is_pending_abandoned(|voter| member.voting.peers_up().contains(&voter))
-        && !Mutation::AbandonedChangeStands.is_on();
-    let has_lasted = |limit_ms| overdue(now_ms, looking.since_ms, limit_ms);
+/// Restarts the election after a vote for a candidate that appears only in a peer's pending configuration. If the
+/// candidate has died, voters that are unaware of it would not follow it, so its failure would go undetected.
+pub(super) fn reconsider(member: &Replica, looking: &Looking, now_ms: u64) -> Outcome {
     let is_for_stranger = looking.election.candidate().is_some_and(|server| !member.members.votes(server));
-    let stands_back = is_abandoned
-        && if member.voting.stands_back() { !has_lasted(STAND_BACK_MS) } else { has_lasted(STAND_MS) };
-    let has_changed = member.voting.set_stands_back(stands_back);
-    if has_changed || is_for_stranger && has_lasted(STAND_BACK_MS) {
-        Err(Trouble::ChangeWithoutQuorum)
-    } else {
-        Ok(())
+    if is_for_stranger && overdue(now_ms, looking.since_ms, STRANGER_MS_MAX) {
+        return Err(Trouble::ChangeWithoutQuorum);
     }
+    Ok(())
 }
 
 /// Gives up a role.
