@@ -53,13 +53,13 @@ fn every_mutation_is_caught() {
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
         // Rare ones are looked for where they were found once.
         let from = match mutation {
-            Mutation::EpochBeforeHistory => 19_770,
-            Mutation::AcceptedEpochNotSaved => 6_358,
-            Mutation::CommittedGivenUp => 11_960,
-            Mutation::AcksOutliveLink => 1_393,
-            Mutation::EpochNotCompared => 3_445,
-            Mutation::ProvenForgotten => 16_245,
-            Mutation::LeaderVouchesEarly => 223,
+            Mutation::EpochBeforeHistory => 20_600,
+            Mutation::AcceptedEpochNotSaved => 10_905,
+            Mutation::CommittedGivenUp => 18_727,
+            Mutation::AcksOutliveLink => 1_640,
+            Mutation::EpochNotCompared => 3_451,
+            Mutation::ProvenForgotten => 18_447,
+            Mutation::LeaderVouchesEarly => 323,
             _ => 0,
         };
         // Only the loss of most disks shows these.
