@@ -167,7 +167,7 @@ fn no_rolling_change_breaks_an_invariant() {
 
 /// The precautions of changing members, each with a seed that was found to notice it.
 const OF_MEMBERS: [(Mutation, u64); 8] = [
-    (Mutation::PromotedObserverIgnored, 1_726),
+    (Mutation::PromotedObserverIgnored, 9_598),
     (Mutation::NewQuorumIgnored, 3),
     (Mutation::OldQuorumIgnored, 3),
     (Mutation::LoggedMembersForgotten, 12),

@@ -12,6 +12,7 @@ use std::{
 use support::{
     Kind, await_that, await_within,
     cluster::{Cluster, SHORT_SYNC_LIMIT_TICKS, Shape, TICK_MS},
+    http, script,
     small_disk::{Medium, SmallDisk},
 };
 use zkfast_procfs::ProcessStat;
@@ -24,6 +25,16 @@ const DISK_BYTES: usize = (DISK_MEBIBYTES as usize) << 20;
 fn cluster_with(disk: &SmallDisk, shape: &Shape) -> Cluster {
     let launchers = vec![vec![], vec![], disk.launcher()];
     Cluster::new(&[Kind::Zkfast; 3], Shape { launchers, ..shape.clone() })
+}
+
+/// Awaits the metric, the log line and the line of `status --cluster` that name the sick member.
+fn await_warning(cluster: &Cluster, cause: &str, reason: &str) {
+    let (sick, metric) = (cluster.server(SICK), format!("cannot_lead{{key=\"3_{cause}\"}} 1"));
+    await_that(&metric, || http::get(sick.admin_address(), "localhost", "/metrics").text().contains(&metric));
+    sick.await_log(&["WARN", "server 3 could not lead if it were elected"]);
+    let status = script::run(support::zkfast(&["status", "--cluster"]).arg(cluster.zoo_cfg(0)));
+    let line = format!("Server 3 could not lead if it were elected: {reason}");
+    assert!(status.out.contains(&line), "{}", status.out);
 }
 
 // Full disks
@@ -52,6 +63,7 @@ fn beside_full_log_disk(trigger: Trigger) {
     });
     cluster.await_all();
     assert_eq!(cluster.server(SICK).monitor("zk_log_space_low").as_deref(), Some("1"));
+    await_warning(&cluster, "log_full", "the disk of its transaction log is full");
     assert_healthy_pair_serves(&mut cluster, writer, trigger, RESUMES_WITHIN);
 }
 
@@ -139,10 +151,11 @@ fn outlast_sync_limit(cluster: &Cluster, writer: &mut Writer) {
     });
 }
 
-fn beside_hung_disk(hung: Hung, trigger: Trigger) {
+/// A serving ensemble, and the disk of its sick member.
+fn cluster_that_can_hang(hung: Hung) -> Option<(Cluster, SmallDisk)> {
     let shape = Shape { sync_limit_ticks: Some(SHORT_SYNC_LIMIT_TICKS), ..shape() };
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape.clone());
-    let Some(disk) = hang::disk(cluster.home(SICK), 200) else { return };
+    let disk = hang::disk(cluster.home(SICK), 200)?;
     cluster.join_all(HEALTHY);
     if hung == Hung::DataDirOnly {
         let logs = cluster.home(SICK).join("logs");
@@ -152,12 +165,38 @@ fn beside_hung_disk(hung: Hung, trigger: Trigger) {
     cluster.launch_behind(SICK, disk.launcher(), &disk.file("myid"));
     cluster.set_lines(shape.lines);
     cluster.await_all();
+    Some((cluster, disk))
+}
+
+fn beside_hung_disk(hung: Hung, trigger: Trigger) {
+    let Some((mut cluster, disk)) = cluster_that_can_hang(hung) else { return };
     let mut writer = Writer::new(&cluster, &HEALTHY);
     writer.write_once();
 
-    let _hang = hang::hang_disk(&disk);
+    let hang = hang::hang_disk(&disk);
     outlast_sync_limit(&cluster, &mut writer);
+    match hung {
+        Hung::BothDirectories => await_warning(&cluster, "log_hangs", "a write to its transaction log hangs"),
+        Hung::DataDirOnly => await_warning(&cluster, "data_hangs", "a write to its dataDir hangs"),
+    }
     assert_healthy_pair_serves(&mut cluster, writer, trigger, RESUMES_WITHIN);
+    drop(hang);
+    cluster.await_all();
+}
+
+/// Danger: no write has shown the hang yet, so the member is elected. Its write of the epoch then blocks it, and the
+/// others wait for it until initLimit.
+#[test]
+#[ignore = "needs mkfs, namespaces, root"]
+fn candidate_whose_epoch_write_hangs_withdraws() {
+    let Some((mut cluster, disk)) = cluster_that_can_hang(Hung::DataDirOnly) else { return };
+    let writer = Writer::new(&cluster, &HEALTHY);
+    let hang = hang::hang_disk(&disk);
+    let sync_limit = Duration::from_millis(u64::from(SHORT_SYNC_LIMIT_TICKS * TICK_MS));
+    assert_healthy_pair_serves(&mut cluster, writer, Trigger::Handover, sync_limit + RESUMES_WITHIN);
+    await_warning(&cluster, "data_hangs", "a write to its dataDir hangs");
+    drop(hang);
+    cluster.await_all();
 }
 
 /// Danger: the member still votes, and the winner waits until initLimit for it to store the new epoch.

@@ -33,7 +33,7 @@ const RESUMES_WITHIN: Duration = Duration::from_secs(3);
 /// A busy machine may exceed a time limit by so much.
 const SLACK: Duration = Duration::from_secs(20);
 
-/// How long the new leader is observed. A member that has stood back stands again after 2 s.
+/// How long the new leader is observed. An unfit member stands again after 2 s without a leader.
 const OBSERVATION: Duration = Duration::from_secs(4);
 
 /// How long a restarted leader is down. The other members have finished an election by then.
@@ -48,7 +48,7 @@ const VALUE: &[u8] = &[b'v'; 4000];
 fn shape() -> Shape {
     let init_limit = format!("initLimit={UNREACHED_TICKS}");
     let lines = [&init_limit, "admin.enableServer=true", "admin.serverPort=0"];
-    Shape { sync_limit_ticks: Some(UNREACHED_TICKS), ..Shape::with(&lines) }
+    Shape { sync_limit_ticks: Some(UNREACHED_TICKS), lists_client_ports: true, ..Shape::with(&lines) }
 }
 
 /// A network of `count` hosts, and `shape` with a server on each. The calling thread moves to their bridge for good.
