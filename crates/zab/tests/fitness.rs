@@ -97,12 +97,18 @@ fn failed_candidate_follows_a_shorter_history_without_voting_for_it() {
 /// Danger: the only member that can lead never stands again, or makes its clients wait for long.
 #[test]
 fn failed_candidate_stands_again_if_the_others_elect_nobody() {
-    for (third, expected_ms) in [("is down", 200), ("is silent", 2000), ("has a leader", 22_000)] {
+    for (third, expected_ms) in
+        [("is down", 200), ("is silent", 2000), ("has a leader", 22_000), ("abstains", 2000)]
+    {
         let mut story = failed(&[z(1, 1), z(1, 2)]);
         story.receives_now(FIRST, FIRST, z(1, 1), Looking);
         match third {
             "is down" => _ = story.on(Event::PeerDown { peer: OTHER }),
             "has a leader" => story.receives_in(1, OTHER, ME, z(1, 2), Following),
+            "abstains" => {
+                story.receives_in(1, OTHER, ME, z(1, 2), Following);
+                story.receives_now(OTHER, OTHER, Zxid(-1), Looking);
+            }
             _ => {}
         }
         assert_eq!(story.stands_after_ms(z(1, 2)), expected_ms, "server 3 {third}");
@@ -133,6 +139,9 @@ fn member_is_fit_after_serving_under_another_leader() {
 #[test]
 fn server_that_is_not_elected_releases_its_learners_and_defers() {
     let mut story = Story::start(&[z(1, 1)], 1);
+    // The time before the failure does not count towards standing again.
+    story.now_ms += 60_000;
+    story.on(Event::Tick);
     greet(&mut story, LINK, 1, 1);
     let closes = Effect::Close { link: LINK, because: Trouble::NotLeading };
     assert!((1500..1600).contains(&story.wait_ms(|story| story.asks(&closes))));
@@ -153,14 +162,32 @@ fn follower_leaves_a_candidate_that_fails_on_both_ports() {
     }
 }
 
-/// Danger: a firewall rejects one dial a second, so that five dials take 5 s.
+/// Danger: a firewall rejects one dial a second, so that five dials take 5 s. Or a distant Apache leader, which binds
+/// its port late, gets only one dial.
 #[test]
-fn slow_refusal_counts_as_all_dials() {
+fn follower_dials_for_half_a_second_after_the_first_refusal() {
     let mut story = Story::start(&[z(1, 1)], 1);
     story.receives(OTHER, OTHER, z(1, 1), Looking);
-    story.now_ms += 1000;
-    story.on(Event::DialFailed { leader: OTHER });
-    assert!(story.looks());
+    // Its election link was replaced.
+    story.on(Event::PeerDown { peer: OTHER });
+    story.on(Event::PeerUp { peer: OTHER });
+    for (after_ms, looks) in [(1000, false), (300, false), (300, true)] {
+        story.now_ms += after_ms;
+        story.on(Event::Tick);
+        story.on(Event::DialFailed { leader: OTHER });
+        assert_eq!(story.looks(), looks);
+    }
+}
+
+/// Danger: the repeated notifications of a server that ends no round make each candidate unfit.
+#[test]
+fn later_round_of_an_abstaining_voter_is_no_lost_round() {
+    let mut story = Story::start(&[z(1, 1)], 1);
+    story.on(Event::PeerUp { peer: OTHER });
+    story.receives(FIRST, ME, z(1, 1), Looking);
+    (0..3).for_each(|_| story.receives_in(50, OTHER, OTHER, Zxid(-1), Looking));
+    story.wait_ms(|story| !story.looks());
+    assert!(matches!(story.node.role(), Role::Leading { .. }));
 }
 
 // Disks

@@ -57,12 +57,15 @@ fn a_leader_returns_with_an_unseen_change(mut story: Story) -> Check {
     story.end()
 }
 
-/// The same where all start again together, and the change has no quorum.
+/// The same where all start again, and the change has no quorum.
 fn a_change_without_a_quorum_is_dropped(mut story: Story) -> Check {
     let leader = story.leader();
     propose_unseen(&mut story, &[leader, 3, 4])?;
     (0..5).for_each(|server| story.world.kill(server));
     story.world.heal();
+    story.world.start(leader)?;
+    // In half of the runs it has looked for longer than an unfit member waits.
+    story.pass(story.world.plan.seed % 2 * 5_000_000)?;
     (0..3).try_for_each(|server| story.world.start(server))?;
     story.until("a leader", |world| world.leader().is_some())?;
     story.end()

@@ -364,6 +364,7 @@ impl Election {
         }
         if received.vote.zxid == Vote::ABSTENTION_ZXID {
             self.received.remove(&from);
+            self.out_of_election.remove(&from);
             return None;
         }
         let is_followed = context.accepts(received.vote, step.now_ms);

@@ -1,6 +1,6 @@
 //! What the votes of a round show about its result, for a member that is or was a candidate.
 
-use super::{Election, ElectionContext};
+use super::{Election, ElectionContext, Vote};
 use crate::{member::fitness::Outlook, trust::ballot::Electorate};
 use zkfast_wire::{Notification, ServerId, vote::ServerState};
 
@@ -29,9 +29,19 @@ impl Election {
         if members.decides(may_agree) { Outlook::Stalled } else { Outlook::Deadlocked }
     }
 
-    /// Whether `notification` ends a round in which another voter has voted for `me`.
-    pub(crate) fn loses_support(&self, me: ServerId, notification: &Notification) -> bool {
-        notification.state == ServerState::Looking
+    /// Whether `notification` ends a round in which another voter has voted for this server.
+    pub(crate) fn loses_support(
+        &self,
+        from: ServerId,
+        notification: &Notification,
+        context: &ElectionContext<'_>,
+    ) -> bool {
+        let me = context.config.server;
+        let is_counted = context.members.takes_part(from)
+            && context.members.takes_part(notification.leader)
+            && notification.zxid != Vote::ABSTENTION_ZXID;
+        is_counted
+            && notification.state == ServerState::Looking
             && notification.election_epoch > self.clock
             && self.proposal.leader == me
             && self.received.iter().any(|(voter, theirs)| *voter != me && theirs.vote == self.proposal)

@@ -164,15 +164,19 @@ impl Learner {
             self.dial_next(member, step);
             return Ok(());
         }
-        // A slow failure counts as several: a firewall that rejects sends only one ICMP error a second.
-        let tries_by_time =
-            step.now_ms.saturating_sub(self.started_ms) / member.config.keys.dial_retry_ms.max(TRY_MS_MIN);
+        // Slow failures count as several: a firewall that rejects sends only one ICMP error a second.
+        let failing_ms = step.now_ms.saturating_sub(*self.refused_ms.get_or_insert(step.now_ms));
+        let tries_by_time = failing_ms / member.config.keys.dial_retry_ms.max(TRY_MS_MIN);
         if u64::from(tries).max(tries_by_time) >= member.config.dial_tries_max.into() || self.has_lost_peer {
             return Err(Trouble::Unreachable);
         }
         self.stage =
             Stage::Dialling { tries, retry_at_ms: Some(step.now_ms + member.config.keys.dial_retry_ms) };
         Ok(())
+    }
+
+    pub(crate) fn peer_up(&mut self, peer: ServerId) {
+        self.has_lost_peer &= peer != self.leader;
     }
 
     /// An elected leader that fails on both ports has stopped. In a crash loop it would be back before the last

@@ -74,6 +74,8 @@ pub(crate) struct Learner {
     pub(crate) is_appointed: bool,
     /// The election link to an elected leader has closed.
     has_lost_peer: bool,
+    /// When the first dial of the leader failed.
+    refused_ms: Option<u64>,
     link: Option<LinkId>,
     stage: Stage,
     /// The leader's epoch, once LEADERINFO has arrived.
@@ -109,6 +111,7 @@ impl Learner {
             observes,
             is_appointed: false,
             has_lost_peer: false,
+            refused_ms: None,
             link: None,
             stage: Stage::Dialling { tries: 1, retry_at_ms: None },
             epoch: Epoch(0),

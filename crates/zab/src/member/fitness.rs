@@ -34,6 +34,8 @@ pub(crate) struct Fitness {
     disk: DiskState,
     /// The time for which elections have stalled since then.
     stalled_ms: u64,
+    /// The time for which it has been unfit in the present election.
+    looking_ms: u64,
     stands_again: bool,
     /// In this shortage of disk space, the member has already handed over to voters that report nothing.
     has_assumed_space: bool,
@@ -65,12 +67,18 @@ impl Fitness {
     }
 
     const fn restart(&mut self, ended_by: Option<Trouble>) {
-        (self.ended_by, self.stalled_ms, self.stands_again) = (ended_by, 0, false);
+        (self.ended_by, self.stands_again) = (ended_by, false);
+        (self.stalled_ms, self.looking_ms) = (0, 0);
     }
 
-    /// Counts `elapsed_ms` of an election that has lasted for `looking_ms`. `init_ms` is initLimit, the longest
-    /// time for which a voter stays with a failed candidate.
-    pub(crate) fn wait(&mut self, outlook: Outlook, elapsed_ms: u64, looking_ms: u64, init_ms: u64) {
+    pub(crate) const fn begin_election(&mut self) {
+        self.looking_ms = 0;
+    }
+
+    /// Counts `elapsed_ms` of an election. `init_ms` is initLimit, the longest time for which a voter stays with a
+    /// failed candidate.
+    pub(crate) fn wait(&mut self, outlook: Outlook, elapsed_ms: u64, init_ms: u64) {
+        self.looking_ms += elapsed_ms;
         if outlook != Outlook::Open {
             self.stalled_ms += elapsed_ms;
         }
@@ -79,7 +87,7 @@ impl Fitness {
             Outlook::Stalled => self.stalled_ms >= STALLED_MS_MAX,
             Outlook::Deadlocked => self.stalled_ms >= DEADLOCKED_MS_MAX,
         };
-        self.stands_again |= has_waited || looking_ms >= init_ms + STALLED_MS_MAX;
+        self.stands_again |= has_waited || self.looking_ms >= init_ms + STALLED_MS_MAX;
     }
 
     // Disks
@@ -111,7 +119,7 @@ mod tests {
         let mut looking_ms = 0;
         while fitness.is_unfit() {
             looking_ms += 10;
-            fitness.wait(outlook, 10, looking_ms, INIT_MS);
+            fitness.wait(outlook, 10, INIT_MS);
         }
         looking_ms
     }
@@ -134,7 +142,7 @@ mod tests {
     fn member_that_failed_earlier_stands_again_first() {
         let (mut healthy, mut sick) = (Fitness::default(), Fitness::default());
         healthy.note_end(Trouble::HandedOver);
-        healthy.wait(Outlook::Stalled, 1990, 1990, INIT_MS);
+        healthy.wait(Outlook::Stalled, 1990, INIT_MS);
         sick.note_end(Trouble::Outvoted);
         assert_eq!([&mut healthy, &mut sick].map(|it| waits_ms(it, Outlook::Stalled)), [10, 2000]);
     }

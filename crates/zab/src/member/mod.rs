@@ -161,12 +161,13 @@ impl Replica {
     }
 
     /// A notification shows that its sender runs. A voter's own candidature also shows which epoch's history it holds.
+    /// The vote of an unfit voter does not.
     pub(crate) fn note_candidate(&mut self, from: ServerId, notification: &Notification) {
         if let Some(masters) = self.masters.as_mut().filter(|_| self.members.votes(from)) {
             masters.note_alive(from);
         }
         let stands = notification.state == ServerState::Looking && notification.leader == from;
-        if stands && self.members.votes(from) {
+        if stands && notification.peer_epoch != Vote::UNFIT_EPOCH && self.members.votes(from) {
             self.voting.note_candidate(from, notification.peer_epoch);
         }
     }

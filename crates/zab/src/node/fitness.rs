@@ -7,7 +7,7 @@ use crate::{
     extensions::silence::TICK_GAP_MS_MAX,
     member::{FOLLOW_MS_MAX, Outcome, Replica},
 };
-use zkfast_wire::Notification;
+use zkfast_wire::{Notification, ServerId};
 
 /// The rounds that a candidate may lose although it had votes. One is lost whenever a server with a later
 /// round joins.
@@ -63,8 +63,7 @@ pub(super) fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Ste
     }
     if member.fitness.is_unfit() {
         let outlook = looking.election.outlook(&member.election_context(), &member.electorate());
-        let looking_ms = step.now_ms.saturating_sub(looking.since_ms);
-        member.fitness.wait(outlook, elapsed_ms, looking_ms, member.deadlines.init);
+        member.fitness.wait(outlook, elapsed_ms, member.deadlines.init);
         review_vote(member, state, step);
     }
 }
@@ -73,8 +72,13 @@ pub(super) fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Ste
 ///
 /// 1. Of five voters, only A reaches the candidate. A passes the candidate's vote on to the others.
 /// 2. They elect it and cannot connect, while the candidate has only two votes. It wins their next round too.
-pub(super) fn note_round(member: &mut Replica, looking: &mut Looking, notification: &Notification) {
-    if looking.election.loses_support(member.config.server, notification) {
+pub(super) fn note_round(
+    member: &mut Replica,
+    looking: &mut Looking,
+    from: ServerId,
+    notification: &Notification,
+) {
+    if looking.election.loses_support(from, notification, &member.election_context()) {
         looking.lost_rounds += 1;
         if looking.lost_rounds > LOST_ROUNDS_MAX {
             member.fitness.note_end(Trouble::Outvoted);

@@ -482,7 +482,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
                 learner.adopt_leader(member, from, &notification);
             }
             if let MemberState::Looking(looking) = state {
-                fitness::note_round(member, looking, &notification);
+                fitness::note_round(member, looking, from, &notification);
             }
             recovery::receive(member, state, (from, &mut notification), step);
             members::receive(member, state, from, &notification, step)?;
@@ -490,6 +490,9 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
         }
         Event::PeerUp { peer } => {
             member.voting.peer_up(peer);
+            if let MemberState::Learning(learner) = state {
+                learner.peer_up(peer);
+            }
             // The last notification for this peer may be stale. A restarted peer would count a stale vote for itself, and lead
             // without followers until initLimit.
             if let Some(notification) = current_vote(member, state) {

@@ -18,6 +18,7 @@ const STRANGER_MS_MAX: u64 = 8000;
 /// Opens an election.
 pub(super) fn look(member: &mut Replica, because: Trouble, step: &mut Step) -> MemberState {
     step.effects.push(Effect::Look { because });
+    member.fitness.begin_election();
     let election = open_round(member, step);
     let mut looking = Looking {
         election,
