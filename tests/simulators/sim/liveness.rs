@@ -34,7 +34,10 @@ pub fn live(world: &mut World) -> Check {
     // In the other schedules the ailments begin in whatever state the random faults have left.
     let begins_healthy = world.rng.chance(70);
     if begins_healthy {
-        world.run(world.now_us + 4 * INIT_LIMIT_US, World::is_healthy)?;
+        // A flush of a slow disk may still be under way.
+        let is_healthy =
+            |world: &World| world.is_healthy() && world.servers.iter().all(|server| !server.flushing);
+        world.run(world.now_us + 4 * INIT_LIMIT_US, is_healthy)?;
     }
     let sick = choose_sick(world);
     let has_longest_log = world.rng.chance(50);
@@ -55,10 +58,13 @@ pub fn live(world: &mut World) -> Check {
     change_leader(world, &sick, has_longest_log)?;
     let epoch = newest_epoch(world);
     await_service(world, attempts_us(world, &sick))?;
+    // A restart makes a member fit again, so two in crash loops can take turns at leading.
+    if sick.iter().filter(|server| world.ails(**server, Ailment::CrashesSoon)).count() > 1 {
+        return Ok(());
+    }
     await_lasting_leader(world, &sick)?;
-    let (used, crashes) =
-        (newest_epoch(world) - epoch, |server: &usize| world.ails(*server, Ailment::CrashesSoon));
-    if used > EPOCHS_PER_VOTER * world.plan.voters as i64 && !sick.iter().any(crashes) {
+    let used = newest_epoch(world) - epoch;
+    if used > EPOCHS_PER_VOTER * world.plan.voters as i64 {
         return world
             .violated("FewEpochs", format!("{used} epochs for one leader change: {}", describe(world)));
     }

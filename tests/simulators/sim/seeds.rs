@@ -202,3 +202,10 @@ fn every_mutation_of_a_reconfig_is_caught() {
 fn log_without_a_current_epoch_shows_that_the_ensemble_has_run() {
     assert!(schedule::run(&Plan::from_seed(20_991)).is_ok());
 }
+
+/// Danger: a member whose refill was interrupted has the longest log and an old currentEpoch. It wins each election, and
+/// then finds all its followers ahead of it.
+#[test]
+fn member_with_an_interrupted_refill_can_lead() {
+    schedule::run(&Plan::from_seed(10_668)).expect("one ensemble");
+}

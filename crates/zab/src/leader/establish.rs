@@ -9,6 +9,7 @@ use crate::{
     membership::Membership,
     sync::progress::Stage,
     sync::synchroniser::Synchroniser,
+    trust::health::Condition,
 };
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
@@ -340,6 +341,10 @@ impl Leading {
 /// Whether a follower's history is ahead of the leader's (`StateSummary.isMoreRecentThan`).
 fn is_ahead(member: &Replica, mut follower: StateSummary) -> bool {
     let mut own = member.summary();
+    // A member whose refill was interrupted has stood for the epoch of its log, as it would after a restart.
+    if member.trust.condition() == Condition::Incomplete {
+        own.current_epoch = own.current_epoch.max(own.last.epoch());
+    }
     if Mutation::EpochNotCompared.is_on() {
         (own.current_epoch, follower.current_epoch) = (Epoch(0), Epoch(0));
     }
