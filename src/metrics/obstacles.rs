@@ -16,10 +16,12 @@ pub(crate) enum DiskFault {
     LogHangs,
     /// A write to `dataDir` has hung for `syncLimit`.
     DataHangs,
+    /// The last write to `dataDir` has failed.
+    DataFails,
 }
 
 impl DiskFault {
-    const ALL: [Self; 3] = [Self::LogFull, Self::LogHangs, Self::DataHangs];
+    const ALL: [Self; 4] = [Self::LogFull, Self::LogHangs, Self::DataHangs, Self::DataFails];
 
     /// Its name in the key of the metric.
     const fn name(self) -> &'static str {
@@ -27,6 +29,7 @@ impl DiskFault {
             Self::LogFull => "log_full",
             Self::LogHangs => "log_hangs",
             Self::DataHangs => "data_hangs",
+            Self::DataFails => "data_fails",
         }
     }
 
@@ -35,6 +38,7 @@ impl DiskFault {
             Self::LogFull => "the disk of its transaction log is full",
             Self::LogHangs => "a write to its transaction log hangs",
             Self::DataHangs => "a write to its dataDir hangs",
+            Self::DataFails => "its dataDir cannot be written",
         }
     }
 }

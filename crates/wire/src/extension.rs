@@ -31,6 +31,19 @@ pub struct Heartbeat {
     pub round_trip_ms: u64,
 }
 
+/// The state of a member's disks.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DiskState {
+    #[default]
+    Working = 0,
+    /// The log's disk has no space for another log file.
+    Full = 1,
+    /// A write to one of them has not completed for syncLimit.
+    Hung = 2,
+}
+
 /// A message on the learner link between two zkfast servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -58,10 +71,8 @@ pub enum PeerExtension {
     SnapshotReceipt,
     /// The leader slows writes for a snapshot, so the learner should forward few at a time.
     Braking,
-    /// Whether a learner's disks work and have space.
-    DiskReport {
-        has_space: bool,
-    },
+    /// The state of a learner's disks.
+    DiskReport(DiskState),
 }
 
 impl PeerExtension {
@@ -82,7 +93,7 @@ impl PeerExtension {
             Self::Echo { sent_ms, is_slow: true } => (HEARTBEAT, &[sent_ms, 1], &[]),
             Self::SnapshotReceipt => (SNAPSHOT_RECEIPT, &[], &[]),
             Self::Braking => (BRAKING, &[], &[]),
-            Self::DiskReport { has_space } => (DISK_REPORT, &[has_space.into()], &[]),
+            Self::DiskReport(disk) => (DISK_REPORT, &[disk as u64], &[]),
         };
         let data = longs.iter().flat_map(|long| long.to_be_bytes()).chain(rest.iter().copied());
         Packet::Ping { zxid: Zxid(zxid), touched: Some(data.collect()) }
@@ -116,7 +127,9 @@ impl PeerExtension {
             (HEARTBEAT, Some(sent_ms), slow, _) => Self::Echo { sent_ms, is_slow: slow == Some(1) },
             (SNAPSHOT_RECEIPT, ..) => Self::SnapshotReceipt,
             (BRAKING, ..) => Self::Braking,
-            (DISK_REPORT, Some(space), ..) => Self::DiskReport { has_space: space == 1 },
+            (DISK_REPORT, Some(0), ..) => Self::DiskReport(DiskState::Working),
+            (DISK_REPORT, Some(1), ..) => Self::DiskReport(DiskState::Full),
+            (DISK_REPORT, Some(2), ..) => Self::DiskReport(DiskState::Hung),
             _ => return None,
         })
     }
@@ -198,7 +211,8 @@ mod tests {
             (PeerExtension::Joint { zxid: Zxid::new(Epoch(5), 6), time_ms: 7 }, 3, &[5, 6, 0, 7]),
             (PeerExtension::SnapshotReceipt, 4, &[]),
             (PeerExtension::Braking, 5, &[]),
-            (PeerExtension::DiskReport { has_space: true }, 6, &[0, 1]),
+            (PeerExtension::DiskReport(DiskState::Full), 6, &[0, 1]),
+            (PeerExtension::DiskReport(DiskState::Hung), 6, &[0, 2]),
         ] {
             let zxid = Zxid(i64::MAX - below_max);
             let data: Bytes = ints.iter().copied().flat_map(i32::to_be_bytes).collect();

@@ -5,21 +5,9 @@ use crate::effect::{EpochFile, Trouble};
 use bytes::Bytes;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, SessionId, Zxid,
+    extension::DiskState,
     quorum::{Batch, ForwardedRequest},
 };
-
-/// The state of a member's disks.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum DiskState {
-    #[default]
-    Working,
-    /// The log's disk has no space for another log file.
-    Full,
-    /// A write to one of them has not completed for syncLimit.
-    Hung,
-}
 
 /// Something that happened. The driver (the pipeline core, or the simulator) delivers events one at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -27,8 +27,6 @@ mod trust;
 pub use compat::{mutation, mutation::Mutation};
 pub use config::{Config, ProtocolKeys, RecoveredHistory};
 pub use effect::{Effect, EpochFile, Service, StoredMembers, Trouble};
-#[doc(hidden)]
-pub use event::DiskState;
 pub use event::{Event, LinkId};
 #[doc(hidden)]
 pub use extensions::silence::OUTAGE_MS;

@@ -3,11 +3,11 @@
 use crate::story::*;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, Zxid,
-    extension::PeerExtension,
+    extension::{DiskState, PeerExtension},
     quorum::{LearnerInfo, ZKFAST_PROTOCOL_VERSION},
     vote::ServerState::{self, Following, Leading, Looking},
 };
-use zkfast_zab::{DiskState, Effect, EpochFile, Event, LinkId, Role, Trouble};
+use zkfast_zab::{Effect, EpochFile, Event, LinkId, Role, Trouble};
 
 const FIRST: ServerId = ServerId(1);
 const DISK_REPORTS: u64 = 1 << 9;
@@ -123,16 +123,19 @@ fn member_with_the_last_copy_of_a_commit_is_never_unfit() {
     assert_eq!(story.vote(), (ME, 2, z(2, 1)));
 }
 
-/// Danger: a member stays unfit for ever, so that each later election takes longer.
+/// Danger: a member stays unfit for ever; or two sick members take turns, each fit after the other's short epoch.
 #[test]
-fn member_is_fit_after_serving_under_another_leader() {
-    let mut story = failed(&[z(1, 1)]).follow(2);
-    story.packet(Packet::Diff { zxid: z(1, 1) });
-    story.new_leader(2);
-    story.saved(2);
-    story.packet(Packet::UpToDate);
-    story.on(Event::Down { link: LINK });
-    assert_eq!(story.vote(), (ME, 2, z(1, 1)));
+fn member_is_fit_after_serving_under_a_lasting_leader() {
+    for (served_ms, expected) in [(20_000, UNFIT), (30_000, (ME, 2, z(1, 1)))] {
+        let mut story = failed(&[z(1, 1)]).follow(2);
+        story.packet(Packet::Diff { zxid: z(1, 1) });
+        story.new_leader(2);
+        story.saved(2);
+        story.packet(Packet::UpToDate);
+        story.now_ms += served_ms;
+        story.on(Event::Down { link: LINK });
+        assert_eq!(story.vote(), expected);
+    }
 }
 
 /// Danger: followers wait until initLimit for a server that they have elected, and that has too few votes itself.
@@ -159,6 +162,18 @@ fn follower_leaves_a_candidate_that_fails_on_both_ports() {
         assert!(!story.looks());
         story.on(failures[second].clone());
         assert!(story.looks());
+    }
+}
+
+/// Danger: the same where its quorum port drops packets, so that no dial fails.
+#[test]
+fn follower_leaves_a_silent_candidate_whose_election_link_closes() {
+    for (silent_ms, looks) in [(100, false), (600, true)] {
+        let mut story = Story::start(&[z(1, 1)], 1);
+        story.receives(OTHER, OTHER, z(1, 1), Looking);
+        story.now_ms += silent_ms;
+        story.on(Event::PeerDown { peer: OTHER });
+        assert_eq!(story.looks(), looks);
     }
 }
 
@@ -245,6 +260,10 @@ fn lead_with_full_disk(story: &mut Story, epoch: i64, reports: bool) {
     assert!(story.node.can_hand_over());
 }
 
+fn report(story: &mut Story, link: u64, disk: DiskState) {
+    story.on(Event::Packet { link: LinkId(link), packet: PeerExtension::DiskReport(disk).packet() });
+}
+
 /// Its voters elect it again.
 fn elect_again(story: &mut Story) {
     story.on(Event::PeerDown { peer: OTHER });
@@ -262,12 +281,9 @@ fn zookeeper_2247_leader_with_a_full_disk_steps_down_whenever_a_quorum_reports_s
     let mut story = elected(&[z(1, 1)], 1);
     for epoch in [2, 3] {
         lead_with_full_disk(&mut story, epoch, true);
-        for (link, has_space) in [(1, true), (3, false), (3, true)] {
+        for (link, disk) in [(1, DiskState::Working), (3, DiskState::Full), (3, DiskState::Working)] {
             assert_eq!(story.on(FULL), []);
-            story.on(Event::Packet {
-                link: LinkId(link),
-                packet: PeerExtension::DiskReport { has_space }.packet(),
-            });
+            report(&mut story, link, disk);
         }
         story.on(FULL);
         assert!(story.asks(&Effect::StopServing) && story.asks(&Effect::Look { because: Trouble::DiskFull }));
@@ -295,16 +311,77 @@ fn followers_without_reports_count_as_having_space_once_for_each_shortage() {
 #[test]
 fn follower_reports_its_disk_only_to_a_leader_that_accepts_it() {
     for (flags, expected) in [(DISK_REPORTS, true), (0, false)] {
-        let report =
-            |has_space| Effect::Send { link: LINK, packet: PeerExtension::DiskReport { has_space }.packet() };
+        let report = |disk| Effect::Send { link: LINK, packet: PeerExtension::DiskReport(disk).packet() };
         let mut story = Story::start(&[z(1, 1)], 1).follow(2);
         story.packet(PeerExtension::Flags(flags).packet());
         story.packet(Packet::Diff { zxid: z(1, 1) });
         story.new_leader(2);
         story.saved(2);
         story.packet(Packet::UpToDate);
-        assert_eq!(story.asks(&report(true)), expected);
+        assert_eq!(story.asks(&report(DiskState::Working)), expected);
         story.on(Event::Disk(DiskState::Full));
-        assert_eq!(story.asks(&report(false)), expected);
+        assert_eq!(story.asks(&report(DiskState::Full)), expected);
     }
+}
+
+/// Danger: a leader with space fills its followers' logs until they drop out, and reads stop too. Or it hands over to
+/// followers that cannot store an epoch. Or one follower's disk causes either refusal.
+#[test]
+fn leader_obeys_the_disks_of_a_quorum() {
+    use DiskState::{Full, Hung, Working};
+    let mut story = elected(&[z(1, 1)], 1);
+    lead_with_full_disk(&mut story, 2, true);
+    story.on(Event::Disk(Working));
+    for (disks, refuses_writes, can_hand_over) in [
+        ([Working, Full], false, true),
+        ([Full, Full], true, true),
+        ([Working, Hung], false, true),
+        ([Hung, Hung], false, false),
+    ] {
+        [1, 3].into_iter().zip(disks).for_each(|(link, disk)| report(&mut story, link, disk));
+        let found = (story.node.lacks_quorum_with_space(), story.node.can_hand_over());
+        assert_eq!(found, (refuses_writes, can_hand_over), "{disks:?}");
+    }
+}
+
+/// Danger: a leader whose large packets are lost stays for ever, because followers that never catch up keep connecting.
+#[test]
+fn leader_steps_down_if_its_followers_only_reconnect() {
+    let mut story = established();
+    let begun_ms = story.now_ms;
+    for link in 10..40 {
+        greet(&mut story, LinkId(link), 1, 2);
+        story.now_ms += 1000;
+        story.on(Event::Tick);
+        if story.looks() {
+            break;
+        }
+    }
+    assert!(story.asks(&Effect::Look { because: Trouble::QuorumLost }));
+    assert_eq!((story.now_ms - begun_ms) / 1000, 11, "syncLimit after the first check");
+}
+
+/// Danger: `handover` reports a failure, although another server takes over after one failed attempt.
+#[test]
+fn handover_outlasts_failed_attempts() {
+    let mut story = elected(&[z(1, 1)], 1);
+    lead_with_full_disk(&mut story, 2, true);
+    story.on(Event::HandOver);
+    for _ in 0..5 {
+        story = story.follow(3);
+        story.on(Event::Down { link: LINK });
+        assert!(story.node.is_handing_over());
+    }
+    story.wait_ms(|story| !story.node.is_handing_over());
+}
+
+/// Danger: a former leader has looked for long, and asks for the result of an election only seconds after its end.
+#[test]
+fn member_that_refuses_the_winner_soon_asks_for_the_result() {
+    let mut story = failed(&[z(1, 1), z(1, 2)]);
+    let until_ms = story.now_ms + 7000;
+    story.wait_ms(|story| story.now_ms > until_ms);
+    story.receives_now(FIRST, FIRST, z(1, 1), Looking);
+    story.on(Event::Tick);
+    assert!(story.wait_ms(|story| !story.effects.is_empty()) < 300);
 }

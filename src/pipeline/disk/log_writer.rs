@@ -66,6 +66,8 @@ pub(in crate::pipeline) struct LogWriter<F: LogDisk> {
     backlog: VecDeque<(Zxid, Bytes)>,
     backlog_bytes: usize,
     reserve: ReserveWatch,
+    /// On a leader: the followers' disks leave no quorum with space.
+    is_quorum_full: bool,
     files: LogFiles,
     dirs: DataDirs,
     /// `fsync.warningthresholdms`.
@@ -93,6 +95,7 @@ impl<F: LogDisk> LogWriter<F> {
             backlog,
             backlog_bytes: 0,
             reserve,
+            is_quorum_full: false,
             files,
             dirs,
             flush_warning_ms,
@@ -254,7 +257,19 @@ impl<F: LogDisk> LogWriter<F> {
         let reserve = self.log.reserve(self.backlog_bytes + bytes + END_BYTES);
         let is_short = self.reserve.note(reserve, now_ms);
         self.report_space(is_short, false);
-        is_short
+        is_short || self.is_quorum_full
+    }
+
+    /// Refuses writes as if this disk were full, or accepts them again.
+    pub(in crate::pipeline) fn set_quorum_full(&mut self, is_full: bool) {
+        match (std::mem::replace(&mut self.is_quorum_full, is_full), is_full) {
+            (false, true) => log::warn!(
+                "the log disks of so many followers are full that no quorum has space: writes and new sessions are refused; \
+                 reads go on. Run `zkfast status --cluster`, and free space on the servers that it names"
+            ),
+            (true, false) => log::info!("writes are no longer refused because of the followers' disks"),
+            (false, false) | (true, true) => {}
+        }
     }
 
     /// Before a turn takes requests. Only a server that orders writes waits for space.

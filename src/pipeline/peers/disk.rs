@@ -18,8 +18,8 @@ use crate::{
         roles::ServingRole,
     },
 };
-use zkfast_wire::Zxid;
-use zkfast_zab::{DiskState, Event, ProtocolKeys, Trouble};
+use zkfast_wire::{Zxid, extension::DiskState};
+use zkfast_zab::{Event, ProtocolKeys, Trouble};
 
 /// How long writes wait for one flush when no more unwritten records fit.
 const BLOCKED_MS_MAX: u64 = 1000;
@@ -64,8 +64,6 @@ pub(super) struct DiskWatch {
     /// A flush is identified by the last durable record, and a write to `dataDir` by its start.
     log: WriteTimer<Zxid>,
     data: WriteTimer<u64>,
-    /// Until then `dataDir` is known to be slow rather than hung.
-    slow_until_ms: u64,
     state: DiskState,
     fault: Option<DiskFault>,
 }
@@ -78,7 +76,6 @@ impl DiskWatch {
             checked_ms: 0,
             log: WriteTimer::new(),
             data: WriteTimer::new(),
-            slow_until_ms: 0,
             state: DiskState::Working,
             fault: None,
         }
@@ -90,24 +87,15 @@ impl DiskWatch {
         if elapsed_ms < PAUSE_MS_MIN { elapsed_ms } else { 0 }
     }
 
-    /// After a write that has ended later than syncLimit, the next ones get initLimit. Otherwise servers whose
-    /// disks are all that slow would never establish an epoch.
-    fn time_data_dir(&mut self, since_ms: Option<u64>, elapsed_ms: u64, now_ms: u64) {
-        let is_slow = now_ms < self.slow_until_ms;
-        let waited_ms = self.data.waited_ms();
-        self.data.note(
-            since_ms,
-            elapsed_ms,
-            if is_slow { self.init_ms.max(self.sync_ms) } else { self.sync_ms },
-        );
-        if waited_ms >= self.sync_ms && self.data.waited_ms() == 0 {
-            self.slow_until_ms = now_ms + 2 * self.init_ms;
-        }
+    /// When a write to `dataDir` counts as hung, if the last epoch took `last_ms`. With syncLimit alone, servers whose
+    /// disks are all slower than that would never establish an epoch.
+    fn data_limit_ms(&self, last_ms: u64) -> u64 {
+        (2 * last_ms).min(self.init_ms).max(self.sync_ms)
     }
 
-    fn find_fault(&self, is_full: bool) -> (DiskState, Option<DiskFault>) {
+    fn find_fault(&self, is_full: bool, data_fails: bool) -> (DiskState, Option<DiskFault>) {
         match (is_full, self.log.hangs, self.data.hangs) {
-            (false, false, false) => (DiskState::Working, None),
+            (false, false, false) => (DiskState::Working, data_fails.then_some(DiskFault::DataFails)),
             (true, false, false) => (DiskState::Full, Some(DiskFault::LogFull)),
             // Its records wait for space.
             (true, true, _) => (DiskState::Hung, Some(DiskFault::LogFull)),
@@ -140,9 +128,10 @@ impl<L: PeerLinks> Peers<L> {
         let flush = Some(log.durable()).filter(|durable| *durable < store.replication.node().appended());
         watch.log.note(flush, elapsed_ms, watch.sync_ms.min(blocked_ms_max.unwrap_or(u64::MAX)));
         let data_writes = [self.epochs.writing_since_ms(), self.proof.writing_since_ms()];
-        watch.time_data_dir(data_writes.into_iter().flatten().min(), elapsed_ms, now_ms);
+        let data_limit_ms = watch.data_limit_ms(self.epochs.last_ms);
+        watch.data.note(data_writes.into_iter().flatten().min(), elapsed_ms, data_limit_ms);
 
-        let (state, fault) = watch.find_fault(is_full);
+        let (state, fault) = watch.find_fault(is_full, self.proof.has_failed());
         if std::mem::replace(&mut watch.state, state) != state {
             store.replication.queue(Event::Disk(state));
         }
@@ -150,6 +139,7 @@ impl<L: PeerLinks> Peers<L> {
             self.options.board.set_disk_fault(fault);
             log_fault(context, fault);
         }
+        log.set_quorum_full(store.replication.node().lacks_quorum_with_space());
         let is_stuck = match role.is_leader() {
             true => watch.log.hangs,
             false => blocked_ms_max.is_some_and(|limit_ms| watch.log.waited_ms() >= limit_ms),
@@ -167,6 +157,9 @@ fn log_fault(context: &TurnContext, fault: Option<DiskFault>) {
         Some(DiskFault::LogFull) => (&dirs.logs, "has no space", "It lets other servers win elections"),
         Some(DiskFault::LogHangs) => (&dirs.logs, "hangs", ABSTAINS),
         Some(DiskFault::DataHangs) => (&dirs.snapshots, "hangs", ABSTAINS),
+        Some(DiskFault::DataFails) => {
+            (&dirs.snapshots, "cannot be written", "It will exit at the next election")
+        }
     };
     log::warn!(
         "server {me} could not lead if it were elected: the disk of {} {state}. {effect}. No data is lost. Check that disk",
@@ -194,21 +187,11 @@ mod tests {
         }
     }
 
-    /// Danger: where each write of an epoch takes longer than syncLimit, every attempt to lead is given up.
+    /// Danger: where each write of an epoch takes longer than syncLimit, every attempt to lead is given up. Or a disk that
+    /// has hung once gets more time for its next hang.
     #[test]
-    fn slow_data_dir_hangs_only_once() {
-        let (mut watch, mut now_ms) = (DiskWatch::new(&ProtocolKeys::default()), 0);
-        let mut hangs = |duration_ms: u64| {
-            let mut has_hung = false;
-            let begun_ms = now_ms;
-            while now_ms <= begun_ms + duration_ms {
-                now_ms += 50;
-                watch.time_data_dir((now_ms <= begun_ms + duration_ms).then_some(begun_ms), 50, now_ms);
-                has_hung |= watch.data.hangs;
-            }
-            has_hung
-        };
-        let durations_ms = [9_000, 12_000, 12_000, 19_000, 12_000, 12_000, 21_000];
-        assert_eq!(durations_ms.map(&mut hangs), [false, true, false, false, false, false, true]);
+    fn only_a_slow_last_write_extends_the_limit_of_data_dir() {
+        let watch = DiskWatch::new(&ProtocolKeys::default());
+        assert_eq!([3, 6_000, 60_000].map(|last_ms| watch.data_limit_ms(last_ms)), [10_000, 12_000, 20_000]);
     }
 }

@@ -30,6 +30,8 @@ pub(super) struct EpochWriter {
     queue: VecDeque<(EpochFile, Epoch)>,
     /// The result of the first one, and when it began.
     running: Option<(Receiver<Result<(), EpochError>>, u64)>,
+    /// The duration of the last write.
+    pub(super) last_ms: u64,
 }
 
 impl EpochWriter {
@@ -62,7 +64,7 @@ impl EpochWriter {
                  affected. Check the disk of dataDir"
             );
         }
-        self.running = None;
+        (self.running, self.last_ms) = (None, elapsed_ms);
         self.queue.pop_front()
     }
 }

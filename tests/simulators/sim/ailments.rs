@@ -39,13 +39,16 @@ pub enum Ailment {
     CrashesAtEpoch,
     /// It crashes within 1 s of each start, and is restarted.
     CrashesSoon,
+    /// Connections to its quorum port get no answer. It also crashes within 5 s of each start, which erases its
+    /// memory of failed attempts.
+    DropsAndCrashes,
 }
 
 /// The records that fit into the preallocated part of a full disk's log.
 const RESERVE_RECORDS: usize = 150;
 
 impl Ailment {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::PortRejects,
         Self::PortDrops,
         Self::HandshakesFail,
@@ -58,11 +61,12 @@ impl Ailment {
         Self::DataDirHangs,
         Self::CrashesAtEpoch,
         Self::CrashesSoon,
+        Self::DropsAndCrashes,
     ];
 
     /// Whether only `initLimit` can end an attempt of this server to lead.
     pub const fn is_silent(self) -> bool {
-        matches!(self, Self::PortDrops | Self::LargePacketsLost)
+        matches!(self, Self::PortDrops | Self::LargePacketsLost | Self::DropsAndCrashes)
     }
 }
 
@@ -87,7 +91,7 @@ impl World {
                 state.records_max = state.disk.entries().len() + RESERVE_RECORDS;
             }
             Ailment::DiskHangs => self.servers[server].flush_us = Some(u64::MAX),
-            Ailment::CrashesSoon => self.plan_crash(server),
+            Ailment::CrashesSoon | Ailment::DropsAndCrashes => self.plan_crash(server),
             Ailment::PortRejects
             | Ailment::PortDrops
             | Ailment::HandshakesFail
@@ -99,10 +103,13 @@ impl World {
 
     /// Called at each start.
     pub fn plan_crash(&mut self, server: usize) {
-        if self.ails(server, Ailment::CrashesSoon) {
-            let delay_us = self.rng.between(5_000, 1_000_000);
-            self.after(delay_us, self.whom(server), What::Crash);
-        }
+        let life_us_max = match self.servers[server].ailment {
+            Some(Ailment::CrashesSoon) => 1_000_000,
+            Some(Ailment::DropsAndCrashes) => 5_000_000,
+            _ => return,
+        };
+        let delay_us = self.rng.between(5_000, life_us_max);
+        self.after(delay_us, self.whom(server), What::Crash);
     }
 
     /// Whether a dial of `server` cannot end in a link to `leader`.

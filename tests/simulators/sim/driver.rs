@@ -8,8 +8,8 @@ use super::{
     world::{Message, SYNC_LIMIT_TICKS, TICK_MS, What, World},
 };
 use bytes::Bytes;
-use zkfast_wire::{Packet, Zxid, quorum::ForwardedRequest};
-use zkfast_zab::{DiskState, Effect, EpochFile, Event, LinkId, MembersNotice, Node, Service, Trouble};
+use zkfast_wire::{Packet, Zxid, extension::DiskState, quorum::ForwardedRequest};
+use zkfast_zab::{Effect, EpochFile, Event, LinkId, MembersNotice, Node, Service, Trouble};
 
 /// Troubles that no fault explains: FIFO links and this leader never cause them. (`Zab.tla`: `ShouldNotBeTriggered`.)
 const IMPOSSIBLE: [Trouble; 5] = [

@@ -9,7 +9,8 @@ use super::{
     plan::{Fault, Loss},
     world::{Deed, INIT_LIMIT_TICKS, SYNC_LIMIT_TICKS, TICK_MS, What, Whom, World},
 };
-use zkfast_zab::{DiskState, Node, Quorum, Role, Service};
+use zkfast_wire::extension::DiskState;
+use zkfast_zab::{Node, Quorum, Role, Service};
 
 impl World {
     pub fn deed(&mut self, deed: Deed) -> Check {

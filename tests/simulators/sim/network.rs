@@ -31,7 +31,7 @@ impl World {
     }
 
     pub fn dialled(&mut self, server: usize, leader: usize, is_master: bool) -> Check {
-        if self.ails(leader, Ailment::PortDrops) {
+        if self.ails(leader, Ailment::PortDrops) || self.ails(leader, Ailment::DropsAndCrashes) {
             return Ok(());
         }
         let cut_off = self.blocked[server][leader]

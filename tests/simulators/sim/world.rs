@@ -19,10 +19,10 @@ use std::{
     collections::{BinaryHeap, VecDeque},
     rc::Rc,
 };
-use zkfast_wire::{Ensemble, Epoch, Notification, Packet, SessionId, Zxid};
+use zkfast_wire::{Ensemble, Epoch, Notification, Packet, SessionId, Zxid, extension::DiskState};
 use zkfast_zab::{
-    Config, DiskState, Effect, EpochFile, Event, Extensions, LinkId, Node, ProtocolKeys, RecoveredHistory,
-    Service, Trouble,
+    Config, Effect, EpochFile, Event, Extensions, LinkId, Node, ProtocolKeys, RecoveredHistory, Service,
+    Trouble,
 };
 
 /// tickTime of all servers: short, so that a schedule of seconds holds many elections.

@@ -368,6 +368,11 @@ impl Election {
             return None;
         }
         let is_followed = context.accepts(received.vote, step.now_ms);
+        if !is_followed && received.vote.zxid > Zxid::ZERO && context.floor.is_some() {
+            // The others may elect that candidate without this server, and send the result only on request.
+            self.resend_interval_ms = URGENT_INTERVAL_MS;
+            self.resend_at_ms = self.resend_at_ms.min(step.now_ms + context.config.finalize_wait_ms);
+        }
         let is_first_vote = self.received.get(&from).is_none_or(|last| last.state != ServerState::Looking);
         if received.election_epoch > self.clock {
             self.clock = received.election_epoch;

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
-    extension::PeerExtension,
+    extension::{DiskState, PeerExtension},
     quorum::{LEASE_SESSION, LearnerInfo},
     vote::ServerState,
 };
@@ -80,6 +80,8 @@ pub(crate) struct Leading {
     /// The learner that was last ordered to repair itself, and when.
     repair_order: Option<(LinkId, u64)>,
     checked_ms: u64,
+    /// Since when the voters that are up to date have been no quorum.
+    stalled_since_ms: Option<u64>,
 }
 
 impl Leading {
@@ -108,6 +110,7 @@ impl Leading {
             is_draining: false,
             repair_order: None,
             checked_ms: step.now_ms,
+            stalled_since_ms: None,
         };
         let outcome = leading.introduced(
             member,
@@ -238,7 +241,7 @@ impl Leading {
             (Stage::Active, Packet::Ping { zxid, touched }) if zxid >= PeerExtension::FIRST_ZXID => {
                 match PeerExtension::decode(zxid, touched.as_ref()) {
                     Some(PeerExtension::DigestDelta(delta)) => progress.digest_delta = Some(delta),
-                    Some(PeerExtension::DiskReport { has_space }) => progress.has_space = has_space,
+                    Some(PeerExtension::DiskReport(disk)) => progress.disk = Some(disk),
                     Some(reply @ (PeerExtension::Subscribe | PeerExtension::Echo { .. })) => {
                         self.heartbeats.receive(member, &self.links, (link, reply), step);
                     }
@@ -427,32 +430,57 @@ impl Leading {
     }
 
     /// Without a quorum of voters that have replied in time, another leader may lead already: stop (Q58, Q59).
-    fn hold_quorum(&self, member: &Replica, now_ms: u64) -> Outcome {
-        let is_present = |voter| {
-            voter == self.me
-                || self.links.follower(voter).is_some_and(|link| link.is_present(now_ms, &member.deadlines))
-        };
-        if member.members.decides(is_present) || Mutation::NeverStepsDown.is_on() {
+    ///
+    /// Voters that are not up to date count only for syncLimit. If this server's large packets are lost, they
+    /// connect again and again, and never catch up.
+    fn hold_quorum(&mut self, member: &Replica, now_ms: u64) -> Outcome {
+        let is_present = |link: &Progress| link.is_present(now_ms, &member.deadlines);
+        let is_heard = self.has_quorum(member, true, is_present);
+        let can_commit = self.has_quorum(member, true, |link| link.stage == Stage::Active);
+        self.stalled_since_ms = (!can_commit).then(|| self.stalled_since_ms.unwrap_or(now_ms));
+        let is_stalled =
+            self.stalled_since_ms.is_some_and(|since_ms| overdue(now_ms, since_ms, member.deadlines.sync));
+        if is_heard && !is_stalled || Mutation::NeverStepsDown.is_on() {
             Ok(())
         } else {
             Err(Trouble::QuorumLost)
         }
     }
 
-    /// Whether the others are a quorum without this server, and up to date.
-    pub(crate) fn is_dispensable(&self, member: &Replica) -> bool {
-        let is_active = |voter| self.links.follower(voter).is_some_and(|link| link.stage == Stage::Active);
-        self.is_established() && member.members.decides(is_active)
+    /// Whether the followers that pass `test` are a quorum, with this server if `counts_itself`.
+    fn has_quorum(&self, member: &Replica, counts_itself: bool, test: impl Fn(&Progress) -> bool) -> bool {
+        member.members.decides(|voter| match self.links.follower(voter) {
+            Some(link) => test(link),
+            None => voter == self.me && counts_itself,
+        })
     }
 
-    /// Whether the others are such a quorum, and have disk space. `assumes_space` stands for those that send no reports.
-    pub(crate) fn has_successors_with_space(&self, member: &Replica, assumes_space: bool) -> bool {
-        let has_space = |link: &Progress| {
-            if link.capabilities.has(Capabilities::DISK_REPORTS) { link.has_space } else { assumes_space }
-        };
-        let is_ready = |link: &Progress| link.stage == Stage::Active && has_space(link);
+    /// Whether the others are a quorum without this server, and up to date. Moreover, the voters whose disks do not
+    /// hang must be able to elect one of them.
+    pub(crate) fn is_dispensable(&self, member: &Replica) -> bool {
+        let is_active = |link: &Progress| link.stage == Stage::Active;
+        let can_vote = |link: &Progress| is_active(link) && link.disk != Some(DiskState::Hung);
         self.is_established()
-            && member.members.decides(|voter| self.links.follower(voter).is_some_and(is_ready))
+            && self.has_quorum(member, false, is_active)
+            && self.has_quorum(member, member.fitness.disk() != DiskState::Hung, can_vote)
+    }
+
+    /// Whether the others are a quorum that is up to date and has disk space. `assumes_space` stands for those that
+    /// send no reports.
+    pub(crate) fn has_successors_with_space(&self, member: &Replica, assumes_space: bool) -> bool {
+        let has_space = |link: &Progress| match link.disk {
+            Some(disk) => disk == DiskState::Working,
+            None => assumes_space && !link.capabilities.has(Capabilities::DISK_REPORTS),
+        };
+        self.is_established()
+            && self.has_quorum(member, false, |link| link.stage == Stage::Active && has_space(link))
+    }
+
+    /// Whether each quorum has a follower that reports a full disk.
+    pub(crate) fn lacks_quorum_with_space(&self, member: &Replica) -> bool {
+        let is_full =
+            |voter| self.links.follower(voter).is_some_and(|link| link.disk == Some(DiskState::Full));
+        !member.members.decides(|voter| !is_full(voter))
     }
 
     // Digests (`trust/repair.rs`)

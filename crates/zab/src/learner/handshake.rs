@@ -17,6 +17,9 @@ use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerIn
 /// The least time that counts as one failed dial, whatever the pause between two dials is.
 const TRY_MS_MIN: u64 = 100;
 
+/// For how long a leader without an election link may have been silent on its quorum port.
+const SILENCE_MS_MAX: u64 = 500;
+
 /// See [`MasterChoice::next`](crate::masters::MasterChoice::next). Only a leader's history can show whether this server's has diverged.
 fn choose_master(member: &mut Replica, leader: ServerId, now_ms: u64) -> Option<(ServerId, u64)> {
     // A leader may need an observer that is being promoted, and no master serves before that leader is established.
@@ -179,15 +182,22 @@ impl Learner {
         self.has_lost_peer &= peer != self.leader;
     }
 
-    /// An elected leader that fails on both ports has stopped. In a crash loop it would be back before the last
-    /// dial, and win again. An Apache server that a reconfig has named only restarts its listeners.
-    pub(crate) fn peer_down(&mut self, peer: ServerId) -> Outcome {
-        self.has_lost_peer |= peer == self.leader && !self.is_appointed;
-        let has_failed_dial = matches!(self.stage, Stage::Dialling { retry_at_ms: Some(_), .. });
-        if self.has_lost_peer && has_failed_dial && self.master.is_none() {
-            return Err(Trouble::Unreachable);
+    /// An elected leader that fails on both ports has stopped. In a crash loop it would be back before this server
+    /// gives up, and win again. An Apache server that a reconfig has named only restarts its listeners.
+    pub(crate) fn peer_down(&mut self, peer: ServerId, now_ms: u64) -> Outcome {
+        if peer != self.leader || self.is_appointed || self.master.is_some() {
+            return Ok(());
         }
-        Ok(())
+        self.has_lost_peer = true;
+        let has_failed = match self.stage {
+            Stage::Dialling { retry_at_ms: Some(_), .. } => true,
+            Stage::Dialling { .. } | Stage::AwaitLeaderInfo | Stage::AwaitPlan | Stage::CatchingUp(_) => {
+                overdue(now_ms, self.received_ms, SILENCE_MS_MAX)
+            }
+            // A leader has nothing to send while this server writes to its disk.
+            _ => false,
+        };
+        if has_failed { Err(Trouble::Unreachable) } else { Ok(()) }
     }
 
     pub(crate) fn down(&mut self, member: &mut Replica, link: LinkId, step: &mut Step) -> Outcome {

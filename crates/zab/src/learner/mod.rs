@@ -4,7 +4,7 @@
 use crate::{
     deadlines::overdue,
     effect::{Effect, EpochFile, Service, Step, Trouble},
-    event::{DiskState, LinkId},
+    event::LinkId,
     extensions::capabilities::Capabilities,
     learner::catch_up::{CatchUp, log_proposal},
     masters::MasterChoice,
@@ -353,7 +353,7 @@ impl Learner {
         member.history.commit(committed, effects);
         self.report_disk(member, effects);
         member.voting.note_established(self.epoch);
-        member.fitness.note_following();
+        member.fitness.note_following(self.received_ms, member.deadlines.sync);
         member.clients.note_followed(self.leader, self.epoch);
         member.masters.iter_mut().for_each(MasterChoice::note_served);
         let service = if self.observes { Service::Observing } else { Service::Following };
@@ -370,11 +370,10 @@ impl Learner {
         Ok(())
     }
 
-    /// Reports whether this server could take the place of a leader whose disk is full.
+    /// Reports the state of the disks, by which the leader decides whether to step down or to refuse writes.
     pub(crate) fn report_disk(&self, member: &Replica, effects: &mut Vec<Effect>) {
         if self.capabilities.has(Capabilities::DISK_REPORTS) {
-            let has_space = member.fitness.disk() == DiskState::Working;
-            self.send(PeerExtension::DiskReport { has_space }.packet(), effects);
+            self.send(PeerExtension::DiskReport(member.fitness.disk()).packet(), effects);
         }
     }
 

@@ -7,7 +7,8 @@
 //! has ended, and while its log disk is full. An unfit member lets the others stand, and stands again if they
 //! reach no result. Safety depends on none of this: discovery counts only followers that are not ahead.
 
-use crate::{effect::Trouble, event::DiskState};
+use crate::effect::Trouble;
+use zkfast_wire::extension::DiskState;
 
 /// How long in total an unfit member waits while the voters are looking and agree on no candidate.
 const STALLED_MS_MAX: u64 = 2000;
@@ -15,6 +16,9 @@ const STALLED_MS_MAX: u64 = 2000;
 /// The same if their reports show that no other candidate can win. It is not 0, so that the member which
 /// failed last is the last to stand again: the others have used up some of their time.
 const DEADLOCKED_MS_MAX: u64 = 200;
+
+/// A leader that can commit nothing loses its role within two syncLimits.
+const PROBATION_SYNC_LIMITS: u64 = 3;
 
 /// An election's chance of a result without this member as a candidate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +35,8 @@ pub(crate) enum Outlook {
 pub(crate) struct Fitness {
     /// Why its last leadership or candidacy ended, until it has served under another leader.
     ended_by: Option<Trouble>,
+    /// If it serves under another leader until then, its failure is forgotten.
+    fit_at_ms: Option<u64>,
     disk: DiskState,
     /// The time for which elections have stalled since then.
     stalled_ms: u64,
@@ -61,17 +67,26 @@ impl Fitness {
         self.restart((!is_routine).then_some(because));
     }
 
-    /// This member serves under another leader.
-    pub(crate) const fn note_following(&mut self) {
-        self.restart(None);
+    /// This member begins to serve under another leader. After a failure it must do so for [`PROBATION_SYNC_LIMITS`].
+    /// Otherwise two sick members would take turns, and each would be fit after the other's short epoch.
+    pub(crate) fn note_following(&mut self, now_ms: u64, sync_ms: u64) {
+        self.restart(self.ended_by.filter(|because| *because != Trouble::HandedOver));
+        self.fit_at_ms = Some(now_ms + PROBATION_SYNC_LIMITS * sync_ms);
+        if self.disk == DiskState::Working && self.ended_by.is_some() {
+            // It comes before the member that fails next, and causes no delay if it alone can lead.
+            self.stalled_ms = DEADLOCKED_MS_MAX;
+        }
     }
 
     const fn restart(&mut self, ended_by: Option<Trouble>) {
-        (self.ended_by, self.stands_again) = (ended_by, false);
+        (self.ended_by, self.fit_at_ms, self.stands_again) = (ended_by, None, false);
         (self.stalled_ms, self.looking_ms) = (0, 0);
     }
 
-    pub(crate) const fn begin_election(&mut self) {
+    pub(crate) fn begin_election(&mut self, now_ms: u64) {
+        if self.fit_at_ms.take().is_some_and(|at_ms| now_ms >= at_ms) {
+            self.restart(None);
+        }
         self.looking_ms = 0;
     }
 

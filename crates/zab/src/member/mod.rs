@@ -8,7 +8,6 @@ use crate::{
     effect::{Effect, Step, Trouble},
     election::discovery::StateSummary,
     election::{ElectionContext, Pauses, Vote},
-    event::DiskState,
     extensions::Extensions,
     extensions::capabilities::Capabilities,
     masters::MasterChoice,
@@ -25,7 +24,10 @@ use crate::{
 use bytes::Bytes;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
-    Epoch, Notification, ServerId, ServerLines, Zxid, extension::Remark, txn::new_members, vote::ServerState,
+    Epoch, Notification, ServerId, ServerLines, Zxid,
+    extension::{DiskState, Remark},
+    txn::new_members,
+    vote::ServerState,
 };
 
 mod clients;

@@ -30,12 +30,15 @@ pub(crate) struct Voting {
     round: i64,
     peers_up: BTreeSet<ServerId>,
     candidate_epochs: BTreeMap<ServerId, Epoch>,
+    /// The roles begun since this server last served clients.
     failed_roles: u32,
     role_began_ms: u64,
     /// Local failures since this server last began to serve.
     local_failures: u32,
     rejoin_at_ms: u64,
     deposed: Option<Leadership>,
+    /// After a handover: until when this server waits to serve under a successor.
+    handover_until_ms: Option<u64>,
     /// When a leader was last found to be slow.
     slow_leader_ms: Option<u64>,
     next_observer_reply_ms: u64,
@@ -53,6 +56,7 @@ impl Voting {
             local_failures: 0,
             rejoin_at_ms: 0,
             deposed: None,
+            handover_until_ms: None,
             slow_leader_ms: None,
             next_observer_reply_ms: 0,
         }
@@ -87,6 +91,19 @@ impl Voting {
     pub(crate) const fn note_established(&mut self, epoch: Epoch) {
         (self.vote.peer_epoch, self.deposed) = (epoch, None);
         (self.local_failures, self.rejoin_at_ms) = (0, 0);
+        self.handover_until_ms = None;
+    }
+
+    pub(crate) const fn await_successor(&mut self, until_ms: u64) {
+        self.handover_until_ms = Some(until_ms);
+    }
+
+    pub(crate) const fn awaits_successor(&self) -> bool {
+        self.handover_until_ms.is_some()
+    }
+
+    pub(crate) fn end_overdue_handover(&mut self, now_ms: u64) {
+        self.handover_until_ms.take_if(|until_ms| now_ms >= *until_ms);
     }
 
     /// The leadership that a quorum has ended, until this server serves again.
@@ -142,11 +159,6 @@ impl Voting {
     }
 
     // Backoff
-
-    /// The roles begun since this server last served clients.
-    pub(crate) const fn failed_roles(&self) -> u32 {
-        self.failed_roles
-    }
 
     pub(crate) const fn role_began_ms(&self) -> u64 {
         self.role_began_ms

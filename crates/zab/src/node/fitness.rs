@@ -1,17 +1,25 @@
 //! The events that change a member's [`Fitness`](crate::member::fitness::Fitness), in every role.
 
-use super::{Looking, MemberState, recovery::review_vote};
+use super::{Looking, MemberState, Node, State, recovery::review_vote};
 use crate::{
     effect::{Effect, Step, Trouble},
-    event::DiskState,
     extensions::silence::TICK_GAP_MS_MAX,
     member::{FOLLOW_MS_MAX, Outcome, Replica},
 };
-use zkfast_wire::{Notification, ServerId};
+use zkfast_wire::{Notification, ServerId, extension::DiskState};
 
 /// The rounds that a candidate may lose although it had votes. One is lost whenever a server with a later
 /// round joins.
 const LOST_ROUNDS_MAX: u32 = 1;
+
+impl Node {
+    /// Whether this server leads, and each quorum has a follower whose disk is full. The driver then refuses writes.
+    /// Otherwise those followers would drop out, and reads would stop too.
+    #[doc(hidden)]
+    pub fn lacks_quorum_with_space(&self) -> bool {
+        matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.lacks_quorum_with_space(member))
+    }
+}
 
 /// See [`Event::Disk`](crate::Event::Disk).
 pub(super) fn set_disk(

@@ -381,18 +381,12 @@ impl Node {
         matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.is_dispensable(member))
     }
 
-    /// Whether a [handover](Event::HandOver) is under way. It ends when this server serves under its successor or
-    /// stands again, when too few other voters are left, or after one attempt for each voter.
+    /// Whether a [handover](Event::HandOver) is under way. It ends when this server serves again, when too few other
+    /// voters are left, or after two initLimits, which leaves time for one failed attempt.
     pub fn is_handing_over(&self) -> bool {
         let State::Member(member, state) = &self.state else { return false };
-        let awaits_successor = member.fitness.has_handed_over()
-            && member.are_others_a_quorum()
-            && (member.voting.failed_roles() as usize) < member.members.voters().len();
-        match state {
-            MemberState::Leading(leading) => leading.is_draining() && member.are_others_a_quorum(),
-            MemberState::Looking(_) => awaits_successor,
-            MemberState::Learning(learner) => awaits_successor && !learner.is_active(),
-        }
+        let is_draining = matches!(state, MemberState::Leading(leading) if leading.is_draining());
+        (is_draining || member.voting.awaits_successor()) && member.are_others_a_quorum()
     }
 
     /// The last transaction handed to the log.
@@ -507,7 +501,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             match state {
                 // This peer may have been the last one that the round waited for.
                 MemberState::Looking(_) => tick(member, state, step),
-                MemberState::Learning(learner) => learner.peer_down(peer),
+                MemberState::Learning(learner) => learner.peer_down(peer, step.now_ms),
                 MemberState::Leading(_) => Ok(()),
             }
         }
@@ -605,6 +599,7 @@ fn step_learning(member: &mut Replica, learner: &mut Learner, event: Event, step
 
 fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Step) -> Outcome {
     member.succession.close_overdue(step);
+    member.voting.end_overdue_handover(step.now_ms);
     members::tick(member, state, step);
     fitness::tick(member, state, step);
     match state {

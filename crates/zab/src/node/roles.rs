@@ -5,12 +5,12 @@ use crate::{
     deadlines::overdue,
     effect::{Effect, Step, Trouble},
     election::{Elected, Election, Vote},
-    event::{DiskState, LinkId},
+    event::LinkId,
     leader::Leading,
     learner::Learner,
     member::{Outcome, Replica},
 };
-use zkfast_wire::{ServerId, quorum::LearnerInfo};
+use zkfast_wire::{ServerId, extension::DiskState, quorum::LearnerInfo};
 
 /// How long a vote for a server that is no voter here lasts: several attempts of that server to lead.
 const STRANGER_MS_MAX: u64 = 8000;
@@ -18,7 +18,7 @@ const STRANGER_MS_MAX: u64 = 8000;
 /// Opens an election.
 pub(super) fn look(member: &mut Replica, because: Trouble, step: &mut Step) -> MemberState {
     step.effects.push(Effect::Look { because });
-    member.fitness.begin_election();
+    member.fitness.begin_election(step.now_ms);
     let election = open_round(member, step);
     let mut looking = Looking {
         election,
@@ -67,6 +67,9 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: Trou
             }
             leading.close_all(because, step.effects);
             member.fitness.note_end(because);
+            if because == Trouble::HandedOver {
+                member.voting.await_successor(step.now_ms + 2 * member.deadlines.init);
+            }
             let suspends = because == Trouble::Rollover
                 || matches!(because, Trouble::HandedOver | Trouble::Reconfigured | Trouble::Deposed)
                     && member.extensions.keeps_connections;

@@ -11,6 +11,7 @@ use crate::{
 use std::collections::VecDeque;
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
+    extension::DiskState,
     quorum::{LEASE_SESSION, LearnerInfo},
 };
 
@@ -62,8 +63,8 @@ pub(crate) struct Progress {
     pub(crate) has_promised: bool,
     /// Its last digest report: see [`crate::trust::repair`].
     pub(crate) digest_delta: Option<i64>,
-    /// Its last disk report; false before the first.
-    pub(crate) has_space: bool,
+    /// Its last report about its disks.
+    pub(crate) disk: Option<DiskState>,
     pub(crate) acked: Zxid,
     /// When NEWLEADER was queued for it.
     pub(crate) new_leader_ms: u64,
@@ -88,7 +89,7 @@ impl Progress {
             capabilities: Capabilities::NONE,
             has_promised: false,
             digest_delta: None,
-            has_space: false,
+            disk: None,
             acked: Zxid::ZERO,
             new_leader_ms: now_ms,
             followed_ms: None,

@@ -6,7 +6,14 @@ use crate::{
     pipeline::{options::LogDisk, owners::Owners, peers::Peers, replication::Replication},
     runtime::background::BackgroundTask,
 };
-use std::path::Path;
+use std::{
+    io,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 use zkfast_storage::proven;
 use zkfast_wire::Zxid;
 
@@ -20,6 +27,8 @@ pub(in crate::pipeline::peers) struct Proof {
     stored: Option<Zxid>,
     next_ms: u64,
     was_idle: bool,
+    /// The last write on that thread has failed. It is repeated even if the zxid is the same.
+    has_failed: Arc<AtomicBool>,
     /// The thread of the last write, and when it began.
     writer: Option<(BackgroundTask, u64)>,
 }
@@ -34,13 +43,18 @@ impl<L: PeerLinks> Peers<L> {
             proof.next_ms = 0;
         }
         let is_writing = proof.writing_since_ms().is_some();
-        if proof.stored == Some(committed) || committed == Zxid::ZERO || now_ms < proof.next_ms || is_writing
-        {
+        let is_stored = proof.stored == Some(committed) && !proof.has_failed();
+        if is_stored || committed == Zxid::ZERO || now_ms < proof.next_ms || is_writing {
             return;
         }
         proof.next_ms = now_ms + WRITE_EVERY_MS;
-        let directory = context.options.dirs.snapshots.clone();
-        match self.tasks.start("proof", move || store_committed(&directory, committed)) {
+        let (directory, has_failed) = (context.options.dirs.snapshots.clone(), Arc::clone(&proof.has_failed));
+        let write = move || {
+            let written = proven::write(&directory, committed);
+            let failed_before = has_failed.swap(written.is_err(), Relaxed);
+            written.err().filter(|_| !failed_before).iter().for_each(|error| log_failure(&directory, error));
+        };
+        match self.tasks.start("proof", write) {
             Ok(writer) => (proof.writer, proof.stored) = (Some((writer, now_ms)), Some(committed)),
             Err(error) => {
                 log::warn!(
@@ -53,6 +67,10 @@ impl<L: PeerLinks> Peers<L> {
 }
 
 impl Proof {
+    pub(in crate::pipeline::peers) fn has_failed(&self) -> bool {
+        self.has_failed.load(Relaxed)
+    }
+
     pub(in crate::pipeline::peers) fn writing_since_ms(&self) -> Option<u64> {
         self.writer.as_ref().filter(|(writer, _)| !writer.is_finished()).map(|(_, begun_ms)| *begun_ms)
     }
@@ -63,7 +81,7 @@ impl Proof {
             // It logs its own errors.
             let _ = writer.join();
         }
-        if self.stored.replace(committed) != Some(committed) {
+        if self.stored.replace(committed) != Some(committed) || self.has_failed() {
             store_committed(directory, committed);
         }
     }
@@ -78,9 +96,13 @@ pub(in crate::pipeline) fn storable(replication: &Replication, durable: Zxid) ->
 
 pub(crate) fn store_committed(directory: &Path, zxid: Zxid) {
     if let Err(error) = proven::write(directory, zxid) {
-        log::warn!(
-            "cannot store the last committed zxid in {}: {error}. No data is affected",
-            directory.display()
-        );
+        log_failure(directory, &error);
     }
+}
+
+fn log_failure(directory: &Path, error: &io::Error) {
+    log::warn!(
+        "cannot store the last committed zxid in {}: {error}. No data is affected",
+        directory.display()
+    );
 }

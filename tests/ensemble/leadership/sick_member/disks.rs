@@ -16,6 +16,7 @@ use support::{
     small_disk::{Medium, SmallDisk},
 };
 use zkfast_procfs::ProcessStat;
+use zkfast_wire::ErrorCode;
 
 /// Some segments of the log, each of 8 MiB.
 const DISK_MEBIBYTES: u32 = 48;
@@ -78,6 +79,50 @@ fn restart_succeeds_beside_a_full_log_disk() {
 #[ignore = "needs namespaces"]
 fn handover_succeeds_beside_a_full_log_disk() {
     beside_full_log_disk(Trigger::Handover);
+}
+
+/// Danger: the leader has space, and goes on until its followers cannot write. They drop out, and reads stop too.
+#[test]
+#[ignore = "needs namespaces"]
+fn reads_go_on_while_both_followers_are_full() {
+    let shape = Shape::with(&["autopurge.purgeInterval=0"]);
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape);
+    let mut disks = Vec::new();
+    cluster.launch(2);
+    for index in [0, 1] {
+        let Some(disk) = SmallDisk::mount(cluster.home(index), Medium::Tmpfs, DISK_MEBIBYTES, "rw") else {
+            return;
+        };
+        cluster.launch_behind(index, disk.launcher(), &disk.file("myid"));
+        cluster.await_modes("the member with space leads", |modes| modes[2].as_deref() == Some("leader"));
+        disks.push(disk);
+    }
+    cluster.await_all();
+    let mut client = cluster.server(0).client(LONG_SESSION_MS);
+    disks.iter().for_each(|disk| _ = disk.fill("filler", DISK_BYTES));
+    let refusal = (0..10_000).find_map(|_| client.set("/", &vec![7; 16 << 10], -1).err());
+    assert_eq!(refusal, Some(ErrorCode::SYSTEM_ERROR.0));
+    cluster.server(2).await_log(&["WARN", "no quorum has space"]);
+    client.exists("/", false).expect("reads go on");
+    fs::remove_file(disks[0].file("filler")).expect("free space");
+    await_that("writes resume", || client.set("/", b"", -1).is_ok());
+}
+
+/// Danger: nothing shows that a member will exit at the next election, because it cannot store an epoch.
+#[test]
+fn unwritable_data_dir_is_reported_until_it_works() {
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], shape());
+    let mut writer = Writer::new(&cluster, &HEALTHY);
+    // Root can write to a read-only directory, but cannot replace a directory by a file.
+    let file = cluster.data_dir(SICK).join("version-2/committedZxid");
+    await_that("the file is replaced", || {
+        let _ = fs::remove_file(&file);
+        fs::create_dir(&file).is_ok()
+    });
+    writer.write_once();
+    await_warning(&cluster, "data_fails", "its dataDir cannot be written");
+    fs::remove_dir(&file).expect("the directory");
+    cluster.server(SICK).await_log(&["the disks of server 3 work again"]);
 }
 
 /// Danger: a member that could not store a snapshot pauses on although it has space again. It has no vote until it is refilled,

@@ -94,7 +94,9 @@ fn assert_healthy_pair_serves(cluster: &mut Cluster, mut writer: Writer, trigger
             let begun = Instant::now();
             let mut command = begin_handover(cluster, leader);
             writer.assert_writes_resume(begun, limit);
-            command.ended();
+            // The command stops waiting after a few seconds.
+            let is_quick = begun.elapsed() < RESUMES_WITHIN;
+            assert!(command.ended().success() || !is_quick, "handover reports a failure");
         }
     }
     writer.finish(cluster);
