@@ -98,7 +98,7 @@ fn failed_candidate_follows_a_shorter_history_without_voting_for_it() {
 #[test]
 fn failed_candidate_stands_again_if_the_others_elect_nobody() {
     for (third, expected_ms) in
-        [("is down", 200), ("is silent", 2000), ("has a leader", 22_000), ("abstains", 2000)]
+        [("is down", 0), ("is silent", 2000), ("has a leader", 22_000), ("abstains", 0)]
     {
         let mut story = failed(&[z(1, 1), z(1, 2)]);
         story.receives_now(FIRST, FIRST, z(1, 1), Looking);
@@ -107,7 +107,10 @@ fn failed_candidate_stands_again_if_the_others_elect_nobody() {
             "has a leader" => story.receives_in(1, OTHER, ME, z(1, 2), Following),
             "abstains" => {
                 story.receives_in(1, OTHER, ME, z(1, 2), Following);
-                story.receives_now(OTHER, OTHER, Zxid(-1), Looking);
+                let mut notification = story.notification();
+                (notification.leader, notification.zxid) = (OTHER, Zxid(-1));
+                notification.config = Some("version=0\n#health 3 intact 1 100000002 0 0".into());
+                story.on(Event::Notification { from: OTHER, notification });
             }
             _ => {}
         }
@@ -214,7 +217,7 @@ fn member_with_a_full_disk_stands_only_as_the_last_resort() {
     story.on(Event::Disk(DiskState::Full));
     assert_eq!(story.vote(), UNFIT);
     story.receives_now(FIRST, FIRST, z(1, 1), Looking);
-    assert_eq!(story.stands_after_ms(z(1, 2)), 200);
+    assert_eq!(story.stands_after_ms(z(1, 2)), 0);
 }
 
 /// Danger: a candidate waits until initLimit for a follower that cannot store its promise.

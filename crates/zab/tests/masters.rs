@@ -322,3 +322,13 @@ fn observer_leaves_a_master_that_leads_for_a_follower() {
     assert_eq!(story.node.role(), Role::Observing { leader: winner, active: false });
     assert!(story.node.observer_master().is_some_and(|master| master != winner));
 }
+
+/// Danger: the chosen master is a deposed leader that is cut off. The observer takes it for its leader, and reports
+/// that the histories have diverged.
+#[test]
+fn observer_passes_over_a_master_that_leads_in_an_old_epoch() {
+    let mut story = observer(0);
+    story.on(Event::Up { link: LINK, dialled: story.node.observer_master() });
+    story.packet(Packet::LeaderInfo { epoch: Epoch(0), protocol_version: 0x17a67 });
+    assert!(story.asks(&Effect::Look { because: Trouble::MasterBehind }));
+}

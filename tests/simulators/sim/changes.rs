@@ -71,6 +71,21 @@ fn a_change_without_a_quorum_is_dropped(mut story: Story) -> Check {
     story.end()
 }
 
+/// The leader dies while it promotes an observer. The followers have logged that, so the next leader needs the observer.
+fn a_promoted_observer_completes_the_quorum(mut story: Story) -> Check {
+    let (leader, others) = first_three(&story);
+    let mut next = voters(&[0, 1, 2]);
+    next.members.push(line(3, 2888, true));
+    assert!(story.world.propose(leader, next)?);
+    story.pass(100_000)?;
+    story.world.block(|_, to| to == leader);
+    assert!(story.world.propose(leader, voters(&[0, 1, 2, 3]))?);
+    story.pass(10_000)?;
+    story.world.kill(leader);
+    story.until("a leader", |world| others.iter().any(|server| world.leader() == Some(*server)))?;
+    story.end()
+}
+
 /// Without `reconfigEnabled`, one of three is restarted with five lines beside two new servers, out of sight of the other two.
 fn a_rolling_restart_makes_no_second_majority(mut story: Story) -> Check {
     let (leader, others) = first_three(&story);
@@ -113,10 +128,11 @@ fn a_leader_with_the_old_lines_keeps_the_transition_open(mut story: Story) -> Ch
 #[test]
 fn reconfig_scenarios_pass_only_with_their_safeguards() {
     type Tale = fn(Story) -> Check;
-    let stories: [(Tale, bool, Mutation); 5] = [
+    let stories: [(Tale, bool, Mutation); 6] = [
         (two_of_three_are_cut_off, true, Mutation::OldQuorumIgnored),
         (a_leader_returns_with_an_unseen_change, true, Mutation::JoinNeedsBothQuorums),
         (a_change_without_a_quorum_is_dropped, true, Mutation::AbandonedChangeStands),
+        (a_promoted_observer_completes_the_quorum, true, Mutation::PromotedObserverIgnored),
         (a_rolling_restart_makes_no_second_majority, false, Mutation::HandEditTrusted),
         (a_leader_with_the_old_lines_keeps_the_transition_open, false, Mutation::TransitionEndsEarly),
     ];

@@ -260,9 +260,14 @@ impl World {
         }
         let copies = 1 + usize::from(self.faults_on && self.rng.chance(3));
         for _ in 0..copies {
-            let latency_us = self.latency_us();
+            let mut at_us = self.now_us + self.latency_us();
+            // The time limits of the liveness mode hold for connections that keep the order, as TCP does.
+            if !self.plan.ailments.is_empty() {
+                at_us = at_us.max(self.notified_at_us[from][to]);
+                self.notified_at_us[from][to] = at_us;
+            }
             let whom = self.whom(to);
-            self.after(latency_us, whom, What::Heard { from, notification: notification.clone() });
+            self.at(at_us, whom, What::Heard { from, notification: notification.clone() });
         }
     }
 }

@@ -53,13 +53,13 @@ fn every_mutation_is_caught() {
     for mutation in Mutation::OF_ZAB.iter().copied().filter(|mutation| !told.contains(mutation)) {
         // Rare ones are looked for where they were found once.
         let from = match mutation {
-            Mutation::EpochBeforeHistory => 20_600,
+            Mutation::EpochBeforeHistory => 22_007,
             Mutation::AcceptedEpochNotSaved => 10_905,
             Mutation::CommittedGivenUp => 18_727,
-            Mutation::AcksOutliveLink => 1_640,
-            Mutation::EpochNotCompared => 3_451,
-            Mutation::ProvenForgotten => 18_447,
-            Mutation::LeaderVouchesEarly => 323,
+            Mutation::AcksOutliveLink => 2_687,
+            Mutation::EpochNotCompared => 3_735,
+            Mutation::ProvenForgotten => 18_987,
+            Mutation::LeaderVouchesEarly => 1_035,
             _ => 0,
         };
         // Only the loss of most disks shows these.
@@ -166,8 +166,7 @@ fn no_rolling_change_breaks_an_invariant() {
 }
 
 /// The precautions of changing members, each with a seed that was found to notice it.
-const OF_MEMBERS: [(Mutation, u64); 8] = [
-    (Mutation::PromotedObserverIgnored, 9_598),
+const OF_MEMBERS: [(Mutation, u64); 7] = [
     (Mutation::NewQuorumIgnored, 3),
     (Mutation::OldQuorumIgnored, 3),
     (Mutation::LoggedMembersForgotten, 12),
@@ -178,7 +177,8 @@ const OF_MEMBERS: [(Mutation, u64); 8] = [
 ];
 
 /// Those that have stories in `changes`.
-const TOLD_OF_MEMBERS: [Mutation; 4] = [
+const TOLD_OF_MEMBERS: [Mutation; 5] = [
+    Mutation::PromotedObserverIgnored,
     Mutation::JoinNeedsBothQuorums,
     Mutation::AbandonedChangeStands,
     Mutation::HandEditTrusted,

@@ -240,6 +240,8 @@ pub struct World {
     pub checks: Checks,
     /// Whether two servers have had an election connection since both were started.
     pub linked: Vec<Vec<bool>>,
+    /// When the last notification from one server to another arrives.
+    pub notified_at_us: Vec<Vec<u64>>,
     pub faults_on: bool,
     /// Voters that stay dead for good: the others are a quorum, and must do without them.
     pub down: Vec<usize>,
@@ -280,6 +282,7 @@ impl World {
             blocked: vec![vec![false; servers]; servers],
             checks: Checks::new(ensemble.clone(), plan.first_counter),
             linked: vec![vec![false; servers]; servers],
+            notified_at_us: vec![vec![0; servers]; servers],
             faults_on: true,
             down: Vec::new(),
             next_payload: 1,

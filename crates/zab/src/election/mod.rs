@@ -131,6 +131,8 @@ pub(crate) struct ElectionContext<'a> {
     pub(crate) members: &'a Membership,
     /// Peers with a live election link.
     pub(crate) peers_up: &'a BTreeSet<ServerId>,
+    /// Those of them that will not vote.
+    pub(crate) abstaining: &'a BTreeSet<ServerId>,
     /// Leaders that this server would not follow: it does not vote for them.
     pub(crate) refused: &'a RefusedLeaders,
     /// The last leader, if a quorum has missed it.
@@ -165,7 +167,9 @@ impl ElectionContext<'_> {
 
     /// Whether a vote can be expected from this peer. The link to a silent leader stays up.
     fn is_alive(&self, peer: ServerId) -> bool {
-        self.peers_up.contains(&peer) && self.deposed.is_none_or(|deposed| deposed.leader != peer)
+        self.peers_up.contains(&peer)
+            && !self.abstaining.contains(&peer)
+            && self.deposed.is_none_or(|deposed| deposed.leader != peer)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Election, ElectionContext, Vote};
 use crate::{member::fitness::Outlook, trust::ballot::Electorate};
-use zkfast_wire::{Notification, ServerId, vote::ServerState};
+use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
 
 impl Election {
     pub(crate) fn outlook(&self, context: &ElectionContext<'_>, electorate: &Electorate<'_>) -> Outlook {
@@ -21,12 +21,17 @@ impl Election {
         {
             return Outlook::Open;
         }
-        let best = votes().map(|vote| vote.summary()).max();
+        let best = votes().filter(|vote| members.is_electable(vote.leader)).map(|vote| vote.summary()).max();
         let may_agree = |voter| match vote_of(voter) {
             Some(_) => electorate.present.get(&voter).is_none_or(|health| Some(health.owes()) <= best),
             None => context.is_alive(voter),
         };
-        if members.decides(may_agree) { Outlook::Stalled } else { Outlook::Deadlocked }
+        if members.decides(may_agree) {
+            return Outlook::Stalled;
+        }
+        let is_unfit = |vote: Vote| vote.zxid == Zxid::ZERO && vote.peer_epoch <= Epoch(0);
+        let has_rival = votes().any(|vote| vote.leader != context.config.server && is_unfit(vote));
+        if has_rival { Outlook::Deadlocked } else { Outlook::Indispensable }
     }
 
     /// Whether `notification` ends a round in which another voter has voted for this server.

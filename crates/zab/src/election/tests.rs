@@ -35,6 +35,7 @@ impl Fixture {
             is_empty: false,
             rejoin_at_ms: 0,
             is_disk_hung: false,
+            abstaining: &BTreeSet::new(),
         };
         act(&context, &mut self.effects)
     }

@@ -188,7 +188,10 @@ impl Learner {
             Stage::AwaitLeaderInfo => match packet {
                 Packet::LeaderInfo { epoch, protocol_version } => {
                     self.capabilities = Capabilities::from_version(protocol_version);
-                    self.identify_leader(member, step.effects);
+                    // A former leader that is cut off still answers as one, with its old epoch.
+                    if epoch >= member.epochs.current() {
+                        self.identify_leader(member, step.effects);
+                    }
                     self.leader_info(member, epoch, step)
                 }
                 _ => Err(Trouble::OutOfPhase),

@@ -29,6 +29,8 @@ pub(crate) enum Outlook {
     Stalled,
     /// Moreover, no candidate has the history that a quorum demands.
     Deadlocked,
+    /// Moreover, no other voter is unfit. So only this member can lead.
+    Indispensable,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -43,6 +45,8 @@ pub(crate) struct Fitness {
     /// The time for which it has been unfit in the present election.
     looking_ms: u64,
     stands_again: bool,
+    /// It has failed at least twice in a row, so it always waits for [`STALLED_MS_MAX`].
+    has_failed_again: bool,
     /// In this shortage of disk space, the member has already handed over to voters that report nothing.
     has_assumed_space: bool,
 }
@@ -64,7 +68,9 @@ impl Fitness {
             because,
             Trouble::Rollover | Trouble::OldEpoch | Trouble::Reconfigured | Trouble::OtherMembers
         );
+        let has_failed_before = self.ended_by.is_some();
         self.restart((!is_routine).then_some(because));
+        self.has_failed_again = has_failed_before && !is_routine;
     }
 
     /// This member begins to serve under another leader. After a failure it must do so for [`PROBATION_SYNC_LIMITS`].
@@ -73,14 +79,14 @@ impl Fitness {
         self.restart(self.ended_by.filter(|because| *because != Trouble::HandedOver));
         self.fit_at_ms = Some(now_ms + PROBATION_SYNC_LIMITS * sync_ms);
         if self.disk == DiskState::Working && self.ended_by.is_some() {
-            // It comes before the member that fails next, and causes no delay if it alone can lead.
+            // It stands again before the member that fails next.
             self.stalled_ms = DEADLOCKED_MS_MAX;
         }
     }
 
     const fn restart(&mut self, ended_by: Option<Trouble>) {
         (self.ended_by, self.fit_at_ms, self.stands_again) = (ended_by, None, false);
-        (self.stalled_ms, self.looking_ms) = (0, 0);
+        (self.stalled_ms, self.looking_ms, self.has_failed_again) = (0, 0, false);
     }
 
     pub(crate) fn begin_election(&mut self, now_ms: u64) {
@@ -99,8 +105,9 @@ impl Fitness {
         }
         let has_waited = match outlook {
             Outlook::Open => false,
-            Outlook::Stalled => self.stalled_ms >= STALLED_MS_MAX,
-            Outlook::Deadlocked => self.stalled_ms >= DEADLOCKED_MS_MAX,
+            Outlook::Indispensable => true,
+            Outlook::Deadlocked if !self.has_failed_again => self.stalled_ms >= DEADLOCKED_MS_MAX,
+            Outlook::Deadlocked | Outlook::Stalled => self.stalled_ms >= STALLED_MS_MAX,
         };
         self.stands_again |= has_waited || self.looking_ms >= init_ms + STALLED_MS_MAX;
     }
@@ -142,13 +149,26 @@ mod tests {
     /// Danger: the rule prevents an election that needs this member as its leader.
     #[test]
     fn unfit_member_stands_again_with_any_outlook() {
-        for (outlook, expected_ms) in
-            [(Outlook::Deadlocked, 200), (Outlook::Stalled, 2000), (Outlook::Open, 22_000)]
-        {
+        for (outlook, expected_ms) in [
+            (Outlook::Indispensable, 10),
+            (Outlook::Deadlocked, 200),
+            (Outlook::Stalled, 2000),
+            (Outlook::Open, 22_000),
+        ] {
             let (mut failed, mut full) = (Fitness::default(), Fitness::default());
             failed.note_end(Trouble::NoQuorum);
             full.set_disk(DiskState::Full);
             assert_eq!([&mut failed, &mut full].map(|it| waits_ms(it, outlook)), [expected_ms; 2]);
+        }
+    }
+
+    /// Danger: a sick member has more reports than a healthy one, and always stands again before it.
+    #[test]
+    fn repeated_failure_waits_for_the_full_time() {
+        let mut fitness = Fitness::default();
+        for expected_ms in [200, 2000, 2000] {
+            fitness.note_end(Trouble::NoQuorum);
+            assert_eq!(waits_ms(&mut fitness, Outlook::Deadlocked), expected_ms);
         }
     }
 

@@ -197,6 +197,7 @@ impl Replica {
             config: &self.config,
             members: &self.members,
             peers_up: self.voting.peers_up(),
+            abstaining: self.voting.abstaining(),
             refused: &self.trust.refused,
             deposed: self.voting.deposed(),
             health: self.announced_health(),

@@ -29,6 +29,8 @@ pub(crate) struct Voting {
     vote: Vote,
     round: i64,
     peers_up: BTreeSet<ServerId>,
+    /// The connected voters that are intact and abstain, for example because a disk hangs.
+    abstaining: BTreeSet<ServerId>,
     candidate_epochs: BTreeMap<ServerId, Epoch>,
     /// The roles begun since this server last served clients.
     failed_roles: u32,
@@ -50,6 +52,7 @@ impl Voting {
             vote: Vote::NONE,
             round: 0,
             peers_up: BTreeSet::new(),
+            abstaining: BTreeSet::new(),
             candidate_epochs: BTreeMap::new(),
             failed_roles: 0,
             role_began_ms: 0,
@@ -133,6 +136,18 @@ impl Voting {
 
     pub(crate) fn peer_down(&mut self, peer: ServerId) {
         self.peers_up.remove(&peer);
+        self.abstaining.remove(&peer);
+    }
+
+    pub(super) const fn abstaining(&self) -> &BTreeSet<ServerId> {
+        &self.abstaining
+    }
+
+    pub(crate) fn set_abstains(&mut self, voter: ServerId, abstains: bool) {
+        match abstains {
+            true => self.abstaining.insert(voter),
+            false => self.abstaining.remove(&voter),
+        };
     }
 
     /// The currentEpoch with which a voter last voted for itself.

@@ -228,7 +228,10 @@ pub(super) fn receive(
         return;
     }
     let health = stated.unwrap_or(Health::implied_by(notification));
-    if notification.leader == from && notification.zxid < Zxid::ZERO && health.condition.is_intact() {
+    let abstains =
+        notification.leader == from && notification.zxid < Zxid::ZERO && health.condition.is_intact();
+    member.voting.set_abstains(from, abstains);
+    if abstains {
         // It abstains, for example because it has diverged.
         member.trust.forget_report(from);
     } else if notification.state == ServerState::Looking
