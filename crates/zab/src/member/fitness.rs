@@ -13,7 +13,7 @@ use zkfast_wire::extension::DiskState;
 /// How long in total an unfit member waits while the voters are looking and agree on no candidate.
 const STALLED_MS_MAX: u64 = 2000;
 
-/// The same if their reports show that no other candidate can win. It is not 0, so that the member which
+/// The same if their reports show that only an unfit member can win. It is not 0, so that the member which
 /// failed last is the last to stand again: the others have used up some of their time.
 const DEADLOCKED_MS_MAX: u64 = 200;
 
