@@ -99,7 +99,7 @@ fn reads_go_on_while_both_followers_are_full() {
     }
     cluster.await_all();
     let mut client = cluster.server(0).client(LONG_SESSION_MS);
-    disks.iter().for_each(|disk| _ = disk.fill("filler", DISK_BYTES));
+    disks.iter().for_each(|disk| disk.fill("filler", DISK_BYTES));
     let refusal = (0..10_000).find_map(|_| client.set("/", &vec![7; 16 << 10], -1).err());
     assert_eq!(refusal, Some(ErrorCode::SYSTEM_ERROR.0));
     cluster.server(2).await_log(&["WARN", "no quorum has space"]);
