@@ -51,8 +51,8 @@ impl Tree {
         shows_write_between(self, after, before)
     }
 
-    /// The first create or set that a znode records after the transaction `after`, and after all those that are not
-    /// later than `time_ms`. So a write by a leader whose clock was ahead does not count.
+    /// The first create or set that a znode records after the transaction `after`, and after all those that
+    /// are not later than `time_ms`. So a write by a leader whose clock was ahead does not count.
     #[doc(hidden)]
     pub fn first_write_after(&self, after: Zxid, time_ms: i64) -> Option<Zxid> {
         let writes = || {

@@ -154,7 +154,7 @@ fn server_that_is_not_elected_releases_its_learners_and_defers() {
     assert_eq!(story.vote(), UNFIT);
 }
 
-/// Danger: a candidate in a crash loop is back before its followers have given up, and wins again.
+/// Danger: a candidate in a crash loop restarts before its followers stop dialling it, and wins again.
 #[test]
 fn follower_leaves_a_candidate_that_fails_on_both_ports() {
     let failures = [Event::PeerDown { peer: OTHER }, Event::DialFailed { leader: OTHER }];

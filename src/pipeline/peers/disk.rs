@@ -187,8 +187,8 @@ mod tests {
         }
     }
 
-    /// Danger: where each write of an epoch takes longer than syncLimit, every attempt to lead is given up. Or a disk that
-    /// has hung once gets more time for its next hang.
+    /// Danger: where each write of an epoch takes longer than syncLimit, every attempt to lead fails. Or a
+    /// disk that has hung once gets more time for its next hang.
     #[test]
     fn only_a_slow_last_write_extends_the_limit_of_data_dir() {
         let watch = DiskWatch::new(&ProtocolKeys::default());

@@ -1,4 +1,5 @@
-//! Why members could not lead: the lines that a server adds to its reply to `srvr`, and the sentences for operators.
+//! Why members could not lead: the lines that a server adds to its reply to `srvr`, and the sentences for
+//! operators.
 
 use crate::text::printable;
 use std::collections::BTreeMap;
@@ -16,7 +17,8 @@ pub struct Obstacle {
 }
 
 impl Obstacle {
-    /// `reporter` has found that `server` could not lead. `reason` is a clause about `server`, such as `its log disk is full`.
+    /// `reporter` has found that `server` could not lead. `reason` is a clause about `server`, such as
+    /// `its log disk is full`.
     pub fn new(server: ServerId, reporter: ServerId, reason: &str) -> Self {
         Self { server, reporter, reason: printable(reason) }
     }
@@ -36,8 +38,8 @@ impl Obstacle {
     }
 }
 
-/// One sentence for each member and reason, by rising id. It names the other servers that report the reason, because the fault may
-/// be theirs.
+/// One sentence for each member and reason, by rising id. It names the other servers that report the reason,
+/// because the fault may be theirs.
 pub fn sentences(obstacles: &[Obstacle]) -> Vec<(ServerId, String)> {
     let mut reporters = BTreeMap::<_, Vec<_>>::new();
     for Obstacle { server, reporter, reason } in obstacles {
@@ -60,7 +62,8 @@ pub fn sentences(obstacles: &[Obstacle]) -> Vec<(ServerId, String)> {
 mod tests {
     use super::*;
 
-    /// Danger: one fault is printed once for each reporter, or a peer's text reaches the terminal or forges a line.
+    /// Danger: one fault is printed once for each reporter, or a peer's text reaches the terminal or forges a
+    /// line.
     #[test]
     fn reports_are_merged_and_stay_text() {
         let line = |server, reason| Obstacle::new(ServerId(server), ServerId(0), reason).line();

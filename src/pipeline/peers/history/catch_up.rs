@@ -216,7 +216,7 @@ impl<L: PeerLinks> Peers<L> {
         shut_files(log, &mut store.state);
         let dirs = context.options.dirs.clone();
         save_above(context, log, store.replication.node(), zxid, self.options.log.force_sync);
-        // With `forceSync=no`, commits may be given up. The next start must not take them for a loss.
+        // With `forceSync=no`, commits may be truncated. The next start must not report them as lost.
         if storable(&store.replication, log.appended()) > zxid {
             self.proof.store_now(&dirs.snapshots, zxid);
         }
