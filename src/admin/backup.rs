@@ -321,7 +321,9 @@ async fn install(service: &Service, body: Incoming) -> Result<Restored, String> 
     let restoring = move || {
         // Capture the whole `Upload`, so that the file is removed when this closure ends.
         let upload = upload;
-        restore::check_size(&upload.0, limit_bytes, taken_bytes)?;
+        // Other programs in the container would make the kernel kill the server for a second tree.
+        let unavailable = limit_bytes.saturating_sub(zkfast_config::available_memory().unwrap_or(u64::MAX));
+        restore::check_size(&upload.0, limit_bytes, taken_bytes.max(unavailable))?;
         restore::restore(&upload.0, &dirs, tree, options, last)
     };
     tokio::task::spawn_blocking(restoring).await.map_err(|error| error.to_string())?

@@ -1,7 +1,8 @@
 //! Measures a client core's connections for the ledger, and closes those that the ledger requires (row R9).
 //!
 //! The two reasons do not mix. A lack of buffers closes only clients that do not keep up, whatever they
-//! watch. A watch that does not fit closes only the largest holders of watches.
+//! watch. A watch that does not fit closes only the largest holders of watches. So does a tree that grows
+//! into their memory, because the leader does not obey this server's limit.
 
 use super::{
     config::REQUEST_BYTES,
@@ -134,7 +135,7 @@ impl Core {
         self.context.memory.set_largest(Holding::Buffers, holders.last().map_or(0, Holder::weight));
     }
 
-    /// Closes the largest holders of watches until the newest watch fits.
+    /// Closes the largest holders of watches until the watches fit.
     fn evict_watchers(&mut self, mut holders: Vec<Holder>, evicted: &mut Vec<ConnectionId>) {
         holders.retain(|holder| !evicted.contains(&holder.id));
         // The watches of a closed connection are removed over several turns, which may free enough.
@@ -147,7 +148,7 @@ impl Core {
             && self.context.memory.is_largest(Holding::Watches, holders.last().map_or(0, Holder::weight))
             && let Some(holder) = holders.pop()
         {
-            is_settled = self.evict(&holder, "a new watch does not fit");
+            is_settled = self.evict(&holder, "its watches do not fit beside the tree");
             evicted.push(holder.id);
         }
         // Other cores must not take their own holders for the largest meanwhile.

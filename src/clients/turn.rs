@@ -199,6 +199,7 @@ impl ClientCore {
         self.take_new();
         self.accept_own(now_ms);
         self.core.take_verified_tokens();
+        self.core.context.memory.watch_tree();
         if now_ms >= self.next_sweep_ms {
             self.core.sweep();
             self.review_memory(true);

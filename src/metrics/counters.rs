@@ -221,8 +221,10 @@ pub struct BackupCounters {
 pub(crate) struct MemoryCounters {
     pub(crate) limit_bytes: Gauge,
     pub(crate) used_bytes: Gauge,
-    /// The container's memory outside the process, as far as it counts towards the limit.
-    pub(crate) outside_bytes: Gauge,
+    /// The server's files on a tmpfs, as far as its container has no room for them beside the limit.
+    pub(crate) tmpfs_bytes: Gauge,
+    /// The buffers of the clients' sockets.
+    pub(crate) socket_bytes: Gauge,
     /// The clients' part of the process, and the rest of it at the last measurement.
     pub(crate) client_bytes: Gauge,
     pub(crate) uncharged_bytes: Gauge,
@@ -232,6 +234,8 @@ pub(crate) struct MemoryCounters {
     pub(crate) braking: Gauge,
     /// The part of the tree's share that watches and connections use.
     pub(crate) lent_bytes: Gauge,
+    /// 1 while the tree grows into that part, because the leader does not obey this server's limit.
+    pub(crate) sheds_watches: Gauge,
     pub(crate) tree_limit_bytes: Gauge,
     pub(crate) tree_bytes: Gauge,
     /// Old versions that snapshots and backups retain.

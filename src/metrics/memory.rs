@@ -13,9 +13,14 @@ impl MemoryCounters {
         }
     }
 
-    /// The memory that counts towards the limit: the process, and the rest of its container.
+    /// The memory that counts towards the limit: the process, and its sockets and files on a tmpfs.
     pub(crate) fn taken_bytes(&self) -> u64 {
-        self.used_bytes.get() + self.outside_bytes.get()
+        self.used_bytes.get() + self.outside_bytes()
+    }
+
+    /// The part of that which is outside the process.
+    pub(crate) fn outside_bytes(&self) -> u64 {
+        self.socket_bytes.get() + self.tmpfs_bytes.get()
     }
 }
 
@@ -26,7 +31,7 @@ pub struct MemoryStatus {
     pub limit_bytes: u64,
     /// Its memory without mapped files, plus a reserve for deleting all ephemerals; 0 if there is no limit.
     pub used_bytes: u64,
-    /// How large the tree may grow; on a leader, by the smallest limit in the ensemble. 0 if there is no limit.
+    /// How large the tree may grow; on a leader, by the largest limit that a quorum has. 0 if there is no limit.
     pub tree_limit_bytes: u64,
     /// The estimated memory of the tree.
     pub tree_bytes: u64,

@@ -32,6 +32,6 @@ pub use counters::{CoreCounters, PipelineCounters};
 pub use histogram::{Histogram, Reading};
 pub use links::{LinkMetrics, LinksMetrics};
 pub use memory::MemoryStatus;
-pub(crate) use obstacles::DiskFault;
+pub(crate) use obstacles::{DiskFault, MemoryShortage};
 pub use registry::MetricsRegistry;
 pub use snapshot::StatusSnapshot;

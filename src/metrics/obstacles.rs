@@ -43,10 +43,36 @@ impl DiskFault {
     }
 }
 
-/// The state of this member's disks, and the results of its probes.
+/// Why this voter has left the ensemble for lack of memory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum MemoryShortage {
+    Tree,
+    Snapshot,
+}
+
+impl MemoryShortage {
+    const ALL: [Self; 2] = [Self::Tree, Self::Snapshot];
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Tree => "memory_limit",
+            Self::Snapshot => "memory_snapshot",
+        }
+    }
+
+    const fn reason(self) -> &'static str {
+        match self {
+            Self::Tree => "it has left the ensemble, because the tree exceeds its memory limit",
+            Self::Snapshot => "it has left the ensemble until its snapshot is complete, for lack of memory",
+        }
+    }
+}
+
+/// The state of this member's disks and memory, and the results of its probes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Obstacles {
     pub(super) disk: Option<DiskFault>,
+    pub(super) memory: Option<MemoryShortage>,
     /// The probed voters, each with the reason why connections to its quorum port fail, if they do.
     pub(super) quorum_ports: BTreeMap<ServerId, Option<String>>,
 }
@@ -55,19 +81,22 @@ impl Obstacles {
     /// Each check as `ID_CAUSE`, and whether it fails.
     pub(super) fn checks(&self, me: ServerId) -> Vec<(String, bool)> {
         let disks = DiskFault::ALL.map(|fault| (format!("{me}_{}", fault.name()), self.disk == Some(fault)));
+        let memory =
+            MemoryShortage::ALL.map(|cause| (format!("{me}_{}", cause.name()), self.memory == Some(cause)));
         let ports =
             self.quorum_ports.iter().map(|(id, failure)| (format!("{id}_quorum_port"), failure.is_some()));
-        disks.into_iter().chain(ports).collect()
+        disks.into_iter().chain(memory).chain(ports).collect()
     }
 
     /// The checks that fail.
     pub(super) fn described(&self, me: ServerId) -> Vec<Obstacle> {
         let disk = self.disk.map(|fault| Obstacle::new(me, me, fault.reason()));
+        let memory = self.memory.map(|cause| Obstacle::new(me, me, cause.reason()));
         let ports = self.quorum_ports.iter().filter_map(|(id, failure)| {
             let reason = format!("connections to its quorum port fail: {}", failure.as_ref()?);
             Some(Obstacle::new(*id, me, &reason))
         });
-        disk.into_iter().chain(ports).take(DESCRIBED_MAX).collect()
+        disk.into_iter().chain(memory).chain(ports).take(DESCRIBED_MAX).collect()
     }
 }
 

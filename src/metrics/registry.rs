@@ -12,7 +12,6 @@ use std::time::Instant;
 
 use zkfast_wire::{ServerId, Zxid};
 
-use super::DiskFault;
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters};
 use super::environment;
 use super::events::EnsembleEvents;
@@ -25,6 +24,7 @@ use super::sampling::Busiest;
 use super::snapshot::{
     ConfStatus, CoreStatus, DiskSpace, Mode, QuorumStatus, StartStatus, StatusSnapshot, Totals, server_state,
 };
+use super::{DiskFault, MemoryShortage};
 use zkfast_config::{ZooCfg, admin::Https};
 
 /// Apache's trace mask at start: client requests, sessions, session ends and warnings (row O87).
@@ -197,6 +197,11 @@ impl MetricsRegistry {
     /// Sets or clears the fault of this member's disks. The pipeline calls it once a tick.
     pub(crate) fn set_disk_fault(&self, fault: Option<DiskFault>) {
         locked(&self.obstacles).disk = fault;
+    }
+
+    /// Sets or clears the reason why this voter has left for lack of memory.
+    pub(crate) fn set_memory_shortage(&self, shortage: Option<MemoryShortage>) {
+        locked(&self.obstacles).memory = shortage;
     }
 
     /// Sets the result of probing a voter's quorum port: why connections fail, or `None` if they succeed.

@@ -11,24 +11,27 @@ use crate::{
         fatal::{end_process, or_end},
         options::LogDisk,
         owners::Owners,
-        peers::{Peers, ReceivedSnapshot, back_off, free_tree, publish_lease},
+        peers::{Departure, Interception, Peers, ReceivedSnapshot, back_off, free_tree, publish_lease},
         roles::ServingRole,
         sessions::served_clients::send_readers,
-        store::integrity::{Integrity, MemoryAction},
+        store::{
+            integrity::{Integrity, MemoryAction},
+            votes,
+        },
     },
     runtime::messages::Delivery,
 };
 use std::time::Duration;
 use zkfast_storage::rebuild::Rebuild;
 use zkfast_tree::TreeConfig;
-use zkfast_wire::{
-    extension::PeerExtension,
-    quorum::{Batch, BatchedRequest, Proposals},
-};
-use zkfast_zab::{Effect, Event, IntegrityEvent, LinkId, Role, Service, Trouble};
+use zkfast_wire::quorum::{Batch, BatchedRequest, Proposals};
+use zkfast_zab::{Effect, Event, IntegrityEvent, LinkId, Node, Role, Service, Trouble};
 
 /// How long a heartbeat is put off while a client core has touches that did not fit into its lane, milliseconds.
 const HEARTBEAT_RETRY_MS: u64 = 5;
+
+/// A learner with so many unhandled events is behind, and applies each batch of commits at once.
+const BACKLOG_EVENTS: usize = 16;
 
 impl<F: LogDisk> Pipeline<F> {
     /// Delivers an event, carries out its effects, then delivers the events that the effects queued.
@@ -187,7 +190,9 @@ impl<F: LogDisk> Pipeline<F> {
                 _ => self.queue_requests(link, [(*request).into()]),
             },
             (Effect::Touched { link, data }, peers) => {
-                if let Some(server) = peers.and_then(|peers| peers.links.server_at(link)) {
+                if let Some(server) = peers.and_then(|peers| peers.links.server_at(link))
+                    && role.is_leader()
+                {
                     store.note_report(context, server, &data);
                 }
                 match role {
@@ -277,18 +282,55 @@ impl<F: LogDisk> Pipeline<F> {
         self.with_peers(|peers, owners, role| {
             peers.watch_queues(owners, role.is_leader());
             peers.announce_braking(owners);
+            peers.send_excuses(owners);
         });
     }
 
-    /// Once a turn: an observer leaves its leader when the tree has outgrown its memory limit.
+    /// After each measurement of the memory: a member reports it, and leaves if it must.
+    #[cold]
     pub(in crate::pipeline) fn watch_capacity(&mut self) {
-        if self.with_peers(|peers, owners, role| peers.must_stop(owners, role.is_established())) {
-            let Owners { context, store, .. } = &mut self.owners;
-            back_off(context, &mut store.replication, "the tree exceeds the memory limit", Duration::ZERO);
-            self.step_integrity(IntegrityEvent::TooLarge);
-            self.end_suspension("the tree is too large");
-            self.deliver_queued();
+        let departure = self.with_peers(|peers, owners, role| {
+            if role.is_learner() {
+                peers.heartbeats.note_report(owners.store.memory.report());
+            }
+            peers.watch_capacity(owners, role)
+        });
+        if let Some(departure) = departure {
+            self.depart(departure);
         }
+        if self.with_peers(|peers, _, _| peers.has_left()) {
+            self.end_suspension("this server is short of memory");
+        }
+    }
+
+    #[cold]
+    fn depart(&mut self, departure: Departure) {
+        let Owners { context, store, .. } = &mut self.owners;
+        let is_voter = votes(&store.replication, context.options.server_id);
+        if is_voter {
+            store.replication.configure().stay_out(context.now_ms);
+        }
+        match departure {
+            Departure::HandOver => {
+                context.counters.leaderships_given_up.increment();
+                self.hand_over();
+                return;
+            }
+            Departure::Leave => {
+                store.replication.call(context, Node::leave_for_memory);
+                self.run_effects();
+            }
+            Departure::Replace => {
+                // The next attempt may cost the leader a snapshot, and fail in the same way.
+                if !is_voter || !self.role.is_established() {
+                    let error = "the tree exceeds the memory limit";
+                    back_off(context, &mut store.replication, error, Duration::ZERO);
+                }
+                self.step_integrity(IntegrityEvent::TooLarge);
+            }
+        }
+        self.end_suspension("this server is short of memory");
+        self.deliver_queued();
     }
 
     /// Passes the purge position to `zab`. Called once a tick.
@@ -384,7 +426,7 @@ impl<F: LogDisk> Pipeline<F> {
         let Owners { log, clients, context, store } = &self.owners;
         let is_behind = log.backlog_bytes() > context.budget.unwritten_bytes()
             || clients.fanout.is_lagging()
-            || store.state.pauses_writes();
+            || store.state.pauses_writes() && !peers.is_finishing_snapshot();
         // Also while it catches up, before it serves.
         if is_behind
             && (self.role.is_learner()
@@ -394,29 +436,41 @@ impl<F: LogDisk> Pipeline<F> {
             peers.pause_reads();
             return false;
         }
+        // One read can hold thousands of short setACLs, and each copies its znode's data. The old versions are
+        // freed only after the turn.
+        let applied_bytes_max = store.state.applied_bytes() + context.budget.in_flight_bytes() as u64;
         let mut received = peers.receive();
         let any = !received.is_empty();
-        for mut event in received.drain(..) {
-            self.with_peers(|peers, owners, role| {
+        let mut events = received.drain(..);
+        while self.owners.store.state.applied_bytes() < applied_bytes_max
+            && let Some(mut event) = events.next()
+        {
+            let interception = self.with_peers(|peers, owners, role| {
                 peers.inspect(owners, role, &mut event);
                 if let Some(zxid) = peers.history.near_from(&owners.context, &event) {
                     owners.store.replication.configure().set_near_from(zxid);
                 }
+                match &event {
+                    Event::Packet { link, packet } => peers.intercept(owners, role, *link, packet),
+                    _ => Interception::None,
+                }
             });
             let is_heartbeat = matches!(&event, Event::Packet { packet, .. } if packet.is_heartbeat());
-            match event {
-                Event::Batch { link, batch } => self.receive_batch(link, batch),
-                Event::Packet { ref packet, .. }
-                    if PeerExtension::Braking.is(packet) && self.role.is_learner() =>
-                {
-                    self.owners.store.admission.note_leader_brakes(self.owners.context.now_ms);
-                }
-                event => self.step_deferred(event),
+            match (interception, event) {
+                (Interception::Handled, _) => {}
+                (Interception::Dismissed, _) => self.depart(Departure::Leave),
+                (Interception::None, Event::Batch { link, batch }) => self.receive_batch(link, batch),
+                (Interception::None, event) => self.step_deferred(event),
             }
             if is_heartbeat {
                 publish_lease(&self.owners, &self.role);
             }
+            if events.len() >= BACKLOG_EVENTS && self.role.is_learner() {
+                self.apply_committed();
+            }
         }
+        let left = Vec::from_iter(events);
+        received.extend(left);
         self.apply_committed();
         // Applying may have queued a sync for the leader.
         self.deliver_queued();

@@ -239,7 +239,11 @@ impl<F: LogDisk> Pipeline<F> {
                     state: StateMachine::new(tree, &context),
                     replication,
                     admission: WriteAdmission::new(context.budget),
-                    memory: MemoryGuard::new(context.budget, Arc::clone(&context.counters)),
+                    memory: MemoryGuard::new(
+                        options.server_id,
+                        context.budget,
+                        Arc::clone(&context.counters),
+                    ),
                     reconfig: Reconfiguration::default(),
                 },
                 context,
@@ -280,7 +284,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.set_budget(cfg.memory_limit.budget());
         self.owners.store.state.limit_ephemerals(cfg.protection.client_limits.ephemerals);
         if let Some(peers) = &mut self.peers {
-            peers.follow_budget(&self.owners.context);
+            peers.follow_budget(&self.owners.context, &mut self.owners.store.replication);
         }
     }
 

@@ -259,13 +259,9 @@ impl<F: LogDisk> Pipeline<F> {
         self.owners.log.check_space(self.role.is_leader(), self.owners.context.now_ms, || {
             self.owners.store.replication.node().can_hand_over()
         });
-        if self.owners.store.watch_budgets(&self.owners.context, self.role.is_leader())
-            && self.role.is_learner()
-            && let Some(peers) = &mut self.peers
-        {
-            peers.heartbeats.hasten();
+        if self.owners.store.watch_budgets(&self.owners.context, self.role.is_leader()) {
+            self.watch_capacity();
         }
-        self.watch_capacity();
         self.watch_link_queues();
     }
 

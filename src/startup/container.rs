@@ -1,27 +1,34 @@
-//! Follows the container's memory: its limit, which can change in place, and its use outside this process.
+//! Follows the container's memory: its limit, which can change in place, and the server's files on a tmpfs.
+//! Other programs in the container cause only a warning.
 //!
 //! A thread of its own reads the cgroup's files, because that takes milliseconds on a large host.
 
 use super::reload::SharedReloader;
-use crate::{
-    metrics::mutex::locked,
-    runtime::memory::{self, ProcessSize},
-};
+use crate::{metrics::mutex::locked, runtime::memory};
 use std::{fs::File, io, sync::Arc, thread, time::Duration};
 use zkfast_config::{ContainerMemory, MemoryBudget};
+use zkfast_storage::Space;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// The state at the last reading.
+#[derive(Default)]
+struct Container {
+    /// The container's limit, or its absence, from which the server's limit was last derived.
+    limit_bytes: Option<Option<u64>>,
+    is_crowded: bool,
+}
+
 /// Starts the thread, which runs until the process ends.
 pub(super) fn follow(reloader: &SharedReloader) -> io::Result<()> {
-    let (reloader, process) = (Arc::clone(reloader), ProcessSize::open());
+    let reloader = Arc::clone(reloader);
     let follow = move || {
         memory::stay_small();
-        let mut limit_bytes = None;
+        let mut container = Container::default();
         loop {
             // Without a free descriptor, the container would seem to have no limit.
             if File::open("/proc/self/cgroup").is_ok() {
-                update(&reloader, process.as_ref(), &mut limit_bytes);
+                container.update(&reloader);
             }
             thread::sleep(INTERVAL);
         }
@@ -29,31 +36,48 @@ pub(super) fn follow(reloader: &SharedReloader) -> io::Result<()> {
     thread::Builder::new().name("container".to_owned()).spawn(follow).map(drop)
 }
 
-/// `applied` is the container's limit, or its absence, from which the server's limit was last derived.
-fn update(reloader: &SharedReloader, process: Option<&ProcessSize>, applied: &mut Option<Option<u64>>) {
-    let own_bytes = || process.map_or(u64::MAX, ProcessSize::resident_bytes);
-    // The process may grow or shrink while the files are read.
-    let before = own_bytes();
-    let container = ContainerMemory::read();
-    let own = before.max(own_bytes());
+impl Container {
+    fn update(&mut self, reloader: &SharedReloader) {
+        let container = ContainerMemory::read();
+        let file_bytes = container.map_or(0, Space::own_tmpfs_bytes);
+        container.inspect(|container| self.warn_of_neighbours(*container, file_bytes));
 
-    let mut reloader = locked(reloader);
-    let Some(reloader) = reloader.as_mut() else { return };
-    let limit_bytes = container.map(|container| container.limit_bytes);
-    if applied.replace(limit_bytes) != Some(limit_bytes) {
-        reloader.follow_container();
+        let mut reloader = locked(reloader);
+        let Some(reloader) = reloader.as_mut() else { return };
+        let limit_bytes = container.map(|container| container.limit_bytes);
+        if self.limit_bytes.replace(limit_bytes) != Some(limit_bytes) {
+            reloader.follow_container();
+        }
+        let budget = reloader.current.cfg.memory_limit.budget();
+        let counted =
+            limit_bytes.map_or(0, |bytes| counted_bytes(file_bytes, MemoryBudget::of(bytes), budget));
+        reloader.clients.board.pipeline().memory.tmpfs_bytes.set(counted);
     }
-    let outside = container.map_or(0, |container| {
-        let (used, budget) =
-            (container.used_bytes.saturating_sub(own), reloader.current.cfg.memory_limit.budget());
-        outside_bytes(used, MemoryBudget::of(container.limit_bytes), budget)
-    });
-    reloader.clients.board.pipeline().memory.outside_bytes.set(outside);
+
+    /// Warns once when the container is nearly full, and other programs hold more than 10 % of it.
+    fn warn_of_neighbours(&mut self, container: ContainerMemory, file_bytes: u64) {
+        let budget = MemoryBudget::of(container.limit_bytes);
+        self.is_crowded &= container.used_bytes >= budget.resident_high_bytes();
+        if self.is_crowded || container.used_bytes < container.limit_bytes / 5 * 4 {
+            return;
+        }
+        let other_bytes = container.used_bytes.saturating_sub(ContainerMemory::process_bytes() + file_bytes);
+        self.is_crowded = other_bytes > container.limit_bytes / 10;
+        if self.is_crowded {
+            log::warn!(
+                "other programs, files and sockets take {} MiB of this server's container, and {} of its {} MiB are free. \
+                 The server goes on, but the kernel kills a process when the container is full. Enlarge the container, or \
+                 set memoryLimit to the memory that the other programs leave",
+                other_bytes >> 20,
+                container.limit_bytes.saturating_sub(container.used_bytes) >> 20,
+                container.limit_bytes >> 20
+            );
+        }
+    }
 }
 
-/// The part of the `used` bytes outside the process that counts towards the server's own limit. With it, that
-/// limit is full at the latest when the container is.
-fn outside_bytes(used: u64, container: MemoryBudget, own: MemoryBudget) -> u64 {
+/// The part of the server's `used` bytes on a tmpfs that its container cannot hold beside its own limit.
+fn counted_bytes(used: u64, container: MemoryBudget, own: MemoryBudget) -> u64 {
     let beside = container.resident_critical_bytes().saturating_sub(own.resident_critical_bytes());
     own.limit_bytes().map_or(0, |_| used.saturating_sub(beside))
 }
@@ -62,13 +86,13 @@ fn outside_bytes(used: u64, container: MemoryBudget, own: MemoryBudget) -> u64 {
 mod tests {
     use super::*;
 
-    /// Danger: a server with a lower `memoryLimit` refuses writes for its neighbours' memory although the
-    /// container has room, or ignores a container that is full.
+    /// Danger: a server with a lower `memoryLimit` refuses writes for its files although the container has
+    /// room, or fills the container with them.
     #[test]
-    fn neighbours_count_only_beyond_the_room_that_the_limit_leaves_them() {
-        let outside = |used, own| outside_bytes(used, MemoryBudget::of(1000), own);
-        assert_eq!([400, 600].map(|used| outside(used, MemoryBudget::of(1000))), [400, 600]);
-        assert_eq!([400, 600].map(|used| outside(used, MemoryBudget::of(500))), [0, 150]);
-        assert_eq!(outside(900, MemoryBudget::UNLIMITED), 0);
+    fn files_count_only_beyond_the_room_that_the_limit_leaves_them() {
+        let counted = |used, own| counted_bytes(used, MemoryBudget::of(1000), own);
+        assert_eq!([400, 600].map(|used| counted(used, MemoryBudget::of(1000))), [400, 600]);
+        assert_eq!([400, 600].map(|used| counted(used, MemoryBudget::of(500))), [0, 150]);
+        assert_eq!(counted(900, MemoryBudget::UNLIMITED), 0);
     }
 }

@@ -143,6 +143,7 @@ impl RunningServer {
         let audit_sender = audit.as_ref().map(AuditLog::sender);
         let reloader = SharedReloader::default();
         if let Some(signals) = signals {
+            zkfast_storage::Space::claim(&dirs);
             signals.reopen(audit_sender.clone());
             if let Err(error) = reload::listen(options, &authentication.between_servers, &reloader) {
                 log::warn!(

@@ -13,6 +13,7 @@ const JOINT: i64 = i64::MAX - 3;
 const SNAPSHOT_RECEIPT: i64 = i64::MAX - 4;
 const BRAKING: i64 = i64::MAX - 5;
 const DISK_REPORT: i64 = i64::MAX - 6;
+const MEMORY: i64 = i64::MAX - 7;
 
 /// The int after the long of a `REPAIR` message.
 const REPORT: &[u8] = &2_i32.to_be_bytes();
@@ -73,11 +74,17 @@ pub enum PeerExtension {
     Braking,
     /// The state of a learner's disks.
     DiskReport(DiskState),
+    /// Before ACKEPOCH: the bytes of the largest tree that this voter accepts while others can serve.
+    TreeLimit(u64),
+    /// The other voters have enough memory and are a quorum, so the follower may leave.
+    Excused,
+    /// In place of a synchronisation: the leader's tree, of so many bytes, exceeds the follower's limit.
+    Dismissed(u64),
 }
 
 impl PeerExtension {
     /// PINGs from this zxid on are extensions, even if this release cannot decode them.
-    pub const FIRST_ZXID: Zxid = Zxid(DISK_REPORT);
+    pub const FIRST_ZXID: Zxid = Zxid(MEMORY);
 
     pub fn packet(self) -> Packet {
         let (zxid, longs, rest): (_, &[u64], &[u8]) = match self {
@@ -94,6 +101,9 @@ impl PeerExtension {
             Self::SnapshotReceipt => (SNAPSHOT_RECEIPT, &[], &[]),
             Self::Braking => (BRAKING, &[], &[]),
             Self::DiskReport(disk) => (DISK_REPORT, &[disk as u64], &[]),
+            Self::TreeLimit(bytes) => (MEMORY, &[0, bytes], &[]),
+            Self::Excused => (MEMORY, &[1], &[]),
+            Self::Dismissed(bytes) => (MEMORY, &[2, bytes], &[]),
         };
         let data = longs.iter().flat_map(|long| long.to_be_bytes()).chain(rest.iter().copied());
         Packet::Ping { zxid: Zxid(zxid), touched: Some(data.collect()) }
@@ -130,6 +140,9 @@ impl PeerExtension {
             (DISK_REPORT, Some(0), ..) => Self::DiskReport(DiskState::Working),
             (DISK_REPORT, Some(1), ..) => Self::DiskReport(DiskState::Full),
             (DISK_REPORT, Some(2), ..) => Self::DiskReport(DiskState::Hung),
+            (MEMORY, Some(0), Some(bytes), _) => Self::TreeLimit(bytes),
+            (MEMORY, Some(1), ..) => Self::Excused,
+            (MEMORY, Some(2), Some(bytes), _) => Self::Dismissed(bytes),
             _ => return None,
         })
     }
@@ -213,6 +226,9 @@ mod tests {
             (PeerExtension::Braking, 5, &[]),
             (PeerExtension::DiskReport(DiskState::Full), 6, &[0, 1]),
             (PeerExtension::DiskReport(DiskState::Hung), 6, &[0, 2]),
+            (PeerExtension::TreeLimit(9), 7, &[0, 0, 0, 9]),
+            (PeerExtension::Excused, 7, &[0, 1]),
+            (PeerExtension::Dismissed(9), 7, &[0, 2, 0, 9]),
         ] {
             let zxid = Zxid(i64::MAX - below_max);
             let data: Bytes = ints.iter().copied().flat_map(i32::to_be_bytes).collect();

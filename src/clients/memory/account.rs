@@ -219,9 +219,17 @@ impl MemoryAccount {
         self.reply_charge(bytes) == bytes
     }
 
-    /// Whether the measured memory has reached 95 % of the limit.
-    pub(crate) fn is_used_up(&self) -> bool {
-        self.unused_bytes() < 0
+    /// The size of the process without the clients' memory, at the last measurement.
+    pub(crate) fn uncharged_bytes(&self) -> u64 {
+        self.ledger.registry.pipeline().memory.uncharged_bytes.get()
+    }
+
+    /// Whether streams must drop their views, so that no write is refused for their old versions. `before` is
+    /// [`Self::uncharged_bytes`] without those. A stream that retains little stays, because a full tree must be
+    /// listed to be cleaned.
+    pub(crate) fn must_drop_views(&self, before: u64) -> bool {
+        let has_grown = self.uncharged_bytes().saturating_sub(before) > self.pool_bytes() as u64 / 4;
+        has_grown && self.ledger.balance(self.budget).growth_room < 0 || self.unused_bytes() < 0
     }
 
     /// The measured memory that is left below 95 % of the limit.
@@ -408,6 +416,14 @@ impl MemoryAccount {
         self.ledger.take_review_request(self.core)
     }
 
+    /// Requests a review if the tree has grown into the memory of watches. Called once a turn.
+    #[inline]
+    pub(crate) fn watch_tree(&self) {
+        if self.ledger.sheds_watches() && self.ledger.balance(self.budget).rest_room < 0 {
+            self.request_review();
+        }
+    }
+
     /// Takes the measurements of a review, after the charge is set. `in_transit` are this core's bytes in
     /// sockets and requests. Sockets are narrowed if twice as many more would not fit.
     pub(crate) fn note_review(&self, in_transit: usize) {
@@ -421,7 +437,8 @@ impl MemoryAccount {
 
     /// Whether the largest holder of watches must be closed.
     pub(crate) fn lacks_watch_room(&self) -> bool {
-        self.balance.get().rest_room < 0 && self.ledger.has_unfit_watch.load(SeqCst)
+        self.balance.get().rest_room < 0
+            && (self.ledger.has_unfit_watch.load(SeqCst) || self.ledger.sheds_watches())
     }
 
     /// Set if a client that does not keep up must be closed: the milliseconds for which it must have been

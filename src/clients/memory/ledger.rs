@@ -118,10 +118,12 @@ pub(super) struct Balance {
     /// The room for replies. Input cannot take the pool from them, because it may be freed only after them.
     pub(super) reply_room: isize,
     /// By how much output that cannot wait, such as events, has outgrown the pool. Neither the tree's growth
-    /// nor other programs raise it.
+    /// nor files on a tmpfs raise it.
     pub(super) overdraft: isize,
     /// Whether the pool has borrowed memory for lack of which writes are refused.
     pub(super) blocks_growth: bool,
+    /// The memory that is left before writes are refused, with 2 % to spare.
+    pub(super) growth_room: isize,
     /// The room for watches.
     pub(super) rest_room: isize,
     /// Whether the rest has no room for more connections. Watches cannot keep the first few hundred out.
@@ -170,6 +172,11 @@ impl Ledger {
         self.registry.pipeline().memory.braking.get() != 0
     }
 
+    /// Whether watches must make room for the tree.
+    pub(super) fn sheds_watches(&self) -> bool {
+        self.registry.pipeline().memory.sheds_watches.get() != 0
+    }
+
     fn connection_bytes(&self) -> usize {
         self.registry.cores().iter().map(|core| core.connections.get() as usize * CONNECTION_BYTES).sum()
     }
@@ -214,7 +221,7 @@ impl Ledger {
         let at_least_pool =
             |bytes: isize| Limit::ClientMemoryBytes.of(budget.pool_bytes().max(bytes.max(0) as usize));
         let pool = at_least_pool(0) as isize;
-        let capacity = at_least_pool(estimated.min(measured - memory.outside_bytes.get() as isize));
+        let capacity = at_least_pool(estimated.min(measured - memory.tmpfs_bytes.get() as isize));
         let free = capacity as isize - buffers;
         let own_free = at_least_pool(estimated.min(measured)) as isize - buffers;
         let output_mark = match own_free {
@@ -232,6 +239,7 @@ impl Ledger {
             reply_room: free.max(pool - output),
             overdraft: output - output_mark.max(pool),
             blocks_growth: left < gap && output > pool,
+            growth_room: left - gap,
             rest_room,
             is_crowded: rest_room < gap / 2 && self.connection_bytes() > budget.pool_bytes() / 2,
             shortfall: self.shortfall(),
@@ -255,6 +263,7 @@ impl Ledger {
         let in_process =
             cores.iter().map(|one| one.charged_bytes.get().saturating_sub(one.socket_memory_bytes.get()));
         memory.client_bytes.set(in_process.sum());
+        memory.socket_bytes.set(cores.iter().map(|one| one.socket_memory_bytes.get()).sum());
         memory.buffer_bytes.set((balance.capacity as isize - balance.free) as u64);
         memory.lent_bytes.set(balance.lent as u64);
         balance

@@ -39,6 +39,8 @@ struct ListStream {
     stage: Stage,
     /// The path of the last child that this stage has read.
     last_child: Option<String>,
+    /// The smallest size of the process since it began.
+    process_bytes: u64,
 }
 
 impl ListStream {
@@ -135,12 +137,19 @@ impl ListStreams {
             stat,
             stage: Stage::Measuring(0),
             last_child: None,
+            process_bytes: u64::MAX,
         });
     }
 
     /// The view that the core's reader must hold.
     pub(super) fn needed_view(&self) -> Option<Zxid> {
         self.streams.iter().map(|stream| stream.header.zxid).min()
+    }
+
+    /// Takes the size of the process. Returns its smallest size during the present streams, if there are any.
+    pub(super) fn least_process_bytes(&mut self, bytes: u64) -> Option<u64> {
+        self.streams.iter_mut().for_each(|stream| stream.process_bytes = stream.process_bytes.min(bytes));
+        self.streams.iter().map(|stream| stream.process_bytes).min()
     }
 
     pub(super) fn has_work_left(&self) -> bool {

@@ -325,7 +325,11 @@ impl ReplyWriter {
         reader: &mut Reader,
         connections: &mut Connections,
     ) {
-        if memory.is_used_up() {
+        if self
+            .streams
+            .least_process_bytes(memory.uncharged_bytes())
+            .is_some_and(|bytes| memory.must_drop_views(bytes))
+        {
             self.cancel_old_streams(reader.view(), connections);
         }
         if let Some(connection) = self.streams.step(reader, connections, &mut self.blocks) {

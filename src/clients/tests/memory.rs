@@ -94,7 +94,7 @@ fn watches_borrow_only_memory_that_the_process_really_has() {
         let mut story = full_server();
         pipeline(&story).memory.tree_bytes.set(0);
         pipeline(&story).memory.uncharged_bytes.set(uncharged_mib * MIB);
-        pipeline(&story).memory.outside_bytes.set(outside_mib * MIB);
+        pipeline(&story).memory.tmpfs_bytes.set(outside_mib * MIB);
         let leaker = watcher(&mut story, 30);
         assert_eq!(story.review_after(0), Vec::from_iter(is_closed.then_some(leaker)));
     }
@@ -170,7 +170,7 @@ fn input_cannot_take_the_pool_from_replies() {
 fn borrowed_memory_is_taken_back_only_from_stalled_clients() {
     let mut story = full_server();
     let ids = fetchers(&mut story, 12);
-    pipeline(&story).memory.outside_bytes.set(60 * MIB);
+    pipeline(&story).memory.tmpfs_bytes.set(60 * MIB);
     assert_eq!(story.review_after(10_000), []);
     ids.iter().for_each(|id| _ = story.take_piece(*id, 1000, &mut Vec::new()));
     pipeline(&story).memory.uncharged_bytes.set(56 * MIB);

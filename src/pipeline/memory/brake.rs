@@ -2,7 +2,8 @@
 //!
 //! A snapshot, and a voter's copy of the tree, would only start again if they were cancelled. So the server
 //! slows its writes for such a *needed* reader, and cancels only one that makes no progress. An *optional*
-//! reader, such as a backup, is cancelled instead.
+//! reader, such as a backup, is cancelled instead. In an ensemble, the leader decides whose credit it
+//! [obeys](super::quorum).
 //!
 //! A reader frees its versions only when it ends. If writes could use up all room at once, they would then
 //! stand still until that end. So they get half of the room at once, and the rest as the reader advances.
@@ -23,7 +24,7 @@ const LEAST_SHARE: u64 = 32;
 const DEBT_SHARE: u64 = 8;
 
 /// Bytes per second: about 250 small writes or new sessions. It takes 4 MiB in a minute.
-pub(super) const TRICKLE_RATE: u64 = 64 << 10;
+const TRICKLE_RATE: u64 = 64 << 10;
 
 /// When a measurement was taken.
 #[derive(Clone, Copy, Debug, Default)]
@@ -127,8 +128,8 @@ impl Brake {
         tree.pins().for_each(Pin::hurry);
         if !std::mem::replace(&mut self.is_logged, true) {
             log::warn!(
-                "writes are slowed until the snapshot of {} is complete: {}. No data is lost. If this repeats, \
-                 raise the memory limit, or check the disk and the links to the learners",
+                "writes are slowed until the snapshot of {} is complete, or other voters go on without this server: \
+                 {}. No data is lost. If this repeats, raise the memory limit, or check the disk and the links to the learners",
                 Zxid(reader.view()),
                 size.describe(tree)
             );
@@ -176,13 +177,13 @@ pub(in crate::pipeline) const fn queued_bytes_max(budget: MemoryBudget) -> u64 {
     (budget.request_bytes() + budget.in_flight_bytes()) as u64
 }
 
-/// For a serving learner that [is overrun](Brake::is_overrun), and whose leader does not slow down for it. If
-/// it stopped reading, it would lose its clients and leave the quorum.
+/// For a member that [is overrun](Brake::is_overrun), and for which the writes do not slow down. If it stopped
+/// reading, it would lose its clients and leave the quorum.
 #[cold]
 pub(in crate::pipeline) fn cancel_overrun_readers(tree: &Tree) {
     for pin in tree.pins() {
         log::warn!(
-            "cancelling a snapshot of {}: its old versions have filled the memory, and the leader does not slow its \
+            "cancelling a snapshot of {}: its old versions have filled the memory, and the ensemble does not slow its \
              writes for this server. No data is lost. It will be tried again; check the disk, or raise the memory limit",
             Zxid(pin.view())
         );

@@ -27,7 +27,7 @@ const SLACK_BYTES: u64 = 32 << 20;
 pub(in crate::pipeline) struct Usage {
     /// On a running server, with the reserve for ending its sessions, and with `outside_process`.
     pub(in crate::pipeline) resident: u64,
-    /// The container's memory outside the process.
+    /// The server's sockets, and its files on a tmpfs.
     pub(in crate::pipeline) outside_process: u64,
     /// The estimate of the tree, with the old versions that are kept for pinned readers.
     pub(in crate::pipeline) tree: u64,

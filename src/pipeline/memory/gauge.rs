@@ -38,7 +38,7 @@ const MEMBER_RESERVE_BYTES_MIN: usize = 12 << 20;
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::pipeline) struct Measurement {
     pub(in crate::pipeline) bytes: u64,
-    /// The part of `bytes` that the container has outside this process.
+    /// The part of `bytes` that is outside the process: its sockets, and its files on a tmpfs.
     pub(in crate::pipeline) outside_bytes: u64,
     /// The unused part of the clients' pool, and the [reserve for writes](write_reserve_bytes). They are not
     /// in `bytes`.
@@ -102,7 +102,7 @@ impl Measurement {
         };
         let rest = match outside {
             0 => String::new(),
-            _ => format!("; other programs, tmpfs files and sockets of its container take {outside} MiB"),
+            _ => format!("; its sockets and tmpfs files take {outside} MiB"),
         };
         format!("the process takes {own} MiB {share} (tree {tree} MiB, fragmentation {gaps} MiB{rest})")
     }
@@ -139,8 +139,7 @@ impl MemoryGauge {
         self.is_full.then(|| if is_far_above { 0 } else { tree.memory_bytes() / 64 * 63 })
     }
 
-    /// Whether the process itself is about to be killed. Only an observer's can get here, because its limit
-    /// refuses no write.
+    /// Whether the process itself is about to be killed. That takes writes that ignore its limit.
     pub(in crate::pipeline) const fn is_exhausted(&self) -> bool {
         self.last.bytes - self.last.outside_bytes > self.last.last_mark_bytes()
     }
@@ -150,7 +149,7 @@ impl MemoryGauge {
         self.process.as_ref().filter(|_| context.clock.manual_time().is_none())
     }
 
-    /// Reads the size of the process. The rest of its container is up to 1 s old.
+    /// Reads the size of the process. That of its sockets and files is up to 1 s old.
     pub(super) fn usage(&self, context: &TurnContext, tree: &Tree) -> Usage {
         let counters = &context.counters.memory;
         let resident = self.process(context).map_or(0, ProcessSize::resident_bytes);
@@ -158,7 +157,7 @@ impl MemoryGauge {
         counters.used_bytes.set(context.budget.limit_bytes().map_or(0, |_| resident));
         // In a host program, the size of the process is not the server's.
         let own = if memory::is_left_to_host() { 0 } else { resident };
-        let outside = if own > 0 { counters.outside_bytes.get() } else { 0 };
+        let outside = if own > 0 { counters.outside_bytes() } else { 0 };
         Usage { outside_process: outside, ..Usage::of(own + outside, tree) }
     }
 

@@ -1,15 +1,18 @@
 //! Refuses writes that grow the tree when the tree is full.
 //!
-//! The decision depends on the tree's content, and on the smallest limit for the tree among the voters. A
-//! follower must apply whatever is committed, so it [reports](super::report) its limit, and the leader obeys
-//! the smallest. An observer's limit refuses nothing: see `peers/capacity.rs`.
+//! The decision depends on the tree's content, and on the limit for the tree that a [quorum](super::quorum)
+//! has. A follower must apply whatever is committed, so it [reports](super::report) its limit to the leader. An
+//! observer's limit refuses nothing.
 //!
 //! A server's limit is the tree's share. It is lower while watches use a part of that share, and while the
 //! [gauge](super::gauge) shows a full memory.
 
-use super::{brake::TRICKLE_RATE, report::MemoryReport};
+use super::{
+    quorum::{Admitted, Verdict, VoterReports, lock_bytes},
+    report::MemoryReport,
+};
 use crate::metrics::PipelineCounters;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, sync::Arc};
 use zkfast_config::MemoryBudget;
 use zkfast_tree::Tree;
 use zkfast_wire::{ErrorCode, Request, ServerId};
@@ -20,22 +23,31 @@ pub(in crate::pipeline) const REFUSAL: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
 /// A smaller tree is not the cause of a full memory, so it may still grow.
 const LOWERED_BYTES_MIN: u64 = 4 << 20;
 
-/// The least time between two warnings of a voter's slow snapshot, milliseconds.
+/// The longest value of a znode that counts as a lock.
+const LOCK_DATA_BYTES_MAX: usize = 1024;
+
+/// The least time between two warnings about a voter, milliseconds.
 const WARNING_MS: u64 = 60_000;
+
+/// How a server's limit acts on writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::pipeline) enum Say {
+    /// It leads, or is standalone.
+    Decides,
+    /// Any other voter.
+    Reports,
+    Observes,
+}
 
 /// Owns the decision which writes are refused.
 #[derive(Debug)]
 pub(in crate::pipeline) struct MemoryGuard {
+    me: ServerId,
+    say: Say,
     budget: MemoryBudget,
     own: MemoryReport,
-    /// Whether the tree is full only because of this server's watches and connections.
-    are_watches_cause: bool,
-    is_voter: bool,
-    /// On a leader: the other voters' reports, and when their lowered limits end. A share holds while its
-    /// voter is down, because the tree must fit when it is back.
-    reports: BTreeMap<ServerId, (MemoryReport, u64)>,
-    /// The smallest limit, and the voter that has it unless that is this server.
-    limit: (u64, Option<ServerId>),
+    voters: VoterReports,
+    verdict: Verdict,
     is_full: bool,
     /// The state that the log and the metric show. It ends a 32nd below the limit, so that it does not flap.
     is_reported_full: bool,
@@ -44,15 +56,19 @@ pub(in crate::pipeline) struct MemoryGuard {
 }
 
 impl MemoryGuard {
-    pub(in crate::pipeline) fn new(budget: MemoryBudget, counters: Arc<PipelineCounters>) -> Self {
-        let (reports, limit) = (BTreeMap::new(), (u64::MAX, None));
+    pub(in crate::pipeline) fn new(
+        me: ServerId,
+        budget: MemoryBudget,
+        counters: Arc<PipelineCounters>,
+    ) -> Self {
+        let (own, voters, verdict) = Default::default();
         let mut this = Self {
+            me,
+            say: Say::Decides,
             budget,
-            own: MemoryReport::default(),
-            are_watches_cause: false,
-            is_voter: true,
-            reports,
-            limit,
+            own,
+            voters,
+            verdict,
             is_full: false,
             is_reported_full: false,
             next_warning_ms: 0,
@@ -62,42 +78,93 @@ impl MemoryGuard {
         this
     }
 
+    /// Until the next [`judge`](Self::judge), which is due at once, the metrics show this server's own limit.
     pub(in crate::pipeline) fn set_budget(&mut self, budget: MemoryBudget) {
         self.budget = budget;
-        self.own = MemoryReport {
-            share: budget.limit_bytes().map(|_| budget.tree_bytes()),
-            ..MemoryReport::default()
-        };
+        self.own.share = budget.limit_bytes().map(|_| budget.tree_bytes());
+        self.verdict.next_limit = 0;
         self.counters.memory.limit_bytes.set(budget.limit_bytes().unwrap_or(0));
-        self.find_limit();
+        self.counters.memory.tree_limit_bytes.set(self.own.share.unwrap_or(0));
     }
 
     /// Takes the results of this server's measurement: the gauge's limit for the tree, and the brake's
     /// credit.
-    pub(in crate::pipeline) fn note_own(&mut self, by_gauge: Option<u64>, credit: Option<u64>) {
+    pub(in crate::pipeline) fn note_own(
+        &mut self,
+        by_gauge: Option<u64>,
+        credit: Option<u64>,
+        sums: Admitted,
+        now_ms: u64,
+    ) {
         let lent = self.counters.memory.lent_bytes.get();
         let by_watches = self.budget.tree_bytes().saturating_sub(lent);
         let lowered = by_watches.min(by_gauge.unwrap_or(u64::MAX)).max(LOWERED_BYTES_MIN);
         self.own.lowered = (lent > 0 || by_gauge.is_some()).then_some(lowered);
-        let is_cause = by_gauge.is_none()
-            && lent > 0
-            && self.is_voter
-            && self.counters.memory.tree_bytes.get() >= lowered;
-        if is_cause && !self.are_watches_cause {
-            log::warn!(
-                "the watches and connections of this server take {} MiB of the tree's share, so writes that add data are \
-                 refused. No data is lost. Close the session with the most watches, or raise the memory limit",
-                lent >> 20
-            );
-        }
-        self.are_watches_cause = is_cause;
         self.own.credit = credit;
-        self.find_limit();
+        self.voters.note(self.me, self.own, sums, now_ms);
+    }
+
+    /// Takes a follower's report.
+    pub(in crate::pipeline) fn note_report(
+        &mut self,
+        voter: ServerId,
+        report: MemoryReport,
+        sums: Admitted,
+        now_ms: u64,
+    ) {
+        self.voters.note(voter, report, sums, now_ms);
     }
 
     /// The report for this server's leader.
     pub(in crate::pipeline) fn report(&self) -> MemoryReport {
-        if self.is_voter { self.own } else { MemoryReport::default() }
+        if self.say == Say::Observes { MemoryReport::default() } else { self.own }
+    }
+
+    /// Whether a tree of this size needs a new verdict.
+    pub(in crate::pipeline) const fn is_due(&self, tree_bytes: u64) -> bool {
+        tree_bytes >= self.verdict.next_limit
+    }
+
+    /// Renews the verdict: see [`VoterReports::judge`]. `connected` includes this server.
+    pub(in crate::pipeline) fn judge(
+        &mut self,
+        say: Say,
+        tree_bytes: u64,
+        [connected, responsive]: [&[ServerId]; 2],
+        is_quorum: impl Fn(&[ServerId]) -> bool,
+        now_ms: u64,
+    ) {
+        self.say = say;
+        self.voters.set_connected(connected);
+        self.verdict = self.voters.judge(tree_bytes, self.budget.tree_bytes(), responsive, is_quorum, now_ms);
+        let limit = self.verdict.tree_limit;
+        self.counters.memory.tree_limit_bytes.set(if limit == u64::MAX { 0 } else { limit });
+        if now_ms < self.next_warning_ms {
+            return;
+        }
+        if let Some(voter) = self.verdict.slowed_by.filter(|voter| *voter != self.me) {
+            log::warn!(
+                "writes are slowed until server {voter} has written its snapshot, because the other voters that have \
+                 room are no quorum. No data is lost. If this repeats, check that server's disk, or raise its memory limit"
+            );
+        } else if let Some(voter) = self.verdict.excused.first() {
+            log::warn!(
+                "server {voter} is short of memory, and may leave the ensemble. The other voters have room, so writes \
+                 continue. No data is lost. That server's log names the cause"
+            );
+        } else {
+            return;
+        }
+        self.next_warning_ms = now_ms + WARNING_MS;
+    }
+
+    /// A follower's own limit refuses nothing while its leader does without it, so the metric must not show it.
+    pub(in crate::pipeline) fn publish_state(&self, is_outvoted: bool) {
+        self.counters.memory.low.set((self.is_reported_full && !is_outvoted).into());
+    }
+
+    pub(in crate::pipeline) const fn verdict(&self) -> &Verdict {
+        &self.verdict
     }
 
     /// Whether any write may be refused now.
@@ -108,19 +175,23 @@ impl MemoryGuard {
     /// Whether a write is refused if it is valid.
     #[inline]
     pub(in crate::pipeline) fn lacks_room_for(&self, tree: &Tree, request: &Request<'_>) -> bool {
-        self.is_full && (tree.grows_on_success(request) || self.cannot_allocate(tree, request))
+        self.is_full && self.is_too_large(tree, request)
     }
 
-    /// A tree is far above its limit when a process is nearly out of memory. What a write frees outside the
-    /// heap may then be unusable, so it does not pay for what the write allocates there.
-    fn cannot_allocate(&self, tree: &Tree, request: &Request<'_>) -> bool {
-        tree.memory_bytes() / 32 * 31 > self.limit.0 && tree.allocates_outside_heap(request)
+    /// Beyond the room for locks, a process may be nearly out of memory. What a write frees outside the heap may
+    /// then be unusable, so it does not pay for what the write allocates there.
+    #[cold]
+    fn is_too_large(&self, tree: &Tree, request: &Request<'_>) -> bool {
+        match tree.memory_bytes() < self.verdict.lock_limit {
+            true => tree.grows_on_success(&without_locks(request)),
+            false => tree.grows_on_success(request) || tree.allocates_outside_heap(request),
+        }
     }
 
     /// Whether a learner, which cannot validate a write, answers it with [`REFUSAL`]; if so, it is counted.
     #[inline]
     pub(in crate::pipeline) fn refuses(&self, tree: &Tree, request: &Request<'_>) -> bool {
-        let is_refused = self.is_full && tree.would_grow(request);
+        let is_refused = self.lacks_room_for(tree, request) && tree.would_grow(request);
         self.count_refusal(is_refused);
         is_refused
     }
@@ -129,66 +200,65 @@ impl MemoryGuard {
         self.counters.memory.refusals.add(is_refused.into());
     }
 
-    /// Compares the tree's size with the limit. Called once a turn, before requests are taken.
-    pub(in crate::pipeline) fn watch_tree(&mut self, tree_bytes: u64) {
-        let (limit_bytes, voter) = self.limit;
+    /// Compares the tree's size with the limit. Called once a turn, before requests are taken. Returns the most
+    /// bytes of writes that may be in flight: more would take the room for locks before any is refused.
+    pub(in crate::pipeline) fn watch_tree(&mut self, tree_bytes: u64) -> u64 {
+        let limit_bytes = if self.say == Say::Observes { u64::MAX } else { self.verdict.tree_limit };
         self.counters.memory.tree_bytes.set(tree_bytes);
         self.is_full = tree_bytes >= limit_bytes;
-        if self.is_full && !self.is_reported_full {
-            log::warn!(
-                "the tree takes {} MiB, all that the memory limit of {} leaves for it: writes that grow the tree are refused with \
-                 QUOTAEXCEEDED. No data is lost; reads, deletes and sessions go on. Delete znodes, or raise the limit (memoryLimit, \
-                 or that of the container). If the tree is small, that server's log names another cause",
-                tree_bytes >> 20,
-                voter.map_or("this server".to_owned(), |id| format!("server {id}"))
-            );
-        } else if self.is_reported_full && tree_bytes < limit_bytes - limit_bytes / 32 {
-            log::info!("memory is available again: all writes are accepted");
-        } else {
-            return;
+        let is_reported_full =
+            self.is_full || self.is_reported_full && tree_bytes >= limit_bytes - limit_bytes / 32;
+        if is_reported_full != self.is_reported_full {
+            self.report_change(is_reported_full, tree_bytes);
         }
-        self.is_reported_full = self.is_full;
-        self.counters.memory.low.set(self.is_full.into());
-    }
-
-    /// Brings the voters up to date: whether this server is one, and the others whose limits it obeys.
-    pub(in crate::pipeline) fn note_voters(
-        &mut self,
-        is_voter: bool,
-        is_obeyed: impl Fn(ServerId) -> bool,
-        now_ms: u64,
-    ) {
-        self.is_voter = is_voter;
-        self.reports.retain(|server, _| is_obeyed(*server));
-        for (report, until_ms) in self.reports.values_mut() {
-            report.lowered.take_if(|_| now_ms >= *until_ms);
+        match self.is_full {
+            true => u64::MAX,
+            false => (limit_bytes - tree_bytes).saturating_add(lock_bytes(limit_bytes) / 4),
         }
-        self.find_limit();
     }
 
-    fn find_limit(&mut self) {
-        let own = limit_of(self.own);
-        // Reports are rounded down to MiB, so one that equals this server's own limit looks smaller.
-        let others = self.reports.iter().map(|(voter, (report, _))| (limit_of(*report), Some(*voter)));
-        let (bytes, voter) = others.filter(|(bytes, _)| bytes >> 20 < own >> 20).min().unwrap_or((own, None));
-        self.counters.memory.tree_limit_bytes.set(if bytes == u64::MAX { 0 } else { bytes });
-        self.limit = (if self.is_voter { bytes } else { u64::MAX }, voter);
-    }
-
-    /// Takes a voter's report, whose lowered limit holds until `until_ms`.
-    pub(in crate::pipeline) fn note_report(&mut self, voter: ServerId, report: MemoryReport, until_ms: u64) {
-        if report.credit.is_some_and(|bytes| bytes <= TRICKLE_RATE) && until_ms >= self.next_warning_ms {
-            self.next_warning_ms = until_ms + WARNING_MS;
+    #[cold]
+    fn report_change(&mut self, is_full: bool, tree_bytes: u64) {
+        self.is_reported_full = is_full;
+        self.publish_state(false);
+        if !is_full {
+            return log::info!("memory is available again: all writes are accepted");
+        }
+        let (voter, lent) = (self.verdict.limited_by, self.counters.memory.lent_bytes.get());
+        if voter == self.me && lent > 0 && tree_bytes < self.budget.tree_bytes() {
             log::warn!(
-                "writes are slowed until server {voter} has written its snapshot. No data is lost. If this repeats, \
-                 check that server's disk, or raise its memory limit"
+                "the watches and connections of this server take {} MiB of the tree's share. No data is lost. Close the \
+                 session with the most watches, or raise the memory limit",
+                lent >> 20
             );
         }
-        self.reports.insert(voter, (report, until_ms));
-        self.find_limit();
+        let exception = match self.say {
+            Say::Decides => "",
+            Say::Reports | Say::Observes => ", unless the other voters that have room are a quorum",
+        };
+        log::warn!(
+            "the tree takes {} MiB, all that the memory limit of {} leaves for it: writes that grow the tree are refused with \
+             QUOTAEXCEEDED{exception}. No data is lost; reads, deletes, sessions and locks go on. Delete znodes, or raise the \
+             limit (memoryLimit, or that of the container). If the tree is small, that server's log names another cause",
+            tree_bytes >> 20,
+            if voter == self.me { "this server".to_owned() } else { format!("server {voter}") }
+        );
     }
 }
 
-fn limit_of(report: MemoryReport) -> u64 {
-    report.lowered.or(report.share).unwrap_or(u64::MAX)
+/// Whether the request creates a small ephemeral or container znode, as locks and elections do.
+fn is_lock(request: &Request<'_>) -> bool {
+    let Request::Create(_, create) = request else { return false };
+    // Ephemeral, ephemeral and sequential, container (row OP34).
+    matches!(create.flags, 1 | 3 | 4) && create.data.map_or(0, <[u8]>::len) <= LOCK_DATA_BYTES_MAX
+}
+
+fn without_locks<'a, 'b>(request: &'b Request<'a>) -> Cow<'b, Request<'a>> {
+    match request {
+        Request::Multi(parts) if parts.iter().any(is_lock) => {
+            Cow::Owned(Request::Multi(parts.iter().filter(|part| !is_lock(part)).cloned().collect()))
+        }
+        _ if is_lock(request) => Cow::Owned(Request::Multi(Vec::new())),
+        _ => Cow::Borrowed(request),
+    }
 }

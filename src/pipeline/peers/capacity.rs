@@ -1,66 +1,296 @@
-//! An observer whose memory limit is too small for the tree.
+//! A member that is short of memory helps itself, while the ensemble can do without it.
 //!
-//! Only the voters' limits refuse writes, so the tree can outgrow an observer. The observer warns when the tree has its full share.
-//! Before the kernel would kill it, it leaves the leader and closes its clients' connections. From then on it fetches a snapshot
-//! after each [pause](super::failure), and serves again from the first one that fits.
+//! That always holds for an observer. A voter needs its leader's [excuse](crate::pipeline::memory::quorum).
+//!
+//! | shortage | the member | and returns |
+//! |---|---|---|
+//! | Watches use the tree's share. | closes their largest holders (`clients/eviction.rs`) | |
+//! | A snapshot's old versions fill the memory. | cancels the snapshot | |
+//! | The same again, on a voter. | leaves | when the snapshot is complete |
+//! | The tree or the process is about to pass the limit. | leaves | when the leader's tree fits |
+//!
+//! A leader hands over first. A voter that has left also returns as soon as the others have no quorum.
+//!
+//! A voter announces the largest tree that it accepts before each synchronisation, so a futile attempt costs only a
+//! handshake. An observer, whose master may be Apache, checks the snapshot that it receives.
 
 use super::Peers;
 use crate::{
+    metrics::MemoryShortage,
     peers::PeerLinks,
     pipeline::{
-        context::TurnContext, options::LogDisk, owners::Owners, replication::Replication, store::votes,
+        context::TurnContext,
+        memory::{brake, quorum::VALID_MS},
+        options::LogDisk,
+        owners::Owners,
+        replication::Replication,
+        roles::ServingRole,
+        store::votes,
     },
 };
+use std::collections::BTreeMap;
+use zkfast_config::MemoryBudget;
+use zkfast_wire::{Packet, ServerId, Zxid, extension::PeerExtension};
+use zkfast_zab::LinkId;
 
+/// Times are milliseconds of the server's clock.
 #[derive(Default)]
 pub(super) struct Capacity {
+    /// The end of this follower's excuse. One that it gets in the handshake lasts until it serves.
+    excused_until_ms: u64,
+    /// Why this voter has left.
+    shortage: Option<MemoryShortage>,
+    /// The last applied transaction at the last measurement.
+    applied: Option<Zxid>,
+    /// The newest complete snapshot at the time at which it last cancelled one.
+    cancelled_after: Option<Option<Zxid>>,
     is_warned: bool,
-    is_stopped: bool,
+    /// On a leader: the largest tree that each follower has accepted in its handshake.
+    tree_limits: BTreeMap<LinkId, u64>,
+    /// On a leader: the voters that were last excused, and when that must be repeated.
+    notified: (Vec<ServerId>, u64),
 }
 
-/// The largest tree that this server installs from a snapshot, bytes. It leaves an observer some room before it stops again.
+/// How a member leaves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::pipeline) enum Departure {
+    HandOver,
+    /// With its tree, on which the next role builds.
+    Leave,
+    /// The next role begins with a snapshot, because a DIFF could pass through even larger trees.
+    Replace,
+}
+
+/// The largest tree with which a member returns. It leaves some room before the member stops again.
+fn accepted_bytes_max(budget: MemoryBudget) -> u64 {
+    budget.tree_bytes().midpoint(budget.observed_tree_bytes())
+}
+
+/// The largest tree that this server installs from a snapshot, bytes. A voter is sent none that it may refuse.
 pub(super) fn installed_bytes_max(context: &TurnContext, replication: &Replication) -> u64 {
-    if votes(replication, context.options.server_id) {
-        return u64::MAX;
+    if votes(replication, context.options.server_id) { u64::MAX } else { accepted_bytes_max(context.budget) }
+}
+
+impl Capacity {
+    pub(super) fn forget_link(&mut self, link: LinkId) {
+        self.tree_limits.remove(&link);
     }
-    context.budget.tree_bytes().midpoint(context.budget.observed_tree_bytes())
+
+    /// An excuse is valid for one role, and that of the handshake for the catch-up alone.
+    pub(super) const fn end_excuse(&mut self) {
+        self.excused_until_ms = 0;
+    }
 }
 
 impl<L: PeerLinks> Peers<L> {
-    /// Called once a turn. Returns whether this server must leave its leader now.
-    #[inline]
-    pub(in crate::pipeline) fn must_stop<F: LogDisk>(
+    /// Follows each measurement of the memory. Returns how this server must leave now, if it must.
+    #[cold]
+    pub(in crate::pipeline) fn watch_capacity<F: LogDisk>(
         &mut self,
-        owners: &Owners<F>,
-        is_serving: bool,
-    ) -> bool {
-        let Owners { context, store, .. } = owners;
-        let (bytes, share) = (context.counters.memory.tree_bytes.get(), context.budget.tree_bytes());
-        let is_process_full = store.state.gauge().is_exhausted();
-        if bytes < share - share / 32 && !is_process_full
-            || votes(&store.replication, context.options.server_id)
-        {
-            (self.capacity.is_warned, self.capacity.is_stopped) = (false, false);
-            return false;
+        owners: &mut Owners<F>,
+        role: &ServingRole,
+    ) -> Option<Departure> {
+        let Owners { context, store, clients, .. } = owners;
+        let (me, state) = (context.options.server_id, &store.state);
+        let is_voter = votes(&store.replication, me);
+        let is_excused = match role.is_leader() {
+            true => store.memory.verdict().excused.contains(&me),
+            false => !is_voter || context.now_ms < self.capacity.excused_until_ms,
+        };
+        store.memory.publish_state(!role.is_leader() && (is_excused || self.has_left()));
+        let must_shed = is_excused && context.counters.memory.lent_bytes.get() > 0;
+        context.counters.memory.sheds_watches.set(must_shed.into());
+        if must_shed {
+            clients.fanout.wake_all();
         }
-        let (capacity, most) = (&mut self.capacity, context.budget.observed_tree_bytes());
-        if bytes >= share && !std::mem::replace(&mut capacity.is_warned, true) {
+        if role.is_established() {
+            store.replication.configure().set_short_of_memory(is_voter && is_excused);
+        }
+        if self.is_finishing_snapshot() {
+            if state.credit().is_some() {
+                store.replication.configure().stay_out(context.now_ms);
+            } else {
+                self.set_shortage(None);
+                store.replication.configure().end_pause();
+            }
+            return None;
+        }
+
+        let (tree_bytes, bytes_max) = (state.tree().memory_bytes(), context.budget.observed_tree_bytes());
+        let is_too_large = tree_bytes >= bytes_max || state.gauge().is_exhausted();
+        // A tree that neither serves nor changes can stay until a snapshot replaces it.
+        let has_changed = self.capacity.applied.replace(state.last_applied()) != Some(state.last_applied());
+        self.warn_observer(context, is_voter, tree_bytes);
+        let newest = Some(state.snapshots().newest());
+        let shortage = if state.is_overrun() && (is_excused || store.replication.node().is_credit_ignored()) {
+            let is_repeated = std::mem::replace(&mut self.capacity.cancelled_after, newest) == newest;
+            if !(is_repeated && is_excused && is_voter) {
+                brake::cancel_overrun_readers(state.tree());
+                return None;
+            }
+            MemoryShortage::Snapshot
+        } else if is_too_large && is_excused && (role.is_established() || has_changed) {
+            MemoryShortage::Tree
+        } else {
+            return None;
+        };
+        if role.is_leader() && self.has_left() {
+            return None;
+        }
+        self.note_departure(is_voter, shortage, tree_bytes);
+        Some(match shortage {
+            _ if role.is_leader() => Departure::HandOver,
+            MemoryShortage::Snapshot => Departure::Leave,
+            MemoryShortage::Tree => Departure::Replace,
+        })
+    }
+
+    fn warn_observer(&mut self, context: &TurnContext, is_voter: bool, tree_bytes: u64) {
+        let share = context.budget.tree_bytes();
+        self.capacity.is_warned &= tree_bytes >= share - share / 32;
+        if !is_voter && tree_bytes >= share && !std::mem::replace(&mut self.capacity.is_warned, true) {
             log::warn!(
                 "the tree takes {} MiB, all that this observer's memory limit leaves for it. Writes go on, and at {} MiB this \
                  observer stops serving. Raise its limit (memoryLimit, or that of the container), or delete znodes",
-                bytes >> 20,
-                most >> 20
+                tree_bytes >> 20,
+                context.budget.observed_tree_bytes() >> 20
             );
         }
-        let was_stopped = std::mem::replace(&mut capacity.is_stopped, bytes >= most || is_process_full);
-        let must_stop = capacity.is_stopped && (is_serving || !was_stopped);
-        if must_stop {
-            log::error!(
-                "this observer stops serving: the tree takes {} MiB, more than its memory limit allows. No data is lost, and the \
-                 other servers go on. It serves again when the tree has shrunk, or after a restart with a higher limit",
-                bytes >> 20
-            );
-        }
-        must_stop
     }
+
+    fn note_departure(&mut self, is_voter: bool, shortage: MemoryShortage, tree_bytes: u64) {
+        let member = if is_voter { "voter" } else { "observer" };
+        match shortage {
+            _ if self.capacity.shortage == Some(shortage) => {}
+            MemoryShortage::Tree => log::error!(
+                "this {member} stops serving: with a tree of {} MiB, it needs more memory than its limit allows. No data is \
+                 lost, and the other servers go on. It serves again when the tree has shrunk, or its limit is raised",
+                tree_bytes >> 20
+            ),
+            MemoryShortage::Snapshot => log::error!(
+                "this {member} stops serving until its snapshot is complete: the old versions have filled its memory again. \
+                 No data is lost, and the other servers go on. Check the disk of dataDir, or raise the memory limit"
+            ),
+        }
+        self.set_shortage(is_voter.then_some(shortage));
+    }
+
+    pub(super) fn set_shortage(&mut self, shortage: Option<MemoryShortage>) {
+        self.capacity.shortage = shortage;
+        self.options.board.set_memory_shortage(shortage);
+    }
+
+    pub(in crate::pipeline) const fn has_left(&self) -> bool {
+        self.capacity.shortage.is_some()
+    }
+
+    /// Whether this server has left for its snapshot. It applies nothing, so it can read its links.
+    pub(in crate::pipeline) fn is_finishing_snapshot(&self) -> bool {
+        self.capacity.shortage == Some(MemoryShortage::Snapshot)
+    }
+
+    // The messages
+
+    /// On a voter, before its ACKEPOCH.
+    pub(super) fn announce_tree_limit(
+        &mut self,
+        context: &TurnContext,
+        replication: &Replication,
+        link: LinkId,
+    ) {
+        if replication.node().follows_zkfast_leader() {
+            let bytes = if self.is_finishing_snapshot() { 0 } else { accepted_bytes_max(context.budget) };
+            self.links.send(link, &PeerExtension::TreeLimit(bytes).packet());
+        }
+    }
+
+    /// On a leader, once a turn.
+    #[inline]
+    pub(in crate::pipeline) fn send_excuses<F: LogDisk>(&mut self, owners: &Owners<F>) {
+        let (excused, now_ms) = (&owners.store.memory.verdict().excused, owners.context.now_ms);
+        let (notified, due_ms) = &self.capacity.notified;
+        if excused.is_empty() || excused == notified && now_ms < *due_ms {
+            return;
+        }
+        self.capacity.notified = (excused.clone(), now_ms + VALID_MS / 4);
+        for (link, server) in owners.store.replication.node().follower_links() {
+            // Earlier releases cannot decode it.
+            if excused.contains(&server) && self.capacity.tree_limits.contains_key(&link) {
+                self.links.send(link, &PeerExtension::Excused.packet());
+            }
+        }
+    }
+
+    /// Acts on a packet that concerns memory.
+    #[inline]
+    pub(in crate::pipeline) fn intercept<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        role: &ServingRole,
+        link: LinkId,
+        packet: &Packet,
+    ) -> Interception {
+        let Owners { context, store, .. } = owners;
+        match packet {
+            Packet::Ping { zxid, touched } => match PeerExtension::decode(*zxid, touched.as_ref()) {
+                Some(PeerExtension::TreeLimit(bytes)) if store.replication.node().has_learner(link) => {
+                    self.capacity.tree_limits.insert(link, bytes);
+                }
+                Some(PeerExtension::Excused) if store.replication.node().is_leader_link(link) => {
+                    self.capacity.excused_until_ms =
+                        if role.is_established() { context.now_ms + VALID_MS } else { u64::MAX };
+                }
+                Some(PeerExtension::Dismissed(tree_bytes))
+                    if store.replication.node().is_leader_link(link) =>
+                {
+                    if !self.is_finishing_snapshot() {
+                        self.note_departure(true, MemoryShortage::Tree, tree_bytes);
+                    }
+                    return Interception::Dismissed;
+                }
+                Some(PeerExtension::Braking) if role.is_learner() => {
+                    store.admission.note_leader_brakes(context.now_ms);
+                }
+                Some(_) | None => return Interception::None,
+            },
+            Packet::AckEpoch { .. } if role.is_leader() => return self.answer_tree_limit(owners, link),
+            // The leader needs this voter, which must not wait for its snapshot.
+            Packet::Diff { .. } | Packet::Trunc { .. } | Packet::Snap { .. }
+                if self.is_finishing_snapshot() =>
+            {
+                brake::cancel_overrun_readers(store.state.tree());
+                self.set_shortage(None);
+                return Interception::None;
+            }
+            _ => return Interception::None,
+        }
+        Interception::Handled
+    }
+
+    /// A voter whose limit is below the tree and below that of a serving quorum is not synchronised.
+    #[cold]
+    fn answer_tree_limit<F: LogDisk>(&mut self, owners: &mut Owners<F>, link: LinkId) -> Interception {
+        let Some(bytes_max) = self.capacity.tree_limits.get(&link) else { return Interception::None };
+        owners.store.judge_memory(&owners.context, true, self.links.server_at(link));
+        let (verdict, tree_bytes) = (owners.store.memory.verdict(), owners.store.state.tree().memory_bytes());
+        if verdict.quorum_share.is_some_and(|quorum_share| *bytes_max < quorum_share.min(tree_bytes)) {
+            self.links.send(link, &PeerExtension::Dismissed(tree_bytes).packet());
+            return Interception::Handled;
+        }
+        if verdict.has_room {
+            self.links.send(link, &PeerExtension::Excused.packet());
+        }
+        Interception::None
+    }
+}
+
+/// The result of [`Peers::intercept`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(in crate::pipeline) enum Interception {
+    /// The packet is for `zab`.
+    #[default]
+    None,
+    Handled,
+    /// This server must leave.
+    Dismissed,
 }

@@ -4,8 +4,11 @@ use super::Peers;
 use crate::{
     peers::PeerLinks,
     pipeline::{
-        context::TurnContext, memory::memory_guard::MemoryGuard, options::LogDisk, owners::Owners,
-        replication::admission::CREDIT_MS, roles::ServingRole,
+        context::TurnContext,
+        memory::{memory_guard::MemoryGuard, quorum::VALID_MS, report::MemoryReport},
+        options::LogDisk,
+        owners::Owners,
+        roles::ServingRole,
     },
 };
 use bytes::BytesMut;
@@ -20,7 +23,7 @@ const TOUCHES_PER_PING: usize = 65_536;
 const INTERVAL_MS_MIN: u64 = 5;
 
 /// The time between two notices that writes are slowed, milliseconds.
-const NOTICE_MS: u64 = CREDIT_MS / 4;
+const NOTICE_MS: u64 = VALID_MS / 4;
 
 /// The heartbeat timer.
 #[derive(Default)]
@@ -28,6 +31,8 @@ pub(in crate::pipeline) struct Heartbeats {
     next_ms: u64,
     last_ms: u64,
     next_notice_ms: u64,
+    /// At the last measurement.
+    report: MemoryReport,
 }
 
 impl Heartbeats {
@@ -43,9 +48,17 @@ impl Heartbeats {
         context.now_ms >= self.next_ms
     }
 
-    /// Sends the next heartbeat soon, because it has a new memory report.
-    pub(in crate::pipeline) fn hasten(&mut self) {
-        self.next_ms = self.next_ms.min(self.last_ms + INTERVAL_MS_MIN);
+    /// Sends a follower's next heartbeat soon if its memory report has changed. Each credit is new, because it
+    /// counts from the writes that are applied by now.
+    pub(in crate::pipeline) fn note_report(&mut self, report: MemoryReport) {
+        if std::mem::replace(&mut self.report, report) != report || report.credit.is_some() {
+            self.next_ms = self.next_ms.min(self.last_ms + INTERVAL_MS_MIN);
+        }
+    }
+
+    /// A new leader has no report yet.
+    pub(super) const fn begin_role(&mut self) {
+        self.next_ms = 0;
     }
 
     /// The next heartbeat is due after `retry_ms`, or else after the lease's interval.

@@ -8,7 +8,7 @@
 //! | [`health`] | stores whether this member is recovering |
 //! | [`heartbeats`] | renews the lease |
 //! | [`candidacy`] | withholds votes until the log is durable |
-//! | [`capacity`] | stops an observer that cannot hold the tree |
+//! | [`capacity`] | lets a member that is short of memory leave and return |
 //! | [`disk`] | detects a full or hanging disk |
 //! | [`epochs`] | writes the epoch files |
 //! | [`failure`] | pauses a learner that has failed for a local reason |
@@ -49,6 +49,7 @@ use crate::{
 use batching::Batching;
 use candidacy::Candidacy;
 use capacity::Capacity;
+pub(super) use capacity::{Departure, Interception};
 use disk::DiskWatch;
 use epochs::EpochWriter;
 use failure::SpaceShortage;
@@ -85,7 +86,7 @@ const READ_ONLY_AFTER_MS_MIN: u64 = 2000;
 /// How the links are read.
 #[derive(Default)]
 struct Polling {
-    /// Empty; kept for its memory.
+    /// The events that the last turn has left. Usually empty, and kept for its memory.
     received: Vec<Event>,
     /// The links have just been waited for: there is no need to poll them again.
     is_fresh: bool,
@@ -185,9 +186,12 @@ impl<L: PeerLinks> Peers<L> {
 
     // Reading and writing the links
 
-    /// Returns the link events since the last call. Return the list with [`reuse`](Self::reuse).
+    /// Returns the next link events. Return the list and its unhandled events with [`reuse`](Self::reuse).
     pub(super) fn receive(&mut self) -> Vec<Event> {
         let mut received = std::mem::take(&mut self.polling.received);
+        if !received.is_empty() {
+            return received;
+        }
         // Polls without waiting: a busy turn was followed by no sleep.
         if !std::mem::take(&mut self.polling.is_fresh) {
             or_end("the links cannot be waited for", self.links.sleep(Duration::ZERO));
@@ -196,8 +200,8 @@ impl<L: PeerLinks> Peers<L> {
         received
     }
 
-    pub(super) fn reuse(&mut self, emptied: Vec<Event>) {
-        self.polling.received = emptied;
+    pub(super) fn reuse(&mut self, unhandled: Vec<Event>) {
+        self.polling.received = unhandled;
     }
 
     /// Records metrics for an event and validates its transaction, as Apache's learners do. An invalid transaction
@@ -282,8 +286,18 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     pub(super) fn disconnect(&mut self, link: LinkId, because: Trouble) {
-        log::info!("closing the link to {}: {because}", name_of(&self.links, link));
+        log::info!("closing the link to {}: {}", name_of(&self.links, link), self.explain(because));
         self.links.close(link);
+    }
+
+    /// [`Trouble`] is released, and has no variant for a lack of memory.
+    fn explain(&self, because: Trouble) -> String {
+        match because {
+            Trouble::TooMany | Trouble::NeedsSnapshot if self.has_left() => {
+                "this server is short of memory".to_owned()
+            }
+            _ => because.to_string(),
+        }
     }
 
     /// Drops the state of a closed link.
@@ -291,6 +305,7 @@ impl<L: PeerLinks> Peers<L> {
         self.metrics.is_stale = true;
         self.latency.end_sync(link);
         self.receiver.forget(link);
+        self.capacity.forget_link(link);
         self.history.release_log(link);
     }
 
@@ -340,6 +355,11 @@ impl<L: PeerLinks> Peers<L> {
         let now_ms = owners.context.clock.now_ms();
         publish_lease(owners, role);
         self.shortage = None;
+        self.set_shortage(None);
+        self.capacity.end_excuse();
+        if role.is_learner() {
+            self.heartbeats.begin_role();
+        }
         self.divergence.clear(&owners.context);
         if owners.store.replication.node().has_fallen_back_to_leader() {
             log::warn!(
@@ -360,7 +380,8 @@ impl<L: PeerLinks> Peers<L> {
         because: Trouble,
     ) {
         self.is_learning = false;
-        log::info!("looking for a leader: {because}");
+        self.capacity.end_excuse();
+        log::info!("looking for a leader: {}", self.explain(because));
         if because == Trouble::HandedOver {
             self.note_handover(self.options.config.server);
         } else if because == Trouble::Deposed {
@@ -409,7 +430,7 @@ impl<L: PeerLinks> Peers<L> {
     /// The effects that do not depend on the role.
     #[inline]
     pub(super) fn carry_out<F: LogDisk>(&mut self, owners: &mut Owners<F>, effect: Effect) {
-        let Owners { log, store: ReplicatedStore { replication, .. }, .. } = owners;
+        let Owners { context, log, store: ReplicatedStore { replication, .. }, .. } = owners;
         match effect {
             Effect::SaveEpoch { file, epoch } => self.save_epoch(owners, file, epoch),
             Effect::Dial { leader } => {
@@ -428,6 +449,9 @@ impl<L: PeerLinks> Peers<L> {
                 }
                 if matches!(packet, Packet::NewLeader { .. }) {
                     self.history.release_log(link);
+                }
+                if matches!(packet, Packet::AckEpoch { .. }) {
+                    self.announce_tree_limit(context, replication, link);
                 }
                 self.metrics.is_stale |= matches!(packet, Packet::NewLeader { .. } | Packet::UpToDate);
                 self.links.send(link, &packet);
@@ -523,8 +547,11 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    /// Resizes the buffers of the links after a reload.
-    pub(super) fn follow_budget(&mut self, context: &TurnContext) {
+    /// Resizes the buffers of the links after a reload, which may also have raised the limit.
+    pub(super) fn follow_budget(&mut self, context: &TurnContext, replication: &mut Replication) {
+        if self.has_left() {
+            replication.configure().end_pause();
+        }
         self.links.set_budget(context.budget, context.counters.frame_bytes_limit.get() as u32);
     }
 

@@ -1,13 +1,19 @@
 //! A leader's admission control. It limits the bytes that are proposed but not applied, and pauses writes while a
-//! follower's long send queue drains, or a voter's [credit](crate::pipeline::memory::brake) is used up.
+//! follower's long send queue drains, or the voters' [credit](crate::pipeline::memory::quorum) is used up.
 //!
 //! Requests that are not admitted stay in their lanes, and the client cores stop reading their sockets.
 
-use crate::{metrics::LinkMetrics, pipeline::memory::brake::queued_bytes_max};
+use crate::{
+    metrics::LinkMetrics,
+    pipeline::memory::{
+        brake::queued_bytes_max,
+        quorum::{Admitted, VALID_MS},
+    },
+};
 use std::collections::VecDeque;
 use zkfast_config::{MemoryBudget, limits};
 use zkfast_tree::Tree;
-use zkfast_wire::{OpCode, Request, ServerId, SessionId, Zxid};
+use zkfast_wire::{OpCode, Request, SessionId, Zxid};
 use zkfast_zab::LinkId;
 
 /// The overhead charged for a request, or a znode that it changes: roughly its entries in queues and tables.
@@ -25,10 +31,6 @@ const LINK_WAIT_MS: u64 = 1000;
 /// A link is stalled if it has sent nothing while the quorum was idle for so many milliseconds. A paused leader checks its links
 /// at least every 50 ms, so writes wait for a dead link for at most 150 ms.
 const LINK_STALL_MS: u64 = 100;
-
-/// A voter renews its credit at least 4 times in this many milliseconds. Writes do not wait longer for one
-/// that has stopped.
-pub(in crate::pipeline) const CREDIT_MS: u64 = 1000;
 
 /// The work of a request with a body of so many bytes, in small requests. A turn does [`limits::SUBMITS_PER_TURN`] of it.
 pub(in crate::pipeline) const fn work_of(op: OpCode, body_bytes: usize) -> usize {
@@ -60,10 +62,9 @@ pub(in crate::pipeline) fn list_bytes(tree: &Tree, session: SessionId) -> usize 
 #[derive(Debug)]
 pub(in crate::pipeline) struct WriteAdmission {
     bytes_max: u64,
-    /// The voters that are writing a snapshot. Each has the limit for `admitted` that follows from its
-    /// credit, and the time at which that expires.
-    credits: Vec<(ServerId, u64, u64)>,
-    /// The smallest of those limits.
+    /// A lower limit than `bytes_max`, while the tree is nearly full.
+    room_bytes: u64,
+    /// The limit for `admitted` that follows from the voters' credits.
     admitted_max: u64,
     /// The most bytes that wait for admission or for their commit.
     queued_bytes_max: u64,
@@ -83,7 +84,7 @@ impl WriteAdmission {
     pub(in crate::pipeline) fn new(budget: MemoryBudget) -> Self {
         Self {
             bytes_max: budget.in_flight_bytes() as u64,
-            credits: Vec::new(),
+            room_bytes: u64::MAX,
             admitted_max: u64::MAX,
             queued_bytes_max: queued_bytes_max(budget),
             leader_brakes_until_ms: 0,
@@ -107,7 +108,7 @@ impl WriteAdmission {
 
     /// Whether no more requests should be taken.
     pub(in crate::pipeline) fn is_full(&self) -> bool {
-        self.in_flight_bytes() >= self.bytes_max
+        self.in_flight_bytes() >= self.bytes_max.min(self.room_bytes)
             || self.admitted >= self.admitted_max
             || self.is_draining
             || self.links.pauses_writes
@@ -123,12 +124,16 @@ impl WriteAdmission {
         self.admitted += (ENTRY_BYTES + bytes) as u64;
     }
 
-    /// Replaces a voter's credit: the bytes that may be admitted after those that are applied. Also drops the
-    /// credits that have expired.
-    pub(in crate::pipeline) fn grant(&mut self, voter: ServerId, credit: Option<u64>, now_ms: u64) {
-        self.credits.retain(|(server, _, until_ms)| *server != voter && now_ms < *until_ms);
-        self.credits.extend(credit.map(|bytes| (voter, self.applied + bytes, now_ms + CREDIT_MS)));
-        self.admitted_max = self.credits.iter().map(|(_, bytes, _)| *bytes).min().unwrap_or(u64::MAX);
+    pub(in crate::pipeline) const fn sums(&self) -> Admitted {
+        Admitted { admitted: self.admitted, applied: self.applied }
+    }
+
+    pub(in crate::pipeline) const fn set_admitted_max(&mut self, bytes: u64) {
+        self.admitted_max = bytes;
+    }
+
+    pub(in crate::pipeline) const fn set_room(&mut self, bytes: u64) {
+        self.room_bytes = bytes;
     }
 
     /// Whether the queued writes could use up a credit, here or on this learner's leader.
@@ -138,7 +143,7 @@ impl WriteAdmission {
     }
 
     pub(in crate::pipeline) const fn note_leader_brakes(&mut self, now_ms: u64) {
-        self.leader_brakes_until_ms = now_ms + CREDIT_MS;
+        self.leader_brakes_until_ms = now_ms + VALID_MS;
     }
 
     /// Admits nothing more until everything is applied.

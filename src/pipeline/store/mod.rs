@@ -11,7 +11,10 @@ mod used_up_counters;
 
 use super::{
     context::TurnContext,
-    memory::{brake, memory_guard::MemoryGuard, report::MemoryReport},
+    memory::{
+        memory_guard::{MemoryGuard, Say},
+        report::MemoryReport,
+    },
     replication::{
         Replication,
         admission::{self, WriteAdmission},
@@ -112,38 +115,59 @@ impl ReplicatedStore {
         !self.memory.is_refusing() && self.state.tree().accepts(draft)
     }
 
-    /// Once a turn, before requests are taken: brings the budgets up to date. Returns whether the memory
-    /// report has changed, so that a follower must send it soon.
+    /// Once a turn, before requests are taken: brings the budgets up to date. Returns whether it has measured the
+    /// memory.
     pub(super) fn watch_budgets(&mut self, context: &TurnContext, is_leader: bool) -> bool {
-        let Self { state, memory, admission, replication, .. } = self;
+        let Self { state, memory, admission, .. } = self;
         admission.release(state.last_ordered(), state.last_applied());
-        let mut has_news = false;
-        if state.watch_memory(context) {
-            if state.is_overrun() && replication.node().is_credit_ignored() {
-                brake::cancel_overrun_readers(state.tree());
-            }
-            let (own_id, report) = (context.options.server_id, memory.report());
-            let is_voter = !context.is_member() || votes(replication, own_id);
-            memory.note_voters(is_voter, |server| is_leader && votes(replication, server), context.now_ms);
-            memory.note_own(state.gauge().tree_bytes_max(state.tree()), state.credit());
-            admission.grant(own_id, state.credit(), context.now_ms);
-            // Each credit is new, because it counts from the writes that are applied by now.
-            has_news = memory.report() != report || memory.report().credit.is_some();
+        let (has_measured, tree_bytes) = (state.watch_memory(context), state.tree().memory_bytes());
+        if has_measured || memory.is_due(tree_bytes) {
+            let by_gauge = state.gauge().tree_bytes_max(state.tree());
+            memory.note_own(by_gauge, state.credit(), admission.sums(), context.now_ms);
+            self.judge_memory(context, is_leader, None);
         }
-        let braking = admission.is_braking(context.now_ms).into();
+        let braking = self.admission.is_braking(context.now_ms).into();
         if context.counters.memory.braking.get() != braking {
             context.counters.memory.braking.set(braking);
         }
-        memory.watch_tree(state.tree().memory_bytes());
-        has_news
+        self.admission.set_room(self.memory.watch_tree(tree_bytes));
+        has_measured
     }
 
-    /// Takes the memory report from the touches of a learner's PING, if the learner votes.
+    /// Decides what the voters' memory allows. The old link of a `joining` voter does not count.
+    #[cold]
+    pub(super) fn judge_memory(&mut self, context: &TurnContext, is_leader: bool, joining: Option<ServerId>) {
+        let Self { state, memory, admission, replication, .. } = self;
+        let (me, node, now_ms) = (context.options.server_id, replication.node(), context.now_ms);
+        let tree_bytes = state.tree().memory_bytes();
+        if is_leader && context.is_member() {
+            let counts = |server: &ServerId| votes(replication, *server) && Some(*server) != joining;
+            let followers = node.follower_links().map(|(_, server)| server).filter(counts);
+            let (connected, responsive) =
+                (Vec::from_iter(followers.chain([me])), node.responsive_voters(now_ms));
+            memory.judge(
+                Say::Decides,
+                tree_bytes,
+                [&connected, &responsive],
+                |voters| node.is_quorum(voters),
+                now_ms,
+            );
+        } else {
+            let say = match (context.is_member(), votes(replication, me)) {
+                (false, _) => Say::Decides,
+                (true, true) => Say::Reports,
+                (true, false) => Say::Observes,
+            };
+            memory.judge(say, tree_bytes, [&[me], &[]], |_| false, now_ms);
+        }
+        admission.set_admitted_max(memory.verdict().admitted_max);
+    }
+
+    /// On a leader: takes the memory report from the touches of a learner's PING, if the learner votes.
     pub(super) fn note_report(&mut self, context: &TurnContext, learner: ServerId, data: &[u8]) {
         if votes(&self.replication, learner) {
-            let report = MemoryReport::read(data);
-            self.memory.note_report(learner, report, context.now_ms + context.sync_limit_ms);
-            self.admission.grant(learner, report.credit, context.now_ms);
+            self.memory.note_report(learner, MemoryReport::read(data), self.admission.sums(), context.now_ms);
+            self.judge_memory(context, true, None);
         }
     }
 

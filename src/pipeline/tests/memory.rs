@@ -5,10 +5,10 @@ use crate::pipeline::{
     memory::{
         brake::{Brake, Moment},
         gauge::{Measurement, MemoryGauge},
-        memory_guard::{MemoryGuard, REFUSAL},
+        memory_guard::{MemoryGuard, REFUSAL, Say},
+        quorum::Admitted,
         report::MemoryReport,
     },
-    replication::admission::WriteAdmission,
     store::state::Proposal,
 };
 use bytes::BytesMut;
@@ -18,7 +18,7 @@ use zkfast_config::MemoryBudget;
 use zkfast_storage::snapshot::verify_content;
 use zkfast_tree::{Answer, Ask, SnapshotWriter, Tree, snapshot};
 use zkfast_wire::{
-    Acl, Id, OpCode, Perms, Request, ServerId, SessionId, Zxid,
+    Acl, Id, OpCode, Perms, Request, ServerId, SessionId,
     quorum::put_touch,
     request::{CreateRequest, PathVersion, SetAclRequest, SetDataRequest},
 };
@@ -62,6 +62,10 @@ fn random_write(random: &mut Rng, may_nest: bool) -> Request<'static> {
     }
 }
 
+fn guard(budget: MemoryBudget) -> MemoryGuard {
+    MemoryGuard::new(ServerId(0), budget, Arc::default())
+}
+
 /// A tree with the same content and no history.
 fn copy_of(mut writer: SnapshotWriter) -> Tree {
     let mut bytes = Vec::new();
@@ -69,43 +73,40 @@ fn copy_of(mut writer: SnapshotWriter) -> Tree {
     snapshot::load(Default::default(), &bytes).expect("a snapshot").0
 }
 
-/// Danger: a write is refused because of the size of a process, an observer, a reader or the past; or one that grows a full tree is not.
+/// Danger: a write is refused because of the size of a process, a reader or the past; or one that grows a full
+/// tree is not.
 #[test]
-fn refusal_depends_only_on_the_tree_and_the_voters_limits() {
+fn refusal_depends_only_on_the_tree_and_the_limit() {
     // The process is larger than the server's limit.
     let ballast = std::hint::black_box(vec![1_u8; 70 << 20]);
     for seed in 0..3 {
         let (mut fixture, mut random) = (Fixture::new(0), Rng::with_seed(seed));
         let owners = &mut fixture.pipeline.owners;
         let (context, store) = (&mut owners.context, &mut owners.store);
-        context.budget = BUDGET;
-        store.memory = MemoryGuard::new(BUDGET, Arc::clone(&context.counters));
         store.state.replace(author());
-        let (mut limits_mib, mut pins, mut refusals) = ([BUDGET.tree_bytes() / MIB; 2], Vec::new(), 0);
+        let (mut limit_bytes, mut pins, mut refusals) = (MIB, Vec::new(), 0);
         for counter in 1..500 {
-            // Servers 2 and 3 vote, and server 4 observes. Earlier releases report the pressure of their process in two bits.
-            let (server, mib, mut report) = (random.usize(2..40), random.u64(1..4), BytesMut::new());
-            if server <= 4 {
-                let mib = if server == 4 { 0 } else { mib };
-                put_touch(SessionId(i64::MIN), (mib as i32) << 2 | random.i32(0..3), &mut report);
-                store.note_report(context, ServerId(server as _), &report);
-                limits_mib.get_mut(server - 2).into_iter().for_each(|limit| *limit = mib);
+            if random.u8(..15) == 0 {
+                limit_bytes = random.u64(1..4) * MIB / 2;
             }
+            // The tree's share of a tiny limit is 25 %.
+            store.memory = guard(MemoryBudget::of(4 * limit_bytes));
             if random.u8(..10) == 0 {
                 pins.truncate(random.usize(..3));
                 pins.push(store.state.snapshot());
             }
             context.now_ms += random.u64(..100_000);
-            store.watch_budgets(context, true);
+            store.judge_memory(context, true, None);
+            store.memory.watch_tree(store.state.tree().memory_bytes());
 
             let (copy, request) = (copy_of(store.state.snapshot()), random_write(&mut random, true));
             let before = copy.memory_bytes();
             assert_eq!(store.state.tree().memory_bytes(), before, "seed {seed}, write {counter}");
-            let is_full = before >= limits_mib[0].min(limits_mib[1]) * MIB;
+            let is_full = before >= limit_bytes;
             store.prepare(context, &Proposal::internal(SessionId(9), &request), zxid(counter));
             let is_refused = matches!(store.state.apply_next().answer, Answer::Error(REFUSAL));
             let is_malformed = matches!(&request, Request::Multi(parts) if parts.iter().any(|part| !part.op().is_multi_part()));
-            let is_far_above = before / 32 * 31 > limits_mib[0].min(limits_mib[1]) * MIB;
+            let is_far_above = before >= limit_bytes + 2 * MIB;
             let must_refuse = is_full && !is_malformed && copy.would_grow(&request);
             if !must_refuse && is_far_above && copy.allocates_outside_heap(&request) {
                 // It is refused, or has an error of its own.
@@ -296,7 +297,7 @@ fn deletes_use_no_credit() {
     }
 }
 
-/// Danger: growth is refused too early or for good, or other programs' memory stops an observer.
+/// Danger: growth is refused too early or for good, or files on a tmpfs stop a member.
 #[test]
 fn gauge_is_full_from_90_percent() {
     let (tree, mut gauge) = (author(), MemoryGauge::default());
@@ -335,45 +336,46 @@ fn neither_a_short_peak_nor_old_versions_fill_the_tree() {
     }
 }
 
-fn sent(follower: &MemoryGuard) -> MemoryReport {
-    let mut data = BytesMut::new();
+/// Danger: a full tree stops every lock and election, or a leak of ephemerals has no end.
+#[test]
+fn small_ephemerals_and_containers_fit_into_a_full_tree() {
+    let (mut tree, mut guard) = (author(), guard(MemoryBudget::of(40 * MIB)));
+    let lock = |flags, bytes| {
+        let Request::Create(op, request) = create("/lock".to_owned(), bytes, None) else { unreachable!() };
+        Request::Create(op, CreateRequest { flags, ..request })
+    };
+    let claim = |other| Request::Multi(vec![lock(1, 10), other]);
+    let mut refused_at = |bytes, requests: &[Request<'_>]| {
+        while tree.memory_bytes() < bytes {
+            let path = format!("/{}", tree.node_count());
+            write(&mut tree, &create(path, VALUE.len(), None));
+        }
+        guard.judge(Say::Decides, bytes, [&[ServerId(0)], &[]], |_| false, 0);
+        guard.watch_tree(tree.memory_bytes());
+        Vec::from_iter(requests.iter().map(|request| guard.lacks_room_for(&tree, request)))
+    };
+    let locks = [lock(1, 1024), lock(3, 0), lock(4, 0), claim(set("/7".to_owned(), VALUE.len()))];
+    let others =
+        [lock(0, 0), lock(2, 0), lock(5, 0), lock(1, 1025), claim(create("/new".to_owned(), 0, None))];
+    assert_eq!(refused_at(10 * MIB, &others), [true; 5]);
+    assert_eq!(refused_at(11 * MIB, &locks), [false; 4]);
+    assert_eq!(refused_at(12 * MIB, &locks), [true; 4]);
+}
+
+/// Danger: the leader misreads a follower's limit, also that of an earlier release, or takes a tiny credit for 0.
+#[test]
+fn report_survives_its_encoding() {
+    let (mut follower, mut data) = (guard(BUDGET), BytesMut::new());
+    follower.note_own(Some(0), Some(1), Admitted::default(), 0);
     follower.report().put(&mut data);
     put_touch(SessionId(7), 4000, &mut data);
-    MemoryReport::read(&data)
-}
+    let expected = MemoryReport { share: Some(20 * MIB), lowered: Some(4 * MIB), credit: Some(1024) };
+    assert_eq!(MemoryReport::read(&data), expected);
 
-/// Danger: a follower that cannot free memory is killed, because its leader goes on growing the tree. Or the
-/// ensemble refuses writes for as long as that follower is down.
-#[test]
-fn full_memory_of_a_follower_makes_its_leader_refuse() {
-    let [mut follower, mut leader] = [(); 2].map(|()| MemoryGuard::new(BUDGET, Arc::default()));
-    for (is_full, now_ms, is_refusing) in [(true, 0, true), (false, 0, false), (true, SYNC_LIMIT_MS, false)] {
-        follower.note_own(is_full.then_some(0), None);
-        leader.note_report(ServerId(2), sent(&follower), SYNC_LIMIT_MS);
-        leader.note_voters(true, |_| true, now_ms);
-        leader.watch_tree(10 * MIB);
-        assert_eq!(leader.is_refusing(), is_refusing);
-    }
-}
-
-/// Danger: a follower's snapshot is overrun by its leader's writes, or a follower that has died stops them.
-#[test]
-fn leader_admits_the_credit_of_a_follower_until_it_expires() {
-    let (mut follower, mut admission) =
-        (MemoryGuard::new(BUDGET, Arc::default()), WriteAdmission::new(BUDGET));
-    follower.note_own(None, Some(1));
-    assert!(sent(&follower).credit > Some(0), "the follower would not notice that writes wait");
-    follower.note_own(None, Some(50_000));
-    admission.grant(ServerId(2), sent(&follower).credit, 0);
-    for is_full in [false, true] {
-        admission.admit(30_000);
-        admission.release(Zxid(1), Zxid(1));
-        assert_eq!(admission.is_full(), is_full);
-    }
-    for (now_ms, is_full) in [(999, true), (1000, false)] {
-        admission.grant(ServerId(1), None, now_ms);
-        assert_eq!(admission.is_full(), is_full);
-    }
+    // Earlier releases report the pressure of their process in two bits.
+    data.clear();
+    put_touch(SessionId(i64::MIN), 20 << 2 | 3, &mut data);
+    assert_eq!(MemoryReport::read(&data).share, Some(20 * MIB));
 }
 
 /// Danger: the originals of large ACLs pile up behind a reader, because only their small znodes count.

@@ -10,6 +10,8 @@ pub struct ContainerMemory {
     pub limit_bytes: u64,
     /// The part of its charge that the kernel cannot reclaim: anonymous memory, tmpfs files and sockets.
     pub used_bytes: u64,
+    /// The tmpfs files in `used_bytes`.
+    pub tmpfs_bytes: u64,
 }
 
 impl ContainerMemory {
@@ -37,8 +39,15 @@ impl ContainerMemory {
         let limit_bytes = own.into_iter().chain([inherited]).flatten().min()?;
         // The two versions have different names, and only version 2 charges sockets.
         let parts: [&[&str]; 3] = [&["total_rss ", "anon "], &["total_shmem ", "shmem "], &["sock "]];
-        let used = parts.iter().filter_map(|names| names.iter().find_map(|name| value_after(&stat, name)));
-        Some(Self { limit_bytes, used_bytes: used.sum() })
+        let [anonymous, tmpfs_bytes, sockets] =
+            parts.map(|names| names.iter().find_map(|name| value_after(&stat, name)).unwrap_or(0));
+        Some(Self { limit_bytes, used_bytes: anonymous + tmpfs_bytes + sockets, tmpfs_bytes })
+    }
+
+    /// The anonymous memory of this process, which is a part of `used_bytes`.
+    pub fn process_bytes() -> u64 {
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        value_after(&status, "RssAnon:").unwrap_or(0) << 10
     }
 
     const fn room_bytes(self) -> u64 {

@@ -1,10 +1,15 @@
 //! The size and the free space of a directory's file system.
 //!
 //! A container is charged for its files on a tmpfs, and is killed long before the tmpfs is full. So the space
-//! there ends with the container's memory.
+//! there ends with the container's memory. Other programs in the container reduce the space for history. But a
+//! write fails only if the server's own process and files have filled the container.
 
-use std::{io, path::Path};
+use crate::DataDirs;
+use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path, sync::OnceLock};
 use zkfast_config::{ContainerMemory, MemoryBudget};
+
+/// The directories of the server that owns this process, and with it the container's memory.
+static OWN_DIRS: OnceLock<DataDirs> = OnceLock::new();
 
 /// Sizes in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +27,7 @@ impl Space {
     /// Those of statvfs(3).
     pub fn of(directory: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(directory)?;
-        Ok(Self::of_disk(&found).within_container(directory))
+        Ok(Self::of_disk(&found).within(Self::of_container(directory, |container| container.used_bytes)))
     }
 
     pub(crate) fn of_disk(found: &rustix::fs::StatVfs) -> Self {
@@ -30,8 +35,32 @@ impl Space {
         Self { free_bytes: bytes(found.f_bavail), total_bytes: bytes(found.f_blocks) }
     }
 
+    /// From now on, the files in both of these directories count as this process's own.
+    #[doc(hidden)]
+    pub fn claim(dirs: &DataDirs) {
+        OWN_DIRS.get_or_init(|| dirs.clone());
+    }
+
+    /// The part of the container's tmpfs files that is in the [claimed](Self::claim) directories.
+    #[doc(hidden)]
+    pub fn own_tmpfs_bytes(container: ContainerMemory) -> u64 {
+        let Some(dirs) = OWN_DIRS.get() else { return container.tmpfs_bytes };
+        let mut files = BTreeMap::new();
+        for directory in [&dirs.snapshots, &dirs.logs].into_iter().filter(|directory| is_in_memory(directory))
+        {
+            add_files(directory, &mut files);
+        }
+        // An earlier container may still be charged for some of them.
+        files.values().sum::<u64>().min(container.tmpfs_bytes)
+    }
+
+    /// The space that writes may use.
     pub(crate) fn within_container(self, directory: &Path) -> Self {
-        match Self::of_container(directory) {
+        self.within(Self::of_container(directory, own_bytes))
+    }
+
+    fn within(self, container: Option<Self>) -> Self {
+        match container {
             None => self,
             Some(container) if self.total_bytes == 0 => container,
             Some(container) => Self {
@@ -42,10 +71,25 @@ impl Space {
     }
 
     /// `None` unless the directory is on a tmpfs, and the process in a container.
-    fn of_container(directory: &Path) -> Option<Self> {
+    fn of_container(directory: &Path, used_bytes: fn(ContainerMemory) -> u64) -> Option<Self> {
         let container = is_in_memory(directory).then(ContainerMemory::read)??;
         let total_bytes = MemoryBudget::of(container.limit_bytes).resident_full_bytes();
-        Some(Self { free_bytes: total_bytes.saturating_sub(container.used_bytes), total_bytes })
+        Some(Self { free_bytes: total_bytes.saturating_sub(used_bytes(container)), total_bytes })
+    }
+}
+
+fn own_bytes(container: ContainerMemory) -> u64 {
+    ContainerMemory::process_bytes() + Space::own_tmpfs_bytes(container)
+}
+
+/// Adds the allocated bytes of each file below `directory`, by device and inode, because files may be linked.
+fn add_files(directory: &Path, files: &mut BTreeMap<(u64, u64), u64>) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        match entry.metadata() {
+            Ok(found) if found.is_dir() => add_files(&entry.path(), files),
+            Ok(found) => _ = files.insert((found.dev(), found.ino()), found.blocks() * 512),
+            Err(_) => {}
+        }
     }
 }
 
@@ -60,7 +104,7 @@ pub(crate) fn is_in_memory(directory: &Path) -> bool {
 
 /// Fails as on a full disk, if `bytes` more in `directory` would take memory that the container lacks.
 pub(crate) fn require_memory(directory: &Path, bytes: u64) -> io::Result<()> {
-    match Space::of_container(directory) {
+    match Space::of_container(directory, own_bytes) {
         Some(space) if space.free_bytes < bytes => {
             Err(io::Error::new(io::ErrorKind::StorageFull, "the container has no memory left for its tmpfs"))
         }

@@ -2,7 +2,7 @@
 //! now.
 //!
 //! It may be the parent of a lock between two holders, and kazoo does not create that parent again. So the
-//! command first gives each lock some time to show that it is in use. A full tree refuses the creates of
+//! command first gives each lock some time to show that it is in use. A full tree may refuse the creates of
 //! locks too, and then silence proves nothing. The former parents then wait for another walk.
 
 use super::{

@@ -20,6 +20,10 @@ const TRY_MS_MIN: u64 = 100;
 /// For how long a leader without an election link may have been silent on its quorum port.
 const SILENCE_MS_MAX: u64 = 500;
 
+/// A voter that has left for lack of memory dials a new leader so much later. By then the others have usually
+/// established the epoch, and the leader need not send it a tree that it cannot hold.
+const STAND_BACK_MS: u64 = 1000;
+
 /// See [`MasterChoice::next`](crate::masters::MasterChoice::next). Only a leader's history can show whether this server's has diverged.
 fn choose_master(member: &mut Replica, leader: ServerId, now_ms: u64) -> Option<(ServerId, u64)> {
     // A leader may need an observer that is being promoted, and no master serves before that leader is established.
@@ -41,7 +45,12 @@ impl Learner {
     pub(crate) fn begin(member: &mut Replica, leader: ServerId, step: &mut Step) -> Self {
         let mut learner = Self::new(leader, member.members.observes(member.config.server), step.now_ms);
         learner.relay = member.masters.as_ref().map(|_| Box::default());
-        learner.dial_next(member, step);
+        if member.prefers_to_stay_out(step.now_ms) {
+            learner.started_ms += STAND_BACK_MS;
+            learner.stage = Stage::Dialling { tries: 0, retry_at_ms: Some(learner.started_ms) };
+        } else {
+            learner.dial_next(member, step);
+        }
         learner
     }
 

@@ -170,6 +170,10 @@ impl Learner {
         self.is_active() && (self.observes || !self.capabilities.has(Capabilities::FLOW_CONTROL))
     }
 
+    pub(crate) const fn follows_zkfast(&self) -> bool {
+        !self.observes && self.capabilities.has(Capabilities::ZKFAST)
+    }
+
     // Packets
 
     pub(crate) fn packet(

@@ -1,11 +1,12 @@
-//! Decides whether a member stands for election, by the result of its last attempt and by its disks.
+//! Decides whether a member stands for election, by the result of its last attempt, its disks and its memory.
 //!
 //! 1. Server 3 has the longest log or the highest id, and its firewall rejects connections to its quorum port.
 //! 2. It wins, no follower reaches it, and it wins again, although 1 and 2 are a healthy quorum.
 //!
 //! The election's own links cannot show that fault. So a member is *unfit* after its leadership or candidacy
-//! has ended, and while its log disk is full. An unfit member lets the others stand, and stands again if they
-//! reach no result. Safety depends on none of this: discovery counts only followers that are not ahead.
+//! has ended, and while its log disk is full or it is short of memory. An unfit member lets the others stand,
+//! and stands again if they reach no result. Safety depends on none of this: discovery counts only followers
+//! that are not ahead.
 
 use crate::effect::Trouble;
 use zkfast_wire::extension::DiskState;
@@ -40,6 +41,8 @@ pub(crate) struct Fitness {
     /// If it serves under another leader until then, its failure is forgotten.
     fit_at_ms: Option<u64>,
     disk: DiskState,
+    /// Its last leader had a quorum with more memory than it has.
+    pub(crate) is_short_of_memory: bool,
     /// The time for which elections have stalled since then.
     stalled_ms: u64,
     /// The time for which it has been unfit in the present election.
@@ -53,7 +56,8 @@ pub(crate) struct Fitness {
 
 impl Fitness {
     pub(crate) fn is_unfit(&self) -> bool {
-        (self.ended_by.is_some() || self.disk == DiskState::Full) && !self.stands_again
+        (self.ended_by.is_some() || self.disk == DiskState::Full || self.is_short_of_memory)
+            && !self.stands_again
     }
 
     /// Whether it is unfit because of a planned handover.

@@ -179,6 +179,11 @@ impl Replica {
         self.members.decides(|voter| voter != self.config.server && self.voting.peers_up().contains(&voter))
     }
 
+    /// Whether this voter has left for lack of memory, and the others may do without it.
+    pub(crate) fn prefers_to_stay_out(&self, now_ms: u64) -> bool {
+        self.fitness.is_short_of_memory && now_ms < self.voting.rejoin_at_ms() && self.are_others_a_quorum()
+    }
+
     /// Whether this server's leader has a quorum without this server, as far as the election links show.
     pub(crate) fn can_others_serve(&self, leader: ServerId) -> bool {
         !self.members.votes(self.config.server)

@@ -199,6 +199,11 @@ impl Voting {
         pause_ms
     }
 
+    /// Begins a pause that does not grow, because the next attempt costs the leader only a handshake.
+    pub(crate) fn stay_out(&mut self, tick_ms: u64, now_ms: u64) {
+        self.rejoin_at_ms = self.rejoin_at_ms.max(now_ms + tick_ms * VOTER_REJOIN_TICKS);
+    }
+
     /// The cause of the local failure may be gone. The next failure still doubles the pause.
     pub(crate) const fn end_pause(&mut self) {
         self.rejoin_at_ms = 0;

@@ -22,7 +22,7 @@ pub enum IntegrityEvent {
     Damaged,
     /// The driver's files cannot replace the damaged tree.
     RebuildFailed,
-    /// The tree has outgrown an observer's memory. The role ends, and the next one begins with a snapshot: a DIFF would pass
+    /// The tree has outgrown this learner's memory. The role ends, and the next one begins with a snapshot: a DIFF would pass
     /// through even larger states.
     TooLarge,
 }

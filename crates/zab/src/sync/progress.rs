@@ -18,6 +18,9 @@ use zkfast_wire::{
 /// The most unanswered lease requests of one learner. A correct learner has far fewer.
 const LEASE_REQUESTS_MAX: usize = 1024;
 
+/// A follower counts as responsive for a tick, and for at least so long.
+const RESPONSIVE_MS_MIN: u64 = 2000;
+
 /// The link's stage in the handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stage {
@@ -233,6 +236,14 @@ impl Progress {
     pub(crate) const fn is_present(&self, now_ms: u64, deadlines: &Deadlines) -> bool {
         !overdue(now_ms, self.received_ms, deadlines.sync)
             && !matches!(self.stage, Stage::AwaitElection { .. })
+    }
+
+    /// Whether it is up to date, has working disks, and has answered and acknowledged without a long delay.
+    pub(crate) fn is_responsive(&self, now_ms: u64, deadlines: &Deadlines) -> bool {
+        let since_ms = self.owes_since_ms.unwrap_or(u64::MAX).min(self.received_ms);
+        self.stage == Stage::Active
+            && self.disk.is_none_or(|disk| disk == DiskState::Working)
+            && !overdue(now_ms, since_ms, RESPONSIVE_MS_MIN.max(2 * deadlines.half_tick))
     }
 
     /// The timeout that has expired on this link, if any (Q58).

@@ -1,0 +1,259 @@
+//! A leader obeys the memory of a quorum, not that of its worst voter.
+//!
+//! A voter is *full* if the tree has reached its limit, and *slow* if writes have waited for its snapshot for
+//! [`PATIENCE_MS`]. A full voter is *excused* while those that are not full are a quorum, and a slow one while
+//! those that are neither are. An excused voter's report slows and refuses nothing, and it may leave
+//! (`peers/capacity.rs`). Every other report binds. Only the leader decides this, so two voters never leave on the
+//! strength of each other's room.
+
+use super::report::MemoryReport;
+use std::collections::BTreeMap;
+use zkfast_wire::ServerId;
+
+/// A credit or an excuse holds for so many milliseconds. Both are renewed at least 4 times as often.
+pub(in crate::pipeline) const VALID_MS: u64 = 1000;
+
+/// How long writes wait for one snapshot, in milliseconds. A healthy disk usually finishes in this time, which
+/// costs less than a cancelled snapshot or a handover.
+const PATIENCE_MS: u64 = 500;
+
+/// The least room for locks above the tree's limit. It holds a write of 1 MiB that crosses the limit.
+const LOCK_BYTES_MIN: u64 = 2 << 20;
+
+/// How far locks may take a tree above its limit.
+pub(in crate::pipeline) fn lock_bytes(limit_bytes: u64) -> u64 {
+    (limit_bytes / 32).max(LOCK_BYTES_MIN)
+}
+
+/// The bytes of writes that a leader has admitted and applied since its start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::pipeline) struct Admitted {
+    pub(in crate::pipeline) admitted: u64,
+    pub(in crate::pipeline) applied: u64,
+}
+
+/// Times are milliseconds of the server's clock.
+#[derive(Clone, Copy, Debug, Default)]
+struct Voter {
+    report: MemoryReport,
+    /// The limit for [`Admitted::admitted`] that follows from its credit, and when that expires.
+    credit: Option<(u64, u64)>,
+    /// When writes first waited for its present snapshot.
+    awaited_ms: Option<u64>,
+    /// Until then an excuse may be on its way, so the voter may still leave.
+    may_leave_until_ms: u64,
+}
+
+impl Voter {
+    fn is_too_slow(&self, now_ms: u64) -> bool {
+        self.awaited_ms.is_some_and(|since_ms| now_ms >= since_ms + PATIENCE_MS)
+    }
+}
+
+/// What the reports allow. Sizes are bytes.
+#[derive(Clone, Debug, Default)]
+pub(in crate::pipeline) struct Verdict {
+    /// From this size of the tree on, writes that add data are refused.
+    pub(in crate::pipeline) tree_limit: u64,
+    /// The same for locks.
+    pub(in crate::pipeline) lock_limit: u64,
+    /// A voter whose limit is `tree_limit`.
+    pub(in crate::pipeline) limited_by: ServerId,
+    /// The largest share for the tree that a quorum of responsive voters has, if they are one.
+    pub(in crate::pipeline) quorum_share: Option<u64>,
+    /// At this size of the tree, another voter is full.
+    pub(in crate::pipeline) next_limit: u64,
+    /// The limit for [`Admitted::admitted`].
+    pub(in crate::pipeline) admitted_max: u64,
+    /// A voter for whose snapshot the writes keep waiting.
+    pub(in crate::pipeline) slowed_by: Option<ServerId>,
+    /// Whether the voters that are not full are a quorum.
+    pub(in crate::pipeline) has_room: bool,
+    pub(in crate::pipeline) excused: Vec<ServerId>,
+}
+
+/// The last reports of this server and, on a leader, of its followers.
+#[derive(Debug, Default)]
+pub(in crate::pipeline) struct VoterReports {
+    voters: BTreeMap<ServerId, Voter>,
+}
+
+impl VoterReports {
+    /// Replaces a voter's report.
+    pub(in crate::pipeline) fn note(
+        &mut self,
+        id: ServerId,
+        report: MemoryReport,
+        sums: Admitted,
+        now_ms: u64,
+    ) {
+        let voter = self.voters.entry(id).or_default();
+        if voter.credit.is_some_and(|(admitted_max, _)| sums.admitted >= admitted_max) {
+            voter.awaited_ms.get_or_insert(now_ms);
+        }
+        voter.report = report;
+        voter.credit = report.credit.map(|bytes| (sums.applied + bytes, now_ms + VALID_MS));
+    }
+
+    /// Keeps exactly these voters.
+    pub(in crate::pipeline) fn set_connected(&mut self, connected: &[ServerId]) {
+        self.voters.retain(|id, _| connected.contains(id));
+        connected.iter().for_each(|id| _ = self.voters.entry(*id).or_default());
+    }
+
+    /// `share` is this server's share for the tree, with which a voter counts that reports no limit. Only the
+    /// `responsive` voters can take the place of another one.
+    pub(in crate::pipeline) fn judge(
+        &mut self,
+        tree_bytes: u64,
+        share: u64,
+        responsive: &[ServerId],
+        is_quorum: impl Fn(&[ServerId]) -> bool,
+        now_ms: u64,
+    ) -> Verdict {
+        for voter in self.voters.values_mut() {
+            voter.credit.take_if(|(_, until_ms)| now_ms >= *until_ms);
+            voter.awaited_ms.take_if(|_| voter.credit.is_none());
+        }
+        // Reports are rounded down to MiB, so one that equals this server's share looks smaller.
+        let or_own = |bytes: Option<u64>| bytes.filter(|bytes| bytes >> 20 != share >> 20).unwrap_or(share);
+        let share_of = |voter: &Voter| or_own(voter.report.share);
+        let limit_of = |voter: &Voter| or_own(voter.report.lowered.or(voter.report.share));
+        let is_full = |voter: &Voter| tree_bytes >= limit_of(voter);
+        let has_quorum = |test: &dyn Fn(&Voter) -> bool| {
+            let passes = |id: &ServerId| self.voters.get(id).is_some_and(test);
+            is_quorum(&Vec::from_iter(responsive.iter().copied().filter(passes)))
+        };
+        let can_grow = |voter: &Voter| !is_full(voter) && now_ms >= voter.may_leave_until_ms;
+        let has_room = has_quorum(&can_grow);
+        let has_pace = has_quorum(&|voter| can_grow(voter) && !voter.is_too_slow(now_ms));
+        let is_excused = |voter: &Voter| has_room && is_full(voter) || has_pace && voter.is_too_slow(now_ms);
+        let obeyed = || self.voters.iter().filter(|(_, voter)| !is_excused(voter));
+
+        let reached = |value_of: &dyn Fn(&Voter) -> u64| {
+            let values = self.voters.iter().map(|(id, voter)| (value_of(voter), *id));
+            values.filter(|(bytes, _)| has_quorum(&|voter| value_of(voter) >= *bytes)).max()
+        };
+        let least =
+            obeyed().map(|(id, voter)| (limit_of(voter), *id)).min().expect("a quorum, or all voters");
+        let usual = reached(&limit_of).unwrap_or(least);
+        // A voter that is full and cannot leave stops the growth. It can hold 1/6 more, which keeps locks working.
+        let bound = Some(least).filter(|(bytes, _)| tree_bytes >= *bytes);
+        let (tree_limit, limited_by) = bound.filter(|_| tree_bytes < usual.0).unwrap_or(usual);
+        let bound_lock_limit = bound.map_or(u64::MAX, |(bytes, _)| bytes + lock_bytes(bytes).max(bytes / 6));
+        let verdict = Verdict {
+            tree_limit,
+            lock_limit: usual.0.saturating_add(lock_bytes(usual.0)).min(bound_lock_limit),
+            limited_by,
+            quorum_share: reached(&share_of).map(|(bytes, _)| bytes),
+            next_limit: self
+                .voters
+                .values()
+                .map(limit_of)
+                .filter(|bytes| *bytes > tree_bytes)
+                .min()
+                .unwrap_or(u64::MAX),
+            admitted_max: obeyed().filter_map(|(_, voter)| Some(voter.credit?.0)).min().unwrap_or(u64::MAX),
+            slowed_by: obeyed().find(|(_, voter)| voter.is_too_slow(now_ms)).map(|(id, _)| *id),
+            has_room,
+            excused: self.voters.iter().filter(|(_, voter)| is_excused(voter)).map(|(id, _)| *id).collect(),
+        };
+        for (_, voter) in self.voters.iter_mut().filter(|(id, _)| verdict.excused.contains(id)) {
+            voter.may_leave_until_ms = now_ms + 2 * VALID_MS;
+        }
+        verdict
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const ALL: [ServerId; 3] = [ServerId(1), ServerId(2), ServerId(3)];
+
+    /// Three voters, of which the first leads. A limit of 0 is none.
+    fn voters(limits_mib: [u64; 3]) -> VoterReports {
+        let mut reports = VoterReports::default();
+        for (id, mib) in ALL.into_iter().zip(limits_mib) {
+            let report = MemoryReport { share: (mib > 0).then_some(mib * MIB), ..MemoryReport::default() };
+            reports.note(id, report, Admitted::default(), 0);
+        }
+        reports
+    }
+
+    fn judge(reports: &mut VoterReports, tree_mib: u64, responsive: usize, now_ms: u64) -> Verdict {
+        let share = reports.voters[&ALL[0]].report.share.unwrap_or(u64::MAX);
+        reports.judge(tree_mib * MIB, share, &ALL[..responsive], |voters| voters.len() >= 2, now_ms)
+    }
+
+    /// A voter's credit is used up at `now_ms`.
+    fn stall(reports: &mut VoterReports, id: ServerId, now_ms: u64) {
+        let report = MemoryReport { share: Some(800 * MIB), lowered: None, credit: Some(0) };
+        (0..2).for_each(|_| reports.note(id, report, Admitted::default(), now_ms));
+    }
+
+    /// Danger: one small voter stops the ensemble's writes, or leaves although the quorum needs it.
+    #[test]
+    fn limit_is_the_largest_that_a_quorum_has() {
+        for (limits_mib, responsive, tree_mib, expected) in [
+            ([800, 800, 80], 3, 10, (800, 825, vec![])),
+            ([800, 800, 80], 3, 90, (800, 825, vec![3])),
+            ([80, 800, 800], 3, 90, (800, 825, vec![1])),
+            ([800, 80, 800], 2, 81, (80, 82, vec![])),
+            ([800, 96, 90], 3, 96, (96, 99, vec![])),
+            ([800, 800, 800], 3, 800, (800, 825, vec![])),
+            ([800, 80, 80], 3, 500, (80, 82, vec![])),
+            ([800, 0, 80], 3, 90, (800, 825, vec![3])),
+            ([80, 0, 0], 3, 81, (80, 82, vec![])),
+        ] {
+            let verdict = judge(&mut voters(limits_mib), tree_mib, responsive, 0);
+            let excused = Vec::from_iter(verdict.excused.iter().map(|id| id.0));
+            assert_eq!(
+                (verdict.tree_limit / MIB, verdict.lock_limit / MIB, excused),
+                expected,
+                "{limits_mib:?}"
+            );
+        }
+    }
+
+    /// Danger: one slow disk sets the pace of the ensemble, or each short wait costs a snapshot.
+    #[test]
+    fn writes_wait_only_briefly_for_one_snapshot() {
+        let mut reports = voters([800; 3]);
+        for (now_ms, admitted_max) in [(0, 0), (PATIENCE_MS - 1, 0), (PATIENCE_MS, u64::MAX)] {
+            stall(&mut reports, ALL[2], now_ms);
+            assert_eq!(judge(&mut reports, 10, 3, now_ms).admitted_max, admitted_max);
+        }
+        reports.note(ALL[2], MemoryReport::default(), Admitted::default(), 5000);
+        judge(&mut reports, 10, 3, 5000);
+        stall(&mut reports, ALL[2], 5000);
+        assert_eq!(judge(&mut reports, 10, 3, 5000).admitted_max, 0, "the next snapshot");
+    }
+
+    /// Danger: a voter that has stopped reporting stops the writes.
+    #[test]
+    fn credit_expires() {
+        let mut reports = voters([800; 3]);
+        stall(&mut reports, ALL[1], 0);
+        let allowed = [VALID_MS - 1, VALID_MS].map(|now_ms| judge(&mut reports, 10, 2, now_ms).admitted_max);
+        assert_eq!(allowed, [0, u64::MAX]);
+    }
+
+    /// Danger: a small voter and a slow one both leave, the slow one is overrun, or writes are
+    /// refused although they could wait.
+    #[test]
+    fn two_voters_of_three_are_never_excused_together() {
+        let mut reports = voters([800, 800, 80]);
+        assert_eq!(judge(&mut reports, 81, 3, 0).excused, [ALL[2]]);
+        stall(&mut reports, ALL[1], 0);
+        let verdict = judge(&mut reports, 81, 3, PATIENCE_MS);
+        assert_eq!((verdict.tree_limit, verdict.admitted_max, verdict.excused), (800 * MIB, 0, vec![ALL[2]]));
+
+        // The tree shrinks, but the small voter may still act on its excuse.
+        for (now_ms, excused) in [(2 * VALID_MS, vec![]), (2 * VALID_MS + PATIENCE_MS, vec![ALL[1]])] {
+            stall(&mut reports, ALL[1], now_ms);
+            assert_eq!(judge(&mut reports, 10, 3, now_ms).excused, excused);
+        }
+    }
+}
