@@ -2,7 +2,7 @@
 # The parts of `tests/run --long`. A variable that is already set overrides its value here.
 
 # The last release, from which the parts `upgrade` and `kubernetes` start.
-released=b42f2c4
+released=b60ec77
 # The part `docs` takes hours, and runs only when it is named.
 default_parts=(seeds fuzz faults writers soak sizes timing upgrade apache39 applications vm cgroup2 power_cuts install release aarch64 dockerfile kubernetes)
 
@@ -96,7 +96,7 @@ with_released() {
 }
 
 part_upgrade() {
-    with_released run_tests --include-ignored --show-output rolling_upgrade
+    with_released run_tests --include-ignored --show-output rolling_upgrade beside_the_last_release
 }
 
 # The comparisons, mixed ensembles and migrations again, with Apache 3.9 as the peer.

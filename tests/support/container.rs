@@ -1,7 +1,9 @@
 //! A memory limit for one server: a cgroup of the test's own where one can be made, else the key.
 
+use crate::Process;
 use std::{
     fs,
+    io::Read,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -94,6 +96,17 @@ impl Container {
     /// The number of its processes that the kernel has killed for lack of memory.
     pub fn kill_count(&self) -> u64 {
         self.group().counter(self.group().files.events, "oom_kill")
+    }
+
+    /// Starts a program in the container that holds `bytes` of memory until it is dropped.
+    pub fn start_neighbour(&self, bytes: u64) -> Process {
+        let words = self.launcher();
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]).args(["dd", "if=/dev/zero", "count=1", &format!("bs={bytes}")]);
+        let mut neighbour = Process::spawn(command.stdout(Stdio::piped()));
+        // dd fills its buffer before it writes the first byte, and then blocks on the pipe.
+        neighbour.0.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("dd has its memory");
+        neighbour
     }
 
     /// Words in front of the server's command. In a cgroup the server must find its limit by itself.

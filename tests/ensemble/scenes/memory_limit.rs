@@ -119,11 +119,11 @@ fn the_memory_of_a_recovered_tree_is_used_again() {
     await_that("the memory is given back", || anonymous_bytes(server.pid()) < 40 * MIB);
 }
 
-/// Danger: a follower with a smaller limit than its leader is killed by what it must apply, or by a snapshot beside its
-/// own tree.
+/// Danger: a follower with a smaller limit than its leader is killed by what it must apply while the quorum needs
+/// it, or by a snapshot beside its own tree.
 #[test]
 #[ignore = "needs root"]
-fn the_smallest_voter_limits_the_ensemble() {
+fn small_voter_that_the_quorum_needs_limits_the_ensemble() {
     let small = 2;
     let container = Container::new(if is_full() { 256 } else { 64 });
     let mut launchers = vec![Vec::new(); small];
@@ -133,19 +133,20 @@ fn the_smallest_voter_limits_the_ensemble() {
     (0..2).for_each(|index| cluster.launch(index));
     let leader = cluster.leader();
     cluster.join(small);
+    cluster.kill(1 - leader);
     let tree_limit = |index| metric(cluster.server(index), "zk_memory_tree_limit_bytes") / MIB;
     await_that("the leader knows the limit", || tree_limit(leader) == tree_limit(small));
 
     let probe = Probe::start(cluster.server(small));
-    // Forwarded by a follower that has memory to spare.
-    let mut client = cluster.server(1 - leader).client(TIMEOUT_MS);
+    let mut client = cluster.server(leader).client(TIMEOUT_MS);
     fill(&mut client, container.limit_bytes);
     cluster.server(leader).await_log(&[REFUSING, &format!("server {}", small + 1)]);
     check_rules(&mut cluster.server(small).client(TIMEOUT_MS));
     assert!(probe.finish().peak_bytes < container.limit_bytes);
 
+    cluster.join(1 - leader);
     cluster.kill(small);
-    assert_eq!(client.create("/new", b"", 0).err(), Some(QUOTA_EXCEEDED), "it must fit when it is back");
+    await_that("the quorum has room", || client.create("/new", b"", 0).is_ok());
     cluster.join(small);
     cluster.server(small).await_log(&["freeing this server's tree before the snapshot is loaded"]);
     empty(&mut cluster.server(small).client(TIMEOUT_MS));

@@ -11,6 +11,7 @@ mod memory_limit;
 mod probe;
 mod progress;
 mod real_size;
+mod short_member;
 mod slow_snapshot;
 mod snapshot_disk;
 mod soak;

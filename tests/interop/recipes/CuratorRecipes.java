@@ -39,9 +39,12 @@ public class CuratorRecipes {
             recipes.clients.add(client);
         }
         recipes.mutex();
-        recipes.sharedCount();
-        recipes.pathChildrenCache();
-        recipes.curatorCache();
+        // With a second word, only the recipes that create no persistent znode run.
+        if (words.length == 1) {
+            recipes.sharedCount();
+            recipes.pathChildrenCache();
+            recipes.curatorCache();
+        }
         recipes.leaderLatch();
         for (CuratorFramework client : recipes.clients) {
             client.close();

@@ -106,6 +106,24 @@ fn kazoos_tree_caches_come_to_the_same_tree() {
     with_kazoo("cache");
 }
 
+/// Danger: a leak of persistent znodes stops every lock.
+#[test]
+#[ignore = "needs java, kazoo"]
+fn locks_work_on_a_full_tree() {
+    let server = Server::fresh(Kind::Zkfast, &Settings::with(&["memoryLimit=64m"]));
+    let mut leaker = server.client(10_000);
+    // kazoo's parents are persistent, and Curator's are containers.
+    leaker.create("/lock", b"", 0).expect("a parent");
+    assert!((0..1000).any(|_| leaker.create("/leak-", &[7; 100_000], 2).is_err()), "the tree fills up");
+    play(&server, "lock");
+
+    let classes = support::directory();
+    script::compile(&script::test_file("interop/recipes/CuratorRecipes.java"), classes.path());
+    let mut command = script::java("CuratorRecipes", classes.path());
+    assert_eq!(script::transcript(command.args([&server.address.to_string(), "locks"])), "ok\n");
+    assert!(server.client(10_000).create("/leak-", b"", 2).is_err(), "the tree is still full");
+}
+
 /// InterProcessMutex, SharedCount, PathChildrenCache, CuratorCache and LeaderLatch.
 #[test]
 #[ignore = "needs java"]

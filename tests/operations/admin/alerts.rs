@@ -43,6 +43,10 @@ const SCENARIOS: &[(&[&str], Scenario)] = &[
     (&["ZooKeeperDiskFull", "ZooKeeperDiskSpaceLow"], disk_full),
     (&["ZooKeeperMemoryNearLimit"], || memory_holds(16)),
     (&["ZooKeeperMemoryFull", "ZooKeeperMemoryNearLimit"], || memory_holds(20)),
+    (
+        &["ZooKeeperFollowerMissing", "ZooKeeperMemberOutOfMemory", "ZooKeeperMemoryNearLimit"],
+        member_outgrown,
+    ),
     (&["ZooKeeperSlowDisk"], slow_disk),
     (&["ZooKeeperSlowRequests"], slow_requests),
     (&["ZooKeeperSnapshotsFail"], snapshots_fail),
@@ -175,6 +179,23 @@ fn wrong_quorum_port() -> Option<Vec<Step>> {
     let addresses = admin_addresses(&cluster);
     await_sample(addresses[leader], "synced_followers", |count| count == 2.0);
     around(&addresses, || await_sample(addresses[leader], "cannot_lead", |value| value == 1.0))
+}
+
+/// The tree outgrows server 1.
+fn member_outgrown() -> Option<Vec<Step>> {
+    let (mut cluster, _) = ensemble(0, 100);
+    cluster.stop(0);
+    let config = fs::read_to_string(cluster.zoo_cfg(0)).expect("zoo.cfg");
+    fs::write(cluster.zoo_cfg(0), config + "memoryLimit=64m\n").expect("zoo.cfg");
+    cluster.relaunch(0);
+    cluster.await_all();
+    let addresses = admin_addresses(&cluster);
+    around(&addresses, || {
+        let mut client = cluster.server(1).client(10_000);
+        (0..60).for_each(|_| _ = client.create("/", &[1; 512 << 10], 2).expect("the quorum has room"));
+        await_sample(addresses[0], "cannot_lead", |value| value == 1.0);
+        await_sample(addresses[cluster.leader()], "synced_followers", |count| count == 1.0);
+    })
 }
 
 fn start_with(home: &std::path::Path, settings: Settings) -> (Server, SocketAddr) {

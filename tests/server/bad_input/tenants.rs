@@ -265,10 +265,13 @@ fn non_readers(server: &Server, count: usize) -> Vec<Client> {
 fn stalled_reader_counts_as_memory_disconnect() {
     let server = start(2, "memoryLimit=64m");
     let _stalled = non_readers(&server, 50);
-    // Shorter than the unread replies, so that the writer is not the largest holder.
-    fill_with(&mut server.client(TIMEOUT_MS), 200_000);
+    let mut writer = server.client(TIMEOUT_MS);
+    await_that("a client is closed for the tree", || {
+        // Shorter than the unread replies, so that the writer is not the largest holder.
+        assert!((0..200).any(|_| writer.create("/fill-", &[7; 200_000], 2) == Err(QUOTA_EXCEEDED)));
+        metric(&server, DISCONNECTS) > 0
+    });
     server.await_log(&["Closing 127.0.0.1:", SHORTAGE]);
-    assert!(metric(&server, DISCONNECTS) > 0);
 }
 
 /// Danger: a client that reads waits until each client that does not read has been served and has timed out.
@@ -288,11 +291,7 @@ fn reader_overtakes_clients_that_do_not_read() {
 
 /// Creates znodes until the tree is full.
 fn fill(client: &mut Client) {
-    fill_with(client, 900_000);
-}
-
-fn fill_with(client: &mut Client, value_bytes: usize) {
-    let value = vec![7; value_bytes];
+    let value = vec![7; 900_000];
     let refusal = (0..200).find_map(|number| client.create(&format!("/fill{number}"), &value, 0).err());
     assert_eq!(refusal, Some(QUOTA_EXCEEDED));
 }

@@ -1,21 +1,14 @@
 //! A server survives in a container whose limit changes, or that is also charged for a tmpfs, sockets or
 //! other programs.
 //!
-//! The tests assert only what a client or an operator sees, and no threshold or log line. They work with both
+//! The tests assert only what a client or an operator sees, and no threshold. They work with both
 //! versions of cgroups. `tests/run --long cgroup2` runs them with v2 on a machine that has v1.
 
 use crate::busy_machine::{LONG_SESSION_MS, long_sessions, metric};
 use socket2::SockRef;
-use std::{
-    collections::HashMap,
-    fs,
-    io::Read,
-    process::{Command, Stdio},
-    thread,
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, fs, thread, time::Duration};
 use support::{
-    Client, Container, Kind, Process, Server, Settings, await_ok, await_that, client,
+    Client, Container, Kind, Server, Settings, await_ok, client,
     http::admin_lines,
     server::free_port,
     small_disk::{Medium, SmallDisk},
@@ -293,22 +286,11 @@ fn later_requests_that_arrive_during_a_pause_fit_into_the_container() {
     check_requests_during_a_pause(1);
 }
 
-/// Starts a program in the container that holds `bytes` of memory until it is dropped.
-fn start_neighbour(container: &Container, bytes: u64) -> Process {
-    let words = container.launcher();
-    let mut command = Command::new(&words[0]);
-    command.args(&words[1..]).args(["dd", "if=/dev/zero", "count=1", &format!("bs={bytes}")]);
-    let mut neighbour = Process::spawn(command.stdout(Stdio::piped()));
-    // dd fills its buffer before it writes the first byte, and then blocks on the pipe.
-    neighbour.0.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("dd has its memory");
-    neighbour
-}
-
-/// Danger: the server lets its tree grow into memory that another program of its container has taken; or it
-/// disconnects its clients for that program's memory. The programs fill the container to 93 %, and then end.
+/// Danger: the server refuses writes, or disconnects its clients, for the memory of another program in its
+/// container. That program fills the container to 90 %.
 #[test]
 #[ignore = "needs root"]
-fn container_that_another_program_fills_refuses_growth_and_keeps_its_clients() {
+fn container_that_another_program_fills_causes_only_a_warning() {
     let container = Container::require_cgroup(256);
     let server = Server::fresh(Kind::Zkfast, &settings(&container, &[]));
     let mut writer = Writer::new(&server);
@@ -319,36 +301,16 @@ fn container_that_another_program_fills_refuses_growth_and_keeps_its_clients() {
         assert_eq!(client.exists("/awaited", true).err(), Some(ErrorCode::NO_NODE.0));
     }
 
-    // The server can return memory at any time, which further neighbours then take.
-    let (mut neighbours, mut probes) = (Vec::new(), 0..);
-    let mut is_growth_refused = |client: &mut Client| {
-        let missing_bytes = (container.limit_bytes * 93 / 100).saturating_sub(container.anonymous_bytes());
-        if missing_bytes > container.limit_bytes / 100 {
-            neighbours.push(start_neighbour(&container, missing_bytes));
-        }
-        let path = format!("/probe-{}", probes.next().expect("a number"));
-        client
-            .create(&path, b"", 0)
-            .inspect_err(|code| assert_eq!(*code, ErrorCode::QUOTA_EXCEEDED.0))
-            .is_err()
-    };
-    await_that("growth is refused", || is_growth_refused(&mut writer.client));
-    let begun = Instant::now();
-    while begun.elapsed() < Duration::from_secs(3) {
-        for client in &mut clients {
-            assert!(client.get("/1", false).expect("a read").0 == Some(value(1)));
-        }
-        writer.client.set("/1", &value(1), -1).expect("a write that adds no data");
-        await_that("growth is still refused", || is_growth_refused(&mut writer.client));
-        // Sleeps, so that the server measures the full container several times under this load.
-        thread::sleep(Duration::from_millis(250));
+    let _neighbour =
+        container.start_neighbour(container.limit_bytes * 90 / 100 - container.anonymous_bytes());
+    server.await_log(&["WARN", "other programs"]);
+    for client in &mut clients {
+        assert!(client.get("/1", false).expect("a read").0 == Some(value(1)));
+        client.create("/lock-", b"", EPHEMERAL | 2).expect("a lock");
+        assert_eq!(writer.grow(), Ok(()));
     }
+    assert!(metric(&server, "zk_memory_tree_limit_bytes") > container.limit_bytes / 2);
     writer.assert_service_continues(&server);
-    clients.pop().expect("a client").close();
-    assert_eq!(writer.client.exists("/lock-19", false).err(), Some(ErrorCode::NO_NODE.0));
-
-    drop(neighbours);
-    writer.grow_by(5_000_000);
     writer.client.create("/awaited", b"", 0).expect("a znode");
     clients.iter_mut().for_each(|client| assert_eq!(client.event().1, "/awaited"));
     writer.assert_kept_by(&server);
@@ -370,27 +332,30 @@ fn restore_is_refused_in_a_container_that_another_program_fills() {
     };
     let snapshot = call("GET /commands/snapshot?streaming=true", b"").body;
     let _neighbour =
-        start_neighbour(&container, container.limit_bytes * 91 / 100 - container.anonymous_bytes());
-    await_that("the server has noticed", || metric(&server, "zk_memory_tree_limit_bytes") < 50 << 20);
+        container.start_neighbour(container.limit_bytes * 91 / 100 - container.anonymous_bytes());
     let answer = call("POST /commands/restore", &snapshot).text();
     assert!(answer.contains("beside the present tree"), "{answer}");
     writer.assert_kept_by(&server);
     assert_eq!(container.kill_count(), 0);
 }
 
-/// Danger: a neighbour that always fills the container stops a small lock service, which takes no memory
-/// worth refusing; or that exception lets the tree grow until the kernel kills a process.
+/// Danger: another program's memory counts as a full tmpfs, so that no session opens; or the logs take the
+/// rest of the container.
 #[test]
-#[ignore = "needs root"]
-fn small_tree_grows_a_little_in_a_container_that_another_program_fills() {
-    let container = Container::require_cgroup(256);
-    let server = Server::fresh(Kind::Zkfast, &settings(&container, &[]));
-    let mut writer = Writer::new(&server);
-    let _neighbour =
-        start_neighbour(&container, container.limit_bytes * 91 / 100 - container.anonymous_bytes());
-    await_that("the server has noticed", || metric(&server, "zk_memory_tree_limit_bytes") < 10 << 20);
-    writer.client.create("/lock", b"", EPHEMERAL).expect("a lock");
-    writer.fill(&container);
-    assert!((20..60).contains(&writer.acknowledged), "{} values", writer.acknowledged);
-    assert_eq!(container.kill_count(), 0);
+#[ignore = "needs namespaces, root"]
+fn server_on_a_tmpfs_serves_beside_a_program_that_fills_the_container() {
+    for lines in [&[][..], &["memoryLimit=0"]] {
+        let home = support::directory();
+        let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 16 << 10, "rw") else { return };
+        let container = Container::require_cgroup(1024);
+        let _neighbour = container.start_neighbour(container.limit_bytes * 85 / 100);
+        let mut settings = settings(&container, lines);
+        settings.launcher.extend(disk.launcher());
+        let server = Server::start(Kind::Zkfast, home.path(), &settings);
+        let mut writer = Writer::new(&server);
+        (0..60).for_each(|_| assert_eq!(writer.grow(), Ok(())));
+        (0..200).for_each(|_| _ = writer.client.set("/1", &value(1), -1).expect("a write"));
+        writer.assert_kept_by(&server);
+        assert_eq!(container.kill_count(), 0);
+    }
 }

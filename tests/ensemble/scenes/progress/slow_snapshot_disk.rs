@@ -56,21 +56,21 @@ fn writes_go_on_when_slow_snapshots_share_a_small_disk_with_the_log() {
     peak.assert_below(LIMIT_MIB, "the snapshots");
 }
 
-/// Danger: the leader goes on at full speed, so that a follower must cancel its snapshot, drop its clients or
-/// pass its limit.
+/// Danger: the leader goes on at full speed, so that a follower which the quorum needs must cancel its
+/// snapshot, drop its clients or pass its limit.
 #[test]
 #[ignore = "slow"]
-fn follower_finishes_a_slow_snapshot_and_keeps_its_clients() {
+fn needed_follower_finishes_a_slow_snapshot_and_keeps_its_clients() {
     const SLOW: usize = 0;
     let (snapshots, peak) = (SnapshotDisk::new(), Peak::start());
     let lines_with = |line| lines(LIMIT_MIB, &["txnLogSizeLimitInKb=200000", line]);
     let shape = Shape { launchers: vec![snapshots.launcher()], lines: lines_with(""), ..Shape::default() };
-    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape);
-    cluster.join_all([2, 1]);
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 2], shape);
+    cluster.launch(1);
     // Only this member takes a snapshot, after 70 to 140 MiB of log.
     cluster.set_lines(lines_with("snapSizeLimitInKb=143360"));
     cluster.join(SLOW);
-    (0..3).for_each(|index| peak.follow(index, cluster.server(index)));
+    (0..2).for_each(|index| peak.follow(index, cluster.server(index)));
     let (follower, elections_before) = (cluster.server(SLOW), elections(&cluster));
     let mut writer = cluster.server(cluster.leader()).client(TIMEOUT_MS);
     let earlier_snapshots = finished_snapshots(follower);

@@ -1,5 +1,5 @@
 //! The memory generator: servers in memory cgroups under a random load, with a random limit, number of cores,
-//! slow links and slow snapshot disks.
+//! neighbours, slow links and slow snapshot disks.
 //!
 //! It plays a few rounds of the seed `ZKFAST_SEED`. With `ZKFAST_MEMORY_SECONDS` it plays for that long, and
 //! starts new servers with the next seed every few minutes.
@@ -25,8 +25,8 @@ fn one_server_stays_within_its_limit_under_a_random_mix() {
     generate(1, 40);
 }
 
-/// Danger: the same in an ensemble. Clients use two of the servers. The third has a slow link, or is killed
-/// and catches up.
+/// Danger: the same in an ensemble. Or the clients of two servers are refused or disconnected for the third,
+/// which may lead. It has a smaller limit, a slow link or a slow disk, or is killed and catches up.
 #[test]
 #[ignore = "needs root"]
 fn three_servers_stay_within_their_limit_under_a_random_mix() {

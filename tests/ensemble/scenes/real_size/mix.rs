@@ -125,15 +125,16 @@ impl Mix {
         while self.hoarders.iter().map(|hoarder| hoarder.bytes).sum::<u64>() > self.limit_mib * MIB / 4 {
             self.keep_hoarders(self.hoarders.len() - 1);
         }
+        if site.draw.servers > 1 && site.draw.weak_limit_mib < self.limit_mib {
+            self.remove_all();
+        }
         site.await_members();
         let (server, _) = site.entrance(&mut self.dice);
         let are_settled = |this: &Self| this.hoarders.iter().all(|hoarder| hoarder.watcher.fate().is_settled);
         let value = self.value[..200_000].to_vec();
         let create = |this: &Self| this.writer.client().create("/last", &value, 0);
         if !are_settled(&self) || create(&self).inspect_err(|_| self.promise.note_refusal(server)).is_err() {
-            while !self.groups.is_empty() {
-                self.remove(0).expect("a client that deletes is disconnected");
-            }
+            self.remove_all();
             await_that("all watches are restored", || are_settled(&self));
             await_ok("writes that add data are accepted", || create(&self));
         }
@@ -300,6 +301,12 @@ impl Mix {
         let body = client::path_version(&format!("/{root}"), -1);
         call(&mut self.writer.client(), OpCode::Delete, &body)?.expect("an empty group");
         Ok("a group is removed".to_owned())
+    }
+
+    fn remove_all(&mut self) {
+        while !self.groups.is_empty() {
+            self.remove(0).expect("a client that deletes is disconnected");
+        }
     }
 
     /// Reads up to 200 values, all at once.

@@ -235,6 +235,34 @@ fn list_that_fills_the_tree_is_answered_within_the_limit() {
     }
 }
 
+/// Danger: the old versions that a stalled reader of a long list holds refuse the other clients' creates.
+#[test]
+#[ignore = "slow"]
+fn slow_reader_of_a_list_is_closed_before_any_write_is_refused() {
+    let (server, peak) = (Server::fresh(Kind::Zkfast, &settings(lines(128, free_port()))), Peak::start());
+    peak.follow(0, &server);
+    let (mut writer, mut reader) = (server.client(TIMEOUT_MS), server.client(TIMEOUT_MS));
+    let create = |number: usize| client::create(&format!("/{number:04000}"), None, &[Acl::OPEN], 0);
+    assert!(
+        send(&mut writer, (0..10_000).map(|number| (number, (OpCode::Create, create(number)))))
+            .expect(OPEN)
+            .1
+    );
+    reader.submit(OpCode::GetChildren, &client::path_watch("/", false));
+    reader.flush().expect(OPEN);
+    reader.stream().peek(&mut [0]).expect("the list begins");
+
+    let is_closed = || server.log_text().contains("reads a long list of children");
+    // Slowly enough for the gauge to see each state.
+    for _ in 0..1000 {
+        let (path, _) = writer.create("/item-", &[7; 100_000], 2).expect("a small tree can grow");
+        writer.delete(&path, -1).expect("a znode");
+        std::thread::sleep(std::time::Duration::from_millis(if is_closed() { 0 } else { 10 }));
+    }
+    assert!(is_closed(), "{}", server.log_text());
+    peak.assert_below(128, "the old versions");
+}
+
 /// Danger: reserved addresses leave no room for the tree, or the server aborts when they are used up.
 #[test]
 #[ignore = "slow"]

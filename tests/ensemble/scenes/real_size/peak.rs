@@ -15,7 +15,7 @@ use support::Server;
 pub struct Peak {
     pids: Mutex<[u32; 3]>,
     bytes: [AtomicU64; 3],
-    /// The largest of all since it was last reset.
+    /// The largest of the first two since it was last reset. Only they have clients.
     pub recent_bytes: AtomicU64,
 }
 
@@ -26,10 +26,10 @@ impl Peak {
         std::thread::spawn(move || {
             while let Some(peak) = weak.upgrade() {
                 let pids = *peak.pids.lock().expect("no panic");
-                for (pid, largest) in pids.into_iter().zip(&peak.bytes).filter(|(pid, _)| *pid > 0) {
+                for (index, pid) in pids.into_iter().enumerate().filter(|(_, pid)| *pid > 0) {
                     let bytes = anonymous_bytes(pid);
-                    largest.fetch_max(bytes, Relaxed);
-                    peak.recent_bytes.fetch_max(bytes, Relaxed);
+                    peak.bytes[index].fetch_max(bytes, Relaxed);
+                    peak.recent_bytes.fetch_max(if index < 2 { bytes } else { 0 }, Relaxed);
                 }
                 // Polled: the peak that the kernel records includes mapped files.
                 std::thread::sleep(Duration::from_millis(2));

@@ -1,10 +1,10 @@
 //! The generator's oracle for refused writes and disconnected watchers. It has the promise to users, with a
 //! margin, and none of the server's rules:
 //!
-//! - A write that adds data is refused only if the tree and the watches have the tree's share, or a container
-//!   is about 90 % full.
+//! - A write that adds data is refused only if the tree and the watches have the tree's share, or a server
+//!   with clients is about 90 % full. The third member of an ensemble never counts.
 //! - A large holder of watches is disconnected only in the same state. Once the server has accepted all its
-//!   watches, only another client's new watch evicts it.
+//!   watches, only another client's new watch evicts it, or on a member the growth of the tree.
 
 use super::{peak::Peak, site::Site};
 use crate::scenes::{MIB, metric, probe::anonymous_bytes};
@@ -32,6 +32,7 @@ struct Moment {
 
 pub struct Promise {
     limit_bytes: u64,
+    is_ensemble: bool,
     /// The room for buffers, which counts as used (docs/reference/limits.md, "Memory").
     reserve_bytes: u64,
     /// The tree's share, as the idle server has announced it.
@@ -57,6 +58,7 @@ impl Promise {
         };
         Self {
             limit_bytes,
+            is_ensemble: site.draw.servers > 1,
             reserve_bytes,
             share_bytes: metric(site.entrance(&mut Dice::new(0)).0, "zk_memory_tree_limit_bytes"),
             peak: Arc::clone(&site.peak),
@@ -127,7 +129,7 @@ impl Promise {
         let (_, sizes) = self.measure(server);
         let was_full = self.is_recent(self.last_full_share) || self.is_recent(self.last_full_container);
         assert!(was_full, "a watcher is disconnected with {sizes}");
-        let is_explained = !is_evicted || self.is_recent(self.last_new_watch);
+        let is_explained = !is_evicted || self.is_ensemble || self.is_recent(self.last_new_watch);
         assert!(is_explained, "a watcher is evicted although no watch was added, with {sizes}");
         self.closed_watchers += 1;
     }
