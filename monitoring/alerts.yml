@@ -59,7 +59,7 @@ groups:
         # Several servers may report the same member and cause. They probe its quorum port once a minute.
         expr: >-
           label_replace(label_replace(
-            max by (job, cluster, namespace, ensemble, key) (cannot_lead{job=~"zookeeper.*"}) == 1,
+            max by (job, cluster, namespace, ensemble, key) (cannot_lead{job=~"zookeeper.*", key!~".*_memory_.*"}) == 1,
             "member", "$1", "key", "([^_]+)_.*"), "cause", "$1", "key", "[^_]+_(.*)")
         for: 2m
         labels: {severity: warning}
@@ -97,6 +97,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has reached a memory limit: writes that grow the tree are refused"
           runbook_url: "docs/runbooks.md#memory-is-near-or-at-the-limit"
+
+      - alert: ZooKeeperMemberOutOfMemory
+        expr: label_replace(cannot_lead{job=~"zookeeper.*", key=~".*_memory_.*"} == 1, "cause", "$1", "key", ".*_memory_(.*)")
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has left the ensemble for lack of memory (cause: {{ $labels.cause }}), and returns by itself when it can"
+          runbook_url: "docs/runbooks.md#a-member-has-left-for-lack-of-memory"
 
       - alert: ZooKeeperSlowDisk
         expr: increase(fsync_threshold_exceed_count{job=~"zookeeper.*"}[10m]) > 3
