@@ -234,8 +234,9 @@ pub(crate) struct MemoryCounters {
     pub(crate) braking: Gauge,
     /// The part of the tree's share that watches and connections use.
     pub(crate) lent_bytes: Gauge,
-    /// 1 while the tree grows into that part, because the leader does not obey this server's limit.
-    pub(crate) sheds_watches: Gauge,
+    /// The time of the last measurement while the tree grows into that part, because the leader does not obey
+    /// this server's limit. Otherwise 0.
+    pub(crate) sheds_watches_ms: Gauge,
     pub(crate) tree_limit_bytes: Gauge,
     pub(crate) tree_bytes: Gauge,
     /// Old versions that snapshots and backups retain.

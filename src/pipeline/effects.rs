@@ -375,6 +375,7 @@ impl<F: LogDisk> Pipeline<F> {
             if let Some(waited_ms) = peers.is_read_only_due(&owners.context, is_looking)
                 && !matches!(role, ServingRole::ReadOnly)
                 && owners.store.replication.node().may_serve_reads()
+                && !(peers.has_left() && owners.store.replication.node().are_others_a_quorum())
             {
                 role.serve_reads(owners, waited_ms);
                 peers.publish_status(owners, role);

@@ -74,7 +74,7 @@ pub enum PeerExtension {
     Braking,
     /// The state of a learner's disks.
     DiskReport(DiskState),
-    /// Before ACKEPOCH: the bytes of the largest tree that this voter accepts while others can serve.
+    /// Before ACKEPOCH: the bytes of the largest tree that this learner accepts while others can serve.
     TreeLimit(u64),
     /// The other voters have enough memory and are a quorum, so the follower may leave.
     Excused,

@@ -53,6 +53,8 @@ pub(crate) struct MemoryAccount {
     credit: Cell<isize>,
     /// Whether a watch was set since the last review, other than by a setWatches.
     has_new_watch: Cell<bool>,
+    /// The last [`Ledger::sheds_watches_ms`] on which this core has acted.
+    shed_ms: Cell<u64>,
     narrows_sockets: Cell<bool>,
     next_warning_ms: Cell<u64>,
 }
@@ -72,6 +74,7 @@ impl MemoryAccount {
             reported_shortfall: Cell::default(),
             credit: 0.into(),
             has_new_watch: false.into(),
+            shed_ms: 0.into(),
             narrows_sockets: false.into(),
             next_warning_ms: 0.into(),
         }
@@ -419,7 +422,9 @@ impl MemoryAccount {
     /// Requests a review if the tree has grown into the memory of watches. Called once a turn.
     #[inline]
     pub(crate) fn watch_tree(&self) {
-        if self.ledger.sheds_watches() && self.ledger.balance(self.budget).rest_room < 0 {
+        let at_ms = self.ledger.sheds_watches_ms();
+        if at_ms > 0 && self.shed_ms.replace(at_ms) != at_ms && self.ledger.balance(self.budget).rest_room < 0
+        {
             self.request_review();
         }
     }
@@ -438,7 +443,7 @@ impl MemoryAccount {
     /// Whether the largest holder of watches must be closed.
     pub(crate) fn lacks_watch_room(&self) -> bool {
         self.balance.get().rest_room < 0
-            && (self.ledger.has_unfit_watch.load(SeqCst) || self.ledger.sheds_watches())
+            && (self.ledger.has_unfit_watch.load(SeqCst) || self.ledger.sheds_watches_ms() > 0)
     }
 
     /// Set if a client that does not keep up must be closed: the milliseconds for which it must have been

@@ -172,9 +172,9 @@ impl Ledger {
         self.registry.pipeline().memory.braking.get() != 0
     }
 
-    /// Whether watches must make room for the tree.
-    pub(super) fn sheds_watches(&self) -> bool {
-        self.registry.pipeline().memory.sheds_watches.get() != 0
+    /// While watches must make room for the tree: when the pipeline last found that. Otherwise 0.
+    pub(super) fn sheds_watches_ms(&self) -> u64 {
+        self.registry.pipeline().memory.sheds_watches_ms.get()
     }
 
     fn connection_bytes(&self) -> usize {

@@ -8,7 +8,7 @@
 //! [gauge](super::gauge) shows a full memory.
 
 use super::{
-    quorum::{Admitted, Verdict, VoterReports, lock_bytes},
+    quorum::{QuorumLimits, VoterReports, WriteSums, lock_bytes},
     report::MemoryReport,
 };
 use crate::metrics::PipelineCounters;
@@ -47,7 +47,7 @@ pub(in crate::pipeline) struct MemoryGuard {
     budget: MemoryBudget,
     own: MemoryReport,
     voters: VoterReports,
-    verdict: Verdict,
+    limits: QuorumLimits,
     is_full: bool,
     /// The state that the log and the metric show. It ends a 32nd below the limit, so that it does not flap.
     is_reported_full: bool,
@@ -61,14 +61,14 @@ impl MemoryGuard {
         budget: MemoryBudget,
         counters: Arc<PipelineCounters>,
     ) -> Self {
-        let (own, voters, verdict) = Default::default();
+        let (own, voters, limits) = Default::default();
         let mut this = Self {
             me,
             say: Say::Decides,
             budget,
             own,
             voters,
-            verdict,
+            limits,
             is_full: false,
             is_reported_full: false,
             next_warning_ms: 0,
@@ -82,7 +82,7 @@ impl MemoryGuard {
     pub(in crate::pipeline) fn set_budget(&mut self, budget: MemoryBudget) {
         self.budget = budget;
         self.own.share = budget.limit_bytes().map(|_| budget.tree_bytes());
-        self.verdict.next_limit = 0;
+        self.limits.next_limit = 0;
         self.counters.memory.limit_bytes.set(budget.limit_bytes().unwrap_or(0));
         self.counters.memory.tree_limit_bytes.set(self.own.share.unwrap_or(0));
     }
@@ -93,7 +93,7 @@ impl MemoryGuard {
         &mut self,
         by_gauge: Option<u64>,
         credit: Option<u64>,
-        sums: Admitted,
+        sums: WriteSums,
         now_ms: u64,
     ) {
         let lent = self.counters.memory.lent_bytes.get();
@@ -104,15 +104,8 @@ impl MemoryGuard {
         self.voters.note(self.me, self.own, sums, now_ms);
     }
 
-    /// Takes a follower's report.
-    pub(in crate::pipeline) fn note_report(
-        &mut self,
-        voter: ServerId,
-        report: MemoryReport,
-        sums: Admitted,
-        now_ms: u64,
-    ) {
-        self.voters.note(voter, report, sums, now_ms);
+    pub(in crate::pipeline) const fn voters(&mut self) -> &mut VoterReports {
+        &mut self.voters
     }
 
     /// The report for this server's leader.
@@ -120,12 +113,12 @@ impl MemoryGuard {
         if self.say == Say::Observes { MemoryReport::default() } else { self.own }
     }
 
-    /// Whether a tree of this size needs a new verdict.
+    /// Whether a tree of this size needs new limits.
     pub(in crate::pipeline) const fn is_due(&self, tree_bytes: u64) -> bool {
-        tree_bytes >= self.verdict.next_limit
+        tree_bytes >= self.limits.next_limit
     }
 
-    /// Renews the verdict: see [`VoterReports::judge`]. `connected` includes this server.
+    /// Renews the limits: see [`VoterReports::judge`]. `connected` includes this server.
     pub(in crate::pipeline) fn judge(
         &mut self,
         say: Say,
@@ -135,19 +128,19 @@ impl MemoryGuard {
         now_ms: u64,
     ) {
         self.say = say;
-        self.voters.set_connected(connected);
-        self.verdict = self.voters.judge(tree_bytes, self.budget.tree_bytes(), responsive, is_quorum, now_ms);
-        let limit = self.verdict.tree_limit;
+        self.voters.set_connected(connected, now_ms);
+        self.limits = self.voters.judge(tree_bytes, self.budget.tree_bytes(), responsive, is_quorum, now_ms);
+        let limit = self.limits.tree_limit;
         self.counters.memory.tree_limit_bytes.set(if limit == u64::MAX { 0 } else { limit });
         if now_ms < self.next_warning_ms {
             return;
         }
-        if let Some(voter) = self.verdict.slowed_by.filter(|voter| *voter != self.me) {
+        if let Some(voter) = self.limits.slowed_by.filter(|voter| *voter != self.me) {
             log::warn!(
                 "writes are slowed until server {voter} has written its snapshot, because the other voters that have \
                  room are no quorum. No data is lost. If this repeats, check that server's disk, or raise its memory limit"
             );
-        } else if let Some(voter) = self.verdict.excused.first() {
+        } else if let Some(voter) = self.limits.excused.first() {
             log::warn!(
                 "server {voter} is short of memory, and may leave the ensemble. The other voters have room, so writes \
                  continue. No data is lost. That server's log names the cause"
@@ -163,8 +156,14 @@ impl MemoryGuard {
         self.counters.memory.low.set((self.is_reported_full && !is_outvoted).into());
     }
 
-    pub(in crate::pipeline) const fn verdict(&self) -> &Verdict {
-        &self.verdict
+    /// Whether the tree has reached memory that this server's watches and connections use.
+    pub(in crate::pipeline) fn are_watches_in_the_way(&self, tree_bytes: u64) -> bool {
+        let lent = self.counters.memory.lent_bytes.get();
+        lent > 0 && tree_bytes + lent >= self.budget.tree_bytes()
+    }
+
+    pub(in crate::pipeline) const fn limits(&self) -> &QuorumLimits {
+        &self.limits
     }
 
     /// Whether any write may be refused now.
@@ -182,7 +181,7 @@ impl MemoryGuard {
     /// then be unusable, so it does not pay for what the write allocates there.
     #[cold]
     fn is_too_large(&self, tree: &Tree, request: &Request<'_>) -> bool {
-        match tree.memory_bytes() < self.verdict.lock_limit {
+        match tree.memory_bytes() < self.limits.lock_limit {
             true => tree.grows_on_success(&without_locks(request)),
             false => tree.grows_on_success(request) || tree.allocates_outside_heap(request),
         }
@@ -203,7 +202,7 @@ impl MemoryGuard {
     /// Compares the tree's size with the limit. Called once a turn, before requests are taken. Returns the most
     /// bytes of writes that may be in flight: more would take the room for locks before any is refused.
     pub(in crate::pipeline) fn watch_tree(&mut self, tree_bytes: u64) -> u64 {
-        let limit_bytes = if self.say == Say::Observes { u64::MAX } else { self.verdict.tree_limit };
+        let limit_bytes = if self.say == Say::Observes { u64::MAX } else { self.limits.tree_limit };
         self.counters.memory.tree_bytes.set(tree_bytes);
         self.is_full = tree_bytes >= limit_bytes;
         let is_reported_full =
@@ -224,8 +223,9 @@ impl MemoryGuard {
         if !is_full {
             return log::info!("memory is available again: all writes are accepted");
         }
-        let (voter, lent) = (self.verdict.limited_by, self.counters.memory.lent_bytes.get());
-        if voter == self.me && lent > 0 && tree_bytes < self.budget.tree_bytes() {
+        let is_own = self.own.lowered.or(self.own.share) == Some(self.limits.tree_limit);
+        let lent = self.counters.memory.lent_bytes.get();
+        if is_own && lent > 0 && tree_bytes < self.budget.tree_bytes() {
             log::warn!(
                 "the watches and connections of this server take {} MiB of the tree's share. No data is lost. Close the \
                  session with the most watches, or raise the memory limit",
@@ -241,7 +241,7 @@ impl MemoryGuard {
              QUOTAEXCEEDED{exception}. No data is lost; reads, deletes, sessions and locks go on. Delete znodes, or raise the \
              limit (memoryLimit, or that of the container). If the tree is small, that server's log names another cause",
             tree_bytes >> 20,
-            if voter == self.me { "this server".to_owned() } else { format!("server {voter}") }
+            if is_own { "this server".to_owned() } else { format!("server {}", self.limits.limited_by) }
         );
     }
 }

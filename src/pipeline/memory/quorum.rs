@@ -17,6 +17,10 @@ pub(in crate::pipeline) const VALID_MS: u64 = 1000;
 /// costs less than a cancelled snapshot or a handover.
 const PATIENCE_MS: u64 = 500;
 
+/// After a slow snapshot, a voter cannot take the place of another slow one for so many milliseconds, unless a
+/// later snapshot is fast. Otherwise equally slow members would leave, and hand over, in turn.
+const SLOW_REMEMBERED_MS: u64 = 600_000;
+
 /// The least room for locks above the tree's limit. It holds a write of 1 MiB that crosses the limit.
 const LOCK_BYTES_MIN: u64 = 2 << 20;
 
@@ -27,7 +31,7 @@ pub(in crate::pipeline) fn lock_bytes(limit_bytes: u64) -> u64 {
 
 /// The bytes of writes that a leader has admitted and applied since its start.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::pipeline) struct Admitted {
+pub(in crate::pipeline) struct WriteSums {
     pub(in crate::pipeline) admitted: u64,
     pub(in crate::pipeline) applied: u64,
 }
@@ -36,10 +40,14 @@ pub(in crate::pipeline) struct Admitted {
 #[derive(Clone, Copy, Debug, Default)]
 struct Voter {
     report: MemoryReport,
-    /// The limit for [`Admitted::admitted`] that follows from its credit, and when that expires.
+    /// Its first report is expected until then, and usually takes a round trip. 0 after that report.
+    report_due_ms: u64,
+    /// The limit for [`WriteSums::admitted`] that follows from its credit, and when that expires.
     credit: Option<(u64, u64)>,
     /// When writes first waited for its present snapshot.
     awaited_ms: Option<u64>,
+    /// Until then its next snapshot is expected to be slow too.
+    slow_until_ms: u64,
     /// Until then an excuse may be on its way, so the voter may still leave.
     may_leave_until_ms: u64,
 }
@@ -52,7 +60,7 @@ impl Voter {
 
 /// What the reports allow. Sizes are bytes.
 #[derive(Clone, Debug, Default)]
-pub(in crate::pipeline) struct Verdict {
+pub(in crate::pipeline) struct QuorumLimits {
     /// From this size of the tree on, writes that add data are refused.
     pub(in crate::pipeline) tree_limit: u64,
     /// The same for locks.
@@ -63,7 +71,7 @@ pub(in crate::pipeline) struct Verdict {
     pub(in crate::pipeline) quorum_share: Option<u64>,
     /// At this size of the tree, another voter is full.
     pub(in crate::pipeline) next_limit: u64,
-    /// The limit for [`Admitted::admitted`].
+    /// The limit for [`WriteSums::admitted`].
     pub(in crate::pipeline) admitted_max: u64,
     /// A voter for whose snapshot the writes keep waiting.
     pub(in crate::pipeline) slowed_by: Option<ServerId>,
@@ -79,26 +87,38 @@ pub(in crate::pipeline) struct VoterReports {
 }
 
 impl VoterReports {
-    /// Replaces a voter's report.
+    /// Replaces a voter's report. Returns whether the limits may change.
     pub(in crate::pipeline) fn note(
         &mut self,
         id: ServerId,
         report: MemoryReport,
-        sums: Admitted,
+        sums: WriteSums,
         now_ms: u64,
-    ) {
+    ) -> bool {
         let voter = self.voters.entry(id).or_default();
+        let is_news = voter.report_due_ms > 0 || voter.report != report || report.credit.is_some();
         if voter.credit.is_some_and(|(admitted_max, _)| sums.admitted >= admitted_max) {
             voter.awaited_ms.get_or_insert(now_ms);
         }
-        voter.report = report;
+        if voter.credit.is_some() && report.credit.is_none() && !voter.is_too_slow(now_ms) {
+            voter.slow_until_ms = 0;
+        }
+        (voter.report, voter.report_due_ms) = (report, 0);
         voter.credit = report.credit.map(|bytes| (sums.applied + bytes, now_ms + VALID_MS));
+        is_news
+    }
+
+    /// Writes go on waiting for this voter, however long its snapshot takes.
+    pub(in crate::pipeline) fn keep_waiting(&mut self, id: ServerId) {
+        self.voters.entry(id).or_default().awaited_ms = None;
     }
 
     /// Keeps exactly these voters.
-    pub(in crate::pipeline) fn set_connected(&mut self, connected: &[ServerId]) {
+    pub(in crate::pipeline) fn set_connected(&mut self, connected: &[ServerId], now_ms: u64) {
         self.voters.retain(|id, _| connected.contains(id));
-        connected.iter().for_each(|id| _ = self.voters.entry(*id).or_default());
+        for id in connected {
+            self.voters.entry(*id).or_insert(Voter { report_due_ms: now_ms + VALID_MS, ..Voter::default() });
+        }
     }
 
     /// `share` is this server's share for the tree, with which a voter counts that reports no limit. Only the
@@ -110,8 +130,11 @@ impl VoterReports {
         responsive: &[ServerId],
         is_quorum: impl Fn(&[ServerId]) -> bool,
         now_ms: u64,
-    ) -> Verdict {
+    ) -> QuorumLimits {
         for voter in self.voters.values_mut() {
+            if voter.is_too_slow(now_ms) {
+                voter.slow_until_ms = now_ms + SLOW_REMEMBERED_MS;
+            }
             voter.credit.take_if(|(_, until_ms)| now_ms >= *until_ms);
             voter.awaited_ms.take_if(|_| voter.credit.is_none());
         }
@@ -124,9 +147,11 @@ impl VoterReports {
             let passes = |id: &ServerId| self.voters.get(id).is_some_and(test);
             is_quorum(&Vec::from_iter(responsive.iter().copied().filter(passes)))
         };
-        let can_grow = |voter: &Voter| !is_full(voter) && now_ms >= voter.may_leave_until_ms;
+        let is_unknown = |voter: &Voter| now_ms < voter.report_due_ms;
+        let can_grow =
+            |voter: &Voter| !is_unknown(voter) && !is_full(voter) && now_ms >= voter.may_leave_until_ms;
         let has_room = has_quorum(&can_grow);
-        let has_pace = has_quorum(&|voter| can_grow(voter) && !voter.is_too_slow(now_ms));
+        let has_pace = has_quorum(&|voter| can_grow(voter) && now_ms >= voter.slow_until_ms);
         let is_excused = |voter: &Voter| has_room && is_full(voter) || has_pace && voter.is_too_slow(now_ms);
         let obeyed = || self.voters.iter().filter(|(_, voter)| !is_excused(voter));
 
@@ -141,7 +166,11 @@ impl VoterReports {
         let bound = Some(least).filter(|(bytes, _)| tree_bytes >= *bytes);
         let (tree_limit, limited_by) = bound.filter(|_| tree_bytes < usual.0).unwrap_or(usual);
         let bound_lock_limit = bound.map_or(u64::MAX, |(bytes, _)| bytes + lock_bytes(bytes).max(bytes / 6));
-        let verdict = Verdict {
+        let credit = obeyed().filter_map(|(_, voter)| Some(voter.credit?.0)).min().unwrap_or(u64::MAX);
+        // No write is refused while a report that is on its way may show room.
+        let awaits_report =
+            tree_bytes >= tree_limit && has_quorum(&|voter| can_grow(voter) || is_unknown(voter));
+        let limits = QuorumLimits {
             tree_limit,
             lock_limit: usual.0.saturating_add(lock_bytes(usual.0)).min(bound_lock_limit),
             limited_by,
@@ -153,15 +182,15 @@ impl VoterReports {
                 .filter(|bytes| *bytes > tree_bytes)
                 .min()
                 .unwrap_or(u64::MAX),
-            admitted_max: obeyed().filter_map(|(_, voter)| Some(voter.credit?.0)).min().unwrap_or(u64::MAX),
+            admitted_max: if awaits_report { 0 } else { credit },
             slowed_by: obeyed().find(|(_, voter)| voter.is_too_slow(now_ms)).map(|(id, _)| *id),
             has_room,
             excused: self.voters.iter().filter(|(_, voter)| is_excused(voter)).map(|(id, _)| *id).collect(),
         };
-        for (_, voter) in self.voters.iter_mut().filter(|(id, _)| verdict.excused.contains(id)) {
+        for (_, voter) in self.voters.iter_mut().filter(|(id, _)| limits.excused.contains(id)) {
             voter.may_leave_until_ms = now_ms + 2 * VALID_MS;
         }
-        verdict
+        limits
     }
 }
 
@@ -177,12 +206,12 @@ mod tests {
         let mut reports = VoterReports::default();
         for (id, mib) in ALL.into_iter().zip(limits_mib) {
             let report = MemoryReport { share: (mib > 0).then_some(mib * MIB), ..MemoryReport::default() };
-            reports.note(id, report, Admitted::default(), 0);
+            reports.note(id, report, WriteSums::default(), 0);
         }
         reports
     }
 
-    fn judge(reports: &mut VoterReports, tree_mib: u64, responsive: usize, now_ms: u64) -> Verdict {
+    fn judge(reports: &mut VoterReports, tree_mib: u64, responsive: usize, now_ms: u64) -> QuorumLimits {
         let share = reports.voters[&ALL[0]].report.share.unwrap_or(u64::MAX);
         reports.judge(tree_mib * MIB, share, &ALL[..responsive], |voters| voters.len() >= 2, now_ms)
     }
@@ -190,7 +219,7 @@ mod tests {
     /// A voter's credit is used up at `now_ms`.
     fn stall(reports: &mut VoterReports, id: ServerId, now_ms: u64) {
         let report = MemoryReport { share: Some(800 * MIB), lowered: None, credit: Some(0) };
-        (0..2).for_each(|_| reports.note(id, report, Admitted::default(), now_ms));
+        (0..2).for_each(|_| _ = reports.note(id, report, WriteSums::default(), now_ms));
     }
 
     /// Danger: one small voter stops the ensemble's writes, or leaves although the quorum needs it.
@@ -207,14 +236,25 @@ mod tests {
             ([800, 0, 80], 3, 90, (800, 825, vec![3])),
             ([80, 0, 0], 3, 81, (80, 82, vec![])),
         ] {
-            let verdict = judge(&mut voters(limits_mib), tree_mib, responsive, 0);
-            let excused = Vec::from_iter(verdict.excused.iter().map(|id| id.0));
+            let limits = judge(&mut voters(limits_mib), tree_mib, responsive, 0);
+            let excused = Vec::from_iter(limits.excused.iter().map(|id| id.0));
             assert_eq!(
-                (verdict.tree_limit / MIB, verdict.lock_limit / MIB, excused),
+                (limits.tree_limit / MIB, limits.lock_limit / MIB, excused),
                 expected,
                 "{limits_mib:?}"
             );
         }
+    }
+
+    /// Danger: a voter that has just joined counts with the leader's limit, so that the other small one leaves.
+    #[test]
+    fn writes_wait_for_the_first_report_of_a_voter_that_may_have_room() {
+        let mut reports = voters([800, 80, 80]);
+        reports.set_connected(&[ALL[0], ALL[2]], 0);
+        reports.set_connected(&ALL, 0);
+        let [small, large] = [10, 200].map(|tree_mib| judge(&mut reports, tree_mib, 3, 0));
+        assert_eq!((small.admitted_max, large.admitted_max, large.excused), (u64::MAX, 0, vec![]));
+        assert_eq!(judge(&mut reports, 200, 3, VALID_MS).admitted_max, u64::MAX, "it reports nothing");
     }
 
     /// Danger: one slow disk sets the pace of the ensemble, or each short wait costs a snapshot.
@@ -225,10 +265,28 @@ mod tests {
             stall(&mut reports, ALL[2], now_ms);
             assert_eq!(judge(&mut reports, 10, 3, now_ms).admitted_max, admitted_max);
         }
-        reports.note(ALL[2], MemoryReport::default(), Admitted::default(), 5000);
+        reports.note(ALL[2], MemoryReport::default(), WriteSums::default(), 5000);
         judge(&mut reports, 10, 3, 5000);
         stall(&mut reports, ALL[2], 5000);
         assert_eq!(judge(&mut reports, 10, 3, 5000).admitted_max, 0, "the next snapshot");
+    }
+
+    /// Danger: members whose disks are all too slow leave one after another; or one slow snapshot counts for ever.
+    #[test]
+    fn slow_voter_is_excused_only_by_voters_whose_last_snapshot_was_fast() {
+        let mut reports = voters([800; 3]);
+        let mut is_excused = |index: usize, begin_ms, duration_ms| {
+            stall(&mut reports, ALL[index], begin_ms);
+            let excused = judge(&mut reports, 10, 3, begin_ms + duration_ms).excused;
+            let report = MemoryReport { share: Some(800 * MIB), ..MemoryReport::default() };
+            reports.note(ALL[index], report, WriteSums::default(), begin_ms + duration_ms);
+            judge(&mut reports, 10, 3, begin_ms + duration_ms);
+            excused == [ALL[index]]
+        };
+        assert!(is_excused(1, 0, PATIENCE_MS));
+        assert!(!is_excused(2, 10_000, PATIENCE_MS));
+        assert!(!is_excused(1, 20_000, 10));
+        assert!(is_excused(2, 30_000, PATIENCE_MS));
     }
 
     /// Danger: a voter that has stopped reporting stops the writes.
@@ -247,8 +305,8 @@ mod tests {
         let mut reports = voters([800, 800, 80]);
         assert_eq!(judge(&mut reports, 81, 3, 0).excused, [ALL[2]]);
         stall(&mut reports, ALL[1], 0);
-        let verdict = judge(&mut reports, 81, 3, PATIENCE_MS);
-        assert_eq!((verdict.tree_limit, verdict.admitted_max, verdict.excused), (800 * MIB, 0, vec![ALL[2]]));
+        let limits = judge(&mut reports, 81, 3, PATIENCE_MS);
+        assert_eq!((limits.tree_limit, limits.admitted_max, limits.excused), (800 * MIB, 0, vec![ALL[2]]));
 
         // The tree shrinks, but the small voter may still act on its excuse.
         for (now_ms, excused) in [(2 * VALID_MS, vec![]), (2 * VALID_MS + PATIENCE_MS, vec![ALL[1]])] {

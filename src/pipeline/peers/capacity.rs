@@ -44,6 +44,8 @@ pub(super) struct Capacity {
     applied: Option<Zxid>,
     /// The newest complete snapshot at the time at which it last cancelled one.
     cancelled_after: Option<Option<Zxid>>,
+    /// Since when old versions have filled its memory.
+    overrun_ms: Option<u64>,
     is_warned: bool,
     /// On a leader: the largest tree that each follower has accepted in its handshake.
     tree_limits: BTreeMap<LinkId, u64>,
@@ -93,13 +95,14 @@ impl<L: PeerLinks> Peers<L> {
         let Owners { context, store, clients, .. } = owners;
         let (me, state) = (context.options.server_id, &store.state);
         let is_voter = votes(&store.replication, me);
+        let can_others_serve = store.replication.node().are_others_a_quorum();
         let is_excused = match role.is_leader() {
-            true => store.memory.verdict().excused.contains(&me),
-            false => !is_voter || context.now_ms < self.capacity.excused_until_ms,
+            true => store.memory.limits().excused.contains(&me),
+            false => !is_voter || context.now_ms < self.capacity.excused_until_ms && can_others_serve,
         };
         store.memory.publish_state(!role.is_leader() && (is_excused || self.has_left()));
-        let must_shed = is_excused && context.counters.memory.lent_bytes.get() > 0;
-        context.counters.memory.sheds_watches.set(must_shed.into());
+        let must_shed = is_excused && store.memory.are_watches_in_the_way(state.tree().memory_bytes());
+        context.counters.memory.sheds_watches_ms.set(if must_shed { context.now_ms } else { 0 });
         if must_shed {
             clients.fanout.wake_all();
         }
@@ -122,7 +125,15 @@ impl<L: PeerLinks> Peers<L> {
         let has_changed = self.capacity.applied.replace(state.last_applied()) != Some(state.last_applied());
         self.warn_observer(context, is_voter, tree_bytes);
         let newest = Some(state.snapshots().newest());
-        let shortage = if state.is_overrun() && (is_excused || store.replication.node().is_credit_ignored()) {
+        let overrun_ms = state.is_overrun().then(|| self.capacity.overrun_ms.unwrap_or(context.now_ms));
+        self.capacity.overrun_ms = overrun_ms;
+        // An overrun follower reads no packet, so an excuse may be waiting in its socket.
+        let may_be_excused = overrun_ms.is_some_and(|since_ms| context.now_ms >= since_ms + VALID_MS)
+            && role.is_learner()
+            && can_others_serve
+            && self.capacity.cancelled_after != newest;
+        let is_unbraked = is_excused || may_be_excused || store.replication.node().is_credit_ignored();
+        let shortage = if state.is_overrun() && is_unbraked {
             let is_repeated = std::mem::replace(&mut self.capacity.cancelled_after, newest) == newest;
             if !(is_repeated && is_excused && is_voter) {
                 brake::cancel_overrun_readers(state.tree());
@@ -159,16 +170,16 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     fn note_departure(&mut self, is_voter: bool, shortage: MemoryShortage, tree_bytes: u64) {
-        let member = if is_voter { "voter" } else { "observer" };
+        let stops = if is_voter { "this voter stops serving" } else { "this observer stops serving" };
         match shortage {
             _ if self.capacity.shortage == Some(shortage) => {}
             MemoryShortage::Tree => log::error!(
-                "this {member} stops serving: with a tree of {} MiB, it needs more memory than its limit allows. No data is \
+                "{stops}: with a tree of {} MiB, it needs more memory than its limit allows. No data is \
                  lost, and the other servers go on. It serves again when the tree has shrunk, or its limit is raised",
                 tree_bytes >> 20
             ),
             MemoryShortage::Snapshot => log::error!(
-                "this {member} stops serving until its snapshot is complete: the old versions have filled its memory again. \
+                "{stops} until its snapshot is complete: the old versions have filled its memory again. \
                  No data is lost, and the other servers go on. Check the disk of dataDir, or raise the memory limit"
             ),
         }
@@ -191,7 +202,8 @@ impl<L: PeerLinks> Peers<L> {
 
     // The messages
 
-    /// On a voter, before its ACKEPOCH.
+    /// On a learner, before its ACKEPOCH. An observer sends it too, because a reconfig may make it a follower on
+    /// this link.
     pub(super) fn announce_tree_limit(
         &mut self,
         context: &TurnContext,
@@ -199,7 +211,11 @@ impl<L: PeerLinks> Peers<L> {
         link: LinkId,
     ) {
         if replication.node().follows_zkfast_leader() {
-            let bytes = if self.is_finishing_snapshot() { 0 } else { accepted_bytes_max(context.budget) };
+            let bytes = match (votes(replication, context.options.server_id), self.is_finishing_snapshot()) {
+                (false, _) => u64::MAX,
+                (true, true) => 0,
+                (true, false) => accepted_bytes_max(context.budget),
+            };
             self.links.send(link, &PeerExtension::TreeLimit(bytes).packet());
         }
     }
@@ -207,7 +223,7 @@ impl<L: PeerLinks> Peers<L> {
     /// On a leader, once a turn.
     #[inline]
     pub(in crate::pipeline) fn send_excuses<F: LogDisk>(&mut self, owners: &Owners<F>) {
-        let (excused, now_ms) = (&owners.store.memory.verdict().excused, owners.context.now_ms);
+        let (excused, now_ms) = (&owners.store.memory.limits().excused, owners.context.now_ms);
         let (notified, due_ms) = &self.capacity.notified;
         if excused.is_empty() || excused == notified && now_ms < *due_ms {
             return;
@@ -272,12 +288,12 @@ impl<L: PeerLinks> Peers<L> {
     fn answer_tree_limit<F: LogDisk>(&mut self, owners: &mut Owners<F>, link: LinkId) -> Interception {
         let Some(bytes_max) = self.capacity.tree_limits.get(&link) else { return Interception::None };
         owners.store.judge_memory(&owners.context, true, self.links.server_at(link));
-        let (verdict, tree_bytes) = (owners.store.memory.verdict(), owners.store.state.tree().memory_bytes());
-        if verdict.quorum_share.is_some_and(|quorum_share| *bytes_max < quorum_share.min(tree_bytes)) {
+        let (limits, tree_bytes) = (owners.store.memory.limits(), owners.store.state.tree().memory_bytes());
+        if limits.quorum_share.is_some_and(|quorum_share| *bytes_max < quorum_share.min(tree_bytes)) {
             self.links.send(link, &PeerExtension::Dismissed(tree_bytes).packet());
             return Interception::Handled;
         }
-        if verdict.has_room {
+        if limits.has_room {
             self.links.send(link, &PeerExtension::Excused.packet());
         }
         Interception::None

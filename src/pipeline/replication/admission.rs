@@ -7,7 +7,7 @@ use crate::{
     metrics::LinkMetrics,
     pipeline::memory::{
         brake::queued_bytes_max,
-        quorum::{Admitted, VALID_MS},
+        quorum::{VALID_MS, WriteSums},
     },
 };
 use std::collections::VecDeque;
@@ -124,8 +124,8 @@ impl WriteAdmission {
         self.admitted += (ENTRY_BYTES + bytes) as u64;
     }
 
-    pub(in crate::pipeline) const fn sums(&self) -> Admitted {
-        Admitted { admitted: self.admitted, applied: self.applied }
+    pub(in crate::pipeline) const fn sums(&self) -> WriteSums {
+        WriteSums { admitted: self.admitted, applied: self.applied }
     }
 
     pub(in crate::pipeline) const fn set_admitted_max(&mut self, bytes: u64) {

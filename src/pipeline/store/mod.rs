@@ -141,6 +141,10 @@ impl ReplicatedStore {
         let (me, node, now_ms) = (context.options.server_id, replication.node(), context.now_ms);
         let tree_bytes = state.tree().memory_bytes();
         if is_leader && context.is_member() {
+            if node.is_sending_snapshot_to_voter() {
+                // That voter would only request another one, also from the next leader.
+                memory.voters().keep_waiting(me);
+            }
             let counts = |server: &ServerId| votes(replication, *server) && Some(*server) != joining;
             let followers = node.follower_links().map(|(_, server)| server).filter(counts);
             let (connected, responsive) =
@@ -160,13 +164,15 @@ impl ReplicatedStore {
             };
             memory.judge(say, tree_bytes, [&[me], &[]], |_| false, now_ms);
         }
-        admission.set_admitted_max(memory.verdict().admitted_max);
+        admission.set_admitted_max(memory.limits().admitted_max);
     }
 
     /// On a leader: takes the memory report from the touches of a learner's PING, if the learner votes.
     pub(super) fn note_report(&mut self, context: &TurnContext, learner: ServerId, data: &[u8]) {
-        if votes(&self.replication, learner) {
-            self.memory.note_report(learner, MemoryReport::read(data), self.admission.sums(), context.now_ms);
+        let (report, sums) = (MemoryReport::read(data), self.admission.sums());
+        if votes(&self.replication, learner)
+            && self.memory.voters().note(learner, report, sums, context.now_ms)
+        {
             self.judge_memory(context, true, None);
         }
     }

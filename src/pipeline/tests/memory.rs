@@ -6,7 +6,7 @@ use crate::pipeline::{
         brake::{Brake, Moment},
         gauge::{Measurement, MemoryGauge},
         memory_guard::{MemoryGuard, REFUSAL, Say},
-        quorum::Admitted,
+        quorum::WriteSums,
         report::MemoryReport,
     },
     store::state::Proposal,
@@ -366,7 +366,7 @@ fn small_ephemerals_and_containers_fit_into_a_full_tree() {
 #[test]
 fn report_survives_its_encoding() {
     let (mut follower, mut data) = (guard(BUDGET), BytesMut::new());
-    follower.note_own(Some(0), Some(1), Admitted::default(), 0);
+    follower.note_own(Some(0), Some(1), WriteSums::default(), 0);
     follower.report().put(&mut data);
     put_touch(SessionId(7), 4000, &mut data);
     let expected = MemoryReport { share: Some(20 * MIB), lowered: Some(4 * MIB), credit: Some(1024) };

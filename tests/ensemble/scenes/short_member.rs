@@ -277,7 +277,7 @@ fn check_slow_snapshot_disk(slow: usize) {
     let count = |text| cluster.log_text(slow).matches(text).count();
     await_within(Duration::from_secs(140), "the member leaves", || {
         rewrite(&mut client, &mut dice, TREE_MIB);
-        // This keeps the log small while the member waits for its second attempt.
+        // Sleeps, so that the log stays small while the member waits for its second attempt.
         std::thread::sleep(Duration::from_millis(20));
         (count("this voter stops serving") > 0).then_some(()).ok_or(())
     });

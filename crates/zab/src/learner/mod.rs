@@ -171,7 +171,7 @@ impl Learner {
     }
 
     pub(crate) const fn follows_zkfast(&self) -> bool {
-        !self.observes && self.capabilities.has(Capabilities::ZKFAST)
+        self.master.is_none() && self.capabilities.has(Capabilities::ZKFAST)
     }
 
     // Packets

@@ -5,7 +5,7 @@ use crate::{
     effect::{Effect, Step, Trouble},
     event::LinkId,
     extensions::capabilities::Capabilities,
-    sync::progress::Stage,
+    sync::progress::{Stage, Transfer},
 };
 use zkfast_wire::{ServerId, extension::DiskState};
 
@@ -55,6 +55,21 @@ impl Node {
         matches!(&self.state, State::Member(member, _) if member.members.decides(|voter| servers.contains(&voter)))
     }
 
+    /// Whether the voters that have an election link are a quorum without this member.
+    #[doc(hidden)]
+    pub fn are_others_a_quorum(&self) -> bool {
+        matches!(&self.state, State::Member(member, _) if member.are_others_a_quorum())
+    }
+
+    /// Whether a snapshot is on its way to a follower.
+    #[doc(hidden)]
+    pub fn is_sending_snapshot_to_voter(&self) -> bool {
+        let mut learners = self.learner_links().into_iter().flat_map(|links| links.values());
+        learners.any(|link| {
+            link.is_follower() && matches!(link.stage, Stage::Transferring { by: Transfer::Snapshot, .. })
+        })
+    }
+
     /// Whether a learner of this server is connected on `link`.
     #[doc(hidden)]
     pub fn has_learner(&self, link: LinkId) -> bool {
@@ -67,7 +82,7 @@ impl Node {
         matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if learner.link() == Some(link))
     }
 
-    /// Whether this is a follower whose leader accepts a PING during the handshake.
+    /// Whether this server learns directly from a leader that accepts a PING during the handshake.
     #[doc(hidden)]
     pub fn follows_zkfast_leader(&self) -> bool {
         matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if learner.follows_zkfast())

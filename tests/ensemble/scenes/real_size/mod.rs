@@ -253,10 +253,10 @@ fn slow_reader_of_a_list_is_closed_before_any_write_is_refused() {
     reader.stream().peek(&mut [0]).expect("the list begins");
 
     let is_closed = || server.log_text().contains("reads a long list of children");
-    // Slowly enough for the gauge to see each state.
     for _ in 0..1000 {
         let (path, _) = writer.create("/item-", &[7; 100_000], 2).expect("a small tree can grow");
         writer.delete(&path, -1).expect("a znode");
+        // Sleeps, because the gauge ignores a peak that is short.
         std::thread::sleep(std::time::Duration::from_millis(if is_closed() { 0 } else { 10 }));
     }
     assert!(is_closed(), "{}", server.log_text());
