@@ -221,6 +221,8 @@ pub struct BackupCounters {
 pub(crate) struct MemoryCounters {
     pub(crate) limit_bytes: Gauge,
     pub(crate) used_bytes: Gauge,
+    /// The limit of the server's container; 0 if there is none.
+    pub(crate) container_bytes: Gauge,
     /// The server's files on a tmpfs, as far as its container has no room for them beside the limit.
     pub(crate) tmpfs_bytes: Gauge,
     /// The buffers of the clients' sockets.

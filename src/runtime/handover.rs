@@ -13,7 +13,8 @@ pub(crate) enum HandoverError {
     NoLeader,
     #[error(
         "the followers that are up to date are no quorum without this server, so it goes on leading. Start the missing \
-         servers, or wait until they have caught up. Servers whose disks hang do not count; see `zkfast status --cluster`"
+         servers, or wait until they have caught up. Servers whose disks hang, or that have left for lack of memory, do \
+         not count; see `zkfast status --cluster`"
     )]
     NoSuccessor,
     #[error("this server stepped down, but no other one took over at once. Its log has the reason")]

@@ -51,7 +51,9 @@ impl Container {
         let budget = reloader.current.cfg.memory_limit.budget();
         let counted =
             limit_bytes.map_or(0, |bytes| counted_bytes(file_bytes, MemoryBudget::of(bytes), budget));
-        reloader.clients.board.pipeline().memory.tmpfs_bytes.set(counted);
+        let memory = &reloader.clients.board.pipeline().memory;
+        memory.container_bytes.set(limit_bytes.unwrap_or(0));
+        memory.tmpfs_bytes.set(counted);
     }
 
     /// Warns once when the container is nearly full, and other programs hold more than 10 % of it.

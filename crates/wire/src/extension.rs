@@ -74,8 +74,12 @@ pub enum PeerExtension {
     Braking,
     /// The state of a learner's disks.
     DiskReport(DiskState),
-    /// Before ACKEPOCH: the bytes of the largest tree that this learner accepts while others can serve.
-    TreeLimit(u64),
+    /// Before ACKEPOCH: the bytes of the largest tree that this learner accepts while others can serve, and of
+    /// the largest that it can load at all.
+    TreeLimit {
+        accepted: u64,
+        loadable: u64,
+    },
     /// The other voters have enough memory and are a quorum, so the follower may leave.
     Excused,
     /// In place of a synchronisation: the leader's tree, of so many bytes, exceeds the follower's limit.
@@ -101,7 +105,7 @@ impl PeerExtension {
             Self::SnapshotReceipt => (SNAPSHOT_RECEIPT, &[], &[]),
             Self::Braking => (BRAKING, &[], &[]),
             Self::DiskReport(disk) => (DISK_REPORT, &[disk as u64], &[]),
-            Self::TreeLimit(bytes) => (MEMORY, &[0, bytes], &[]),
+            Self::TreeLimit { accepted, loadable } => (MEMORY, &[0, accepted, loadable], &[]),
             Self::Excused => (MEMORY, &[1], &[]),
             Self::Dismissed(bytes) => (MEMORY, &[2, bytes], &[]),
         };
@@ -140,7 +144,7 @@ impl PeerExtension {
             (DISK_REPORT, Some(0), ..) => Self::DiskReport(DiskState::Working),
             (DISK_REPORT, Some(1), ..) => Self::DiskReport(DiskState::Full),
             (DISK_REPORT, Some(2), ..) => Self::DiskReport(DiskState::Hung),
-            (MEMORY, Some(0), Some(bytes), _) => Self::TreeLimit(bytes),
+            (MEMORY, Some(0), Some(accepted), Some(loadable)) => Self::TreeLimit { accepted, loadable },
             (MEMORY, Some(1), ..) => Self::Excused,
             (MEMORY, Some(2), Some(bytes), _) => Self::Dismissed(bytes),
             _ => return None,
@@ -226,7 +230,7 @@ mod tests {
             (PeerExtension::Braking, 5, &[]),
             (PeerExtension::DiskReport(DiskState::Full), 6, &[0, 1]),
             (PeerExtension::DiskReport(DiskState::Hung), 6, &[0, 2]),
-            (PeerExtension::TreeLimit(9), 7, &[0, 0, 0, 9]),
+            (PeerExtension::TreeLimit { accepted: 8, loadable: 9 }, 7, &[0, 0, 0, 8, 0, 9]),
             (PeerExtension::Excused, 7, &[0, 1]),
             (PeerExtension::Dismissed(9), 7, &[0, 2, 0, 9]),
         ] {

@@ -51,6 +51,8 @@ pub(in crate::pipeline) struct MemoryGuard {
     is_full: bool,
     /// The state that the log and the metric show. It ends a 32nd below the limit, so that it does not flap.
     is_reported_full: bool,
+    /// Whether the log shows that this full tree refuses locks too.
+    are_locks_reported: bool,
     next_warning_ms: u64,
     counters: Arc<PipelineCounters>,
 }
@@ -71,6 +73,7 @@ impl MemoryGuard {
             limits,
             is_full: false,
             is_reported_full: false,
+            are_locks_reported: false,
             next_warning_ms: 0,
             counters,
         };
@@ -132,6 +135,24 @@ impl MemoryGuard {
         self.limits = self.voters.judge(tree_bytes, self.budget.tree_bytes(), responsive, is_quorum, now_ms);
         let limit = self.limits.tree_limit;
         self.counters.memory.tree_limit_bytes.set(if limit == u64::MAX { 0 } else { limit });
+        self.warn_of_locks(tree_bytes);
+        self.warn_of_voters(now_ms);
+    }
+
+    fn warn_of_locks(&mut self, tree_bytes: u64) {
+        self.are_locks_reported &= self.is_reported_full;
+        let are_refused =
+            self.say == Say::Decides && self.is_reported_full && tree_bytes >= self.limits.lock_limit;
+        if are_refused && !std::mem::replace(&mut self.are_locks_reported, true) {
+            log::warn!(
+                "the tree is {} MiB above its limit, so locks and elections are refused too. No data is lost. Delete \
+                 znodes, raise the limit, or start the voters that have more memory",
+                tree_bytes.saturating_sub(self.limits.tree_limit) >> 20
+            );
+        }
+    }
+
+    fn warn_of_voters(&mut self, now_ms: u64) {
         if now_ms < self.next_warning_ms {
             return;
         }
@@ -238,7 +259,7 @@ impl MemoryGuard {
         };
         log::warn!(
             "the tree takes {} MiB, all that the memory limit of {} leaves for it: writes that grow the tree are refused with \
-             QUOTAEXCEEDED{exception}. No data is lost; reads, deletes, sessions and locks go on. Delete znodes, or raise the \
+             QUOTAEXCEEDED{exception}. No data is lost; reads, deletes and sessions go on. Delete znodes, or raise the \
              limit (memoryLimit, or that of the container). If the tree is small, that server's log names another cause",
             tree_bytes >> 20,
             if is_own { "this server".to_owned() } else { format!("server {}", self.limits.limited_by) }

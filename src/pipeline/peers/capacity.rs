@@ -47,8 +47,8 @@ pub(super) struct Capacity {
     /// Since when old versions have filled its memory.
     overrun_ms: Option<u64>,
     is_warned: bool,
-    /// On a leader: the largest tree that each follower has accepted in its handshake.
-    tree_limits: BTreeMap<LinkId, u64>,
+    /// On a leader: the two sizes in each learner's [`PeerExtension::TreeLimit`].
+    tree_limits: BTreeMap<LinkId, (u64, u64)>,
     /// On a leader: the voters that were last excused, and when that must be repeated.
     notified: (Vec<ServerId>, u64),
 }
@@ -68,9 +68,22 @@ fn accepted_bytes_max(budget: MemoryBudget) -> u64 {
     budget.tree_bytes().midpoint(budget.observed_tree_bytes())
 }
 
-/// The largest tree that this server installs from a snapshot, bytes. A voter is sent none that it may refuse.
+/// Beyond this size of the tree, the kernel would kill this server. The size is an estimate, so a tree like the one
+/// that it already holds always counts as fitting.
+fn loadable_bytes_max(context: &TurnContext) -> u64 {
+    let memory = &context.counters.memory;
+    match memory.container_bytes.get() {
+        0 => u64::MAX,
+        bytes => bytes.max(memory.tree_bytes.get() / 16 * 17),
+    }
+}
+
+/// The largest tree that this server installs from a snapshot, bytes. A voter that is sent one may be needed.
 pub(super) fn installed_bytes_max(context: &TurnContext, replication: &Replication) -> u64 {
-    if votes(replication, context.options.server_id) { u64::MAX } else { accepted_bytes_max(context.budget) }
+    match votes(replication, context.options.server_id) {
+        true => loadable_bytes_max(context),
+        false => accepted_bytes_max(context.budget),
+    }
 }
 
 impl Capacity {
@@ -211,12 +224,15 @@ impl<L: PeerLinks> Peers<L> {
         link: LinkId,
     ) {
         if replication.node().follows_zkfast_leader() {
-            let bytes = match (votes(replication, context.options.server_id), self.is_finishing_snapshot()) {
-                (false, _) => u64::MAX,
-                (true, true) => 0,
-                (true, false) => accepted_bytes_max(context.budget),
+            let [accepted, loadable] = match self.capacity.shortage {
+                _ if !votes(replication, context.options.server_id) => [u64::MAX; 2],
+                None => [context.budget.observed_tree_bytes(), loadable_bytes_max(context)],
+                Some(MemoryShortage::Tree) => {
+                    [accepted_bytes_max(context.budget), loadable_bytes_max(context)]
+                }
+                Some(MemoryShortage::Snapshot) => [0, loadable_bytes_max(context)],
             };
-            self.links.send(link, &PeerExtension::TreeLimit(bytes).packet());
+            self.links.send(link, &PeerExtension::TreeLimit { accepted, loadable }.packet());
         }
     }
 
@@ -249,8 +265,10 @@ impl<L: PeerLinks> Peers<L> {
         let Owners { context, store, .. } = owners;
         match packet {
             Packet::Ping { zxid, touched } => match PeerExtension::decode(*zxid, touched.as_ref()) {
-                Some(PeerExtension::TreeLimit(bytes)) if store.replication.node().has_learner(link) => {
-                    self.capacity.tree_limits.insert(link, bytes);
+                Some(PeerExtension::TreeLimit { accepted, loadable })
+                    if store.replication.node().has_learner(link) =>
+                {
+                    self.capacity.tree_limits.insert(link, (accepted, loadable));
                 }
                 Some(PeerExtension::Excused) if store.replication.node().is_leader_link(link) => {
                     self.capacity.excused_until_ms =
@@ -269,7 +287,7 @@ impl<L: PeerLinks> Peers<L> {
                 }
                 Some(_) | None => return Interception::None,
             },
-            Packet::AckEpoch { .. } if role.is_leader() => return self.answer_tree_limit(owners, link),
+            Packet::AckEpoch { .. } => return self.answer_tree_limit(owners, role, link),
             // The leader needs this voter, which must not wait for its snapshot.
             Packet::Diff { .. } | Packet::Trunc { .. } | Packet::Snap { .. }
                 if self.is_finishing_snapshot() =>
@@ -283,13 +301,22 @@ impl<L: PeerLinks> Peers<L> {
         Interception::Handled
     }
 
-    /// A voter whose limit is below the tree and below that of a serving quorum is not synchronised.
+    /// A voter is not synchronised if it cannot load the tree, or if a serving quorum has more memory than it and
+    /// it does not accept the tree.
     #[cold]
-    fn answer_tree_limit<F: LogDisk>(&mut self, owners: &mut Owners<F>, link: LinkId) -> Interception {
-        let Some(bytes_max) = self.capacity.tree_limits.get(&link) else { return Interception::None };
-        owners.store.judge_memory(&owners.context, true, self.links.server_at(link));
+    fn answer_tree_limit<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        role: &ServingRole,
+        link: LinkId,
+    ) -> Interception {
+        let Some(&(accepted, loadable)) = self.capacity.tree_limits.get(&link) else {
+            return Interception::None;
+        };
+        owners.store.judge_memory(&owners.context, role.is_leader(), self.links.server_at(link));
         let (limits, tree_bytes) = (owners.store.memory.limits(), owners.store.state.tree().memory_bytes());
-        if limits.quorum_share.is_some_and(|quorum_share| *bytes_max < quorum_share.min(tree_bytes)) {
+        let is_outvoted = limits.quorum_share.is_some_and(|share| accepted < share.min(tree_bytes));
+        if is_outvoted || loadable < tree_bytes {
             self.links.send(link, &PeerExtension::Dismissed(tree_bytes).packet());
             return Interception::Handled;
         }

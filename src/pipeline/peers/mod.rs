@@ -293,7 +293,7 @@ impl<L: PeerLinks> Peers<L> {
     /// [`Trouble`] is released, and has no variant for a lack of memory.
     fn explain(&self, because: Trouble) -> String {
         match because {
-            Trouble::TooMany | Trouble::NeedsSnapshot if self.has_left() => {
+            Trouble::TooMany | Trouble::NeedsSnapshot | Trouble::CutBelowSnapshot if self.has_left() => {
                 "this server is short of memory".to_owned()
             }
             _ => because.to_string(),

@@ -176,7 +176,7 @@ fn observer_that_cannot_hold_the_tree_stops_and_returns() {
 
     assert_eq!(grow(&mut client, 45), Ok(()));
     observer.await_log(&["this observer stops serving"]);
-    observer.await_log(&["this observer's memory limit allows 24 MiB"]);
+    observer.await_log(&["this server can hold 24 MiB"]);
     assert_ne!(observer.mode().as_deref(), Some("observer"));
     assert!(anonymous_bytes(observer.pid()) < container.limit_bytes);
 

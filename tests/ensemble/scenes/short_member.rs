@@ -13,7 +13,7 @@ use super::{
 use crate::UNREACHED_TICKS;
 use std::{fs, time::Duration};
 use support::{
-    Client, Dice, Kind, await_ok, await_that, await_within, client,
+    Client, Container, Dice, Kind, await_ok, await_that, await_within, client,
     cluster::{Cluster, Shape},
     script,
 };
@@ -90,9 +90,9 @@ fn rewrite(client: &mut Client, dice: &mut Dice, grown_mib: u64) {
 fn await_reason(cluster: &Cluster, index: usize, reason: &str) {
     await_ok(reason, || {
         let status = script::run(support::zkfast(&["status", "--cluster"]).arg(cluster.zoo_cfg(MIDDLE)));
-        let server = format!("Server {} ", index + 1);
+        let server = format!("Server {} does not serve", index + 1);
         let is_shown = status.out.lines().any(|line| line.contains(&server) && line.contains(reason));
-        if is_shown { Ok(()) } else { Err(status.out) }
+        if is_shown && !status.out.contains("has no quorum") { Ok(()) } else { Err(status.out) }
     });
     assert_eq!(cluster.mode(index), None);
 }
@@ -164,12 +164,35 @@ fn member_that_has_left_serves_while_the_quorum_needs_it() {
     let mut client = cluster.server(FIRST).client(TIMEOUT_MS);
     client.get("/full/0000000700", false).expect("the whole tree");
     await_that("its limit binds", || client.create("/new-", b"", 2).err() == Some(QUOTA_EXCEEDED));
+    cluster.server(cluster.leader()).await_log(&["locks and elections are refused too"]);
 
     cluster.relaunch(MIDDLE);
     await_reason(&cluster, FIRST, TOO_LARGE);
     await_ok("the tree can grow", || grow(&mut cluster.server(MIDDLE).client(TIMEOUT_MS), 1));
     reload(&cluster, FIRST, 256);
     cluster.await_all();
+}
+
+/// Danger: the kernel kills a member for a tree that it cannot hold in any case, and nobody restarts it.
+#[test]
+#[ignore = "needs root"]
+fn needed_member_loads_no_tree_that_exceeds_its_container() {
+    let container = Container::require_cgroup(64);
+    let mut cluster =
+        start_with([64, 256, 256].map(|mib| lines(mib, NO_SNAPSHOTS)), vec![container.launcher()]);
+    assert_eq!(grow(&mut cluster.server(LAST).client(TIMEOUT_MS), 80), Ok(()));
+    await_reason(&cluster, FIRST, TOO_LARGE);
+
+    cluster.kill(MIDDLE);
+    cluster.server(LAST).await_log(&["a quorum of followers is lost"]);
+    let attempts = || cluster.log_text(FIRST).matches("looking for a leader").count();
+    let earlier = attempts();
+    await_that("it has tried to join three times", || attempts() > earlier + 3);
+    cluster.relaunch(MIDDLE);
+    cluster.await_modes("the large members serve", |modes| modes[1..].iter().all(Option::is_some));
+    empty(&mut cluster.server(MIDDLE).client(TIMEOUT_MS));
+    cluster.await_all();
+    assert_eq!(container.kill_count(), 0);
 }
 
 /// Danger: a member with the same limit as the others leaves when the tree is full; or a full tree stops all locks.

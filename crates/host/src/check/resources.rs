@@ -115,7 +115,7 @@ fn memory(limit: MemoryLimit, needed_bytes: u64) -> Diagnosis {
     };
     let tree_bytes = limit.budget().tree_bytes();
     let what = format!("the memory limit is {limit}, of which the tree may take {} MiB", tree_bytes >> 20);
-    let refusal = "writes that grow the tree beyond that are refused";
+    let refusal = "writes that grow the tree beyond that are refused, unless a quorum has more memory";
     if needed_bytes > tree_bytes / 5 * 4 {
         let what = format!(
             "{what}, and the tree of the newest snapshot takes {}: {refusal}",

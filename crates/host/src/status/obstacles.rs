@@ -8,6 +8,9 @@ use zkfast_wire::ServerId;
 /// Health checks search the reply for `leader` or `Mode`, so a line has neither.
 const PREFIX: &str = "Cannot lead: server ";
 
+/// The start of a reason that also keeps its member from serving.
+const ABSENCE: &str = "it has left the ensemble";
+
 /// One reason why a member could not lead if it were elected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Obstacle {
@@ -21,6 +24,11 @@ impl Obstacle {
     /// `its log disk is full`.
     pub fn new(server: ServerId, reporter: ServerId, reason: &str) -> Self {
         Self { server, reporter, reason: printable(reason) }
+    }
+
+    /// Whether it is the reason why `server` does not serve.
+    pub fn explains_absence_of(&self, server: ServerId) -> bool {
+        self.server == server && self.reason.starts_with(ABSENCE)
     }
 
     /// Its line in a reply to `srvr`.
@@ -53,7 +61,9 @@ pub fn sentences(obstacles: &[Obstacle]) -> Vec<(ServerId, String)> {
             1 => format!(" Reported by server {ids}."),
             _ => format!(" Reported by servers {ids}."),
         };
-        (server, format!("Server {server} could not lead if it were elected: {reason}.{source}"))
+        let effect =
+            if reason.starts_with(ABSENCE) { "does not serve" } else { "could not lead if it were elected" };
+        (server, format!("Server {server} {effect}: {reason}.{source}"))
     };
     reporters.into_iter().map(sentence).collect()
 }

@@ -168,8 +168,9 @@ fn as_text(cluster: &Cluster, diverged: &[ServerId], obstacles: &[Obstacle]) -> 
     let rows: Vec<_> = [head].into_iter().chain(cluster.members.iter().map(row)).collect();
     let mut text = table::render("", &rows) + "\n";
     for member in &cluster.members {
-        let waits =
-            (member.state == State::NotServing).then_some("it runs, but has no quorum or is still starting");
+        let is_explained = obstacles.iter().any(|obstacle| obstacle.explains_absence_of(member.target.id));
+        let waits = (member.state == State::NotServing && !is_explained)
+            .then_some("it runs, but has no quorum or is still starting");
         let is_apart = member.role() == "standalone" && !is_standalone(cluster);
         let apart = is_apart.then_some("it runs standalone, and takes writes that the others never see. Stop it, and restore its server lines");
         let stays_out = diverged.contains(&member.target.id).then_some(DIVERGED);

@@ -455,7 +455,7 @@ fn check_size(stored: &StoredSnapshot, bytes_max: u64) -> Result<(), String> {
     let may_be_too_large = stored.bytes.saturating_mul(TREE_BYTES_FACTOR) > bytes_max;
     match may_be_too_large.then(|| snapshot_scan::tree_bytes(stored.path())).flatten() {
         Some(bytes) if bytes > bytes_max => Err(format!(
-            "its tree takes {} MiB, and this observer's memory limit allows {} MiB. Raise the limit, or delete znodes",
+            "its tree takes {} MiB, and this server can hold {} MiB. Raise its memory limit, or delete znodes",
             bytes >> 20,
             bytes_max >> 20
         )),
