@@ -30,8 +30,8 @@ use zkfast_zab::{Effect, Event, IntegrityEvent, LinkId, Node, Role, Service, Tro
 /// How long a heartbeat is put off while a client core has touches that did not fit into its lane, milliseconds.
 const HEARTBEAT_RETRY_MS: u64 = 5;
 
-/// A learner with so many unhandled events is behind, and applies each batch of commits at once.
-const BACKLOG_EVENTS: usize = 16;
+/// A learner that is behind defers its commits for at most so many events, so that its turn ends in time.
+const DEFERRED_EVENTS_MAX: usize = 16;
 
 impl<F: LogDisk> Pipeline<F> {
     /// Delivers an event, carries out its effects, then delivers the events that the effects queued.
@@ -466,7 +466,7 @@ impl<F: LogDisk> Pipeline<F> {
             if is_heartbeat {
                 publish_lease(&self.owners, &self.role);
             }
-            if events.len() >= BACKLOG_EVENTS && self.role.is_learner() {
+            if events.len() % DEFERRED_EVENTS_MAX == DEFERRED_EVENTS_MAX - 1 && self.role.is_learner() {
                 self.apply_committed();
             }
         }
