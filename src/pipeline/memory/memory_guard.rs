@@ -145,9 +145,9 @@ impl MemoryGuard {
             self.say == Say::Decides && self.is_reported_full && tree_bytes >= self.limits.lock_limit;
         if are_refused && !std::mem::replace(&mut self.are_locks_reported, true) {
             log::warn!(
-                "the tree is {} MiB above its limit, so locks and elections are refused too. No data is lost. Delete \
-                 znodes, raise the limit, or start the voters that have more memory",
-                tree_bytes.saturating_sub(self.limits.tree_limit) >> 20
+                "the tree of {} MiB is far above its limit, so locks and elections are refused too. No data is lost. \
+                 Delete znodes, raise the limit, or start the voters that have more memory",
+                tree_bytes >> 20
             );
         }
     }

@@ -356,6 +356,11 @@ fn server_on_a_tmpfs_serves_beside_a_program_that_fills_the_container() {
         (0..60).for_each(|_| assert_eq!(writer.grow(), Ok(())));
         (0..200).for_each(|_| _ = writer.client.set("/1", &value(1), -1).expect("a write"));
         writer.assert_kept_by(&server);
+
+        // These take more than the other program leaves, so the disk may be full until a log is purged.
+        (0..2000)
+            .for_each(|_| _ = await_ok("writes are accepted", || writer.client.set("/1", &value(1), -1)));
+        assert_eq!(writer.client.exists("/1", false).map(|stat| stat.version), Ok(2200));
         assert_eq!(container.kill_count(), 0);
     }
 }

@@ -4,7 +4,7 @@
 //! is real. The crash tests put a simulated one here, which loses unsynced data. With the real one both are compiled
 //! away.
 
-use super::space::{Space, file_system, require_memory};
+use super::space::{Space, file_system, require_log_memory};
 use crate::{
     data_dirs,
     log::{
@@ -349,7 +349,7 @@ impl Directory for LogDirectory {
     fn reserve(&mut self, file: &Self::File, bytes: u64) -> io::Result<()> {
         // One block is enough to start a server.
         if bytes > BLOCK_BYTES as u64 {
-            require_memory(&self.path, bytes)?;
+            require_log_memory(&self.path, bytes)?;
         }
         match rustix::fs::fallocate(&file.zeros, FallocateFlags::empty(), 0, bytes) {
             Ok(()) => Ok(()),

@@ -1,8 +1,8 @@
 //! The size and the free space of a directory's file system.
 //!
 //! A container is charged for its files on a tmpfs, and is killed long before the tmpfs is full. So the space
-//! there ends with the container's memory. Other programs in the container reduce the space for history. But a
-//! write fails only if the server's own process and files have filled the container.
+//! there ends with the container's memory. Other programs in the container reduce the space for history. They fail
+//! a write only if the server has [`FILE_BYTES_MIN`] of files, and more would make the kernel kill a process.
 
 use crate::DataDirs;
 use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path, sync::OnceLock};
@@ -10,6 +10,16 @@ use zkfast_config::{ContainerMemory, MemoryBudget};
 
 /// The directories of the server that owns this process, and with it the container's memory.
 static OWN_DIRS: OnceLock<DataDirs> = OnceLock::new();
+
+/// The server may have so many bytes of files, whatever other programs take: the logs and snapshots of a small tree.
+const FILE_BYTES_MIN: u64 = 32 << 20;
+
+/// Writes cannot go on without a reservation of up to so many bytes. A larger one only saves time.
+pub(crate) const NEEDED_BYTES_MAX: u64 = 8 << 20;
+
+/// How full the container may be, in percent. A snapshot may go further than the log, which it lets the purge remove.
+const LOG_PERCENT: u64 = 96;
+const SNAPSHOT_PERCENT: u64 = 99;
 
 /// Sizes in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +37,7 @@ impl Space {
     /// Those of statvfs(3).
     pub fn of(directory: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(directory)?;
-        Ok(Self::of_disk(&found).within(Self::of_container(directory, |container| container.used_bytes)))
+        Ok(Self::of_disk(&found).within(Self::of_container(directory, history_bytes)))
     }
 
     pub(crate) fn of_disk(found: &rustix::fs::StatVfs) -> Self {
@@ -54,9 +64,9 @@ impl Space {
         files.values().sum::<u64>().min(container.tmpfs_bytes)
     }
 
-    /// The space that writes may use.
+    /// The space that the log may use.
     pub(crate) fn within_container(self, directory: &Path) -> Self {
-        self.within(Self::of_container(directory, own_bytes))
+        self.within(Self::of_container(directory, writable_bytes::<LOG_PERCENT>))
     }
 
     fn within(self, container: Option<Self>) -> Self {
@@ -71,15 +81,24 @@ impl Space {
     }
 
     /// `None` unless the directory is on a tmpfs, and the process in a container.
-    fn of_container(directory: &Path, used_bytes: fn(ContainerMemory) -> u64) -> Option<Self> {
+    fn of_container(directory: &Path, free_bytes: fn(ContainerMemory, u64) -> u64) -> Option<Self> {
         let container = is_in_memory(directory).then(ContainerMemory::read)??;
         let total_bytes = MemoryBudget::of(container.limit_bytes).resident_full_bytes();
-        Some(Self { free_bytes: total_bytes.saturating_sub(used_bytes(container)), total_bytes })
+        Some(Self { free_bytes: free_bytes(container, total_bytes), total_bytes })
     }
 }
 
-fn own_bytes(container: ContainerMemory) -> u64 {
-    ContainerMemory::process_bytes() + Space::own_tmpfs_bytes(container)
+/// The part of `total_bytes` that nothing in the container uses.
+const fn history_bytes(container: ContainerMemory, total_bytes: u64) -> u64 {
+    total_bytes.saturating_sub(container.used_bytes)
+}
+
+/// The part of `total_bytes` that writes may still use.
+fn writable_bytes<const PERCENT: u64>(container: ContainerMemory, total_bytes: u64) -> u64 {
+    let file_bytes = Space::own_tmpfs_bytes(container);
+    let beside_own = total_bytes.saturating_sub(ContainerMemory::process_bytes() + file_bytes);
+    let before_kill = (container.limit_bytes / 100 * PERCENT).saturating_sub(container.used_bytes);
+    beside_own.min(before_kill.max(FILE_BYTES_MIN.saturating_sub(file_bytes)))
 }
 
 /// Adds the allocated bytes of each file below `directory`, by device and inode, because files may be linked.
@@ -102,9 +121,19 @@ pub(crate) fn is_in_memory(directory: &Path) -> bool {
     file_system(directory) == libc::TMPFS_MAGIC as u32
 }
 
-/// Fails as on a full disk, if `bytes` more in `directory` would take memory that the container lacks.
-pub(crate) fn require_memory(directory: &Path, bytes: u64) -> io::Result<()> {
-    match Space::of_container(directory, own_bytes) {
+/// Fails as on a full disk, if the container has no memory for a log file of `bytes` in `directory`.
+pub(crate) fn require_log_memory(directory: &Path, bytes: u64) -> io::Result<()> {
+    let free_bytes = if bytes <= NEEDED_BYTES_MAX { writable_bytes::<LOG_PERCENT> } else { history_bytes };
+    require(Space::of_container(directory, free_bytes), bytes)
+}
+
+/// The same if it has none left for the snapshot at `path`.
+pub(crate) fn require_snapshot_memory(path: &Path) -> io::Result<()> {
+    require(Space::of_container(path, writable_bytes::<SNAPSHOT_PERCENT>), 1)
+}
+
+fn require(space: Option<Space>, bytes: u64) -> io::Result<()> {
+    match space {
         Some(space) if space.free_bytes < bytes => {
             Err(io::Error::new(io::ErrorKind::StorageFull, "the container has no memory left for its tmpfs"))
         }

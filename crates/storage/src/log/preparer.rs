@@ -40,6 +40,7 @@ const ANSWERS_MAX: usize = 16;
 
 /// Least size of a segment where its size is set: one that cannot hold a few batches would be rolled at every flush.
 pub const SEGMENT_BYTES_MIN: u64 = 8 << 20;
+const _: () = assert!(SEGMENT_BYTES_MIN <= crate::device::space::NEEDED_BYTES_MAX);
 
 /// Size of the first segments where it is not set: what an idle server takes of the disk is twice that. It holds three of
 /// the longest batches.

@@ -17,7 +17,7 @@ pub mod snapshot_scan;
 
 use crate::{
     data_dirs::{DataDirs, create_anew, sync_names},
-    device::{map::FileMap, space::require_memory},
+    device::{map::FileMap, space::require_snapshot_memory},
     read_ahead::{Feed, ReadAhead},
 };
 use compression::{Compression, Packer, Unpacker};
@@ -227,7 +227,7 @@ impl Output {
         if self.unsynced_bytes >= SYNC_BYTES {
             self.unsynced_bytes = 0;
             // The last bytes have fitted only if some room is left.
-            require_memory(&self.path, 1)?;
+            require_snapshot_memory(&self.path)?;
             let started = Instant::now();
             self.packer.inner().sync_data()?;
             if self.is_paced {
