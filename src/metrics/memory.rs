@@ -31,7 +31,8 @@ pub struct MemoryStatus {
     pub limit_bytes: u64,
     /// Its memory without mapped files, plus a reserve for deleting all ephemerals; 0 if there is no limit.
     pub used_bytes: u64,
-    /// How large the tree may grow; on a leader, by the largest limit that a quorum has. 0 if there is no limit.
+    /// How large the tree may grow; on a leader, by the largest limit that a quorum has. 0 if there is no
+    /// limit.
     pub tree_limit_bytes: u64,
     /// The estimated memory of the tree.
     pub tree_bytes: u64,

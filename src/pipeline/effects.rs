@@ -437,8 +437,8 @@ impl<F: LogDisk> Pipeline<F> {
             peers.pause_reads();
             return false;
         }
-        // One read can hold thousands of short setACLs, and each copies its znode's data. The old versions are
-        // freed only after the turn.
+        // One read can hold thousands of short setACLs, and each copies its znode's data. The old versions
+        // are freed only after the turn.
         let applied_bytes_max = store.state.applied_bytes() + context.budget.in_flight_bytes() as u64;
         let mut received = peers.receive();
         let any = !received.is_empty();

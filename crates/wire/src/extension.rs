@@ -74,8 +74,8 @@ pub enum PeerExtension {
     Braking,
     /// The state of a learner's disks.
     DiskReport(DiskState),
-    /// Before ACKEPOCH: the bytes of the largest tree that this learner accepts while others can serve, and of
-    /// the largest that it can load at all.
+    /// Before ACKEPOCH: the bytes of the largest tree that this learner accepts while others can serve, and
+    /// of the largest that it can load at all.
     TreeLimit {
         accepted: u64,
         loadable: u64,

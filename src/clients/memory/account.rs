@@ -228,8 +228,8 @@ impl MemoryAccount {
     }
 
     /// Whether streams must drop their views, so that no write is refused for their old versions. `before` is
-    /// [`Self::uncharged_bytes`] without those. A stream that retains little stays, because a full tree must be
-    /// listed to be cleaned.
+    /// [`Self::uncharged_bytes`] without those. A stream that retains little stays, because a full tree must
+    /// be listed to be cleaned.
     pub(crate) fn must_drop_views(&self, before: u64) -> bool {
         let has_grown = self.uncharged_bytes().saturating_sub(before) > self.pool_bytes() as u64 / 4;
         has_grown && self.ledger.balance(self.budget).growth_room < 0 || self.unused_bytes() < 0

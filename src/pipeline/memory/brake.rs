@@ -177,8 +177,8 @@ pub(in crate::pipeline) const fn queued_bytes_max(budget: MemoryBudget) -> u64 {
     (budget.request_bytes() + budget.in_flight_bytes()) as u64
 }
 
-/// For a member that [is overrun](Brake::is_overrun), and for which the writes do not slow down. If it stopped
-/// reading, it would lose its clients and leave the quorum.
+/// For a member that [is overrun](Brake::is_overrun), and for which the writes do not slow down. If it
+/// stopped reading, it would lose its clients and leave the quorum.
 #[cold]
 pub(in crate::pipeline) fn cancel_overrun_readers(tree: &Tree) {
     for pin in tree.pins() {

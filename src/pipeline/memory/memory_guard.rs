@@ -1,8 +1,8 @@
 //! Refuses writes that grow the tree when the tree is full.
 //!
 //! The decision depends on the tree's content, and on the limit for the tree that a [quorum](super::quorum)
-//! has. A follower must apply whatever is committed, so it [reports](super::report) its limit to the leader. An
-//! observer's limit refuses nothing.
+//! has. A follower must apply whatever is committed, so it [reports](super::report) its limit to the leader.
+//! An observer's limit refuses nothing.
 //!
 //! A server's limit is the tree's share. It is lower while watches use a part of that share, and while the
 //! [gauge](super::gauge) shows a full memory.
@@ -172,7 +172,8 @@ impl MemoryGuard {
         self.next_warning_ms = now_ms + WARNING_MS;
     }
 
-    /// A follower's own limit refuses nothing while its leader does without it, so the metric must not show it.
+    /// A follower's own limit refuses nothing while its leader does without it, so the metric must not show
+    /// it.
     pub(in crate::pipeline) fn publish_state(&self, is_outvoted: bool) {
         self.counters.memory.low.set((self.is_reported_full && !is_outvoted).into());
     }
@@ -198,8 +199,8 @@ impl MemoryGuard {
         self.is_full && self.is_too_large(tree, request)
     }
 
-    /// Beyond the room for locks, a process may be nearly out of memory. What a write frees outside the heap may
-    /// then be unusable, so it does not pay for what the write allocates there.
+    /// Beyond the room for locks, a process may be nearly out of memory. What a write frees outside the heap
+    /// may then be unusable, so it does not pay for what the write allocates there.
     #[cold]
     fn is_too_large(&self, tree: &Tree, request: &Request<'_>) -> bool {
         match tree.memory_bytes() < self.limits.lock_limit {
@@ -220,8 +221,8 @@ impl MemoryGuard {
         self.counters.memory.refusals.add(is_refused.into());
     }
 
-    /// Compares the tree's size with the limit. Called once a turn, before requests are taken. Returns the most
-    /// bytes of writes that may be in flight: more would take the room for locks before any is refused.
+    /// Compares the tree's size with the limit. Called once a turn, before requests are taken. Returns the
+    /// most bytes of writes that may be in flight: more would take the room for locks before any is refused.
     pub(in crate::pipeline) fn watch_tree(&mut self, tree_bytes: u64) -> u64 {
         let limit_bytes = if self.say == Say::Observes { u64::MAX } else { self.limits.tree_limit };
         self.counters.memory.tree_bytes.set(tree_bytes);

@@ -1,10 +1,10 @@
 //! A leader obeys the memory of a quorum, not that of its worst voter.
 //!
 //! A voter is *full* if the tree has reached its limit, and *slow* if writes have waited for its snapshot for
-//! [`PATIENCE_MS`]. A full voter is *excused* while those that are not full are a quorum, and a slow one while
-//! those that are neither are. An excused voter's report slows and refuses nothing, and it may leave
-//! (`peers/capacity.rs`). Every other report binds. Only the leader decides this, so two voters never leave on the
-//! strength of each other's room.
+//! [`PATIENCE_MS`]. A full voter is *excused* while those that are not full are a quorum, and a slow one
+//! while those that are neither are. An excused voter's report slows and refuses nothing, and it may leave
+//! (`peers/capacity.rs`). Every other report binds. Only the leader decides this, so two voters never leave
+//! on the strength of each other's room.
 
 use super::report::MemoryReport;
 use std::collections::BTreeMap;
@@ -13,12 +13,12 @@ use zkfast_wire::ServerId;
 /// A credit or an excuse holds for so many milliseconds. Both are renewed at least 4 times as often.
 pub(in crate::pipeline) const VALID_MS: u64 = 1000;
 
-/// How long writes wait for one snapshot, in milliseconds. A healthy disk usually finishes in this time, which
-/// costs less than a cancelled snapshot or a handover.
+/// How long writes wait for one snapshot, in milliseconds. A healthy disk usually finishes in this time,
+/// which costs less than a cancelled snapshot or a handover.
 const PATIENCE_MS: u64 = 500;
 
-/// After a slow snapshot, a voter cannot take the place of another slow one for so many milliseconds, unless a
-/// later snapshot is fast. Otherwise equally slow members would leave, and hand over, in turn.
+/// After a slow snapshot, a voter cannot take the place of another slow one for so many milliseconds, unless
+/// a later snapshot is fast. Otherwise equally slow members would leave, and hand over, in turn.
 const SLOW_REMEMBERED_MS: u64 = 600_000;
 
 /// The least room for locks above the tree's limit. It holds a write of 1 MiB that crosses the limit.
@@ -162,7 +162,8 @@ impl VoterReports {
         let least =
             obeyed().map(|(id, voter)| (limit_of(voter), *id)).min().expect("a quorum, or all voters");
         let usual = reached(&limit_of).unwrap_or(least);
-        // A voter that is full and cannot leave stops the growth. It can hold 1/6 more, which keeps locks working.
+        // A voter that is full and cannot leave stops the growth. It can hold 1/6 more, which keeps locks
+        // working.
         let bound = Some(least).filter(|(bytes, _)| tree_bytes >= *bytes);
         let (tree_limit, limited_by) = bound.filter(|_| tree_bytes < usual.0).unwrap_or(usual);
         let bound_lock_limit = bound.map_or(u64::MAX, |(bytes, _)| bytes + lock_bytes(bytes).max(bytes / 6));
@@ -246,7 +247,8 @@ mod tests {
         }
     }
 
-    /// Danger: a voter that has just joined counts with the leader's limit, so that the other small one leaves.
+    /// Danger: a voter that has just joined counts with the leader's limit, so that the other small one
+    /// leaves.
     #[test]
     fn writes_wait_for_the_first_report_of_a_voter_that_may_have_room() {
         let mut reports = voters([800, 80, 80]);
@@ -271,7 +273,8 @@ mod tests {
         assert_eq!(judge(&mut reports, 10, 3, 5000).admitted_max, 0, "the next snapshot");
     }
 
-    /// Danger: members whose disks are all too slow leave one after another; or one slow snapshot counts for ever.
+    /// Danger: members whose disks are all too slow leave one after another; or one slow snapshot counts for
+    /// ever.
     #[test]
     fn slow_voter_is_excused_only_by_voters_whose_last_snapshot_was_fast() {
         let mut reports = voters([800; 3]);

@@ -11,8 +11,8 @@
 //!
 //! A leader hands over first. A voter that has left also returns as soon as the others have no quorum.
 //!
-//! A voter announces the largest tree that it accepts before each synchronisation, so a futile attempt costs only a
-//! handshake. An observer, whose master may be Apache, checks the snapshot that it receives.
+//! A voter announces the largest tree that it accepts before each synchronisation, so a futile attempt costs
+//! only a handshake. An observer, whose master may be Apache, checks the snapshot that it receives.
 
 use super::Peers;
 use crate::{
@@ -68,8 +68,8 @@ fn accepted_bytes_max(budget: MemoryBudget) -> u64 {
     budget.tree_bytes().midpoint(budget.observed_tree_bytes())
 }
 
-/// Beyond this size of the tree, the kernel would kill this server. The size is an estimate, so a tree like the one
-/// that it already holds always counts as fitting.
+/// Beyond this size of the tree, the kernel would kill this server. The size is an estimate, so a tree like
+/// the one that it already holds always counts as fitting.
 fn loadable_bytes_max(context: &TurnContext) -> u64 {
     let memory = &context.counters.memory;
     match memory.container_bytes.get() {
@@ -215,8 +215,8 @@ impl<L: PeerLinks> Peers<L> {
 
     // The messages
 
-    /// On a learner, before its ACKEPOCH. An observer sends it too, because a reconfig may make it a follower on
-    /// this link.
+    /// On a learner, before its ACKEPOCH. An observer sends it too, because a reconfig may make it a follower
+    /// on this link.
     pub(super) fn announce_tree_limit(
         &mut self,
         context: &TurnContext,
@@ -301,8 +301,8 @@ impl<L: PeerLinks> Peers<L> {
         Interception::Handled
     }
 
-    /// A voter is not synchronised if it cannot load the tree, or if a serving quorum has more memory than it and
-    /// it does not accept the tree.
+    /// A voter is not synchronised if it cannot load the tree, or if a serving quorum has more memory than it
+    /// and it does not accept the tree.
     #[cold]
     fn answer_tree_limit<F: LogDisk>(
         &mut self,

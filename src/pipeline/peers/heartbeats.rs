@@ -48,8 +48,8 @@ impl Heartbeats {
         context.now_ms >= self.next_ms
     }
 
-    /// Sends a follower's next heartbeat soon if its memory report has changed. Each credit is new, because it
-    /// counts from the writes that are applied by now.
+    /// Sends a follower's next heartbeat soon if its memory report has changed. Each credit is new, because
+    /// it counts from the writes that are applied by now.
     pub(in crate::pipeline) fn note_report(&mut self, report: MemoryReport) {
         if std::mem::replace(&mut self.report, report) != report || report.credit.is_some() {
             self.next_ms = self.next_ms.min(self.last_ms + INTERVAL_MS_MIN);

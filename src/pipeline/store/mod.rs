@@ -115,8 +115,8 @@ impl ReplicatedStore {
         !self.memory.is_refusing() && self.state.tree().accepts(draft)
     }
 
-    /// Once a turn, before requests are taken: brings the budgets up to date. Returns whether it has measured the
-    /// memory.
+    /// Once a turn, before requests are taken: brings the budgets up to date. Returns whether it has measured
+    /// the memory.
     pub(super) fn watch_budgets(&mut self, context: &TurnContext, is_leader: bool) -> bool {
         let Self { state, memory, admission, .. } = self;
         admission.release(state.last_ordered(), state.last_applied());

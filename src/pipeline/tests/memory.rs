@@ -73,8 +73,8 @@ fn copy_of(mut writer: SnapshotWriter) -> Tree {
     snapshot::load(Default::default(), &bytes).expect("a snapshot").0
 }
 
-/// Danger: a write is refused because of the size of a process, a reader or the past; or one that grows a full
-/// tree is not.
+/// Danger: a write is refused because of the size of a process, a reader or the past; or one that grows a
+/// full tree is not.
 #[test]
 fn refusal_depends_only_on_the_tree_and_the_limit() {
     // The process is larger than the server's limit.
@@ -362,7 +362,8 @@ fn small_ephemerals_and_containers_fit_into_a_full_tree() {
     assert_eq!(refused_at(12 * MIB, &locks), [true; 4]);
 }
 
-/// Danger: the leader misreads a follower's limit, also that of an earlier release, or takes a tiny credit for 0.
+/// Danger: the leader misreads a follower's limit, also that of an earlier release, or takes a tiny credit
+/// for 0.
 #[test]
 fn report_survives_its_encoding() {
     let (mut follower, mut data) = (guard(BUDGET), BytesMut::new());

@@ -119,8 +119,8 @@ fn the_memory_of_a_recovered_tree_is_used_again() {
     await_that("the memory is given back", || anonymous_bytes(server.pid()) < 40 * MIB);
 }
 
-/// Danger: a follower with a smaller limit than its leader is killed by what it must apply while the quorum needs
-/// it, or by a snapshot beside its own tree.
+/// Danger: a follower with a smaller limit than its leader is killed by what it must apply while the quorum
+/// needs it, or by a snapshot beside its own tree.
 #[test]
 #[ignore = "needs root"]
 fn small_voter_that_the_quorum_needs_limits_the_ensemble() {

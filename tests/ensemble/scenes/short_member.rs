@@ -1,5 +1,5 @@
-//! One member is short of memory. The clients of the others are neither refused nor disconnected, and the member
-//! leaves and returns by itself. If no quorum has room, nobody leaves.
+//! One member is short of memory. The clients of the others are neither refused nor disconnected, and the
+//! member leaves and returns by itself. If no quorum has room, nobody leaves.
 
 use super::{
     MIB, QUOTA_EXCEEDED, TIMEOUT_MS, elections,
@@ -151,7 +151,8 @@ fn small_leader_hands_over_and_returns() {
     check_small_member(LAST);
 }
 
-/// Danger: a member stays out although it is the second half of the only quorum, or although its limit is raised.
+/// Danger: a member stays out although it is the second half of the only quorum, or although its limit is
+/// raised.
 #[test]
 #[ignore = "slow"]
 fn member_that_has_left_serves_while_the_quorum_needs_it() {
@@ -195,7 +196,8 @@ fn needed_member_loads_no_tree_that_exceeds_its_container() {
     assert_eq!(container.kill_count(), 0);
 }
 
-/// Danger: a member with the same limit as the others leaves when the tree is full; or a full tree stops all locks.
+/// Danger: a member with the same limit as the others leaves when the tree is full; or a full tree stops all
+/// locks.
 #[test]
 #[ignore = "slow"]
 fn leak_that_fills_equal_members_keeps_them_and_their_locks() {
@@ -259,7 +261,8 @@ fn ensemble_serves_when_a_rolling_restart_lowers_all_limits_below_the_tree() {
     });
 }
 
-/// Danger: one client's watches on one member refuse the locks of the whole ensemble, or get that member killed.
+/// Danger: one client's watches on one member refuse the locks of the whole ensemble, or get that member
+/// killed.
 #[test]
 #[ignore = "slow"]
 fn leaked_watches_cost_only_their_own_connection() {

@@ -1,8 +1,9 @@
 //! The size and the free space of a directory's file system.
 //!
 //! A container is charged for its files on a tmpfs, and is killed long before the tmpfs is full. So the space
-//! there ends with the container's memory. Other programs in the container reduce the space for history. They fail
-//! a write only if the server has [`FILE_BYTES_MIN`] of files, and more would make the kernel kill a process.
+//! there ends with the container's memory. Other programs in the container reduce the space for history. They
+//! fail a write only if the server has [`FILE_BYTES_MIN`] of files, and more would make the kernel kill a
+//! process.
 
 use crate::DataDirs;
 use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path, sync::OnceLock};
@@ -11,13 +12,15 @@ use zkfast_config::{ContainerMemory, MemoryBudget};
 /// The directories of the server that owns this process, and with it the container's memory.
 static OWN_DIRS: OnceLock<DataDirs> = OnceLock::new();
 
-/// The server may have so many bytes of files, whatever other programs take: the logs and snapshots of a small tree.
+/// The server may have so many bytes of files, whatever other programs take: the logs and snapshots of a
+/// small tree.
 const FILE_BYTES_MIN: u64 = 32 << 20;
 
 /// Writes cannot go on without a reservation of up to so many bytes. A larger one only saves time.
 pub(crate) const NEEDED_BYTES_MAX: u64 = 8 << 20;
 
-/// How full the container may be, in percent. A snapshot may go further than the log, which it lets the purge remove.
+/// How full the container may be, in percent. A snapshot may go further than the log, which it lets the purge
+/// remove.
 const LOG_PERCENT: u64 = 96;
 const SNAPSHOT_PERCENT: u64 = 99;
 

@@ -1,4 +1,5 @@
-//! The driver's interface for the members' memory: which voters the writes wait for, and how a member stays out.
+//! The driver's interface for the members' memory: which voters the writes wait for, and how a member stays
+//! out.
 
 use super::{MemberState, Node, State, leave};
 use crate::{
@@ -96,7 +97,8 @@ impl Node {
         }
     }
 
-    /// This voter is short of memory. For some ticks it joins no leader that the others have elected without it.
+    /// This voter is short of memory. For some ticks it joins no leader that the others have elected without
+    /// it.
     #[doc(hidden)]
     pub fn stay_out(&mut self, now_ms: u64) {
         if let State::Member(member, _) = &mut self.state {

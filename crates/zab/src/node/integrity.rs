@@ -22,8 +22,8 @@ pub enum IntegrityEvent {
     Damaged,
     /// The driver's files cannot replace the damaged tree.
     RebuildFailed,
-    /// The tree has outgrown this learner's memory. The role ends, and the next one begins with a snapshot: a DIFF would pass
-    /// through even larger states.
+    /// The tree has outgrown this learner's memory. The role ends, and the next one begins with a snapshot: a
+    /// DIFF would pass through even larger states.
     TooLarge,
 }
 

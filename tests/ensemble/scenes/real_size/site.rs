@@ -236,7 +236,8 @@ impl Site {
         }
     }
 
-    /// Asserts that each server is within its limit, that the leader stays, and that no transfer is cancelled.
+    /// Asserts that each server is within its limit, that the leader stays, and that no transfer is
+    /// cancelled.
     pub fn check(&self) {
         assert!(self.peak.are_all_running(), "a server has ended, after peaks of {:?} KiB", self.peak.kib());
         for (index, server) in self.all().enumerate() {
