@@ -114,6 +114,8 @@ fn spares_lock_on_full_tree(are_parents: bool) {
         app.delete(&lock, -1)
     };
     let leaked = fill(&mut app, are_parents, |app| _ = take_lock(app));
+    // A full tree has some room for locks, which these use up.
+    assert!((0..5000).any(|_| app.create("/held-", &[7; 1000], EPHEMERAL_SEQUENTIAL).is_err()));
     assert_eq!(take_lock(&mut app), Err(ErrorCode::QUOTA_EXCEEDED.0));
     bench.run("find /app/lock -delete").expect(1, &["Deleted 0 nodes", "while the tree is full: 1."]);
 
