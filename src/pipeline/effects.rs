@@ -451,10 +451,7 @@ impl<F: LogDisk> Pipeline<F> {
                 if let Some(zxid) = peers.history.near_from(&owners.context, &event) {
                     owners.store.replication.configure().set_near_from(zxid);
                 }
-                match &event {
-                    Event::Packet { link, packet } => peers.intercept(owners, role, *link, packet),
-                    _ => Interception::None,
-                }
+                peers.intercept(owners, role, &event)
             });
             let is_heartbeat = matches!(&event, Event::Packet { packet, .. } if packet.is_heartbeat());
             match (interception, event) {

@@ -80,7 +80,7 @@ pub enum PeerExtension {
         accepted: u64,
         loadable: u64,
     },
-    /// The other voters have enough memory and are a quorum, so the follower may leave.
+    /// The other voters can serve without the follower, so it may leave if its memory is short.
     Excused,
     /// In place of a synchronisation: the leader's tree, of so many bytes, exceeds the follower's limit.
     Dismissed(u64),

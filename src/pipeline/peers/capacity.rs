@@ -14,7 +14,7 @@
 //! A voter announces the largest tree that it accepts before each synchronisation, so a futile attempt costs
 //! only a handshake. An observer, whose master may be Apache, checks the snapshot that it receives.
 
-use super::Peers;
+use super::{Peers, history};
 use crate::{
     metrics::MemoryShortage,
     peers::PeerLinks,
@@ -31,12 +31,12 @@ use crate::{
 use std::collections::BTreeMap;
 use zkfast_config::MemoryBudget;
 use zkfast_wire::{Packet, ServerId, Zxid, extension::PeerExtension};
-use zkfast_zab::LinkId;
+use zkfast_zab::{Event, LinkId};
 
 /// Times are milliseconds of the server's clock.
 #[derive(Default)]
 pub(super) struct Capacity {
-    /// The end of this follower's excuse. One that it gets in the handshake lasts until it serves.
+    /// The end of this follower's excuse. One that it gets while it catches up lasts until it serves.
     excused_until_ms: u64,
     /// Why this voter has left.
     shortage: Option<MemoryShortage>,
@@ -91,7 +91,7 @@ impl Capacity {
         self.tree_limits.remove(&link);
     }
 
-    /// An excuse is valid for one role, and that of the handshake for the catch-up alone.
+    /// An excuse is valid for one role, or for one catch-up.
     pub(super) const fn end_excuse(&mut self) {
         self.excused_until_ms = 0;
     }
@@ -253,9 +253,29 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    /// Acts on a packet that concerns memory.
+    /// Acts on an event that concerns memory.
     #[inline]
     pub(in crate::pipeline) fn intercept<F: LogDisk>(
+        &mut self,
+        owners: &mut Owners<F>,
+        role: &ServingRole,
+        event: &Event,
+    ) -> Interception {
+        let interception = match event {
+            Event::Packet { link, packet } => self.intercept_packet(owners, role, *link, packet),
+            _ => Interception::None,
+        };
+        if let Some(link) = history::continued_link(event)
+            && interception == Interception::None
+            && role.is_leader()
+        {
+            self.excuse_catch_up(owners, link);
+        }
+        interception
+    }
+
+    #[inline]
+    fn intercept_packet<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
         role: &ServingRole,
@@ -320,10 +340,22 @@ impl<L: PeerLinks> Peers<L> {
             self.links.send(link, &PeerExtension::Dismissed(tree_bytes).packet());
             return Interception::Handled;
         }
-        if limits.has_room {
+        Interception::None
+    }
+
+    /// Precedes each stretch of history. The report of a voter that catches up limits nothing, so it must be
+    /// free to leave wherever the tree can outgrow it.
+    #[cold]
+    fn excuse_catch_up<F: LogDisk>(&mut self, owners: &mut Owners<F>, link: LinkId) {
+        let Some(&(accepted, _)) = self.capacity.tree_limits.get(&link) else { return };
+        if owners.store.replication.node().follower_links().any(|(serving, _)| serving == link) {
+            return;
+        }
+        owners.store.judge_memory(&owners.context, true, self.links.server_at(link));
+        let limits = owners.store.memory.limits();
+        if limits.has_room || limits.quorum_share.is_some_and(|share| accepted < share) {
             self.links.send(link, &PeerExtension::Excused.packet());
         }
-        Interception::None
     }
 }
 

@@ -15,6 +15,7 @@ use std::{fs, time::Duration};
 use support::{
     Client, Container, Dice, Kind, await_ok, await_that, await_within, client,
     cluster::{Cluster, Shape},
+    proxy::Way,
     script,
 };
 use zkfast_wire::{Acl, OpCode};
@@ -44,7 +45,10 @@ fn lines(limit_mib: u64, snapshots: &str) -> Vec<String> {
 
 /// Three members with these lines and launchers, of which the last leads.
 fn start_with(lines: [Vec<String>; 3], launchers: Vec<Vec<String>>) -> Cluster {
-    let shape = Shape { launchers, lists_client_ports: true, ..Shape::default() };
+    start_shaped(lines, Shape { launchers, lists_client_ports: true, ..Shape::default() })
+}
+
+fn start_shaped(lines: [Vec<String>; 3], shape: Shape) -> Cluster {
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], shape);
     for (index, lines) in lines.into_iter().enumerate().rev() {
         cluster.set_lines(lines);
@@ -353,6 +357,31 @@ fn catching_up_on_acls_stays_within_the_limit() {
     peak.assert_below(128, "the catch-up");
     let log = cluster.log_text(FIRST);
     assert!(!log.contains("receiving a snapshot at 0x1") && !log.contains("stops serving"), "{log}");
+}
+
+/// Danger: a member begins to catch up while no quorum has room. Then the tree grows, and it applies all of it.
+#[test]
+#[ignore = "slow"]
+fn member_leaves_when_the_tree_outgrows_it_during_its_catch_up() {
+    let shape = Shape { proxied: true, ..Shape::default() };
+    let mut cluster = start_shaped([64, 64, 256].map(|mib| lines(mib, NO_SNAPSHOTS)), shape);
+    let mut client = cluster.server(LAST).client(TIMEOUT_MS);
+    cluster.stop(FIRST);
+    assert_eq!(grow(&mut client, 30), Err(QUOTA_EXCEEDED));
+
+    cluster.set_way(LAST, FIRST, Way::Rate(500_000));
+    let count_transfers = |cluster: &Cluster| cluster.log_text(LAST).matches("sending ").count();
+    let (earlier, peak) = (count_transfers(&cluster), Peak::start());
+    cluster.relaunch(FIRST);
+    peak.follow(FIRST, cluster.server(FIRST));
+    await_that("the catch-up has begun", || count_transfers(&cluster) > earlier);
+
+    reload(&cluster, MIDDLE, 256);
+    await_ok("the tree can grow", || grow(&mut client, 1));
+    assert_eq!(grow(&mut client, 80), Ok(()));
+    cluster.heal();
+    cluster.server(FIRST).await_log(&["this voter stops serving"]);
+    peak.assert_below(64, "the catch-up");
 }
 
 /// Danger: the two builds misread each other's reports, or a member leaves a leader that still needs it.

@@ -187,12 +187,9 @@ impl History {
     /// until the link is closed. 3. It lacks even more, and its transfer starts again.
     #[inline]
     pub(in crate::pipeline) fn near_from(&self, context: &TurnContext, event: &Event) -> Option<Zxid> {
-        let link = match event {
-            Event::Transferred { link, .. } | Event::Packet { link, packet: Packet::AckEpoch { .. } } => link,
-            Event::Packet { link, packet } if PeerExtension::SnapshotReceipt.is(packet) => link,
-            _ => return None,
-        };
-        let is_recent = self.holds.get(link).is_some_and(|(_, begun_ms)| context.now_ms < begun_ms + NEAR_MS);
+        let link = continued_link(event)?;
+        let is_recent =
+            self.holds.get(&link).is_some_and(|(_, begun_ms)| context.now_ms < begun_ms + NEAR_MS);
         Some(self.depth.within(if is_recent { context.budget.link_pause_bytes() as u64 } else { NEAR_BYTES }))
     }
 
@@ -313,6 +310,18 @@ impl History {
         let started = links.stream(link, zxid, stream);
         log::info!("sending a snapshot at {zxid} to {}", name_of(links, link));
         started
+    }
+}
+
+/// The link on which `event` begins or continues a learner's synchronization.
+#[inline]
+pub(super) fn continued_link(event: &Event) -> Option<LinkId> {
+    match event {
+        Event::Transferred { link, .. } | Event::Packet { link, packet: Packet::AckEpoch { .. } } => {
+            Some(*link)
+        }
+        Event::Packet { link, packet } if PeerExtension::SnapshotReceipt.is(packet) => Some(*link),
+        _ => None,
     }
 }
 
