@@ -84,6 +84,8 @@ pub(in crate::pipeline) struct QuorumLimits {
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct VoterReports {
     voters: BTreeMap<ServerId, Voter>,
+    /// On a new leader: all voters, and until when those that are not connected yet may still join.
+    expected: (Vec<ServerId>, u64),
 }
 
 impl VoterReports {
@@ -111,6 +113,11 @@ impl VoterReports {
     /// Writes go on waiting for this voter, however long its snapshot takes.
     pub(in crate::pipeline) fn keep_waiting(&mut self, id: ServerId) {
         self.voters.entry(id).or_default().awaited_ms = None;
+    }
+
+    /// A leadership begins with its first quorum, which a voter with more room may just have missed.
+    pub(in crate::pipeline) fn expect(&mut self, voters: Vec<ServerId>, now_ms: u64) {
+        self.expected = (voters, now_ms + VALID_MS);
     }
 
     /// Keeps exactly these voters.
@@ -143,10 +150,11 @@ impl VoterReports {
         let share_of = |voter: &Voter| or_own(voter.report.share);
         let limit_of = |voter: &Voter| or_own(voter.report.lowered.or(voter.report.share));
         let is_full = |voter: &Voter| tree_bytes >= limit_of(voter);
-        let has_quorum = |test: &dyn Fn(&Voter) -> bool| {
+        let passing = |test: &dyn Fn(&Voter) -> bool| {
             let passes = |id: &ServerId| self.voters.get(id).is_some_and(test);
-            is_quorum(&Vec::from_iter(responsive.iter().copied().filter(passes)))
+            Vec::from_iter(responsive.iter().copied().filter(passes))
         };
+        let has_quorum = |test: &dyn Fn(&Voter) -> bool| is_quorum(&passing(test));
         let is_unknown = |voter: &Voter| now_ms < voter.report_due_ms;
         let can_grow =
             |voter: &Voter| !is_unknown(voter) && !is_full(voter) && now_ms >= voter.may_leave_until_ms;
@@ -169,8 +177,10 @@ impl VoterReports {
         let bound_lock_limit = bound.map_or(u64::MAX, |(bytes, _)| bytes + lock_bytes(bytes).max(bytes / 6));
         let credit = obeyed().filter_map(|(_, voter)| Some(voter.credit?.0)).min().unwrap_or(u64::MAX);
         // No write is refused while a report that is on its way may show room.
-        let awaits_report =
-            tree_bytes >= tree_limit && has_quorum(&|voter| can_grow(voter) || is_unknown(voter));
+        let (expected, until_ms) = &self.expected;
+        let mut hopeful = passing(&|voter| can_grow(voter) || is_unknown(voter));
+        hopeful.extend(expected.iter().filter(|id| now_ms < *until_ms && !self.voters.contains_key(id)));
+        let awaits_report = tree_bytes >= tree_limit && is_quorum(&hopeful);
         let limits = QuorumLimits {
             tree_limit,
             lock_limit: usual.0.saturating_add(lock_bytes(usual.0)).min(bound_lock_limit),
@@ -257,6 +267,24 @@ mod tests {
         let [small, large] = [10, 200].map(|tree_mib| judge(&mut reports, tree_mib, 3, 0));
         assert_eq!((small.admitted_max, large.admitted_max, large.excused), (u64::MAX, 0, vec![]));
         assert_eq!(judge(&mut reports, 200, 3, VALID_MS).admitted_max, u64::MAX, "it reports nothing");
+    }
+
+    /// Danger: a small voter joins a new leader a moment before a large one, and locks are refused meanwhile;
+    /// or a dead voter delays the writes for longer, or in vain.
+    #[test]
+    fn new_leader_waits_briefly_for_a_voter_that_may_have_room() {
+        for (limits_mib, tree_mib, now_ms, is_waiting) in [
+            ([800, 80, 800], 200, VALID_MS - 1, true),
+            ([800, 80, 800], 200, VALID_MS, false),
+            ([800, 80, 800], 10, 0, false),
+            ([80, 80, 800], 200, 0, false),
+        ] {
+            let mut reports = voters(limits_mib);
+            reports.expect(ALL.to_vec(), 0);
+            reports.set_connected(&ALL[..2], 0);
+            let limits = judge(&mut reports, tree_mib, 2, now_ms);
+            assert_eq!(limits.admitted_max == 0, is_waiting, "{limits_mib:?}, {tree_mib} MiB, {now_ms} ms");
+        }
     }
 
     /// Danger: one slow disk sets the pace of the ensemble, or each short wait costs a snapshot.

@@ -163,6 +163,7 @@ impl ServingRole {
             if !Mutation::DeadlinesForgotten.is_on() {
                 clients.sessions.track_all(store.state.tree(), context.clock.now_ms());
             }
+            store.expect_voters(context);
         }
         let learner = if let Self::Suspended(suspension) = std::mem::replace(self, Self::Idle) {
             suspension.resume(owners, leads)

@@ -134,6 +134,14 @@ impl ReplicatedStore {
         has_measured
     }
 
+    /// This server begins to lead.
+    pub(super) fn expect_voters(&mut self, context: &TurnContext) {
+        let Some(members) = self.replication.node().membership() else { return };
+        let voters = members.committed().voters().map(|member| member.id).collect();
+        self.memory.voters().expect(voters, context.now_ms);
+        self.judge_memory(context, true, None);
+    }
+
     /// Decides what the voters' memory allows. The old link of a `joining` voter does not count.
     #[cold]
     pub(super) fn judge_memory(&mut self, context: &TurnContext, is_leader: bool, joining: Option<ServerId>) {
