@@ -359,7 +359,7 @@ fn catching_up_on_acls_stays_within_the_limit() {
     assert!(!log.contains("receiving a snapshot at 0x1") && !log.contains("stops serving"), "{log}");
 }
 
-/// Danger: a member begins to catch up while no quorum has room. Then the tree grows, and it applies all of it.
+/// Danger: a catch-up begins while no quorum has room. Then the tree grows, and the member applies all of it.
 #[test]
 #[ignore = "slow"]
 fn member_leaves_when_the_tree_outgrows_it_during_its_catch_up() {
