@@ -49,6 +49,7 @@ pub mod admin;
 #[doc(hidden)]
 pub mod clients;
 mod compat;
+mod memory;
 #[doc(hidden)]
 pub mod metrics;
 #[doc(hidden)]

@@ -313,8 +313,8 @@ async fn install(service: &Service, body: Incoming) -> Result<Restored, String> 
         .await
         .map_err(|error| format!("the upload did not arrive whole: {error}"))?;
     let status = service.status(Word::Srvr).await?;
-    let (last, limit_bytes) = (status.last_zxid, status.memory.limit_bytes);
-    let taken_bytes = service.sources.board.pipeline().memory.taken_bytes();
+    let (last, memory) = (status.last_zxid, service.sources.board.memory_facts());
+    let (limit_bytes, taken_bytes) = (memory.pipeline.limit.get(), memory.taken_bytes());
     let (dirs, backup) = (service.sources.dirs.clone(), &service.sources.backup);
     let (tree, options) = (backup.tree.clone(), backup.snapshot);
     let options = SnapshotOptions { is_paced: false, ..options };

@@ -210,7 +210,7 @@ impl EdgeConfig {
     /// The longest multiRead of Keeper's form, bytes. It may exceed `jute.maxbuffer`, because reads never reach the log.
     pub(super) fn keeper_request_bytes(&self, registry: &MetricsRegistry) -> usize {
         let unused =
-            self.buffers.budget.tree_bytes().saturating_sub(registry.pipeline().memory.tree_bytes.get());
+            self.buffers.budget.tree_bytes().saturating_sub(registry.memory_facts().pipeline.tree.get());
         // A decoded request takes several times its size.
         let bytes = (self.buffers.request_bytes / 2).max(unused as usize / self.client_cores / 8);
         bytes.min(limits::KEEPER_READ_REQUEST_BYTES).max(self.frame_bytes_limit)

@@ -13,7 +13,7 @@ use super::{
     flow::{gate, load::Load, scheduler::Scheduler},
     intake,
     lanes::{downlink::Downlink, liveness::Liveness, uplink::Uplink},
-    memory::{account::MemoryAccount, ledger::Charge},
+    memory::account::MemoryAccount,
     replies::{ReplyWriter, keeper_output},
     reporting::request_log::RequestLog,
     session::{auth::ClientAuthenticator, handshake::SessionOpener, sweep},
@@ -21,6 +21,7 @@ use super::{
     workers::Workers,
 };
 use crate::{
+    memory::facts::Charge,
     metrics::CoreCounters,
     runtime::{
         lanes::{LaneReceiver, LaneSender},
@@ -68,8 +69,13 @@ impl Core {
         assert!(reader.rouse(), "no core is evicted before the first turn");
         assert!(usize::from(index) < limits::CLIENT_CORES_MAX, "watch masks have a bit for each core");
         let config: EdgeConfig = config.into();
-        let memory =
-            MemoryAccount::new(Arc::clone(&shared.ledger), index, config.buffers.budget, config.clock);
+        let memory = MemoryAccount::new(
+            Arc::clone(&shared.ledger),
+            index,
+            config.buffers.budget,
+            config.clock,
+            Arc::clone(&counters),
+        );
         Self {
             mode: if config.serves_from_start { ServingMode::ReadWrite } else { ServingMode::NotServing },
             reader,
@@ -133,7 +139,7 @@ impl Core {
         self.context.clock.refresh();
         let now_ms = self.context.clock.now_ms();
         self.context.counters.connections.increment();
-        self.context.memory.note_traffic(super::connection::CONNECTION_BYTES);
+        self.context.memory.note_accepted();
         let id = self.connections.insert(|id| Connection::accepted(id, peer, now_ms));
         self.watches.audience.reset(id.slot);
         id
@@ -205,6 +211,7 @@ impl Core {
     pub fn closed(&mut self, id: ConnectionId) {
         let Some(mut connection) = self.connections.remove(id) else { return };
         self.context.counters.connections.decrement();
+        self.context.memory.note_closed();
         if connection.hold.early_bytes() > 0 {
             self.warn_if_input_was_stopped(&connection);
         }
@@ -219,6 +226,9 @@ impl Core {
         }
         if self.watches.close(&self.reader, id) {
             self.connections.free_slot(id.slot);
+        }
+        if self.compact_watches() {
+            self.context.memory.set_freeing(true);
         }
         if self.connections.unbind_if(connection.session, id) {
             let touch = self.liveness.note_closed(&connection);

@@ -8,9 +8,11 @@ use super::{
     config::REQUEST_BYTES,
     connection::{CONNECTION_BYTES, Connection, TLS_CONNECTION_BYTES},
     intake,
-    memory::ledger::{Charge, FREE_WATCH_BYTES, Holding, SocketMemory},
+    memory::ledger::{FREE_WATCH_BYTES, Holding, SocketMemory},
 };
-use crate::{clients::core::Core, metrics::limited::Limited, runtime::messages::ConnectionId};
+use crate::{
+    clients::core::Core, memory::facts::Charge, metrics::limited::Limited, runtime::messages::ConnectionId,
+};
 
 /// The table space of this many watches is worth waiting for: only a later review frees it.
 const MANY_WATCHES: usize = 1024;
@@ -61,7 +63,7 @@ impl Core {
         self.context.memory.set_charge(Charge {
             input: self.measured.input + self.load.input_bytes() + self.load.requests() * REQUEST_BYTES,
             output: self.measured.output + replies,
-            rest: self.measured.rest + self.watches.bytes(),
+            watches: self.measured.watches + self.watches.bytes(),
         });
     }
 
@@ -73,15 +75,25 @@ impl Core {
         is_sweep: bool,
         measure_socket: impl FnMut(ConnectionId) -> SocketMemory,
     ) -> Vec<ConnectionId> {
-        self.watches.compact(self.context.memory.pool_bytes() / 8 / self.context.config.client_cores);
+        let is_freeing = self.compact_watches();
         // A cached block leaves the ledger with its last user, and other cores then take its memory.
         self.replies.trim_caches();
         let Holders { behind, watchers } = self.measure(measure_socket);
+        if !is_freeing {
+            self.context.memory.set_freeing(false);
+        }
         let mut evicted = Vec::new();
         self.evict_stalled(behind, is_sweep, &mut evicted);
         self.evict_watchers(watchers, &mut evicted);
         self.context.memory.end_review();
         evicted
+    }
+
+    /// Begins to free the vacant memory of the watch table, if there is much. Returns whether any memory of
+    /// watches is being freed.
+    pub(crate) fn compact_watches(&mut self) -> bool {
+        self.watches.compact(self.context.memory.pool_bytes() / 8 / self.context.config.client_cores);
+        self.watches.is_freeing()
     }
 
     fn measure(&mut self, mut measure_socket: impl FnMut(ConnectionId) -> SocketMemory) -> Holders {
@@ -92,7 +104,7 @@ impl Core {
             let measured = Charge {
                 input: socket.input_bytes + connection.buffered_bytes(),
                 output: socket.output_bytes + connection.output.tail_bytes(),
-                rest: if connection.is_secure { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES },
+                watches: if connection.is_secure { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES },
             };
             sum = sum.plus(measured);
             if let Some(since_ms) = stalled_since_ms(connection, socket.is_full) {
@@ -112,9 +124,9 @@ impl Core {
         }
         let (counters, buffered_bytes) = (&self.context.counters, sum.input + sum.output);
         counters.socket_memory_bytes.set(buffered_bytes as u64);
-        let watch_bytes = self.watches.bytes();
-        self.replies.note_freed((counters.watch_memory_bytes.get() as usize).saturating_sub(watch_bytes));
-        counters.watch_memory_bytes.set(watch_bytes as u64);
+        self.context.memory.facts().sockets.set(buffered_bytes as u64);
+        counters.watch_memory_bytes.set(self.watches.bytes() as u64);
+        self.replies.note_freed(self.watches.take_freed_bytes());
         self.measured = Charge { output: sum.output + self.downlink.backlog.copied_bytes(), ..sum };
         self.update_charge(0);
         self.context.memory.note_review(buffered_bytes + self.load.bytes());

@@ -219,28 +219,7 @@ pub struct BackupCounters {
 /// The memory limit, as [`MemoryStatus`](super::MemoryStatus) describes it.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryCounters {
-    pub(crate) limit_bytes: Gauge,
-    pub(crate) used_bytes: Gauge,
-    /// The limit of the server's container; 0 if there is none.
-    pub(crate) container_bytes: Gauge,
-    /// The server's files on a tmpfs, as far as its container has no room for them beside the limit.
-    pub(crate) tmpfs_bytes: Gauge,
-    /// The buffers of the clients' sockets.
-    pub(crate) socket_bytes: Gauge,
-    /// The clients' part of the process, and the rest of it at the last measurement.
-    pub(crate) client_bytes: Gauge,
-    pub(crate) uncharged_bytes: Gauge,
-    /// The requests, replies and socket buffers of all clients.
-    pub(crate) buffer_bytes: Gauge,
-    /// 1 while writes may soon be slowed for a snapshot.
-    pub(crate) braking: Gauge,
-    /// The part of the tree's share that watches and connections use.
-    pub(crate) lent_bytes: Gauge,
-    /// The time of the last measurement while the tree grows into that part, because the leader does not obey
-    /// this server's limit. Otherwise 0.
-    pub(crate) sheds_watches_ms: Gauge,
     pub(crate) tree_limit_bytes: Gauge,
-    pub(crate) tree_bytes: Gauge,
     /// Old versions that snapshots and backups retain.
     pub(crate) pinned_bytes: Gauge,
     /// 1 while writes are refused for lack of memory.
@@ -281,6 +260,9 @@ pub struct PipelineCounters {
     pub leaderships_given_up: Counter,
     /// How close the server is to its memory limit.
     pub(crate) memory: MemoryCounters,
+    /// No counters, but the state on which the threads decide. The released constructors pass only this
+    /// struct to all of them.
+    pub(crate) memory_facts: std::sync::Arc<crate::memory::facts::SharedFacts>,
     /// The largest data, list of children and sequence counter.
     pub(crate) extremes: [Gauge; 3],
     /// `jute.maxbuffer`, set at the start.

@@ -1,26 +1,18 @@
 //! The metrics of the memory limit. Sizes are bytes; a limit of 0 is none.
 
-use super::counters::MemoryCounters;
+use super::counters::PipelineCounters;
+use crate::memory::Mark;
 
-impl MemoryCounters {
-    pub(crate) fn read(&self) -> MemoryStatus {
+impl PipelineCounters {
+    pub(crate) fn memory_status(&self) -> MemoryStatus {
+        let facts = &self.memory_facts.pipeline;
         MemoryStatus {
-            limit_bytes: self.limit_bytes.get(),
-            used_bytes: self.used_bytes.get(),
-            tree_limit_bytes: self.tree_limit_bytes.get(),
-            tree_bytes: self.tree_bytes.get(),
-            is_low: self.low.get() != 0,
+            limit_bytes: facts.limit.get(),
+            used_bytes: facts.process.get(),
+            tree_limit_bytes: self.memory.tree_limit_bytes.get(),
+            tree_bytes: facts.tree.get(),
+            is_low: self.memory.low.get() != 0,
         }
-    }
-
-    /// The memory that counts towards the limit: the process, and its sockets and files on a tmpfs.
-    pub(crate) fn taken_bytes(&self) -> u64 {
-        self.used_bytes.get() + self.outside_bytes()
-    }
-
-    /// The part of that which is outside the process.
-    pub(crate) fn outside_bytes(&self) -> u64 {
-        self.socket_bytes.get() + self.tmpfs_bytes.get()
     }
 }
 
@@ -44,6 +36,6 @@ impl MemoryStatus {
     /// Whether the tree has reached four fifths of its limit, or the process three quarters of its own.
     pub const fn is_near_limit(&self) -> bool {
         self.tree_limit_bytes > 0 && self.tree_bytes > self.tree_limit_bytes / 5 * 4
-            || self.limit_bytes > 0 && self.used_bytes > self.limit_bytes / 4 * 3
+            || self.limit_bytes > 0 && self.used_bytes > Mark::Return.of(self.limit_bytes)
     }
 }

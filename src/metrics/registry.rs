@@ -25,6 +25,7 @@ use super::snapshot::{
     ConfStatus, CoreStatus, DiskSpace, Mode, QuorumStatus, StartStatus, StatusSnapshot, Totals, server_state,
 };
 use super::{DiskFault, MemoryShortage};
+use crate::memory::facts::SharedFacts;
 use zkfast_config::{ZooCfg, admin::Https};
 
 /// Apache's trace mask at start: client requests, sessions, session ends and warnings (row O87).
@@ -73,7 +74,8 @@ impl MetricsRegistry {
         let core = |_| Arc::new(CoreCounters { namespaces: namespaces.sibling(), ..CoreCounters::default() });
         let client_port = if client_port == 0 { -1 } else { client_port.into() };
         let secure_port = cfg.tls.port.map_or(-1, i32::from);
-        let pipeline = Arc::<PipelineCounters>::default();
+        let memory_facts = Arc::new(SharedFacts::new(client_cores));
+        let pipeline = Arc::new(PipelineCounters { memory_facts, ..PipelineCounters::default() });
         pipeline.frame_bytes_limit.set(cfg.frame_bytes_limit.into());
         Self {
             cores: (0..=client_cores).map(core).collect(),
@@ -130,6 +132,11 @@ impl MetricsRegistry {
     /// The counters of the pipeline core, for that core to write.
     pub fn pipeline(&self) -> Arc<PipelineCounters> {
         Arc::clone(&self.pipeline)
+    }
+
+    /// The facts about the server's memory.
+    pub(crate) fn memory_facts(&self) -> &Arc<SharedFacts> {
+        &self.pipeline.memory_facts
     }
 
     /// The counters of the AdminServer's thread, for that thread to write.
@@ -351,7 +358,7 @@ impl MetricsRegistry {
                 _ => (0, 0),
             },
             resident_bytes: if word == Word::Mntr { environment::resident_bytes() } else { 0 },
-            memory: self.pipeline.memory.read(),
+            memory: self.pipeline.memory_status(),
             cores: cores.collect(),
             core_cpu_ms,
             certificate_days: certificate_days.into_values().flatten().collect(),

@@ -467,7 +467,7 @@ impl Totals {
             quota_refusals: pipeline.quota_refusals.read(),
             ttl_changes: pipeline.ttl_changes.each_ref().map(|gauge| gauge.get()),
             extremes: pipeline.extremes.each_ref().map(|gauge| gauge.get()),
-            stored_bytes: pipeline.memory.tree_bytes.get() + pipeline.memory.pinned_bytes.get(),
+            stored_bytes: pipeline.memory_facts.pipeline.tree.get() + pipeline.memory.pinned_bytes.get(),
             turn_max_ms: [pipeline.turn_max_ms.load(Relaxed), 0],
             frame_bytes_limit: pipeline.frame_bytes_limit.get(),
             last_backup_seconds: pipeline.last_backup_seconds.get(),

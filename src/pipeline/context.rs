@@ -2,6 +2,7 @@
 
 use super::options::{MemberOptions, PipelineOptions};
 use crate::{
+    memory::facts::SharedFacts,
     metrics::{MetricsRegistry, PipelineCounters, histogram::Histogram},
     runtime::{clock::Clock, stage_times::Milestone},
 };
@@ -20,6 +21,7 @@ pub(super) struct TurnContext {
     pub(super) sync_limit_ms: u64,
     pub(super) clock: Clock,
     pub(super) counters: Arc<PipelineCounters>,
+    pub(super) memory: Arc<SharedFacts>,
     /// The server's clock at the start of this turn, milliseconds.
     pub(super) now_ms: u64,
     /// The wall clock at the start of this turn, milliseconds since 1970.
@@ -38,6 +40,7 @@ impl TurnContext {
             options,
             budget: MemoryBudget::UNLIMITED,
             clock,
+            memory: Arc::clone(&counters.memory_facts),
             counters,
             now_ms,
             wall_ms,
@@ -58,11 +61,11 @@ impl TurnContext {
         self.now_ms = self.clock.now_ms();
     }
 
-    /// The memory for writes that a paused server has missed, beyond their fixed share: half of what is still free. It shrinks as
+    /// The memory for writes that a paused server has missed, beyond their fixed budget: half of what is still free. It shrinks as
     /// they or anything else grow, so it cannot take the process to its limit.
     pub(super) fn spare_bytes(&self) -> usize {
         let limit_bytes = self.budget.limit_bytes().unwrap_or(0);
-        (limit_bytes.saturating_sub(self.counters.memory.taken_bytes()) / 2) as usize
+        (limit_bytes.saturating_sub(self.memory.taken_bytes()) / 2) as usize
     }
 
     pub(super) const fn is_member(&self) -> bool {

@@ -11,13 +11,12 @@
 //! `unsafe` here: calls of madvise, with addresses that may belong to anybody, and of the allocator.
 
 use super::placement::Everywhere;
+use crate::memory::gauge::address_space_limit;
 use rustix::mm::{Advice, madvise};
 use std::{
     cell::Cell,
     ffi::c_void,
-    fs::File,
     io,
-    os::unix::fs::FileExt,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -193,11 +192,6 @@ fn keep_no_free_segment() {
     unsafe { libmimalloc_sys::mi_option_set(ARENA_PURGE_FACTOR, 0) }
 }
 
-/// The limit of `ulimit -v`, bytes.
-fn address_space_limit() -> Option<u64> {
-    rustix::process::getrlimit(rustix::process::Resource::As).current
-}
-
 /// Under `ulimit -v`, keeps both allocators from reserving addresses that the tree's heap needs. Call it
 /// before the second thread starts.
 pub(crate) fn spare_address_space() {
@@ -214,43 +208,10 @@ pub(crate) fn spare_address_space() {
     };
 }
 
-/// Measures the process. Each measurement is one system call of some microseconds.
-#[derive(Debug)]
-pub(crate) struct ProcessSize {
-    statm: File,
-    address_space_limit: Option<u64>,
-}
-
-impl ProcessSize {
-    /// `None` without `/proc`.
-    pub(crate) fn open() -> Option<Self> {
-        Some(Self { statm: File::open("/proc/self/statm").ok()?, address_space_limit: address_space_limit() })
-    }
-
-    /// The memory that the kernel cannot take back: what is resident and no page of a file.
-    pub(crate) fn resident_bytes(&self) -> u64 {
-        let [_, resident, files] = self.read();
-        resident.saturating_sub(files)
-    }
-
-    /// Under `ulimit -v`: the bytes of all mappings, and their limit.
-    pub(crate) fn address_space(&self) -> Option<(u64, u64)> {
-        self.address_space_limit.map(|limit| (self.read()[0], limit))
-    }
-
-    /// The first three fields, in bytes.
-    fn read(&self) -> [u64; 3] {
-        let mut text = [0; 160];
-        let length = self.statm.read_at(&mut text, 0).unwrap_or(0);
-        let mut fields = std::str::from_utf8(&text[..length]).unwrap_or_default().split(' ');
-        let mut next_pages = || fields.next().and_then(|field| field.parse().ok()).unwrap_or(0_u64);
-        [(); 3].map(|()| next_pages() * rustix::param::page_size() as u64)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::{fs::File, os::unix::fs::FileExt};
 
     /// Danger: memory in use is changed, or an address that belongs to nobody ends the process.
     #[test]

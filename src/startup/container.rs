@@ -4,7 +4,7 @@
 //! A thread of its own reads the cgroup's files, because that takes milliseconds on a large host.
 
 use super::reload::SharedReloader;
-use crate::{metrics::mutex::locked, runtime::memory};
+use crate::{memory::Mark, metrics::mutex::locked, runtime::memory};
 use std::{fs::File, io, sync::Arc, thread, time::Duration};
 use zkfast_config::{ContainerMemory, MemoryBudget};
 use zkfast_storage::Space;
@@ -49,17 +49,15 @@ impl Container {
             reloader.follow_container();
         }
         let budget = reloader.current.cfg.memory_limit.budget();
-        let counted =
-            limit_bytes.map_or(0, |bytes| counted_bytes(file_bytes, MemoryBudget::of(bytes), budget));
-        let memory = &reloader.clients.board.pipeline().memory;
-        memory.container_bytes.set(limit_bytes.unwrap_or(0));
-        memory.tmpfs_bytes.set(counted);
+        let counted = limit_bytes.map_or(0, |bytes| counted_bytes(file_bytes, bytes, budget));
+        let facts = &reloader.clients.board.memory_facts().container;
+        facts.limit.set(limit_bytes.unwrap_or(0));
+        facts.files.set(counted);
     }
 
     /// Warns once when the container is nearly full, and other programs hold more than 10 % of it.
     fn warn_of_neighbours(&mut self, container: ContainerMemory, file_bytes: u64) {
-        let budget = MemoryBudget::of(container.limit_bytes);
-        self.is_crowded &= container.used_bytes >= budget.resident_high_bytes();
+        self.is_crowded &= container.used_bytes >= Mark::Return.of(container.limit_bytes);
         if self.is_crowded || container.used_bytes < container.limit_bytes / 5 * 4 {
             return;
         }
@@ -79,9 +77,8 @@ impl Container {
 }
 
 /// The part of the server's `used` bytes on a tmpfs that its container cannot hold beside its own limit.
-fn counted_bytes(used: u64, container: MemoryBudget, own: MemoryBudget) -> u64 {
-    let beside = container.resident_critical_bytes().saturating_sub(own.resident_critical_bytes());
-    own.limit_bytes().map_or(0, |_| used.saturating_sub(beside))
+fn counted_bytes(used: u64, container_bytes: u64, own: MemoryBudget) -> u64 {
+    own.limit_bytes().map_or(0, |own| used.saturating_sub(Mark::Full.of(container_bytes.saturating_sub(own))))
 }
 
 #[cfg(test)]
@@ -92,7 +89,7 @@ mod tests {
     /// room, or fills the container with them.
     #[test]
     fn files_count_only_beyond_the_room_that_the_limit_leaves_them() {
-        let counted = |used, own| counted_bytes(used, MemoryBudget::of(1000), own);
+        let counted = |used, own| counted_bytes(used, 1000, own);
         assert_eq!([400, 600].map(|used| counted(used, MemoryBudget::of(1000))), [400, 600]);
         assert_eq!([400, 600].map(|used| counted(used, MemoryBudget::of(500))), [0, 150]);
         assert_eq!(counted(900, MemoryBudget::UNLIMITED), 0);

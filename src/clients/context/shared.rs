@@ -78,7 +78,7 @@ impl EdgeShared {
     pub fn new(registry: Arc<MetricsRegistry>, throttle: ConnectionThrottle, lease: Arc<Lease>) -> Self {
         let admission = Admission::new(throttle, u64::from(std::process::id()));
         Self {
-            ledger: Arc::new(Ledger::new(Arc::clone(&registry))),
+            ledger: Arc::new(Ledger::new(Arc::clone(registry.memory_facts()))),
             board: registry,
             admission,
             pulse: lease,
@@ -93,7 +93,7 @@ impl EdgeShared {
 
     /// Whether the tree and the connections fit into `budget`.
     pub(crate) fn fits(&self, budget: zkfast_config::MemoryBudget) -> bool {
-        self.board.pipeline().memory.tree_bytes.get() < budget.tree_bytes() && self.ledger.fits(budget)
+        self.ledger.fits(budget)
     }
 
     /// Whether `gather` may begin: the server makes one listing of watches or sessions at a time. It ends when it is dropped.

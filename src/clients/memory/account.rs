@@ -1,12 +1,17 @@
 //! One client core's access to the memory ledger: it reserves memory for large messages, and decides when a
 //! connection must be closed.
 
-use super::ledger::{Balance, Charge, Holding, Ledger, Shortfall};
+use super::ledger::{Balance, Holding, Ledger, Shortfall};
 use crate::{
     clients::{
-        connection::Connection,
+        connection::{CONNECTION_BYTES, Connection},
         flow::{bounds, wait::Wait},
     },
+    memory::{
+        Mark,
+        facts::{Charge, CoreFacts},
+    },
+    metrics::CoreCounters,
     runtime::{clock::Clock, lanes::Doorbell, memory::is_left_to_host},
 };
 use std::{
@@ -40,6 +45,7 @@ pub(crate) struct MemoryAccount {
     core: usize,
     budget: MemoryBudget,
     clock: Clock,
+    counters: Arc<CoreCounters>,
     charge: Cell<Charge>,
     reported: Cell<Charge>,
     /// As of the last report.
@@ -50,29 +56,36 @@ pub(crate) struct MemoryAccount {
     reported_shortfall: Cell<Shortfall>,
     /// Traffic and growth that are allowed before the next review. Any byte that is sent or received may stay
     /// in a buffer.
-    credit: Cell<isize>,
+    until_review: Cell<isize>,
     /// Whether a watch was set since the last review, other than by a setWatches.
     has_new_watch: Cell<bool>,
-    /// The last [`Ledger::sheds_watches_ms`] on which this core has acted.
+    /// The last `sheds_watches_ms` of the pipeline on which this core has acted.
     shed_ms: Cell<u64>,
     narrows_sockets: Cell<bool>,
     next_warning_ms: Cell<u64>,
 }
 
 impl MemoryAccount {
-    pub(crate) fn new(ledger: Arc<Ledger>, core: u16, budget: MemoryBudget, clock: Clock) -> Self {
+    pub(crate) fn new(
+        ledger: Arc<Ledger>,
+        core: u16,
+        budget: MemoryBudget,
+        clock: Clock,
+        counters: Arc<CoreCounters>,
+    ) -> Self {
         Self {
             balance: ledger.balance(budget).into(),
             ledger,
             core: core.into(),
             budget,
             clock,
+            counters,
             charge: Cell::default(),
             reported: Cell::default(),
             pause: bounds::unread_reply_bytes().into(),
             shortfall: Cell::default(),
             reported_shortfall: Cell::default(),
-            credit: 0.into(),
+            until_review: 0.into(),
             has_new_watch: false.into(),
             shed_ms: 0.into(),
             narrows_sockets: false.into(),
@@ -93,6 +106,11 @@ impl MemoryAccount {
 
     // The charge
 
+    /// The facts that this core writes.
+    pub(crate) fn facts(&self) -> &CoreFacts {
+        &self.ledger.facts.cores[self.core]
+    }
+
     /// Sets the core's whole charge.
     #[inline]
     pub(crate) fn set_charge(&self, charge: Charge) {
@@ -105,23 +123,40 @@ impl MemoryAccount {
     #[cold]
     pub(crate) fn report(&self) {
         let charge = self.charge.get();
-        let (before, balance) =
-            (self.reported.replace(charge), self.ledger.report(self.core, charge, self.budget));
+        let before = self.reported.replace(charge);
+        self.facts().set_charge(charge);
+        self.counters.charged_bytes.set(charge.total() as u64);
+        let balance = self.ledger.balance(self.budget);
+        self.ledger.facts.granted_output.set(balance.grant.output);
         self.balance.set(balance);
-        let share = balance.free.max(0) as usize / 4 / self.all_connections();
+        let part = balance.free.max(0) as usize / 4 / self.all_connections();
         // Short replies never wait for memory, so only this limit keeps them within the pool.
         let is_tight = balance.free < self.pool_bytes() as isize;
         let least = bounds::large_message_bytes().div_ceil(if is_tight { 8 } else { 1 });
-        self.pause.set(share.max(least).min(bounds::unread_reply_bytes()));
+        self.pause.set(part.max(least).min(bounds::unread_reply_bytes()));
         // Other cores can reuse freed memory only after a review has returned it to the kernel.
         self.note_traffic(charge.total().abs_diff(before.total()));
-        let has_outgrown = balance.rest_room < 0 && charge.rest > before.rest && self.has_new_watch.get();
-        self.credit.set(self.credit.get().min(if has_outgrown { 0 } else { self.full_credit() }));
+        let has_outgrown =
+            balance.watch_room < 0 && charge.watches > before.watches && self.has_new_watch.get();
+        self.until_review.set(self.until_review.get().min(if has_outgrown {
+            0
+        } else {
+            self.review_interval_bytes()
+        }));
+    }
+
+    pub(crate) fn note_accepted(&self) {
+        self.facts().connections.set(self.facts().connections.get() + 1);
+        self.note_traffic(CONNECTION_BYTES);
+    }
+
+    pub(crate) fn note_closed(&self) {
+        self.facts().connections.set(self.facts().connections.get() - 1);
     }
 
     /// An upper estimate. Connections are spread evenly over the cores.
     fn all_connections(&self) -> usize {
-        self.ledger.registry.cores()[self.core].connections.get().max(1) as usize * self.ledger.core_count()
+        self.facts().connections.get().max(1) as usize * self.ledger.core_count()
     }
 
     // Limits that follow from the free memory
@@ -140,16 +175,21 @@ impl MemoryAccount {
 
     /// See [`Ledger::is_crowded`].
     pub(crate) fn is_crowded(&self) -> bool {
-        self.balance.get().is_crowded
+        self.ledger.is_crowded(self.budget)
     }
 
     pub(crate) fn pool_bytes(&self) -> usize {
         self.budget.pool_bytes()
     }
 
+    /// The pool with all that it may borrow now.
+    fn granted_bytes(&self) -> usize {
+        self.balance.get().grant.buffers as usize
+    }
+
     /// The most that the buffers of all connections can take beside the tree and the watches.
     pub(crate) fn capacity_bytes(&self) -> usize {
-        self.balance.get().capacity_max
+        self.balance.get().grant.buffers_max as usize
     }
 
     /// Whether the reply to a batch fits once the other buffers are free.
@@ -159,7 +199,7 @@ impl MemoryAccount {
 
     /// The same for the watches of one request.
     pub(crate) fn can_hold_watches(&self, bytes: usize) -> bool {
-        self.is_within(bytes, || self.capacity_bytes().max(self.balance.get().rest_room.max(0) as usize))
+        self.is_within(bytes, || self.capacity_bytes().max(self.balance.get().watch_room.max(0) as usize))
     }
 
     /// A refusal is final, so it needs a new balance: other threads may have freed memory since the last one.
@@ -173,18 +213,17 @@ impl MemoryAccount {
     /// The free memory that a few connections may take for themselves. A quarter of the pool's capacity is
     /// left for the others.
     pub(crate) fn spare_bytes(&self) -> usize {
-        let balance = self.balance.get();
-        (balance.free.max(0) as usize).saturating_sub(balance.capacity / 4)
+        (self.balance.get().free.max(0) as usize).saturating_sub(self.granted_bytes() / 4)
     }
 
     /// The most replies that a connection may have unread or reserved when a write passes its reads. An equal
-    /// share alone would let many idle connections take group commit from a busy one.
+    /// part alone would let many idle connections take group commit from a busy one.
     pub(crate) fn reserved_bytes_max(&self) -> usize {
         (self.spare_bytes() / 16).max(self.pause.get()).min(bounds::reserved_bytes())
     }
 
     /// The unsent output at which a connection's requests wait, and up to which it gets its own copy of a
-    /// value or list. All connections may read at once, so this is an equal share of at most 25 % of the free
+    /// value or list. All connections may read at once, so this is an equal part of at most 25 % of the free
     /// memory.
     #[inline]
     pub(crate) fn pause_bytes(&self) -> usize {
@@ -192,9 +231,9 @@ impl MemoryAccount {
     }
 
     /// The size to which a socket's receive buffer may grow. All clients may send at once, also while the
-    /// server is paused, so this is an equal share of the pool's capacity.
+    /// server is paused, so this is an equal part of the pool's capacity.
     pub(crate) fn socket_input_bytes(&self) -> usize {
-        self.balance.get().capacity / self.all_connections()
+        self.granted_bytes() / self.all_connections()
     }
 
     /// Whether the kernel's send buffers must stay small. They grow by themselves, so this begins before the
@@ -207,14 +246,14 @@ impl MemoryAccount {
     /// it may go beyond the measured size at which the pool stops borrowing.
     pub(crate) fn listing_bytes_max(&self) -> isize {
         let balance = self.balance.get();
-        let estimated = balance.free + (balance.capacity_max - balance.capacity) as isize;
-        estimated.min(self.unused_bytes()).max(self.pool_bytes() as isize / 2)
+        let room_max = balance.free + (balance.grant.buffers_max - balance.grant.buffers) as isize;
+        room_max.min(self.unused_bytes()).max(self.pool_bytes() as isize / 2)
     }
 
     /// The charge for one value or listing. A reply that can never fit is charged less, so that it is
     /// answered. Only one such reply fits at a time.
     pub(crate) fn reply_charge(&self, bytes: usize) -> usize {
-        if bytes < bounds::gather_bytes() { bytes } else { bytes.min(self.balance.get().capacity / 4 * 3) }
+        if bytes < bounds::gather_bytes() { bytes } else { bytes.min(self.granted_bytes() / 4 * 3) }
     }
 
     /// Whether a list of children can be built whole and shared. A longer one is sent in pieces.
@@ -223,29 +262,28 @@ impl MemoryAccount {
     }
 
     /// The size of the process without the clients' memory, at the last measurement.
-    pub(crate) fn uncharged_bytes(&self) -> u64 {
-        self.ledger.registry.pipeline().memory.uncharged_bytes.get()
+    pub(crate) fn server_bytes(&self) -> u64 {
+        self.ledger.facts.pipeline.server.get()
     }
 
     /// Whether streams must drop their views, so that no write is refused for their old versions. `before` is
-    /// [`Self::uncharged_bytes`] without those. A stream that retains little stays, because a full tree must
+    /// [`Self::server_bytes`] without those. A stream that retains little stays, because a full tree must
     /// be listed to be cleaned.
     pub(crate) fn must_drop_views(&self, before: u64) -> bool {
-        let has_grown = self.uncharged_bytes().saturating_sub(before) > self.pool_bytes() as u64 / 4;
-        has_grown && self.ledger.balance(self.budget).growth_room < 0 || self.unused_bytes() < 0
+        let has_grown = self.server_bytes().saturating_sub(before) > self.pool_bytes() as u64 / 4;
+        has_grown && self.ledger.balance(self.budget).grant.old_versions == 0 || self.unused_bytes() < 0
     }
 
-    /// The measured memory that is left below 95 % of the limit.
+    /// The measured memory that is left below the last mark.
     fn unused_bytes(&self) -> isize {
         let Some(limit) = self.budget.limit_bytes().filter(|_| !is_left_to_host()) else { return isize::MAX };
-        let memory = &self.ledger.registry.pipeline().memory;
-        (limit / 100 * 95) as isize - memory.taken_bytes() as isize
+        Mark::Last.of(limit) as isize - self.ledger.facts.taken_bytes() as isize
     }
 
     /// Whether a list of children fits however wrong its estimate is. Its names are a part of the tree, and a
     /// buffer that grows holds them twice.
     pub(crate) fn has_room_for_any_list(&self) -> bool {
-        2 * self.ledger.registry.pipeline().memory.tree_bytes.get() as isize <= self.unused_bytes()
+        2 * self.ledger.facts.pipeline.tree.get() as isize <= self.unused_bytes()
     }
 
     // Reservations. Each lasts until `set_charge`.
@@ -353,7 +391,7 @@ impl MemoryAccount {
 
     /// Whether the connection has waited long for a reply that would not fit even into an empty pool.
     pub(crate) fn waits_in_vain(&self, connection: &Connection, bytes: usize) -> bool {
-        bytes > self.balance.get().capacity && self.is_overdue(connection)
+        bytes > self.granted_bytes() && self.is_overdue(connection)
     }
 
     pub(crate) fn has_waiters(&self) -> bool {
@@ -386,15 +424,21 @@ impl MemoryAccount {
     /// Charges `bytes` of watches that a setWatches has restored. Returns whether they fit.
     pub(crate) fn add_restored(&self, bytes: usize) -> bool {
         let before = self.charge.get();
-        self.charge.set(Charge { rest: before.rest + bytes, ..before });
+        self.charge.set(Charge { watches: before.watches + bytes, ..before });
         self.report();
-        self.balance.get().rest_room >= 0
+        self.balance.get().watch_room >= 0
+    }
+
+    /// The watches of a closed connection are freed over several turns. Meanwhile a reply that needs their
+    /// memory waits, instead of being refused.
+    pub(crate) fn set_freeing(&self, is_freeing: bool) {
+        self.facts().is_freeing.store(is_freeing, SeqCst);
     }
 
     // Reviews
 
     /// All cores together may use 25 % of the pool's room before they measure again.
-    fn full_credit(&self) -> isize {
+    fn review_interval_bytes(&self) -> isize {
         let room = self.pool_bytes() as isize - self.balance.get().overdraft;
         (room / 4 / self.ledger.core_count() as isize).max(limits::SEND_BYTES_PER_TURN as isize)
     }
@@ -402,16 +446,16 @@ impl MemoryAccount {
     /// Counts bytes that may have changed the size of a buffer that only a review measures.
     #[inline]
     pub(crate) fn note_traffic(&self, bytes: usize) {
-        self.credit.set(self.credit.get() - bytes as isize);
+        self.until_review.set(self.until_review.get() - bytes as isize);
     }
 
     #[inline]
     pub(crate) fn is_review_due(&self) -> bool {
-        self.credit.get() <= 0
+        self.until_review.get() <= 0
     }
 
     pub(crate) fn request_review(&self) {
-        self.credit.set(0);
+        self.until_review.set(0);
     }
 
     #[inline]
@@ -422,9 +466,8 @@ impl MemoryAccount {
     /// Requests a review if the tree has grown into the memory of watches. Called once a turn.
     #[inline]
     pub(crate) fn watch_tree(&self) {
-        let at_ms = self.ledger.sheds_watches_ms();
-        if at_ms > 0 && self.shed_ms.replace(at_ms) != at_ms && self.ledger.balance(self.budget).rest_room < 0
-        {
+        let at_ms = self.ledger.facts.pipeline.sheds_watches_ms.get();
+        if at_ms > 0 && self.shed_ms.replace(at_ms) != at_ms {
             self.request_review();
         }
     }
@@ -435,15 +478,16 @@ impl MemoryAccount {
         self.report();
         let balance = self.balance.get();
         self.narrows_sockets.set((2 * in_transit * self.ledger.core_count()) as isize > balance.free);
-        if self.has_new_watch.take() || balance.rest_room >= 0 {
-            self.ledger.has_unfit_watch.store(balance.rest_room < 0, SeqCst);
+        if self.has_new_watch.take() || balance.watch_room >= 0 {
+            self.ledger.has_unfit_watch.store(balance.watch_room < 0, SeqCst);
         }
     }
 
     /// Whether the largest holder of watches must be closed.
     pub(crate) fn lacks_watch_room(&self) -> bool {
-        self.balance.get().rest_room < 0
-            && (self.ledger.has_unfit_watch.load(SeqCst) || self.ledger.sheds_watches_ms() > 0)
+        self.balance.get().watch_room < 0
+            && (self.ledger.has_unfit_watch.load(SeqCst)
+                || self.ledger.facts.pipeline.sheds_watches_ms.get() > 0)
     }
 
     /// Set if a client that does not keep up must be closed: the milliseconds for which it must have been
@@ -479,7 +523,7 @@ impl MemoryAccount {
         let pool = self.pool_bytes();
         let is_urgent = match holding {
             Holding::Buffers => self.is_overdrawn(),
-            Holding::Watches => self.balance.get().rest_room < -(pool as isize),
+            Holding::Watches => self.balance.get().watch_room < -(pool as isize),
         };
         self.ledger.is_largest(self.core, holding, weight) || is_urgent && weight > pool
     }
@@ -490,7 +534,7 @@ impl MemoryAccount {
     }
 
     pub(crate) fn end_review(&self) {
-        self.credit.set(self.full_credit());
+        self.until_review.set(self.review_interval_bytes());
     }
 
     fn warn(&self) {

@@ -327,7 +327,7 @@ impl ReplyWriter {
     ) {
         if self
             .streams
-            .least_process_bytes(memory.uncharged_bytes())
+            .least_process_bytes(memory.server_bytes())
             .is_some_and(|bytes| memory.must_drop_views(bytes))
         {
             self.cancel_old_streams(reader.view(), connections);

@@ -4,7 +4,11 @@ use super::{
     budgets::{frame_of, writer_of},
     *,
 };
-use crate::{clients::memory::ledger::SocketMemory, metrics::PipelineCounters};
+use crate::{
+    clients::memory::ledger::SocketMemory,
+    memory::{facts::SharedFacts, grant::grant},
+};
+use std::sync::atomic::Ordering::Relaxed;
 use zkfast_config::MemoryBudget;
 
 const MIB: u64 = 1 << 20;
@@ -13,12 +17,12 @@ const PATH_BYTES: usize = 10_000;
 /// The tree has its whole share, which leaves about 20 MiB for watches.
 fn full_server() -> Story {
     let story = Story::with_lane(1024, |config| config.buffers.budget = MemoryBudget::of(64 * MIB));
-    pipeline(&story).memory.tree_bytes.set(20 * MIB);
+    facts(&story).pipeline.tree.set(20 * MIB);
     story
 }
 
-fn pipeline(story: &Story) -> Arc<PipelineCounters> {
-    story.core.context.shared.board.pipeline()
+fn facts(story: &Story) -> &SharedFacts {
+    story.core.context.shared.board.memory_facts()
 }
 
 fn paths(id: ConnectionId, mib: usize) -> impl Iterator<Item = String> {
@@ -74,12 +78,13 @@ fn restored_watches_that_do_not_fit_close_only_their_own_connection() {
 #[test]
 fn watches_borrow_from_the_tree_and_are_not_closed_for_it_or_for_a_read() {
     let mut story = full_server();
-    pipeline(&story).memory.tree_bytes.set(0);
+    facts(&story).pipeline.tree.set(0);
     watcher(&mut story, 30);
     assert_eq!(story.review_after(0), []);
-    assert!((10..14).contains(&(pipeline(&story).memory.lent_bytes.get() / MIB)));
+    let tree_limit = grant(&facts(&story).read(MemoryBudget::of(64 * MIB))).tree;
+    assert!((7..12).contains(&(tree_limit / MIB)), "{tree_limit}");
     // An Apache leader lets the tree grow all the same.
-    pipeline(&story).memory.tree_bytes.set(20 * MIB);
+    facts(&story).pipeline.tree.set(20 * MIB);
     assert_eq!(story.review_after(0), []);
     let reader = writer_of(&mut story, "/large", 900_000);
     assert_eq!(story.data(reader, "/large").len(), 900_000);
@@ -90,11 +95,11 @@ fn watches_borrow_from_the_tree_and_are_not_closed_for_it_or_for_a_read() {
 /// memory. Or other programs' memory closes a client.
 #[test]
 fn watches_borrow_only_memory_that_the_process_really_has() {
-    for (uncharged_mib, outside_mib, is_closed) in [(20, 0, false), (20, 40, false), (40, 0, true)] {
+    for (server_mib, outside_mib, is_closed) in [(20, 0, false), (20, 40, false), (40, 0, true)] {
         let mut story = full_server();
-        pipeline(&story).memory.tree_bytes.set(0);
-        pipeline(&story).memory.uncharged_bytes.set(uncharged_mib * MIB);
-        pipeline(&story).memory.tmpfs_bytes.set(outside_mib * MIB);
+        facts(&story).pipeline.tree.set(0);
+        facts(&story).pipeline.server.set(server_mib * MIB);
+        facts(&story).container.files.set(outside_mib * MIB);
         let leaker = watcher(&mut story, 30);
         assert_eq!(story.review_after(0), Vec::from_iter(is_closed.then_some(leaker)));
     }
@@ -107,7 +112,7 @@ fn batch_is_refused_only_while_it_does_not_fit() {
     let reader = writer_of(&mut story, "/large", 1_000_000);
     let batch = Request::MultiRead(vec![get("/large", false); 30]);
     for (tree_mib, code) in [(20, ErrorCode::MARSHALLING_ERROR), (0, ErrorCode::OK)] {
-        pipeline(&story).memory.tree_bytes.set(tree_mib * MIB);
+        facts(&story).pipeline.tree.set(tree_mib * MIB);
         story.ask(reader, 3, &batch);
         assert_eq!(story.got(reader)[0].reply(), (3, code));
     }
@@ -122,7 +127,7 @@ fn long_set_watches_is_refused_only_while_it_does_not_fit() {
     let persistent = Vec::from_iter(paths(clients[0], 30).map(Into::into));
     let frame = frame_of(&Request::SetWatches(SetWatchesRequest { persistent, ..Default::default() }));
     for (id, tree_mib, is_served) in [(clients[0], 20, false), (clients[1], 0, true)] {
-        pipeline(&story).memory.tree_bytes.set(tree_mib * MIB);
+        facts(&story).pipeline.tree.set(tree_mib * MIB);
         story.core.received(id, &frame[..100]);
         assert_eq!(story.phase(id) == Phase::Serving, is_served, "with a tree of {tree_mib} MiB");
     }
@@ -170,10 +175,11 @@ fn input_cannot_take_the_pool_from_replies() {
 fn borrowed_memory_is_taken_back_only_from_stalled_clients() {
     let mut story = full_server();
     let ids = fetchers(&mut story, 12);
-    pipeline(&story).memory.tmpfs_bytes.set(60 * MIB);
+    facts(&story).container.files.set(60 * MIB);
+    facts(&story).pipeline.is_full.store(true, Relaxed);
     assert_eq!(story.review_after(10_000), []);
     ids.iter().for_each(|id| _ = story.take_piece(*id, 1000, &mut Vec::new()));
-    pipeline(&story).memory.uncharged_bytes.set(56 * MIB);
+    facts(&story).pipeline.server.set(56 * MIB);
     assert_eq!(story.review_after(5000), []);
     ids[1..].iter().for_each(|id| _ = story.take_piece(*id, 1000, &mut Vec::new()));
     assert_eq!(story.review_after(5000), [ids[0]]);

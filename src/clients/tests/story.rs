@@ -1,11 +1,9 @@
 //! The test fixture: a client core and a scripted pipeline.
 
 use super::*;
+use crate::memory::facts::Charge;
 use crate::{
-    clients::memory::{
-        account::MemoryAccount,
-        ledger::{Charge, SocketMemory},
-    },
+    clients::memory::{account::MemoryAccount, ledger::SocketMemory},
     runtime::clock::ManualTime,
 };
 use zkfast_config::MemoryBudget;
@@ -112,7 +110,13 @@ impl Story {
         let budget = MemoryBudget::of(64 << 20);
         let story = Self::with_lane(1024, |config| config.buffers.budget = budget);
         let context = &story.core.context;
-        let other = MemoryAccount::new(Arc::clone(&context.shared.ledger), 1, budget, context.config.clock);
+        let other = MemoryAccount::new(
+            Arc::clone(&context.shared.ledger),
+            1,
+            budget,
+            context.config.clock,
+            Arc::default(),
+        );
         other.set_charge(Charge { output: other.capacity_bytes() - bytes, ..Charge::default() });
         context.memory.report();
         story

@@ -52,6 +52,8 @@ pub(crate) struct WatchRegistry {
     table: WatchTable,
     /// The memory of the table, bytes.
     bytes: usize,
+    /// The same at the last [`Self::take_freed_bytes`].
+    earlier_bytes: usize,
     /// `maxSessionWatches`.
     per_session: usize,
     refusals: LogThrottle,
@@ -75,6 +77,7 @@ impl WatchRegistry {
             counters,
             table: WatchTable::default(),
             bytes: 0,
+            earlier_bytes: 0,
             per_session: per_session.map_or(usize::MAX, |most| most.get() as usize),
             refusals: LogThrottle::default(),
             watchers: Vec::new(),
@@ -127,6 +130,11 @@ impl WatchRegistry {
 
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// By how much the table has shrunk since the last call.
+    pub(crate) fn take_freed_bytes(&mut self) -> usize {
+        std::mem::replace(&mut self.earlier_bytes, self.bytes).saturating_sub(self.bytes)
     }
 
     pub(crate) fn work_left(&self) -> usize {

@@ -5,7 +5,10 @@
 //! memory has grown by more than the *slack*. It works in idle turns, and keeps pace with the writes in busy
 //! ones. Far from the memory limit, the slack covers the gaps that a snapshot leaves: the next one uses them.
 
-use crate::runtime::memory::{self, ProcessSize};
+use crate::{
+    memory::{Mark, gauge::ProcessSize},
+    runtime::memory,
+};
 use std::cell::Cell;
 use zkfast_config::MemoryBudget;
 use zkfast_tree::{Release, Tree};
@@ -25,10 +28,10 @@ const SLACK_BYTES: u64 = 32 << 20;
 /// A measurement of the process, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::pipeline) struct Usage {
-    /// On a running server, with the reserve for ending its sessions, and with `outside_process`.
+    /// On a running server, with the reserve for ending its sessions, its sockets and its tmpfs files.
     pub(in crate::pipeline) resident: u64,
-    /// The server's sockets, and its files on a tmpfs.
-    pub(in crate::pipeline) outside_process: u64,
+    /// The same without the sockets and files.
+    pub(in crate::pipeline) process: u64,
     /// The estimate of the tree, with the old versions that are kept for pinned readers.
     pub(in crate::pipeline) tree: u64,
     /// The free memory in the tree's heap, and among its ACLs.
@@ -49,7 +52,7 @@ impl Usage {
         let heap = tree.heap_usage();
         Self {
             resident,
-            outside_process: 0,
+            process: resident,
             tree: tree.memory_bytes() + pinned,
             free: heap.free_bytes + tree.acl_gap_bytes(),
             acl_gaps: tree.acl_gap_bytes(),
@@ -67,8 +70,8 @@ impl Usage {
     /// By how much free memory may grow before the server reduces it.
     pub(in crate::pipeline) fn slack(self, budget: MemoryBudget) -> u64 {
         let limit = budget.limit_bytes().unwrap_or(u64::MAX);
-        // The heap's free memory may fill the space up to the high mark.
-        let space = (budget.resident_high_bytes() + self.free).saturating_sub(self.resident);
+        // The heap's free memory may fill the space up to the first mark.
+        let space = (mark(Mark::Return, budget) + self.free).saturating_sub(self.resident);
         (self.tree / 2).max(SLACK_BYTES).min(space).max((limit / 32).min(SLACK_BYTES))
     }
 
@@ -79,7 +82,7 @@ impl Usage {
 
     /// Huge pages are split only close to the memory limit. A small server has none.
     pub(in crate::pipeline) fn release(self, budget: MemoryBudget) -> Release {
-        let is_needed = self.resident >= budget.resident_high_bytes() && self.free >= self.gain_min(budget);
+        let is_needed = self.resident >= mark(Mark::Return, budget) && self.free >= self.gain_min(budget);
         if is_needed || memory::is_small(budget.limit_bytes()) { Release::Pages } else { Release::Regions }
     }
 }
@@ -136,7 +139,7 @@ impl Compactor {
         self.least_free = self.least_free.min(usage.free - usage.acl_gaps);
         let free = usage.free - self.least_free;
         let slack = Usage { free, ..usage }.slack(budget);
-        let is_tight = usage.resident + usage.reserved >= budget.resident_full_bytes();
+        let is_tight = usage.resident + usage.reserved >= mark(Mark::Borrow, budget);
         free > slack || is_tight && applied_bytes - self.applied_bytes >= 2 * slack
     }
 
@@ -162,7 +165,7 @@ impl Compactor {
         }
     }
 
-    /// Does a turn's share of the run, if there is one. Returns whether there was progress, and whether a pass has ended.
+    /// Does a turn's part of the run, if there is one. Returns whether there was progress, and whether a pass has ended.
     pub(in crate::pipeline) fn step(
         &mut self,
         tree: &mut Tree,
@@ -207,8 +210,12 @@ impl Compactor {
 fn outside_heap_max(usage: Usage, budget: MemoryBudget, acl_bytes: u64) -> Option<u64> {
     let room = budget.limit_bytes()?.saturating_sub(usage.resident);
     // Repeated passes must not fill the memory themselves, which would refuse writes.
-    let borrowed = budget.resident_full_bytes().saturating_sub(usage.resident);
+    let borrowed = mark(Mark::Borrow, budget).saturating_sub(usage.resident);
     (acl_bytes > room / 2).then_some(usage.outside_heap + borrowed / 8)
+}
+
+fn mark(mark: Mark, budget: MemoryBudget) -> u64 {
+    mark.of(budget.limit_bytes().unwrap_or(u64::MAX))
 }
 
 fn log_usage(action: &str, usage: Usage) {
@@ -235,7 +242,7 @@ pub(crate) fn compact_during_replays(budget: MemoryBudget) {
     zkfast_storage::upkeep::install(move |tree| {
         let resident = process.resident_bytes();
         LEAST_RESIDENT.set(LEAST_RESIDENT.get().min(resident));
-        if resident < budget.resident_high_bytes().max(LEAST_RESIDENT.get() + limit / 64) {
+        if resident < mark(Mark::Return, budget).max(LEAST_RESIDENT.get() + limit / 64) {
             return;
         }
         for _ in 0..PASSES_MAX {

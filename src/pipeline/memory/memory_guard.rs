@@ -4,14 +4,19 @@
 //! has. A follower must apply whatever is committed, so it [reports](super::report) its limit to the leader.
 //! An observer's limit refuses nothing.
 //!
-//! A server's limit is the tree's share. It is lower while watches use a part of that share, and while the
-//! [gauge](super::gauge) shows a full memory.
+//! A server's own limit is that of its [grant](crate::memory::grant).
 
 use super::{
     quorum::{QuorumLimits, VoterReports, WriteSums, lock_bytes},
     report::MemoryReport,
 };
-use crate::metrics::PipelineCounters;
+use crate::{
+    memory::{
+        facts::{Facts, SharedFacts},
+        grant::grant,
+    },
+    metrics::PipelineCounters,
+};
 use std::{borrow::Cow, sync::Arc};
 use zkfast_config::MemoryBudget;
 use zkfast_tree::Tree;
@@ -19,9 +24,6 @@ use zkfast_wire::{ErrorCode, Request, ServerId};
 
 /// The error code of a refused write.
 pub(in crate::pipeline) const REFUSAL: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
-
-/// A smaller tree is not the cause of a full memory, so it may still grow.
-const LOWERED_BYTES_MIN: u64 = 4 << 20;
 
 /// The longest value of a znode that counts as a lock.
 const LOCK_DATA_BYTES_MAX: usize = 1024;
@@ -54,6 +56,7 @@ pub(in crate::pipeline) struct MemoryGuard {
     /// Whether the log shows that this full tree refuses locks too.
     are_locks_reported: bool,
     next_warning_ms: u64,
+    facts: Arc<SharedFacts>,
     counters: Arc<PipelineCounters>,
 }
 
@@ -75,6 +78,7 @@ impl MemoryGuard {
             is_reported_full: false,
             are_locks_reported: false,
             next_warning_ms: 0,
+            facts: Arc::clone(&counters.memory_facts),
             counters,
         };
         this.set_budget(budget);
@@ -86,23 +90,21 @@ impl MemoryGuard {
         self.budget = budget;
         self.own.share = budget.limit_bytes().map(|_| budget.tree_bytes());
         self.limits.next_limit = 0;
-        self.counters.memory.limit_bytes.set(budget.limit_bytes().unwrap_or(0));
+        self.facts.pipeline.limit.set(budget.limit_bytes().unwrap_or(0));
         self.counters.memory.tree_limit_bytes.set(self.own.share.unwrap_or(0));
     }
 
-    /// Takes the results of this server's measurement: the gauge's limit for the tree, and the brake's
-    /// credit.
+    /// Renews this server's own report, with the brake's `credit`.
     pub(in crate::pipeline) fn note_own(
         &mut self,
-        by_gauge: Option<u64>,
+        tree_bytes: u64,
         credit: Option<u64>,
         sums: WriteSums,
         now_ms: u64,
     ) {
-        let lent = self.counters.memory.lent_bytes.get();
-        let by_watches = self.budget.tree_bytes().saturating_sub(lent);
-        let lowered = by_watches.min(by_gauge.unwrap_or(u64::MAX)).max(LOWERED_BYTES_MIN);
-        self.own.lowered = (lent > 0 || by_gauge.is_some()).then_some(lowered);
+        self.facts.pipeline.tree.set(tree_bytes);
+        let granted = grant(&self.facts.read(self.budget)).tree;
+        self.own.lowered = (granted < self.budget.tree_bytes()).then_some(granted);
         self.own.credit = credit;
         self.voters.note(self.me, self.own, sums, now_ms);
     }
@@ -145,7 +147,7 @@ impl MemoryGuard {
             self.say == Say::Decides && self.is_reported_full && tree_bytes >= self.limits.lock_limit;
         if are_refused && !std::mem::replace(&mut self.are_locks_reported, true) {
             log::warn!(
-                "the tree of {} MiB is far above its limit, so locks and elections are refused too. No data is lost. \
+                "the tree of {} MiB has no room for locks either, so locks and elections are refused too. No data is lost. \
                  Delete znodes, raise the limit, or start the voters that have more memory",
                 tree_bytes >> 20
             );
@@ -178,10 +180,11 @@ impl MemoryGuard {
         self.counters.memory.low.set((self.is_reported_full && !is_outvoted).into());
     }
 
-    /// Whether the tree has reached memory that this server's watches and connections use.
-    pub(in crate::pipeline) fn are_watches_in_the_way(&self, tree_bytes: u64) -> bool {
-        let lent = self.counters.memory.lent_bytes.get();
-        lent > 0 && tree_bytes + lent >= self.budget.tree_bytes()
+    /// Whether the tree has grown past this server's limit, into memory that its watches use.
+    pub(in crate::pipeline) fn are_watches_in_the_way(&self) -> bool {
+        let facts = self.facts.read(self.budget);
+        let granted = grant(&facts);
+        facts.tree >= granted.tree && facts.clients.watches as u64 > granted.watches
     }
 
     pub(in crate::pipeline) const fn limits(&self) -> &QuorumLimits {
@@ -225,7 +228,7 @@ impl MemoryGuard {
     /// most bytes of writes that may be in flight: more would take the room for locks before any is refused.
     pub(in crate::pipeline) fn watch_tree(&mut self, tree_bytes: u64) -> u64 {
         let limit_bytes = if self.say == Say::Observes { u64::MAX } else { self.limits.tree_limit };
-        self.counters.memory.tree_bytes.set(tree_bytes);
+        self.facts.pipeline.tree.set(tree_bytes);
         self.is_full = tree_bytes >= limit_bytes;
         let is_reported_full =
             self.is_full || self.is_reported_full && tree_bytes >= limit_bytes - limit_bytes / 32;
@@ -246,12 +249,12 @@ impl MemoryGuard {
             return log::info!("memory is available again: all writes are accepted");
         }
         let is_own = self.own.lowered.or(self.own.share) == Some(self.limits.tree_limit);
-        let lent = self.counters.memory.lent_bytes.get();
-        if is_own && lent > 0 && tree_bytes < self.budget.tree_bytes() {
+        let by_watches = grant(&Facts { is_full: false, ..self.facts.read(self.budget) }).tree;
+        if is_own && (by_watches..self.budget.tree_bytes()).contains(&tree_bytes) {
             log::warn!(
                 "the watches and connections of this server take {} MiB of the tree's share. No data is lost. Close the \
                  session with the most watches, or raise the memory limit",
-                lent >> 20
+                (self.budget.tree_bytes() - by_watches).div_ceil(1 << 20)
             );
         }
         let exception = match self.say {

@@ -1,8 +1,6 @@
-//! Keeps the tree and its old versions within the memory limit.
+//! Keeps the tree and its old versions within the limits that [`crate::memory`] grants.
 
-pub(super) mod brake;
 pub(super) mod compaction;
-pub(super) mod gauge;
 pub(super) mod memory_guard;
 pub(super) mod quorum;
 pub(super) mod readers;

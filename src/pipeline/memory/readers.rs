@@ -1,12 +1,18 @@
-//! Accounts for the memory retained for readers of the tree, and detects stalled helper threads.
+//! Applies the [brake](crate::memory::brake) to the readers of the tree, and detects stalled helper threads.
 //!
 //! A helper, such as a snapshot writer, is idle while it waits for I/O, and then holds no references. A helper that
 //! loses its CPU in the middle of a chunk may hold any version, so none can be freed. Beyond a budget the pipeline
 //! waits for the helper, which also frees a CPU for it.
 
-use crate::runtime::messages::Step;
-use zkfast_tree::{Answer, Applied, Change, Tree};
-use zkfast_wire::OpCode;
+use crate::{
+    memory::{
+        brake::{Brake, Moment, Verdict},
+        gauge::{Measurement, TreeMemory},
+    },
+    runtime::messages::Step,
+};
+use zkfast_tree::{Answer, Applied, Change, Pin, Tree};
+use zkfast_wire::{OpCode, Zxid};
 
 /// The number of checks while transactions fill the readers' budget once.
 pub(in crate::pipeline) const CHECKS_PER_BUDGET: u64 = 32;
@@ -29,6 +35,84 @@ pub(in crate::pipeline) fn kept_bytes(record_bytes: usize, applied: &Applied) ->
 #[inline]
 pub(in crate::pipeline) const fn kept_for_changes(record_bytes: usize, changes: usize) -> u64 {
     (2 * record_bytes + size_of::<Step>() + changes * (size_of::<Change>() + 100)) as u64
+}
+
+/// The brake, applied to the pinned readers of a tree.
+#[derive(Debug, Default)]
+pub(in crate::pipeline) struct PinnedReaders {
+    pub(in crate::pipeline) brake: Brake,
+    /// Whether the log shows that writes wait for the present snapshot.
+    is_logged: bool,
+}
+
+impl PinnedReaders {
+    /// Follows a measurement. Writes wait up to `stall_ms_max` for a reader that makes no progress.
+    pub(in crate::pipeline) fn step(
+        &mut self,
+        size: Measurement,
+        tree: &Tree,
+        stall_ms_max: u64,
+        now: Moment,
+    ) {
+        let needed = tree.pins().filter(|pin| !pin.is_optional());
+        let slowest = needed.min_by(|one, other| one.progress().total_cmp(&other.progress()));
+        self.is_logged &= slowest.is_some();
+        let retained = tree.pins().map(Pin::retained_bytes).sum();
+        let memory = TreeMemory { live: tree.memory_bytes(), retained, gaps: tree.heap_usage().free_bytes };
+        let verdict = self.brake.step(size, memory, slowest.map(Pin::progress), now);
+        if verdict == Verdict::Continue || cancel_optional_readers(size, tree) {
+            return;
+        }
+        let (Verdict::Short { stalled_ms }, Some(reader)) = (verdict, slowest) else { return };
+        if stalled_ms >= stall_ms_max {
+            log::warn!(
+                "cancelling a snapshot of {}: it has made no progress for {stalled_ms} ms, writes wait for it, and {}. No \
+                 data is lost. It will be tried again; check the disk and the links to the learners",
+                Zxid(reader.view()),
+                size.describe()
+            );
+            return reader.cancel();
+        }
+        tree.pins().for_each(Pin::hurry);
+        if !std::mem::replace(&mut self.is_logged, true) {
+            log::warn!(
+                "writes are slowed until the snapshot of {} is complete, or other voters go on without this server: \
+                 {}. No data is lost. If this repeats, raise the memory limit, or check the disk and the links to the learners",
+                Zxid(reader.view()),
+                size.describe()
+            );
+        }
+    }
+}
+
+/// For a member that [is overrun](Brake::is_overrun), and for which the writes do not slow down. If it
+/// stopped reading, it would lose its clients and leave the quorum.
+#[cold]
+pub(in crate::pipeline) fn cancel_overrun_readers(tree: &Tree) {
+    for pin in tree.pins() {
+        log::warn!(
+            "cancelling a snapshot of {}: its old versions have filled the memory, and the ensemble does not slow its \
+             writes for this server. No data is lost. It will be tried again; check the disk, or raise the memory limit",
+            Zxid(pin.view())
+        );
+        pin.cancel();
+    }
+}
+
+/// Cancels the optional readers that retain anything. Returns whether there were any.
+fn cancel_optional_readers(size: Measurement, tree: &Tree) -> bool {
+    let holders = Vec::from_iter(tree.pins().filter(|pin| pin.is_optional() && pin.retained_bytes() > 0));
+    for pin in &holders {
+        log::warn!(
+            "cancelling a backup, an export or an observer's snapshot of {}: it is read so slowly that it retains \
+             {} MiB of old versions, and {}. No data is lost. Its reader gets an error",
+            Zxid(pin.view()),
+            pin.retained_bytes().div_ceil(1 << 20),
+            size.describe()
+        );
+        pin.cancel();
+    }
+    !holders.is_empty()
 }
 
 /// The result of the last check of the helpers. Byte counts are sums of [`kept_bytes`] since the start.

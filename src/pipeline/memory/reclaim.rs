@@ -5,15 +5,19 @@
 //! [`Brake`].
 
 use super::{
-    brake::{Brake, Moment},
     compaction::{Compactor, Usage},
-    gauge::MemoryGauge,
+    readers::PinnedReaders,
 };
 use crate::{
+    memory::{
+        Mark,
+        brake::{Brake, Moment},
+        gauge::{MemoryGauge, TreeMemory},
+    },
     pipeline::context::TurnContext,
     runtime::{clock::Clock, memory},
 };
-use zkfast_tree::{Release, Tree};
+use zkfast_tree::{Release, Tree, TreeCounts};
 
 /// Steps of [`Tree::reclaim`] in one turn. They delay a request by about 100 microseconds.
 const STEPS_PER_TURN: usize = 1024;
@@ -74,7 +78,7 @@ pub(in crate::pipeline) struct Reclaimer {
     has_become_quiet: bool,
     compactor: Compactor,
     gauge: MemoryGauge,
-    brake: Brake,
+    readers: PinnedReaders,
 }
 
 impl Reclaimer {
@@ -85,13 +89,13 @@ impl Reclaimer {
     /// The tree was replaced.
     pub(in crate::pipeline) fn note_new_tree(&mut self) {
         self.compactor = Compactor::default();
-        self.brake = Brake::default();
+        self.readers = PinnedReaders::default();
         self.next_measurement = (0, 0);
     }
 
     /// Whether writes must wait for compaction, or for a reader to end.
     pub(in crate::pipeline) fn is_behind(&self) -> bool {
-        self.compactor.is_behind() || self.brake.is_overrun()
+        self.compactor.is_behind() || self.brake().is_overrun()
     }
 
     pub(in crate::pipeline) const fn gauge(&self) -> &MemoryGauge {
@@ -99,7 +103,7 @@ impl Reclaimer {
     }
 
     pub(in crate::pipeline) const fn brake(&self) -> &Brake {
-        &self.brake
+        &self.readers.brake
     }
 
     /// In every turn. Returns whether it has measured the process, which it does a few times a second.
@@ -128,23 +132,26 @@ impl Reclaimer {
         context.counters.memory.pinned_bytes.set(tree.pins().map(|pin| pin.retained_bytes()).sum());
         // The client cores free the records.
         memory::reuse_freed();
-        let mut usage = self.gauge.usage(context, tree);
+        let mut usage = self.usage(context, tree);
         self.trimmed.0 = self.trimmed.0.min(usage.overhead());
         // Each thread's allocator retains freed memory.
         let excess_max = usage.slack(budget).min(limit / 32);
         let has_excess = usage.resident > 0 && usage.overhead() - self.trimmed.0 > excess_max as i64;
-        let is_high = usage.resident >= budget.resident_high_bytes();
-        if is_high && has_excess || self.brake.credit() == Some(0) {
+        let is_high = usage.resident >= Mark::Return.of(limit);
+        if is_high && has_excess || self.brake().credit() == Some(0) {
             // It cannot wait, or the writes wait anyway.
             self.next_give_back_ms = 0;
         }
         let is_urgent = is_high || has_excess && now_ms >= self.trimmed.1 + TRIM_MS;
         if self.give_back(tree, is_urgent, is_settled, context.clock) {
             self.begin_release(tree, usage.release(budget));
-            usage = self.gauge.usage(context, tree);
+            usage = self.usage(context, tree);
             self.trimmed = (usage.overhead(), now_ms);
         }
-        let size = self.gauge.record(context, tree, usage);
+        let live = tree.memory_bytes();
+        let memory = TreeMemory { live, retained: usage.tree.saturating_sub(live), gaps: usage.free };
+        let size =
+            self.gauge.record(&context.memory, (budget, context.is_member()), usage.process, memory, now_ms);
 
         let is_quiet = !self.compactor.is_running() && std::mem::take(&mut self.has_become_quiet);
         let usage = Usage { reserved: size.reserved_bytes, ..usage };
@@ -154,12 +161,24 @@ impl Reclaimer {
 
         // `applied_bytes` counts each record twice.
         let moment = Moment { now_ms, written_bytes: applied_bytes / 2 };
-        self.brake.step(size, tree, context.sync_limit_ms, moment);
+        self.readers.step(size, tree, context.sync_limit_ms, moment);
         let portion = size.limit_bytes / 128;
-        self.next_measurement = match self.brake.credit() {
+        self.next_measurement = match self.brake().credit() {
             Some(credit) if credit < portion => (now_ms + BRAKED_MEASURE_MS, applied_bytes + credit.max(1)),
             Some(_) | None => (now_ms + MEASURE_MS, applied_bytes + portion),
         };
+    }
+
+    /// Reads the size of the process. That of its sockets and files is up to 1 s old.
+    fn usage(&self, context: &TurnContext, tree: &Tree) -> Usage {
+        // A simulation must not depend on the size of the process that runs it.
+        let resident = if context.clock.manual_time().is_none() { self.gauge.resident_bytes() } else { 0 };
+        let process = if resident > 0 { resident + closing_bytes(tree) } else { 0 };
+        context.memory.pipeline.process.set(context.budget.limit_bytes().map_or(0, |_| process));
+        // In a host program, the size of the process is not the server's.
+        let process = if memory::is_left_to_host() { 0 } else { process };
+        let outside = if process > 0 { context.memory.outside_bytes() } else { 0 };
+        Usage { process, ..Usage::of(process + outside, tree) }
     }
 
     fn begin_release(&mut self, tree: &mut Tree, release: Release) {
@@ -173,8 +192,8 @@ impl Reclaimer {
 
     /// Releases the memory that is free already, and compacts the tree if that frees enough more.
     fn begin_pass(&mut self, context: &TurnContext, tree: &mut Tree, applied_bytes: u64) {
-        self.begin_release(tree, self.gauge.usage(context, tree).release(context.budget));
-        let usage = self.gauge.usage(context, tree);
+        self.begin_release(tree, self.usage(context, tree).release(context.budget));
+        let usage = self.usage(context, tree);
         self.compactor.begin_pass(tree, usage, context.budget, applied_bytes);
     }
 
@@ -188,7 +207,7 @@ impl Reclaimer {
     ) -> bool {
         let (has_progress, is_pass_over) = self.compactor.step(tree, applied_bytes, is_idle);
         if has_progress && self.compactor.may_outgrow_limit() {
-            let usage = self.gauge.usage(context, tree);
+            let usage = self.usage(context, tree);
             self.compactor.limit_growth(tree, usage);
         }
         if is_pass_over {
@@ -263,6 +282,12 @@ impl Reclaimer {
             clock.now_ms() + (clock.now_ns() - begun_ns) * GIVE_BACK_TIME_DIVISOR / 1_000_000;
         true
     }
+}
+
+/// The memory that ending all sessions would need. It counts as used, because the end of a session is one
+/// transaction, which cannot be refused.
+fn closing_bytes(tree: &Tree) -> u64 {
+    TreeCounts { ephemerals: tree.ephemerals_count() as u64, ..TreeCounts::default() }.memory_bytes()
 }
 
 fn release(tree: &mut Tree, is_settled: bool) {

@@ -4,7 +4,7 @@
 //!
 //! | shortage | the member | and returns |
 //! |---|---|---|
-//! | Watches use the tree's share. | closes their largest holders (`clients/eviction.rs`) | |
+//! | Watches use the tree's share. | closes their largest holders (`clients/memory/eviction.rs`) | |
 //! | A snapshot's old versions fill the memory. | cancels the snapshot | |
 //! | The same again, on a voter. | leaves | when the snapshot is complete |
 //! | The tree or the process is about to pass the limit. | leaves | when the leader's tree fits |
@@ -20,7 +20,7 @@ use crate::{
     peers::PeerLinks,
     pipeline::{
         context::TurnContext,
-        memory::{brake, quorum::VALID_MS},
+        memory::{quorum::VALID_MS, readers},
         options::LogDisk,
         owners::Owners,
         replication::Replication,
@@ -71,10 +71,9 @@ fn accepted_bytes_max(budget: MemoryBudget) -> u64 {
 /// Beyond this size of the tree, the kernel would kill this server. The size is an estimate, so a tree like
 /// the one that it already holds always counts as fitting.
 fn loadable_bytes_max(context: &TurnContext) -> u64 {
-    let memory = &context.counters.memory;
-    match memory.container_bytes.get() {
+    match context.memory.container.limit.get() {
         0 => u64::MAX,
-        bytes => bytes.max(memory.tree_bytes.get() / 16 * 17),
+        bytes => bytes.max(context.memory.pipeline.tree.get() / 16 * 17),
     }
 }
 
@@ -114,8 +113,8 @@ impl<L: PeerLinks> Peers<L> {
             false => !is_voter || context.now_ms < self.capacity.excused_until_ms && can_others_serve,
         };
         store.memory.publish_state(!role.is_leader() && (is_excused || self.has_left()));
-        let must_shed = is_excused && store.memory.are_watches_in_the_way(state.tree().memory_bytes());
-        context.counters.memory.sheds_watches_ms.set(if must_shed { context.now_ms } else { 0 });
+        let must_shed = is_excused && store.memory.are_watches_in_the_way();
+        context.memory.pipeline.sheds_watches_ms.set(if must_shed { context.now_ms } else { 0 });
         if must_shed {
             clients.fanout.wake_all();
         }
@@ -149,7 +148,7 @@ impl<L: PeerLinks> Peers<L> {
         let shortage = if state.is_overrun() && is_unbraked {
             let is_repeated = std::mem::replace(&mut self.capacity.cancelled_after, newest) == newest;
             if !(is_repeated && is_excused && is_voter) {
-                brake::cancel_overrun_readers(state.tree());
+                readers::cancel_overrun_readers(state.tree());
                 return None;
             }
             MemoryShortage::Snapshot
@@ -312,7 +311,7 @@ impl<L: PeerLinks> Peers<L> {
             Packet::Diff { .. } | Packet::Trunc { .. } | Packet::Snap { .. }
                 if self.is_finishing_snapshot() =>
             {
-                brake::cancel_overrun_readers(store.state.tree());
+                readers::cancel_overrun_readers(store.state.tree());
                 self.set_shortage(None);
                 return Interception::None;
             }

@@ -3,12 +3,10 @@
 //!
 //! Requests that are not admitted stay in their lanes, and the client cores stop reading their sockets.
 
+use crate::memory::brake::queued_bytes_max;
 use crate::{
     metrics::LinkMetrics,
-    pipeline::memory::{
-        brake::queued_bytes_max,
-        quorum::{VALID_MS, WriteSums},
-    },
+    pipeline::memory::quorum::{VALID_MS, WriteSums},
 };
 use std::collections::VecDeque;
 use zkfast_config::{MemoryBudget, limits};

@@ -24,6 +24,7 @@ use super::{
 use crate::runtime::messages::ReplyAddress;
 use bytes::Bytes;
 use state::{Proposal, StateMachine};
+use std::sync::atomic::Ordering::Relaxed;
 use zkfast_tree::{Ask, Draft};
 use zkfast_wire::{Ensemble, Id, OpCode, Request, ServerId, ServerLines, SessionId, TxnHeader, Zxid};
 use zkfast_zab::Event;
@@ -122,13 +123,13 @@ impl ReplicatedStore {
         admission.release(state.last_ordered(), state.last_applied());
         let (has_measured, tree_bytes) = (state.watch_memory(context), state.tree().memory_bytes());
         if has_measured || memory.is_due(tree_bytes) {
-            let by_gauge = state.gauge().tree_bytes_max(state.tree());
-            memory.note_own(by_gauge, state.credit(), admission.sums(), context.now_ms);
+            memory.note_own(tree_bytes, state.credit(), admission.sums(), context.now_ms);
             self.judge_memory(context, is_leader, None);
         }
-        let braking = self.admission.is_braking(context.now_ms).into();
-        if context.counters.memory.braking.get() != braking {
-            context.counters.memory.braking.set(braking);
+        let (published, is_braking) =
+            (&context.memory.pipeline.is_braking, self.admission.is_braking(context.now_ms));
+        if published.load(Relaxed) != is_braking {
+            published.store(is_braking, Relaxed);
         }
         self.admission.set_room(self.memory.watch_tree(tree_bytes));
         has_measured

@@ -4,13 +4,13 @@
 
 use super::{pending::PendingTransactions, used_up_counters::UsedUpCounters};
 use crate::{
+    memory::gauge::MemoryGauge,
     metrics::{PipelineCounters, limited::Limited},
     pipeline::{
         context::TurnContext,
         disk::snapshots::Snapshots,
         fatal::end_process,
         memory::{
-            gauge::MemoryGauge,
             memory_guard::REFUSAL,
             readers::{HelperWatch, kept_bytes, kept_for_changes},
             reclaim::Reclaimer,
@@ -524,7 +524,7 @@ impl StateMachine {
         self.reclaimer.gauge()
     }
 
-    /// See [`Brake::credit`](crate::pipeline::memory::brake::Brake::credit).
+    /// See [`Brake::credit`](crate::memory::brake::Brake::credit).
     pub(in crate::pipeline) const fn credit(&self) -> Option<u64> {
         self.reclaimer.brake().credit()
     }

@@ -1,12 +1,12 @@
 //! Which writes the memory limit refuses, and what happens to readers that retain too much.
 
 use super::fixture::{Fixture, author, zxid};
+use crate::memory::{brake::Moment, gauge::Measurement};
 use crate::pipeline::{
     memory::{
-        brake::{Brake, Moment},
-        gauge::{Measurement, MemoryGauge},
         memory_guard::{MemoryGuard, REFUSAL, Say},
         quorum::WriteSums,
+        readers::PinnedReaders,
         report::MemoryReport,
     },
     store::state::Proposal,
@@ -179,17 +179,17 @@ fn size_with_readers(percent: u64, tree: &Tree) -> Measurement {
 /// Danger: a backup slows the writes, fills the memory, or is cancelled although that frees nothing.
 #[test]
 fn backup_is_cancelled_only_when_its_versions_have_used_the_free_memory() {
-    let (mut tree, mut brake) = (filled(), Brake::default());
+    let (mut tree, mut readers) = (filled(), PinnedReaders::default());
     let mut backup = tree.snapshot();
     backup.make_optional();
     let mut step = |tree: &Tree, percent| {
-        brake.step(size(percent), tree, SYNC_LIMIT_MS, at(0));
-        assert_eq!(brake.credit(), None);
+        readers.step(size(percent), tree, SYNC_LIMIT_MS, at(0));
+        assert_eq!(readers.brake.credit(), None);
         tree.pins().count()
     };
     assert_eq!(step(&tree, 99), 1, "it retains nothing");
     rewrite(&mut tree, 0..50);
-    assert_eq!([88, 89].map(|percent| step(&tree, percent)), [1, 0]);
+    assert_eq!([89, 90].map(|percent| step(&tree, percent)), [1, 0]);
     tree.settle();
     assert_eq!(tree.waiting_count(), 0, "its old versions are freed while it still exists");
     assert!(!backup.next_chunk(&mut Vec::new()));
@@ -202,25 +202,25 @@ fn backup_is_cancelled_only_when_its_versions_have_used_the_free_memory() {
 fn writes_keep_pace_with_a_slow_snapshot() {
     // Also when other memory has already passed the mark, or is full.
     for percent in [75, 85, 90] {
-        let (mut tree, mut brake) = (filled(), Brake::default());
+        let (mut tree, mut readers) = (filled(), PinnedReaders::default());
         (100..300).for_each(|number| write(&mut tree, &create(format!("/{number}"), VALUE.len(), None)));
         let mut snapshot = tree.snapshot();
         // The writer begins at the end of the tree, so each write retains a version.
         let (mut numbers, mut now, mut late_writes) = ((0..300).rev(), at(0), 0);
         while snapshot.next_chunk(&mut Vec::new()) {
             now.now_ms += 200;
-            brake.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now);
-            while brake.credit() != Some(0)
+            readers.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now);
+            while readers.brake.credit() != Some(0)
                 && let Some(number) = numbers.next()
             {
                 rewrite(&mut tree, number..=number);
                 now.written_bytes += VALUE.len() as u64;
                 late_writes += usize::from(now.now_ms > SYNC_LIMIT_MS);
-                brake.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now);
+                readers.step(size_with_readers(percent, &tree), &tree, SYNC_LIMIT_MS, now);
             }
             let bytes = size_with_readers(percent, &tree).bytes;
             assert!(bytes < size((percent + 10).min(95)).bytes, "{percent} %: {bytes}");
-            assert!(snapshot.is_hurried() && !brake.is_overrun());
+            assert!(snapshot.is_hurried() && !readers.brake.is_overrun());
         }
         verify_content(&snapshot).expect("it is complete");
         assert!(late_writes >= 5, "{percent} %: {late_writes} writes");
@@ -230,16 +230,16 @@ fn writes_keep_pace_with_a_slow_snapshot() {
 /// Danger: all writes and new sessions stand still while a slow disk flushes a part of the snapshot.
 #[test]
 fn small_writes_trickle_between_two_steps_of_a_snapshot() {
-    let (mut tree, mut brake, mut now) = (filled(), Brake::default(), at(0));
+    let (mut tree, mut readers, mut now) = (filled(), PinnedReaders::default(), at(0));
     let _snapshot = tree.snapshot();
-    brake.step(size(85), &tree, SYNC_LIMIT_MS, now);
+    readers.step(size(85), &tree, SYNC_LIMIT_MS, now);
     rewrite(&mut tree, 0..50);
     for second in 0..5 {
         let before = now.written_bytes;
         for _ in 0..50 {
             now.now_ms += 20;
-            brake.step(size(92), &tree, SYNC_LIMIT_MS, now);
-            now.written_bytes += if brake.credit() > Some(0) { 10_000 } else { 0 };
+            readers.step(size(92), &tree, SYNC_LIMIT_MS, now);
+            now.written_bytes += if readers.brake.credit() > Some(0) { 10_000 } else { 0 };
         }
         assert!((50_000..=80_000).contains(&(now.written_bytes - before)), "second {second}: {now:?}");
     }
@@ -249,16 +249,16 @@ fn small_writes_trickle_between_two_steps_of_a_snapshot() {
 /// sessions stand still until it ends.
 #[test]
 fn progress_earns_credit_after_the_room_is_overdrawn() {
-    let (mut tree, mut brake) = (filled(), Brake::default());
+    let (mut tree, mut readers) = (filled(), PinnedReaders::default());
     let mut snapshot = tree.snapshot();
-    brake.step(size(86), &tree, SYNC_LIMIT_MS, at(0));
+    readers.step(size(86), &tree, SYNC_LIMIT_MS, at(0));
     // As on a follower whose leader had already sent them.
     rewrite(&mut tree, 40..100);
     let (mut numbers, mut has_credit) = ((0..40).rev(), Vec::new());
     while snapshot.next_chunk(&mut Vec::new()) {
-        brake.step(size(92), &tree, SYNC_LIMIT_MS, at(0));
-        has_credit.push(brake.credit() > Some(0));
-        if brake.credit() > Some(0) {
+        readers.step(size(92), &tree, SYNC_LIMIT_MS, at(0));
+        has_credit.push(readers.brake.credit() > Some(0));
+        if readers.brake.credit() > Some(0) {
             rewrite(&mut tree, numbers.next().into_iter());
         }
     }
@@ -269,70 +269,31 @@ fn progress_earns_credit_after_the_room_is_overdrawn() {
 /// Danger: writes wait for ever for a snapshot whose disk hangs, or a backup outlasts the snapshot.
 #[test]
 fn snapshot_without_progress_is_cancelled_after_the_backup_and_sync_limit() {
-    let (mut tree, mut brake) = (filled(), Brake::default());
+    let (mut tree, mut readers) = (filled(), PinnedReaders::default());
     let (backup, _snapshot) = (tree.snapshot(), tree.snapshot());
     backup.make_optional();
-    brake.step(size(80), &tree, SYNC_LIMIT_MS, at(0));
+    readers.step(size(80), &tree, SYNC_LIMIT_MS, at(0));
     rewrite(&mut tree, 0..60);
-    for (now_ms, readers) in [(1, vec![false]), (SYNC_LIMIT_MS - 1, vec![false]), (SYNC_LIMIT_MS, vec![])] {
-        brake.step(size(96), &tree, SYNC_LIMIT_MS, at(now_ms));
-        assert_eq!(Vec::from_iter(tree.pins().map(|pin| pin.is_optional())), readers, "{now_ms}");
-        assert_eq!(brake.credit(), Some(0));
-        assert!(now_ms > 1 || brake.is_overrun(), "the writes have ignored their credit");
+    for (now_ms, left) in [(1, vec![false]), (SYNC_LIMIT_MS - 1, vec![false]), (SYNC_LIMIT_MS, vec![])] {
+        readers.step(size(96), &tree, SYNC_LIMIT_MS, at(now_ms));
+        assert_eq!(Vec::from_iter(tree.pins().map(|pin| pin.is_optional())), left, "{now_ms}");
+        assert_eq!(readers.brake.credit(), Some(0));
+        assert!(now_ms > 1 || readers.brake.is_overrun(), "the writes have ignored their credit");
     }
-    brake.step(size(89), &tree, SYNC_LIMIT_MS, at(SYNC_LIMIT_MS));
-    assert!(brake.credit().is_none() && !brake.is_overrun());
+    readers.step(size(89), &tree, SYNC_LIMIT_MS, at(SYNC_LIMIT_MS));
+    assert!(readers.brake.credit().is_none() && !readers.brake.is_overrun());
 }
 
 /// Danger: the deletes that would free a full server wait for its snapshot.
 #[test]
 fn deletes_use_no_credit() {
-    let (mut tree, mut brake) = (filled(), Brake::default());
+    let (mut tree, mut readers) = (filled(), PinnedReaders::default());
     let _snapshot = tree.snapshot();
     for number in 0..100 {
-        brake.step(size(91), &tree, SYNC_LIMIT_MS, at(0));
-        assert!(brake.credit() > Some(0), "delete {number}");
+        readers.step(size(91), &tree, SYNC_LIMIT_MS, at(0));
+        assert!(readers.brake.credit() > Some(0), "delete {number}");
         write(&mut tree, &delete(format!("/{number}")));
         tree.settle();
-    }
-}
-
-/// Danger: growth is refused too early or for good, or files on a tmpfs stop a member.
-#[test]
-fn gauge_is_full_from_90_percent() {
-    let (tree, mut gauge) = (author(), MemoryGauge::default());
-    for (percent, is_full) in [(89, false), (90, true), (89, true), (88, false), (96, true)] {
-        gauge.note(size(percent), 0, &tree, 0);
-        assert_eq!(
-            (gauge.tree_bytes_max(&tree).is_some(), gauge.is_exhausted()),
-            (is_full, percent > 95),
-            "{percent} %"
-        );
-    }
-    gauge.note(Measurement { outside_bytes: 20 * MIB, ..size(96) }, 0, &tree, 0);
-    assert!(gauge.tree_bytes_max(&tree).is_some() && !gauge.is_exhausted());
-}
-
-/// Danger: creates fail now and then although the tree is below its share, because a burst of writes or a
-/// snapshot takes memory for a moment.
-#[test]
-fn neither_a_short_peak_nor_old_versions_fill_the_tree() {
-    let (tree, mut gauge) = (author(), MemoryGauge::default());
-    for (now_ms, percent, old_percent, is_full) in [
-        (0, 85, 0, false),
-        (100, 92, 0, false),
-        (200, 85, 0, false),
-        (9000, 93, 8, false),
-        (9100, 96, 0, true),
-        (9200, 85, 0, false),
-        (20_000, 91, 0, true),
-        (20_100, 100, 20, true),
-    ] {
-        let with_reserve = Measurement { reserved_bytes: size(10).bytes, ..size(percent - 10) };
-        let old_bytes = size(old_percent).bytes;
-        let measured = gauge.without_peaks(with_reserve, old_bytes, now_ms);
-        gauge.note(measured, old_bytes, &tree, now_ms);
-        assert_eq!(gauge.tree_bytes_max(&tree).is_some(), is_full, "at {now_ms} ms");
     }
 }
 
@@ -366,8 +327,10 @@ fn small_ephemerals_and_containers_fit_into_a_full_tree() {
 /// for 0.
 #[test]
 fn report_survives_its_encoding() {
-    let (mut follower, mut data) = (guard(BUDGET), BytesMut::new());
-    follower.note_own(Some(0), Some(1), WriteSums::default(), 0);
+    let counters = Arc::<crate::metrics::PipelineCounters>::default();
+    counters.memory_facts.pipeline.is_full.store(true, std::sync::atomic::Ordering::Relaxed);
+    let (mut follower, mut data) = (MemoryGuard::new(ServerId(0), BUDGET, counters), BytesMut::new());
+    follower.note_own(0, Some(1), WriteSums::default(), 0);
     follower.report().put(&mut data);
     put_touch(SessionId(7), 4000, &mut data);
     let expected = MemoryReport { share: Some(20 * MIB), lowered: Some(4 * MIB), credit: Some(1024) };

@@ -8,13 +8,14 @@ use super::{
 
 /// Each module of the server, and the modules that it may import.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("metrics", &[]),
-    ("runtime", &["metrics"]),
+    ("memory", &[]),
+    ("metrics", &["memory"]),
+    ("runtime", &["metrics", "memory"]),
     ("peers", &["runtime", "metrics"]),
-    ("clients", &["runtime", "metrics"]),
-    ("pipeline", &["peers", "runtime", "metrics"]),
+    ("clients", &["runtime", "metrics", "memory"]),
+    ("pipeline", &["peers", "runtime", "metrics", "memory"]),
     ("admin", &["runtime", "metrics"]),
-    ("startup", &["admin", "pipeline", "clients", "peers", "runtime", "metrics"]),
+    ("startup", &["admin", "pipeline", "clients", "peers", "runtime", "metrics", "memory"]),
 ];
 
 /// The places in `src/` that may import the tools: the command's entry point, and the aliases of released

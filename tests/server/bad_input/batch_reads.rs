@@ -71,14 +71,23 @@ fn overdue_batch_displaces_a_stalled_client() {
     bystander.ping();
 }
 
+/// The refusal in between is right. The reader may only be pausing, and a refused write can be repeated,
+/// whereas a closed connection loses its watches and its unanswered requests.
 #[test]
 fn growing_tree_takes_its_memory_back() {
     let (server, mut writer) = start(2);
     let (mut reader, _) = slow_reader(&server, 180);
-    for _ in 0..100 {
-        create_when_there_is_room(&mut writer, "/filler-", &vec![7; VALUE_BYTES]);
-    }
-    server.await_log(&[SHORTAGE, &reader.session.to_string()]);
+    let (value, session) = (vec![7; VALUE_BYTES], reader.session.to_string());
+    let created = (0..100).take_while(|_| writer.create("/filler-", &value, 2).is_ok()).count();
+    assert!((10..100).contains(&created), "{created} znodes fit beside the reply");
+    writer.create("/lock", b"", 1).expect("a lock");
+    writer.get("/value", false).expect("a read");
+
+    server.await_log(&[SHORTAGE, &session]);
     assert!(reader.next().is_none(), "the connection is closed");
+    create_when_there_is_room(&mut writer, "/filler-", &value);
+    for _ in created + 1..100 {
+        writer.create("/filler-", &value, 2).expect("no refusal once the memory is back");
+    }
     assert!(anonymous_peak_kib(&server) < 256 << 10, "{} KiB", anonymous_peak_kib(&server));
 }

@@ -252,11 +252,6 @@ fn huge_batch_gets_the_memory_of_a_watcher_only_after_that_has_left() {
     );
     watcher.ping();
     watcher.close();
-    // The server frees the watches over several turns, after it has closed their connection.
-    let mut reader = server.client(LONG_SESSION_MS);
-    await_ok("the batch is answered", || {
-        let reply = reader.call(OpCode::MultiRead, &batch);
-        reply.inspect_err(|code| assert_eq!(*code, ErrorCode::MARSHALLING_ERROR.0))
-    });
+    server.client(LONG_SESSION_MS).call(OpCode::MultiRead, &batch).expect("a batch");
     assert!(anonymous_peak_kib(&server) < 64 << 10, "{} KiB", anonymous_peak_kib(&server));
 }

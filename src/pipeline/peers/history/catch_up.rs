@@ -7,6 +7,7 @@
 
 use super::{divergence::Candidate, proof::storable};
 use crate::{
+    memory::Mark,
     peers::{PeerLinks, SnapshotEnd, SnapshotReader},
     pipeline::{
         context::TurnContext,
@@ -186,7 +187,8 @@ fn replace_tree(state: &mut StateMachine, fanout: &mut Fanout, tree: Tree) {
 /// Bytes that a second tree may take beside this server's own. A small tree is not worth freeing first.
 fn space_for_second_tree(context: &TurnContext, state: &StateMachine) -> u64 {
     let (own, most) = (state.tree().memory_bytes(), context.budget.tree_bytes());
-    let unused = context.budget.resident_full_bytes().saturating_sub(context.counters.memory.taken_bytes());
+    let limit_bytes = context.budget.limit_bytes().unwrap_or(u64::MAX);
+    let unused = Mark::Borrow.of(limit_bytes).saturating_sub(context.memory.taken_bytes());
     if own < most / 16 { u64::MAX } else { most.saturating_sub(own).min(unused) }
 }
 

@@ -1,7 +1,7 @@
 //! Writes the rest of a learner's snapshot to an unnamed file, if writes would otherwise wait for its link.
 //!
 //! The snapshot then retains old versions only for as long as the disk needs, however slow the learner is.
-//! Without disk space, the [brake](crate::pipeline::memory::brake) slows the writes to the pace of the link.
+//! Without disk space, the [brake](crate::memory::brake) slows the writes to the pace of the link.
 
 use super::sources::SnapshotSource;
 use crate::metrics::mutex::locked;

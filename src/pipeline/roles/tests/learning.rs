@@ -434,7 +434,7 @@ fn suspension_backlog_is_bounded() {
         fixture.stop_time(1000);
         fixture.follow();
         fixture.pipeline.owners.context.budget = zkfast_config::MemoryBudget::of(256 << 20);
-        fixture.pipeline.owners.context.counters.memory.used_bytes.set(used_mib << 20);
+        fixture.pipeline.owners.context.memory.pipeline.process.set(used_mib << 20);
         fixture.pipeline.carry_out(Effect::Suspend);
         fixture.pipeline.owners.store.state.add_applied_bytes(missed_mib << 20);
         replay_one(&mut fixture);
