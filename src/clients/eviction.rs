@@ -29,14 +29,6 @@ struct Holder {
     measured: Charge,
 }
 
-impl Holder {
-    /// Its bytes, and as many more for each second of its stall. Otherwise many dead clients would displace a
-    /// slow one that is slightly larger.
-    fn weight(&self) -> usize {
-        self.bytes + self.bytes / 1000 * self.stalled_ms as usize
-    }
-}
-
 /// The result of measuring all connections.
 #[derive(Default)]
 struct Holders {
@@ -133,18 +125,18 @@ impl Core {
         holders
     }
 
-    /// Closes clients that do not keep up, the heaviest of the server first.
+    /// Closes clients that do not keep up, the largest of the server first.
     fn evict_stalled(&mut self, mut holders: Vec<Holder>, is_sweep: bool, evicted: &mut Vec<ConnectionId>) {
-        holders.sort_unstable_by_key(Holder::weight);
+        holders.sort_unstable_by_key(|holder| holder.bytes);
         while let Some(stall_ms) = self.context.memory.fatal_stall_ms(is_sweep) {
             let at = holders.iter().rposition(|holder| holder.stalled_ms >= stall_ms);
             let is_next =
-                self.context.memory.is_largest(Holding::Buffers, at.map_or(0, |at| holders[at].weight()));
+                self.context.memory.is_largest(Holding::Buffers, at.map_or(0, |at| holders[at].bytes));
             let Some(holder) = at.filter(|_| is_next).map(|at| holders.remove(at)) else { return };
             self.evict(&holder, "its client does not read its replies or finish its request");
             evicted.push(holder.id);
         }
-        self.context.memory.set_largest(Holding::Buffers, holders.last().map_or(0, Holder::weight));
+        self.context.memory.set_largest(Holding::Buffers, holders.last().map_or(0, |holder| holder.bytes));
     }
 
     /// Closes the largest holders of watches until the watches fit.
@@ -153,19 +145,25 @@ impl Core {
         // The watches of a closed connection are removed over several turns, which may free enough.
         let mut is_settled = !self.watches.is_freeing();
         if self.context.memory.lacks_watch_room() {
-            holders.sort_unstable_by_key(Holder::weight);
+            holders.sort_unstable_by_key(|holder| holder.bytes);
         }
         while is_settled
             && self.context.memory.lacks_watch_room()
-            && self.context.memory.is_largest(Holding::Watches, holders.last().map_or(0, Holder::weight))
+            && self
+                .context
+                .memory
+                .is_largest(Holding::Watches, holders.last().map_or(0, |holder| holder.bytes))
             && let Some(holder) = holders.pop()
         {
             is_settled = self.evict(&holder, "its watches do not fit beside the tree");
             evicted.push(holder.id);
         }
         // Other cores must not take their own holders for the largest meanwhile.
-        let largest =
-            if is_settled { holders.iter().map(Holder::weight).max().unwrap_or(0) } else { usize::MAX };
+        let largest = if is_settled {
+            holders.iter().map(|holder| holder.bytes).max().unwrap_or(0)
+        } else {
+            usize::MAX
+        };
         self.context.memory.set_largest(Holding::Watches, largest);
     }
 

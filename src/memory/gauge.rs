@@ -291,6 +291,17 @@ mod tests {
         assert!(gauge.is_full && !gauge.is_exhausted());
     }
 
+    /// Danger: creates fail after each long snapshot, until compaction has closed its gaps.
+    #[test]
+    fn gaps_of_a_finished_snapshot_count_only_after_a_second() {
+        let mut gauge = MemoryGauge::default();
+        for (now_ms, retained, gaps, is_full) in [(0, 8, 0, false), (999, 0, 8, false), (9000, 0, 8, true)] {
+            let tree = TreeMemory { live: 0, retained: retained * PERCENT, gaps: gaps * PERCENT };
+            gauge.judge(Measurement { reserved_bytes: 10 * PERCENT, tree, ..size(84) }, now_ms);
+            assert_eq!(gauge.is_full, is_full, "at {now_ms} ms");
+        }
+    }
+
     /// Danger: creates fail now and then although the tree is below its share, because a burst of writes or a
     /// snapshot takes memory for a moment.
     #[test]

@@ -519,18 +519,18 @@ impl MemoryAccount {
 
     /// See [`Ledger::is_largest`]. The core that has a larger one may not be running, so a very large holder
     /// does not wait for it.
-    pub(crate) fn is_largest(&self, holding: Holding, weight: usize) -> bool {
+    pub(crate) fn is_largest(&self, holding: Holding, bytes: usize) -> bool {
         let pool = self.pool_bytes();
         let is_urgent = match holding {
             Holding::Buffers => self.is_overdrawn(),
             Holding::Watches => self.balance.get().watch_room < -(pool as isize),
         };
-        self.ledger.is_largest(self.core, holding, weight) || is_urgent && weight > pool
+        self.ledger.is_largest(self.core, holding, bytes) || is_urgent && bytes > pool
     }
 
-    /// Records the weight of the core's largest holder.
-    pub(crate) fn set_largest(&self, holding: Holding, weight: usize) {
-        self.ledger.set_largest(self.core, holding, weight);
+    /// Records the size of the core's largest holder.
+    pub(crate) fn set_largest(&self, holding: Holding, bytes: usize) {
+        self.ledger.set_largest(self.core, holding, bytes);
     }
 
     pub(crate) fn end_review(&self) {

@@ -52,7 +52,7 @@ struct CoreEntry {
     wanted_for_replies: AtomicUsize,
     /// 0 if no wait is overdue.
     overdue_after_ms: AtomicU64,
-    /// For each [`Holding`]: the weight of the core's largest holder at the last review.
+    /// For each [`Holding`]: the size of the core's largest holder at the last review.
     largest: [AtomicUsize; 2],
     is_review_requested: AtomicBool,
     bell: OnceLock<Doorbell>,
@@ -151,17 +151,17 @@ impl Ledger {
         self.entries[core].bell.get_or_init(|| bell);
     }
 
-    pub(super) fn set_largest(&self, core: usize, holding: Holding, weight: usize) {
-        self.entries[core].largest[holding as usize].store(weight, SeqCst);
+    pub(super) fn set_largest(&self, core: usize, holding: Holding, bytes: usize) {
+        self.entries[core].largest[holding as usize].store(bytes, SeqCst);
     }
 
-    /// Whether a holder of this weight is about the largest of the server. If not, wakes the core that has
+    /// Whether a holder of this size is about the largest of the server. If not, wakes the core that has
     /// the largest.
-    pub(super) fn is_largest(&self, core: usize, holding: Holding, weight: usize) -> bool {
-        self.set_largest(core, holding, weight);
+    pub(super) fn is_largest(&self, core: usize, holding: Holding, bytes: usize) -> bool {
+        self.set_largest(core, holding, bytes);
         let largest = |entry: &CoreEntry| entry.largest[holding as usize].load(SeqCst);
         let top = self.entries.iter().max_by_key(|entry| largest(entry)).expect("this core");
-        if weight >= largest(top) / 8 * 7 {
+        if bytes >= largest(top) / 8 * 7 {
             return true;
         }
         top.is_review_requested.store(true, SeqCst);

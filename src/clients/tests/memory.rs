@@ -5,8 +5,17 @@ use super::{
     *,
 };
 use crate::{
-    clients::memory::ledger::SocketMemory,
-    memory::{facts::SharedFacts, grant::grant},
+    clients::{
+        flow::wait::Wait,
+        memory::{
+            account::MemoryAccount,
+            ledger::{Holding, SocketMemory},
+        },
+    },
+    memory::{
+        facts::{Charge, SharedFacts},
+        grant::grant,
+    },
 };
 use std::sync::atomic::Ordering::Relaxed;
 use zkfast_config::MemoryBudget;
@@ -205,4 +214,68 @@ fn slow_uploads_delay_no_short_write_and_expire_no_session() {
     story.core.sweep();
     let touched = std::iter::from_fn(|| story.touches.pop()).flatten().map(|touch| touch.connection);
     assert_eq!(Vec::from_iter(touched), [waiting]);
+}
+
+/// A second core, which the test drives by hand.
+fn other_core(story: &Story) -> MemoryAccount {
+    let (ledger, config) = (Arc::clone(&story.core.context.shared.ledger), &story.core.context.config);
+    MemoryAccount::new(ledger, 1, config.buffers.budget, config.clock, Arc::default())
+}
+
+/// Danger: a leak fills the memory, because the core that has the largest holder does not run.
+#[test]
+fn very_large_holder_does_not_wait_for_another_core() {
+    let mut story = full_server();
+    other_core(&story).set_largest(Holding::Watches, usize::MAX);
+    watcher(&mut story, 22);
+    assert_eq!(story.review_after(0), []);
+    let leaker = watcher(&mut story, 23);
+    assert_eq!(story.review_after(0).first(), Some(&leaker));
+}
+
+/// Danger: events that nobody reads fill the memory until a client that still reads is closed too.
+#[test]
+fn overdraft_closes_stalled_clients_before_reading_ones() {
+    let mut story = Story::with_free_memory(2_500_000);
+    let [stalled, reading] = fetchers(&mut story, 2)[..] else { unreachable!() };
+    let other = other_core(&story);
+    other.set_charge(Charge { output: other.capacity_bytes() + (1 << 20), ..Charge::default() });
+    assert_eq!(story.review_after(500), []);
+    story.take_piece(reading, 1000, &mut Vec::new());
+    assert_eq!(story.review_after(500), [stalled]);
+}
+
+/// Danger: an ordinary read waits for seconds behind the long replies of other clients.
+#[test]
+fn short_reply_overtakes_long_ones_that_wait() {
+    let mut story = Story::with_free_memory(1_020_000);
+    let reader = writer_of(&mut story, "/short", 50_000);
+    let waiting = fetchers(&mut story, 2)[1];
+    assert_eq!((story.data(reader, "/short").len(), story.unsent(waiting)), (50_000, 0));
+}
+
+/// Danger: a long reply waits for ever, because the clients of another core take each byte that is freed.
+#[test]
+fn reply_leaves_the_memory_that_another_core_awaits() {
+    let mut story = Story::with_free_memory(1_500_000);
+    let reader = writer_of(&mut story, "/large", 1_000_000);
+    let (other, waiter) = (other_core(&story), story.client());
+    other.set_charge(Charge { output: other.capacity_bytes() - 1_500_000, ..Charge::default() });
+    other.note_waiting(story.core.connections.get(waiter).unwrap(), 2_000_000, Wait::ReplyMemory);
+    other.end_retries();
+    story.core.context.memory.report();
+    story.ask(reader, 1, &get("/large", false));
+    assert_eq!(story.unsent(reader), 0);
+}
+
+/// Danger: a batch that would fit by the estimate, but not beside the real process, is never answered.
+#[test]
+fn batch_that_waits_in_vain_fails_before_its_client_times_out() {
+    let mut story = full_server();
+    let reader = writer_of(&mut story, "/large", 1_000_000);
+    facts(&story).pipeline.server.set(50 * MIB);
+    story.ask(reader, 3, &Request::MultiRead(vec![get("/large", false); 10]));
+    assert_eq!((story.review_after(1000), story.unsent(reader)), (vec![], 0));
+    assert_eq!(story.review_after(20_000), []);
+    assert_eq!(story.got(reader)[0].reply(), (3, ErrorCode::MARSHALLING_ERROR));
 }
