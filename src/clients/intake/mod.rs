@@ -35,7 +35,7 @@ pub(crate) fn await_rest(
         return Ok(());
     }
     if !load.is_nearly_empty(frame_bytes(bytes)) {
-        context.memory.reserve_frame(connection, frame_bytes(bytes), load.bytes())?;
+        context.memory.reserve_input(connection, frame_bytes(bytes))?;
     }
     // The client is not stalled: it may have waited for this server.
     connection.activity.note_io(context.clock.now_ms());

@@ -314,20 +314,8 @@ impl MemoryAccount {
     /// As [`Self::reserve_reply`], for input.
     #[cold]
     pub(crate) fn reserve_input(&self, connection: &mut Connection, bytes: usize) -> Result<(), Wait> {
-        self.reserve_frame(connection, bytes, 0)
-    }
-
-    /// As [`Self::reserve_input`], for a request beside `accepted` bytes of others. As much, up to the pool,
-    /// must be free for their copies on the way to the log.
-    pub(crate) fn reserve_frame(
-        &self,
-        connection: &mut Connection,
-        bytes: usize,
-        accepted: usize,
-    ) -> Result<(), Wait> {
         let more = Charge { input: bytes, ..Charge::default() };
-        let kept =
-            self.awaited_bytes(connection).max(accepted.min(self.pool_bytes()) as isize - bytes as isize);
+        let kept = self.awaited_bytes(connection);
         if bytes < bounds::large_message_bytes() || self.add(connection, more, |balance| balance.free - kept)
         {
             return Ok(());
