@@ -1,7 +1,17 @@
-//! Frees the old versions that transactions left behind, and returns their memory to the kernel: when the pipeline is idle, when
-//! the tree has shrunk, near the memory limit, and after each pass of [compaction](super::compaction).
+//! Frees old versions, and returns free memory to the kernel.
 //!
-//! It also decides when the [`MemoryGauge`] measures, and passes each measurement to compaction and to the
+//! The allocator keeps freed memory for reuse. Returning it takes milliseconds, and reusing it afterwards
+//! costs page faults. So the pipeline returns it only in these cases:
+//!
+//! | case | at most |
+//! |---|---|
+//! | The process beside the tree has grown by more than the slack. | once a second, unless memory is short |
+//! | Memory is short: the process has reached the mark `Return`. | for 5 % of the time |
+//! | The tree has lost 1/8 of its size, and that is freed. | twice, because readers may still hold some |
+//! | The writes have stopped for 1 s. | once for each 16 MiB of writes |
+//! | A pass of [compaction](super::compaction) has ended. | |
+//!
+//! This file also decides when the [`MemoryGauge`] measures. Each measurement goes to compaction and to the
 //! [`Brake`].
 
 use super::{
@@ -15,67 +25,67 @@ use crate::{
         gauge::{MemoryGauge, TreeMemory},
     },
     pipeline::context::TurnContext,
-    runtime::{clock::Clock, memory},
+    runtime::memory,
 };
+use zkfast_config::MemoryBudget;
 use zkfast_tree::{Release, Tree, TreeCounts};
 
 /// Steps of [`Tree::reclaim`] in one turn. They delay a request by about 100 microseconds.
 const STEPS_PER_TURN: usize = 1024;
 
+/// The same before memory is returned. They take a few milliseconds.
+const STEPS_BEFORE_RETURN: usize = 32 * STEPS_PER_TURN;
+
+/// The freed bytes assumed for each step. A closeSession is short, but can free any number of znodes.
+const STEP_BYTES: u64 = 100;
+
+/// If more old versions wait to be freed, a busy pipeline frees some in each turn. Fewer are ever in flight.
+const BACKLOG_RECORDS: usize = 1 << 16;
+
 /// Regions of the tree's heap that go back to the kernel in one turn. With small pages, each takes 0.2 ms.
 const REGIONS_PER_TURN: usize = 8;
 
-/// Between two rounds, milliseconds. Readers move on in the meantime.
-const PAUSE_MS: u64 = 50;
+/// An idle pipeline that has nothing to free tries again after this time, in which readers can advance.
+const IDLE_RETRY_MS: u64 = 50;
 
-/// Memory goes back to the kernel after this long without a transaction, milliseconds. Under load it is soon needed again.
+/// The numbers of the table above.
+const EXCESS_INTERVAL_MS: u64 = 1000;
+const RETURN_TIME_DIVISOR: u64 = 20;
+const SHRINKAGE_BYTES_MIN: u64 = 4 << 20;
 const QUIET_MS: u64 = 1000;
+const QUIET_BYTES_MIN: u64 = 16 << 20;
 
-/// And only if transactions of so many bytes were applied since the last time: the allocator has to visit all its pages.
-const GIVE_BACK_BYTES: u64 = 16 << 20;
-
-/// The freed bytes assumed for each step of [`Tree::reclaim`]. A closeSession is a short transaction that frees any
-/// number of znodes.
-const STEP_BYTES: u64 = 100;
-
-/// With more records waiting than are ever in flight, a busy pipeline frees some in each turn, too.
-const BACKLOG_RECORDS: usize = 1 << 16;
-
-/// Steps of [`Tree::reclaim`] before memory is given back near the limit: a few milliseconds.
-const URGENT_STEPS: usize = 32 * STEPS_PER_TURN;
-
-/// A busy pipeline spends one part in so many of its time on giving memory back, at most.
-const GIVE_BACK_TIME_DIVISOR: u64 = 20;
-
-/// Between two measurements of the process, milliseconds, unless transactions of a 128th of the limit come sooner.
+/// The process is measured after this time, or sooner after writes of 1/128 of the limit.
 const MEASURE_MS: u64 = 250;
 
-/// The same while the brake allows fewer writes than that.
+/// The same while the brake's credit is less than those writes.
 const BRAKED_MEASURE_MS: u64 = 20;
 
-/// Far from the limit, memory is given back once in this time at most, milliseconds.
-const TRIM_MS: u64 = 1000;
-
-/// Times are milliseconds of the server's clock.
+/// Times are milliseconds of the server's clock. `applied_bytes` is always the sum of
+/// [`kept_bytes`](super::readers::kept_bytes) since the start, and `is_settled` means that no transaction is
+/// pending.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct Reclaimer {
-    next_round_ms: u64,
+    next_idle_work_ms: u64,
+    /// The value at the last idle turn.
     applied_bytes: u64,
+    /// When something was last applied or freed, and how much since the pipeline was last quiet.
     active_ms: u64,
     freed_bytes: u64,
-    /// The largest size of the tree since memory was given back.
-    tree_bytes_peak: u64,
-    /// Memory was given back once since the tree shrank. Readers may have held some of it then, so it is done twice.
-    is_half_given_back: bool,
-    next_give_back_ms: u64,
-    /// The next measurement is due at this time, or when so many bytes have been applied.
-    next_measurement: (u64, u64),
-    /// The least overhead of the process since memory was given back, and when that was.
-    trimmed: (i64, u64),
-    /// The tree's free memory is going back to the kernel, some in each turn.
-    releasing: Option<Release>,
-    /// The writes have ended, so the gaps that they left will not be used soon.
+    /// Set when the writes have stopped. Their gaps will not be reused soon, so compaction should begin.
     has_become_quiet: bool,
+    /// When memory was last returned, and the least [overhead](Usage::overhead) since then.
+    returned_ms: u64,
+    least_overhead: i64,
+    /// The largest size of the tree since it last shrank, and how many returns are still due for that.
+    tree_bytes_peak: u64,
+    returns_owed: u8,
+    /// The end of the pause that limits the time spent on returning memory.
+    next_return_ms: u64,
+    /// The next measurement is due at this time, or at these applied bytes.
+    next_measurement: (u64, u64),
+    /// Set while the free memory of the tree's heap goes back to the kernel, some in each turn.
+    releasing: Option<Release>,
     compactor: Compactor,
     gauge: MemoryGauge,
     readers: PinnedReaders,
@@ -86,11 +96,16 @@ impl Reclaimer {
         Self { gauge: MemoryGauge::new(), ..Self::default() }
     }
 
-    /// The tree was replaced.
+    /// Makes the next turn measure the process, because its limit has changed.
+    pub(in crate::pipeline) const fn measure_soon(&mut self) {
+        self.next_measurement = (0, 0);
+    }
+
+    /// Forgets the state of a tree that was replaced.
     pub(in crate::pipeline) fn note_new_tree(&mut self) {
         self.compactor = Compactor::default();
         self.readers = PinnedReaders::default();
-        self.next_measurement = (0, 0);
+        self.measure_soon();
     }
 
     /// Whether writes must wait for compaction, or for a reader to end.
@@ -106,7 +121,7 @@ impl Reclaimer {
         &self.readers.brake
     }
 
-    /// In every turn. Returns whether it has measured the process, which it does a few times a second.
+    /// Called once a turn. Returns whether it has measured the process.
     pub(in crate::pipeline) fn watch(
         &mut self,
         context: &TurnContext,
@@ -128,25 +143,20 @@ impl Reclaimer {
     #[cold]
     fn measure(&mut self, context: &TurnContext, tree: &mut Tree, applied_bytes: u64, is_settled: bool) {
         let (budget, now_ms) = (context.budget, context.now_ms);
-        let limit = budget.limit_bytes().unwrap_or(u64::MAX);
         context.counters.memory.pinned_bytes.set(tree.pins().map(|pin| pin.retained_bytes()).sum());
-        // The client cores free the records.
+        // This thread has allocated the records, and the client cores have freed them.
         memory::reuse_freed();
         let mut usage = self.usage(context, tree);
-        self.trimmed.0 = self.trimmed.0.min(usage.overhead());
-        // Each thread's allocator retains freed memory.
-        let excess_max = usage.slack(budget).min(limit / 32);
-        let has_excess = usage.resident > 0 && usage.overhead() - self.trimmed.0 > excess_max as i64;
-        let is_high = usage.resident >= Mark::Return.of(limit);
-        if is_high && has_excess || self.brake().credit() == Some(0) {
-            // It cannot wait, or the writes wait anyway.
-            self.next_give_back_ms = 0;
-        }
-        let is_urgent = is_high || has_excess && now_ms >= self.trimmed.1 + TRIM_MS;
-        if self.give_back(tree, is_urgent, is_settled, context.clock) {
+        if self.is_return_due(tree, usage, budget, now_ms) {
+            self.returns_owed = self.returns_owed.saturating_sub(1);
+            let begun_ns = context.clock.now_ns();
+            tree.reclaim(STEPS_BEFORE_RETURN);
+            return_memory(tree, is_settled);
+            let took_ns = context.clock.now_ns() - begun_ns;
+            self.next_return_ms = context.clock.now_ms() + took_ns * RETURN_TIME_DIVISOR / 1_000_000;
             self.begin_release(tree, usage.release(budget));
             usage = self.usage(context, tree);
-            self.trimmed = (usage.overhead(), now_ms);
+            (self.least_overhead, self.returned_ms) = (usage.overhead(), now_ms);
         }
         let live = tree.memory_bytes();
         let memory = TreeMemory { live, retained: usage.tree.saturating_sub(live), gaps: usage.free };
@@ -167,6 +177,27 @@ impl Reclaimer {
             Some(credit) if credit < portion => (now_ms + BRAKED_MEASURE_MS, applied_bytes + credit.max(1)),
             Some(_) | None => (now_ms + MEASURE_MS, applied_bytes + portion),
         };
+    }
+
+    /// The first three rows of the table above.
+    fn is_return_due(&mut self, tree: &Tree, usage: Usage, budget: MemoryBudget, now_ms: u64) -> bool {
+        let (peak, tree_bytes) = (self.tree_bytes_peak, tree.memory_bytes());
+        let has_shrunk = peak.saturating_sub(tree_bytes) >= (peak / 8).max(SHRINKAGE_BYTES_MIN);
+        if has_shrunk && tree.waiting_count() < STEPS_PER_TURN {
+            (self.tree_bytes_peak, self.returns_owed) = (0, 2);
+        }
+        self.tree_bytes_peak = self.tree_bytes_peak.max(tree_bytes);
+
+        let limit = budget.limit_bytes().unwrap_or(u64::MAX);
+        self.least_overhead = self.least_overhead.min(usage.overhead());
+        let growth = usage.overhead().abs_diff(self.least_overhead);
+        let has_excess = usage.resident > 0 && growth > usage.slack(budget).min(limit / 32);
+        let is_short = usage.resident >= Mark::Return.of(limit);
+
+        let is_wanted = has_excess && now_ms >= self.returned_ms + EXCESS_INTERVAL_MS
+            || is_short
+            || self.returns_owed > 0;
+        has_excess && is_short || is_wanted && now_ms >= self.next_return_ms
     }
 
     /// Reads the size of the process. That of its sockets and files is up to 1 s old.
@@ -190,14 +221,14 @@ impl Reclaimer {
         self.releasing.take_if(|release| tree.release_memory(*release, REGIONS_PER_TURN) < REGIONS_PER_TURN);
     }
 
-    /// Releases the memory that is free already, and compacts the tree if that frees enough more.
+    /// Releases the heap's free memory, and begins a pass of compaction if that would free enough more.
     fn begin_pass(&mut self, context: &TurnContext, tree: &mut Tree, applied_bytes: u64) {
         self.begin_release(tree, self.usage(context, tree).release(context.budget));
         let usage = self.usage(context, tree);
         self.compactor.begin_pass(tree, usage, context.budget, applied_bytes);
     }
 
-    /// A turn's share of compaction, and of releasing the tree's free memory; whether there was progress.
+    /// Does one turn's part of compaction and of the heap's release. Returns whether there was progress.
     pub(in crate::pipeline) fn compact(
         &mut self,
         context: &TurnContext,
@@ -220,8 +251,7 @@ impl Reclaimer {
         has_progress || is_pass_over || self.releasing.is_some()
     }
 
-    /// In a turn that had nothing else to do. `applied_bytes` counts all transactions since the start. `is_settled`: no
-    /// transaction is pending. Returns whether there is more to free at once.
+    /// Frees old versions in an idle turn. Returns whether more can be freed at once.
     pub(in crate::pipeline) fn work(
         &mut self,
         tree: &mut Tree,
@@ -229,58 +259,34 @@ impl Reclaimer {
         is_settled: bool,
         now_ms: u64,
     ) -> bool {
-        if now_ms < self.next_round_ms {
+        if now_ms < self.next_idle_work_ms {
             return false;
         }
         let steps = tree.reclaim(STEPS_PER_TURN);
         let bytes = applied_bytes - std::mem::replace(&mut self.applied_bytes, applied_bytes)
             + steps as u64 * STEP_BYTES;
         self.freed_bytes += bytes;
-        // Unused ACLs lie scattered among the others, so fewer steps free one.
+        // Unused ACLs are scattered among the used ones, so a busy turn can free far fewer than its steps.
         if steps >= STEPS_PER_TURN / 16 {
             self.active_ms = now_ms;
             return true;
         }
         if bytes > 0 {
             self.active_ms = now_ms;
-        } else if self.freed_bytes >= GIVE_BACK_BYTES && now_ms >= self.active_ms + QUIET_MS {
+        } else if self.freed_bytes >= QUIET_BYTES_MIN && now_ms >= self.active_ms + QUIET_MS {
             self.freed_bytes = 0;
             self.has_become_quiet = true;
-            release(tree, is_settled);
+            return_memory(tree, is_settled);
         }
-        self.next_round_ms = now_ms + PAUSE_MS;
+        self.next_idle_work_ms = now_ms + IDLE_RETRY_MS;
         false
     }
 
-    /// In every turn.
+    /// Frees some old versions if too many wait. Called once a turn.
     pub(in crate::pipeline) fn work_off_backlog(tree: &mut Tree) {
         if tree.waiting_count() > BACKLOG_RECORDS {
             tree.reclaim(STEPS_PER_TURN / 4);
         }
-    }
-
-    /// A few times a second, busy or not. Gives memory back if the process has too much (`is_urgent`), or the tree has lost an
-    /// eighth and that is freed. Returns whether it did.
-    fn give_back(&mut self, tree: &mut Tree, is_urgent: bool, is_settled: bool, clock: Clock) -> bool {
-        let tree_bytes = tree.memory_bytes();
-        self.tree_bytes_peak = self.tree_bytes_peak.max(tree_bytes);
-        let has_shrunk = self.tree_bytes_peak - tree_bytes
-            >= (self.tree_bytes_peak / 8).max(GIVE_BACK_BYTES / 4)
-            && tree.waiting_count() < STEPS_PER_TURN;
-        if !has_shrunk && !is_urgent || clock.now_ms() < self.next_give_back_ms {
-            return false;
-        }
-        self.is_half_given_back ^= has_shrunk;
-        if has_shrunk && !self.is_half_given_back {
-            // Versions that readers still hold are freed when the server is idle.
-            (self.tree_bytes_peak, self.freed_bytes) = (tree_bytes, GIVE_BACK_BYTES);
-        }
-        let begun_ns = clock.now_ns();
-        tree.reclaim(URGENT_STEPS);
-        release(tree, is_settled);
-        self.next_give_back_ms =
-            clock.now_ms() + (clock.now_ns() - begun_ns) * GIVE_BACK_TIME_DIVISOR / 1_000_000;
-        true
     }
 }
 
@@ -290,9 +296,10 @@ fn closing_bytes(tree: &Tree) -> u64 {
     TreeCounts { ephemerals: tree.ephemerals_count() as u64, ..TreeCounts::default() }.memory_bytes()
 }
 
-fn release(tree: &mut Tree, is_settled: bool) {
+/// Returns the free memory of all threads' allocators to the kernel.
+fn return_memory(tree: &mut Tree, is_settled: bool) {
     if is_settled {
-        // The tables of prepared changes are as large as they ever had to be.
+        // The tables of prepared changes never shrink by themselves.
         tree.discard_pending();
     }
     memory::give_back_everywhere();
@@ -303,7 +310,8 @@ mod tests {
     use super::*;
     use crate::pipeline::tests::fixture::{author, write_record, zxid};
 
-    /// Danger: what a reader held back stays in memory until more transactions come, or is freed in one long turn.
+    /// Danger: the versions that a reader has held stay in memory until the next transaction, or are freed in
+    /// one long turn.
     #[test]
     fn an_idle_pipeline_frees_everything_in_short_turns() {
         const WRITES: usize = 5000;
@@ -317,7 +325,7 @@ mod tests {
             "the reader needs them"
         );
         drop(reader);
-        let turns = (0..WRITES).take_while(|_| reclaimer.work(&mut tree, 0, true, PAUSE_MS)).count();
+        let turns = (0..WRITES).take_while(|_| reclaimer.work(&mut tree, 0, true, IDLE_RETRY_MS)).count();
         assert!(turns >= WRITES / STEPS_PER_TURN - 1, "{turns} turns");
         assert_eq!(tree.waiting_count(), 0);
     }

@@ -255,3 +255,14 @@ fn huge_batch_gets_the_memory_of_a_watcher_only_after_that_has_left() {
     server.client(LONG_SESSION_MS).call(OpCode::MultiRead, &batch).expect("a batch");
     assert!(anonymous_peak_kib(&server) < 64 << 10, "{} KiB", anonymous_peak_kib(&server));
 }
+
+/// Danger: far below its limit, a server keeps the memory of its last burst for as long as it is idle.
+#[test]
+fn idle_server_returns_the_memory_of_deleted_znodes() {
+    let (server, mut client) = start("16g");
+    create_many(&mut client, 20_000, 10_000);
+    let before = server.resident_kib();
+    let delete = |number| client::path_version(&format!("/n{number}"), -1);
+    pipeline(&mut client, (OpCode::Delete, ErrorCode::OK), 2000, delete);
+    await_that("the memory is returned", || server.resident_kib() + (10 << 10) < before);
+}
