@@ -272,6 +272,7 @@ impl<F: LogDisk> Pipeline<F> {
         owners.context.budget = budget;
         owners.store.admission.set_budget(budget);
         owners.store.memory.set_budget(budget);
+        owners.store.state.measure_memory_soon();
         owners.clients.fanout.keep_at_most(budget.old_version_bytes() as u64);
     }
 

@@ -510,6 +510,10 @@ impl StateMachine {
         self.reclaimer.watch(context, &mut self.tree, self.applied_bytes, self.pending.is_empty())
     }
 
+    pub(in crate::pipeline) const fn measure_memory_soon(&mut self) {
+        self.reclaimer.measure_soon();
+    }
+
     /// Whether a snapshot's old versions have used up the memory.
     pub(in crate::pipeline) const fn is_overrun(&self) -> bool {
         self.reclaimer.brake().is_overrun()
