@@ -8,7 +8,7 @@
 use super::{
     EdgeConfig, EdgeShared,
     commands::four_letter::CommandRunner,
-    connection::{Connection, Connections, Phase},
+    connection::{Connection, Connections, Phase, close::Disconnect},
     context::{CoreContext, cached_clock::CachedClock, mode::ServingMode},
     flow::{gate, load::Load, scheduler::Scheduler},
     intake,
@@ -68,6 +68,7 @@ impl Core {
         assert!(reader.rouse(), "no core is evicted before the first turn");
         assert!(usize::from(index) < limits::CLIENT_CORES_MAX, "watch masks have a bit for each core");
         let config: EdgeConfig = config.into();
+        counters.disconnects.set_names(Disconnect::NAMES);
         let memory =
             MemoryAccount::new(Arc::clone(&shared.ledger), index, config.buffers.budget, config.clock);
         Self {
@@ -182,27 +183,31 @@ impl Core {
         }
         let Some(connection) = self.connections.get(id) else { return };
         // A four-letter command is answered although its sender has closed its half (O124).
-        if !matches!(connection.phase, Phase::Finishing | Phase::Collecting) {
-            // Held-back frames are complete. A partial frame points to a faulty client or proxy.
+        if !matches!(connection.phase(), Phase::Finishing | Phase::Collecting) {
+            // Held-back frames are complete.
             let rest = &connection.input;
-            if !connection.is_ending()
-                && !rest.is_empty()
-                && !matches!(frame::cut(rest, usize::MAX), Ok(Some(_)))
-            {
-                log::warn!(
-                    "{} (session {}) ended in the middle of a frame, after {} of its bytes; closed.",
-                    connection.peer,
-                    connection.session,
-                    rest.len()
-                );
-            }
-            connection.kill();
+            let is_partial = !rest.is_empty() && !matches!(frame::cut(rest, usize::MAX), Ok(Some(_)));
+            let reason = if is_partial {
+                Disconnect::PartialFrame { bytes: rest.len() }
+            } else {
+                Disconnect::ClientClosed
+            };
+            self.context.close(connection, reason);
         }
         self.mark_dirty(id);
     }
 
-    /// The connection's socket is closed: forget it.
+    /// Gives `reason` to a connection that is not closing yet.
+    pub(super) fn close_if_open(&mut self, id: ConnectionId, reason: Disconnect<'_>) {
+        if let Some(connection) = self.connections.get(id).filter(|connection| !connection.is_ending()) {
+            self.context.close(connection, reason);
+        }
+    }
+
+    /// The connection's socket is closed: forget it. If the core has not asked for that, the client has
+    /// closed it.
     pub fn closed(&mut self, id: ConnectionId) {
+        self.close_if_open(id, Disconnect::ClientClosed);
         let Some(mut connection) = self.connections.remove(id) else { return };
         self.context.counters.connections.decrement();
         if connection.hold.early_bytes() > 0 {
@@ -260,7 +265,7 @@ impl Core {
     /// pieces, and the connection is dirty again after each.
     pub fn output(&mut self, id: ConnectionId) -> Option<(&[u8], Phase)> {
         let connection = self.connections.get(id)?;
-        Some(match connection.phase {
+        Some(match connection.phase() {
             Phase::Dead => (&[], Phase::Dead),
             _ if connection.translator.is_some() => keeper_output::output(&mut self.replies, connection)?,
             Phase::Finishing => {
@@ -292,7 +297,7 @@ impl Core {
             self.replies.sent(connection, count);
             // The pings of a waiting connection may be unread, and its client takes any output as proof that
             // its session is alive.
-            if count > 0 && connection.hold.is_waiting() && connection.phase == Phase::Serving {
+            if count > 0 && connection.hold.is_waiting() && connection.phase() == Phase::Serving {
                 self.liveness.touch(connection, now_ms);
             }
         }
@@ -313,7 +318,7 @@ impl Core {
     pub(super) fn takes_early_input(&mut self, id: ConnectionId) -> bool {
         let spare_bytes = self.context.memory.spare_bytes();
         !self.is_stopping()
-            && self.connections.get(id).is_some_and(|connection| match connection.phase {
+            && self.connections.get(id).is_some_and(|connection| match connection.phase() {
                 Phase::Serving => gate::may_receive(connection.hold.early_bytes(), spare_bytes),
                 // The input is discarded.
                 Phase::Finishing => connection.session != SessionId(0),

@@ -6,11 +6,11 @@
 
 use super::{
     config::REQUEST_BYTES,
-    connection::{CONNECTION_BYTES, Connection, TLS_CONNECTION_BYTES},
+    connection::{CONNECTION_BYTES, Connection, TLS_CONNECTION_BYTES, close::Disconnect},
     intake,
     memory::ledger::{Charge, FREE_WATCH_BYTES, Holding, SocketMemory},
 };
-use crate::{clients::core::Core, metrics::limited::Limited, runtime::messages::ConnectionId};
+use crate::{clients::core::Core, runtime::messages::ConnectionId};
 
 /// The table space of this many watches is worth waiting for: only a later review frees it.
 const MANY_WATCHES: usize = 1024;
@@ -129,7 +129,7 @@ impl Core {
             let is_next =
                 self.context.memory.is_largest(Holding::Buffers, at.map_or(0, |at| holders[at].weight()));
             let Some(holder) = at.filter(|_| is_next).map(|at| holders.remove(at)) else { return };
-            self.evict(&holder, "its client does not read its replies or finish its request");
+            self.evict(&holder, Holding::Buffers);
             evicted.push(holder.id);
         }
         self.context.memory.set_largest(Holding::Buffers, holders.last().map_or(0, Holder::weight));
@@ -148,7 +148,7 @@ impl Core {
             && self.context.memory.is_largest(Holding::Watches, holders.last().map_or(0, Holder::weight))
             && let Some(holder) = holders.pop()
         {
-            is_settled = self.evict(&holder, "its watches do not fit beside the tree");
+            is_settled = self.evict(&holder, Holding::Watches);
             evicted.push(holder.id);
         }
         // Other cores must not take their own holders for the largest meanwhile.
@@ -158,21 +158,16 @@ impl Core {
     }
 
     /// Disconnects a holder. Returns whether the ledger already shows the whole effect.
-    fn evict(&mut self, holder: &Holder, reason: &str) -> bool {
+    fn evict(&mut self, holder: &Holder, holding: Holding) -> bool {
         let connection = self.connections.get(holder.id).expect("just measured");
         let watches = self.watches.table().count_of(holder.id.slot);
-        if !connection.is_dead() {
-            let client = self.context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
-            log::warn!(
-                "Closing {}, client {client}: the server is short of memory, {reason}, and this connection is among the largest: \
-                 {} KiB, with {watches} watches and {} KiB of unread output. It can reconnect with its session. Check that client \
-                 for a leak, pauses or a slow network, or raise memoryLimit.",
-                connection.name(),
-                holder.bytes >> 10,
-                connection.output.len() >> 10
-            );
-            self.replies.disconnect(connection);
-        }
+        let (kib, unread_kib) = (holder.bytes >> 10, connection.output.len() >> 10);
+        let held = &format_args!("{kib} KiB, with {watches} watches and {unread_kib} KiB of unread output");
+        let reason = match holding {
+            Holding::Buffers => Disconnect::BufferMemory { held },
+            Holding::Watches => Disconnect::WatchMemory { held },
+        };
+        self.replies.disconnect(connection, reason);
         self.replies.discard(connection);
         self.load.forget_input(&mut connection.hold);
         intake::forget_outstanding(&self.context, &mut self.load, connection);

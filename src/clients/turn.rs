@@ -12,7 +12,10 @@ mod waiting;
 
 use super::{
     EdgeConfig, EdgeShared,
-    connection::Phase,
+    connection::{
+        Phase,
+        close::{self, Disconnect, Line},
+    },
     context::cached_clock::TimeSlice,
     core::Core,
     intake,
@@ -318,13 +321,18 @@ impl ClientCore {
 
     /// Adds an in-process connection. Unless it is an operator's, it is closed if it exceeds the connection limits.
     fn take_local(&mut self, local: &LocalConnection) {
-        let host = local.peer.ip().to_canonical();
-        let Ok(socket) = local.socket.try_clone() else { return };
-        let config = &self.core.context.config;
+        let (host, context) = (local.peer.ip().to_canonical(), &self.core.context);
+        let refuse =
+            |reason: Disconnect<'_>| close::refuse(&context.counters, local.peer, reason, Line::Written);
+        let socket = match local.socket.try_clone() {
+            Ok(socket) => socket,
+            Err(error) => return refuse(Disconnect::FileLimit { limit: &error }),
+        };
+        let config = &context.config;
         let unlimited = super::config::ConnectionLimits { per_host: 0, total: 0, by_files: u32::MAX };
         let limits = if local.is_operator { unlimited } else { config.connection_limits };
-        if self.core.context.shared.add_connection(host, limits).is_err() {
-            return self.core.context.counters.connections_rejected.increment();
+        if let Err(refused) = context.shared.add_connection(host, limits) {
+            return refuse(refused.reason());
         }
         let mut proved =
             local.subject.clone().map_or_else(Vec::new, |subject| certified(subject, &config.access));
@@ -375,8 +383,7 @@ impl ClientCore {
             self.queued.push_back(id);
         }
         if let Err(error) = watched {
-            log::warn!("Closing {peer}: cannot add its socket to epoll: {error}.");
-            self.close(id);
+            self.abort(id, Disconnect::SocketSetup { error: &error });
         }
     }
 
@@ -455,7 +462,7 @@ impl ClientCore {
                     }
                     is_all_sent
                 }
-                Sent::Broken => return self.close(id),
+                Sent::Broken => return self.abort(id, Disconnect::SendFailed),
             }
         };
         if is_all_sent && is_ending {
@@ -463,7 +470,13 @@ impl ClientCore {
         }
     }
 
-    /// Closes a socket and forgets its connection.
+    /// Closes a socket now. `reason` applies unless its connection is closing already.
+    fn abort(&mut self, id: ConnectionId, reason: Disconnect<'_>) {
+        self.core.close_if_open(id, reason);
+        self.close(id);
+    }
+
+    /// Closes the socket of a closing connection, and forgets the connection.
     fn close(&mut self, id: ConnectionId) {
         let Some(mut socket) = self.sockets[id.slot as usize].take() else { return };
         socket.stream.finish();
@@ -481,7 +494,7 @@ impl ClientCore {
         for slot in 0..self.sockets.len() {
             if let Some(id) = self.sockets[slot].as_ref().map(|socket| socket.id) {
                 self.flush(id);
-                self.close(id);
+                self.abort(id, Disconnect::Shutdown);
             }
         }
         self.core.publish();

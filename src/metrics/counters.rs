@@ -81,19 +81,19 @@ impl NamedCounters {
     }
 }
 
-/// A counter for each reason for which a connection can wait, written by one client core.
+/// A counter for each variant of an enum of reasons, written by one thread.
 #[derive(Debug, Default)]
-pub(crate) struct WaitCounters(OnceLock<Box<[(&'static str, Counter)]>>);
+pub(crate) struct ReasonCounters(OnceLock<Box<[(&'static str, Counter)]>>);
 
-impl WaitCounters {
+impl ReasonCounters {
     /// Creates the counters.
     pub(crate) fn set_names(&self, names: &[&'static str]) {
         self.0.get_or_init(|| names.iter().map(|name| (*name, Counter::default())).collect());
     }
 
-    /// Counts a wait for the reason at `index` of the names.
+    /// Counts the reason at `index` of the names.
     pub(crate) fn increment(&self, index: usize) {
-        self.0.get().expect("the core has set the names")[index].1.increment();
+        self.0.get().expect("the writer has set the names")[index].1.increment();
     }
 
     pub(super) fn add_to(&self, totals: &mut BTreeMap<&'static str, u64>) {
@@ -185,7 +185,9 @@ pub struct CoreCounters {
     /// This core's whole charge in the memory ledger.
     pub(crate) charged_bytes: Gauge,
     /// How often connections began to wait.
-    pub(crate) waits: WaitCounters,
+    pub(crate) waits: ReasonCounters,
+    /// How many connections have ended.
+    pub(crate) disconnects: ReasonCounters,
     /// The clients that this core has limited.
     pub(crate) limited: LimitedClients,
 }

@@ -425,6 +425,8 @@ pub struct Totals {
     pub(crate) namespaces: BTreeMap<String, [NamespaceTraffic; 2]>,
     /// How often connections began to wait, by reason.
     pub(crate) waits: BTreeMap<&'static str, u64>,
+    /// How many connections have ended, by reason.
+    pub(crate) disconnects: BTreeMap<&'static str, u64>,
     /// How often clients were limited.
     pub(crate) limited: BTreeMap<LimitedSeries, u64>,
     /// The present memory of watches, of connections' buffers, and of clients in all. `srst` leaves them.
@@ -477,6 +479,7 @@ impl Totals {
         for core in cores {
             core.namespaces.add_to(&mut totals.namespaces);
             core.waits.add_to(&mut totals.waits);
+            core.disconnects.add_to(&mut totals.disconnects);
             core.limited.add_to(&mut totals.limited);
             totals.turn_max_ms[1] = totals.turn_max_ms[1].max(core.turn_max_ms.load(Relaxed));
             totals.client_bytes[0] += core.watch_memory_bytes.get();
@@ -526,8 +529,13 @@ impl Totals {
         for (reason, count) in &mut waits {
             *count = count.saturating_sub(earlier.waits.get(reason).copied().unwrap_or(0));
         }
+        let mut disconnects = self.disconnects.clone();
+        for (reason, count) in &mut disconnects {
+            *count = count.saturating_sub(earlier.disconnects.get(reason).copied().unwrap_or(0));
+        }
         Self {
             counts,
+            disconnects,
             waits,
             requests: std::array::from_fn(|at| self.requests[at].saturating_sub(earlier.requests[at])),
             ttl_changes: [0, 1].map(|at| self.ttl_changes[at].saturating_sub(earlier.ttl_changes[at])),

@@ -2,7 +2,7 @@
 //!
 //! Each connection goes to the [`ClientInbox`] of the core with the fewest; a TLS connection goes there after its handshake.
 //! SO_REUSEPORT is not used: its hash spreads 70 connections over 7 cores as unevenly as 6 to 16, a stalled core would still
-//! get its share, and a second server could bind the same port.
+//! get its part, and a second server could bind the same port.
 //!
 //! With one client core, no TLS and no reconfiguration there is no accept thread. That core accepts connections itself.
 
@@ -11,7 +11,12 @@ pub(super) mod ports;
 use super::net::inbox::{Accepted, ClientInbox};
 use super::net::listener::{ACCEPT_PAUSE_MS, AcceptOutcome, ClientAcceptor, NewSocket};
 use crate::{
-    clients::{ClientCore, EdgeConfig, reporting::log_throttle::LogThrottle, session::auth::certified},
+    clients::{
+        ClientCore, EdgeConfig,
+        connection::close::{self, Disconnect, Line},
+        reporting::log_throttle::LogThrottle,
+        session::auth::certified,
+    },
     runtime::{clock::Clock, lanes::Doorbell, memory},
 };
 use crossbeam::queue::SegQueue;
@@ -238,12 +243,13 @@ impl AcceptThread {
                 }
                 Err(error) => {
                     self.acceptor.shared.remove_connection(host);
-                    self.acceptor.counters.unsuccessful_handshakes.increment();
-                    if let Some(suppressed) = self.failures.allow(now_ms) {
-                        log::warn!(
-                            "Unsuccessful handshake with {peer} ({suppressed} more since the last line): {error}. The connection is closed; check that client's TLS settings."
-                        );
-                    }
+                    let line = Line::Throttled(self.failures.allow(now_ms));
+                    close::refuse(
+                        &self.acceptor.counters,
+                        peer,
+                        Disconnect::TlsHandshake { error: &error },
+                        line,
+                    );
                 }
             }
         }
@@ -273,7 +279,12 @@ impl AcceptThread {
             self.reassign_stalled(now_ms);
             if !self.is_open() {
                 self.acceptor.shared.remove_connection(accepted.host);
-                return;
+                return close::refuse(
+                    &self.acceptor.counters,
+                    accepted.peer,
+                    Disconnect::Shutdown,
+                    Line::Written,
+                );
             }
         }
     }

@@ -3,7 +3,7 @@
 use super::operator;
 use crate::{
     clients::{
-        connection::{Connection, Connections, Phase},
+        connection::{Connection, Connections, Phase, close::Disconnect},
         context::CoreContext,
         lanes::uplink::Uplink,
         replies::ReplyWriter,
@@ -43,20 +43,18 @@ impl CommandRunner<'_> {
     pub(crate) fn answer_command(&mut self, connection: &mut Connection, word: [u8; 4], rest: &[u8]) {
         self.context.counters.packets_received.increment();
         let Some(word) = Word::parse(&word) else {
-            log::warn!(
-                "{} begins with {:?}, which is neither a ZooKeeper client nor a four-letter command; closed.",
-                connection.peer,
-                String::from_utf8_lossy(&word)
+            let word = String::from_utf8_lossy(&word);
+            let what = &format_args!(
+                "begins with {word:?}, which is neither a ZooKeeper client nor a four-letter command"
             );
-            self.context.counters.unsuccessful_handshakes.increment();
-            return connection.kill();
+            return self.context.close(connection, Disconnect::UnknownProtocol { what });
         };
         let is_allowed = self.context.config.whitelist.allows(word.text());
         if is_allowed && word.act() == Act::SetTraceMask {
             // Apache checks once for the eight bytes of the mask (O87).
             let Some(mask) = rest.first_chunk() else {
-                log::warn!("{} sent stmk without a mask of 8 bytes after it; closed.", connection.peer);
-                return connection.kill();
+                let what = &"it sent stmk without a mask of 8 bytes after it";
+                return self.context.close(connection, Disconnect::Malformed { what });
             };
             self.context.registry().set_trace_mask(i64::from_be_bytes(*mask));
         }
@@ -64,7 +62,7 @@ impl CommandRunner<'_> {
         if is_allowed && word.needs_cores() && self.context.registry().is_serving() {
             let inquirer = Inquirer::Connection(connection.id);
             let gather = Gather::new(word, inquirer, self.context.config.client_cores);
-            connection.phase = Phase::Collecting;
+            connection.enter(Phase::Collecting);
             return self.begin_gather(Arc::new(gather));
         }
         let mut status = self.context.registry().status(word);
@@ -196,7 +194,7 @@ impl CommandRunner<'_> {
 
     fn finish_command(&mut self, id: ConnectionId, text: String) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
-        if connection.phase == Phase::Collecting {
+        if connection.phase() == Phase::Collecting {
             self.put_text(&mut connection, text);
         }
         self.replies.put_back(self.connections, connection);
@@ -205,7 +203,7 @@ impl CommandRunner<'_> {
     /// Writes the text of a four-letter command and closes after it.
     fn put_text(&mut self, connection: &mut Connection, text: String) {
         self.replies.write_text(&self.context.memory, connection, text);
-        connection.finish(self.context.clock.now_ms());
+        self.context.finish(connection, Disconnect::CommandAnswered);
     }
 }
 
@@ -221,7 +219,7 @@ fn status(connection: &Connection) -> ConnectionStatus {
     let ms = |ns: u64| ns / 1_000_000;
     ConnectionStatus {
         peer: connection.peer,
-        interest: match (connection.phase, connection.output.is_empty()) {
+        interest: match (connection.phase(), connection.output.is_empty()) {
             (Phase::Collecting | Phase::Finishing | Phase::Dead, _) => 0,
             (_, true) => 1,
             (_, false) => 5,

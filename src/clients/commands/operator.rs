@@ -2,7 +2,7 @@
 
 use crate::{
     clients::{
-        connection::{Connections, Phase},
+        connection::{Connections, Phase, close::Disconnect},
         replies::ReplyWriter,
         watches::registry::WatchRegistry,
     },
@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(super) fn scan(connections: &mut Connections, watches: &WatchRegistry, piece: &ScanPiece) {
     let slots = piece.claim_range(connections.slot_count());
     let row = |slot: usize| {
-        let connection = connections.at(slot as u32).filter(|found| found.phase == Phase::Serving)?;
+        let connection = connections.at(slot as u32).filter(|found| found.phase() == Phase::Serving)?;
         Some(ScannedSession {
             id: connection.session,
             timeout_ms: connection.timeout_ms,
@@ -38,7 +38,7 @@ pub(super) fn shed(connections: &mut Connections, replies: &mut ReplyWriter, per
     let mut count = 0;
     for connection in connections.iter().filter(|connection| !connection.is_ending()) {
         if fastrand::u8(..100) < percentage {
-            replies.disconnect(connection);
+            replies.disconnect(connection, Disconnect::Shed);
             count += 1;
         }
     }

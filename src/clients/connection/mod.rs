@@ -3,6 +3,7 @@
 //! Slots are reused. The generation in a [`ConnectionId`] keeps a late reply from reaching the slot's next connection.
 
 pub(super) mod activity;
+pub(super) mod close;
 pub mod framing;
 pub(super) mod keeper_client;
 pub(super) mod outstanding;
@@ -135,8 +136,8 @@ pub struct Connection {
     pub peer: SocketAddr,
     /// Whether the connection uses TLS.
     pub is_secure: bool,
-    /// Its stage.
-    pub phase: Phase,
+    /// Private, so that a connection ends only with a reason (`close.rs`).
+    phase: Phase,
     /// Its session, 0 before there is one.
     pub session: SessionId,
     /// Whether its session was created for it, by a transaction.
@@ -250,6 +251,18 @@ impl Connection {
         }
     }
 
+    /// Its stage.
+    pub(crate) fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// Enters a stage before the end. Only [`Self::close`] enters the others.
+    pub(crate) fn enter(&mut self, phase: Phase) {
+        assert!(!self.is_ending(), "a closing connection stays so");
+        self.phase = phase;
+        assert!(!self.is_ending(), "a close needs a reason");
+    }
+
     /// Whether more input would be handled now.
     pub fn wants_input(&self) -> bool {
         matches!(self.phase, Phase::Fresh | Phase::Serving) && !self.hold.is_waiting()
@@ -263,15 +276,6 @@ impl Connection {
     /// Whether nothing more is sent.
     pub fn is_dead(&self) -> bool {
         self.phase == Phase::Dead
-    }
-
-    /// Closes after the output is sent. The idle timeout restarts at `now_ms`, milliseconds of the server's clock.
-    pub fn finish(&mut self, now_ms: u64) {
-        if self.phase != Phase::Dead {
-            self.phase = Phase::Finishing;
-            self.activity.note_io(now_ms);
-        }
-        self.input = Vec::new();
     }
 
     /// When it is to be closed if nothing comes or goes any more, milliseconds of the server's clock; `sessionless_ms`
@@ -296,12 +300,6 @@ impl Connection {
             }
             _ => self.activity.accepted_ms() + sessionless_ms,
         }
-    }
-
-    /// Closes at once.
-    pub fn kill(&mut self) {
-        self.phase = Phase::Dead;
-        self.input = Vec::new();
     }
 
     /// Its client and session, for log lines.

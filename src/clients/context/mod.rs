@@ -7,7 +7,14 @@ pub(super) mod mode;
 pub(super) mod shared;
 
 use crate::{
-    clients::{EdgeConfig, EdgeShared, connection::Connection, memory::account::MemoryAccount},
+    clients::{
+        EdgeConfig, EdgeShared,
+        connection::{
+            Connection,
+            close::{Closing, Disconnect},
+        },
+        memory::account::MemoryAccount,
+    },
     metrics::{CoreCounters, MetricsRegistry},
     runtime::lease::Lease,
 };
@@ -33,6 +40,18 @@ impl CoreContext {
     /// The lease under which this server answers clients.
     pub(crate) fn lease(&self) -> &Lease {
         &self.shared.pulse
+    }
+
+    /// Closes a connection without sending its output.
+    #[track_caller]
+    pub(crate) fn close(&self, connection: &mut Connection, reason: Disconnect<'_>) {
+        connection.close(&self.counters, reason, Closing::AtOnce);
+    }
+
+    /// Closes a connection after its output is sent.
+    #[track_caller]
+    pub(crate) fn finish(&self, connection: &mut Connection, reason: Disconnect<'_>) {
+        connection.close(&self.counters, reason, Closing::AfterOutput { now_ms: self.clock.now_ms() });
     }
 
     /// Adds the connection to the session log, before a write that follows `view`.

@@ -2,7 +2,9 @@
 
 use super::{admission::Admission, ahead::AheadClients};
 use crate::{
-    clients::{ConnectionLimits, flow::schedule::Schedules, memory::ledger::Ledger},
+    clients::{
+        ConnectionLimits, connection::close::Disconnect, flow::schedule::Schedules, memory::ledger::Ledger,
+    },
     metrics::{MetricsRegistry, mutex::locked},
     runtime::{gather::Gather, lease::Lease, reloads::Reloads},
 };
@@ -71,6 +73,16 @@ pub enum Refused {
          LimitNOFILE= of its service)"
     )]
     Files(u32),
+}
+
+impl Refused {
+    pub(crate) fn reason(&self) -> Disconnect<'_> {
+        match self {
+            Self::Host(_) => Disconnect::HostLimit { limit: self },
+            Self::All(_) => Disconnect::ServerLimit { limit: self },
+            Self::Files(_) => Disconnect::FileLimit { limit: self },
+        }
+    }
 }
 
 impl EdgeShared {

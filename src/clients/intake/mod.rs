@@ -5,7 +5,7 @@ pub(super) mod rate_limit;
 
 use crate::{
     clients::{
-        connection::{Connection, Connections, outstanding::Waiting},
+        connection::{Connection, Connections, close::Disconnect, outstanding::Waiting},
         context::CoreContext,
         flow::{bounds, load::Load, scheduler::Scheduler, wait::Wait},
     },
@@ -83,32 +83,6 @@ pub(crate) fn count(context: &CoreContext, load: &mut Load, waiting: &Waiting) {
     }
 }
 
-/// R2: closes, as Apache does.
-pub(crate) fn refuse_large(context: &CoreContext, connection: &mut Connection, bytes: usize) {
-    context.counters.large_requests_rejected.increment();
-    context.counters.connections_dropped.increment();
-    log::warn!(
-        "Closing {}: with its request of {bytes} bytes, the large requests in progress would exceed \
-         largeRequestMaxBytes.",
-        connection.name()
-    );
-    connection.kill();
-}
-
-/// R8: the client has timed out. As in Apache, the connection is closed, so that later requests cannot run without the
-/// dropped ones.
-pub(crate) fn drop_stale(context: &CoreContext, connection: &mut Connection, held_ms: u64) {
-    context.counters.stale_requests_dropped.increment();
-    context.counters.connections_dropped.increment();
-    log::warn!(
-        "Closing {}: its requests were held back for {held_ms} ms, its timeout is {} ms \
-         (request_stale_latency_check).",
-        connection.name(),
-        connection.timeout_ms
-    );
-    connection.kill();
-}
-
 /// Takes the head of the queue out, to be answered now.
 #[inline(always)]
 pub(crate) fn pop_waiting(
@@ -126,7 +100,7 @@ pub(crate) fn pop_waiting(
     Some(waiting)
 }
 
-/// Releases a request's share of the limits.
+/// Releases a request's part of the limits.
 #[inline]
 fn release(context: &CoreContext, load: &mut Load, waiting: &Waiting) {
     let body_bytes = waiting.body_bytes as usize;
@@ -136,7 +110,7 @@ fn release(context: &CoreContext, load: &mut Load, waiting: &Waiting) {
     }
 }
 
-/// Drops the unanswered requests of a connection, and releases their share of the limits.
+/// Drops the unanswered requests of a connection, and releases their part of the limits.
 pub(crate) fn forget_outstanding(context: &CoreContext, load: &mut Load, connection: &mut Connection) {
     load.release_replies(connection.outstanding.reserved_bytes());
     for waiting in std::mem::take(&mut connection.outstanding).iter() {
@@ -146,10 +120,15 @@ pub(crate) fn forget_outstanding(context: &CoreContext, load: &mut Load, connect
 }
 
 /// Drops the outstanding requests, and closes the connection after its output is sent.
-pub(crate) fn close_after_flush(context: &CoreContext, load: &mut Load, connection: &mut Connection) {
-    context.counters.connections_dropped.increment();
+#[track_caller]
+pub(crate) fn close_after_flush(
+    context: &CoreContext,
+    load: &mut Load,
+    connection: &mut Connection,
+    reason: Disconnect<'_>,
+) {
     forget_outstanding(context, load, connection);
-    connection.finish(context.clock.now_ms());
+    context.finish(connection, reason);
 }
 
 /// The length of the frame with which `bytes` begin, as far as that is known.

@@ -30,7 +30,7 @@ pub(crate) fn may_linger(connections: &mut Connections, load: &Load, id: Connect
     let requests = load.requests();
     requests > CROWD_REQUESTS
         && connections.get(id).is_some_and(|connection| {
-            connection.phase == Phase::Serving
+            connection.phase() == Phase::Serving
                 && !connection.outstanding.is_empty()
                 && requests - connection.outstanding.len() >= CROWD_REQUESTS
                 && !connection.output.has_event()

@@ -4,7 +4,11 @@
 
 use super::kernel_buffers;
 use crate::{
-    clients::{EdgeConfig, EdgeShared, reporting::log_throttle::LogThrottle},
+    clients::{
+        EdgeConfig, EdgeShared,
+        connection::close::{self, Disconnect, Line},
+        reporting::log_throttle::LogThrottle,
+    },
     metrics::CoreCounters,
     runtime::reloads::Reloads,
 };
@@ -55,6 +59,7 @@ pub struct ClientAcceptor {
 impl ClientAcceptor {
     /// `counters` are written by no other thread.
     pub fn new(config: impl Into<EdgeConfig>, shared: Arc<EdgeShared>, counters: Arc<CoreCounters>) -> Self {
+        counters.disconnects.set_names(Disconnect::NAMES);
         Self {
             config: config.into(),
             reloads: shared.reloads.clone(),
@@ -88,13 +93,11 @@ impl ClientAcceptor {
         if let Some(live) = self.reloads.take() {
             self.config.reload(&live.cfg);
         }
-        if let Err(reason) = self.add_connection(host) {
-            self.counters.connections_rejected.increment();
-            if let Some(suppressed) = self.refusals.allow(now_ms) {
-                log::warn!("Refusing {peer} ({suppressed} more since the last line): {reason}.");
-            }
-            reset(socket);
-            return AcceptOutcome::Gone;
+        if !self.shared.has_memory_for(host, self.shared.ledger.is_crowded(self.config.buffers.budget)) {
+            return self.refuse(socket, peer, Disconnect::ConnectionMemory, now_ms);
+        }
+        if let Err(refused) = self.shared.add_connection(host, self.config.connection_limits) {
+            return self.refuse(socket, peer, refused.reason(), now_ms);
         }
         if let Err(error) = set_tcp_nodelay(&socket, true) {
             log::debug!("{peer}: TCP_NODELAY cannot be set: {error}.");
@@ -114,21 +117,20 @@ impl ClientAcceptor {
         }
     }
 
-    /// Counts a connection from `host`, or returns why it is refused.
-    fn add_connection(&self, host: IpAddr) -> Result<(), String> {
-        if !self.shared.has_memory_for(host, self.shared.ledger.is_crowded(self.config.buffers.budget)) {
-            return Err(
-                "the server is short of memory. Close idle connections, or raise memoryLimit".to_owned()
-            );
-        }
-        self.shared.add_connection(host, self.config.connection_limits).map_err(|refused| refused.to_string())
+    /// Closes with a reset (R3), so that the client's connect does not look like a success that was then
+    /// lost.
+    fn refuse(
+        &mut self,
+        socket: OwnedFd,
+        peer: SocketAddr,
+        reason: Disconnect<'_>,
+        now_ms: u64,
+    ) -> AcceptOutcome {
+        close::refuse(&self.counters, peer, reason, Line::Throttled(self.refusals.allow(now_ms)));
+        // If it fails the connection closes in the ordinary way.
+        let _ = socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO));
+        AcceptOutcome::Gone
     }
-}
-
-/// Closes with a reset (R3), so that the client's connect does not look like a success that was then lost.
-fn reset(socket: OwnedFd) {
-    // If it fails the connection closes in the ordinary way.
-    let _ = socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO));
 }
 
 /// The listener of a client core that accepts its connections itself, and must never block. It is watched

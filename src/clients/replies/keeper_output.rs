@@ -11,7 +11,7 @@ pub(crate) fn output<'a>(
 ) -> Option<(&'a [u8], Phase)> {
     let mut translator = connection.translator.take()?;
     translator.encode_replies(replies.front(connection));
-    let phase = match connection.phase {
+    let phase = match connection.phase() {
         Phase::Finishing if translator.replies.plain_bytes() < connection.output.len() => Phase::Serving,
         phase => phase,
     };

@@ -5,7 +5,10 @@ mod list_streams;
 
 use crate::{
     clients::{
-        connection::{Connection, Connections},
+        connection::{
+            Connection, Connections,
+            close::{Closing, Disconnect},
+        },
         flow::{bounds, wait::Wait},
         memory::account::MemoryAccount,
         output::{
@@ -350,16 +353,9 @@ impl ReplyWriter {
     /// Closes the connections whose streams keep the tree from freeing old versions.
     fn cancel_old_streams(&mut self, view: Zxid, connections: &mut Connections) {
         for id in self.streams.cancel(&mut self.blocks, |stream_view| stream_view < view) {
-            let Some(connection) = connections.get(id).filter(|connection| !connection.is_dead()) else {
-                continue;
-            };
-            log::warn!(
-                "Closing {}: the server is short of memory, and keeps old versions of znodes while this client \
-                 reads a long list of children. It can reconnect with its session. Check that client for pauses or \
-                 a slow network, or raise memoryLimit.",
-                connection.name()
-            );
-            self.disconnect(connection);
+            if let Some(connection) = connections.get(id) {
+                self.disconnect(connection, Disconnect::ListMemory);
+            }
         }
     }
 
@@ -415,10 +411,10 @@ impl ReplyWriter {
         connections.put_back(connection);
     }
 
-    /// Closes a connection at the end of this turn without sending its output, and counts it as dropped.
-    pub(crate) fn disconnect(&mut self, connection: &mut Connection) {
-        connection.kill();
-        self.counters.connections_dropped.increment();
+    /// Closes a connection at the end of this turn without sending its output.
+    #[track_caller]
+    pub(crate) fn disconnect(&mut self, connection: &mut Connection, reason: Disconnect<'_>) {
+        connection.close(&self.counters, reason, Closing::AtOnce);
         self.mark_dirty(connection);
     }
 
@@ -454,13 +450,12 @@ impl ReplyWriter {
     }
 
     /// The core stops reading this tree, and the history of the next may differ. Connections that wait for a list are closed.
-    pub(crate) fn forget_lists(&mut self, connections: &mut Connections) {
+    pub(crate) fn forget_lists(&mut self, connections: &mut Connections, reason: Disconnect<'_>) {
         self.values.clear(&mut self.blocks);
         let waiters = self.lists.clear(&mut self.blocks).into_iter().map(|(id, _)| id);
         for id in waiters.chain(self.streams.cancel(&mut self.blocks, |_| true)) {
             if let Some(connection) = connections.get(id) {
-                connection.kill();
-                self.mark_dirty(connection);
+                self.disconnect(connection, reason);
             }
         }
     }

@@ -6,9 +6,6 @@ use crate::{
             Connection,
             outstanding::{AwaitedKind, Outcome, WaitsFor},
         },
-        context::CoreContext,
-        flow::load::Load,
-        intake,
         replies::ReplyWriter,
     },
     runtime::messages::Step,
@@ -31,13 +28,6 @@ pub(crate) fn answer_reconfig(
         jute::put_buffer(out, text.as_deref());
         stat.encode(out);
     });
-}
-
-/// Sends the earlier replies and closes, without answering the refused request. A client that received SessionMoved would
-/// keep sending requests to this server (C28, E26, ZOOKEEPER-710).
-pub(crate) fn close_refused(context: &CoreContext, load: &mut Load, connection: &mut Connection, why: &str) {
-    log::info!("Closing {}: {why}.", connection.name());
-    intake::close_after_flush(context, load, connection);
 }
 
 /// An answer from the pipeline.

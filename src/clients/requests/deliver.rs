@@ -19,6 +19,7 @@ use crate::{
     clients::{
         connection::{
             Connection, Phase,
+            close::Disconnect,
             outstanding::{Outcome, WaitsFor},
         },
         context::mode::ServingMode,
@@ -135,7 +136,7 @@ impl Core {
             Delivery::Failed { asker: reply_to, code } => {
                 self.complete(reply_to, view, Completion::Write(&Answer::Error(code), None));
             }
-            Delivery::Close { connection, reason } => self.close_at_once(connection, reason),
+            Delivery::Close { connection, reason } => self.close_for_pipeline(connection, reason),
             Delivery::Serve(reader) => self.begin_serving(*reader, ServingMode::ReadWrite),
             Delivery::ServeReadOnly(reader) => self.begin_serving(*reader, ServingMode::ReadOnly),
             Delivery::NotReadOnly { connection } => self.session_opener().refuse_read_only(connection),
@@ -170,20 +171,20 @@ impl Core {
     fn take_reader(&mut self, reader: Reader) {
         self.reader = reader;
         // The new tree may have a different history.
-        self.replies.forget_lists(&mut self.connections);
+        self.replies.forget_lists(&mut self.connections, Disconnect::RoleLost);
         self.mode.end_eviction();
         self.activate();
     }
 
     /// Disconnects all clients when this member loses its role (Q59). Unanswered requests are lost, as in Apache.
     fn stop_serving(&mut self) {
-        self.drop_clients();
+        self.drop_clients(Disconnect::RoleLost);
         self.uplink.send(Submission::Quiet);
     }
 
     /// Disconnects all clients after this core stalled and was evicted, because it has missed transactions.
     fn start_over(&mut self) {
-        self.drop_clients();
+        self.drop_clients(Disconnect::CoreStalled);
         self.uplink.send(Submission::StartedOver);
     }
 
@@ -207,17 +208,17 @@ impl Core {
         self.start_over();
     }
 
-    fn drop_clients(&mut self) {
+    fn drop_clients(&mut self, reason: Disconnect<'_>) {
         self.mode.stop_serving();
         // Remove all watches now, including those of closing connections: they are registered in a tree that may be replaced
         // before the sockets close.
         self.watches.clear();
         for connection in self.connections.iter() {
-            if matches!(connection.phase, Phase::Opening { .. } | Phase::Serving) {
-                self.replies.disconnect(connection);
+            if matches!(connection.phase(), Phase::Opening { .. } | Phase::Serving) {
+                self.replies.disconnect(connection, reason);
             }
         }
-        self.replies.forget_lists(&mut self.connections);
+        self.replies.forget_lists(&mut self.connections, reason);
         self.reader.hold_view(None);
         self.connections.unbind_all();
         self.liveness.forget_all(&mut self.connections);
@@ -337,7 +338,7 @@ impl Core {
         }
     }
 
-    fn close_at_once(&mut self, id: ConnectionId, reason: CloseReason) {
+    fn close_for_pipeline(&mut self, id: ConnectionId, reason: CloseReason) {
         if reason == CloseReason::SessionMoved {
             // Its last touch is out of date: the session may have another timeout where it is now.
             if let Some(connection) = self.connections.get(id) {
@@ -346,30 +347,29 @@ impl Core {
             // All its requests are in the lane by now, and its socket is not read again.
             self.uplink.send(Submission::Closed { connection: id });
         }
-        let why = match reason {
-            CloseReason::SessionMoved => "its session came in on another connection",
-            CloseReason::ReadOnly => "this server is read-only now, and cannot ask for its session",
-            CloseReason::LocalExpired => "its local session has expired",
-            CloseReason::Undecided => "it is not decided yet whether its session goes on",
-            CloseReason::NoSpace => "its session cannot be made, because the log's disk is full",
-            CloseReason::LeaderDeposed => "this server was replaced as the leader",
+        let reason = match reason {
+            CloseReason::SessionMoved => Disconnect::SessionMoved { how: "came in on another connection" },
+            CloseReason::ReadOnly => Disconnect::ReadOnlyResume,
+            CloseReason::LocalExpired => Disconnect::LocalSessionExpired,
+            CloseReason::Undecided => Disconnect::Undecided,
+            CloseReason::NoSpace => Disconnect::DiskFull,
+            CloseReason::LeaderDeposed => Disconnect::RoleLost,
             CloseReason::PassedOver => return self.skipped_by_leader(id),
         };
-        // `Close` is delivered once for each request in flight.
-        let Some(connection) = self.connections.get(id).filter(|connection| !connection.is_dead()) else {
-            return;
-        };
-        log::info!("Closing {}: {why}.", connection.name());
-        self.replies.disconnect(connection);
+        if let Some(connection) = self.connections.get(id) {
+            self.replies.disconnect(connection, reason);
+        }
     }
 
-    /// Closes a connection because the leader skipped one of its requests.
+    /// Sends the earlier replies and closes, without answering the request that the leader skipped.
     fn skipped_by_leader(&mut self, id: ConnectionId) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
-        if !connection.is_ending() {
-            let why = "the leader did not order what it asked";
-            answers::close_refused(&self.context, &mut self.load, &mut connection, why);
-        }
+        intake::close_after_flush(
+            &self.context,
+            &mut self.load,
+            &mut connection,
+            Disconnect::SkippedByLeader,
+        );
         self.replies.put_back(&mut self.connections, connection);
     }
 
@@ -380,10 +380,9 @@ impl Core {
         let Some(mut connection) = self.connections.borrow(id) else { return };
         intake::forget_outstanding(&self.context, &mut self.load, &mut connection);
         if closed_by == Some(id) {
-            connection.finish(self.context.clock.now_ms());
+            self.context.finish(&mut connection, Disconnect::CloseSession);
         } else {
-            connection.kill();
-            self.context.counters.connections_dropped.increment();
+            self.context.close(&mut connection, Disconnect::SessionEnded);
         }
         self.replies.put_back(&mut self.connections, connection);
         self.watches.remove_connection(&self.reader, id);
@@ -446,12 +445,7 @@ impl Core {
     #[cold]
     fn close_overtaken(&mut self, connection: &mut Connection) {
         debug_assert!(false, "a write of {} completed before an earlier read", connection.name());
-        log::error!(
-            "Closing {}: one of its writes was applied before an earlier read was answered. No wrong reply was sent, and \
-             the client can reconnect with its session. This is a fault of zkfast; please report it.",
-            connection.name()
-        );
-        intake::close_after_flush(&self.context, &mut self.load, connection);
+        intake::close_after_flush(&self.context, &mut self.load, connection, Disconnect::OrderViolated);
     }
 
     /// Writes the reply for a request that has left the head of its queue.
@@ -498,8 +492,10 @@ impl Core {
         step: Option<&Step>,
     ) {
         if says_moved(answer) {
-            let why = "its session has moved to another server";
-            return answers::close_refused(&self.context, &mut self.load, connection, why);
+            // A client that received SessionMoved would keep sending requests to this server (C28, E26,
+            // ZOOKEEPER-710).
+            let reason = Disconnect::SessionMoved { how: "has moved to another server" };
+            return intake::close_after_flush(&self.context, &mut self.load, connection, reason);
         }
         let failure = connection.keeper.as_ref().and_then(|_| keeper::failure_for(connection, answer));
         let answer = failure.as_deref().unwrap_or(answer);
@@ -528,8 +524,7 @@ impl Core {
         if matches!(answer, Answer::SessionClosed) {
             // Requests after closeSession are neither executed nor answered (C26). The pipeline rejects such writes itself
             // (S6).
-            intake::forget_outstanding(&self.context, &mut self.load, connection);
-            connection.finish(self.context.clock.now_ms());
+            intake::close_after_flush(&self.context, &mut self.load, connection, Disconnect::CloseSession);
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::{
     clients::{
         connection::{
             Connection,
+            close::Disconnect,
             outstanding::{Outcome, Waiting, WaitsFor, cost},
         },
         context::mode::ServingMode,
@@ -43,9 +44,8 @@ impl Core {
         connection.stats.received += 1;
         let payload = &chunk.bytes[range.clone()];
         let Ok(header) = RequestHeader::decode(&mut Decoder::new(payload)) else {
-            log::warn!("Closing {}: a frame of {} bytes has no header.", connection.name(), payload.len());
-            self.context.counters.connections_dropped.increment();
-            connection.kill();
+            let what = format!("a frame of {} bytes has no header", payload.len());
+            self.context.close(connection, Disconnect::Malformed { what: &what });
             return Ok(());
         };
         let body = &payload[RequestHeader::ENCODED_BYTES..];
@@ -61,7 +61,7 @@ impl Core {
         if self.context.config.protection.is_large(payload.len())
             && !intake::has_room_for_large(&self.context, payload.len())
         {
-            intake::refuse_large(&self.context, connection, payload.len());
+            self.context.close(connection, Disconnect::LargeRequests { bytes: payload.len() });
             return Ok(());
         }
         if connection.hold.is_retried() {

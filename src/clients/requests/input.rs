@@ -6,6 +6,7 @@ use super::{chunk::Chunk, demand, dispatch::may_be_throttled, keeper, prefetch};
 use crate::clients::{
     connection::{
         Connection, LoginStage, Phase,
+        close::Disconnect,
         outstanding::{BARRIER_BYTES, WaitsFor},
     },
     core::Core,
@@ -111,7 +112,7 @@ impl Core {
         }
         while *taken < bytes.len() {
             let rest = &bytes[*taken..];
-            match connection.phase {
+            match connection.phase() {
                 Phase::Serving => {}
                 Phase::Fresh => match self.begin_handshake(connection, rest)? {
                     0 => return intake::await_rest(&self.context, &mut self.load, connection, rest),
@@ -253,7 +254,7 @@ impl Core {
                 self.commands().answer_command(connection, word, &bytes[word.len()..]);
             }
             Protocol::Http => handshake::refuse_http(&self.context, connection, bytes),
-            Protocol::Tls => handshake::refuse_tls(&self.context, connection),
+            Protocol::Tls => self.context.close(connection, Disconnect::UnexpectedTls),
         }
         Ok(bytes.len())
     }

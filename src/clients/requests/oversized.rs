@@ -9,7 +9,7 @@
 
 use super::{input::Consumed, keeper};
 use crate::clients::{
-    connection::{Connection, oversized::OversizedRequest},
+    connection::{Connection, close::Disconnect, oversized::OversizedRequest},
     core::Core,
     flow::{bounds, gate, wait::Wait},
     intake,
@@ -137,7 +137,7 @@ impl Core {
         let outcome = if header.op != OpCode::MultiRead.to_i32() {
             self.refuse_long_keeper_request(connection, header, payload.len())
         } else if is_large && !intake::has_room_for_large(&self.context, payload.len()) {
-            intake::refuse_large(&self.context, connection, payload.len());
+            self.context.close(connection, Disconnect::LargeRequests { bytes: payload.len() });
             Ok(())
         } else {
             self.take_keeper(connection, header, Bytes::copy_from_slice(&payload[size_of::<Xid>()..]))
@@ -147,14 +147,8 @@ impl Core {
 
     /// R1: closes without a reply, as Apache does, but logs the client and the request. Consumes all `bytes`.
     fn refuse_frame(&mut self, connection: &mut Connection, bytes: &[u8], error: FrameTooLong) -> Consumed {
-        self.context.counters.large_requests_rejected.increment();
-        self.context.counters.connections_dropped.increment();
-        let request = describe(&bytes[frame::LENGTH_BYTES..]);
-        log::warn!(
-            "Closing {}: {error}{request}. The limit is jute.maxbuffer, to be raised here and in the client.",
-            connection.name()
-        );
-        connection.kill();
+        let request = format!("{error}{}", describe(&bytes[frame::LENGTH_BYTES..]));
+        self.context.close(connection, Disconnect::Oversized { request: &request });
         (bytes.len(), Ok(()))
     }
 }

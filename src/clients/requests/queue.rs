@@ -9,6 +9,7 @@ use crate::{
     clients::{
         connection::{
             Connection,
+            close::Disconnect,
             outstanding::{Waiting, WaitsFor},
         },
         core::Core,
@@ -20,7 +21,6 @@ use crate::{
         intake,
         reporting::{slow, traffic},
     },
-    metrics::limited::Limited,
     runtime::messages::{ReplyAddress, Submission},
 };
 use std::borrow::Cow;
@@ -103,7 +103,12 @@ impl Core {
             }
             WaitsFor::Refusal => {
                 self.replies.reply_code(connection, Zxid(-1), head.xid, ErrorCode::UNIMPLEMENTED);
-                intake::close_after_flush(&self.context, &mut self.load, connection);
+                intake::close_after_flush(
+                    &self.context,
+                    &mut self.load,
+                    connection,
+                    Disconnect::UnknownOperation,
+                );
             }
             WaitsFor::Write(_) | WaitsFor::Sync(_) | WaitsFor::Ephemerals | WaitsFor::Resumption { .. } => {
                 unreachable!("the pipeline answers these")
@@ -143,13 +148,7 @@ impl Core {
     /// the estimate, or the memory has shrunk.
     #[cold]
     fn close_outgrown(&mut self, connection: &mut Connection) {
-        let client = self.context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
-        log::warn!(
-            "Closing {}, client {client}: the server is short of memory, and its large reads between two writes cannot wait. It can \
-             reconnect with its session. Look for clients that read slowly, or raise memoryLimit.",
-            connection.name()
-        );
-        intake::close_after_flush(&self.context, &mut self.load, connection);
+        intake::close_after_flush(&self.context, &mut self.load, connection, Disconnect::ReadMemory);
     }
 
     /// Submits a getEphemerals, unless it is malformed. The pipeline answers from its own tree, so only the

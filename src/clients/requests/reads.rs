@@ -9,7 +9,7 @@ use super::{
 };
 use crate::clients::{
     AccessRules,
-    connection::Connection,
+    connection::{Connection, close::Disconnect},
     context::CoreContext,
     flow::{bounds, wait::Wait},
     memory::ledger::FREE_WATCH_BYTES,
@@ -18,7 +18,6 @@ use crate::clients::{
     session::auth::user_name,
     watches::{Modes, registry::WatchRegistry},
 };
-use crate::metrics::limited::Limited;
 use bytes::BufMut;
 use std::borrow::Cow;
 use zkfast_config::protection::MultiReadLimits;
@@ -391,14 +390,8 @@ impl LocalReads<'_> {
     /// Closing another holder would only make that one restore its watches in turn, without end.
     #[cold]
     fn refuse_restored(&mut self, connection: &mut Connection) {
-        let client = self.context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
-        log::warn!(
-            "Closing {}, client {client}: the server is short of memory, and the {} watches that it restores do not fit. It can \
-             try another server with its session. Check that client for a leak, delete znodes, or raise memoryLimit.",
-            connection.name(),
-            self.watches.table().count_of(connection.id.slot)
-        );
-        self.replies.disconnect(connection);
+        let watches = self.watches.table().count_of(connection.id.slot);
+        self.replies.disconnect(connection, Disconnect::RestoreMemory { watches });
     }
 
     fn set_watches(&mut self, connection: &mut Connection, xid: Xid, request: &SetWatchesRequest<'_>) {

@@ -15,11 +15,11 @@
 use super::chunk::Chunk;
 use crate::{
     clients::{
-        connection::{Connection, Phase, outstanding::WaitsFor},
+        connection::{Connection, Phase, close::Disconnect, outstanding::WaitsFor},
         core::Core,
         flow::{bounds, wait::Wait},
         intake,
-        session::sweep::{NO_LEASE, has_lease},
+        session::sweep::has_lease,
     },
     runtime::messages::{ConnectionId, Submission},
 };
@@ -63,8 +63,7 @@ impl Core {
         if !has_lease(self.context.lease(), self.context.clock.now_ms(), timeout_ms)
             && let Some(connection) = self.connections.get(id)
         {
-            log::info!("Closing {}: {NO_LEASE}.", connection.name());
-            self.replies.disconnect(connection);
+            self.replies.disconnect(connection, Disconnect::NoLease);
             return self.uplink.send(Submission::Gone { connection: id, session, heard: None });
         }
         let now_ns = self.context.clock.now_ns();
@@ -72,7 +71,7 @@ impl Core {
             resumed.passed_until_ns = now_ns + PASSING_NS;
         }
         let is_resuming = |connection: &Connection| {
-            connection.phase == Phase::Serving && connection.outstanding.is_resuming()
+            connection.phase() == Phase::Serving && connection.outstanding.is_resuming()
         };
         if !self.connections.get(id).is_some_and(|connection| is_resuming(connection)) {
             return self.session_established(id, session, timeout_ms);

@@ -1,11 +1,10 @@
 //! Passes the connections that must wait to the scheduler, and retries them at the end of each turn.
 
 use crate::clients::{
-    connection::Connection,
+    connection::{Connection, close::Disconnect},
     context::cached_clock::TimeSlice,
     core::Core,
     flow::{scheduler::NewWait, wait::Wait},
-    intake,
 };
 
 /// The pieces of early input that one retry handles, as many as a turn reads from a socket.
@@ -58,7 +57,9 @@ impl Core {
         if self.context.config.protection.drops_stale
             && overload_ms > u64::from(connection.timeout_ms.unsigned_abs())
         {
-            intake::drop_stale(&self.context, connection, overload_ms);
+            let reason =
+                Disconnect::StaleRequests { held_ms: overload_ms, timeout_ms: connection.timeout_ms };
+            self.context.close(connection, reason);
         }
         let packets = |connection: &Connection| (connection.stats.received, connection.stats.sent);
         let before = packets(connection);

@@ -1,8 +1,13 @@
 //! Derives a client's identities from auth packets and certificates (rows A1-A7, A9, A11, A18, A19, A21, C21).
 
 use crate::clients::{
-    AccessRules, connection::Connection, context::CoreContext, flow::load::Load, intake,
-    replies::ReplyWriter, workers::Workers,
+    AccessRules,
+    connection::{Connection, close::Disconnect},
+    context::CoreContext,
+    flow::load::Load,
+    intake,
+    replies::ReplyWriter,
+    workers::Workers,
 };
 use std::borrow::Cow;
 use subtle::ConstantTimeEq;
@@ -59,9 +64,7 @@ impl ClientAuthenticator<'_> {
     /// Answers an auth packet at once, ahead of the outstanding requests. Returns whether the connection has gained an identity.
     pub(crate) fn authenticate(&mut self, connection: &mut Connection, xid: Xid, body: &[u8]) -> bool {
         let Ok(Request::Auth(request)) = Request::decode(OpCode::Auth, &mut Decoder::new(body)) else {
-            log::warn!("Closing {}: an auth packet cannot be read.", connection.name());
-            self.context.counters.connections_dropped.increment();
-            connection.kill();
+            self.context.close(connection, Disconnect::Malformed { what: &"an auth packet cannot be read" });
             return false;
         };
         let config = &self.context.config;
@@ -88,20 +91,14 @@ impl ClientAuthenticator<'_> {
                     Some(Vec::new())
                 }
                 NameVerdict::Wrong => {
-                    self.context.counters.ensemble_names_wrong.increment();
                     let name = String::from_utf8_lossy(name.unwrap_or_default());
-                    log::warn!(
-                        "Closing {}: it expects the ensemble {:?}.",
-                        connection.name(),
-                        beginning(&name)
-                    );
-                    connection.kill();
+                    self.context.close(connection, Disconnect::WrongEnsemble { name: beginning(&name) });
                     return false;
                 }
             },
             _ => None,
         };
-        let reason = match proved {
+        let why = match proved {
             Some(ids) if are_too_many(&connection.identities, &ids) => {
                 "it has too many identities, or too long ones".to_owned()
             }
@@ -116,17 +113,14 @@ impl ClientAuthenticator<'_> {
             }
             None => format!("authentication failed, scheme {:?}", beginning(&request.scheme)),
         };
-        self.context.counters.auth_failed.increment();
-        log::warn!("Closing {}: {reason}.", connection.name());
         self.replies.reply_unordered(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
-        intake::close_after_flush(self.context, self.load, connection);
+        intake::close_after_flush(self.context, self.load, connection, Disconnect::AuthFailed { why: &why });
         false
     }
 
     pub(crate) fn refuse_unauthenticated(&mut self, connection: &mut Connection, header: RequestHeader) {
-        log::warn!("Closing {}: it has not authenticated, as enforce.auth.schemes asks.", connection.name());
         self.replies.reply_unordered(connection, header.xid, ErrorCode::SESSION_CLOSED_REQUIRE_AUTH, |_| {});
-        intake::close_after_flush(self.context, self.load, connection);
+        intake::close_after_flush(self.context, self.load, connection, Disconnect::AuthRequired);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     clients::{
-        connection::{Connection, Connections, Phase, Resumed},
+        connection::{Connection, Connections, Phase, Resumed, close::Disconnect},
         context::{CoreContext, mode::ServingMode},
         lanes::uplink::Uplink,
         replies::ReplyWriter,
@@ -41,34 +41,14 @@ impl Protocol {
 
 /// Answers an HTTP request with an explanation and the AdminServer's location, and closes.
 pub(crate) fn refuse_http(context: &CoreContext, connection: &mut Connection, bytes: &[u8]) {
-    if !admin_location::is_request(bytes) {
-        log::warn!(
-            "{} sent HTTP to the client port; closed. HTTP is served on admin.serverPort.",
-            connection.peer
-        );
-        count_failed_handshake(context);
-    }
     let location = admin_location::header_line(context.registry().admin_server().get(), connection.peer);
     let text = "This is the client port of a ZooKeeper server (zkfast). It does not speak HTTP.\n";
     let out = connection.output.tail();
     out.extend_from_slice(b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n");
     out.extend_from_slice(format!("{location}Content-Length: {}\r\n\r\n{text}", text.len()).as_bytes());
-    connection.finish(context.clock.now_ms());
-}
-
-/// Closes a connection that starts a TLS handshake on a plain port.
-pub(crate) fn refuse_tls(context: &CoreContext, connection: &mut Connection) {
-    log::warn!(
-        "{} speaks TLS to the plain client port; closed. TLS clients belong on secureClientPort.",
-        connection.peer
-    );
-    count_failed_handshake(context);
-    connection.kill();
-}
-
-fn count_failed_handshake(context: &CoreContext) {
-    context.counters.unsuccessful_handshakes.increment();
-    context.counters.connections_dropped.increment();
+    let reason =
+        if admin_location::is_request(bytes) { Disconnect::CommandAnswered } else { Disconnect::Http };
+    context.finish(connection, reason);
 }
 
 /// The parts of a client core that open or resume a session.
@@ -90,12 +70,8 @@ impl SessionOpener<'_> {
             Ok(None) => return 0,
             Ok(Some(payload)) => payload,
             Err(error) => {
-                log::warn!(
-                    "{} does not begin as a ZooKeeper client does ({error}); closed.",
-                    connection.peer
-                );
-                count_failed_handshake(self.context);
-                connection.kill();
+                let what = &format_args!("does not begin as a ZooKeeper client does ({error})");
+                self.context.close(connection, Disconnect::UnknownProtocol { what });
                 return bytes.len();
             }
         };
@@ -107,9 +83,8 @@ impl SessionOpener<'_> {
                 frame::LENGTH_BYTES + payload.len()
             }
             Err(error) => {
-                log::warn!("{} sent an unreadable ConnectRequest ({error}); closed.", connection.peer);
-                count_failed_handshake(self.context);
-                connection.kill();
+                let what = &format_args!("sent an unreadable ConnectRequest ({error})");
+                self.context.close(connection, Disconnect::UnknownProtocol { what });
                 bytes.len()
             }
         }
@@ -117,45 +92,36 @@ impl SessionOpener<'_> {
 
     fn request_session(&mut self, connection: &mut Connection, request: &ConnectRequest<'_>) {
         if !self.mode.is_serving() {
-            // As Apache does while its server is not running: the client shall find another one.
-            log::debug!("Closing {}: this server has no role in its ensemble now.", connection.peer);
-            self.context.counters.connections_rejected.increment();
-            return connection.kill();
+            return self.context.close(connection, Disconnect::NotServing);
         }
         // C7: the client must find a server that accepts writes.
         if self.mode == ServingMode::ReadOnly && request.read_only != Some(true) {
-            log::info!("Refusing session request for not-read-only client {}.", connection.peer);
-            self.context.counters.connections_rejected.increment();
-            return connection.kill();
+            return self.context.close(connection, Disconnect::NeedsWrites);
         }
         let timeouts = &self.context.config.timeouts;
         let mut timeout_ms = request.timeout_ms.clamp(timeouts.session_ms_min, timeouts.session_ms_max);
         // C6: the client has seen a newer zxid than this server, so it must find another server.
         let (seen, newest) = (request.last_zxid_seen, self.newest_zxid());
         if seen > newest {
+            if !self.context.config.expires_ahead || !self.is_stranded(request, timeout_ms) {
+                return self.context.close(connection, Disconnect::ClientAhead { seen, newest });
+            }
+            // The client is refused in any case, but the pipeline decides how its connection ends.
+            self.context.counters.connections_rejected.increment();
             log::info!(
-                "Closing {}: it has seen zxid {seen}, this server has only seen {newest}.",
+                "Checking the session of {}: it has seen zxid {seen}, this server has only seen {newest}.",
                 connection.peer
             );
-            self.context.counters.connections_rejected.increment();
-            if !self.context.config.expires_ahead || !self.is_stranded(request, timeout_ms) {
-                return connection.kill();
-            }
             timeout_ms = NOT_TO_BE_RESUMED;
         }
         // R7: a client that is turned away tries again, here or on another server.
         let is_new = request.session == SessionId(0);
         if !self.context.shared.admission.admits(is_new, self.context.clock.now_ms()) {
-            log::debug!(
-                "Closing {}: more sessions at once than connection_throttle_tokens.",
-                connection.peer
-            );
-            self.context.counters.connections_rejected.increment();
-            return connection.kill();
+            return self.context.close(connection, Disconnect::Throttled);
         }
         // The answer shows whether this server is read-only, and only to a client that knows the field (C3).
         let read_only = request.read_only.map(|_| self.mode == ServingMode::ReadOnly);
-        connection.phase = Phase::Opening { read_only };
+        connection.enter(Phase::Opening { read_only });
         let id = connection.id;
         if request.session == SessionId(0) {
             self.context.counters.connection_requests.increment();
@@ -204,18 +170,16 @@ impl SessionOpener<'_> {
     /// C10: the client reads this as "your session has expired".
     fn refuse_session(&mut self, connection: &mut Connection) {
         // A client that has its handshake already learns it from its next attempt.
-        let Phase::Opening { read_only } = connection.phase else { return connection.kill() };
+        let Phase::Opening { read_only } = connection.phase() else {
+            return self.context.close(connection, Disconnect::UnknownSession);
+        };
         self.put_response(connection, &ConnectResponse::refused(read_only));
-        connection.finish(self.context.clock.now_ms());
+        self.context.finish(connection, Disconnect::UnknownSession);
     }
 
     /// The pipeline will not let the session be resumed.
     pub(crate) fn refuse_resume(&mut self, id: ConnectionId) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
-        log::info!(
-            "Refusing the session that {} wants to resume: unknown, expired or wrong password.",
-            connection.peer
-        );
         self.refuse_session(&mut connection);
         self.replies.put_back(self.connections, connection);
     }
@@ -223,9 +187,9 @@ impl SessionOpener<'_> {
     /// S16: refuses a session with a bare reply header, as Apache's `ReadOnlyRequestProcessor` does.
     pub(crate) fn refuse_read_only(&mut self, id: ConnectionId) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
-        if matches!(connection.phase, Phase::Opening { .. }) {
+        if matches!(connection.phase(), Phase::Opening { .. }) {
             self.replies.reply_code(&mut connection, self.reader.view(), Xid(0), ErrorCode::NOT_READ_ONLY);
-            connection.finish(self.context.clock.now_ms());
+            self.context.finish(&mut connection, Disconnect::ReadOnlyCreate);
         }
         self.replies.put_back(self.connections, connection);
     }
@@ -237,8 +201,8 @@ impl SessionOpener<'_> {
         session: SessionId,
         timeout_ms: i32,
     ) -> bool {
-        let Phase::Opening { read_only } = connection.phase else { return false };
-        connection.phase = Phase::Serving;
+        let Phase::Opening { read_only } = connection.phase() else { return false };
+        connection.enter(Phase::Serving);
         connection.session = session;
         connection.timeout_ms = timeout_ms;
         self.connections.bind(session, connection.id);

@@ -5,7 +5,7 @@
 
 use super::auth::ClientAuthenticator;
 use crate::clients::{
-    connection::{Connection, LoginStage},
+    connection::{Connection, LoginStage, close::Disconnect},
     intake,
     workers::kerberos::VerifiedToken,
 };
@@ -25,9 +25,7 @@ impl ClientAuthenticator<'_> {
         body: &[u8],
     ) -> Option<VerifiedToken> {
         let Ok(Request::Sasl(Some(token))) = Request::decode(OpCode::Sasl, &mut Decoder::new(body)) else {
-            log::warn!("Closing {}: a SASL packet has no token.", connection.name());
-            self.context.counters.connections_dropped.increment();
-            connection.kill();
+            self.context.close(connection, Disconnect::Malformed { what: &"a SASL packet has no token" });
             return None;
         };
         let Some(logins) = &self.context.config.access.logins else {
@@ -45,9 +43,7 @@ impl ClientAuthenticator<'_> {
         };
         if !kerberos.submit(connection.id, xid, login, token) {
             // Close without an error reply, because a client does not retry after one.
-            warn_failed_login(connection, "too many wait for Kerberos");
-            self.context.counters.connections_dropped.increment();
-            connection.kill();
+            self.context.close(connection, Disconnect::KerberosBusy);
         }
         None
     }
@@ -83,8 +79,6 @@ impl ClientAuthenticator<'_> {
     }
 
     fn refuse_login(&mut self, connection: &mut Connection, xid: Xid, refusal: &Refusal) {
-        self.context.counters.auth_failed.increment();
-        warn_failed_login(connection, &refusal.to_string());
         let may_stay = self.context.config.access.logins.as_ref().is_some_and(|logins| logins.allows_failed);
         let code = match (self.context.config.protection.enforces("sasl"), may_stay) {
             (true, _) => ErrorCode::SESSION_CLOSED_REQUIRE_AUTH,
@@ -92,16 +86,20 @@ impl ClientAuthenticator<'_> {
             (false, true) => ErrorCode::OK,
         };
         self.reply_token(connection, xid, code, None);
-        if code != ErrorCode::OK {
-            intake::close_after_flush(self.context, self.load, connection);
+        if code == ErrorCode::OK {
+            self.context.counters.auth_failed.increment();
+            log::warn!("Client {} failed to SASL authenticate: {refusal}.", connection.name());
+        } else {
+            intake::close_after_flush(
+                self.context,
+                self.load,
+                connection,
+                Disconnect::SaslFailed { why: refusal },
+            );
         }
     }
 
     fn reply_token(&mut self, connection: &mut Connection, xid: Xid, code: ErrorCode, token: Option<&[u8]>) {
         self.replies.reply_unordered(connection, xid, code, |out| jute::put_buffer(out, token));
     }
-}
-
-fn warn_failed_login(connection: &Connection, reason: &str) {
-    log::warn!("Client {} failed to SASL authenticate: {reason}.", connection.name());
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     clients::{
-        connection::{Connection, Connections, Phase},
+        connection::{Connection, Connections, Phase, close::Disconnect},
         context::CoreContext,
         replies::ReplyWriter,
     },
@@ -11,13 +11,6 @@ use crate::{
 };
 use zkfast_mutation::Mutation;
 use zkfast_wire::keeper::Features;
-
-/// Why a client is disconnected that relies on writes which this server no longer has.
-pub(crate) const BROKEN_PROMISE: &str =
-    "it was offered ClickHouse Keeper's writes, which the new leader does not have";
-
-/// Why a client is disconnected when the lease is over.
-pub(crate) const NO_LEASE: &str = "the ensemble has not confirmed this server for half of the session's timeout, so the client must find another server";
 
 /// Whether no other server may expire a session with this timeout before its client has been disconnected.
 pub(crate) fn has_lease(lease: &Lease, now_ms: u64, timeout_ms: i32) -> bool {
@@ -43,26 +36,24 @@ pub(crate) fn close_idle(
     let (sessionless_ms, lease) = (context.config.timeouts.sessionless_ms, context.lease());
     for connection in connections.iter() {
         connection.activity.note_io(connection.activity.last_io_ms().max(idle_from_ms));
-        let has_lease = connection.phase != Phase::Serving
+        let has_lease = connection.phase() != Phase::Serving
             || has_lease(lease, now_ms, connection.timeout_ms)
             || is_session_new(connection, now_ms);
-        let is_promise_broken = connection.phase == Phase::Serving
+        let is_promise_broken = connection.phase() == Phase::Serving
             && connection.keeper_features().has(Features::WRITES)
             && !context.registry().keeper().features().has(Features::WRITES);
         if has_lease && !is_promise_broken && now_ms < connection.idle_until_ms(sessionless_ms) {
             continue;
         }
-        let why = match connection.phase {
-            _ if !has_lease => NO_LEASE,
-            _ if is_promise_broken => BROKEN_PROMISE,
-            Phase::Finishing => "it does not take its last answers",
-            Phase::Serving => "nothing came or went for longer than its session's timeout",
-            _ => {
-                context.counters.sessionless_expired.increment();
-                "no session was asked for in time"
+        let reason = match connection.phase() {
+            _ if !has_lease => Disconnect::NoLease,
+            _ if is_promise_broken => Disconnect::KeeperWritesLost,
+            Phase::Finishing => Disconnect::Idle { how: "it does not take its last answers" },
+            Phase::Serving => {
+                Disconnect::Idle { how: "nothing came or went for longer than its session's timeout" }
             }
+            _ => Disconnect::NoSession,
         };
-        log::info!("Closing {}: {why}.", connection.name());
-        replies.disconnect(connection);
+        replies.disconnect(connection, reason);
     }
 }

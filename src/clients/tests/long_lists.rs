@@ -1,6 +1,7 @@
 //! Tests of lists of children that do not fit into the pool.
 
 use super::*;
+use crate::metrics::{four_letter::Word, limited::Limited};
 use zkfast_config::MemoryBudget;
 
 const MIB: usize = 1 << 20;
@@ -87,4 +88,24 @@ fn unread_list_is_cancelled_only_if_its_old_versions_do_not_fit() {
     story.core.end_turn();
     assert_eq!([early, late].map(|id| story.phase(id)), [Phase::Dead, Phase::Serving]);
     assert_eq!(story.core.replies.list_view(), Some(story.last));
+    assert_eq!(story.disconnects(), [("list_memory", 1)]);
+    let limited = story.core.context.registry().status(Word::Mntr).totals.limited;
+    assert_eq!(limited.get(&(Limited::Disconnected, "ip:127.0.0.1".to_owned())), Some(&1));
+}
+
+/// Danger: a client loses its last replies without a trace, or its connection is counted twice.
+#[test]
+fn closing_connection_that_loses_its_list_counts_as_dropped() {
+    let (mut story, _, _) = with_long_list();
+    let leaving = story.client();
+    story.ask(leaving, 1, &children("/q", false));
+    story.ask(leaving, 2, &Request::CloseSession);
+    story.commit();
+    assert_eq!(story.disconnects(), [("close_session", 1)]);
+    story.deliver(Delivery::StopServing);
+    story.core.drain();
+    assert_eq!(story.phase(leaving), Phase::Dead);
+    story.core.closed(leaving);
+    assert_eq!(story.disconnects(), [("close_session", 1), ("role_lost", 1)]);
+    assert_eq!(story.core.context.counters.connections_dropped.get(), 2);
 }

@@ -6,6 +6,7 @@ use crate::{
         account::MemoryAccount,
         ledger::{Charge, SocketMemory},
     },
+    metrics::four_letter::Word,
     runtime::clock::ManualTime,
 };
 use zkfast_config::MemoryBudget;
@@ -251,6 +252,12 @@ impl Story {
 
     pub(super) fn phase(&mut self, id: ConnectionId) -> Phase {
         self.core.output(id).unwrap().1
+    }
+
+    /// The keys of `client_disconnects` that have moved, and their counts.
+    pub(super) fn disconnects(&self) -> Vec<(&'static str, u64)> {
+        let counts = self.core.context.registry().status(Word::Mntr).totals.disconnects;
+        counts.into_iter().filter(|(_, count)| *count > 0).collect()
     }
 
     pub(super) fn data(&mut self, id: ConnectionId, path: &str) -> Vec<u8> {

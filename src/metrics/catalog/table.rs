@@ -295,6 +295,8 @@ metrics! {
     write_stage_time: each(STAGES.iter().zip(&totals.stages), |(key, times)| Some((key, summary(times, 1.0, Plain)))),
     /// times that a connection began to wait for this reason
     client_waits: each(&totals.waits, |(reason, count)| Some((reason, counter(*count)))),
+    /// connections that ended for this reason
+    client_disconnects: each(&totals.disconnects, |(reason, count)| Some((reason, counter(*count)))),
     /// times that a connection of this client was paused because of maxClientRequestsPerSecond
     client_requests_delayed: limited(totals, Limited::RequestDelayed),
     /// watches of this client that were refused because of maxSessionWatches

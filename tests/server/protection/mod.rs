@@ -1,6 +1,7 @@
 //! What keeps clients out or holds them back: enforced authentication, digest algorithms, limits of requests and
 //! connections (rows A2, A4, A6, A13, A17, A18, A21, R2, R4, R7, R8).
 
+mod disconnects;
 mod oversized;
 
 use socket2::{Domain, Socket, Type};

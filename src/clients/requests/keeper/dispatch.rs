@@ -4,13 +4,13 @@ use super::{counted_as, nodes, reads};
 use crate::clients::{
     connection::{
         Connection,
+        close::Disconnect,
         outstanding::{Outcome, WaitsFor},
     },
     context::mode::ServingMode,
     core::Core,
     flow::wait::Wait,
-    requests::answers,
-    session::sweep::BROKEN_PROMISE,
+    intake,
 };
 use bytes::Bytes;
 use zkfast_tree::Answer;
@@ -50,7 +50,12 @@ impl Core {
             self.submit_write(connection, xid, OpCode::KEEPER, request);
             return Ok(());
         } else if connection.keeper_features().has(Features::WRITES) {
-            answers::close_refused(&self.context, &mut self.load, connection, BROKEN_PROMISE);
+            intake::close_after_flush(
+                &self.context,
+                &mut self.load,
+                connection,
+                Disconnect::KeeperWritesLost,
+            );
             return Ok(());
         } else {
             refusal(ErrorCode::UNIMPLEMENTED)

@@ -6,6 +6,7 @@
 use crate::clients::{
     connection::{
         Connection, Phase,
+        close::Disconnect,
         framing::{FramingError, KeeperHandshake, Translator},
     },
     core::Core,
@@ -38,15 +39,11 @@ impl Core {
         let Some(mut translator) = connection.translator.take() else { return Ok(()) };
         translator.requests.push(bytes);
         let outcome = self.translate(connection, &mut translator).unwrap_or_else(|error| {
-            if matches!(error, FramingError::TooLong(_)) {
-                self.context.counters.large_requests_rejected.increment();
-            }
-            self.context.counters.connections_dropped.increment();
-            log::warn!(
-                "Closing {}: {error}. The request was not executed. Check that ClickHouse client and its network.",
-                connection.name()
-            );
-            connection.kill();
+            let reason = match error {
+                FramingError::TooLong(_) => Disconnect::KeeperOversized { error: &error },
+                _ => Disconnect::KeeperFraming { error: &error },
+            };
+            self.context.close(connection, reason);
             Ok(())
         });
         connection.translator = Some(translator);
@@ -59,7 +56,7 @@ impl Core {
         translator: &mut Translator,
     ) -> Result<Result<(), Wait>, FramingError> {
         let until_ns = self.context.clock.now_ns() + bounds::connection_ns();
-        while connection.phase == Phase::Serving {
+        while connection.phase() == Phase::Serving {
             if connection.input.is_empty() {
                 translator
                     .requests

@@ -1,0 +1,371 @@
+//! Every reason for which a client's connection ends, and the one function that counts and logs it.
+//!
+//! A connection's phase is private, and only [`Connection::close`] makes it an ending one. A socket that
+//! never becomes a connection goes through [`refuse`]. Both call [`record`].
+//!
+//! Each connection counts once in the metric `client_disconnects`, under its first reason. If it was to end
+//! after its output, a second reason can still end it at once. That reason is logged, and moves only the
+//! counters in its row.
+//!
+//! A row has the key in that metric, the log level, the [`Tally`]s and the log text. Closes that come in
+//! thousands are logged at DEBUG, because their common cause has a line of its own.
+//!
+//! The logger limits the lines of each log statement. Every function on the way to `record` therefore has
+//! `#[track_caller]`, so that a flood for one reason does not hide the others.
+
+use super::{Connection, Phase};
+use crate::metrics::{CoreCounters, limited::Limited};
+use log::Level;
+use std::{fmt, net::SocketAddr};
+use zkfast_wire::{Id, SessionId, Zxid};
+
+/// A part of a log text that only the caller knows.
+type Detail<'a> = &'a dyn fmt::Display;
+
+macro_rules! disconnects {
+    ($(
+        $(#[$doc:meta])*
+        $variant:ident $({ $($field:ident: $type:ty),* })? = $name:literal, $level:ident, [$($tally:ident),*],
+            $text:literal;
+    )*) => {
+        /// Why a client's connection ends.
+        #[derive(Clone, Copy)]
+        pub(crate) enum Disconnect<'a> {
+            $($(#[$doc])* $variant $({ $($field: $type),* })?,)*
+        }
+
+        impl Disconnect<'_> {
+            /// The names in the metric `client_disconnects`, in the order of the variants.
+            pub(crate) const NAMES: &'static [&'static str] = &[$($name),*];
+
+            /// The index in `NAMES`, the log level and the further counters.
+            const fn row(self) -> (usize, Level, &'static [Tally]) {
+                enum Index {
+                    $($variant,)*
+                }
+                match self {
+                    $(Self::$variant { .. } => {
+                        (Index::$variant as usize, Level::$level, &[$(Tally::$tally),*])
+                    })*
+                }
+            }
+
+            fn text(self, client: &str) -> String {
+                match self {
+                    $(Self::$variant $({ $($field),* })? => format!($text, client = client),)*
+                }
+            }
+        }
+    };
+}
+
+disconnects! {
+    // The client ends it.
+
+    /// The client has closed or reset its socket. Its session lives on until it expires.
+    ClientClosed = "client_closed", Trace, [], "{client} has closed its connection.";
+    /// The client has sent closeSession, and gets the reply (C24).
+    CloseSession = "close_session", Trace, [], "Closing {client}: it has closed its session.";
+    /// A four-letter command, or a tool's request for the AdminServer's address, is answered.
+    CommandAnswered = "command_answered", Trace, [], "Closing {client}: its command is answered.";
+    /// A send has failed, usually because the client is gone.
+    SendFailed = "send_failed", Debug, [], "Closing {client}: sending to its socket has failed.";
+    /// The client's input has ended within a frame, which points to a faulty client or proxy.
+    PartialFrame { bytes: usize } = "partial_frame", Warn, [],
+        "{client} ended in the middle of a frame, after {bytes} of its bytes; closed.";
+
+    // The socket is not accepted.
+
+    /// The client's address has `maxClientCnxns` connections (R3).
+    HostLimit { limit: Detail<'a> } = "host_limit", Warn, [Rejected], "Refusing {client}: {limit}.";
+    /// The server has `maxCnxns` connections (R4).
+    ServerLimit { limit: Detail<'a> } = "server_limit", Warn, [Rejected], "Refusing {client}: {limit}.";
+    /// The limit on open files allows no further connection (R6).
+    FileLimit { limit: Detail<'a> } = "file_limit", Warn, [Rejected], "Refusing {client}: {limit}.";
+    /// There is no memory for a further connection.
+    ConnectionMemory = "connection_memory", Warn, [Rejected],
+        "Refusing {client}: the server is short of memory. Close idle connections, or raise memoryLimit.";
+    /// The TLS handshake has failed or timed out.
+    TlsHandshake { error: Detail<'a> } = "tls_handshake", Warn, [BadHandshake],
+        "Unsuccessful handshake with {client}: {error}. The connection is closed; check that client's TLS \
+         settings.";
+    /// The kernel refuses to watch a further socket.
+    SocketSetup { error: Detail<'a> } = "socket_setup", Warn, [Dropped],
+        "Closing {client}: cannot add its socket to epoll: {error}.";
+
+    // The first bytes are wrong.
+
+    /// They are an HTTP request.
+    Http = "http", Warn, [Dropped, BadHandshake],
+        "{client} sent HTTP to the client port; closed. HTTP is served on admin.serverPort.";
+    /// They begin a TLS handshake on a plain port.
+    UnexpectedTls = "unexpected_tls", Warn, [Dropped, BadHandshake],
+        "{client} speaks TLS to the plain client port; closed. TLS clients belong on secureClientPort.";
+    /// They are neither a ConnectRequest nor a known four-letter command.
+    UnknownProtocol { what: Detail<'a> } = "unknown_protocol", Warn, [Dropped, BadHandshake],
+        "{client} {what}; closed.";
+    /// The client has no session after `nio.sessionlessCnxnTimeout` (S14).
+    NoSession = "no_session", Info, [Dropped, Sessionless],
+        "Closing {client}: no session was asked for in time.";
+
+    // The client gets no session.
+
+    /// This member has no role. As with Apache, the client must find another server.
+    NotServing = "not_serving", Debug, [Rejected],
+        "Closing {client}: this server has no role in its ensemble now.";
+    /// This member is read-only, and the client does not accept that (C7).
+    NeedsWrites = "needs_writes", Info, [Rejected],
+        "Refusing session request for not-read-only client {client}.";
+    /// The pipeline cannot create the session, because this member is read-only (S16).
+    ReadOnlyCreate = "read_only_create", Info, [],
+        "Closing {client}: this server is read-only now, and cannot create a session.";
+    /// The pipeline cannot resume a session of the whole ensemble, for the same reason.
+    ReadOnlyResume = "read_only_resume", Info, [Dropped],
+        "Closing {client}: this server is read-only now, and cannot ask for its session.";
+    /// The client has seen a newer zxid than this server (C6).
+    ClientAhead { seen: Zxid, newest: Zxid } = "client_ahead", Info, [Rejected],
+        "Closing {client}: it has seen zxid {seen}, this server has only seen {newest}.";
+    /// Sessions are requested faster than `connection_throttle_tokens` allows (R7).
+    Throttled = "throttled", Debug, [Rejected],
+        "Closing {client}: more sessions at once than connection_throttle_tokens.";
+    /// The session to resume has ended, or the password is wrong. The client reads "expired" (C10).
+    UnknownSession = "unknown_session", Info, [],
+        "Refusing the session that {client} wants to resume: unknown, expired or wrong password.";
+    /// The pipeline cannot tell yet whether the session to resume has ended, so the client must retry.
+    Undecided = "undecided", Info, [Dropped],
+        "Closing {client}: it is not decided yet whether its session goes on.";
+    /// The pipeline cannot log the session's creation or move.
+    DiskFull = "disk_full", Info, [Dropped],
+        "Closing {client}: its session cannot be made, because the log's disk is full.";
+
+    // Authentication.
+
+    /// An auth packet has an unknown scheme, or adds too many identities.
+    AuthFailed { why: Detail<'a> } = "auth_failed", Warn, [Dropped, AuthFailed], "Closing {client}: {why}.";
+    /// A SASL login has failed, and the server does not allow such clients.
+    SaslFailed { why: Detail<'a> } = "sasl_failed", Warn, [Dropped, AuthFailed],
+        "Client {client} failed to SASL authenticate: {why}.";
+    /// The queue of Kerberos tokens is full.
+    KerberosBusy = "kerberos_busy", Warn, [Dropped],
+        "Client {client} failed to SASL authenticate: too many wait for Kerberos.";
+    /// A request comes before the authentication that `enforce.auth.schemes` requires (A18).
+    AuthRequired = "auth_required", Warn, [Dropped],
+        "Closing {client}: it has not authenticated, as enforce.auth.schemes asks.";
+    /// The client names another ensemble than `ensembleAuthName` (A11).
+    WrongEnsemble { name: &'a str } = "wrong_ensemble", Warn, [Dropped, WrongEnsemble],
+        "Closing {client}: it expects the ensemble {name:?}.";
+
+    // A request is refused.
+
+    /// A request's header, an auth packet, a SASL packet or an `stmk` cannot be read.
+    Malformed { what: Detail<'a> } = "malformed", Warn, [Dropped], "Closing {client}: {what}.";
+    /// The operation is not available to clients (C25). A warning has named it when it arrived.
+    UnknownOperation = "unknown_operation", Debug, [Dropped],
+        "Closing {client}: it has asked for an operation that is not available.";
+    /// A request exceeds `jute.maxbuffer` (R1).
+    Oversized { request: Detail<'a> } = "oversized", Warn, [Dropped, TooLarge],
+        "Closing {client}: {request}. The limit is jute.maxbuffer, to be raised here and in the client.";
+    /// The large requests of all clients would exceed `largeRequestMaxBytes` (R2).
+    LargeRequests { bytes: usize } = "large_requests", Warn, [Dropped, TooLarge],
+        "Closing {client}: with its request of {bytes} bytes, the large requests in progress would exceed \
+         largeRequestMaxBytes.";
+    /// Requests have waited for longer than the session's timeout (R8). Later ones must not run without them.
+    StaleRequests { held_ms: u64, timeout_ms: i32 } = "stale_requests", Warn, [Dropped, Stale],
+        "Closing {client}: its requests were held back for {held_ms} ms, its timeout is {timeout_ms} ms \
+         (request_stale_latency_check).";
+    /// Input in one of ClickHouse Keeper's framings cannot be decoded.
+    KeeperFraming { error: Detail<'a> } = "keeper_framing", Warn, [Dropped],
+        "Closing {client}: {error}. The request was not executed. Check that ClickHouse client and its \
+         network.";
+    /// A request in such a framing is too long.
+    KeeperOversized { error: Detail<'a> } = "keeper_oversized", Warn, [Dropped, TooLarge],
+        "Closing {client}: {error}. The request was not executed. Check that ClickHouse client and its \
+         network.";
+
+    // The session ends or moves.
+
+    /// The session has expired, or an operator has closed it (R13). The leader logs that.
+    SessionEnded = "session_ended", Debug, [Dropped], "Closing {client}: its session has ended.";
+    /// The pipeline reports that a local session has expired (S15).
+    LocalSessionExpired = "local_session_expired", Info, [Dropped],
+        "Closing {client}: its local session has expired.";
+    /// The session has another connection, here or on another server (C12, C28).
+    SessionMoved { how: &'a str } = "session_moved", Info, [Dropped], "Closing {client}: its session {how}.";
+    /// Nothing has moved for the session's timeout (S13), or the client does not read its last output.
+    Idle { how: &'a str } = "idle", Info, [Dropped], "Closing {client}: {how}.";
+
+    // The ensemble changes.
+
+    /// This member has lost its role, and cannot keep its clients (Q59). The pipeline logs why.
+    RoleLost = "role_lost", Debug, [Dropped], "Closing {client}: this server has stopped serving.";
+    /// The server's lease is over, so the session could soon expire elsewhere.
+    NoLease = "no_lease", Info, [Dropped],
+        "Closing {client}: the ensemble has not confirmed this server for half of the session's timeout, so \
+         the client must find another server.";
+    /// The pipeline reports that the leader has not ordered a request of the client, and never will.
+    SkippedByLeader = "skipped_by_leader", Info, [Dropped],
+        "Closing {client}: the leader did not order what it asked.";
+    /// The client relies on Keeper's extended writes, and the new leader has none.
+    KeeperWritesLost = "keeper_writes_lost", Info, [Dropped],
+        "Closing {client}: it was offered ClickHouse Keeper's writes, which the new leader does not have.";
+
+    // Memory is short (R9).
+
+    /// Of the clients that do not keep up, this one holds the most buffers.
+    BufferMemory { held: Detail<'a> } = "buffer_memory", Warn, [Dropped, Memory],
+        "Closing {client}: the server is short of memory, its client does not read its replies or finish its \
+         request, and this connection is among the largest: {held}. It can reconnect with its session. Check \
+         that client for a leak, pauses or a slow network, or raise memoryLimit.";
+    /// The watches do not fit, and this connection has the most.
+    WatchMemory { held: Detail<'a> } = "watch_memory", Warn, [Dropped, Memory],
+        "Closing {client}: the server is short of memory, its watches do not fit beside the tree, and this \
+         connection is among the largest: {held}. It can reconnect with its session. Check that client for a \
+         leak, pauses or a slow network, or raise memoryLimit.";
+    /// The watches of a setWatches do not fit.
+    RestoreMemory { watches: usize } = "restore_memory", Warn, [Dropped, Memory],
+        "Closing {client}: the server is short of memory, and the {watches} watches that it restores do not \
+         fit. It can try another server with its session. Check that client for a leak, delete znodes, or \
+         raise memoryLimit.";
+    /// The reply to a read that a write has passed does not fit, and cannot wait.
+    ReadMemory = "read_memory", Warn, [Dropped, Memory],
+        "Closing {client}: the server is short of memory, and its large reads between two writes cannot \
+         wait. It can reconnect with its session. Look for clients that read slowly, or raise memoryLimit.";
+    /// A list that is sent in pieces keeps old versions of znodes, and those do not fit.
+    ListMemory = "list_memory", Warn, [Dropped, Memory],
+        "Closing {client}: the server is short of memory, and keeps old versions of znodes while this client \
+         reads a long list of children. It can reconnect with its session. Check that client for pauses or a \
+         slow network, or raise memoryLimit.";
+
+    // This server.
+
+    /// An operator has asked the AdminServer to shed connections. The AdminServer logs how many.
+    Shed = "shed", Debug, [Dropped], "Closing {client}: an operator sheds connections.";
+    /// The client core has not run for so long that it has missed transactions. The pipeline logs that.
+    CoreStalled = "core_stalled", Debug, [Dropped], "Closing {client}: its client core has stalled.";
+    /// The server stops.
+    Shutdown = "shutdown", Debug, [], "Closing {client}: the server stops.";
+    /// A write was applied before an earlier read of its session was answered, which no input should cause.
+    OrderViolated = "order_violated", Error, [Dropped],
+        "Closing {client}: one of its writes was applied before an earlier read was answered. No wrong reply \
+         was sent, and the client can reconnect with its session. This is a fault of zkfast; please report \
+         it.";
+}
+
+/// A metric that counts a group of reasons.
+#[derive(Clone, Copy)]
+enum Tally {
+    /// `connection_rejected`
+    Rejected,
+    /// `connection_drop_count`
+    Dropped,
+    /// `unsuccessful_handshake`
+    BadHandshake,
+    /// `sessionless_connections_expired`
+    Sessionless,
+    /// `auth_failed_count`
+    AuthFailed,
+    /// `ensemble_auth_fail`
+    WrongEnsemble,
+    /// `large_requests_rejected`
+    TooLarge,
+    /// `stale_requests_dropped`
+    Stale,
+    /// `client_memory_disconnects`. Its key is the client's name, which the log line then has too.
+    Memory,
+}
+
+/// When the socket is closed.
+#[derive(Clone, Copy)]
+pub(crate) enum Closing {
+    /// At the end of the turn. Unsent output is lost.
+    AtOnce,
+    /// When the output is sent. The idle timeout restarts at `now_ms` of the server's clock.
+    AfterOutput { now_ms: u64 },
+}
+
+impl Connection {
+    /// Stops handling the connection's input, and marks it for closing. Does nothing if it would close as
+    /// soon without this call. The caller schedules the flush that closes the socket.
+    #[track_caller]
+    pub(crate) fn close(&mut self, counters: &CoreCounters, reason: Disconnect<'_>, when: Closing) {
+        let is_second = self.is_ending();
+        match (self.phase, when) {
+            (Phase::Dead, _) | (Phase::Finishing, Closing::AfterOutput { .. }) => return,
+            (_, Closing::AtOnce) => self.phase = Phase::Dead,
+            (_, Closing::AfterOutput { now_ms }) => {
+                self.phase = Phase::Finishing;
+                self.activity.note_io(now_ms);
+            }
+        }
+        self.input = Vec::new();
+        let (peer, session, identities) = (self.peer, self.session, &self.identities[..]);
+        record(counters, reason, Client { peer, session, identities, is_second, line: Line::Written });
+    }
+}
+
+/// Records the end of a socket that has no [`Connection`]. The caller drops the socket.
+#[track_caller]
+pub(crate) fn refuse(counters: &CoreCounters, peer: SocketAddr, reason: Disconnect<'_>, line: Line) {
+    record(counters, reason, Client { peer, session: SessionId(0), identities: &[], is_second: false, line });
+}
+
+/// Whether a close is logged.
+#[derive(Clone, Copy)]
+pub(crate) enum Line {
+    Written,
+    /// The caller has a `LogThrottle`, and this is the result of its `allow`.
+    Throttled(Option<u64>),
+}
+
+/// The client that is disconnected.
+struct Client<'a> {
+    peer: SocketAddr,
+    session: SessionId,
+    identities: &'a [Id<'static>],
+    /// It has been counted, and now loses the output that it was still to get.
+    is_second: bool,
+    line: Line,
+}
+
+/// Counts and logs a close.
+#[track_caller]
+#[inline(never)]
+fn record(counters: &CoreCounters, reason: Disconnect<'_>, client: Client<'_>) {
+    let (index, mut level, tallies) = reason.row();
+    if client.is_second {
+        // No metric shows this reason, so the log must.
+        level = level.min(Level::Info);
+    } else {
+        counters.disconnects.increment(index);
+    }
+    let mut limited_name = None;
+    for tally in tallies {
+        match tally {
+            Tally::Rejected => counters.connections_rejected.increment(),
+            Tally::Dropped => counters.connections_dropped.increment(),
+            Tally::BadHandshake => counters.unsuccessful_handshakes.increment(),
+            Tally::Sessionless => counters.sessionless_expired.increment(),
+            Tally::AuthFailed => counters.auth_failed.increment(),
+            Tally::WrongEnsemble => counters.ensemble_names_wrong.increment(),
+            Tally::TooLarge => counters.large_requests_rejected.increment(),
+            Tally::Stale => counters.stale_requests_dropped.increment(),
+            Tally::Memory => {
+                limited_name = Some(counters.limited.add(Limited::Disconnected, client.identities, 1));
+            }
+        }
+    }
+    if !log::log_enabled!(level) {
+        return;
+    }
+    let mut name = client.peer.to_string();
+    if client.session != SessionId(0) {
+        name += &format!(" (session {})", client.session);
+    }
+    name.extend(limited_name.map(|limited_name| format!(", client {limited_name}")));
+    match client.line {
+        Line::Written => {}
+        Line::Throttled(Some(suppressed)) => name += &format!(" ({suppressed} more since the last line)"),
+        Line::Throttled(None) => return,
+    }
+    log::log!(level, "{}", reason.text(&name));
+}
