@@ -23,8 +23,10 @@ use super::{
 use crate::{
     metrics::CoreCounters,
     runtime::{
+        delivery::Delivery,
         lanes::{LaneReceiver, LaneSender},
-        messages::{ConnectionId, Delivery, Submission, Touched},
+        messages::{ConnectionId, Touched},
+        submission::Submission,
     },
 };
 use std::{net::SocketAddr, sync::Arc};
@@ -55,9 +57,9 @@ pub struct Core {
 impl Core {
     /// The state of client core `index`.
     #[allow(clippy::too_many_arguments, reason = "the caller makes each part")]
-    pub fn new(
+    pub(crate) fn with_lanes(
         index: u16,
-        config: impl Into<EdgeConfig>,
+        config: EdgeConfig,
         shared: Arc<EdgeShared>,
         counters: Arc<CoreCounters>,
         mut reader: Reader,
@@ -67,7 +69,6 @@ impl Core {
     ) -> Self {
         assert!(reader.rouse(), "no core is evicted before the first turn");
         assert!(usize::from(index) < limits::CLIENT_CORES_MAX, "watch masks have a bit for each core");
-        let config: EdgeConfig = config.into();
         counters.disconnects.set_names(Disconnect::NAMES);
         let memory =
             MemoryAccount::new(Arc::clone(&shared.ledger), index, config.buffers.budget, config.clock);

@@ -29,6 +29,7 @@ mod turn;
 pub mod watches;
 mod workers;
 
+pub use crate::compat::lanes::ClientCoreParts;
 pub(crate) use accept::ports::MovablePorts;
 pub use accept::{AcceptThread, ClientPort};
 pub use config::{AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, EdgeConfig, RequestReporting};
@@ -41,5 +42,6 @@ pub use net::{inbox::ClientInbox, listener::ClientAcceptor};
 #[doc(hidden)]
 pub use reporting::log_throttle::LogThrottle;
 pub use session::auth::digest_identity;
-pub use turn::{ClientCore, ClientCoreParts};
+pub use turn::ClientCore;
+pub(crate) use turn::ClientCoreSetup;
 pub(crate) use {session::auth::reveals_secret, workers::session_log::SessionLog};

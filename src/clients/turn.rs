@@ -33,11 +33,13 @@ use crate::{
     metrics::{CoreCounters, activity::TurnMeter},
     runtime::{
         background::BackgroundTasks,
+        delivery::Delivery,
         inquiry::{Inquiry, LocalConnection},
         lanes::{BellEnd, LaneReceiver, LaneSender},
         memory,
-        messages::{ConnectionId, Delivery, Submission, Touched},
+        messages::{ConnectionId, Touched},
         reloads::Reloads,
+        submission::Submission,
     },
 };
 use rustix::event::epoll::{self, EventData};
@@ -61,27 +63,27 @@ const BELL: u64 = u64::MAX;
 const LISTENER: u64 = u64::MAX - 1;
 
 /// Everything that a client core is made of.
-pub struct ClientCoreParts {
+pub(crate) struct ClientCoreSetup {
     /// Its index, from 0.
-    pub index: u16,
+    pub(crate) index: u16,
     /// Its configuration.
-    pub config: EdgeConfig,
+    pub(crate) config: EdgeConfig,
     /// Where it finds its new connections.
-    pub inbox: ClientInbox,
+    pub(crate) inbox: ClientInbox,
     /// Its view of the tree.
-    pub reader: Reader,
+    pub(crate) reader: Reader,
     /// To the pipeline.
-    pub submissions: LaneSender<Submission>,
+    pub(crate) submissions: LaneSender<Submission>,
     /// To the pipeline: the sessions that have sent a packet.
-    pub touches: LaneSender<Vec<Touched>>,
+    pub(crate) touches: LaneSender<Vec<Touched>>,
     /// From the pipeline.
-    pub deliveries: LaneReceiver<Delivery>,
+    pub(crate) deliveries: LaneReceiver<Delivery>,
     /// Wakes this core from its sleep.
-    pub bell: BellEnd,
+    pub(crate) bell: BellEnd,
     /// Its metrics.
-    pub counters: Arc<CoreCounters>,
+    pub(crate) counters: Arc<CoreCounters>,
     /// The state shared by all client cores.
-    pub shared: Arc<EdgeShared>,
+    pub(crate) shared: Arc<EdgeShared>,
 }
 
 /// A client core with its sockets. Lives on one thread.
@@ -116,8 +118,8 @@ impl ClientCore {
     ///
     /// # Errors
     /// If the process has no file descriptors or threads left.
-    pub fn new(parts: impl Into<ClientCoreParts>) -> io::Result<Self> {
-        let ClientCoreParts {
+    pub(crate) fn set_up(setup: ClientCoreSetup) -> io::Result<Self> {
+        let ClientCoreSetup {
             index,
             config,
             inbox,
@@ -128,10 +130,11 @@ impl ClientCore {
             bell,
             counters,
             shared,
-        } = parts.into();
+        } = setup;
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         bell.watch_in(&epoll, BELL)?;
-        let mut core = Core::new(index, config, shared, counters, reader, submissions, touches, deliveries);
+        let mut core =
+            Core::with_lanes(index, config, shared, counters, reader, submissions, touches, deliveries);
         core.context.memory.set_bell(bell.doorbell());
         let next_sweep_ms = core.context.config.clock.now_ms() + core.sweep_interval_ms();
         let has_kerberos =

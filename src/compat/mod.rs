@@ -1,10 +1,14 @@
-//! Public names of earlier releases that have moved or were renamed. Nothing in the project uses them.
+//! Public names of earlier releases that have moved or were renamed, and released views of private types. The
+//! server uses none of them. The simulators drive it through `lanes`.
 //!
-//! The crate root exports these modules. `tests/project/tidy/released.txt` lists the released names.
+//! The crate root exports the public modules. A released path that is still a module of the server has a
+//! `pub use crate::compat::...` there. `tests/project/tidy/released.txt` lists the released names.
 #![allow(deprecated, missing_docs, unused_qualifications)]
 
 mod adapters;
 mod aliases;
+pub(crate) mod lanes;
+pub(crate) mod messages;
 
 pub use aliases::lapse;
 

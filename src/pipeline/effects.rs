@@ -19,7 +19,7 @@ use crate::{
             votes,
         },
     },
-    runtime::messages::Delivery,
+    runtime::delivery::Delivery,
 };
 use std::time::Duration;
 use zkfast_storage::rebuild::Rebuild;

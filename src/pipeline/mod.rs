@@ -31,6 +31,7 @@ mod store;
 mod tests;
 mod turn;
 
+pub use crate::compat::lanes::CoreLanes;
 use crate::{
     metrics::{MetricsRegistry, PipelineCounters},
     runtime::{clock::Clock, handover::HandoverRequests, lanes::Doorbell, reloads::Reloads},
@@ -41,7 +42,8 @@ pub(crate) use disk::needed_log::store_needed_log;
 pub use disk::snapshots::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS};
 pub(crate) use memory::compaction::compact_during_replays;
 use memory::memory_guard::MemoryGuard;
-pub use options::{CoreLanes, LogDisk, MemberOptions, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag};
+pub(crate) use options::PipelineLanes;
+pub use options::{LogDisk, MemberOptions, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag};
 use owners::Owners;
 use peers::Peers;
 pub use peers::StartHealth;
@@ -92,12 +94,12 @@ pub struct Backlog {
 
 impl<F: LogDisk> Pipeline<F> {
     /// The pipeline of a standalone server, over a recovered tree and a log that goes on after it.
-    pub fn new(
+    pub(crate) fn standalone(
         options: PipelineOptions,
         clock: Clock,
         tree: Tree,
         log: TxnLog<F>,
-        cores: Vec<CoreLanes>,
+        cores: Vec<PipelineLanes>,
         counters: Arc<PipelineCounters>,
     ) -> Self {
         let replication = Replication::new(Node::alone(tree.last_applied()), Vec::new());
@@ -106,26 +108,11 @@ impl<F: LogDisk> Pipeline<F> {
         Self { role: ServingRole::standalone(), ..this }
     }
 
-    /// The pipeline of a member of an ensemble. `links` sleeps on `doorbell`'s end; the log's wake-up goes to the same bell.
+    /// The pipeline of a member of an ensemble. `links` sleeps on `doorbell`'s end; the log's wake-up goes to
+    /// the same bell. `known` are the whole configurations of which `member.config` has views.
     ///
     /// # Errors
     /// An ensemble in which nothing could ever be decided.
-    #[allow(clippy::too_many_arguments, reason = "each is a part that the caller has built")]
-    pub fn member(
-        options: PipelineOptions,
-        member: MemberOptions,
-        links: F::Links,
-        clock: Clock,
-        tree: Tree,
-        log: TxnLog<F>,
-        cores: Vec<CoreLanes>,
-        doorbell: Doorbell,
-        counters: Arc<PipelineCounters>,
-    ) -> Result<Self, QuorumError> {
-        Self::member_with_lines(options, member, &[], links, clock, tree, log, cores, doorbell, counters)
-    }
-
-    /// The same. `known` are the whole configurations of which `member.config` has views.
     #[allow(clippy::too_many_arguments, reason = "each is a part that the caller has built")]
     pub(crate) fn member_with_lines(
         options: PipelineOptions,
@@ -135,7 +122,7 @@ impl<F: LogDisk> Pipeline<F> {
         clock: Clock,
         tree: Tree,
         log: TxnLog<F>,
-        cores: Vec<CoreLanes>,
+        cores: Vec<PipelineLanes>,
         doorbell: Doorbell,
         counters: Arc<PipelineCounters>,
     ) -> Result<Self, QuorumError> {
@@ -207,7 +194,7 @@ impl<F: LogDisk> Pipeline<F> {
         context: TurnContext,
         tree: Tree,
         log: TxnLog<F>,
-        cores: Vec<CoreLanes>,
+        cores: Vec<PipelineLanes>,
         replication: Replication,
     ) -> Self {
         let options = &context.options;
@@ -306,7 +293,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// Answers a request for a read handle as if a client core had submitted it: for the simulator.
     #[doc(hidden)]
     pub fn lend(&mut self, request: Arc<crate::runtime::read_handle::ReadHandleRequest>) {
-        self.submit(0, crate::runtime::messages::Submission::Lend(request));
+        self.submit(0, crate::runtime::submission::Submission::Lend(request));
     }
 
     /// The data currently retained for slow readers.

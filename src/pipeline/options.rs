@@ -5,10 +5,12 @@ use crate::{
     peers::{Links, PeerLinks},
     runtime::{
         audit::AuditSender,
+        delivery::Delivery,
         lanes::{LaneReceiver, LaneSender},
         lease::Lease,
-        messages::{Delivery, Submission, Touched},
+        messages::Touched,
         stage_times::StageTimes,
+        submission::Submission,
     },
 };
 use std::{
@@ -29,14 +31,14 @@ use zkfast_zab::{Config, RecoveredHistory};
 
 /// The lanes of one client core, seen from the pipeline.
 #[derive(Debug)]
-pub struct CoreLanes {
+pub(crate) struct PipelineLanes {
     /// Session touches. They do not wait behind requests: while the disk hangs no request is taken, and no session may
     /// expire for that.
-    pub touches: LaneReceiver<Vec<Touched>>,
+    pub(crate) touches: LaneReceiver<Vec<Touched>>,
     /// Requests from the core.
-    pub submissions: LaneReceiver<Submission>,
+    pub(crate) submissions: LaneReceiver<Submission>,
     /// Messages to the core.
-    pub deliveries: LaneSender<Delivery>,
+    pub(crate) deliveries: LaneSender<Delivery>,
 }
 
 /// The pipeline's settings.

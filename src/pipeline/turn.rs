@@ -35,8 +35,8 @@ use crate::{
     runtime::{
         expectation::{Expectation, LOOK_NS_MAX},
         lanes::{BellEnd, Sleeper},
-        messages::Submission,
         stage_times::Milestone,
+        submission::Submission,
     },
 };
 use std::time::{Duration, Instant};

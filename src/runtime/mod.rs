@@ -3,6 +3,7 @@
 pub mod audit;
 pub mod background;
 pub mod clock;
+pub(crate) mod delivery;
 pub mod expectation;
 pub mod gather;
 pub(crate) mod handover;
@@ -18,3 +19,4 @@ pub(crate) mod reloads;
 pub mod reply_address;
 pub(crate) mod session_scan;
 pub mod stage_times;
+pub(crate) mod submission;

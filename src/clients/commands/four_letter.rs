@@ -16,8 +16,9 @@ use crate::{
     },
     runtime::{
         gather::{Gather, Inquirer, Rows},
-        messages::{ConnectionId, Submission},
+        messages::ConnectionId,
         session_scan::OperatorTask,
+        submission::Submission,
     },
 };
 use std::sync::{Arc, atomic::Ordering::Relaxed};

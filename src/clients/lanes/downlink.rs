@@ -1,10 +1,7 @@
 //! A client core's lane from the pipeline. Detects when the core lags behind the other cores.
 
 use super::backlog::EventBacklog;
-use crate::runtime::{
-    lanes::LaneReceiver,
-    messages::{CommitBatch, Delivery},
-};
+use crate::runtime::{delivery::Delivery, lanes::LaneReceiver, messages::CommitBatch};
 use std::sync::Arc;
 use zkfast_mutation::Mutation;
 

@@ -1,6 +1,6 @@
 //! A client core's bounded lane to the pipeline.
 
-use crate::runtime::{lanes::LaneSender, messages::Submission};
+use crate::runtime::{lanes::LaneSender, submission::Submission};
 use std::collections::VecDeque;
 use zkfast_config::limits;
 

@@ -18,7 +18,10 @@ use crate::{
         },
         watches::audience::{EventAudience, Recipients},
     },
-    runtime::messages::{CloseReason, CommitBatch, ConnectionId, Delivery},
+    runtime::{
+        delivery::{CloseReason, Delivery},
+        messages::{CommitBatch, ConnectionId},
+    },
 };
 use std::sync::Arc;
 
@@ -134,6 +137,8 @@ impl Core {
             }
             // A batch is deferred step by step. The others are for connections without a session.
             Delivery::Batch(_)
+            | Delivery::LocalOpened { .. }
+            | Delivery::Revalidated { .. }
             | Delivery::Resumed { .. }
             | Delivery::Refused { .. }
             | Delivery::NotReadOnly { .. }

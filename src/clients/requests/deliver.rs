@@ -29,7 +29,11 @@ use crate::{
         reporting::{slow, traffic},
         watches::{audience::Recipients, events::EventFanout},
     },
-    runtime::messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step, Submission, says_moved},
+    runtime::{
+        delivery::{CloseReason, Delivery},
+        messages::{ConnectionId, ReplyAddress, Step, says_moved},
+        submission::Submission,
+    },
 };
 use zkfast_config::limits;
 use zkfast_mutation::{Mutation, client_core::OrderFault};
@@ -122,10 +126,11 @@ impl Core {
                 self.load.share.note_commits(&batch.steps, self.context.clock.now_ns());
                 self.deliver_batch(BatchRest::new(batch, 0, 0));
             }
-            Delivery::Resumed { connection, session, timeout_ms: negated @ ..0 } => {
-                self.revalidated(connection, session, -negated);
+            Delivery::Revalidated { connection, session, timeout_ms } => {
+                self.revalidated(connection, session, timeout_ms);
             }
-            Delivery::Resumed { connection, session, timeout_ms } => {
+            Delivery::LocalOpened { connection, session, timeout_ms }
+            | Delivery::Resumed { connection, session, timeout_ms } => {
                 self.resumed(connection, session, timeout_ms);
             }
             Delivery::Refused { connection } => self.session_opener().refuse_resume(connection),
@@ -353,7 +358,6 @@ impl Core {
             CloseReason::LocalExpired => Disconnect::LocalSessionExpired,
             CloseReason::Undecided => Disconnect::Undecided,
             CloseReason::NoSpace => Disconnect::DiskFull,
-            CloseReason::LeaderDeposed => Disconnect::RoleLost,
             CloseReason::PassedOver => return self.skipped_by_leader(id),
         };
         if let Some(connection) = self.connections.get(id) {

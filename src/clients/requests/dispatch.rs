@@ -22,7 +22,10 @@ use crate::{
         session::auth,
         workers::kerberos::VerifiedToken,
     },
-    runtime::messages::{ReplyAddress, Submission, Write},
+    runtime::{
+        messages::{ReplyAddress, Write},
+        submission::Submission,
+    },
 };
 use bytes::Bytes;
 use std::ops::Range;

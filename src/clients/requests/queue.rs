@@ -21,7 +21,7 @@ use crate::{
         intake,
         reporting::{slow, traffic},
     },
-    runtime::messages::{ReplyAddress, Submission},
+    runtime::{messages::ReplyAddress, submission::Submission},
 };
 use std::borrow::Cow;
 use zkfast_mutation::client_core::OrderFault;

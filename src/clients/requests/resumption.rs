@@ -21,7 +21,7 @@ use crate::{
         intake,
         session::sweep::has_lease,
     },
-    runtime::messages::{ConnectionId, Submission},
+    runtime::{messages::ConnectionId, submission::Submission},
 };
 use zkfast_wire::{Decoder, ErrorCode, OpCode, RequestHeader, SessionId, Xid, Zxid, frame};
 

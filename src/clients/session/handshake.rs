@@ -8,7 +8,7 @@ use crate::{
         replies::ReplyWriter,
     },
     metrics::mutex::locked,
-    runtime::messages::{ConnectionId, NOT_TO_BE_RESUMED, Submission},
+    runtime::{messages::ConnectionId, submission::Submission},
 };
 use zkfast_config::admin_location;
 use zkfast_tree::{Reader, session};
@@ -99,10 +99,11 @@ impl SessionOpener<'_> {
             return self.context.close(connection, Disconnect::NeedsWrites);
         }
         let timeouts = &self.context.config.timeouts;
-        let mut timeout_ms = request.timeout_ms.clamp(timeouts.session_ms_min, timeouts.session_ms_max);
+        let timeout_ms = request.timeout_ms.clamp(timeouts.session_ms_min, timeouts.session_ms_max);
         // C6: the client has seen a newer zxid than this server, so it must find another server.
         let (seen, newest) = (request.last_zxid_seen, self.newest_zxid());
-        if seen > newest {
+        let is_ahead = seen > newest;
+        if is_ahead {
             if !self.context.config.expires_ahead || !self.is_stranded(request, timeout_ms) {
                 return self.context.close(connection, Disconnect::ClientAhead { seen, newest });
             }
@@ -112,7 +113,6 @@ impl SessionOpener<'_> {
                 "Checking the session of {}: it has seen zxid {seen}, this server has only seen {newest}.",
                 connection.peer
             );
-            timeout_ms = NOT_TO_BE_RESUMED;
         }
         // R7: a client that is turned away tries again, here or on another server.
         let is_new = request.session == SessionId(0);
@@ -130,6 +130,11 @@ impl SessionOpener<'_> {
         self.context.counters.session_renewals.increment();
         connection.resumed = Some(Box::new(Resumed { seen, passed_until_ns: u64::MAX }));
         match <[u8; PASSWORD_BYTES]>::try_from(request.password) {
+            Ok(password) if is_ahead => self.uplink.send(Submission::CheckStranded {
+                connection: id,
+                session: request.session,
+                password,
+            }),
             Ok(password) => self.uplink.send(Submission::ResumeSession {
                 connection: id,
                 session: request.session,

@@ -5,10 +5,10 @@ use crate::{
     metrics::MetricsRegistry,
     runtime::{
         clock::Clock,
+        delivery::{CloseReason, Delivery},
         lanes::{self, LaneReceiver, LaneSender},
-        messages::{
-            CloseReason, CommitBatch, ConnectionId, Delivery, ReplyAddress, Step, Submission, Touched, Write,
-        },
+        messages::{CommitBatch, ConnectionId, ReplyAddress, Step, Touched, Write},
+        submission::Submission,
     },
 };
 use bytes::Bytes;

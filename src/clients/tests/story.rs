@@ -87,7 +87,7 @@ impl Story {
         let (deliveries, down) = lanes::lane(64, to_core);
         let mut tree = Tree::new(TreeConfig::default());
         let counters = registry.core(0);
-        let core = Core::new(
+        let core = Core::with_lanes(
             0,
             config,
             Arc::new(EdgeShared::new(registry, throttle, Arc::default())),
@@ -175,6 +175,7 @@ impl Story {
                         Delivery::Refused { connection }
                     });
                 }
+                Submission::CheckStranded { connection, .. } => later.push(Delivery::Refused { connection }),
                 Submission::GetEphemerals { asker: reply_to, .. } => {
                     later.push(Delivery::Ephemerals { asker: reply_to, paths: Arc::from([Box::from("/e")]) });
                 }

@@ -9,7 +9,7 @@ use crate::{
         sessions::{SessionTable, served_clients::ServedClients},
         store::state::{Proposal, StateMachine},
     },
-    runtime::messages::{CloseReason, Touched},
+    runtime::{delivery::CloseReason, messages::Touched},
 };
 use zkfast_wire::{Request, SessionId};
 

@@ -19,7 +19,10 @@ use crate::{
         },
         store::ReplicatedStore,
     },
-    runtime::messages::{CloseReason, ConnectionId, ReplyAddress, Touched, Write, says_moved},
+    runtime::{
+        delivery::CloseReason,
+        messages::{ConnectionId, ReplyAddress, Touched, Write, says_moved},
+    },
 };
 use zkfast_tree::Applied;
 use zkfast_wire::{

@@ -37,7 +37,7 @@ use super::{
     },
     store::ReplicatedStore,
 };
-use crate::runtime::messages::Delivery;
+use crate::runtime::delivery::Delivery;
 use leader::LeaderRole;
 use learner::LearnerRole;
 use suspended::Suspension;

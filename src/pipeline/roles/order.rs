@@ -12,7 +12,10 @@ use crate::{
         sessions::requests::{LaterAnswer, PendingRequest},
         store::{ReplicatedStore, state::Proposal},
     },
-    runtime::messages::{CloseReason, ConnectionId, ReplyAddress, Write},
+    runtime::{
+        delivery::CloseReason,
+        messages::{ConnectionId, ReplyAddress, Write},
+    },
 };
 use zkfast_wire::{ErrorCode, Request, SessionId, Xid, Zxid};
 

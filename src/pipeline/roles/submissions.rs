@@ -21,9 +21,11 @@ use crate::{
         },
     },
     runtime::{
+        delivery::{CloseReason, Delivery},
         gather::Gather,
-        messages::{CloseReason, ConnectionId, Delivery, NOT_TO_BE_RESUMED, Submission, Touched, Write},
+        messages::{ConnectionId, Touched, Write},
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
+        submission::Submission,
     },
 };
 use std::sync::Arc;
@@ -88,7 +90,8 @@ impl ServingRole {
         let is_served =
             !owners.clients.fanout.awaits_quiet(core) && !matches!(self, Self::Suspended(_) | Self::Idle);
         // S2: the session must be the client's own, whichever server answers for it.
-        if let Submission::ResumeSession { connection, session, password, timeout_ms } = submission
+        if let Submission::ResumeSession { connection, session, password, .. }
+        | Submission::CheckStranded { connection, session, password } = submission
             && is_served
         {
             match owners.clients.sessions.reserved_password(session) {
@@ -97,9 +100,6 @@ impl ServingRole {
                 }
                 None if session::password(session) != password => {
                     return owners.clients.fanout.send(connection, Delivery::Refused { connection });
-                }
-                Some(_) | None if timeout_ms == NOT_TO_BE_RESUMED => {
-                    return self.refuse_stranded(owners, connection, session);
                 }
                 Some(_) | None => {}
             }
@@ -140,6 +140,9 @@ impl ServingRole {
             },
             Submission::ResumeSession { connection, session, timeout_ms, .. } => {
                 self.resume_session(owners, connection, session, timeout_ms);
+            }
+            Submission::CheckStranded { connection, session, .. } => {
+                self.refuse_stranded(owners, connection, session)
             }
             Submission::Sync { .. } if !self.is_established() => {}
             Submission::Sync { asker: reply_to, session } => {
@@ -449,7 +452,7 @@ impl ServingRole {
         if clients.is_known(state, session)
             && grantable_timeout_ms(context, state, session, timeout_ms) == timeout_ms
         {
-            clients.fanout.send(connection, Delivery::revalidated(connection, session, timeout_ms));
+            clients.fanout.send(connection, Delivery::Revalidated { connection, session, timeout_ms });
         }
         self.answer_after_own(owners, session, answer);
     }
@@ -537,7 +540,10 @@ impl ServingRole {
                 let session = sessions.new_id(owners.store.state.tree());
                 local.track(session, timeout_ms, context.clock.now_ms());
                 sessions.connect_only(session, connection);
-                owners.clients.fanout.send(connection, Delivery::Resumed { connection, session, timeout_ms });
+                owners
+                    .clients
+                    .fanout
+                    .send(connection, Delivery::LocalOpened { connection, session, timeout_ms });
                 owners.clients.publish_local_count(&owners.context);
             }
             Submission::ResumeSession { connection, session, timeout_ms, .. } if local.contains(session) => {

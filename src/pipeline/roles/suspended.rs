@@ -25,7 +25,10 @@ use crate::{
         sessions::{requests::LaterAnswer, served_clients::ServedClients},
         store::state::StateMachine,
     },
-    runtime::messages::{CloseReason, ConnectionId, Delivery, Step, says_moved},
+    runtime::{
+        delivery::{CloseReason, Delivery},
+        messages::{ConnectionId, Step, says_moved},
+    },
 };
 use zkfast_config::{MemoryBudget, limits};
 use zkfast_mutation::Mutation;

@@ -10,8 +10,9 @@ use crate::{
     pipeline::{context::TurnContext, store::state::StateMachine},
     runtime::{
         audit::{AuditEvent, AuditResult, Audited},
+        delivery::{CloseReason, Delivery},
         gather::Gather,
-        messages::{CloseReason, ConnectionId, Delivery, ReplyAddress, Step},
+        messages::{ConnectionId, ReplyAddress, Step},
         session_scan::{OperatorTask, ScannedSession},
     },
 };

@@ -5,14 +5,16 @@ use crate::{
     metrics::MetricsRegistry,
     peers::{LinkOptions, Links, PeerAddresses, PeerLinks},
     pipeline::{
-        CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy,
+        MemberOptions, Pipeline, PipelineLanes, PipelineOptions, ReapPolicy, SnapshotPolicy,
         context::TurnContext, disk::log_writer::LogWriter, peers::Peers, replication::Replication,
         roles::ServingRole,
     },
     runtime::{
         clock::{Clock, ManualTime},
+        delivery::Delivery,
         lanes::{BellEnd, LaneReceiver, LaneSender, doorbell, lane},
-        messages::{ConnectionId, Delivery, ReplyAddress, Submission, Touched},
+        messages::{ConnectionId, ReplyAddress, Touched},
+        submission::Submission,
     },
 };
 use bytes::Bytes;
@@ -185,11 +187,21 @@ impl Fixture {
             trail: None,
         };
         let (touched, touches) = lane(4, bell.clone());
-        let lanes = vec![CoreLanes { touches, submissions, deliveries: to_core }];
+        let lanes = vec![PipelineLanes { touches, submissions, deliveries: to_core }];
         let (tree, counters) = (recovered.tree, registry.pipeline());
-        let mut pipeline =
-            Pipeline::member(options, member, links, Clock::start(), tree, log, lanes, bell, counters)
-                .expect("three servers");
+        let mut pipeline = Pipeline::member_with_lines(
+            options,
+            member,
+            &[],
+            links,
+            Clock::start(),
+            tree,
+            log,
+            lanes,
+            bell,
+            counters,
+        )
+        .expect("three servers");
         // Its first votes go nowhere.
         pipeline.owners.store.replication.take_effects();
         let bells = [bell_end, core_end];

@@ -7,7 +7,11 @@ mod nothing_left;
 mod write_paths;
 
 use super::{StopFlag, disk::log_writer::RESERVE_TIMEOUT_MS, sessions::fanout::KEPT_BYTES};
-use crate::runtime::messages::{CloseReason, Delivery, Submission, Touched, Write};
+use crate::runtime::{
+    delivery::{CloseReason, Delivery},
+    messages::{Touched, Write},
+    submission::Submission,
+};
 use bytes::Bytes;
 use fixture::{Fixture, reply_address, zxid};
 use std::time::Duration;

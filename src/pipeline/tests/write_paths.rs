@@ -4,7 +4,7 @@
 use super::fixture::{Fixture, reply_address};
 use crate::{
     pipeline::StopFlag,
-    runtime::messages::{Delivery, Submission, Write},
+    runtime::{delivery::Delivery, messages::Write, submission::Submission},
 };
 use bytes::Bytes;
 use fastrand::Rng;

@@ -2,10 +2,10 @@
 
 use super::{data::OpenedData, members};
 use crate::{
-    clients::{ClientCore, ClientCoreParts, ClientInbox, EdgeConfig, EdgeShared, MovablePorts},
+    clients::{ClientCore, ClientCoreSetup, ClientInbox, EdgeConfig, EdgeShared, MovablePorts},
     metrics::MetricsRegistry,
     peers::{Ipv6First, LinkOptions, Links},
-    pipeline::{CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy},
+    pipeline::{MemberOptions, Pipeline, PipelineLanes, PipelineOptions, ReapPolicy, SnapshotPolicy},
     runtime::{
         audit::AuditSender,
         clock::Clock,
@@ -43,7 +43,7 @@ pub(super) struct Wiring<'a> {
 #[derive(Default)]
 pub(super) struct ClientCores {
     pub(super) cores: Vec<ClientCore>,
-    pub(super) lanes: Vec<CoreLanes>,
+    pub(super) lanes: Vec<PipelineLanes>,
     pub(super) lane_lengths: Vec<[LaneLength; 2]>,
     /// For new connections and the AdminServer's requests.
     pub(super) inboxes: Vec<(ClientInbox, Doorbell)>,
@@ -80,9 +80,9 @@ impl Wiring<'_> {
             let (deliver, deliveries) = lane(limits::COMMIT_LANE_SLOTS, core_bell);
             let (touched, touches) = lane(limits::TOUCH_LANE_SLOTS, self.bell.clone());
             built.lane_lengths.push([Box::new(submit.watch()), Box::new(deliver.watch())]);
-            built.lanes.push(CoreLanes { touches, submissions, deliveries: deliver });
+            built.lanes.push(PipelineLanes { touches, submissions, deliveries: deliver });
             let core = u16::try_from(index).expect("at most 63 client cores");
-            let parts = ClientCoreParts {
+            let parts = ClientCoreSetup {
                 index: core,
                 config: config.clone(),
                 inbox,
@@ -94,7 +94,7 @@ impl Wiring<'_> {
                 counters: self.registry.core(index),
                 shared: Arc::clone(shared),
             };
-            built.cores.push(ClientCore::new(parts).map_err(StartError::descriptors)?);
+            built.cores.push(ClientCore::set_up(parts).map_err(StartError::descriptors)?);
         }
         Ok(built)
     }
@@ -104,7 +104,7 @@ impl Wiring<'_> {
     pub(super) fn pipeline(
         &self,
         data: OpenedData,
-        lanes: Vec<CoreLanes>,
+        lanes: Vec<PipelineLanes>,
         security: Arc<LinkSecurity>,
         bell_end: Option<&BellEnd>,
         listening: std::sync::mpsc::Sender<()>,
@@ -116,7 +116,7 @@ impl Wiring<'_> {
             (self.options.cfg.memory_limit.budget(), self.options.cfg.frame_bytes_limit);
         let (Some(settings), Some(data), Some(bell_end)) = (&self.options.ensemble, member, bell_end) else {
             let _ = listening.send(());
-            return Ok(Pipeline::new(options, self.clock, tree, log, lanes, counters)
+            return Ok(Pipeline::standalone(options, self.clock, tree, log, lanes, counters)
                 .with_memory_budget(budget)
                 .with_sync_limit(self.options.cfg.member.protocol.sync_limit_ticks));
         };

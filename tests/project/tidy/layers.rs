@@ -58,7 +58,7 @@ fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
         None => layer(name).is_some() || name.starts_with(char::is_uppercase),
     };
     let root = if own.is_some() { "crate::" } else { "zkfast::" };
-    let code = bare(source);
+    let code = cycles::own_code(source);
     let mut findings = Vec::new();
     for (at, _) in code.match_indices(root) {
         for name in names_after(&code[at + root.len()..]).into_iter().filter(|name| !is_allowed(name)) {

@@ -19,7 +19,7 @@ use crate::{
         sessions::{fanout::Fanout, served_clients::send_readers},
         store::{ReplicatedStore, state::StateMachine},
     },
-    runtime::{memory, messages::Delivery},
+    runtime::{delivery::Delivery, memory},
 };
 use std::{
     io::Read,

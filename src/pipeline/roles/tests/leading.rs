@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     pipeline::{roles::learners::Owner, tests::fixture::queued},
-    runtime::messages::CloseReason,
+    runtime::delivery::CloseReason,
 };
 use bytes::{Bytes, BytesMut};
 use std::time::Duration;

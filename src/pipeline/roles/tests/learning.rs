@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     pipeline::{owners::Owners, tests::fixture::queued},
-    runtime::messages::CloseReason,
+    runtime::delivery::CloseReason,
 };
 use zkfast_storage::LogDevice;
 use zkfast_tree::{Answer, Applied, Changes};
@@ -83,7 +83,7 @@ fn session_closed_during_resumption_is_refused() {
     pipeline.role = ServingRole::Learner(LearnerRole::default());
     forwarded(&mut pipeline.role).revalidate(session, connection, 4000);
     pipeline.role.revalidated(&mut pipeline.owners, session, true);
-    assert!(matches!(&fixture.take_deliveries()[..], [Delivery::Resumed { timeout_ms: -4000, .. }]));
+    assert!(matches!(&fixture.take_deliveries()[..], [Delivery::Revalidated { timeout_ms: 4000, .. }]));
     fixture.end_session(session);
     fixture.pipeline.carry_out(Effect::SyncDone);
     let deliveries = fixture.take_deliveries();

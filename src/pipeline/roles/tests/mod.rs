@@ -13,7 +13,11 @@ use crate::{
         },
         tests::fixture::{Fixture, reply_address, zxid},
     },
-    runtime::messages::{ConnectionId, Delivery, ReplyAddress, Submission, Touched, Write},
+    runtime::{
+        delivery::Delivery,
+        messages::{ConnectionId, ReplyAddress, Touched, Write},
+        submission::Submission,
+    },
 };
 use zkfast_tree::session;
 use zkfast_wire::{OpCode, Request, SessionId, Xid, request::CreateRequest};
@@ -100,7 +104,7 @@ fn submissions_are_dispatched_by_role() {
             &|| Submission::OpenSession { connection, timeout_ms },
             ["ordered, lives on", "to the leader", "NotReadOnly", ""],
         ),
-        (&resume, ["in turn, lives on, Resumed", "the leader is asked", "Close", ""]),
+        (&resume, ["in turn, lives on, Revalidated", "the leader is asked", "Close", ""]),
         (&|| Submission::Sync { asker: reply_to, session }, ["in turn", "to the leader", "", ""]),
         (&ephemerals, ["in turn", "Ephemerals", "Ephemerals", ""]),
         (&|| Submission::Touch(vec![touched()]), ["lives on", "the leader is told", "", ""]),
@@ -241,9 +245,9 @@ fn requests_on_abandoned_connection_are_dropped() {
     assert!(pipeline.role.has_waiting(), "it is told when the write before it is applied");
     let deliveries = fixture.take_deliveries();
     let [
-        Delivery::Resumed { timeout_ms: -4000, .. },
+        Delivery::Revalidated { timeout_ms: 4000, .. },
         Delivery::Close { connection, .. },
-        Delivery::Resumed { timeout_ms: -4000, .. },
+        Delivery::Revalidated { timeout_ms: 4000, .. },
         Delivery::Resumed { connection: first, timeout_ms: 4000, .. },
     ] = &deliveries[..]
     else {

@@ -8,12 +8,12 @@ mod port;
 mod tests;
 
 use crate::{
-    pipeline::{memory::readers::CHECKS_PER_BUDGET, options::CoreLanes},
+    pipeline::{memory::readers::CHECKS_PER_BUDGET, options::PipelineLanes},
     runtime::{
+        delivery::{CloseReason, Delivery},
         gather::{Gather, Inquirer, Rows},
-        messages::{
-            CloseReason, CommitBatch, ConnectionId, Delivery, ReplyAddress, Step, Submission, Touched,
-        },
+        messages::{CommitBatch, ConnectionId, ReplyAddress, Step, Touched},
+        submission::Submission,
     },
 };
 use port::CorePort;
@@ -59,7 +59,7 @@ pub(in crate::pipeline) struct Fanout {
 
 impl Fanout {
     /// For cores whose readers are at `view`.
-    pub(in crate::pipeline) fn new(lanes: Vec<CoreLanes>, view: Zxid) -> Self {
+    pub(in crate::pipeline) fn new(lanes: Vec<PipelineLanes>, view: Zxid) -> Self {
         let cores = lanes.into_iter().map(CorePort::new).collect();
         Self { cores, kept_bytes_max: KEPT_BYTES, idle_view: view, ..Self::default() }
     }

@@ -8,7 +8,7 @@
 //! Beyond that the pipeline waits and sends nothing. The rest of the ensemble continues, and clients move there
 //! ([`Lease`](crate::runtime::lease::Lease)).
 
-use crate::{pipeline::options::CoreLanes, runtime::messages::Delivery};
+use crate::{pipeline::options::PipelineLanes, runtime::delivery::Delivery};
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_tree::Tree;
@@ -25,7 +25,7 @@ pub(super) const OVERFLOW_LANES: usize = 16;
 /// One client core's lanes and overflow queue.
 #[derive(Debug)]
 pub(super) struct CorePort {
-    pub(super) lanes: CoreLanes,
+    pub(super) lanes: PipelineLanes,
     /// Deliveries that did not fit into the lane. See [`Self::is_full`].
     overflow: VecDeque<Delivery>,
     /// Deliveries that were pushed into the lane.
@@ -58,7 +58,7 @@ struct Eviction {
 }
 
 impl CorePort {
-    pub(super) fn new(lanes: CoreLanes) -> Self {
+    pub(super) fn new(lanes: PipelineLanes) -> Self {
         Self {
             lanes,
             overflow: VecDeque::new(),

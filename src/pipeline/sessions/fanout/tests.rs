@@ -18,7 +18,7 @@ impl Bench {
         let lanes = |_| {
             let (deliveries, end) = lane(slots, bell.clone());
             let (touches, submissions) = (lane(1, bell.clone()).1, lane(1, bell.clone()).1);
-            (CoreLanes { touches, submissions, deliveries }, end)
+            (PipelineLanes { touches, submissions, deliveries }, end)
         };
         let (lanes, ends) = (0..cores).map(lanes).unzip();
         let tree = Tree::new(TreeConfig::default());

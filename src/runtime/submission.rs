@@ -1,0 +1,88 @@
+//! What a client core sends to the pipeline. The enum is private, so that it can change.
+
+use super::{
+    gather::Gather,
+    messages::{ConnectionId, ReplyAddress, Touched, Write},
+    read_handle::ReadHandleRequest,
+};
+use std::sync::Arc;
+use zkfast_wire::SessionId;
+
+/// From a client core to the pipeline.
+#[derive(Debug)]
+pub(crate) enum Submission {
+    /// A client without a session: make one (C8). Answered by a step whose answer is `Answer::SessionCreated`; the
+    /// header's session (in the step's `opened_session`) is the new id.
+    OpenSession {
+        /// Asking connection.
+        connection: ConnectionId,
+        /// Negotiated timeout, milliseconds.
+        timeout_ms: i32,
+    },
+    /// A client that names its session (C9). Answered by `Delivery::Resumed` or `Delivery::Refused`.
+    ResumeSession {
+        /// Asking connection.
+        connection: ConnectionId,
+        /// The session that it claims.
+        session: SessionId,
+        /// The password that it shows; the edge refuses any other length than 16 itself.
+        password: [u8; 16],
+        /// Re-negotiated timeout, milliseconds.
+        timeout_ms: i32,
+    },
+    /// A client has seen a history that is gone. If its session has ended, the answer is `Delivery::Refused`.
+    /// Otherwise the connection is closed, and the session is neither moved nor touched.
+    CheckStranded {
+        /// Asking connection.
+        connection: ConnectionId,
+        /// The session that it claims.
+        session: SessionId,
+        /// The password that it shows.
+        password: [u8; 16],
+    },
+    /// A request that becomes a transaction. Answered by a step, whatever its outcome.
+    Write(Write),
+    /// `sync`: answered by `Delivery::Synced` behind everything proposed before it (S23).
+    Sync {
+        /// The reply address.
+        asker: ReplyAddress,
+        /// On behalf of which session.
+        session: SessionId,
+    },
+    /// `getEphemerals` (OP25): answered by `Delivery::Ephemerals`.
+    GetEphemerals {
+        /// The reply address.
+        asker: ReplyAddress,
+        /// The session that owns the nodes.
+        session: SessionId,
+        /// Plain string prefix; empty for all.
+        prefix: Box<str>,
+    },
+    /// Sessions that sent a packet since the last touch of this core (S5).
+    Touch(Vec<Touched>),
+    /// The connection is gone without closing its session: the session lives on until it expires (R13).
+    Gone {
+        /// The closed connection.
+        connection: ConnectionId,
+        /// Its session.
+        session: SessionId,
+        /// The connection's last packet, if it arrived after this core's last touch.
+        heard: Option<Touched>,
+    },
+    /// The connection is closed, as `CloseReason::SessionMoved` asked: nothing more comes over it.
+    Closed {
+        /// The closed connection.
+        connection: ConnectionId,
+    },
+    /// A four-letter word needs rows from every core: pass it round.
+    Gather(Arc<Gather>),
+    /// The last core has added its rows.
+    Gathered(Arc<Gather>),
+    /// A request for read access to the tree.
+    Lend(Arc<ReadHandleRequest>),
+    /// The core has closed its clients' connections, in response to `Delivery::StopServing`. Later submissions are for requests
+    /// received after that.
+    Quiet,
+    /// Like `Quiet`, from a core that was evicted (`Delivery::StartOver`): it needs another reader.
+    StartedOver,
+}
