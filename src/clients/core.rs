@@ -31,7 +31,6 @@ use crate::{
 };
 use std::{net::SocketAddr, sync::Arc};
 use zkfast_config::limits;
-use zkfast_mutation::client_core::OrderFault;
 use zkfast_tree::Reader;
 use zkfast_wire::{Id, SessionId, Zxid, frame};
 
@@ -169,7 +168,7 @@ impl Core {
         if connection.output.is_empty() {
             connection.activity.note_io(now_ms);
         }
-        if connection.hold.is_waiting() && !OrderFault::WritePassesWaitingRead.is_on() {
+        if connection.hold.is_waiting() {
             self.load.push_early_input(&mut connection.hold, bytes);
         } else {
             let outcome = self.take_input(connection, bytes);

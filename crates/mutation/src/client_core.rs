@@ -1,9 +1,10 @@
-//! What a simulator changes in a client core: its limits, its rules of order, and the timing of other
-//! threads.
+//! What a simulator changes in a client core: its limits, and the timing of other threads.
 //!
 //! At their shipped values the limits hardly ever act, so each seed shrinks them. As with
 //! [`Mutation`](crate::Mutation), a build without the feature `mutations` has only the shipped constants.
 
+#[allow(deprecated)]
+pub use crate::compat::OrderFault;
 #[cfg(feature = "mutations")]
 use std::cell::{Cell, RefCell};
 
@@ -36,25 +37,10 @@ pub enum Limit {
     WatchesPerTurn,
 }
 
-/// A rule that breaks the order of a session's requests, or disconnects a healthy client.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum OrderFault {
-    /// A write passes any number of gets, and those are postponed when the client has much to read.
-    ReadPostponedBeforeWrite,
-    /// Input is handled although the connection began to wait while it was received.
-    WritePassesWaitingRead,
-    /// Unread replies and events stop a connection's input.
-    OutputStopsInput,
-    /// getEphemerals is submitted before the requests that precede it are answered.
-    EphemeralsSubmittedEarly,
-}
-
 #[cfg(feature = "mutations")]
 thread_local! {
     /// By [`Limit`].
     static CEILINGS: [Cell<usize>; 32] = const { [const { Cell::new(usize::MAX) }; 32] };
-    static FAULT: Cell<Option<OrderFault>> = const { Cell::new(None) };
     static OTHER_THREADS: RefCell<Option<Box<dyn FnMut()>>> = const { RefCell::new(None) };
 }
 
@@ -72,35 +58,6 @@ impl Limit {
     #[cfg(feature = "mutations")]
     pub fn shrink(self, ceiling: usize) {
         CEILINGS.with(|ceilings| ceilings[self as usize].set(ceiling));
-    }
-}
-
-impl OrderFault {
-    #[inline(always)]
-    fn injected() -> Option<Self> {
-        #[cfg(feature = "mutations")]
-        return FAULT.get();
-        #[cfg(not(feature = "mutations"))]
-        None
-    }
-
-    /// Whether the client cores of this thread have this fault.
-    #[inline(always)]
-    pub fn is_on(self) -> bool {
-        Self::injected() == Some(self)
-    }
-
-    /// Whether they have any. The core's own check of the order is then off, so that the simulator must find
-    /// the fault.
-    #[inline(always)]
-    pub fn is_any_on() -> bool {
-        Self::injected().is_some()
-    }
-
-    /// From now on the client cores of this thread have this fault, or none.
-    #[cfg(feature = "mutations")]
-    pub fn choose(fault: Option<Self>) {
-        FAULT.set(fault);
     }
 }
 

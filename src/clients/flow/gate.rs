@@ -16,7 +16,6 @@
 //! 3. The get fails with NoNode, and the item is lost.
 
 use super::{bounds, load::Load, wait::Wait};
-use zkfast_mutation::client_core::OrderFault;
 
 /// The early input that a connection may have however short memory is: the pings of several minutes.
 const EARLY_BYTES_MIN: usize = 4 << 10;
@@ -122,7 +121,7 @@ pub(crate) fn may_submit(reads: &EarlierReads, load: &Load) -> Result<(), Wait> 
     match () {
         () if reads.is_resuming => Err(Wait::Resumption),
         () if reads.has_barrier => Err(Wait::EarlierRead),
-        () if reads.new_bytes == 0 || OrderFault::ReadPostponedBeforeWrite.is_on() => Ok(()),
+        () if reads.new_bytes == 0 => Ok(()),
         () if own_bytes < bounds::large_message_bytes() => Ok(()),
         () if own_bytes > reads.own_bytes_max => Err(Wait::ReplyReserve),
         () if core_bytes > bounds::core_reserved_bytes() => Err(Wait::ReplyReserve),
@@ -185,9 +184,5 @@ pub(crate) fn may_run(demand: Demand, turn: LongReadTurn) -> Result<(), Wait> {
 /// A connection leaves as much spare memory as it takes. A bulk client that reads slowly looks the same as
 /// one that blocks, and must not use up the memory of the next.
 pub(crate) fn may_receive(early_bytes: usize, spare_bytes: usize) -> bool {
-    match early_bytes {
-        _ if OrderFault::OutputStopsInput.is_on() => false,
-        bytes if bytes < EARLY_BYTES_MIN => true,
-        bytes => bytes < spare_bytes.min(bounds::early_input_bytes()),
-    }
+    early_bytes < EARLY_BYTES_MIN || early_bytes < spare_bytes.min(bounds::early_input_bytes())
 }

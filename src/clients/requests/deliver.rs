@@ -36,7 +36,7 @@ use crate::{
     },
 };
 use zkfast_config::limits;
-use zkfast_mutation::{Mutation, client_core::OrderFault};
+use zkfast_mutation::Mutation;
 use zkfast_tree::{Answer, Reader};
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, SessionId, Xid, Zxid, jute, reply};
 
@@ -429,11 +429,7 @@ impl Core {
                 let outcome = self.answer_queue(&mut connection);
                 self.park(&mut connection, outcome);
             }
-            position
-                if completion.is_applied()
-                    && connection.outstanding.has_read_before(position)
-                    && !OrderFault::is_any_on() =>
-            {
+            position if completion.is_applied() && connection.outstanding.has_read_before(position) => {
                 self.close_overtaken(&mut connection);
             }
             position => {

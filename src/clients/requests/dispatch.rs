@@ -30,7 +30,6 @@ use crate::{
 use bytes::Bytes;
 use std::ops::Range;
 use zkfast_config::limits;
-use zkfast_mutation::client_core::OrderFault;
 use zkfast_tree::Answer;
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, RequestHeader, Xid};
 
@@ -103,8 +102,9 @@ impl Core {
                 self.submit_write(connection, header.xid, op, chunk.share(body_range))
             }
             Some(OpCode::Sync) => self.submit_sync(connection, header.xid, chunk.share(body_range))?,
+            // It is submitted from the head of the queue.
             Some(OpCode::GetEphemerals) => {
-                self.take_ephemerals(connection, header.xid, chunk.share(body_range))?
+                self.answer_in_turn(connection, header.xid, OpCode::GetEphemerals, chunk.share(body_range))?
             }
             Some(op) if op.is_local() => {
                 self.take_read(connection, header.xid, op, body, || chunk.share(body_range))?;
@@ -223,15 +223,6 @@ impl Core {
         let reply_to = ReplyAddress { connection: connection.id, xid };
         self.uplink.send(Submission::Sync { asker: reply_to, session: connection.session });
         Ok(())
-    }
-
-    /// Queues a getEphemerals, which is submitted from the head of the queue.
-    fn take_ephemerals(&mut self, connection: &mut Connection, xid: Xid, body: Bytes) -> Result<(), Wait> {
-        if OrderFault::EphemeralsSubmittedEarly.is_on() && self.submit_ephemerals(connection, xid, &body) {
-            self.enqueue(connection, xid, body.len(), body.len(), WaitsFor::Ephemerals);
-            return Ok(());
-        }
-        self.answer_in_turn(connection, xid, OpCode::GetEphemerals, body)
     }
 
     /// Handles a read after the connection's outstanding requests.

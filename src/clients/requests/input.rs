@@ -19,7 +19,6 @@ use crate::clients::{
     session::handshake::{self, Protocol},
 };
 use zkfast_config::limits;
-use zkfast_mutation::client_core::OrderFault;
 use zkfast_wire::{OpCode, Xid, frame};
 
 /// The bytes of input that were handled, and whether the connection must wait afterwards.
@@ -196,9 +195,7 @@ impl Core {
 
     #[inline(always)]
     pub(super) fn unread_replies(&self, connection: &Connection) -> UnreadReplies {
-        let output = &connection.output;
-        let bytes = if OrderFault::OutputStopsInput.is_on() { output.len() } else { output.reply_bytes() };
-        UnreadReplies { bytes, bytes_max: self.context.memory.pause_bytes() }
+        UnreadReplies { bytes: connection.output.reply_bytes(), bytes_max: self.context.memory.pause_bytes() }
     }
 
     /// Estimates the connection's unanswered reads, and asks the gate whether a write may pass them.
@@ -220,8 +217,7 @@ impl Core {
         let is_postponed = outstanding.head().is_some_and(|head| head.waits_for.read().is_some());
         let reads = EarlierReads {
             is_resuming: outstanding.is_resuming(),
-            has_barrier: new_bytes >= BARRIER_BYTES
-                || is_postponed && !OrderFault::WritePassesWaitingRead.is_on(),
+            has_barrier: new_bytes >= BARRIER_BYTES || is_postponed,
             new_bytes,
             own_bytes: output.reply_bytes() + outstanding.reserved_bytes(),
             own_bytes_max: self.context.memory.reserved_bytes_max(),

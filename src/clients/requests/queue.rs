@@ -24,7 +24,6 @@ use crate::{
     runtime::{messages::ReplyAddress, submission::Submission},
 };
 use std::borrow::Cow;
-use zkfast_mutation::client_core::OrderFault;
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, Xid, Zxid};
 
 /// Replies up to this length take about a microsecond.
@@ -41,7 +40,7 @@ impl Core {
             && !connection.is_ending()
         {
             self.update_charge(connection.output.tail_bytes());
-            if !connection.outstanding.has_write() || has_order_fault() {
+            if !connection.outstanding.has_write() {
                 self.may_answer(connection, &head.waits_for, until_ns)?;
             } else if self.context.memory.is_overdrawn()
                 && connection.output.reply_bytes() >= self.context.memory.pause_bytes()
@@ -154,7 +153,7 @@ impl Core {
     /// Submits a getEphemerals, unless it is malformed. The pipeline answers from its own tree, so only the
     /// head of the queue may be submitted: a follower would not wait for an earlier `sync`.
     #[cold]
-    pub(super) fn submit_ephemerals(&mut self, connection: &Connection, xid: Xid, body: &[u8]) -> bool {
+    fn submit_ephemerals(&mut self, connection: &Connection, xid: Xid, body: &[u8]) -> bool {
         let Ok(Request::GetEphemerals(prefix)) =
             Request::decode(OpCode::GetEphemerals, &mut Decoder::new(body))
         else {
@@ -215,10 +214,4 @@ impl Core {
         let Self { context, reader, watches, replies, .. } = self;
         LocalReads { context, reader, watches, replies }
     }
-}
-
-/// Whether a simulator has made reads wait although a write has passed them.
-#[inline(always)]
-fn has_order_fault() -> bool {
-    OrderFault::ReadPostponedBeforeWrite.is_on() || OrderFault::WritePassesWaitingRead.is_on()
 }

@@ -13,8 +13,8 @@ use std::{
 use support::{Handshake, keeper_framing::Options};
 use zkfast_wire::{ConnectResponse, Decoder, OpCode, ReplyHeader, SessionId, Xid, Zxid, frame};
 
-pub const CLOSED_WHILE_SENDING: &str = "was disconnected while its send was blocked";
-pub const CLOSED_WHILE_READING: &str = "was disconnected although it kept reading";
+const CLOSED_WHILE_SENDING: &str = "was disconnected while its send was blocked";
+const CLOSED_WHILE_READING: &str = "was disconnected although it kept reading";
 
 /// A request that was queued for sending.
 pub struct Sent {

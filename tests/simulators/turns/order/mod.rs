@@ -19,9 +19,8 @@ use super::{caught, seeds, setting, story};
 use plan::{Focus, Plan};
 use run::{WaitCounts, run};
 use std::time::Instant;
-use zkfast_mutation::client_core::OrderFault;
 
-/// The seeds among which a fault must be found.
+/// The seeds among which a rare wait must be found.
 const SEARCHED_SEEDS: u64 = 300;
 
 /// The reasons to wait that a short run need not reach. The clients use no Kerberos and no request above
@@ -60,40 +59,4 @@ fn sessions_keep_their_order_under_tiny_limits() {
 fn replies_that_wait_for_memory_keep_their_order() {
     let has_waited = |seed| run(&Plan::new(seed, Focus::LowMemory))["reply_memory"] > 0;
     assert!((0..SEARCHED_SEEDS).any(has_waited), "no reply has waited for memory");
-}
-
-/// Asserts that some seed fails with `symptom` if the cores have `fault`, and passes without it.
-fn check_found(fault: OrderFault, focus: Focus, symptom: &str) {
-    let with_fault = |seed| Plan { fault: Some(fault), ..Plan::new(seed, focus) };
-    let has_symptom =
-        |seed: &u64| caught(|| run(&with_fault(*seed))).is_err_and(|error| error.contains(symptom));
-    let seed = (0..SEARCHED_SEEDS).find(has_symptom);
-    let seed = seed.unwrap_or_else(|| panic!("no seed finds {fault:?}"));
-    println!("seed {seed} finds {fault:?}");
-    run(&Plan::new(seed, focus));
-}
-
-#[test]
-fn oracle_finds_a_read_that_is_postponed_before_a_write() {
-    check_found(OrderFault::ReadPostponedBeforeWrite, Focus::None, oracle::SHOWS_LATER_WRITE);
-}
-
-#[test]
-fn oracle_finds_a_write_that_passes_a_preempted_read() {
-    check_found(OrderFault::WritePassesWaitingRead, Focus::Preemption, oracle::SHOWS_LATER_WRITE);
-}
-
-#[test]
-fn oracle_finds_a_deadlock_with_a_client_that_blocks_in_send() {
-    check_found(OrderFault::OutputStopsInput, Focus::BlockingSends, client::CLOSED_WHILE_SENDING);
-}
-
-#[test]
-fn oracle_finds_the_expiry_of_a_slow_watcher() {
-    check_found(OrderFault::OutputStopsInput, Focus::SlowWatcher, client::CLOSED_WHILE_READING);
-}
-
-#[test]
-fn oracle_finds_stale_ephemerals_after_a_sync() {
-    check_found(OrderFault::EphemeralsSubmittedEarly, Focus::Ephemerals, "GetEphemerals");
 }

@@ -20,7 +20,7 @@ use zkfast_wire::{
     keeper::{OPERATION_NUMBERS, plain_op},
 };
 
-pub const SHOWS_LATER_WRITE: &str = "shows a later write of its session";
+const SHOWS_LATER_WRITE: &str = "shows a later write of its session";
 
 /// The zxid of each request that became a transaction.
 type Writes = HashMap<(SessionId, i32), Zxid>;

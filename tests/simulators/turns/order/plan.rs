@@ -4,7 +4,7 @@ use super::script::Pattern;
 use crate::{simulated::disk::Random, turns::server::Shape};
 use std::{num::NonZeroU32, ops::Range};
 use zkfast::clients::EdgeConfig;
-use zkfast_mutation::client_core::{Limit, OrderFault};
+use zkfast_mutation::client_core::Limit;
 
 /// The tiny values of each limit. The clients' values have up to 6 kB, and a reading of the clock takes 100
 /// ns.
@@ -79,7 +79,6 @@ pub struct ClientPlan {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
-    pub fault: Option<OrderFault>,
     pub shape: Shape,
     /// The limits that are shrunk.
     pub limits: Vec<(Limit, usize)>,
@@ -137,7 +136,6 @@ impl Plan {
         let (core_requests, core_write_bytes) = (tiny(1..40), tiny(1..16_000));
         let mut plan = Self {
             seed,
-            fault: None,
             shape,
             limits,
             core_requests,
@@ -210,12 +208,11 @@ impl Plan {
         }
     }
 
-    /// Gives the client cores of this thread the plan's limits and fault.
+    /// Gives the client cores of this thread the plan's limits.
     pub fn apply(&self) {
         TINY.iter().for_each(|(limit, _)| limit.shrink(usize::MAX));
         Limit::ClientMemoryBytes.shrink(usize::MAX);
         self.limits.iter().for_each(|(limit, value)| limit.shrink(*value));
-        OrderFault::choose(self.fault);
     }
 
     /// Sets the limits that an operator can configure.
