@@ -88,14 +88,15 @@ pub(crate) enum Delivery {
         /// The session.
         session: SessionId,
     },
-    /// This member stops serving: close the clients' connections, refuse new ones, and answer `Submission::Quiet`.
+    /// This member stops serving: close the clients' connections, refuse new ones, and answer
+    /// `Submission::Quiet`.
     StopServing,
     /// The state advanced while not serving: advance the view, so that old versions can be freed.
     View(Zxid),
     /// The tree was replaced while not serving: use this reader.
     Tree(Box<Reader>),
-    /// This core stalled for so long that the pipeline stopped sending it deliveries: close the clients' connections, and answer
-    /// `Submission::StartedOver`.
+    /// This core stalled for so long that the pipeline stopped sending it deliveries: close the clients'
+    /// connections, and answer `Submission::StartedOver`.
     StartOver,
     /// Add your rows.
     Gather(Arc<Gather>),
@@ -118,7 +119,7 @@ pub(crate) enum CloseReason {
     LocalExpired,
     /// The session was considered ended but still exists: the client must retry.
     Undecided,
-    /// The leader has not ordered the connection's request and never will: the session moved to another server (C28), or the
-    /// leader skipped the request. Earlier replies are still sent.
+    /// The leader has not ordered the connection's request and never will: the session moved to another
+    /// server (C28), or the leader skipped the request. Earlier replies are still sent.
     PassedOver,
 }

@@ -40,8 +40,8 @@ pub struct Touched {
     pub timeout_ms: i32,
     /// When its last packet came, milliseconds of the server's monotonic clock.
     pub at_ms: u64,
-    /// Whether this is a copy of the touch in `Submission::Gone`. The copy counts only if it arrives first: afterwards the
-    /// session may have had other connections.
+    /// Whether this is a copy of the touch in `Submission::Gone`. The copy counts only if it arrives first:
+    /// afterwards the session may have had other connections.
     pub is_copy: bool,
 }
 

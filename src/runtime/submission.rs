@@ -11,8 +11,8 @@ use zkfast_wire::SessionId;
 /// From a client core to the pipeline.
 #[derive(Debug)]
 pub(crate) enum Submission {
-    /// A client without a session: make one (C8). Answered by a step whose answer is `Answer::SessionCreated`; the
-    /// header's session (in the step's `opened_session`) is the new id.
+    /// A client without a session: make one (C8). Answered by a step whose answer is
+    /// `Answer::SessionCreated`; the header's session (in the step's `opened_session`) is the new id.
     OpenSession {
         /// Asking connection.
         connection: ConnectionId,
@@ -80,8 +80,8 @@ pub(crate) enum Submission {
     Gathered(Arc<Gather>),
     /// A request for read access to the tree.
     Lend(Arc<ReadHandleRequest>),
-    /// The core has closed its clients' connections, in response to `Delivery::StopServing`. Later submissions are for requests
-    /// received after that.
+    /// The core has closed its clients' connections, in response to `Delivery::StopServing`. Later
+    /// submissions are for requests received after that.
     Quiet,
     /// Like `Quiet`, from a core that was evicted (`Delivery::StartOver`): it needs another reader.
     StartedOver,

@@ -60,7 +60,7 @@ impl FairShare {
     /// Whether a connection may add a request to its `in_flight` ones; `latency_ns` is that of its last reply.
     /// `outstanding_limit` is the core's; an operator who raises it above its default raises the largest window in proportion.
     #[inline]
-    pub(crate) fn admits(
+    pub(crate) fn allows(
         &self,
         in_flight: usize,
         latency_ns: u64,

@@ -58,7 +58,7 @@ pub(crate) fn may_take(next: &NextRequest, load: &Load) -> Result<(), Wait> {
     // (O40).
     let has_outstanding = next.own_requests > 0;
     let has_share =
-        || load.share.admits(next.own_requests, next.latency_ns, next.now_ns, next.core_requests_max);
+        || load.fairness.allows(next.own_requests, next.latency_ns, next.now_ns, next.core_requests_max);
     let exceeds_braked_share = || next.own_cost + next.frame_bytes > bounds::large_message_bytes();
     let is_small = || next.own_cost.max(next.frame_bytes) < bounds::large_message_bytes();
     match () {

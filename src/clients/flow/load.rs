@@ -19,7 +19,7 @@ pub(crate) struct Load {
     reserved_bytes: usize,
     /// The early input of all connections.
     early_bytes: usize,
-    pub(crate) share: FairShare,
+    pub(crate) fairness: FairShare,
 }
 
 /// Whether a request is too long for a socket's default receive buffer.
@@ -84,7 +84,7 @@ impl Load {
             if is_long(body_bytes) {
                 self.long_write_bytes += body_bytes;
             }
-            self.share.add_write();
+            self.fairness.add_write();
         }
     }
 
@@ -96,7 +96,7 @@ impl Load {
             if is_long(body_bytes) {
                 self.long_write_bytes -= body_bytes;
             }
-            self.share.remove_write();
+            self.fairness.remove_write();
         }
     }
 

@@ -123,7 +123,7 @@ impl Core {
     pub(super) fn deliver(&mut self, delivery: Delivery, view: Zxid) {
         match delivery {
             Delivery::Batch(batch) => {
-                self.load.share.note_commits(&batch.steps, self.context.clock.now_ns());
+                self.load.fairness.note_commits(&batch.steps, self.context.clock.now_ns());
                 self.deliver_batch(BatchRest::new(batch, 0, 0));
             }
             Delivery::Revalidated { connection, session, timeout_ms } => {

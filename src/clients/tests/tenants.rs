@@ -57,7 +57,7 @@ fn window_of_writes_applies_while_several_clients_write() {
     assert_eq!([second, usual[63], bystander].map(|id| in_flight(&mut story, id)), [OWN_REQUESTS, 16, 1]);
     let later_ns = story.core.context.clock.now_ns() + SHARED_NS;
     let requests = in_flight(&mut story, bulk);
-    assert!(story.core.load.share.admits(requests, 0, later_ns, 1), "the window ends");
+    assert!(story.core.load.fairness.allows(requests, 0, later_ns, 1), "the window ends");
     while story.core.load.requests() > 0 || story.core.has_held() {
         story.commit();
     }
