@@ -12,7 +12,10 @@ mod waiting;
 
 use super::{
     EdgeConfig, EdgeShared,
-    connection::Phase,
+    connection::{
+        Phase,
+        close::{self, Disconnect, Line},
+    },
     context::cached_clock::TimeSlice,
     core::Core,
     intake,
@@ -30,11 +33,13 @@ use crate::{
     metrics::{CoreCounters, activity::TurnMeter},
     runtime::{
         background::BackgroundTasks,
+        delivery::Delivery,
         inquiry::{Inquiry, LocalConnection},
         lanes::{BellEnd, LaneReceiver, LaneSender},
         memory,
-        messages::{ConnectionId, Delivery, Submission, Touched},
+        messages::{ConnectionId, Touched},
         reloads::Reloads,
+        submission::Submission,
     },
 };
 use rustix::event::epoll::{self, EventData};
@@ -58,27 +63,27 @@ const BELL: u64 = u64::MAX;
 const LISTENER: u64 = u64::MAX - 1;
 
 /// Everything that a client core is made of.
-pub struct ClientCoreParts {
+pub(crate) struct ClientCoreSetup {
     /// Its index, from 0.
-    pub index: u16,
+    pub(crate) index: u16,
     /// Its configuration.
-    pub config: EdgeConfig,
+    pub(crate) config: EdgeConfig,
     /// Where it finds its new connections.
-    pub inbox: ClientInbox,
+    pub(crate) inbox: ClientInbox,
     /// Its view of the tree.
-    pub reader: Reader,
+    pub(crate) reader: Reader,
     /// To the pipeline.
-    pub submissions: LaneSender<Submission>,
+    pub(crate) submissions: LaneSender<Submission>,
     /// To the pipeline: the sessions that have sent a packet.
-    pub touches: LaneSender<Vec<Touched>>,
+    pub(crate) touches: LaneSender<Vec<Touched>>,
     /// From the pipeline.
-    pub deliveries: LaneReceiver<Delivery>,
+    pub(crate) deliveries: LaneReceiver<Delivery>,
     /// Wakes this core from its sleep.
-    pub bell: BellEnd,
+    pub(crate) bell: BellEnd,
     /// Its metrics.
-    pub counters: Arc<CoreCounters>,
+    pub(crate) counters: Arc<CoreCounters>,
     /// The state shared by all client cores.
-    pub shared: Arc<EdgeShared>,
+    pub(crate) shared: Arc<EdgeShared>,
 }
 
 /// A client core with its sockets. Lives on one thread.
@@ -113,8 +118,8 @@ impl ClientCore {
     ///
     /// # Errors
     /// If the process has no file descriptors or threads left.
-    pub fn new(parts: impl Into<ClientCoreParts>) -> io::Result<Self> {
-        let ClientCoreParts {
+    pub(crate) fn set_up(setup: ClientCoreSetup) -> io::Result<Self> {
+        let ClientCoreSetup {
             index,
             config,
             inbox,
@@ -125,10 +130,11 @@ impl ClientCore {
             bell,
             counters,
             shared,
-        } = parts.into();
+        } = setup;
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         bell.watch_in(&epoll, BELL)?;
-        let mut core = Core::new(index, config, shared, counters, reader, submissions, touches, deliveries);
+        let mut core =
+            Core::with_lanes(index, config, shared, counters, reader, submissions, touches, deliveries);
         core.context.memory.set_bell(bell.doorbell());
         let next_sweep_ms = core.context.config.clock.now_ms() + core.sweep_interval_ms();
         let has_kerberos =
@@ -318,13 +324,18 @@ impl ClientCore {
 
     /// Adds an in-process connection. Unless it is an operator's, it is closed if it exceeds the connection limits.
     fn take_local(&mut self, local: &LocalConnection) {
-        let host = local.peer.ip().to_canonical();
-        let Ok(socket) = local.socket.try_clone() else { return };
-        let config = &self.core.context.config;
+        let (host, context) = (local.peer.ip().to_canonical(), &self.core.context);
+        let refuse =
+            |reason: Disconnect<'_>| close::refuse(&context.counters, local.peer, reason, Line::Written);
+        let socket = match local.socket.try_clone() {
+            Ok(socket) => socket,
+            Err(error) => return refuse(Disconnect::FileLimit { limit: &error }),
+        };
+        let config = &context.config;
         let unlimited = super::config::ConnectionLimits { per_host: 0, total: 0, by_files: u32::MAX };
         let limits = if local.is_operator { unlimited } else { config.connection_limits };
-        if self.core.context.shared.add_connection(host, limits).is_err() {
-            return self.core.context.counters.connections_rejected.increment();
+        if let Err(refused) = context.shared.add_connection(host, limits) {
+            return refuse(refused.reason());
         }
         let mut proved =
             local.subject.clone().map_or_else(Vec::new, |subject| certified(subject, &config.access));
@@ -375,8 +386,7 @@ impl ClientCore {
             self.queued.push_back(id);
         }
         if let Err(error) = watched {
-            log::warn!("Closing {peer}: cannot add its socket to epoll: {error}.");
-            self.close(id);
+            self.abort(id, Disconnect::SocketSetup { error: &error });
         }
     }
 
@@ -455,7 +465,7 @@ impl ClientCore {
                     }
                     is_all_sent
                 }
-                Sent::Broken => return self.close(id),
+                Sent::Broken => return self.abort(id, Disconnect::SendFailed),
             }
         };
         if is_all_sent && is_ending {
@@ -463,7 +473,13 @@ impl ClientCore {
         }
     }
 
-    /// Closes a socket and forgets its connection.
+    /// Closes a socket now. `reason` applies unless its connection is closing already.
+    fn abort(&mut self, id: ConnectionId, reason: Disconnect<'_>) {
+        self.core.close_if_open(id, reason);
+        self.close(id);
+    }
+
+    /// Closes the socket of a closing connection, and forgets the connection.
     fn close(&mut self, id: ConnectionId) {
         let Some(mut socket) = self.sockets[id.slot as usize].take() else { return };
         socket.stream.finish();
@@ -481,7 +497,7 @@ impl ClientCore {
         for slot in 0..self.sockets.len() {
             if let Some(id) = self.sockets[slot].as_ref().map(|socket| socket.id) {
                 self.flush(id);
-                self.close(id);
+                self.abort(id, Disconnect::Shutdown);
             }
         }
         self.core.publish();

@@ -11,6 +11,7 @@ use crate::{
     clients::{
         connection::{
             Connection,
+            close::Disconnect,
             outstanding::{Outcome, Waiting, WaitsFor, cost},
         },
         context::mode::ServingMode,
@@ -21,12 +22,14 @@ use crate::{
         session::auth,
         workers::kerberos::VerifiedToken,
     },
-    runtime::messages::{ReplyAddress, Submission, Write},
+    runtime::{
+        messages::{ReplyAddress, Write},
+        submission::Submission,
+    },
 };
 use bytes::Bytes;
 use std::ops::Range;
 use zkfast_config::limits;
-use zkfast_mutation::client_core::OrderFault;
 use zkfast_tree::Answer;
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, RequestHeader, Xid};
 
@@ -43,9 +46,8 @@ impl Core {
         connection.stats.received += 1;
         let payload = &chunk.bytes[range.clone()];
         let Ok(header) = RequestHeader::decode(&mut Decoder::new(payload)) else {
-            log::warn!("Closing {}: a frame of {} bytes has no header.", connection.name(), payload.len());
-            self.context.counters.connections_dropped.increment();
-            connection.kill();
+            let what = format!("a frame of {} bytes has no header", payload.len());
+            self.context.close(connection, Disconnect::Malformed { what: &what });
             return Ok(());
         };
         let body = &payload[RequestHeader::ENCODED_BYTES..];
@@ -61,7 +63,7 @@ impl Core {
         if self.context.config.protection.is_large(payload.len())
             && !intake::has_room_for_large(&self.context, payload.len())
         {
-            intake::refuse_large(&self.context, connection, payload.len());
+            self.context.close(connection, Disconnect::LargeRequests { bytes: payload.len() });
             return Ok(());
         }
         if connection.hold.is_retried() {
@@ -100,8 +102,9 @@ impl Core {
                 self.submit_write(connection, header.xid, op, chunk.share(body_range))
             }
             Some(OpCode::Sync) => self.submit_sync(connection, header.xid, chunk.share(body_range))?,
+            // It is submitted from the head of the queue.
             Some(OpCode::GetEphemerals) => {
-                self.take_ephemerals(connection, header.xid, chunk.share(body_range))?
+                self.answer_in_turn(connection, header.xid, OpCode::GetEphemerals, chunk.share(body_range))?
             }
             Some(op) if op.is_local() => {
                 self.take_read(connection, header.xid, op, body, || chunk.share(body_range))?;
@@ -220,15 +223,6 @@ impl Core {
         let reply_to = ReplyAddress { connection: connection.id, xid };
         self.uplink.send(Submission::Sync { asker: reply_to, session: connection.session });
         Ok(())
-    }
-
-    /// Queues a getEphemerals, which is submitted from the head of the queue.
-    fn take_ephemerals(&mut self, connection: &mut Connection, xid: Xid, body: Bytes) -> Result<(), Wait> {
-        if OrderFault::EphemeralsSubmittedEarly.is_on() && self.submit_ephemerals(connection, xid, &body) {
-            self.enqueue(connection, xid, body.len(), body.len(), WaitsFor::Ephemerals);
-            return Ok(());
-        }
-        self.answer_in_turn(connection, xid, OpCode::GetEphemerals, body)
     }
 
     /// Handles a read after the connection's outstanding requests.

@@ -6,6 +6,7 @@ use super::{chunk::Chunk, demand, dispatch::may_be_throttled, keeper, prefetch};
 use crate::clients::{
     connection::{
         Connection, LoginStage, Phase,
+        close::Disconnect,
         outstanding::{BARRIER_BYTES, WaitsFor},
     },
     core::Core,
@@ -18,7 +19,6 @@ use crate::clients::{
     session::handshake::{self, Protocol},
 };
 use zkfast_config::limits;
-use zkfast_mutation::client_core::OrderFault;
 use zkfast_wire::{OpCode, Xid, frame};
 
 /// The bytes of input that were handled, and whether the connection must wait afterwards.
@@ -111,7 +111,7 @@ impl Core {
         }
         while *taken < bytes.len() {
             let rest = &bytes[*taken..];
-            match connection.phase {
+            match connection.phase() {
                 Phase::Serving => {}
                 Phase::Fresh => match self.begin_handshake(connection, rest)? {
                     0 => return intake::await_rest(&self.context, &mut self.load, connection, rest),
@@ -195,9 +195,7 @@ impl Core {
 
     #[inline(always)]
     pub(super) fn unread_replies(&self, connection: &Connection) -> UnreadReplies {
-        let output = &connection.output;
-        let bytes = if OrderFault::OutputStopsInput.is_on() { output.len() } else { output.reply_bytes() };
-        UnreadReplies { bytes, bytes_max: self.context.memory.pause_bytes() }
+        UnreadReplies { bytes: connection.output.reply_bytes(), bytes_max: self.context.memory.pause_bytes() }
     }
 
     /// Estimates the connection's unanswered reads, and asks the gate whether a write may pass them.
@@ -219,8 +217,7 @@ impl Core {
         let is_postponed = outstanding.head().is_some_and(|head| head.waits_for.read().is_some());
         let reads = EarlierReads {
             is_resuming: outstanding.is_resuming(),
-            has_barrier: new_bytes >= BARRIER_BYTES
-                || is_postponed && !OrderFault::WritePassesWaitingRead.is_on(),
+            has_barrier: new_bytes >= BARRIER_BYTES || is_postponed,
             new_bytes,
             own_bytes: output.reply_bytes() + outstanding.reserved_bytes(),
             own_bytes_max: self.context.memory.reserved_bytes_max(),
@@ -253,7 +250,7 @@ impl Core {
                 self.commands().answer_command(connection, word, &bytes[word.len()..]);
             }
             Protocol::Http => handshake::refuse_http(&self.context, connection, bytes),
-            Protocol::Tls => handshake::refuse_tls(&self.context, connection),
+            Protocol::Tls => self.context.close(connection, Disconnect::UnexpectedTls),
         }
         Ok(bytes.len())
     }

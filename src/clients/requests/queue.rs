@@ -9,6 +9,7 @@ use crate::{
     clients::{
         connection::{
             Connection,
+            close::Disconnect,
             outstanding::{Waiting, WaitsFor},
         },
         core::Core,
@@ -20,11 +21,9 @@ use crate::{
         intake,
         reporting::{slow, traffic},
     },
-    metrics::limited::Limited,
-    runtime::messages::{ReplyAddress, Submission},
+    runtime::{messages::ReplyAddress, submission::Submission},
 };
 use std::borrow::Cow;
-use zkfast_mutation::client_core::OrderFault;
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, Xid, Zxid};
 
 /// Replies up to this length take about a microsecond.
@@ -41,7 +40,7 @@ impl Core {
             && !connection.is_ending()
         {
             self.update_charge(connection.output.tail_bytes());
-            if !connection.outstanding.has_write() || has_order_fault() {
+            if !connection.outstanding.has_write() {
                 self.may_answer(connection, &head.waits_for, until_ns)?;
             } else if self.context.memory.is_overdrawn()
                 && connection.output.reply_bytes() >= self.context.memory.pause_bytes()
@@ -103,7 +102,12 @@ impl Core {
             }
             WaitsFor::Refusal => {
                 self.replies.reply_code(connection, Zxid(-1), head.xid, ErrorCode::UNIMPLEMENTED);
-                intake::close_after_flush(&self.context, &mut self.load, connection);
+                intake::close_after_flush(
+                    &self.context,
+                    &mut self.load,
+                    connection,
+                    Disconnect::UnknownOperation,
+                );
             }
             WaitsFor::Write(_) | WaitsFor::Sync(_) | WaitsFor::Ephemerals | WaitsFor::Resumption { .. } => {
                 unreachable!("the pipeline answers these")
@@ -143,19 +147,13 @@ impl Core {
     /// the estimate, or the memory has shrunk.
     #[cold]
     fn close_outgrown(&mut self, connection: &mut Connection) {
-        let client = self.context.counters.limited.add(Limited::Disconnected, &connection.identities, 1);
-        log::warn!(
-            "Closing {}, client {client}: the server is short of memory, and its large reads between two writes cannot wait. It can \
-             reconnect with its session. Look for clients that read slowly, or raise memoryLimit.",
-            connection.name()
-        );
-        intake::close_after_flush(&self.context, &mut self.load, connection);
+        intake::close_after_flush(&self.context, &mut self.load, connection, Disconnect::ReadMemory);
     }
 
     /// Submits a getEphemerals, unless it is malformed. The pipeline answers from its own tree, so only the
     /// head of the queue may be submitted: a follower would not wait for an earlier `sync`.
     #[cold]
-    pub(super) fn submit_ephemerals(&mut self, connection: &Connection, xid: Xid, body: &[u8]) -> bool {
+    fn submit_ephemerals(&mut self, connection: &Connection, xid: Xid, body: &[u8]) -> bool {
         let Ok(Request::GetEphemerals(prefix)) =
             Request::decode(OpCode::GetEphemerals, &mut Decoder::new(body))
         else {
@@ -216,10 +214,4 @@ impl Core {
         let Self { context, reader, watches, replies, .. } = self;
         LocalReads { context, reader, watches, replies }
     }
-}
-
-/// Whether a simulator has made reads wait although a write has passed them.
-#[inline(always)]
-fn has_order_fault() -> bool {
-    OrderFault::ReadPostponedBeforeWrite.is_on() || OrderFault::WritePassesWaitingRead.is_on()
 }

@@ -1,9 +1,10 @@
 //! The test fixture: a client core and a scripted pipeline.
 
 use super::*;
-use crate::memory::facts::Charge;
 use crate::{
     clients::memory::{account::MemoryAccount, ledger::SocketMemory},
+    memory::facts::Charge,
+    metrics::four_letter::Word,
     runtime::clock::ManualTime,
 };
 use zkfast_config::MemoryBudget;
@@ -84,7 +85,7 @@ impl Story {
         let (deliveries, down) = lanes::lane(64, to_core);
         let mut tree = Tree::new(TreeConfig::default());
         let counters = registry.core(0);
-        let core = Core::new(
+        let core = Core::with_lanes(
             0,
             config,
             Arc::new(EdgeShared::new(registry, throttle, Arc::default())),
@@ -178,6 +179,7 @@ impl Story {
                         Delivery::Refused { connection }
                     });
                 }
+                Submission::CheckStranded { connection, .. } => later.push(Delivery::Refused { connection }),
                 Submission::GetEphemerals { asker: reply_to, .. } => {
                     later.push(Delivery::Ephemerals { asker: reply_to, paths: Arc::from([Box::from("/e")]) });
                 }
@@ -255,6 +257,12 @@ impl Story {
 
     pub(super) fn phase(&mut self, id: ConnectionId) -> Phase {
         self.core.output(id).unwrap().1
+    }
+
+    /// The keys of `client_disconnects` that have moved, and their counts.
+    pub(super) fn disconnects(&self) -> Vec<(&'static str, u64)> {
+        let counts = self.core.context.registry().status(Word::Mntr).totals.disconnects;
+        counts.into_iter().filter(|(_, count)| *count > 0).collect()
     }
 
     pub(super) fn data(&mut self, id: ConnectionId, path: &str) -> Vec<u8> {

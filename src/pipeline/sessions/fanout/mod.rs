@@ -8,12 +8,12 @@ mod port;
 mod tests;
 
 use crate::{
-    pipeline::{memory::readers::CHECKS_PER_BUDGET, options::CoreLanes},
+    pipeline::{memory::readers::CHECKS_PER_BUDGET, options::PipelineLanes},
     runtime::{
+        delivery::{CloseReason, Delivery},
         gather::{Gather, Inquirer, Rows},
-        messages::{
-            CloseReason, CommitBatch, ConnectionId, Delivery, ReplyAddress, Step, Submission, Touched,
-        },
+        messages::{CommitBatch, ConnectionId, ReplyAddress, Step, Touched},
+        submission::Submission,
     },
 };
 use port::CorePort;
@@ -59,7 +59,7 @@ pub(in crate::pipeline) struct Fanout {
 
 impl Fanout {
     /// For cores whose readers are at `view`.
-    pub(in crate::pipeline) fn new(lanes: Vec<CoreLanes>, view: Zxid) -> Self {
+    pub(in crate::pipeline) fn new(lanes: Vec<PipelineLanes>, view: Zxid) -> Self {
         let cores = lanes.into_iter().map(CorePort::new).collect();
         Self { cores, kept_bytes_max: KEPT_BYTES, idle_view: view, ..Self::default() }
     }
@@ -376,8 +376,8 @@ impl Fanout {
     }
 
     /// An evicted core runs again, and has closed its connections. False if that is no news.
-    pub(in crate::pipeline) fn readmit(&mut self, core: usize, applied_bytes: u64) -> bool {
-        let was_evicted = self.cores[core].readmit(applied_bytes);
+    pub(in crate::pipeline) fn reinstate(&mut self, core: usize, applied_bytes: u64) -> bool {
+        let was_evicted = self.cores[core].reinstate(applied_bytes);
         if was_evicted {
             log::info!(
                 "client core {core} runs again after a stall; its clients are disconnected and can reconnect"

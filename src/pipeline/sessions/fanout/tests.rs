@@ -18,7 +18,7 @@ impl Bench {
         let lanes = |_| {
             let (deliveries, end) = lane(slots, bell.clone());
             let (touches, submissions) = (lane(1, bell.clone()).1, lane(1, bell.clone()).1);
-            (CoreLanes { touches, submissions, deliveries }, end)
+            (PipelineLanes { touches, submissions, deliveries }, end)
         };
         let (lanes, ends) = (0..cores).map(lanes).unzip();
         let tree = Tree::new(TreeConfig::default());
@@ -68,7 +68,7 @@ fn stalled_core_is_evicted_and_restarts() {
     bench.fanout.note_quiet(0);
     assert!(bench.fanout.awaits_quiet(0), "it said so before");
     assert!(matches!(&bench.take()[..], [Delivery::StartOver]));
-    assert_eq!([(); 2].map(|()| bench.fanout.readmit(0, 0)), [true, false]);
+    assert_eq!([(); 2].map(|()| bench.fanout.reinstate(0, 0)), [true, false]);
     assert!(!bench.pass(CHECK_MS) && !bench.fanout.awaits_quiet(0));
 }
 
