@@ -81,7 +81,7 @@ impl NamedCounters {
     }
 }
 
-/// A counter for each reason for which a connection can wait, written by one client core.
+/// A counter for each reason to wait, written by one thread.
 #[derive(Debug, Default)]
 pub(crate) struct WaitCounters(OnceLock<Box<[(&'static str, Counter)]>>);
 
@@ -94,6 +94,11 @@ impl WaitCounters {
     /// Counts a wait for the reason at `index` of the names.
     pub(crate) fn increment(&self, index: usize) {
         self.0.get().expect("the core has set the names")[index].1.increment();
+    }
+
+    /// Adds `amount` for the reason at `index` of the names.
+    pub(crate) fn add(&self, index: usize, amount: u64) {
+        self.0.get().expect("the owner has set the names")[index].1.add(amount);
     }
 
     pub(super) fn add_to(&self, totals: &mut BTreeMap<&'static str, u64>) {
@@ -279,6 +284,8 @@ pub struct PipelineCounters {
     pub refused_for_space: Counter,
     /// How often this server gave its leadership up because of its disk (ZOOKEEPER-2247).
     pub leaderships_given_up: Counter,
+    /// For how long requests have waited because writes were paused, milliseconds.
+    pub(crate) write_pauses: WaitCounters,
     /// How close the server is to its memory limit.
     pub(crate) memory: MemoryCounters,
     /// The largest data, list of children and sequence counter.

@@ -394,6 +394,15 @@ impl Default for Counts {
     }
 }
 
+/// The growth of each reason's counter after `earlier`.
+fn reasons_since(
+    now: &BTreeMap<&'static str, u64>,
+    earlier: &BTreeMap<&'static str, u64>,
+) -> BTreeMap<&'static str, u64> {
+    let before = |reason| earlier.get(reason).copied().unwrap_or(0);
+    now.iter().map(|(reason, count)| (*reason, count.saturating_sub(before(reason)))).collect()
+}
+
 /// All monotonic metrics. `srst` resets them by subtracting an earlier `Totals`.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
@@ -423,6 +432,8 @@ pub struct Totals {
     pub quota_refusals: BTreeMap<String, u64>,
     /// Reads and writes by the first name of their paths.
     pub(crate) namespaces: BTreeMap<String, [NamespaceTraffic; 2]>,
+    /// For how long writes were paused, by reason, in milliseconds.
+    pub(crate) write_pauses: BTreeMap<&'static str, u64>,
     /// How often connections began to wait, by reason.
     pub(crate) waits: BTreeMap<&'static str, u64>,
     /// How often clients were limited.
@@ -473,6 +484,7 @@ impl Totals {
             last_backup_seconds: pipeline.last_backup_seconds.get(),
             ..Self::default()
         };
+        pipeline.write_pauses.add_to(&mut totals.write_pauses);
         pipeline.limited.add_to(&mut totals.limited);
         for core in cores {
             core.namespaces.add_to(&mut totals.namespaces);
@@ -522,13 +534,10 @@ impl Totals {
             // A counter that was dropped meanwhile has begun again.
             *count = count.checked_sub(earlier.limited.get(series).copied().unwrap_or(0)).unwrap_or(*count);
         }
-        let mut waits = self.waits.clone();
-        for (reason, count) in &mut waits {
-            *count = count.saturating_sub(earlier.waits.get(reason).copied().unwrap_or(0));
-        }
         Self {
             counts,
-            waits,
+            waits: reasons_since(&self.waits, &earlier.waits),
+            write_pauses: reasons_since(&self.write_pauses, &earlier.write_pauses),
             requests: std::array::from_fn(|at| self.requests[at].saturating_sub(earlier.requests[at])),
             ttl_changes: [0, 1].map(|at| self.ttl_changes[at].saturating_sub(earlier.ttl_changes[at])),
             namespaces,

@@ -427,7 +427,7 @@ impl<F: LogDisk> Pipeline<F> {
         let Owners { log, clients, context, store } = &self.owners;
         let is_behind = log.backlog_bytes() > context.budget.unwritten_bytes()
             || clients.fanout.is_lagging()
-            || store.state.pauses_writes() && !peers.is_finishing_snapshot();
+            || store.state.pause().is_some() && !peers.is_finishing_snapshot();
         // Also while it catches up, before it serves.
         if is_behind
             && (self.role.is_learner()

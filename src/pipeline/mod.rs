@@ -10,6 +10,8 @@
 //! | groups | `store`: proposals; `served_clients`: replies | their own and borrowed owners |
 //! | owners | `log_writer`, `state`, `replication`, `fanout`, `sessions`, `local_sessions`, `admission`, `memory_guard`, `reconfig` | no other owner |
 //!
+//! `pause` lists every reason for which writes pause or are refused.
+//!
 //! Only committed transactions are applied, and a follower acknowledges only what is durable or committed. A write to the log that
 //! finds no free space is retried. Any other error of the log ends the process, and nothing is acknowledged after it.
 
@@ -20,6 +22,7 @@ mod fatal;
 mod memory;
 mod options;
 mod owners;
+mod pause;
 mod peers;
 mod readiness;
 mod replication;
@@ -43,6 +46,7 @@ pub(crate) use memory::compaction::compact_during_replays;
 use memory::memory_guard::MemoryGuard;
 pub use options::{CoreLanes, LogDisk, MemberOptions, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag};
 use owners::Owners;
+use pause::Pause;
 use peers::Peers;
 pub use peers::StartHealth;
 pub(crate) use peers::{logged_time, store_committed, store_health};
@@ -211,6 +215,7 @@ impl<F: LogDisk> Pipeline<F> {
         replication: Replication,
     ) -> Self {
         let options = &context.options;
+        context.counters.write_pauses.set_names(Pause::NAMES);
         Self {
             role: ServingRole::Idle,
             peers: None,

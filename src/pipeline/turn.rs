@@ -8,7 +8,7 @@
 //!    must wait for one.
 //! 3. `serve_peers`: packets from the other servers are delivered as events.
 //! 4. `watch_limits`: the checks of integrity, disk space, memory and link queues decide whether writes may
-//!    be taken.
+//!    be taken ([`Pause`]).
 //! 5. `order_writes`: a bounded number of expiries, and of requests from learners and clients, is ordered or
 //!    forwarded.
 //! 6. `send_and_log`: packets are written to the sockets, then records to the log, so that network and disk
@@ -26,6 +26,8 @@ use super::{
     Pipeline,
     disk::log_writer::PAUSE_MS_MIN,
     options::{LogDisk, StopFlag},
+    owners::Owners,
+    pause::{Pause, PauseTimer},
     replication::admission::{GROUPED_BODY_BYTES_MAX, list_bytes, work_of},
     roles::ServingRole,
 };
@@ -89,6 +91,7 @@ pub(super) struct Schedule {
     hands_over: bool,
     expectation: Expectation,
     meter: TurnMeter,
+    pause_timer: PauseTimer,
     /// The session of the last write. The pipeline busy-polls only while a single client writes.
     last_writer: SessionId,
     /// Core with which the next drain starts, so that none is always last.
@@ -195,7 +198,7 @@ impl<F: LogDisk> Pipeline<F> {
         if is_busy && !are_reads_paused || self.owners.store.state.reclaim(&self.owners.context, now_ms) {
             return Ok(Work::Done);
         }
-        self.owners.log.arm_wake(!self.awaits_reader())?;
+        self.owners.log.arm_wake(self.stalled_reader().is_none())?;
         Ok(Work::None)
     }
 
@@ -208,8 +211,9 @@ impl<F: LogDisk> Pipeline<F> {
             return Ok(false);
         }
         is_busy |= self.watch_readers();
-        if self.awaits_reader() {
+        if let Some(pause) = self.stalled_reader() {
             self.wait_for_reader();
+            self.time_pause(Some(pause));
             return Ok(false);
         }
         is_busy |= self.serve_peers();
@@ -268,7 +272,9 @@ impl<F: LogDisk> Pipeline<F> {
     /// Orders the server's own transactions, then orders or forwards requests; whether there were any.
     #[inline]
     fn order_writes(&mut self, takes_submissions: bool) -> bool {
-        if self.is_backed_up() {
+        let pause = self.pause();
+        self.time_pause(pause.or((!takes_submissions).then_some(Pause::Shutdown)));
+        if pause.is_some() {
             return false;
         }
         let mut any = false;
@@ -299,8 +305,8 @@ impl<F: LogDisk> Pipeline<F> {
         self.note_purged();
         if self.role.is_leader() {
             // After a pause of the process, a session must not expire while its touches wait in a lane. The loop ends
-            // when the lanes are empty or the pipeline backs up.
-            while !self.is_backed_up() && self.drain_submissions() {}
+            // when the lanes are empty or writes pause.
+            while !self.is_paused() && self.drain_submissions() {}
             self.role.take_touches(&mut self.owners);
             self.owners.clients.sessions.begin_expiry(self.owners.context.clock.now_ms());
         }
@@ -368,14 +374,39 @@ impl<F: LogDisk> Pipeline<F> {
 
     // Requests
 
-    /// Whether taking more work would only lengthen queues.
-    pub(super) fn is_backed_up(&self) -> bool {
-        self.owners.log.is_backed_up(&self.owners.context)
-            || self.awaits_reader()
-            || self.owners.store.state.pauses_writes()
-            || self.owners.clients.fanout.is_lagging()
-            || self.role.is_backed_up(&self.owners.context, &self.owners.store)
-            || self.owners.clients.fanout.has_overflow() && !Mutation::OverflowUnbounded.is_on()
+    /// Why no request may be taken now. This server's own trouble comes first, because it also fills the
+    /// role's queues.
+    #[inline]
+    pub(super) fn pause(&self) -> Option<Pause> {
+        let Owners { context, log, store, clients } = &self.owners;
+        self.stalled_reader()
+            .or_else(|| log.pause(context))
+            .or_else(|| store.state.pause())
+            .or_else(|| clients.fanout.pause())
+            .or_else(|| self.role.pause(&self.owners))
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.pause().is_some()
+    }
+
+    /// Counts the time of a pause, but only while requests wait for its end.
+    #[inline]
+    fn time_pause(&mut self, pause: Option<Pause>) {
+        let (pause, context) = (pause.filter(|_| self.has_paused_requests()), &self.owners.context);
+        self.schedule.pause_timer.note(pause, &context.counters, context.now_ms);
+    }
+
+    /// Whether any request waits for the end of a pause.
+    #[cold]
+    fn has_paused_requests(&self) -> bool {
+        let are_reads_paused = self.peers.as_ref().is_some_and(|peers| peers.are_reads_paused());
+        self.has_own_requests() || self.role.has_paused_requests(are_reads_paused)
+    }
+
+    /// Whether requests of this server's clients wait to be taken.
+    fn has_own_requests(&self) -> bool {
+        !self.owners.clients.held.is_empty() || self.owners.clients.fanout.has_submissions()
     }
 
     /// Takes requests of learners and, if `takes_own`, of the own clients; whether there were any.
@@ -384,7 +415,7 @@ impl<F: LogDisk> Pipeline<F> {
         let mut any = is_own_first && takes_own && self.drain_submissions();
         any |= self.order_forwarded();
         any |= !is_own_first && takes_own && self.drain_submissions();
-        self.schedule.is_own_first ^= any && self.is_backed_up();
+        self.schedule.is_own_first ^= any && self.is_paused();
         any
     }
 
@@ -393,7 +424,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.roll_over();
         let mut left = limits::SUBMITS_PER_TURN;
         // Requests held from the last epoch precede those in the lanes.
-        while left > 0 && !self.is_backed_up() && self.role.submit_held(&mut self.owners) {
+        while left > 0 && !self.is_paused() && self.role.submit_held(&mut self.owners) {
             self.settle();
             left -= 1;
         }
@@ -410,7 +441,7 @@ impl<F: LogDisk> Pipeline<F> {
             // The check for a backlog looks at every core, so idle cores skip it.
             while own > 0
                 && self.owners.clients.fanout.has_submissions_of(core)
-                && !self.is_backed_up()
+                && !self.is_paused()
                 && let work @ 1.. = self.submit_group(core, own.min(group_max))
             {
                 (own, left, any) = (own.saturating_sub(work), left.saturating_sub(work), true);
@@ -473,7 +504,7 @@ impl<F: LogDisk> Pipeline<F> {
     fn order_forwarded(&mut self) -> bool {
         let (mut work, group_max) = (0, self.group_work_max());
         while work < limits::SUBMITS_PER_TURN
-            && !self.is_backed_up()
+            && !self.is_paused()
             && let ServingRole::Leader(leader) = &mut self.role
         {
             if let more @ 1.. = leader.batch_forwarded(&mut self.owners, group_max) {
@@ -492,15 +523,14 @@ impl<F: LogDisk> Pipeline<F> {
     /// Closes sessions whose deadline has passed, a bounded number a turn, so that a storm of expiries does not stall the others;
     /// whether there were any.
     pub(super) fn expire_sessions(&mut self) -> bool {
-        let is_due =
-            self.owners.clients.sessions.is_expiring() && self.role.is_leader() && !self.is_backed_up();
+        let is_due = self.owners.clients.sessions.is_expiring() && self.role.is_leader() && !self.is_paused();
         if !is_due || !self.role.take_all_touches(&mut self.owners) {
             return false;
         }
         self.roll_over();
         let mut work = 0;
         while work < limits::EXPIRIES_PER_TURN
-            && !self.is_backed_up()
+            && !self.is_paused()
             && self.owners.store.replication.node().next_zxid().is_some()
             && let ServingRole::Leader(leader) = &self.role
             && let Some(more) = leader.expire_next(&mut self.owners)
@@ -516,14 +546,14 @@ impl<F: LogDisk> Pipeline<F> {
         let wall_ms = self.owners.context.wall_ms;
         if !self.role.is_leader()
             || !self.reaper.is_at_work(wall_ms)
-            || self.is_backed_up()
+            || self.is_paused()
             || self.owners.log.is_disk_full()
         {
             return false;
         }
         self.reaper.search(self.owners.store.state.tree(), wall_ms);
         let mut any = false;
-        while self.reaper.has_due() && !self.is_backed_up() && self.reaper.may_delete(wall_ms) {
+        while self.reaper.has_due() && !self.is_paused() && self.reaper.may_delete(wall_ms) {
             self.roll_over();
             if self.owners.store.replication.node().next_zxid().is_none()
                 || self.owners.log.lacks_space(0, self.owners.context.now_ms)
@@ -554,9 +584,14 @@ impl<F: LogDisk> Pipeline<F> {
 
     // Stalled readers
 
-    /// Whether a client core or a helper is stalled, and no more old versions can be kept for it.
-    fn awaits_reader(&self) -> bool {
-        self.owners.clients.fanout.awaits_core() || self.owners.store.state.awaits_helper()
+    /// The pause for a client core or a helper that is stalled, if no more old versions can be kept for it.
+    #[inline]
+    fn stalled_reader(&self) -> Option<Pause> {
+        if self.owners.clients.fanout.awaits_core() {
+            Some(Pause::StalledClientCore)
+        } else {
+            self.owners.store.state.awaits_helper().then_some(Pause::StalledHelper)
+        }
     }
 
     /// The turn while a reader is stalled: checks whether an evicted core runs again, and drops that core's requests.
@@ -580,9 +615,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// Whether there is nothing to do until the bell rings or the next tick: the last check before sleeping. A finished flush
     /// needs none, because the kernel sends the byte that wakes, however early it ends.
     pub fn may_sleep(&self, stop: &StopFlag) -> bool {
-        let has_requests =
-            !self.owners.clients.held.is_empty() || self.owners.clients.fanout.has_submissions();
-        (!has_requests || self.is_backed_up())
+        (!self.has_own_requests() || self.is_paused())
             && !self.owners.clients.fanout.can_push_overflow()
             && self.schedule.stop_by_ms.is_some() == stop.is_raised()
     }
@@ -592,7 +625,7 @@ impl<F: LogDisk> Pipeline<F> {
         let state = &self.owners.store.state;
         if self.owners.clients.fanout.is_lagging()
             || state.awaits_helper()
-            || state.pauses_writes()
+            || state.pause().is_some()
             || state.credit() == Some(0)
         {
             return READER_POLL;

@@ -293,6 +293,8 @@ metrics! {
     ttl_node_deleted_count: counter(totals.ttl_changes[1]),
     /// how long one write in 256 waited for this stage, milliseconds
     write_stage_time: each(STAGES.iter().zip(&totals.stages), |(key, times)| Some((key, summary(times, 1.0, Plain)))),
+    /// time for which requests waited because writes were paused for this reason, milliseconds
+    write_pause_ms: each(&totals.write_pauses, |(reason, ms)| Some((reason, counter(*ms)))),
     /// times that a connection began to wait for this reason
     client_waits: each(&totals.waits, |(reason, count)| Some((reason, counter(*count)))),
     /// times that a connection of this client was paused because of maxClientRequestsPerSecond

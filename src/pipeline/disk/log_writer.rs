@@ -6,7 +6,7 @@
 use super::log_files::LogFiles;
 use crate::{
     metrics::PipelineCounters,
-    pipeline::{context::TurnContext, fatal::or_end, options::LogDisk},
+    pipeline::{context::TurnContext, fatal::or_end, options::LogDisk, pause::Pause},
 };
 use bytes::Bytes;
 use std::{collections::VecDeque, os::fd::RawFd, sync::Arc};
@@ -241,10 +241,22 @@ impl<F: LogDisk> LogWriter<F> {
         self.backlog_bytes
     }
 
-    /// Whether no request should be taken now.
-    pub(in crate::pipeline) fn is_backed_up(&self, context: &TurnContext) -> bool {
-        self.has_backlog() && (!context.is_member() || self.backlog_bytes > context.budget.unwritten_bytes())
-            || self.reserve.is_awaited
+    /// The pause that the log requires.
+    #[inline]
+    pub(in crate::pipeline) fn pause(&self, context: &TurnContext) -> Option<Pause> {
+        if self.has_backlog()
+            && (!context.is_member() || self.backlog_bytes > context.budget.unwritten_bytes())
+        {
+            Some(self.disk_pause())
+        } else {
+            self.reserve.is_awaited.then_some(Pause::LogPreallocation)
+        }
+    }
+
+    /// The name of a pause for records that are not durable yet.
+    #[cold]
+    pub(in crate::pipeline) fn disk_pause(&self) -> Pause {
+        if self.is_starved() { Pause::FullDisk } else { Pause::SlowDisk }
     }
 
     // Free space

@@ -11,14 +11,14 @@ use super::{
     quorum::{QuorumLimits, VoterReports, WriteSums, lock_bytes},
     report::MemoryReport,
 };
-use crate::metrics::PipelineCounters;
+use crate::{metrics::PipelineCounters, pipeline::pause::WriteRefusal};
 use std::{borrow::Cow, sync::Arc};
 use zkfast_config::MemoryBudget;
 use zkfast_tree::Tree;
 use zkfast_wire::{ErrorCode, Request, ServerId};
 
 /// The error code of a refused write.
-pub(in crate::pipeline) const REFUSAL: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
+pub(in crate::pipeline) const REFUSAL: ErrorCode = WriteRefusal::FullTree.code();
 
 /// A smaller tree is not the cause of a full memory, so it may still grow.
 const LOWERED_BYTES_MIN: u64 = 4 << 20;

@@ -7,6 +7,7 @@
 //! on the strength of each other's room.
 
 use super::report::MemoryReport;
+use crate::pipeline::pause::Pause;
 use std::collections::BTreeMap;
 use zkfast_wire::ServerId;
 
@@ -73,6 +74,8 @@ pub(in crate::pipeline) struct QuorumLimits {
     pub(in crate::pipeline) next_limit: u64,
     /// The limit for [`WriteSums::admitted`].
     pub(in crate::pipeline) admitted_max: u64,
+    /// Set if that limit is 0 because a voter's report may still show room.
+    pub(in crate::pipeline) awaits_voter: Option<Pause>,
     /// A voter for whose snapshot the writes keep waiting.
     pub(in crate::pipeline) slowed_by: Option<ServerId>,
     /// Whether the voters that are not full are a quorum.
@@ -179,6 +182,7 @@ impl VoterReports {
         // No write is refused while a report that is on its way may show room.
         let (expected, until_ms) = &self.expected;
         let mut hopeful = passing(&|voter| can_grow(voter) || is_unknown(voter));
+        let awaited = if is_quorum(&hopeful) { Pause::VoterReport } else { Pause::AbsentVoter };
         hopeful.extend(expected.iter().filter(|id| now_ms < *until_ms && !self.voters.contains_key(id)));
         let awaits_report = tree_bytes >= tree_limit && is_quorum(&hopeful);
         let limits = QuorumLimits {
@@ -194,6 +198,7 @@ impl VoterReports {
                 .min()
                 .unwrap_or(u64::MAX),
             admitted_max: if awaits_report { 0 } else { credit },
+            awaits_voter: awaits_report.then_some(awaited),
             slowed_by: obeyed().find(|(_, voter)| voter.is_too_slow(now_ms)).map(|(id, _)| *id),
             has_room,
             excused: self.voters.iter().filter(|(_, voter)| is_excused(voter)).map(|(id, _)| *id).collect(),
@@ -266,6 +271,7 @@ mod tests {
         reports.set_connected(&ALL, 0);
         let [small, large] = [10, 200].map(|tree_mib| judge(&mut reports, tree_mib, 3, 0));
         assert_eq!((small.admitted_max, large.admitted_max, large.excused), (u64::MAX, 0, vec![]));
+        assert_eq!((small.awaits_voter, large.awaits_voter), (None, Some(Pause::VoterReport)));
         assert_eq!(judge(&mut reports, 200, 3, VALID_MS).admitted_max, u64::MAX, "it reports nothing");
     }
 
@@ -284,6 +290,7 @@ mod tests {
             reports.set_connected(&ALL[..2], 0);
             let limits = judge(&mut reports, tree_mib, 2, now_ms);
             assert_eq!(limits.admitted_max == 0, is_waiting, "{limits_mib:?}, {tree_mib} MiB, {now_ms} ms");
+            assert_eq!(limits.awaits_voter, is_waiting.then_some(Pause::AbsentVoter));
         }
     }
 

@@ -5,9 +5,12 @@
 
 use crate::{
     metrics::LinkMetrics,
-    pipeline::memory::{
-        brake::queued_bytes_max,
-        quorum::{VALID_MS, WriteSums},
+    pipeline::{
+        memory::{
+            brake::queued_bytes_max,
+            quorum::{VALID_MS, WriteSums},
+        },
+        pause::Pause,
     },
 };
 use std::collections::VecDeque;
@@ -64,8 +67,9 @@ pub(in crate::pipeline) struct WriteAdmission {
     bytes_max: u64,
     /// A lower limit than `bytes_max`, while the tree is nearly full.
     room_bytes: u64,
-    /// The limit for `admitted` that follows from the voters' credits.
+    /// The limit for `admitted` that follows from the voters' reports, and the pause when it is reached.
     admitted_max: u64,
+    pause_at_max: Pause,
     /// The most bytes that wait for admission or for their commit.
     queued_bytes_max: u64,
     /// On a learner: until when its leader's last notice of slowed writes holds.
@@ -86,6 +90,7 @@ impl WriteAdmission {
             bytes_max: budget.in_flight_bytes() as u64,
             room_bytes: u64::MAX,
             admitted_max: u64::MAX,
+            pause_at_max: Pause::SlowSnapshot,
             queued_bytes_max: queued_bytes_max(budget),
             leader_brakes_until_ms: 0,
             admitted: 0,
@@ -106,12 +111,21 @@ impl WriteAdmission {
         self.admitted - self.applied
     }
 
-    /// Whether no more requests should be taken.
-    pub(in crate::pipeline) fn is_full(&self) -> bool {
-        self.in_flight_bytes() >= self.bytes_max.min(self.room_bytes)
-            || self.admitted >= self.admitted_max
-            || self.is_draining
-            || self.links.pauses_writes
+    /// Whether the bytes in flight have reached their limit.
+    pub(in crate::pipeline) const fn is_full(&self) -> bool {
+        self.in_flight_bytes() >= self.bytes_max
+    }
+
+    /// Why no request may be admitted, even if the admission is not [full](Self::is_full).
+    #[inline]
+    pub(in crate::pipeline) const fn pause(&self) -> Option<Pause> {
+        match () {
+            () if self.is_draining => Some(Pause::LargeSessionClose),
+            () if self.admitted >= self.admitted_max => Some(self.pause_at_max),
+            () if self.links.pauses_writes => Some(Pause::SlowFollower),
+            () if self.in_flight_bytes() >= self.room_bytes => Some(Pause::NearlyFullTree),
+            () => None,
+        }
     }
 
     /// A transaction was prepared, or a long answer waits for those that are.
@@ -128,8 +142,9 @@ impl WriteAdmission {
         WriteSums { admitted: self.admitted, applied: self.applied }
     }
 
-    pub(in crate::pipeline) const fn set_admitted_max(&mut self, bytes: u64) {
-        self.admitted_max = bytes;
+    /// The limit is a snapshot's credit, unless the leader `awaits_voter`.
+    pub(in crate::pipeline) fn set_admitted_max(&mut self, bytes: u64, awaits_voter: Option<Pause>) {
+        (self.admitted_max, self.pause_at_max) = (bytes, awaits_voter.unwrap_or(Pause::SlowSnapshot));
     }
 
     pub(in crate::pipeline) const fn set_room(&mut self, bytes: u64) {
@@ -353,11 +368,13 @@ mod tests {
             let queue = LinkQueue { link: LinkId(2), queued_bytes, sent_bytes: sent_bytes as u64 };
             let long = Some(queue).filter(|_| queued_bytes > BUDGET.link_resume_bytes());
             outcome.is_too_slow |= !admission.watch_links(long.as_slice(), now_ms).is_empty();
-            wait_ms = if admission.is_full() && admission.in_flight_bytes() == 0 { wait_ms + 1 } else { 0 };
+            let pause = admission.pause();
+            assert!(matches!(pause, None | Some(Pause::SlowFollower)), "{pause:?}");
+            wait_ms = if pause.is_some() && admission.in_flight_bytes() == 0 { wait_ms + 1 } else { 0 };
             outcome.longest_wait_ms = outcome.longest_wait_ms.max(wait_ms);
 
             let due = (offered * now_ms as usize / RECORD_BYTES).min(ordered + BUSY / RECORD_BYTES);
-            while ordered < due && !admission.is_full() {
+            while ordered < due && !admission.is_full() && admission.pause().is_none() {
                 admission.admit(RECORD_BYTES);
                 ordered += 1;
             }
@@ -424,8 +441,25 @@ mod tests {
         admission.admit(10);
         admission.drain();
         admission.release(Zxid(2), Zxid(1));
-        assert!(admission.is_full());
+        assert_eq!(admission.pause(), Some(Pause::LargeSessionClose));
         admission.release(Zxid(2), Zxid(2));
-        assert!(!admission.is_full());
+        assert_eq!(admission.pause(), None);
+    }
+
+    /// Danger: an operator looks for a slow snapshot, and the tree is nearly full or a voter is missing.
+    #[test]
+    fn each_limit_has_its_own_pause() {
+        for (room_bytes, admitted_max, awaits_voter, expected) in [
+            (5000, 5000, None, None),
+            (1000, 5000, None, Some(Pause::NearlyFullTree)),
+            (5000, 1000, None, Some(Pause::SlowSnapshot)),
+            (5000, 0, Some(Pause::AbsentVoter), Some(Pause::AbsentVoter)),
+        ] {
+            let mut admission = WriteAdmission::new(BUDGET);
+            admission.admit(1000);
+            admission.set_room(room_bytes);
+            admission.set_admitted_max(admitted_max, awaits_voter);
+            assert_eq!(admission.pause(), expected);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Membership changes outside `zab`: the leader's validation of a reconfig (Q61-Q64), and the membership files.
 
-use crate::pipeline::fatal::end_process;
+use crate::pipeline::{fatal::end_process, pause::WriteRefusal};
 use std::path::Path;
 use zkfast_config::ensemble::reconfig::{ReconfigRefusal, ReconfigRules};
 use zkfast_storage::member_lines;
@@ -39,7 +39,7 @@ impl Reconfiguration {
         let refused = |code, reason: &str| Err(ReconfigRefusal { code, reason: reason.to_owned() });
         let current = members.committed_lines();
         let decided = if members.pending().is_some() {
-            refused(ErrorCode::RECONFIG_IN_PROGRESS, "the one before it is not committed yet")
+            refused(WriteRefusal::ReconfigInProgress.code(), "the one before it is not committed yet")
         } else if request.config_id != -1 && request.config_id != current.version {
             refused(
                 ErrorCode::BAD_VERSION,
@@ -53,12 +53,12 @@ impl Reconfiguration {
         } else {
             self.rules.next_lines(current, request).and_then(|next| match node.fixed_voter(&next) {
                 Some(id) => refused(
-                    ErrorCode::RECONFIG_DISABLED,
+                    WriteRefusal::ReconfigDisabled.code(),
                     &format!("server {id} would stop voting: it lacks reconfigEnabled=true"),
                 ),
                 None if node.has_synced_quorum(&next) => Ok(next.with_version(zxid.0)),
                 None => refused(
-                    ErrorCode::NEW_CONFIG_NO_QUORUM,
+                    WriteRefusal::ReconfigWithoutQuorum.code(),
                     "too few of the new voters follow this leader and are up to date",
                 ),
             })

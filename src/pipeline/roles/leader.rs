@@ -16,6 +16,7 @@ use crate::{
         disk::log_writer::LogWriter,
         options::LogDisk,
         owners::Owners,
+        pause::WriteRefusal,
         replication::{
             Replication,
             admission::{GROUPED_BODY_BYTES_MAX, work_of},
@@ -67,14 +68,6 @@ impl Waiting {
         self.after <= state.last_applied()
             && self.round.is_none_or(|round| self.after < node.committed() || node.is_confirmed(round))
     }
-}
-
-/// Why a write is not ordered.
-pub(super) enum WriteRefusal {
-    /// Its session writes through another connection now.
-    Moved,
-    /// The log's disk is full.
-    NoSpace,
 }
 
 /// A leader's record of where sessions live, with the owners through which it orders their requests.
@@ -294,12 +287,12 @@ impl<F: LogDisk> Orderer<'_, F> {
         let is_known = op.is_write() || matches!(op, OpCode::CreateSession | OpCode::KEEPER);
         // A refusal is a transaction all the same: the learner waits for one (Q45).
         match self.admit(session, (!is_left).then_some(owner), op, request.body.len()) {
-            Err(WriteRefusal::Moved) => self.refuse(session, cxid, ErrorCode::SESSION_MOVED),
+            Err(WriteRefusal::SessionMoved) => self.refuse(session, cxid, WriteRefusal::SessionMoved.code()),
             _ if !is_known => self.refuse(session, cxid, ErrorCode::UNIMPLEMENTED),
-            _ if is_shed => self.refuse(session, cxid, ErrorCode::THROTTLED_OP),
-            Err(WriteRefusal::NoSpace) => {
-                self.context.counters.refused_for_space.increment();
-                self.refuse(session, cxid, ErrorCode::SYSTEM_ERROR);
+            _ if is_shed => self.refuse(session, cxid, WriteRefusal::ForwardedBacklog.code()),
+            Err(refusal) => {
+                self.context.counters.refused_for_space.add((refusal == WriteRefusal::FullDisk).into());
+                self.refuse(session, cxid, refusal.code());
             }
             Ok(()) => {
                 self.order_admitted(owner, (session, cxid, op), (&request.body, &request.identities), None)
@@ -321,12 +314,12 @@ impl<F: LogDisk> Orderer<'_, F> {
         if needs_owner && !through.is_some_and(|owner| self.may_write(session, owner)) {
             // Before anything else is found wrong with it: where the session is now, its client may wait for the answer to a
             // request with the same number, and this refusal alone is not taken for that (`claim_refused`).
-            return Err(WriteRefusal::Moved);
+            return Err(WriteRefusal::SessionMoved);
         }
         let state = &self.store.state;
         let has_space = !self.log.lacks_space(state.batch().bytes() + bytes, self.context.now_ms)
             || op == OpCode::CloseSession && self.log.has_space_to_close(state.tree().ephemerals_of(session));
-        if has_space { Ok(()) } else { Err(WriteRefusal::NoSpace) }
+        if has_space { Ok(()) } else { Err(WriteRefusal::FullDisk) }
     }
 
     /// Decodes and proposes an [admitted](Self::admit) write that is not batched.
@@ -365,7 +358,7 @@ impl<F: LogDisk> Orderer<'_, F> {
         if is_record && (queued.is_left || self.learners.is_elsewhere(session, Owner::Learner(queued.link))) {
             self.propose(&moves::record(session, moves::NO_SERVER));
         } else if !is_record || self.sessions.is_alive(session, self.store.state.tree()) {
-            self.refuse(session, Xid(cxid), ErrorCode::SESSION_MOVED);
+            self.refuse(session, Xid(cxid), WriteRefusal::SessionMoved.code());
         }
     }
 

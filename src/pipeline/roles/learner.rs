@@ -11,6 +11,7 @@ use crate::{
         memory::memory_guard,
         options::LogDisk,
         owners::Owners,
+        pause::WriteRefusal,
         sessions::{
             SessionTable,
             fanout::Fanout,
@@ -342,12 +343,12 @@ pub(super) fn refusal_of(store: &ReplicatedStore, write: &Write) -> Option<Error
     {
         return Some(memory_guard::REFUSAL);
     }
-    let is_answered = match write.op {
+    if write.op == OpCode::KEEPER {
         // The leader may have changed since the client core took it.
-        OpCode::KEEPER => !node.leader_lacks_keeper_writes(),
-        // An Apache leader never answers a write that it cannot deserialize. 3.9.7 repeats a zxid, and then commits nothing.
-        _ => node.has_recording_leader() || decode().is_ok_and(|request| !has_null_acl(&request)),
-    };
+        return node.leader_lacks_keeper_writes().then_some(WriteRefusal::LeaderLacksKeeper.code());
+    }
+    // An Apache leader never answers a write that it cannot deserialize. 3.9.7 repeats a zxid, and then commits nothing.
+    let is_answered = node.has_recording_leader() || decode().is_ok_and(|request| !has_null_acl(&request));
     (!is_answered).then_some(ErrorCode::MARSHALLING_ERROR)
 }
 

@@ -31,11 +31,11 @@ use super::{
     context::TurnContext,
     options::LogDisk,
     owners::Owners,
+    pause::Pause,
     sessions::{
         requests::LaterAnswer,
         served_clients::{ServedClients, send_readers},
     },
-    store::ReplicatedStore,
 };
 use crate::runtime::messages::Delivery;
 use leader::LeaderRole;
@@ -80,17 +80,38 @@ impl ServingRole {
         matches!(self, Self::Leader(_) | Self::Learner(_))
     }
 
-    /// Whether the role has as much in flight as it may.
-    pub(super) fn is_backed_up(&self, context: &TurnContext, store: &ReplicatedStore) -> bool {
+    /// The pause that the role requires.
+    #[inline]
+    pub(super) fn pause<F: LogDisk>(&self, owners: &Owners<F>) -> Option<Pause> {
+        let Owners { context, log, store, .. } = owners;
         match self {
             Self::Leader(_) => {
                 let pending = store.state.pending_count();
-                pending >= limits::PENDING_TRANSACTIONS
-                    || store.admission.is_full()
-                    || store.replication.node().next_zxid().is_none() && (pending > 0 || context.is_member())
+                if pending >= limits::PENDING_TRANSACTIONS || store.admission.is_full() {
+                    // A standalone server commits with its own disk alone.
+                    return Some(if context.is_member() { Pause::SlowQuorum } else { log.disk_pause() });
+                }
+                store.admission.pause().or_else(|| match store.replication.node().next_zxid() {
+                    Some(_) => None,
+                    None if context.is_member() => Some(Pause::LeaderChange),
+                    None => (pending > 0).then_some(Pause::ZxidRollover),
+                })
             }
-            Self::Learner(learner) => learner.forwarded.is_full(context.budget.in_flight_bytes()),
-            Self::Suspended(_) => true,
+            Self::Learner(learner) => {
+                learner.forwarded.is_full(context.budget.in_flight_bytes()).then_some(Pause::ForwardedWrites)
+            }
+            Self::Suspended(_) => Some(Pause::LeaderChange),
+            Self::ReadOnly | Self::Idle => None,
+        }
+    }
+
+    /// Whether the role holds requests that cannot advance during a pause. Those that a learner has forwarded
+    /// can, unless it has stopped reading from its leader.
+    pub(super) fn has_paused_requests(&self, are_reads_paused: bool) -> bool {
+        match self {
+            Self::Leader(leader) => leader.learners.requests.current().is_some(),
+            Self::Learner(learner) => are_reads_paused && !learner.forwarded.is_empty(),
+            Self::Suspended(suspension) => !suspension.learner.forwarded.is_empty(),
             Self::ReadOnly | Self::Idle => false,
         }
     }

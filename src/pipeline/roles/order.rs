@@ -1,20 +1,18 @@
 //! Proposes the requests of a leader's own clients, and the leader's internal transactions.
 
-use super::{
-    leader::{LeaderRole, WriteRefusal},
-    learners::Owner,
-};
+use super::{leader::LeaderRole, learners::Owner};
 use crate::{
     pipeline::{
         context::TurnContext,
         options::LogDisk,
         owners::Owners,
+        pause::WriteRefusal,
         sessions::requests::{LaterAnswer, PendingRequest},
         store::{ReplicatedStore, state::Proposal},
     },
     runtime::messages::{CloseReason, ConnectionId, ReplyAddress, Write},
 };
-use zkfast_wire::{ErrorCode, Request, SessionId, Xid, Zxid};
+use zkfast_wire::{Request, SessionId, Xid, Zxid};
 
 impl LeaderRole {
     /// Adds a drafted write to the batch. Returns its zxid, or `None` if it has no draft or may be refused, so that it needs
@@ -45,12 +43,12 @@ impl LeaderRole {
         match self.with(owners).admit(session, Some(Owner::Here), op, body.len()) {
             // Unlike Apache, log no error transaction. If the client restarted its numbering on its new server, that
             // server would match the error to another request.
-            Err(WriteRefusal::Moved) => {
+            Err(WriteRefusal::SessionMoved) => {
                 owners.clients.fanout.close(reply_to.connection, CloseReason::SessionMoved)
             }
-            Err(WriteRefusal::NoSpace) => {
-                owners.context.counters.refused_for_space.increment();
-                let answer = LaterAnswer::Failed { reply_to, code: ErrorCode::SYSTEM_ERROR };
+            Err(refusal) => {
+                owners.context.counters.refused_for_space.add((refusal == WriteRefusal::FullDisk).into());
+                let answer = LaterAnswer::Failed { reply_to, code: refusal.code() };
                 self.answer_after_own(owners, session, answer);
             }
             Ok(()) => {

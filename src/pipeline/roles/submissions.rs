@@ -8,6 +8,7 @@ use crate::{
         disk::log_writer::END_BYTES,
         options::LogDisk,
         owners::Owners,
+        pause::WriteRefusal,
         replication::admission,
         sessions::{
             SessionTable,
@@ -127,7 +128,7 @@ impl ServingRole {
                 Self::Learner(learner) => learner.with(owners).forward_write(write),
                 Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
                     let answer =
-                        LaterAnswer::Failed { reply_to: write.asker, code: ErrorCode::NOT_READ_ONLY };
+                        LaterAnswer::Failed { reply_to: write.asker, code: WriteRefusal::ReadOnly.code() };
                     self.answer_in_turn(owners, answer);
                 }
             },
@@ -563,7 +564,7 @@ impl ServingRole {
                 if local.upgrades() {
                     return self.upgrade_for(owners, write).map(Submission::Write);
                 }
-                let (reply_to, code) = (write.asker, ErrorCode::EPHEMERAL_ON_LOCAL_SESSION);
+                let (reply_to, code) = (write.asker, WriteRefusal::LocalSession.code());
                 self.answer_in_turn(owners, LaterAnswer::Failed { reply_to, code });
             }
 

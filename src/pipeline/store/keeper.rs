@@ -2,7 +2,8 @@
 
 use super::{ReplicatedStore, state::Proposal};
 use crate::pipeline::{
-    context::TurnContext, disk::log_writer::LogWriter, options::LogDisk, replication::admission::ENTRY_BYTES,
+    context::TurnContext, disk::log_writer::LogWriter, options::LogDisk, pause::WriteRefusal,
+    replication::admission::ENTRY_BYTES,
 };
 use zkfast_tree::Tree;
 use zkfast_wire::{
@@ -33,7 +34,7 @@ impl ReplicatedStore {
             && log.lacks_space(body.len() + tree.recursive_remove_bytes_max(), context.now_ms)
         {
             context.counters.refused_for_space.increment();
-            return self.propose(context, &refusal(ErrorCode::SYSTEM_ERROR));
+            return self.propose(context, &refusal(WriteRefusal::FullDisk.code()));
         }
         let zxid =
             self.replication.node().next_zxid().expect("no request is taken once the counter is used up");

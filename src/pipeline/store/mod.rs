@@ -172,7 +172,7 @@ impl ReplicatedStore {
             };
             memory.judge(say, tree_bytes, [&[me], &[]], |_| false, now_ms);
         }
-        admission.set_admitted_max(memory.limits().admitted_max);
+        admission.set_admitted_max(memory.limits().admitted_max, memory.limits().awaits_voter);
     }
 
     /// On a leader: takes the memory report from the touches of a learner's PING, if the learner votes.

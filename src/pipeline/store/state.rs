@@ -15,6 +15,7 @@ use crate::{
             readers::{HelperWatch, kept_bytes, kept_for_changes},
             reclaim::Reclaimer,
         },
+        pause::Pause,
     },
     runtime::messages::ReplyAddress,
 };
@@ -515,9 +516,11 @@ impl StateMachine {
         self.reclaimer.brake().is_overrun()
     }
 
-    /// Whether writes must wait for a moment, for memory or for compaction.
-    pub(in crate::pipeline) fn pauses_writes(&self) -> bool {
-        self.reclaimer.is_behind()
+    /// The pause that this server's memory requires.
+    #[inline]
+    pub(in crate::pipeline) fn pause(&self) -> Option<Pause> {
+        let cause = || if self.is_overrun() { Pause::SnapshotMemory } else { Pause::Compaction };
+        self.reclaimer.is_behind().then(cause)
     }
 
     pub(in crate::pipeline) const fn gauge(&self) -> &MemoryGauge {

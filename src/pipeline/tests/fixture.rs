@@ -20,14 +20,17 @@ use std::{
     io::Write,
     net::{Ipv4Addr, TcpListener, TcpStream},
     path::Path,
-    sync::{Arc, mpsc::sync_channel},
+    sync::{
+        Arc,
+        mpsc::{Receiver, sync_channel},
+    },
     time::{Duration, Instant},
 };
 use zkfast_config::{JavaFlags, ZooCfg, ensemble::PeerAddress};
 use zkfast_storage::{
     DataDirs, LogConfig, LogDevice, TxnLog,
     disk::{Durability, LogDirectory, SegmentFile},
-    preparer::{Preparer, REQUESTS_MAX, Shared},
+    preparer::{self, Preparer, REQUESTS_MAX, Shared},
     purge::PurgeMark,
     recovery::{RecoveryOptions, recover},
     window::Half,
@@ -60,6 +63,8 @@ pub(in crate::pipeline) struct Fixture {
     /// Of which sessions the core has heard.
     pub(in crate::pipeline) touches: LaneSender<Vec<Touched>>,
     pub(in crate::pipeline) submissions: LaneSender<Submission>,
+    /// The requests to the helper of a [used-up log](Self::use_up_the_log), which nobody serves.
+    helper_requests: Option<Receiver<preparer::Request<Arc<SegmentFile>>>>,
     _bells: [BellEnd; 2],
     home: tempfile::TempDir,
 }
@@ -201,6 +206,7 @@ impl Fixture {
             author,
             other_server,
             submissions: asks,
+            helper_requests: None,
             _bells: bells,
             home,
         }
@@ -282,7 +288,8 @@ impl Fixture {
             .expect("a disk");
         first.reserved_bytes = 0;
         let mut halves = [Half::new(HALF_BYTES).expect("memory"), Half::new(HALF_BYTES).expect("memory")];
-        let (requests, _) = sync_channel(REQUESTS_MAX);
+        let (requests, received) = sync_channel(REQUESTS_MAX);
+        self.helper_requests = Some(received);
         let (bell, _bell_end) = doorbell().expect("a bell");
         let config = LogConfig { writes_in_place: true, ..LogConfig::new(elsewhere) };
         let device = LogDevice::open(&config, bell.wake_fd(), &mut halves).expect("a thread");

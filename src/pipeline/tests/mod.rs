@@ -4,9 +4,10 @@ mod budgets;
 pub(super) mod fixture;
 mod memory;
 mod nothing_left;
+mod pauses;
 mod write_paths;
 
-use super::{StopFlag, disk::log_writer::RESERVE_TIMEOUT_MS, sessions::fanout::KEPT_BYTES};
+use super::{StopFlag, disk::log_writer::RESERVE_TIMEOUT_MS, pause::Pause, sessions::fanout::KEPT_BYTES};
 use crate::runtime::messages::{CloseReason, Delivery, Submission, Touched, Write};
 use bytes::Bytes;
 use fixture::{Fixture, reply_address, zxid};
@@ -71,9 +72,9 @@ fn a_request_is_taken_or_refused_by_one_check_of_the_disk() {
 fn missing_segment_blocks_requests_but_not_turns() {
     let mut fixture = Fixture::new(1);
     fixture.use_up_the_log();
-    for (now_ms, is_backed_up) in [(0, true), (RESERVE_TIMEOUT_MS - 1, true), (RESERVE_TIMEOUT_MS, false)] {
+    for (now_ms, is_paused) in [(0, true), (RESERVE_TIMEOUT_MS - 1, true), (RESERVE_TIMEOUT_MS, false)] {
         fixture.pipeline.owners.log.check_space(true, now_ms, || false);
-        assert_eq!(fixture.pipeline.is_backed_up(), is_backed_up, "at {now_ms} ms");
+        assert_eq!(fixture.pipeline.pause(), is_paused.then_some(Pause::LogPreallocation), "at {now_ms} ms");
     }
 }
 
@@ -155,7 +156,7 @@ fn touches_are_taken_while_disk_hangs() {
     }
     pipeline.owners.clients.sessions.track(session, 4000, 1);
     pipeline.tick();
-    assert!(pipeline.is_backed_up());
+    assert_eq!(pipeline.pause(), Some(Pause::SlowDisk));
     let deadlines: Vec<i64> = pipeline.owners.clients.sessions.deadlines().map(|(at_ms, _)| at_ms).collect();
     assert!(deadlines.iter().all(|at_ms| *at_ms >= 9000), "{deadlines:?}");
 }
@@ -213,8 +214,8 @@ fn pipeline_takes_no_requests_while_waiting_for_core() {
         pipeline.work(&stop).expect("a disk");
     }
     pipeline.work(&stop).expect("a disk");
-    assert!(!pipeline.is_backed_up(), "the other cores are served");
+    assert_eq!(pipeline.pause(), None, "the other cores are served");
     pipeline.owners.store.state.add_applied_bytes(KEPT_BYTES);
     pipeline.work(&stop).expect("a disk");
-    assert!(pipeline.owners.clients.fanout.awaits_core() && pipeline.is_backed_up());
+    assert_eq!(pipeline.pause(), Some(Pause::StalledClientCore));
 }

@@ -44,7 +44,7 @@ impl Server {
 
     fn order(&mut self, session: i64, request: &Request<'_>) {
         for attempt in 0.. {
-            if !self.fixture.pipeline.is_backed_up() {
+            if !self.fixture.pipeline.is_paused() {
                 break;
             }
             assert!(attempt < 1_000_000, "the pipeline takes no more requests");
@@ -167,7 +167,7 @@ fn after_any_history_an_emptied_idle_server_holds_nothing() {
         assert_eq!((tree.waiting_count(), tree.pending_count()), (0, 0), "seed {seed}");
         assert_eq!(held(tree), fresh, "seed {seed}");
         assert_eq!(tree.digest_mismatches().0, 0, "seed {seed}");
-        assert!(!pipeline.is_backed_up(), "seed {seed}");
+        assert!(!pipeline.is_paused(), "seed {seed}");
         assert_eq!(pipeline.owners.clients.fanout.sent_step_count(), 0, "seed {seed}");
     }
 }

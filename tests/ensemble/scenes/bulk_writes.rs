@@ -1,6 +1,9 @@
 //! Many clients keep large sets in flight over links of 500 Mbit/s. The senders must be slowed, and no follower closed.
 
-use super::{Cost, MIB, TIMEOUT_MS, elections, grows_linearly, is_full, metric, pipeline, probe::Probe};
+use super::{
+    Cost, MIB, TIMEOUT_MS, assert_paused_for, elections, grows_linearly, is_full, metric, pipeline,
+    probe::Probe,
+};
 use crate::UNREACHED_TICKS;
 use std::time::Instant;
 use support::{
@@ -90,6 +93,7 @@ fn one_slow_follower_does_not_stop_the_ensemble() {
     let (leader, slow, before) = (cluster.leader(), cluster.follower(), elections(&cluster));
     cluster.set_way(leader, slow, Way::Rate(SLOW_BYTES_PER_SECOND));
     write(&cluster, &[leader], if is_full() { 64 } else { 10 });
+    assert_paused_for(cluster.server(leader), "slow_follower");
     cluster.heal();
     // The follower serves until the end of its old link has reached it.
     cluster.server(slow).await_log(&["looking for a leader: the link is down"]);

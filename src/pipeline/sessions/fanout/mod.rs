@@ -8,7 +8,7 @@ mod port;
 mod tests;
 
 use crate::{
-    pipeline::{memory::readers::CHECKS_PER_BUDGET, options::CoreLanes},
+    pipeline::{memory::readers::CHECKS_PER_BUDGET, options::CoreLanes, pause::Pause},
     runtime::{
         gather::{Gather, Inquirer, Rows},
         messages::{
@@ -309,6 +309,13 @@ impl Fanout {
     /// Whether a core is so many bytes behind that no more transactions should be taken.
     pub(in crate::pipeline) const fn is_lagging(&self) -> bool {
         self.is_lagging
+    }
+
+    /// The pause for a core that is behind in either way.
+    #[inline]
+    pub(in crate::pipeline) fn pause(&self) -> Option<Pause> {
+        let is_behind = self.is_lagging || self.has_overflow() && !Mutation::OverflowUnbounded.is_on();
+        is_behind.then_some(Pause::SlowClientCore)
     }
 
     /// Whether some overflow would fit into its lane now.

@@ -2,7 +2,7 @@
 
 use super::{LIMIT_MIB, Values, finished_snapshots, lines};
 use crate::scenes::{
-    MIB, TIMEOUT_MS, elections, is_full, metric,
+    MIB, TIMEOUT_MS, assert_paused_for, elections, is_full, metric,
     probe::Probe,
     real_size::{peak::Peak, requests::reply},
     snapshot_disk::SnapshotDisk,
@@ -92,6 +92,7 @@ fn needed_follower_finishes_a_slow_snapshot_and_keeps_its_clients() {
     assert_eq!(seen.refusals, 0, "a write that adds no data is refused");
     assert_eq!(elections(&cluster), elections_before, "a member has lost its leader");
     assert_eq!(metric(follower, "zk_digest_mismatches_count"), 0);
+    assert_paused_for(cluster.server(cluster.leader()), "slow_snapshot");
     snapshots.assert_has_delayed();
     peak.assert_below(LIMIT_MIB, "the snapshot");
 }
