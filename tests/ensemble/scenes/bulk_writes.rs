@@ -80,6 +80,7 @@ fn senders_are_slowed_and_no_follower_is_closed() {
             let servers: Vec<_> = (0..3).filter(|index| (*index == leader) == is_on_leader).collect();
             let cost = write(&cluster, &servers, clients);
             assert_eq!(elections(&cluster), before);
+            assert_paused_for(cluster.server(leader), "slow_follower");
             cost
         });
     }
@@ -93,7 +94,6 @@ fn one_slow_follower_does_not_stop_the_ensemble() {
     let (leader, slow, before) = (cluster.leader(), cluster.follower(), elections(&cluster));
     cluster.set_way(leader, slow, Way::Rate(SLOW_BYTES_PER_SECOND));
     write(&cluster, &[leader], if is_full() { 64 } else { 10 });
-    assert_paused_for(cluster.server(leader), "slow_follower");
     cluster.heal();
     // The follower serves until the end of its old link has reached it.
     cluster.server(slow).await_log(&["looking for a leader: the link is down"]);

@@ -92,7 +92,6 @@ fn needed_follower_finishes_a_slow_snapshot_and_keeps_its_clients() {
     assert_eq!(seen.refusals, 0, "a write that adds no data is refused");
     assert_eq!(elections(&cluster), elections_before, "a member has lost its leader");
     assert_eq!(metric(follower, "zk_digest_mismatches_count"), 0);
-    assert_paused_for(cluster.server(cluster.leader()), "slow_snapshot");
     snapshots.assert_has_delayed();
     peak.assert_below(LIMIT_MIB, "the snapshot");
 }
@@ -138,6 +137,8 @@ fn small_write_of_a_follower_overtakes_a_slowed_bulk_writer() {
         });
         (applied - arrived) as usize
     });
+    await_that("the pause shows", || metric(cluster.server(LEADER), "zk_slow_snapshot_write_pause_ms") > 0);
+    assert_paused_for(cluster.server(LEADER), "slow_snapshot");
     drop(running);
     snapshots.set_rate(0);
     bulk.join().expect("the bulk writer stays connected");
