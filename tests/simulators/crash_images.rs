@@ -19,11 +19,11 @@ use crate::simulated::{
 };
 use std::{collections::BTreeMap, fs, io, path::Path, time::Instant};
 use zkfast_storage::{
-    LogFailure,
+    LogFailure, Reserve,
     data_dirs::DataDirs,
     records::Records,
     replay::{ReplayError, repair, replay},
-    segment::{BLOCK_BYTES, MARK_BYTES, ProgressMark, SECTOR_BYTES, is_zero},
+    segment::{BLOCK_BYTES, MARK_BYTES, ProgressMark, RECORD_OVERHEAD_BYTES, SECTOR_BYTES, is_zero},
     tail,
 };
 use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
@@ -469,4 +469,64 @@ fn a_segment_that_cannot_be_named_is_fatal() {
         "{failure}"
     );
     assert_eq!(truth.acknowledged, 0);
+}
+
+/// More than the record that ends a session with a few locks.
+const SESSION_END_BYTES: usize = 1000;
+
+impl SimulatedLog {
+    /// Appends a record, and waits until it is durable. The helper serves requests, and prepares no segment.
+    fn write_through(&mut self, padding: u64, truth: &mut Truth) {
+        self.append_with(padding, true, &mut Random::new(1), truth);
+        self.log.flush().unwrap();
+        self.disk.complete();
+        while self.serve() {}
+        self.poll(truth).unwrap();
+        assert!(!self.log.is_busy());
+    }
+
+    /// Lets the helper find that the next segment does not fit.
+    fn report_full_disk(&mut self) {
+        self.disk.set_full(true);
+        self.help(Instant::now());
+        assert_eq!(self.log.reserve(SESSION_END_BYTES), Reserve::Short);
+    }
+}
+
+/// R15. Danger: the helper reports the full disk late, so ordinary writes have taken all that they may. The end of
+/// a session is then refused too, and its locks stay. Or ends are accepted beyond the reserved space.
+#[test]
+fn session_end_fits_after_the_last_ordinary_write() {
+    let mut truth = Truth::default();
+    let mut life = SimulatedLog::open(Disk::new(&Image::new()), Zxid(0), WIDE);
+    while life.log.reserve(4000) == Reserve::Enough {
+        life.write_through(3900, &mut truth);
+    }
+    // The pipeline still takes the group of requests that has got this answer.
+    life.write_through(WIDE.half as u64 * 3 / 4, &mut truth);
+    life.report_full_disk();
+    let mut ends = 0;
+    while life.log.has_reserve(SESSION_END_BYTES) {
+        // Records count before their flush, too.
+        life.append_with(900, true, &mut Random::new(1), &mut truth);
+        ends += 1;
+        if ends % 40 == 0 {
+            life.write_through(0, &mut truth);
+        }
+    }
+    assert!(ends >= 50, "{ends} sessions could end");
+    let bytes: usize = truth.appended.values().map(|record| record.len() + RECORD_OVERHEAD_BYTES).sum();
+    assert!(bytes + BLOCK_BYTES <= WIDE.segment as usize, "{bytes} bytes");
+}
+
+/// R15. Danger: after a start on a full disk no session can end, because the first segment gets its name only with
+/// its first record. The same holds for a moment after each change of segments.
+#[test]
+fn session_end_fits_into_a_segment_without_a_name() {
+    let (mut life, mut truth) = (open(&Image::new(), 0), Truth::default());
+    life.report_full_disk();
+    assert!(life.log.has_reserve(SESSION_END_BYTES), "before the first record");
+    life.append_with(100, true, &mut Random::new(1), &mut truth);
+    assert!(life.log.has_reserve(SESSION_END_BYTES), "while the helper names the segment");
+    life.write_through(100, &mut truth);
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::{collections::VecDeque, os::fd::RawFd, sync::Arc};
 use zkfast_storage::{
     DataDirs, DueWrite, LogConfig, LogDevice, LogFailure, Reserve, TxnLog, device::IN_PLACE_BYTES_MAX,
-    txnlog::LogStart,
+    segment::RECORD_OVERHEAD_BYTES, txnlog::LogStart,
 };
 use zkfast_wire::{Zxid, quorum::Proposals};
 
@@ -308,7 +308,8 @@ impl<F: LogDisk> LogWriter<F> {
         ephemerals: impl Iterator<Item = &'a str>,
     ) -> bool {
         let paths: usize = ephemerals.map(|path| 4 + path.len()).sum();
-        self.backlog.is_empty() && self.log.has_reserve(END_BYTES + paths)
+        let backlog = self.backlog_bytes + self.backlog.len() * RECORD_OVERHEAD_BYTES;
+        self.log.has_reserve(backlog + END_BYTES + paths)
     }
 
     /// Whether the disk has no space for the next segment of the log.

@@ -187,14 +187,18 @@ impl<F: Flusher> TxnLog<F> {
         self.writer.lacks_space() || self.watermarks.has_unreported() && self.helper.shared().space_is_low()
     }
 
-    /// Whether a record of `transaction_bytes` surely fits into what is reserved of the segment in use, after
-    /// everything that was appended. False before that segment has its name: on a full disk that may fail.
+    /// Whether a record of `transaction_bytes` fits into the reserved space of the segment in use, after
+    /// everything that was appended. This is for the few records that a full disk must still take, so it
+    /// counts exactly. It may use the margin that [`reserve`](Self::reserve) keeps from the others.
+    ///
+    /// The segment need not have its name, which it gets only with its first record. A rename rarely needs
+    /// space. If it does, the record waits as after any other ENOSPC.
     pub fn has_reserve(&self, transaction_bytes: usize) -> bool {
-        !self.writer.lacks_space()
-            && self.rotation.is_named(self.current.segment().sequence)
-            && self.is_reserved(transaction_bytes)
+        let unwritten_bytes = self.pending_bytes() as usize + Half::bytes_for(transaction_bytes);
+        !self.writer.lacks_space() && self.current.has_reserved(unwritten_bytes)
     }
 
+    /// Whether the record fits with a margin: a half of the window, even if the filling half is full.
     fn is_reserved(&self, transaction_bytes: usize) -> bool {
         self.current.has_reserved(self.buffers.unwritten_bytes_max(transaction_bytes))
     }
