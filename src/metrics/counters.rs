@@ -81,24 +81,24 @@ impl NamedCounters {
     }
 }
 
-/// A counter for each reason to wait, written by one thread.
+/// A counter for each variant of an enum of reasons, written by one thread.
 #[derive(Debug, Default)]
-pub(crate) struct WaitCounters(OnceLock<Box<[(&'static str, Counter)]>>);
+pub(crate) struct ReasonCounters(OnceLock<Box<[(&'static str, Counter)]>>);
 
-impl WaitCounters {
+impl ReasonCounters {
     /// Creates the counters.
     pub(crate) fn set_names(&self, names: &[&'static str]) {
         self.0.get_or_init(|| names.iter().map(|name| (*name, Counter::default())).collect());
     }
 
-    /// Counts a wait for the reason at `index` of the names.
+    /// Counts the reason at `index` of the names.
     pub(crate) fn increment(&self, index: usize) {
-        self.0.get().expect("the core has set the names")[index].1.increment();
+        self.add(index, 1);
     }
 
     /// Adds `amount` for the reason at `index` of the names.
     pub(crate) fn add(&self, index: usize, amount: u64) {
-        self.0.get().expect("the owner has set the names")[index].1.add(amount);
+        self.0.get().expect("the writer has set the names")[index].1.add(amount);
     }
 
     pub(super) fn add_to(&self, totals: &mut BTreeMap<&'static str, u64>) {
@@ -190,7 +190,9 @@ pub struct CoreCounters {
     /// This core's whole charge in the memory ledger.
     pub(crate) charged_bytes: Gauge,
     /// How often connections began to wait.
-    pub(crate) waits: WaitCounters,
+    pub(crate) waits: ReasonCounters,
+    /// How many connections have ended.
+    pub(crate) disconnects: ReasonCounters,
     /// The clients that this core has limited.
     pub(crate) limited: LimitedClients,
 }
@@ -285,7 +287,7 @@ pub struct PipelineCounters {
     /// How often this server gave its leadership up because of its disk (ZOOKEEPER-2247).
     pub leaderships_given_up: Counter,
     /// For how long requests have waited because writes were paused, milliseconds.
-    pub(crate) write_pauses: WaitCounters,
+    pub(crate) write_pauses: ReasonCounters,
     /// How close the server is to its memory limit.
     pub(crate) memory: MemoryCounters,
     /// The largest data, list of children and sequence counter.

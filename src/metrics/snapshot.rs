@@ -436,6 +436,8 @@ pub struct Totals {
     pub(crate) write_pauses: BTreeMap<&'static str, u64>,
     /// How often connections began to wait, by reason.
     pub(crate) waits: BTreeMap<&'static str, u64>,
+    /// How many connections have ended, by reason.
+    pub(crate) disconnects: BTreeMap<&'static str, u64>,
     /// How often clients were limited.
     pub(crate) limited: BTreeMap<LimitedSeries, u64>,
     /// The present memory of watches, of connections' buffers, and of clients in all. `srst` leaves them.
@@ -489,6 +491,7 @@ impl Totals {
         for core in cores {
             core.namespaces.add_to(&mut totals.namespaces);
             core.waits.add_to(&mut totals.waits);
+            core.disconnects.add_to(&mut totals.disconnects);
             core.limited.add_to(&mut totals.limited);
             totals.turn_max_ms[1] = totals.turn_max_ms[1].max(core.turn_max_ms.load(Relaxed));
             totals.client_bytes[0] += core.watch_memory_bytes.get();
@@ -538,6 +541,7 @@ impl Totals {
             counts,
             waits: reasons_since(&self.waits, &earlier.waits),
             write_pauses: reasons_since(&self.write_pauses, &earlier.write_pauses),
+            disconnects: reasons_since(&self.disconnects, &earlier.disconnects),
             requests: std::array::from_fn(|at| self.requests[at].saturating_sub(earlier.requests[at])),
             ttl_changes: [0, 1].map(|at| self.ttl_changes[at].saturating_sub(earlier.ttl_changes[at])),
             namespaces,
