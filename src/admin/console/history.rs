@@ -1,5 +1,5 @@
-//! Rates and latencies of the last minutes, for the charts: a sample every two seconds, even with no console open, so that a
-//! console opened during an incident shows how it began.
+//! Rates, latencies, and the reasons for pauses and disconnects in the last minutes. A sample is taken every
+//! two seconds, even with no console open, so that a console opened during an incident shows how it began.
 
 use crate::metrics::{
     histogram::Reading,
@@ -8,7 +8,8 @@ use crate::metrics::{
 };
 use serde_json::{Value, json};
 use std::{
-    collections::VecDeque,
+    cmp::Reverse,
+    collections::{BTreeMap, VecDeque},
     sync::Mutex,
     time::{Duration, Instant},
 };
@@ -36,6 +37,35 @@ pub struct Sample {
     pub outstanding: u64,
 }
 
+/// The recent growth of a metric whose keys are reasons: the time of a sample, a reason, and its growth.
+/// Oldest first.
+#[derive(Debug, Default)]
+struct RecentReasons(VecDeque<(Instant, &'static str, u64)>);
+
+impl RecentReasons {
+    /// Adds the growth of the sample at `now`, and forgets the samples before `oldest`.
+    fn note(&mut self, now: Instant, growth: &BTreeMap<&'static str, u64>, oldest: Instant) {
+        self.0.drain(..self.0.partition_point(|(at, ..)| *at < oldest));
+        let grown = growth.iter().filter(|(_, amount)| **amount > 0);
+        self.0.extend(grown.map(|(reason, amount)| (now, *reason, *amount)));
+    }
+
+    /// The sum of each reason, and the time since it last grew. The largest sum is first.
+    fn rows(&self, now: Instant) -> Value {
+        let mut sums = BTreeMap::new();
+        for (at, reason, amount) in &self.0 {
+            let (sum, last) = sums.entry(*reason).or_insert((0, *at));
+            (*sum, *last) = (*sum + amount, *at);
+        }
+        let mut rows = Vec::from_iter(sums);
+        rows.sort_by_key(|(_, (sum, _))| Reverse(*sum));
+        let age_ms = |at| now.duration_since(at).as_millis() as u64;
+        rows.iter()
+            .map(|(reason, (sum, at))| json!({ "reason": reason, "sum": sum, "age_ms": age_ms(*at) }))
+            .collect()
+    }
+}
+
 /// The last samples, oldest first.
 #[derive(Debug, Default)]
 pub struct Recording(Mutex<Recorder>);
@@ -43,6 +73,8 @@ pub struct Recording(Mutex<Recorder>);
 #[derive(Debug, Default)]
 struct Recorder {
     samples: VecDeque<(Instant, Sample)>,
+    write_pauses: RecentReasons,
+    disconnects: RecentReasons,
     last: Option<(Instant, Totals)>,
 }
 
@@ -66,6 +98,9 @@ impl Recording {
                 recorder.samples.pop_front();
             }
             recorder.samples.push_back((now, sample));
+            let (oldest, _) = recorder.samples[0];
+            recorder.write_pauses.note(now, &between.write_pauses, oldest);
+            recorder.disconnects.note(now, &between.disconnects, oldest);
         }
         recorder.last = Some((now, totals));
     }
@@ -85,7 +120,29 @@ impl Recording {
             "write_us": column(|sample| sample.write_us.into()),
             "flush_us": column(|sample| sample.flush_us.into()),
             "outstanding": column(|sample| sample.outstanding.into()),
+            "write_pause_ms": recorder.write_pauses.rows(Instant::now()),
+            "client_disconnects": recorder.disconnects.rows(Instant::now()),
         });
         (told, recorder.samples.back().map(|(_, sample)| *sample).unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: the console shows a pause of last week, or hides the main reason below a rare one.
+    #[test]
+    fn reasons_are_summed_over_the_kept_samples() {
+        let (mut reasons, begun) = (RecentReasons::default(), Instant::now());
+        let at = |seconds| begun + Duration::from_secs(seconds);
+        reasons.note(at(0), &[("a", 900), ("old", 5)].into(), at(0));
+        reasons.note(at(2), &[("a", 1), ("b", 2)].into(), at(0));
+        reasons.note(at(4), &[("a", 0), ("b", 3), ("never", 0)].into(), at(2));
+        let expected = json!([
+            { "reason": "b", "sum": 5, "age_ms": 1000 },
+            { "reason": "a", "sum": 1, "age_ms": 3000 },
+        ]);
+        assert_eq!(reasons.rows(at(5)), expected);
     }
 }

@@ -1,7 +1,7 @@
 // The overview: what is wrong, the members of the ensemble, recent events, and this server's numbers.
 
 import { showCharts } from "./charts.js";
-import { $, bytes, clock, date, duration, make, number, pairs, update } from "./dom.js";
+import { $, bytes, clock, date, duration, make, number, pairs, patch, update } from "./dom.js";
 import { ask } from "./requests.js";
 
 const IN_ENSEMBLE = ["leader", "follower", "observer"];
@@ -101,6 +101,24 @@ function showTiles({ now, uptime_ms: uptime, last_zxid: zxid, version }) {
 }
 
 /**
+ * Fills a table with the keys of a metric that have grown.
+ * @param {string} id
+ * @param {ReasonSum[]} reasons
+ * @param {(sum: number) => string} format
+ * @param {number} everyMs between two samples
+ */
+function showReasons(id, reasons, format, everyMs) {
+  const rows = reasons.map(({ reason, sum, age_ms: age }) => {
+    const last = age < 1.5 * everyMs ? "now" : `${duration(age)} ago`;
+    return make("tr", [make("td", reason), ...[format(sum), last].map((text) => make("td", text, { className: "number" }))]);
+  });
+  patch($(id), rows.length > 0 ? rows : [make("tr", [make("td", "None", { colSpan: 3, className: "hint" })])]);
+}
+
+/** @param {number} ms */
+const pauseTime = (ms) => (ms < 1000 ? `${ms} ms` : `${(ms / 1000).toFixed(1)} s`);
+
+/**
  * The verdict, and the badge at the top of every view.
  * @param {string} badge
  * @param {Severity} severity
@@ -131,5 +149,8 @@ export async function showOverview() {
   showVerdict(status.mode + count, status.severity, problems.length > 0 ? problems : [well]);
   showEnsemble(status);
   showTiles(status);
-  showCharts(status.samples);
+  const { samples } = status;
+  showCharts(samples);
+  showReasons("pauses", samples.write_pause_ms, pauseTime, samples.every_ms);
+  showReasons("disconnects", samples.client_disconnects, number, samples.every_ms);
 }

@@ -44,8 +44,16 @@ interface Member {
 
 type Column = "reads" | "writes" | "read_us" | "write_us" | "flush_us" | "outstanding";
 
-/** Oldest first. */
-type Samples = Record<Column, (number | null)[]> & { age_ms: number[] };
+/** The growth of one key of a metric during the samples, and the time since it last grew. */
+interface ReasonSum {
+  reason: string;
+  sum: number;
+  age_ms: number;
+}
+
+/** The columns are oldest first, the reasons largest first. */
+type Samples = Record<Column, (number | null)[]> & Record<"write_pause_ms" | "client_disconnects", ReasonSum[]> &
+  { every_ms: number; age_ms: number[] };
 
 interface AclEntry {
   scheme: string;

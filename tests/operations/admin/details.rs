@@ -17,6 +17,29 @@ pub fn repeat(client: &mut Client, op: OpCode, body: &[u8], times: usize, meanwh
     xids.into_iter().for_each(|xid| drop(client.reply(xid).expect("an answer")));
 }
 
+/// Freezes the followers during `meanwhile`, and lets a write on the leader wait for the pause
+/// `large_session_close`. That pause needs no heavy load.
+pub fn while_writes_pause(cluster: &Cluster, meanwhile: impl FnOnce()) {
+    const EPHEMERAL_SEQUENTIAL: i32 = 3;
+    let leader = cluster.leader();
+    let freeze = |is_frozen| {
+        (0..3).filter(|index| *index != leader).for_each(|index| cluster.server(index).freeze(is_frozen))
+    };
+    let proposals = || cluster.server(leader).monitor("zk_proposal_count");
+    let [mut owner, mut writer] = [(); 2].map(|()| cluster.server(leader).client(30_000));
+    let create = client::create("/lock-", None, &[zkfast_wire::Acl::OPEN], EPHEMERAL_SEQUENTIAL);
+    owner.call_all(std::iter::repeat_n((OpCode::Create, &create), 4096));
+    let before = proposals();
+    freeze(true);
+    owner.submit(OpCode::CloseSession, &[]);
+    owner.flush().expect("a request");
+    await_that("the end of the session is proposed", || proposals() != before);
+    repeat(&mut writer, OpCode::SetData, &client::set("/", None, -1), 1, || {
+        meanwhile();
+        freeze(false);
+    });
+}
+
 /// Danger: panels of Apache's dashboard stay empty, or show requests that failed.
 #[test]
 fn traffic_is_counted_by_namespace_and_stages_have_apache_s_names() {

@@ -3,16 +3,20 @@
 //! With `ZKFAST_SCRAPE_SECONDS=60` the load lasts that long and the rules wait as long as they say. Without it the load ends when
 //! every number has moved, and a rule waits a second for a minute.
 
-use super::{LINES, details::repeat, monitoring::names};
+use super::{
+    LINES,
+    details::{repeat, while_writes_pause},
+    monitoring::names,
+};
 use std::{
     collections::BTreeSet,
     fs,
     time::{Duration, Instant},
 };
 use support::{
-    DEADLINE, Kind, client,
+    DEADLINE, Kind, await_that, client,
     cluster::{Cluster, Shape},
-    prometheus::{Prometheus, dashboard, file, select},
+    prometheus::{Prometheus, dashboard, file, panels, select},
     variable,
 };
 use zkfast_wire::OpCode;
@@ -62,15 +66,15 @@ fn prometheus_sees_every_number_of_the_dashboard_move_and_a_server_stop() {
 
     // What moves only while somebody waits: the followers stand still.
     let (leader, follower) = (cluster.leader(), cluster.follower());
-    let freeze = |is_frozen| {
-        (0..3).filter(|index| *index != leader).for_each(|index| cluster.server(index).freeze(is_frozen))
-    };
-    let mut client = cluster.server(leader).client(10_000);
-    freeze(true);
-    client.submit(OpCode::SetData, &client::set("/", None, -1));
-    client.flush().expect("a request");
-    prometheus.await_one("max(outstanding_requests) > 0 and max(learner_transactions_behind) > 0");
-    freeze(false);
+    while_writes_pause(&cluster, || {
+        prometheus.await_one("max(outstanding_requests) > 0 and max(learner_transactions_behind) > 0");
+        let (_, queries) =
+            panels().into_iter().find(|(title, _)| title == "Why writes pause").expect("a panel");
+        await_that("the panel shows the pause while it lasts", || {
+            let series = prometheus.query(&select(&queries[0], ".*"));
+            series.iter().any(|series| series["metric"]["key"] == "large_session_close")
+        });
+    });
 
     let queries = dashboard();
     // The first is always 1 and speaks by its labels; the others move when a server stops or is removed.

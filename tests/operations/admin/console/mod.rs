@@ -7,7 +7,12 @@ mod secrets;
 mod subtrees;
 mod values;
 
-use super::{LINES, ask, browser::Browser, details::repeat, fresh, start};
+use super::{
+    LINES, ask,
+    browser::Browser,
+    details::{repeat, while_writes_pause},
+    fresh, start,
+};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use support::{
@@ -307,6 +312,24 @@ fn a_follower_shows_the_ensemble_in_a_browser() {
     browser.see(" joined");
     cluster.kill(follower);
     browser.see("out of date");
+}
+
+/// Danger: writes stand still or clients are disconnected, and the console does not say why.
+#[test]
+#[ignore = "needs chromium"]
+fn overview_shows_the_reasons_for_pauses_and_disconnects() {
+    let lines = LINES.iter().chain(&["maxSessionTimeout=30000"]).map(|line| (*line).to_owned()).collect();
+    let shape = Shape { lines, sync_limit_ticks: Some(100), ..Shape::default() };
+    let cluster = Cluster::start(&[Kind::Zkfast; 3], shape);
+    let mut browser = Browser::open(&format!("http://{}/", cluster.server(cluster.leader()).admin_address()));
+    browser.until("document.getElementById('pauses')?.innerText.trim() == 'None'");
+    while_writes_pause(&cluster, || {
+        browser.until(
+            r"/^large_session_close\t[\d.]+ m?s\tnow$/m.test(document.getElementById('pauses').innerText)",
+        );
+    });
+    browser.until(r"/^close_session\t1\t/m.test(document.getElementById('disconnects').innerText)");
+    browser.look("reasons");
 }
 
 /// Danger: the console is a way round ACLs, enforced logins or the audit log; or another site's page writes through a browser.
