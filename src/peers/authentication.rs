@@ -78,7 +78,7 @@ pub(super) enum Proved {
 }
 
 enum Task {
-    Admit { port: Port, members: Vec<String> },
+    Accept { port: Port, members: Vec<String> },
     Call(Errand),
 }
 
@@ -140,12 +140,12 @@ impl PeerAuthenticator {
     }
 
     /// Starts the handshake on an incoming connection.
-    pub(super) fn admit(&mut self, port: Port, opened: Opened, options: &LinkOptions) {
+    pub(super) fn accept(&mut self, port: Port, opened: Opened, options: &LinkOptions) {
         if self.callers.len() >= HANDSHAKES_MAX {
             self.make_room();
         }
         let members = options.addresses.values().flatten().map(|address| address.host.clone()).collect();
-        match self.give(&opened, Task::Admit { port, members }, Instant::now() + options.greeting_limit) {
+        match self.give(&opened, Task::Accept { port, members }, Instant::now() + options.greeting_limit) {
             Ok(id) => drop(self.callers.insert(id, (port, opened))),
             Err(error) => self.complain(port, opened.address, &error),
         }
@@ -184,7 +184,7 @@ impl PeerAuthenticator {
 
     fn give(&mut self, opened: &Opened, task: Task, deadline: Instant) -> io::Result<HandshakeId> {
         let crew = match task {
-            Task::Admit { .. } => &mut self.for_callers,
+            Task::Accept { .. } => &mut self.for_callers,
             Task::Call(_) => &mut self.for_calls,
         };
         if crew.jobs.0.is_full() {
@@ -278,7 +278,7 @@ impl Prover {
                 Exchange { stream: &stream, deadline, heard: Vec::new(), scratch: &mut scratch };
             let found = match task {
                 // A rejected peer may read the reason; its response is ignored.
-                Task::Admit { port, members } => self
+                Task::Accept { port, members } => self
                     .security
                     .identify(&mut exchange, port, &members)
                     .inspect_err(|_| drop(exchange.leave())),
@@ -286,7 +286,7 @@ impl Prover {
                     self.security.call(&mut exchange, &errand).map(|()| Admitted::default())
                 }
             };
-            let found = found.map(|admitted| (admitted, exchange.heard));
+            let found = found.map(|peer| (peer, exchange.heard));
             // From here on the connection ends when the pipeline drops it.
             drop(stream);
             self.unfinished.fetch_sub(1, SeqCst);

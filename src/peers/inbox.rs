@@ -47,7 +47,7 @@ pub(super) enum Garbage {
 }
 
 impl Garbage {
-    /// Whether this may be a valid packet that a higher `jute.maxbuffer` would admit.
+    /// Whether this may be a valid packet that a higher `jute.maxbuffer` would allow.
     pub(super) fn is_too_long(&self) -> bool {
         use zkfast_wire::jute::Reason::Length;
         matches!(

@@ -310,7 +310,7 @@ impl Links {
             }
             match port {
                 _ if context.options.security.concerns_callers() => {
-                    context.authenticator.admit(port, opened, &context.options)
+                    context.authenticator.accept(port, opened, &context.options)
                 }
                 Port::Election => self.election.accepted(opened, context),
                 Port::Quorum | Port::Observers => self.take_learner(port, opened),

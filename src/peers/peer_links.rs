@@ -20,7 +20,7 @@ pub trait PeerLinks {
     #[doc(hidden)]
     fn set_budget(&mut self, _budget: zkfast_config::MemoryBudget, _frame_bytes_limit: u32) {}
 
-    /// Lets a link's queue exceed its share of the budget, up to `bytes`.
+    /// Lets a link's queue exceed its usual limit, up to `bytes`.
     #[doc(hidden)]
     fn set_spare_bytes(&mut self, _bytes: usize) {}
 
@@ -32,7 +32,7 @@ pub trait PeerLinks {
     fn sleep(&mut self, limit: Duration) -> Result<(), LinkError>;
 
     /// Appends what has happened since the last call: Up, Down, DialFailed, Packet, Transferred, PeerUp, PeerDown,
-    /// Notification. Reads a bounded share of each socket that the last [`sleep`](Self::sleep) found ready.
+    /// Notification. Reads a bounded part of each socket that the last [`sleep`](Self::sleep) found ready.
     ///
     /// # Errors
     /// If a port cannot be bound for good: the server cannot take part.

@@ -89,7 +89,8 @@ impl PieceBuffers {
         buffer
     }
 
-    fn share(&mut self, buffer: Vec<u8>) -> Bytes {
+    /// Turns a filled buffer into a piece, and keeps a handle for reusing its memory.
+    fn freeze(&mut self, buffer: Vec<u8>) -> Bytes {
         let piece = Bytes::from(buffer);
         self.0.push_back(piece.clone());
         piece
@@ -105,7 +106,7 @@ impl Producer {
                 Ok(more) => more,
                 Err(error) => break Err(error),
             };
-            if !piece.is_empty() && !self.send(Ok(Produced::Piece(buffers.share(piece)))) {
+            if !piece.is_empty() && !self.send(Ok(Produced::Piece(buffers.freeze(piece)))) {
                 return;
             }
             if !more {
@@ -143,7 +144,7 @@ mod tests {
         let mut send = |byte| {
             let mut buffer = buffers.take();
             buffer.push(byte);
-            buffers.share(buffer)
+            buffers.freeze(buffer)
         };
         let (first, second) = (send(1), send(2));
         assert_eq!([&first[..], &second[..]], [[1], [2]]);

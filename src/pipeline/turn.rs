@@ -432,12 +432,12 @@ impl<F: LogDisk> Pipeline<F> {
             return left < limits::SUBMITS_PER_TURN;
         }
         let group_max = self.group_work_max();
-        // A share for each core, so that a busy one cannot keep the others waiting.
+        // Each core gets an equal part, so that a busy one cannot keep the others waiting.
         let (cores, first) = (self.owners.clients.fanout.core_count(), self.schedule.first_core);
-        let share = left.div_ceil(cores);
+        let work_per_core = left.div_ceil(cores);
         let mut any = left < limits::SUBMITS_PER_TURN;
         for core in (first..cores).chain(0..first) {
-            let mut own = share.min(left);
+            let mut own = work_per_core.min(left);
             // The check for a backlog looks at every core, so idle cores skip it.
             while own > 0
                 && self.owners.clients.fanout.has_submissions_of(core)

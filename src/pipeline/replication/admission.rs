@@ -221,7 +221,8 @@ struct LinkThrottle {
     pause_bytes: usize,
     long_queues: Vec<LongQueue>,
     pauses_writes: bool,
-    credit_ms: u64,
+    /// For how much longer writes may wait, out of [`LINK_WAIT_MS`].
+    wait_left_ms: u64,
     watched_ms: u64,
     /// These two describe the time since `watched_ms`.
     is_quorum_idle: bool,
@@ -245,7 +246,7 @@ enum Stage {
     Growing,
     /// Writes pause, unless the link is stalled.
     Awaited,
-    /// The credit ran out while it was awaited.
+    /// The time for waiting ran out while it was awaited.
     TooSlow,
 }
 
@@ -277,7 +278,7 @@ impl LinkThrottle {
             pause_bytes,
             long_queues: Vec::new(),
             pauses_writes: false,
-            credit_ms: LINK_WAIT_MS,
+            wait_left_ms: LINK_WAIT_MS,
             watched_ms: 0,
             is_quorum_idle: false,
             is_charged: false,
@@ -286,12 +287,12 @@ impl LinkThrottle {
 
     fn watch(&mut self, queues: &[LinkQueue], is_quorum_idle: bool, now_ms: u64) -> Vec<LinkId> {
         let elapsed_ms = now_ms.saturating_sub(self.watched_ms);
-        self.credit_ms = match self.is_charged {
-            true => self.credit_ms.saturating_sub(elapsed_ms),
-            false => (self.credit_ms + elapsed_ms).min(LINK_WAIT_MS),
+        self.wait_left_ms = match self.is_charged {
+            true => self.wait_left_ms.saturating_sub(elapsed_ms),
+            false => (self.wait_left_ms + elapsed_ms).min(LINK_WAIT_MS),
         };
         self.update_queues(queues, if self.is_quorum_idle { elapsed_ms } else { 0 });
-        let timed_out = if self.credit_ms == 0 { self.stop_waiting() } else { Vec::new() };
+        let timed_out = if self.wait_left_ms == 0 { self.stop_waiting() } else { Vec::new() };
         self.pauses_writes = self.long_queues.iter().any(LongQueue::pauses_writes);
         self.is_charged = match self.pauses_writes {
             true => is_quorum_idle,

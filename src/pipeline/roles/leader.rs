@@ -1,8 +1,16 @@
 //! The role of a server that orders writes: a leader, or a standalone server.
 //!
-//! This file handles queued answers and the learners' clients; see also [`order`](super::order) and
-//! [`expiry`](super::expiry). Each forwarded request becomes one transaction, in its learner's order (row Q45).
-//! Touches from learners keep sessions alive (S11). A session writes through one server at a time (S12).
+//! To *order* a request is to turn it into a transaction with the next zxid. [`order`](super::order) does
+//! that for this server's own clients, and [`expiry`](super::expiry) for expired sessions. This file has the
+//! rest:
+//!
+//! - **Answers without a transaction**, such as the reply to a sync. Each waits until the transactions that
+//!   were ordered before it are applied, so that a session's replies keep their order.
+//! - **Forwarded requests.** Each write that a learner forwards becomes exactly one transaction, in the order
+//!   in which that learner sent it (row Q45). A refused write becomes an error transaction.
+//! - **Session owners.** A session's *owner* is the server that has its connection. The leader accepts the
+//!   session's writes only from that server (S12). The touches that learners report keep their sessions alive
+//!   (S11).
 
 use super::{
     forwarded::Forwarded,
@@ -46,23 +54,29 @@ use zkfast_zab::{Event, LinkId, PingRound};
 /// The state of a server that orders writes.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct LeaderRole {
-    /// Answers that wait until everything proposed ahead of them is applied, oldest first.
+    /// Answers without a transaction, oldest first. Each waits until all earlier proposals are applied.
     waiting: VecDeque<Waiting>,
-    /// The requests of this server's clients whose transactions are not applied yet, oldest first.
+    /// The requests of this server's own clients whose transactions are not applied yet, oldest first. They
+    /// are kept so that they can be sent to the next leader if this one steps down.
     ordered: VecDeque<(Zxid, PendingRequest)>,
+    /// The queues of forwarded requests, and the owner of each session.
     pub(super) learners: LearnersClients,
 }
 
+/// An answer that waits for earlier transactions.
 #[derive(Debug)]
 struct Waiting {
-    /// The last proposal before it.
+    /// The last transaction that was ordered before the request arrived.
     after: Zxid,
-    /// For a sync: the round in which a quorum must confirm this leader.
+    /// For a sync: the round of pings in which a quorum must confirm that this server still leads. A deposed
+    /// leader could otherwise answer from a stale tree.
     round: Option<PingRound>,
     answer: LaterAnswer,
 }
 
 impl Waiting {
+    /// Whether the answer may be sent. The commit of a later transaction also proves that a quorum follows
+    /// this leader, so a sync then needs no round of pings.
     fn is_ready(&self, state: &StateMachine, replication: &Replication) -> bool {
         let node = replication.node();
         self.after <= state.last_applied()
@@ -70,7 +84,8 @@ impl Waiting {
     }
 }
 
-/// A leader's record of where sessions live, with the owners through which it orders their requests.
+/// Orders requests. It borrows the leader's table of session owners, and the parts of the pipeline that a
+/// proposal needs.
 pub(in crate::pipeline) struct Orderer<'a, F: LogDisk> {
     learners: &'a mut LearnersClients,
     context: &'a TurnContext,
@@ -81,6 +96,7 @@ pub(in crate::pipeline) struct Orderer<'a, F: LogDisk> {
 }
 
 impl LeaderRole {
+    /// Borrows what is needed to order requests.
     #[inline(always)]
     pub(in crate::pipeline) fn with<'a, F: LogDisk>(
         &'a mut self,
@@ -90,17 +106,19 @@ impl LeaderRole {
         Orderer { learners: &mut self.learners, context, log, store, sessions, local }
     }
 
-    // Answers that are no transaction
+    // Answers without a transaction
 
     pub(super) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Whether an answer must leave before this transaction is applied.
+    /// Whether an answer must be sent before the transaction `zxid` is applied.
     pub(super) fn has_waiting_before(&self, zxid: Zxid) -> bool {
         self.waiting.front().is_some_and(|waiting| waiting.after < zxid)
     }
 
+    /// Queues an answer behind all transactions that are ordered so far. For a sync, it also asks the quorum
+    /// to confirm this leader.
     pub(super) fn answer_in_turn<F: LogDisk>(&mut self, owners: &mut Owners<F>, answer: LaterAnswer) {
         let Owners { context, store, .. } = owners;
         let is_sync = matches!(answer, LaterAnswer::Synced { .. });
@@ -111,7 +129,8 @@ impl LeaderRole {
         self.waiting.push_back(Waiting { after: store.state.last_ordered(), round, answer });
     }
 
-    /// Keeps a request of this server's clients, which has become the transaction `zxid`. A standalone server has no successor.
+    /// Keeps a request of this server's own clients until its transaction `zxid` is applied, in case the
+    /// leader changes. A standalone server keeps nothing, because no other leader can follow it.
     #[inline]
     pub(super) fn keep(
         &mut self,
@@ -124,12 +143,14 @@ impl LeaderRole {
         }
     }
 
+    /// Drops the kept requests whose transactions are applied.
     pub(super) fn forget_applied(&mut self, applied: Zxid) {
         self.ordered.drain(..self.ordered.partition_point(|(zxid, _)| *zxid <= applied));
     }
 
-    /// When the role ends: takes all unanswered requests, as if this server had forwarded them to a leader that is gone. The next
-    /// leader may have any prefix of their transactions.
+    /// Takes all unanswered requests when the role ends, in their original order. The next leader may have
+    /// any prefix of their transactions. That is also the situation of a learner that has lost its leader, so
+    /// the requests are returned in a learner's form, as if they had been forwarded.
     pub(super) fn take_unanswered(&mut self) -> Forwarded {
         let mut forwarded = Forwarded::default();
         for Waiting { after, answer, .. } in self.waiting.drain(..) {
@@ -145,7 +166,9 @@ impl LeaderRole {
         forwarded
     }
 
-    /// Answers in turn; but while the log waits for free space, the requests of other sessions are not waited for.
+    /// Like [`answer_in_turn`](Self::answer_in_turn), with one exception. While the log waits for disk space,
+    /// earlier transactions may not commit for a long time. The answer is then sent at once, unless its own
+    /// session has a pending transaction, or its connection has an earlier answer waiting.
     pub(super) fn answer_after_own<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -165,8 +188,8 @@ impl LeaderRole {
         }
     }
 
-    /// Sends the answers whose preceding transactions are applied. Call it after pushing those transactions and before
-    /// any later one, so that the lane keeps their order.
+    /// Sends the answers whose earlier transactions are applied. Call it after those transactions are pushed
+    /// into the lanes, and before any later one is, so that the client cores receive everything in order.
     pub(super) fn answer_waiting(
         &mut self,
         context: &TurnContext,
@@ -180,9 +203,11 @@ impl LeaderRole {
         }
     }
 
-    // Learners' requests
+    // Forwarded requests
 
-    /// Queues a learner's request. False if learners have too much queued now, so that this one must be disconnected.
+    /// Queues a request that a learner has forwarded. Above `bytes_max` for all learners together, large
+    /// requests lose their bodies and will be refused. Returns false above twice that limit: the caller must
+    /// then disconnect this learner.
     #[must_use]
     #[inline]
     pub(in crate::pipeline) fn queue_request(
@@ -195,15 +220,16 @@ impl LeaderRole {
         self.learners.requests.bytes() <= 2 * bytes_max
     }
 
-    /// A learner's link is gone, and its queued requests with it.
+    /// Drops the queued requests of a learner whose link has closed.
     pub(in crate::pipeline) fn forget_learner(&mut self, link: LinkId) {
         if !Mutation::LostLearnerObeyed.is_on() {
             self.learners.requests.forget(link);
         }
     }
 
-    /// Adds forwarded writes to the batch until they make `work_max`, and returns their work. Stops at a request that cannot be drafted
-    /// or may be refused, which needs [`order_next_forwarded`](Self::order_next_forwarded).
+    /// The fast path: adds forwarded writes to the batch until their [work](work_of) reaches `work_max`, and
+    /// returns that work. It stops at a request that has no draft or may be refused. Such a request needs
+    /// [`order_next_forwarded`](Self::order_next_forwarded).
     pub(in crate::pipeline) fn batch_forwarded<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -223,7 +249,7 @@ impl LeaderRole {
                 owners.store.state.tree().prefetch(bodies.filter_map(leading_buffer));
             }
             let (session, bytes) = (request.session, request.body.len());
-            if self.with(owners).admit(session, Some(Owner::Learner(link)), op, bytes).is_err() {
+            if self.with(owners).check_write(session, Some(Owner::Learner(link)), op, bytes).is_err() {
                 break;
             }
             let LearnerRequest { request, .. } = &self.learners.requests.pop().expect("it was drafted");
@@ -235,7 +261,8 @@ impl LeaderRole {
                 None,
             );
             work += work_of(op, bytes);
-            // The next learner's znodes are not prefetched yet.
+            // A long request ends the batch, which must fit into the log's reserved space. So does a change
+            // of learner, because the next learner's znodes are not prefetched yet.
             if bytes > GROUPED_BODY_BYTES_MAX || self.learners.requests.is_new_turn() {
                 break;
             }
@@ -243,7 +270,8 @@ impl LeaderRole {
         work
     }
 
-    /// Orders the oldest request of the learner whose turn it is; returns its work, if there was one.
+    /// The general path: orders the oldest request of the learner whose turn it is. Returns its work, or
+    /// `None` if no request is queued.
     pub(in crate::pipeline) fn order_next_forwarded<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -260,15 +288,20 @@ impl<F: LogDisk> Orderer<'_, F> {
         self.store.propose(self.context, proposal);
     }
 
+    /// Proposes an error transaction. The learner that forwarded the request answers its client when it
+    /// applies that transaction.
     fn refuse(&mut self, session: SessionId, cxid: Xid, code: ErrorCode) {
         self.propose(&Proposal::refusal(session, cxid, code));
     }
 
+    /// Handles one entry of a learner's queue: a record that the leader has queued for a resumed session, a
+    /// sync, an observer master's notice of a move, or a client's write.
     fn order_forwarded(&mut self, queued: &LearnerRequest) {
         let LearnerRequest { link, ref request, is_left, is_shed, record } = *queued;
         let session = request.session;
         match record {
-            // The last record counts, and that of a later move may be ordered already.
+            // If the session has moved again since, the record of that later move may be ordered already.
+            // Servers obey the last record, so this one must not name its server.
             Some(ResumeRecord::Move(server)) => {
                 return self
                     .propose(&moves::record(session, if is_left { moves::NO_SERVER } else { server }));
@@ -285,8 +318,9 @@ impl<F: LogDisk> Orderer<'_, F> {
         }
         let op = OpCode::from_i32(request.op).unwrap_or(OpCode::Error);
         let is_known = op.is_write() || matches!(op, OpCode::CreateSession | OpCode::KEEPER);
-        // A refusal is a transaction all the same: the learner waits for one (Q45).
-        match self.admit(session, (!is_left).then_some(owner), op, request.body.len()) {
+        // A refused request also becomes a transaction, because the learner expects one for each request
+        // (Q45).
+        match self.check_write(session, (!is_left).then_some(owner), op, request.body.len()) {
             Err(WriteRefusal::SessionMoved) => self.refuse(session, cxid, WriteRefusal::SessionMoved.code()),
             _ if !is_known => self.refuse(session, cxid, ErrorCode::UNIMPLEMENTED),
             _ if is_shed => self.refuse(session, cxid, WriteRefusal::ForwardedBacklog.code()),
@@ -295,14 +329,18 @@ impl<F: LogDisk> Orderer<'_, F> {
                 self.refuse(session, cxid, refusal.code());
             }
             Ok(()) => {
-                self.order_admitted(owner, (session, cxid, op), (&request.body, &request.identities), None)
+                self.order_checked(owner, (session, cxid, op), (&request.body, &request.identities), None)
             }
         }
     }
 
-    /// The check that every write of a client passes, batched or not. `through` is `None` for a connection that the session has left.
+    /// Checks that the write comes from its session's owner, and that the log has space for it. Every write
+    /// of a client passes this check, on both paths. `through` is the server that sent the write, or `None`
+    /// if the session has left that connection since.
+    ///
+    /// The error is [`WriteRefusal::SessionMoved`] or [`WriteRefusal::FullDisk`].
     #[inline(always)]
-    pub(super) fn admit(
+    pub(super) fn check_write(
         &mut self,
         session: SessionId,
         through: Option<Owner>,
@@ -312,18 +350,20 @@ impl<F: LogDisk> Orderer<'_, F> {
         // Any server may close a session (`PrepRequestProcessor`, closeSession).
         let needs_owner = !matches!(op, OpCode::CreateSession | OpCode::CloseSession);
         if needs_owner && !through.is_some_and(|owner| self.may_write(session, owner)) {
-            // Before anything else is found wrong with it: where the session is now, its client may wait for the answer to a
-            // request with the same number, and this refusal alone is not taken for that (`claim_refused`).
+            // This check must come first. On the session's new server, the client may be waiting for another
+            // request with the same xid. That server would take any other error as the answer to that
+            // request. Only this one is treated differently (`claim_refused`).
             return Err(WriteRefusal::SessionMoved);
         }
         let state = &self.store.state;
+        // A full disk still takes the end of a session, so that its locks are released.
         let has_space = !self.log.lacks_space(state.batch().bytes() + bytes, self.context.now_ms)
             || op == OpCode::CloseSession && self.log.has_space_to_close(state.tree().ephemerals_of(session));
         if has_space { Ok(()) } else { Err(WriteRefusal::FullDisk) }
     }
 
-    /// Decodes and proposes an [admitted](Self::admit) write that is not batched.
-    pub(super) fn order_admitted(
+    /// The general path: decodes and proposes a write that has passed [`check_write`](Self::check_write).
+    pub(super) fn order_checked(
         &mut self,
         owner: Owner,
         (session, cxid, op): (SessionId, Xid, OpCode),
@@ -332,7 +372,8 @@ impl<F: LogDisk> Orderer<'_, F> {
     ) {
         self.store.state.reserve(body.len());
         let request = Request::decode(op, &mut Decoder::new(body));
-        // A body that cannot be decoded takes a zxid all the same (C27), so that every request has one answer.
+        // A body that cannot be decoded becomes an error transaction (C27), so that every request gets
+        // exactly one answer.
         let request = request.as_ref().map_err(|_| ErrorCode::MARSHALLING_ERROR);
         let proposal = Proposal { reply_to, session, cxid, op, request, identities };
         match (op, request) {
@@ -350,7 +391,13 @@ impl<F: LogDisk> Orderer<'_, F> {
         }
     }
 
-    /// An observer master has a write refused, or a move among its observers recorded ([`observers`](super::observers)).
+    /// Handles a notice from an observer master, which tracks the sessions of its own
+    /// [`observers`](super::observers). The master asks the leader either to refuse a write of a session that
+    /// has moved, or to log a session's move among the master and its observers. Both become a SESSION_MOVED
+    /// error transaction.
+    ///
+    /// If the session has left that master since, the record names no server. The move of a session that has
+    /// ended is not logged.
     #[cold]
     fn order_moved(&mut self, queued: &LearnerRequest) {
         let BatchedRequest { session, cxid, .. } = queued.request;
@@ -362,10 +409,13 @@ impl<F: LogDisk> Orderer<'_, F> {
         }
     }
 
-    // Where sessions live
+    // Session owners
 
-    /// Whether the session may write through `owner` (S12). A local session has no owner here: only its server knows it (S15).
-    /// Nor does a closed session get one, which nothing would remove again.
+    /// Whether the session may write through the server `owner` (S12). A live session without an owner gets
+    /// this one.
+    ///
+    /// Two kinds of session get no owner. A local session is known only to its own server (S15). A closed
+    /// session would stay in the table of owners for ever, because nothing would remove it again.
     #[inline(always)]
     pub(super) fn may_write(&mut self, session: SessionId, owner: Owner) -> bool {
         if !self.context.is_member()
@@ -381,14 +431,14 @@ impl<F: LogDisk> Orderer<'_, F> {
         }
     }
 
-    /// The session lives on a connection of this server.
+    /// Makes this server the session's owner. A standalone server tracks no owners.
     pub(super) fn own_here(&mut self, session: SessionId) {
         if self.context.is_member() {
             self.learners.own(session, Owner::Here);
         }
     }
 
-    /// Proposes the createSession of a session that lives on this server.
+    /// Proposes the createSession for a client of this server, and starts the session's timeout.
     pub(super) fn create_session(
         &mut self,
         session: SessionId,
@@ -403,7 +453,9 @@ impl<F: LogDisk> Orderer<'_, F> {
         });
     }
 
-    /// Revalidates a session that is resumed on a learner (S10). Returns whether it is alive.
+    /// Revalidates a session that a client resumes on the learner at `link` (S10), and returns whether the
+    /// session is alive. If so, that learner becomes its owner, and the records of the move and of a longer
+    /// timeout are queued if they are needed.
     pub(in crate::pipeline) fn revalidate(
         &mut self,
         link: LinkId,
@@ -412,15 +464,16 @@ impl<F: LogDisk> Orderer<'_, F> {
     ) -> bool {
         let is_alive = self.sessions.is_alive(session, self.store.state.tree());
         if is_alive {
-            // The connection that it may have here is closed with the next packet on it (`touch`), as with Apache's leader; if
-            // that is the end of the session, it is answered like that of the owner.
+            // The session may still have a connection to this server. As on Apache's leader, that connection
+            // is closed when its next packet arrives (`touch`). If that packet is a closeSession, it is
+            // answered as if it came from the owner.
             self.sessions.moved_away(session, timeout_ms, self.context.clock.now_ms());
             let is_move = moves::are_recorded(&self.store.replication)
                 && self.learners.would_move(session, Owner::Learner(link));
             self.learners.own(session, Owner::Learner(link));
             self.learners.note_timeout(session, timeout_ms);
             if is_move {
-                // An observer of Apache's may have no id.
+                // An Apache observer may have no server id.
                 let server = self.store.replication.node().learner_at(link).unwrap_or(moves::NO_SERVER);
                 self.learners.push_record(link, session, ResumeRecord::Move(server));
             }
@@ -428,18 +481,22 @@ impl<F: LogDisk> Orderer<'_, F> {
                 self.learners.push_record(link, session, ResumeRecord::Timeout);
             }
         } else if may_be_of_later_epoch(self.context, &self.store.state, self.sessions, session) {
-            // This precedes the sync after which the learner answers its client.
+            // This leader may be deposed without knowing it, and a newer leader may have created the session.
+            // So an empty transaction is queued, whose commit proves that there is no newer leader. It
+            // precedes the sync after which the learner reports the session as expired.
             self.learners.push(link, empty_request(SessionId(0)), usize::MAX);
         }
         is_alive
     }
 
-    /// Logs the longest timeout with which the session was resumed, if it is longer than the logged one (S3).
-    /// So the logged timeout never shrinks, and a member that lags may grant the one that it knows. Without a
-    /// zxid or disk space for the record, the client is [granted](grantable_timeout_ms) the logged timeout.
+    /// Logs the longest timeout with which the session was resumed, if that is longer than the logged one
+    /// (S3). The logged timeout therefore never shrinks, and a member that lags can safely grant the one that
+    /// it knows. If there is no zxid or no disk space for the record, the client is
+    /// [granted](grantable_timeout_ms) only the logged timeout.
     ///
-    /// The record is a second createSession, by which Apache's servers also replace the timeout. It would revive a closed session, so
-    /// only the leader can decide on it.
+    /// The record is a second createSession, from which Apache's servers also take the new timeout. Such a
+    /// record would revive a closed session. Only the leader knows whether a close is in flight, so only the
+    /// leader may decide to log it.
     pub(super) fn log_longer_timeout(&mut self, session: SessionId) {
         if let Some(timeout_ms) = self.learners.longest_timeout_ms(session)
             && grantable_timeout_ms(self.context, &self.store.state, session, timeout_ms) < timeout_ms
@@ -447,7 +504,7 @@ impl<F: LogDisk> Orderer<'_, F> {
             && self.store.replication.node().next_zxid().is_some()
             && !self.log.lacks_space(0, self.context.now_ms)
         {
-            // No learner must match the record with a client's request.
+            // No client uses this xid, so no learner takes the record for the answer to a request.
             let cxid = Xid(moves::request_number(moves::NO_SERVER));
             self.propose(&Proposal {
                 cxid,
@@ -456,12 +513,15 @@ impl<F: LogDisk> Orderer<'_, F> {
         }
     }
 
-    /// A learner's session touches (S11). A session that has moved to another server since lives on too, by the timeout that it has
-    /// there.
+    /// Renews the deadlines of the sessions that a learner reports as active (S11). A touch also counts if
+    /// another server has become the session's owner since. The session then keeps the timeout that it has on
+    /// that server.
     ///
-    /// Otherwise: 1. A client tries to resume on a paused server, times out, and resumes on this learner. 2. The
-    /// paused server continues, reads the old request and owns the session. 3. The client's pings are answered, but
-    /// its session expires.
+    /// If only the owner's touches counted, a live session could expire:
+    ///
+    /// 1. A client tries to resume its session on a paused server, times out, and resumes it on this learner.
+    /// 2. The paused server continues, reads the old request, and becomes the owner.
+    /// 3. This learner answers the client's pings, but the leader ignores its touches.
     pub(in crate::pipeline) fn touch_forwarded(&mut self, link: LinkId, data: &[u8]) {
         let now_ms = self.context.clock.now_ms();
         self.learners.note_report(link, now_ms);

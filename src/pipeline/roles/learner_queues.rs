@@ -1,4 +1,4 @@
-//! A leader's queues of forwarded requests. Learners are served round-robin, with equal shares of work.
+//! A leader's queues of forwarded requests. Learners are served round-robin, with equal amounts of work.
 
 use crate::pipeline::replication::admission::{ENTRY_BYTES, work_of};
 use std::collections::VecDeque;

@@ -26,7 +26,7 @@ impl LeaderRole {
         let Write { asker: reply_to, session, op, ref body, ref identities, ref mut draft } = *write;
         let draft = draft.take_if(|draft| {
             owners.store.accepts(draft)
-                && self.with(owners).admit(session, Some(Owner::Here), op, body.len()).is_ok()
+                && self.with(owners).check_write(session, Some(Owner::Here), op, body.len()).is_ok()
         })?;
         let Owners { context, store, .. } = owners;
         Some(store.add_to_batch(
@@ -40,7 +40,7 @@ impl LeaderRole {
 
     pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &Write) {
         let Write { asker: reply_to, session, op, ref body, ref identities, .. } = *write;
-        match self.with(owners).admit(session, Some(Owner::Here), op, body.len()) {
+        match self.with(owners).check_write(session, Some(Owner::Here), op, body.len()) {
             // Unlike Apache, log no error transaction. If the client restarted its numbering on its new server, that
             // server would match the error to another request.
             Err(WriteRefusal::SessionMoved) => {
@@ -52,7 +52,7 @@ impl LeaderRole {
                 self.answer_after_own(owners, session, answer);
             }
             Ok(()) => {
-                self.with(owners).order_admitted(
+                self.with(owners).order_checked(
                     Owner::Here,
                     (session, reply_to.xid, op),
                     (body, identities),

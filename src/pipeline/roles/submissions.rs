@@ -117,7 +117,7 @@ impl ServingRole {
             Submission::Gathered(gather) => owners.clients.return_gathered(owners.store.state.tree(), gather),
             Submission::Lend(handle_request) => self.lend(owners, &handle_request),
             Submission::Quiet => owners.clients.fanout.note_quiet(core),
-            Submission::StartedOver => self.readmit(owners, core),
+            Submission::StartedOver => self.reinstate(owners, core),
             Submission::Touch(touched) => {
                 self.submit_touches(&owners.store.state, &mut owners.clients, core, touched)
             }
@@ -349,11 +349,11 @@ impl ServingRole {
     }
 
     /// An evicted client core runs again, and has closed its connections.
-    fn readmit<F: LogDisk>(&mut self, owners: &mut Owners<F>, core: usize) {
+    fn reinstate<F: LogDisk>(&mut self, owners: &mut Owners<F>, core: usize) {
         let Owners { context, store, clients, .. } = owners;
         // The new reader includes this turn's transactions, so they must not be delivered to the core again.
         clients.fanout.push_batch(store.state.tree());
-        if !clients.fanout.readmit(core, store.state.applied_bytes()) {
+        if !clients.fanout.reinstate(core, store.state.applied_bytes()) {
             return;
         }
         clients.sessions.forget_core(core);

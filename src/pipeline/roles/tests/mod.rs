@@ -180,7 +180,7 @@ fn pending_requests_are_dropped_when_role_ends() {
 /// Danger: a core starts over while transactions of this turn are applied and not sent: its new reader has them, then they
 /// come again, and its view goes back, which ends the process.
 #[test]
-fn readmitted_core_gets_no_duplicate_transactions() {
+fn reinstated_core_gets_no_duplicate_transactions() {
     let mut fixture = Fixture::new(1);
     fixture.append(3);
     fixture.follow();

@@ -383,8 +383,8 @@ impl Fanout {
     }
 
     /// An evicted core runs again, and has closed its connections. False if that is no news.
-    pub(in crate::pipeline) fn readmit(&mut self, core: usize, applied_bytes: u64) -> bool {
-        let was_evicted = self.cores[core].readmit(applied_bytes);
+    pub(in crate::pipeline) fn reinstate(&mut self, core: usize, applied_bytes: u64) -> bool {
+        let was_evicted = self.cores[core].reinstate(applied_bytes);
         if was_evicted {
             log::info!(
                 "client core {core} runs again after a stall; its clients are disconnected and can reconnect"

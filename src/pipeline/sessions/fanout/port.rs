@@ -238,9 +238,9 @@ impl CorePort {
         Some(!rests)
     }
 
-    /// Readmits a core that runs again and has closed its connections. Returns false if it is not evicted, as after a
+    /// Reinstates a core that runs again and has closed its connections. Returns false if it is not evicted, as after a
     /// duplicate notice.
-    pub(super) fn readmit(&mut self, applied_bytes: u64) -> bool {
+    pub(super) fn reinstate(&mut self, applied_bytes: u64) -> bool {
         let was_evicted = self.eviction.take().is_some();
         if was_evicted {
             self.awaits_quiet = false;

@@ -68,7 +68,7 @@ fn stalled_core_is_evicted_and_restarts() {
     bench.fanout.note_quiet(0);
     assert!(bench.fanout.awaits_quiet(0), "it said so before");
     assert!(matches!(&bench.take()[..], [Delivery::StartOver]));
-    assert_eq!([(); 2].map(|()| bench.fanout.readmit(0, 0)), [true, false]);
+    assert_eq!([(); 2].map(|()| bench.fanout.reinstate(0, 0)), [true, false]);
     assert!(!bench.pass(CHECK_MS) && !bench.fanout.awaits_quiet(0));
 }
 
