@@ -93,7 +93,12 @@ impl ReasonCounters {
 
     /// Counts the reason at `index` of the names.
     pub(crate) fn increment(&self, index: usize) {
-        self.0.get().expect("the writer has set the names")[index].1.increment();
+        self.add(index, 1);
+    }
+
+    /// Adds `amount` for the reason at `index` of the names.
+    pub(crate) fn add(&self, index: usize, amount: u64) {
+        self.0.get().expect("the writer has set the names")[index].1.add(amount);
     }
 
     pub(super) fn add_to(&self, totals: &mut BTreeMap<&'static str, u64>) {
@@ -260,6 +265,8 @@ pub struct PipelineCounters {
     pub refused_for_space: Counter,
     /// How often this server gave its leadership up because of its disk (ZOOKEEPER-2247).
     pub leaderships_given_up: Counter,
+    /// For how long requests have waited because writes were paused, milliseconds.
+    pub(crate) write_pauses: ReasonCounters,
     /// How close the server is to its memory limit.
     pub(crate) memory: MemoryCounters,
     /// No counters, but the state on which the threads decide. The released constructors pass only this

@@ -6,13 +6,13 @@
 use super::log_files::LogFiles;
 use crate::{
     metrics::PipelineCounters,
-    pipeline::{context::TurnContext, fatal::or_end, options::LogDisk},
+    pipeline::{context::TurnContext, fatal::or_end, options::LogDisk, pause::Pause},
 };
 use bytes::Bytes;
 use std::{collections::VecDeque, os::fd::RawFd, sync::Arc};
 use zkfast_storage::{
     DataDirs, DueWrite, LogConfig, LogDevice, LogFailure, Reserve, TxnLog, device::IN_PLACE_BYTES_MAX,
-    txnlog::LogStart,
+    segment::RECORD_OVERHEAD_BYTES, txnlog::LogStart,
 };
 use zkfast_wire::{Zxid, quorum::Proposals};
 
@@ -241,10 +241,22 @@ impl<F: LogDisk> LogWriter<F> {
         self.backlog_bytes
     }
 
-    /// Whether no request should be taken now.
-    pub(in crate::pipeline) fn is_backed_up(&self, context: &TurnContext) -> bool {
-        self.has_backlog() && (!context.is_member() || self.backlog_bytes > context.budget.unwritten_bytes())
-            || self.reserve.is_awaited
+    /// The pause that the log requires.
+    #[inline]
+    pub(in crate::pipeline) fn pause(&self, context: &TurnContext) -> Option<Pause> {
+        if self.has_backlog()
+            && (!context.is_member() || self.backlog_bytes > context.budget.unwritten_bytes())
+        {
+            Some(self.disk_pause())
+        } else {
+            self.reserve.is_awaited.then_some(Pause::LogPreallocation)
+        }
+    }
+
+    /// The name of a pause for records that are not durable yet.
+    #[cold]
+    pub(in crate::pipeline) fn disk_pause(&self) -> Pause {
+        if self.is_starved() { Pause::FullDisk } else { Pause::SlowDisk }
     }
 
     // Free space
@@ -296,7 +308,8 @@ impl<F: LogDisk> LogWriter<F> {
         ephemerals: impl Iterator<Item = &'a str>,
     ) -> bool {
         let paths: usize = ephemerals.map(|path| 4 + path.len()).sum();
-        self.backlog.is_empty() && self.log.has_reserve(END_BYTES + paths)
+        let backlog = self.backlog_bytes + self.backlog.len() * RECORD_OVERHEAD_BYTES;
+        self.log.has_reserve(backlog + END_BYTES + paths)
     }
 
     /// Whether the disk has no space for the next segment of the log.

@@ -16,6 +16,7 @@ use crate::{
         grant::grant,
     },
     metrics::PipelineCounters,
+    pipeline::pause::WriteRefusal,
 };
 use std::{borrow::Cow, sync::Arc};
 use zkfast_config::MemoryBudget;
@@ -23,7 +24,7 @@ use zkfast_tree::Tree;
 use zkfast_wire::{ErrorCode, Request, ServerId};
 
 /// The error code of a refused write.
-pub(in crate::pipeline) const REFUSAL: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
+pub(in crate::pipeline) const REFUSAL: ErrorCode = WriteRefusal::FullTree.code();
 
 /// The longest value of a znode that counts as a lock.
 const LOCK_DATA_BYTES_MAX: usize = 1024;

@@ -1,14 +1,12 @@
 //! Proposes the requests of a leader's own clients, and the leader's internal transactions.
 
-use super::{
-    leader::{LeaderRole, WriteRefusal},
-    learners::Owner,
-};
+use super::{leader::LeaderRole, learners::Owner};
 use crate::{
     pipeline::{
         context::TurnContext,
         options::LogDisk,
         owners::Owners,
+        pause::WriteRefusal,
         sessions::requests::{LaterAnswer, PendingRequest},
         store::{ReplicatedStore, state::Proposal},
     },
@@ -17,7 +15,7 @@ use crate::{
         messages::{ConnectionId, ReplyAddress, Write},
     },
 };
-use zkfast_wire::{ErrorCode, Request, SessionId, Xid, Zxid};
+use zkfast_wire::{Request, SessionId, Xid, Zxid};
 
 impl LeaderRole {
     /// Adds a drafted write to the batch. Returns its zxid, or `None` if it has no draft or may be refused, so that it needs
@@ -31,7 +29,7 @@ impl LeaderRole {
         let Write { asker: reply_to, session, op, ref body, ref identities, ref mut draft } = *write;
         let draft = draft.take_if(|draft| {
             owners.store.accepts(draft)
-                && self.with(owners).admit(session, Some(Owner::Here), op, body.len()).is_ok()
+                && self.with(owners).check_write(session, Some(Owner::Here), op, body.len()).is_ok()
         })?;
         let Owners { context, store, .. } = owners;
         Some(store.add_to_batch(
@@ -45,19 +43,19 @@ impl LeaderRole {
 
     pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &Write) {
         let Write { asker: reply_to, session, op, ref body, ref identities, .. } = *write;
-        match self.with(owners).admit(session, Some(Owner::Here), op, body.len()) {
+        match self.with(owners).check_write(session, Some(Owner::Here), op, body.len()) {
             // Unlike Apache, log no error transaction. If the client restarted its numbering on its new server, that
             // server would match the error to another request.
-            Err(WriteRefusal::Moved) => {
+            Err(WriteRefusal::SessionMoved) => {
                 owners.clients.fanout.close(reply_to.connection, CloseReason::SessionMoved)
             }
-            Err(WriteRefusal::NoSpace) => {
-                owners.context.counters.refused_for_space.increment();
-                let answer = LaterAnswer::Failed { reply_to, code: ErrorCode::SYSTEM_ERROR };
+            Err(refusal) => {
+                owners.context.counters.refused_for_space.add((refusal == WriteRefusal::FullDisk).into());
+                let answer = LaterAnswer::Failed { reply_to, code: refusal.code() };
                 self.answer_after_own(owners, session, answer);
             }
             Ok(()) => {
-                self.with(owners).order_admitted(
+                self.with(owners).order_checked(
                     Owner::Here,
                     (session, reply_to.xid, op),
                     (body, identities),

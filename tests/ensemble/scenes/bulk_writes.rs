@@ -1,6 +1,9 @@
 //! Many clients keep large sets in flight over links of 500 Mbit/s. The senders must be slowed, and no follower closed.
 
-use super::{Cost, MIB, TIMEOUT_MS, elections, grows_linearly, is_full, metric, pipeline, probe::Probe};
+use super::{
+    Cost, MIB, TIMEOUT_MS, assert_paused_for, elections, grows_linearly, is_full, metric, pipeline,
+    probe::Probe,
+};
 use crate::UNREACHED_TICKS;
 use std::time::Instant;
 use support::{
@@ -77,6 +80,7 @@ fn senders_are_slowed_and_no_follower_is_closed() {
             let servers: Vec<_> = (0..3).filter(|index| (*index == leader) == is_on_leader).collect();
             let cost = write(&cluster, &servers, clients);
             assert_eq!(elections(&cluster), before);
+            assert_paused_for(cluster.server(leader), "slow_follower");
             cost
         });
     }
