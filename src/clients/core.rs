@@ -7,18 +7,17 @@
 
 use super::{
     EdgeConfig, EdgeShared,
-    commands::four_letter::CommandRunner,
+    commands::{four_letter::CommandRunner, listings::Listings},
     connection::{Connection, Connections, Phase, close::Disconnect},
-    context::{CoreContext, cached_clock::CachedClock, mode::ServingMode},
+    context::{
+        CoreContext, cached_clock::CachedClock, intake, mode::ServingMode, reporting::request_log::RequestLog,
+    },
     flow::{gate, load::Load, scheduler::Scheduler},
-    intake,
     lanes::{downlink::Downlink, liveness::Liveness, uplink::Uplink},
     memory::account::MemoryAccount,
     replies::{ReplyWriter, keeper_output},
-    reporting::request_log::RequestLog,
-    session::{auth::ClientAuthenticator, handshake::SessionOpener, sweep},
+    session::{auth::ClientAuthenticator, handshake::SessionOpener, kerberos::KerberosWorker, sweep},
     watches::registry::WatchRegistry,
-    workers::Workers,
 };
 use crate::{
     memory::facts::Charge,
@@ -49,7 +48,9 @@ pub struct Core {
     pub(super) watches: WatchRegistry,
     pub(super) replies: ReplyWriter,
     pub(super) request_log: RequestLog,
-    pub(super) workers: Workers,
+    /// `None` unless clients log in with Kerberos, and the core runs in its event loop.
+    pub(super) kerberos: Option<KerberosWorker>,
+    pub(super) listings: Listings,
     /// The fixed costs and the buffers of all connections, and the backlog, at the last review.
     pub(super) measured: Charge,
 }
@@ -88,7 +89,8 @@ impl Core {
             ),
             replies: ReplyWriter::new(Arc::clone(&counters), config.buffers.output_bytes),
             request_log: RequestLog::new(config.reporting.audit.clone()),
-            workers: Workers::default(),
+            kerberos: None,
+            listings: Listings::default(),
             measured: Charge::default(),
             context: CoreContext { clock: CachedClock::new(config.clock), config, shared, counters, memory },
         }
@@ -110,13 +112,12 @@ impl Core {
     }
 
     pub(super) fn authenticator(&mut self) -> ClientAuthenticator<'_> {
-        let Self { context, load, replies, workers, .. } = self;
-        ClientAuthenticator { context, load, replies, workers }
+        let Self { context, load, replies, kerberos, .. } = self;
+        ClientAuthenticator { context, load, replies, kerberos: kerberos.as_ref() }
     }
 
     pub(super) fn commands(&mut self) -> CommandRunner<'_> {
-        let Self { context, reader, uplink, connections, watches, replies, workers, .. } = self;
-        let listings = &mut workers.listings;
+        let Self { context, reader, uplink, connections, watches, replies, listings, .. } = self;
         CommandRunner { context, reader, uplink, connections, watches, replies, listings }
     }
 
@@ -368,14 +369,14 @@ impl Core {
             self.replies.continue_lists(&self.context.memory, &mut self.reader, &mut self.connections);
         }
         if self.watches.is_freeing() {
-            let is_listing = self.workers.listings.is_collecting();
+            let is_listing = self.listings.is_collecting();
             self.watches.continue_freeing(&self.reader, is_listing, |slot| self.connections.free_slot(slot));
             if !self.watches.is_freeing() {
                 self.context.memory.request_review();
             }
         }
         self.watches.end_turn();
-        if self.workers.listings.is_active() {
+        if self.listings.is_active() {
             self.context.clock.refresh();
             self.commands().continue_listings();
         }
@@ -389,7 +390,7 @@ impl Core {
             || self.replies.has_list_work()
             || self.scheduler.awaits_turn()
             || self.watches.is_freeing()
-            || self.workers.listings.is_collecting()
+            || self.listings.is_collecting()
     }
 
     /// Asserts between two turns that the counts agree with the connections. It visits all of them.
@@ -434,7 +435,7 @@ impl Core {
 
     /// Whether much memory was freed since this last returned true.
     pub fn has_freed_much(&mut self) -> bool {
-        self.replies.note_freed(self.workers.listings.take_freed_bytes());
+        self.replies.note_freed(self.listings.take_freed_bytes());
         self.replies.has_freed_much()
     }
 

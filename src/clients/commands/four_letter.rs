@@ -1,6 +1,9 @@
 //! Runs four-letter commands on the client port (rows C14, O43, O72-O84, O124). `metrics::four_letter` renders their output.
 
-use super::operator;
+use super::{
+    listings::{Collection, Listings},
+    operator,
+};
 use crate::{
     clients::{
         connection::{Connection, Connections, Phase, close::Disconnect},
@@ -8,7 +11,6 @@ use crate::{
         lanes::uplink::Uplink,
         replies::ReplyWriter,
         watches::registry::WatchRegistry,
-        workers::listings::{Collection, Listings},
     },
     metrics::{
         four_letter::{self, Act, Needs, Word},

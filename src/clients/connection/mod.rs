@@ -6,20 +6,19 @@ pub(super) mod activity;
 pub(super) mod close;
 pub mod framing;
 pub(super) mod keeper_client;
+pub(super) mod output;
 pub(super) mod outstanding;
 pub(super) mod oversized;
 pub(super) mod withheld;
 
 use crate::{
-    clients::{
-        flow::{hold::Hold, schedule::SchedulePlace},
-        output::out_buffer::OutBuffer,
-    },
+    clients::flow::{hold::Hold, schedule::SchedulePlace},
     runtime::messages::{ConnectionId, Touched},
 };
 use activity::ConnectionActivity;
 use framing::Translator;
 use keeper_client::KeeperClient;
+use output::out_buffer::OutBuffer;
 use outstanding::Outstanding;
 use oversized::OversizedRequest;
 use std::{collections::HashMap, net::SocketAddr, sync::Arc};

@@ -1,9 +1,12 @@
-//! The configuration, metrics, clock and memory account that all parts of a client core use.
+//! The configuration, metrics, logs, clock and memory account that all parts of a client core use.
 
 pub mod admission;
 pub(super) mod ahead;
 pub(super) mod cached_clock;
+pub(super) mod config;
+pub(super) mod intake;
 pub(super) mod mode;
+pub(super) mod reporting;
 pub(super) mod shared;
 
 use crate::{

@@ -12,7 +12,7 @@
 //!
 //! - The pipeline answers handshakes, writes, syncs and getEphemerals, and later requests stay in the queue.
 //! - A very long list is built over several turns, and a four-letter command collects the rows of all cores.
-//! - A busy core leaves some sockets to its next turn (`turn.rs`), or delays a reply by 2 ms
+//! - A busy core leaves some sockets to its next turn (`net/turn/`), or delays a reply by 2 ms
 //!   (`net/linger.rs`).
 //!
 //! ARCHITECTURE.md defines the terms lane, view, backlog and pass.

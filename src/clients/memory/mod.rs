@@ -1,4 +1,5 @@
-//! The memory budgets of the connections. `eviction` closes connections when they are exceeded.
+//! A core's charge against the [grant](crate::memory::grant). `eviction` closes connections beyond it.
 
 pub(super) mod account;
+mod eviction;
 pub(super) mod ledger;

@@ -7,7 +7,7 @@ use crate::{
     clients::{
         EdgeConfig, EdgeShared,
         connection::close::{self, Disconnect, Line},
-        reporting::log_throttle::LogThrottle,
+        context::reporting::log_throttle::LogThrottle,
     },
     metrics::CoreCounters,
     runtime::reloads::Reloads,

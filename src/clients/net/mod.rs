@@ -1,5 +1,6 @@
-//! Listeners and sockets: accepts connections, and decides when to poll and send.
+//! Everything that uses a socket: the thread that accepts connections, and a core's event loop ([`turn`]).
 
+pub(super) mod accept;
 pub(super) mod busy_poll;
 pub(super) mod inbox;
 #[allow(unsafe_code)]
@@ -7,3 +8,4 @@ mod kernel_buffers;
 pub(super) mod linger;
 pub(super) mod listener;
 pub(super) mod socket;
+pub(super) mod turn;

@@ -1,8 +1,10 @@
 //! A client's socket as the epoll loop tracks it, and the memory of its buffers.
 
 use super::kernel_buffers;
-use crate::clients::{memory::ledger::SocketMemory, output::PIECE_BYTES};
-use crate::runtime::messages::ConnectionId;
+use crate::{
+    clients::{connection::output::PIECE_BYTES, memory::ledger::SocketMemory},
+    runtime::messages::ConnectionId,
+};
 use socket2::SockRef;
 use std::{net::IpAddr, time::Duration};
 use zkfast_config::limits;

@@ -6,9 +6,11 @@
 
 use crate::{
     clients::{
-        connection::{Connection, Connections},
+        connection::{
+            Connection, Connections,
+            output::blocks::{BlockId, Blocks},
+        },
         flow::bounds,
-        output::blocks::{BlockId, Blocks},
     },
     runtime::messages::ConnectionId,
 };

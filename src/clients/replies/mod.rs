@@ -8,14 +8,14 @@ use crate::{
         connection::{
             Connection, Connections,
             close::{Closing, Disconnect},
+            output::{
+                blocks::{BlockSegment, Blocks},
+                cache::BlockCache,
+                lists::{self, Lists},
+            },
         },
         flow::{bounds, wait::Wait},
         memory::account::MemoryAccount,
-        output::{
-            blocks::{BlockSegment, Blocks},
-            cache::BlockCache,
-            lists::{self, Lists},
-        },
     },
     metrics::CoreCounters,
     runtime::messages::ConnectionId,

@@ -22,11 +22,13 @@ use crate::{
             close::Disconnect,
             outstanding::{Outcome, WaitsFor},
         },
-        context::mode::ServingMode,
+        context::{
+            intake,
+            mode::ServingMode,
+            reporting::{slow, traffic},
+        },
         core::Core,
-        intake,
         lanes::{backlog::Owed, downlink::BatchRest},
-        reporting::{slow, traffic},
         watches::{audience::Recipients, events::EventFanout},
     },
     runtime::{

@@ -2,9 +2,8 @@
 
 use super::keeper;
 use crate::clients::{
-    connection::outstanding::BARRIER_BYTES,
+    connection::{output::lists, outstanding::BARRIER_BYTES},
     flow::{bounds, gate::Demand},
-    output::lists,
     replies::ReplyWriter,
 };
 use zkfast_tree::{NodeRef, Reader};

@@ -14,13 +14,10 @@ use crate::{
             close::Disconnect,
             outstanding::{Outcome, Waiting, WaitsFor, cost},
         },
-        context::mode::ServingMode,
+        context::{intake, mode::ServingMode, reporting::slow},
         core::Core,
         flow::wait::Wait,
-        intake,
-        reporting::slow,
-        session::auth,
-        workers::kerberos::VerifiedToken,
+        session::{auth, kerberos::VerifiedToken},
     },
     runtime::{
         messages::{ReplyAddress, Write},
@@ -250,7 +247,7 @@ impl Core {
 
     /// Answers the Kerberos tokens that the worker has verified.
     pub(crate) fn take_verified_tokens(&mut self) {
-        while let Some(verified) = self.workers.kerberos.as_ref().and_then(|kerberos| kerberos.take()) {
+        while let Some(verified) = self.kerberos.as_ref().and_then(|kerberos| kerberos.take()) {
             let Some(mut connection) = self.connections.borrow(verified.connection) else { continue };
             self.context.clock.refresh();
             if !connection.is_ending() {

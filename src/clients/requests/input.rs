@@ -9,13 +9,14 @@ use crate::clients::{
         close::Disconnect,
         outstanding::{BARRIER_BYTES, WaitsFor},
     },
+    context::intake,
     core::Core,
     flow::{
         bounds,
         gate::{self, EarlierReads, NextRequest, UnreadReplies},
+        rate_limit,
         wait::Wait,
     },
-    intake::{self, rate_limit},
     session::handshake::{self, Protocol},
 };
 use zkfast_config::limits;
@@ -49,7 +50,7 @@ impl Core {
     }
 
     /// Handles the connection's buffered input.
-    pub(super) fn consume_buffered(&mut self, connection: &mut Connection) -> Result<(), Wait> {
+    pub(in crate::clients) fn consume_buffered(&mut self, connection: &mut Connection) -> Result<(), Wait> {
         if connection.translator.is_some() {
             return self.consume_translated(connection, &[]);
         }

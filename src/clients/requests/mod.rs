@@ -14,4 +14,3 @@ pub(super) mod prefetch;
 mod queue;
 pub(super) mod reads;
 mod resumption;
-mod retry;

@@ -10,9 +10,9 @@
 use super::{input::Consumed, keeper};
 use crate::clients::{
     connection::{Connection, close::Disconnect, oversized::OversizedRequest},
+    context::intake,
     core::Core,
     flow::{bounds, gate, wait::Wait},
-    intake,
     session::auth,
 };
 use bytes::Bytes;

@@ -12,14 +12,16 @@ use crate::{
             close::Disconnect,
             outstanding::{Waiting, WaitsFor},
         },
+        context::{
+            intake,
+            reporting::{slow, traffic},
+        },
         core::Core,
         flow::{
             bounds,
             gate::{self, OldestRequest},
             wait::Wait,
         },
-        intake,
-        reporting::{slow, traffic},
     },
     runtime::{messages::ReplyAddress, submission::Submission},
 };
@@ -33,7 +35,7 @@ impl Core {
     /// Answers the queued requests that need no answer from the pipeline. No limit applies to those that a
     /// write has passed, because the view may reach that write next.
     #[inline]
-    pub(super) fn answer_queue(&mut self, connection: &mut Connection) -> Result<(), Wait> {
+    pub(in crate::clients) fn answer_queue(&mut self, connection: &mut Connection) -> Result<(), Wait> {
         let until_ns = self.context.clock.now_ns() + bounds::connection_ns();
         while let Some(head) = connection.outstanding.head()
             && !head.waits_for.is_submitted()

@@ -9,11 +9,10 @@ use super::{
 };
 use crate::clients::{
     AccessRules,
-    connection::{Connection, close::Disconnect},
+    connection::{Connection, close::Disconnect, output::lists},
     context::CoreContext,
     flow::{bounds, wait::Wait},
     memory::ledger::FREE_WATCH_BYTES,
-    output::lists,
     replies::ReplyWriter,
     session::auth::user_name,
     watches::{Modes, registry::WatchRegistry},

@@ -16,9 +16,9 @@ use super::chunk::Chunk;
 use crate::{
     clients::{
         connection::{Connection, Phase, close::Disconnect, outstanding::WaitsFor},
+        context::intake,
         core::Core,
         flow::{bounds, wait::Wait},
-        intake,
         session::sweep::has_lease,
     },
     runtime::{messages::ConnectionId, submission::Submission},
@@ -113,7 +113,11 @@ impl Core {
     /// The next request of a resuming connection must wait. If that may last until the confirmation, answers
     /// the pings behind it, and lets the socket be read on while the input is short.
     #[cold]
-    pub(super) fn pass_pings(&mut self, connection: &mut Connection, wait: Wait) -> Result<(), Wait> {
+    pub(in crate::clients) fn pass_pings(
+        &mut self,
+        connection: &mut Connection,
+        wait: Wait,
+    ) -> Result<(), Wait> {
         let may_last = matches!(
             wait,
             Wait::Resumption | Wait::OwnRequests | Wait::CoreRequests | Wait::FairShare | Wait::WriteBytes

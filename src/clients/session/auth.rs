@@ -1,13 +1,12 @@
 //! Derives a client's identities from auth packets and certificates (rows A1-A7, A9, A11, A18, A19, A21, C21).
 
+use super::kerberos::KerberosWorker;
 use crate::clients::{
     AccessRules,
     connection::{Connection, close::Disconnect},
-    context::CoreContext,
+    context::{CoreContext, intake},
     flow::load::Load,
-    intake,
     replies::ReplyWriter,
-    workers::Workers,
 };
 use std::borrow::Cow;
 use subtle::ConstantTimeEq;
@@ -57,7 +56,7 @@ pub(crate) struct ClientAuthenticator<'a> {
     pub(crate) context: &'a CoreContext,
     pub(crate) load: &'a mut Load,
     pub(crate) replies: &'a mut ReplyWriter,
-    pub(crate) workers: &'a Workers,
+    pub(crate) kerberos: Option<&'a KerberosWorker>,
 }
 
 impl ClientAuthenticator<'_> {

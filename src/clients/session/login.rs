@@ -3,11 +3,10 @@
 //! DIGEST-MD5 takes microseconds and runs on the core. Kerberos tokens go to a worker thread (`kerberos`). The connection's
 //! input is paused meanwhile, so the request after a login has the new identity.
 
-use super::auth::ClientAuthenticator;
+use super::{auth::ClientAuthenticator, kerberos::VerifiedToken};
 use crate::clients::{
     connection::{Connection, LoginStage, close::Disconnect},
-    intake,
-    workers::kerberos::VerifiedToken,
+    context::intake,
 };
 use std::borrow::Cow;
 use zkfast_sasl::{LoginStep, Refusal};
@@ -37,7 +36,7 @@ impl ClientAuthenticator<'_> {
             LoginStage::Begun(login) => login,
             LoginStage::Verifying => unreachable!("nothing is taken in meanwhile"),
         };
-        let Some(kerberos) = &self.workers.kerberos else {
+        let Some(kerberos) = self.kerberos else {
             let step = login.step(token);
             return Some(VerifiedToken { connection: connection.id, xid, login, step });
         };

@@ -2,5 +2,6 @@
 
 pub(super) mod auth;
 pub(super) mod handshake;
+pub(super) mod kerberos;
 mod login;
 pub(super) mod sweep;

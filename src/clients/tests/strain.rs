@@ -313,8 +313,10 @@ fn oversized_multi_read_fails_before_copying() {
 fn check_multi_read_limit(limit_mib: u64, fitting: usize) {
     let mut story = Story::with(|config| {
         (config.frame_bytes_limit, config.client_cores) = (6 << 20, 1);
-        config.buffers =
-            crate::clients::config::BufferLimits::new(zkfast_config::MemoryBudget::of(limit_mib << 20), 1);
+        config.buffers = crate::clients::context::config::BufferLimits::new(
+            zkfast_config::MemoryBudget::of(limit_mib << 20),
+            1,
+        );
     });
     let id = story.client();
     let large = vec![7; 5 << 20];

@@ -6,7 +6,9 @@ use super::{
 };
 use crate::{
     clients::{
-        connection::Connection, context::CoreContext, flow::bounds, reporting::log_throttle::LogThrottle,
+        connection::Connection,
+        context::{CoreContext, reporting::log_throttle::LogThrottle},
+        flow::bounds,
     },
     metrics::{
         CoreCounters,

@@ -22,13 +22,14 @@ const LAYERS: &[(&str, &[&str])] = &[
 /// names.
 const TOOL_USERS: [&str; 3] = ["src/main.rs", "src/startup/command.rs", "src/compat/"];
 
-/// The parts of each event loop, lowest first: state lies below the logic that drives it. A part imports only earlier parts. Types
-/// that are imported from the loop's root are listed too.
+/// The parts of each event loop, lowest first: state lies below the logic that drives it. A part imports only
+/// earlier parts. Types that are imported from the loop's root are listed too. A file that drives its folder's
+/// state through the whole core has an entry of its own, such as `flow/retry`.
 const PARTS: &[(&str, &str)] = &[
     (
         "clients",
-        "workers config AccessRules ConnectionLimits EdgeConfig flow output connection memory EdgeShared context lanes \
-         replies reporting watches intake session commands core requests eviction net turn ClientCore ClientPort accept",
+        "flow connection memory AccessRules ConnectionLimits EdgeConfig EdgeShared context lanes replies watches \
+         session commands core flow/rate_limit flow/retry memory/eviction requests ClientCore ClientPort net",
     ),
     (
         "pipeline",
@@ -42,11 +43,13 @@ fn wrong_parts(path: &str, source: &str) -> Vec<Finding> {
         return Vec::new();
     };
     let Some((_, parts)) = PARTS.iter().find(|(name, _)| *name == own[1]) else { return Vec::new() };
-    let rank = |name: &str| parts.split(' ').position(|part| part == name);
+    let position = |name: &str| parts.split(' ').position(|part| part == name);
+    let rank =
+        |module: &[String]| position(&module[2..module.len().min(4)].join("/")).or(position(&module[2]));
     let imports = cycles::named(&own, source).into_iter().filter(|name| name.len() > 2 && name[1] == own[1]);
     imports
-        .filter(|name| rank(&name[2]).is_none() || rank(&name[2]) > rank(&own[2]))
-        .map(|name| (1, format!("{} is not below {} (PARTS in {})", name[2], own[2], file!())))
+        .filter(|name| rank(name).is_none() || rank(name) > rank(&own))
+        .map(|name| (1, format!("{} is not below {} (PARTS in {})", name[2..].join("::"), own[2], file!())))
         .collect()
 }
 
@@ -124,7 +127,8 @@ fn upward_imports_and_old_paths_are_found() {
         ("src/clients/a.rs", "use crate::{metrics::x, pipeline::{y, z}, peers};", 2),
         ("src/clients/a.rs", "use crate::runtime::lanes; // crate::pipeline", 0),
         ("src/pipeline/a.rs", "crate::storage::TxnLog::open();", 1),
-        ("src/clients/connection/a.rs", "use crate::clients::{output::b, session::c, Unlisted};", 2),
+        ("src/clients/connection/a.rs", "use crate::clients::{flow::b, session::c, Unlisted};", 2),
+        ("src/clients/flow/a.rs", "use super::{b, retry::c};", 1),
         ("src/pipeline/disk/a.rs", "use super::{b, super::{context, Pipeline}};", 1),
         ("src/unlisted/a.rs", "use crate::metrics;", 1),
         ("tests/a.rs", "use zkfast::{clients, edge};", 1),

@@ -31,7 +31,7 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("crates/host/src/check/apache_process.rs", "whether a file is newer than a process"),
     ("src/startup/logger.rs", "dates of lines"),
     ("src/admin/audit.rs", "dates of lines"),
-    ("src/clients/workers/session_log.rs", "dates of lines"),
+    ("src/clients/context/reporting/session_log.rs", "dates of lines"),
     ("src/metrics/registry.rs", "when a backup was taken"),
     ("src/admin/feed.rs", "until when a backup is current"),
     ("crates/tools/src/backup/create.rs", "when a backup was taken"),

@@ -7,10 +7,9 @@ use crate::clients::{
         close::Disconnect,
         outstanding::{Outcome, WaitsFor},
     },
-    context::mode::ServingMode,
+    context::{intake, mode::ServingMode},
     core::Core,
     flow::wait::Wait,
-    intake,
 };
 use bytes::Bytes;
 use zkfast_tree::Answer;

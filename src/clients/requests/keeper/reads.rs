@@ -4,9 +4,8 @@
 //! that was cut short would look complete to the client.
 
 use crate::clients::{
-    connection::{Connection, outstanding::BARRIER_BYTES},
+    connection::{Connection, output::lists, outstanding::BARRIER_BYTES},
     flow::{bounds, gate::Demand, wait::Wait},
-    output::lists,
     requests::{
         batch::{NAMES_MAX, ReplyBudget, TOO_LARGE, require_within},
         demand,

@@ -4,13 +4,16 @@
 //! watch. A watch that does not fit closes only the largest holders of watches. So does a tree that grows
 //! into their memory, because the leader does not obey this server's limit.
 
-use super::{
-    config::REQUEST_BYTES,
-    connection::{CONNECTION_BYTES, Connection, TLS_CONNECTION_BYTES, close::Disconnect},
-    intake,
-    memory::ledger::{FREE_WATCH_BYTES, Holding, SocketMemory},
+use super::ledger::{FREE_WATCH_BYTES, Holding, SocketMemory};
+use crate::{
+    clients::{
+        connection::{CONNECTION_BYTES, Connection, TLS_CONNECTION_BYTES, close::Disconnect},
+        context::{config::REQUEST_BYTES, intake},
+        core::Core,
+    },
+    memory::facts::Charge,
+    runtime::messages::ConnectionId,
 };
-use crate::{clients::core::Core, memory::facts::Charge, runtime::messages::ConnectionId};
 
 /// The table space of this many watches is worth waiting for: only a later review frees it.
 const MANY_WATCHES: usize = 1024;

@@ -6,15 +6,17 @@
 //!
 //! With one client core, no TLS and no reconfiguration there is no accept thread. That core accepts connections itself.
 
-pub(super) mod ports;
+pub(in crate::clients) mod ports;
 
-use super::net::inbox::{Accepted, ClientInbox};
-use super::net::listener::{ACCEPT_PAUSE_MS, AcceptOutcome, ClientAcceptor, NewSocket};
+use super::{
+    inbox::{Accepted, ClientInbox},
+    listener::{ACCEPT_PAUSE_MS, AcceptOutcome, ClientAcceptor, NewSocket},
+};
 use crate::{
     clients::{
         ClientCore, EdgeConfig,
         connection::close::{self, Disconnect, Line},
-        reporting::log_throttle::LogThrottle,
+        context::reporting::log_throttle::LogThrottle,
         session::auth::certified,
     },
     runtime::{clock::Clock, lanes::Doorbell, memory},

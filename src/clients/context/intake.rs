@@ -1,12 +1,10 @@
 //! Counts a connection's requests in the core's load, from their first bytes to their answers (rows R2, R5,
 //! R9).
 
-pub(super) mod rate_limit;
-
+use super::CoreContext;
 use crate::{
     clients::{
         connection::{Connection, Connections, close::Disconnect, outstanding::Waiting},
-        context::CoreContext,
         flow::{bounds, load::Load, scheduler::Scheduler, wait::Wait},
     },
     runtime::messages::ConnectionId,

@@ -11,25 +11,24 @@
 mod waiting;
 
 use super::{
-    EdgeConfig, EdgeShared,
-    connection::{
-        Phase,
-        close::{self, Disconnect, Line},
-    },
-    context::cached_clock::TimeSlice,
-    core::Core,
-    intake,
-    net::{
-        busy_poll::BusyPoller,
-        inbox::{Accepted, ClientInbox},
-        linger::{self, Lingering},
-        listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
-        socket::Socket,
-    },
-    session::auth::certified,
-    workers::Workers,
+    busy_poll::BusyPoller,
+    inbox::{Accepted, ClientInbox},
+    linger::{self, Lingering},
+    listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
+    socket::Socket,
 };
 use crate::{
+    clients::{
+        EdgeConfig, EdgeShared,
+        commands::listings::Listings,
+        connection::{
+            Phase,
+            close::{self, Disconnect, Line},
+        },
+        context::{cached_clock::TimeSlice, intake},
+        core::Core,
+        session::{auth::certified, kerberos::KerberosWorker},
+    },
     metrics::{CoreCounters, activity::TurnMeter},
     runtime::{
         background::BackgroundTasks,
@@ -140,7 +139,9 @@ impl ClientCore {
         let has_kerberos =
             core.context.config.access.logins.as_ref().is_some_and(|logins| logins.acceptor.is_kerberos());
         let tasks = BackgroundTasks::new(core.context.config.clock);
-        core.workers = Workers::start(index, has_kerberos, tasks, bell.doorbell())?;
+        // These threads start before this one is pinned.
+        core.kerberos = has_kerberos.then(|| KerberosWorker::start(index, bell.doorbell())).transpose()?;
+        core.listings = Listings::with_threads(tasks, bell.doorbell());
         Ok(Self {
             reloads: core.context.shared.reloads.clone(),
             core,
@@ -163,7 +164,7 @@ impl ClientCore {
     }
 
     /// From now on this core accepts the connections of `listener`.
-    pub(super) fn listen_on(
+    pub(in crate::clients) fn listen_on(
         &mut self,
         acceptor: ClientAcceptor,
         listener: Arc<TcpListener>,
@@ -332,7 +333,8 @@ impl ClientCore {
             Err(error) => return refuse(Disconnect::FileLimit { limit: &error }),
         };
         let config = &context.config;
-        let unlimited = super::config::ConnectionLimits { per_host: 0, total: 0, by_files: u32::MAX };
+        let unlimited =
+            crate::clients::context::config::ConnectionLimits { per_host: 0, total: 0, by_files: u32::MAX };
         let limits = if local.is_operator { unlimited } else { config.connection_limits };
         if let Err(refused) = context.shared.add_connection(host, limits) {
             return refuse(refused.reason());

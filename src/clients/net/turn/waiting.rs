@@ -82,7 +82,7 @@ impl ClientCore {
         let left_ms =
             self.next_sweep_ms.min(accept_ms).saturating_sub(self.core.context.config.clock.now_ms());
         let limit = limit.min(Duration::from_millis(left_ms)).min(due_ns.map_or(limit, Duration::from_nanos));
-        let must_retry = self.core.workers.listings.has_waiting() || self.core.context.memory.has_waiters();
+        let must_retry = self.core.listings.has_waiting() || self.core.context.memory.has_waiters();
         let limit = if must_retry { limit.min(RETRY) } else { limit };
         self.core.idle();
         self.core.context.counters.activity.go_on(Doing::Asleep);

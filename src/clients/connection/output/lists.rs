@@ -3,16 +3,11 @@
 //! A very long list is encoded one piece per turn, at the view of its request. Placeholders keep the replies' positions in
 //! the output, so later events follow them (W18). The descendants of a large subtree are counted in the same way.
 
-use crate::{
-    clients::{
-        flow::bounds,
-        output::{
-            blocks::{BlockId, BlockSegment, Blocks},
-            cache::{BlockCache, CacheKey},
-        },
-    },
-    runtime::messages::ConnectionId,
+use super::{
+    blocks::{BlockId, BlockSegment, Blocks},
+    cache::{BlockCache, CacheKey},
 };
+use crate::{clients::flow::bounds, runtime::messages::ConnectionId};
 use std::collections::VecDeque;
 use zkfast_config::limits;
 use zkfast_tree::{NodeRef, Reader};

@@ -1,9 +1,9 @@
 //! Buffers for unsent replies and events, and the blocks and child lists that connections share.
 
-pub(super) mod blocks;
-pub(super) mod cache;
-pub(super) mod lists;
-pub(super) mod out_buffer;
+pub(in crate::clients) mod blocks;
+pub(in crate::clients) mod cache;
+pub(in crate::clients) mod lists;
+pub(in crate::clients) mod out_buffer;
 
 /// Bytes of one write to a socket while it is narrowed. Smaller buffers are part of a connection's fixed cost.
 pub(crate) const PIECE_BYTES: usize = 4 << 10;

@@ -1,10 +1,10 @@
 //! Passes the connections that must wait to the scheduler, and retries them at the end of each turn.
 
+use super::{scheduler::NewWait, wait::Wait};
 use crate::clients::{
     connection::{Connection, close::Disconnect},
     context::cached_clock::TimeSlice,
     core::Core,
-    flow::{scheduler::NewWait, wait::Wait},
 };
 
 /// The pieces of early input that one retry handles, as many as a turn reads from a socket.

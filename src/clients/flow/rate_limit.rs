@@ -6,8 +6,9 @@
 //! Pings wait after a delayed request, so the replies must show the client that the server is alive. No request is therefore
 //! delayed for more than 1/6 of its session's timeout, even if the client exceeds its limit that way.
 
+use super::schedule::SECOND_NS;
 use crate::{
-    clients::{connection::Connection, context::CoreContext, flow::schedule::SECOND_NS},
+    clients::{connection::Connection, context::CoreContext},
     metrics::limited::{self, Limited},
 };
 use std::num::NonZeroU32;

@@ -1,6 +1,6 @@
 //! The part of the configuration that the client cores use.
 
-use super::workers::session_log::SessionRecorder;
+use super::reporting::session_log::SessionRecorder;
 use crate::{
     metrics::{MetricsRegistry, environment},
     runtime::{audit::AuditSender, clock::Clock, stage_times::StageTimes},
@@ -59,7 +59,7 @@ const LANE_SLOTS_MIN: usize = 4 * limits::SUBMITS_PER_TURN;
 
 /// The memory of an unanswered request apart from its body: its draft, its transaction, and its entries in
 /// queues.
-pub(super) const REQUEST_BYTES: usize = 1 << 10;
+pub(in crate::clients) const REQUEST_BYTES: usize = 1 << 10;
 
 /// Memory of one client core for requests and replies.
 #[derive(Clone, Copy, Debug)]
@@ -70,7 +70,7 @@ pub struct BufferLimits {
     /// Bytes of output that are kept for reuse after they were sent: cached lists, cached values and freed buffers.
     pub output_bytes: usize,
     /// The whole server's budget.
-    pub(super) budget: MemoryBudget,
+    pub(in crate::clients) budget: MemoryBudget,
 }
 
 impl BufferLimits {
@@ -190,7 +190,7 @@ impl EdgeConfig {
     }
 
     /// Takes the settings that need no restart from `cfg`.
-    pub(super) fn reload(&mut self, cfg: &ZooCfg) {
+    pub(in crate::clients) fn reload(&mut self, cfg: &ZooCfg) {
         let new = Self::new(cfg, self.client_cores, self.busy_polls, self.clock);
         self.outstanding_limit = new.outstanding_limit;
         self.buffers = new.buffers;
@@ -208,7 +208,7 @@ impl EdgeConfig {
     }
 
     /// The longest multiRead of Keeper's form, bytes. It may exceed `jute.maxbuffer`, because reads never reach the log.
-    pub(super) fn keeper_request_bytes(&self, registry: &MetricsRegistry) -> usize {
+    pub(in crate::clients) fn keeper_request_bytes(&self, registry: &MetricsRegistry) -> usize {
         let unused =
             self.buffers.budget.tree_bytes().saturating_sub(registry.memory_facts().pipeline.tree.get());
         // A decoded request takes several times its size.
@@ -219,7 +219,7 @@ impl EdgeConfig {
 
 impl AccessRules {
     /// Whether `list` gives one of `identities` one of the permissions `wanted` (A14).
-    pub(super) fn allows(&self, list: &[Acl<'_>], wanted: Perms, identities: &[Id<'_>]) -> bool {
+    pub(in crate::clients) fn allows(&self, list: &[Acl<'_>], wanted: Perms, identities: &[Id<'_>]) -> bool {
         self.skip_acl
             || acl::allowed(list, wanted, identities)
             || acl::allowed_any_sasl(self.any_sasl_user.as_deref(), list, wanted, identities)
