@@ -1,8 +1,8 @@
 //! One epoll for everything that can wake the pipeline: its bell, listeners, sockets, and the wake-up of the threads
 //! that look up names and read files for the links.
 //!
-//! Sockets are level-triggered: a turn reads a bounded part of each socket, and remaining data is reported again the next time, so
-//! there is no list of half-read sockets that could lose one.
+//! Sockets are level-triggered: a turn reads a bounded part of each socket, and remaining data is reported
+//! again the next time, so there is no list of half-read sockets that could lose one.
 
 use rustix::event::{EventfdFlags, epoll, eventfd};
 use std::{

@@ -58,8 +58,8 @@ impl TurnContext {
         self.now_ms = self.clock.now_ms();
     }
 
-    /// The memory for writes that a paused server has missed, beyond their fixed limit: half of what is still free. It shrinks as
-    /// they or anything else grow, so it cannot take the process to its limit.
+    /// The memory for writes that a paused server has missed, beyond their fixed limit: half of what is still
+    /// free. It shrinks as they or anything else grow, so it cannot take the process to its limit.
     pub(super) fn spare_bytes(&self) -> usize {
         let limit_bytes = self.budget.limit_bytes().unwrap_or(0);
         (limit_bytes.saturating_sub(self.counters.memory.taken_bytes()) / 2) as usize

@@ -118,7 +118,8 @@ impl PauseTimer {
 macro_rules! refusals {
     ($($(#[$doc:meta])* $variant:ident = $code:ident $(, $metric:literal)?;)*) => {
         /// Why a server refuses a write that could succeed at another time, or with other settings. Errors in
-        /// the request itself, such as a wrong version, a missing znode or a missing permission, are not listed.
+        /// the request itself, such as a wrong version, a missing znode or a missing permission, are not
+        /// listed.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub(super) enum WriteRefusal {
             $($(#[$doc])* $(#[doc = concat!("\n\nThe metric `", $metric, "` counts it.")])? $variant,)*

@@ -493,8 +493,8 @@ impl SimulatedLog {
     }
 }
 
-/// R15. Danger: the helper reports the full disk late, so ordinary writes have taken all that they may. The end of
-/// a session is then refused too, and its locks stay. Or ends are accepted beyond the reserved space.
+/// R15. Danger: the helper reports the full disk late, so ordinary writes have taken all that they may. The
+/// end of a session is then refused too, and its locks stay. Or ends are accepted beyond the reserved space.
 #[test]
 fn session_end_fits_after_the_last_ordinary_write() {
     let mut truth = Truth::default();
@@ -519,8 +519,8 @@ fn session_end_fits_after_the_last_ordinary_write() {
     assert!(bytes + BLOCK_BYTES <= WIDE.segment as usize, "{bytes} bytes");
 }
 
-/// R15. Danger: after a start on a full disk no session can end, because the first segment gets its name only with
-/// its first record. The same holds for a moment after each change of segments.
+/// R15. Danger: after a start on a full disk no session can end, because the first segment gets its name only
+/// with its first record. The same holds for a moment after each change of segments.
 #[test]
 fn session_end_fits_into_a_segment_without_a_name() {
     let (mut life, mut truth) = (open(&Image::new(), 0), Truth::default());

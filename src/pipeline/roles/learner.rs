@@ -347,7 +347,8 @@ pub(super) fn refusal_of(store: &ReplicatedStore, write: &Write) -> Option<Error
         // The leader may have changed since the client core took it.
         return node.leader_lacks_keeper_writes().then_some(WriteRefusal::LeaderLacksKeeper.code());
     }
-    // An Apache leader never answers a write that it cannot deserialize. 3.9.7 repeats a zxid, and then commits nothing.
+    // An Apache leader never answers a write that it cannot deserialize. 3.9.7 repeats a zxid, and then
+    // commits nothing.
     let is_answered = node.has_recording_leader() || decode().is_ok_and(|request| !has_null_acl(&request));
     (!is_answered).then_some(ErrorCode::MARSHALLING_ERROR)
 }

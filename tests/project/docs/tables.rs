@@ -242,7 +242,8 @@ fn macro_rows<'a>(source: &'a str, name: &str) -> Vec<&'a str> {
     lines.filter_map(|line| Some(line.strip_suffix(';')?.split_once(" = ")?.1)).collect()
 }
 
-/// Danger: an operator finds a key of `write_pause_ms`, or an error of a write, that the manual does not explain.
+/// Danger: an operator finds a key of `write_pause_ms`, or an error of a write, that the manual does not
+/// explain.
 #[test]
 fn every_pause_and_refusal_of_writes_is_documented() {
     let read = |path| fs::read_to_string(root().join(path)).expect("a source");

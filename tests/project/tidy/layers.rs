@@ -31,8 +31,8 @@ const PARTS: &[(&str, &str)] = &[
     ),
     (
         "pipeline",
-        "fatal options pause context disk memory replication store sessions owners roles peers readiness Pipeline \
-         effects turn standby",
+        "fatal options pause context disk memory replication store sessions owners roles peers readiness \
+         Pipeline effects turn standby",
     ),
 ];
 

@@ -238,8 +238,8 @@ impl CorePort {
         Some(!rests)
     }
 
-    /// Reinstates a core that runs again and has closed its connections. Returns false if it is not evicted, as after a
-    /// duplicate notice.
+    /// Reinstates a core that runs again and has closed its connections. Returns false if it is not evicted,
+    /// as after a duplicate notice.
     pub(super) fn reinstate(&mut self, applied_bytes: u64) -> bool {
         let was_evicted = self.eviction.take().is_some();
         if was_evicted {
