@@ -17,7 +17,7 @@ use zkfast_wire::{Decoder, OpCode, SessionId, request::MultiHeader};
 
 /// One of so many is picked, on average. A pick costs up to a microsecond, as much as a whole read.
 pub const ONE_IN: u32 = 256;
-/// Samples kept per core: enough to estimate a share of 10 % to within 1 percentage point.
+/// Samples kept per core: enough to estimate a fraction of 10 % to within 1 percentage point.
 const PICKS_MAX: usize = 1024;
 /// Bytes of a path that are kept.
 const PATH_BYTES_MAX: usize = 256;

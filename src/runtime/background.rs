@@ -6,7 +6,7 @@ use super::{
 };
 use std::{io, thread::JoinHandle};
 
-/// The scheduler gives it 110 shares; a core has 1024.
+/// The scheduler gives it a weight of 110; a core has 1024.
 pub(crate) const BACKGROUND_NICE: i32 = 10;
 
 /// Starts background tasks, each on its own thread. With a manual clock a task runs synchronously, unless a hang is being
@@ -51,7 +51,7 @@ impl BackgroundTasks {
         }
     }
 
-    /// Starts a low-priority task. With more threads than CPUs it gets 10 % of a core's share, so it progresses without
+    /// Starts a low-priority task. With more threads than CPUs it gets 10 % of a core's time, so it progresses without
     /// noticeably delaying the cores.
     ///
     /// # Errors

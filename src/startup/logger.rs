@@ -184,9 +184,9 @@ impl<W: Write> LineWriter<W> {
             let now = Instant::now();
             match received {
                 Ok(Message::Line(line, origin)) => {
-                    let is_admitted =
-                        origin.is_none_or(|(site, message)| self.repeats.admits(site, &message, now));
-                    if is_admitted {
+                    let is_allowed =
+                        origin.is_none_or(|(site, message)| self.repeats.allows(site, &message, now));
+                    if is_allowed {
                         self.write(&line);
                     }
                     self.write_summaries(now, false);

@@ -1,8 +1,8 @@
 //! `memoryLimit`, and the budgets that follow from it.
 //!
-//! Every large buffer of the pipeline is a share of the limit, between a floor and a ceiling. The tree's
-//! share is fixed by earlier releases. Clients have a pool of buffers, which the server's memory ledger
-//! extends by the memory that is free.
+//! Every large buffer of the pipeline is a fraction of the limit, between a floor and a ceiling. The tree's
+//! share is fixed by earlier releases. Clients have a pool of buffers. The server's `src/memory/` lends them
+//! free memory beyond it, and has the marks at which the server acts.
 
 use crate::{error::ConfigError, host::cgroup, keys::row::KeyReader, limits};
 use std::{fmt, path::Path};
@@ -106,7 +106,7 @@ fn parse_size(text: &str) -> Option<u64> {
     Some((number * (1_u64 << shift) as f64) as u64)
 }
 
-/// The shares of a memory limit. All sizes are bytes.
+/// The parts of a memory limit. All sizes are bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemoryBudget {
     limit: u64,
@@ -121,7 +121,7 @@ impl MemoryBudget {
     #[doc(hidden)]
     pub const CORE_BYTES: usize = 5 << 19;
 
-    /// The shares of a limit of so many bytes.
+    /// The parts of a limit of so many bytes.
     pub const fn of(limit_bytes: u64) -> Self {
         Self { limit: limit_bytes }
     }
@@ -133,53 +133,53 @@ impl MemoryBudget {
     }
 
     #[inline]
-    const fn share(self, divisor: u64, floor_mib: u64, ceiling: usize) -> usize {
-        let share = self.limit / divisor;
-        if share < floor_mib * MIB {
+    const fn fraction(self, divisor: u64, floor_mib: u64, ceiling: usize) -> usize {
+        let bytes = self.limit / divisor;
+        if bytes < floor_mib * MIB {
             (floor_mib * MIB) as usize
-        } else if share > ceiling as u64 {
+        } else if bytes > ceiling as u64 {
             ceiling
         } else {
-            share as usize
+            bytes as usize
         }
     }
 
     /// Output that all client cores together keep for reuse after it was sent.
     #[inline]
     pub const fn connection_buffer_bytes(self) -> usize {
-        self.share(32, 4, 1 << 30)
+        self.fraction(32, 4, 1 << 30)
     }
 
     /// The requests, replies and socket buffers for which there is always room.
     #[doc(hidden)]
     #[inline]
     pub const fn pool_bytes(self) -> usize {
-        self.share(20, 4, 1 << 40)
+        self.fraction(20, 4, 1 << 40)
     }
 
     /// The most cores that a server starts by default. Those beyond two take at most 1/32 of the limit.
     #[doc(hidden)]
     pub const fn default_cores_max(self) -> usize {
-        2 + self.share(32, 0, 1 << 30) / Self::CORE_BYTES
+        2 + self.fraction(32, 0, 1 << 30) / Self::CORE_BYTES
     }
 
     /// Writes of all client cores together that wait for the pipeline.
     #[inline]
     pub const fn request_bytes(self) -> usize {
-        self.share(32, 2, 256 << 20)
+        self.fraction(32, 2, 256 << 20)
     }
 
     /// Transactions that a leader has proposed and not applied, or requests that a learner has forwarded. Full: requests stay in
     /// their lanes. The ceiling takes 130 ms at 500 Mbit/s, which is how long a small write may wait after large ones.
     #[inline]
     pub const fn in_flight_bytes(self) -> usize {
-        self.share(64, 2, limits::FORWARDED_BYTES)
+        self.fraction(64, 2, limits::FORWARDED_BYTES)
     }
 
     /// The queue of one learner at which a leader stops admitting writes.
     #[inline]
     pub const fn link_pause_bytes(self) -> usize {
-        self.share(32, 4, limits::LINK_QUEUE_BYTES / 2)
+        self.fraction(32, 4, limits::LINK_QUEUE_BYTES / 2)
     }
 
     /// The queue at which it admits them again.
@@ -194,32 +194,32 @@ impl MemoryBudget {
     pub const fn link_queue_bytes(self, frame_bytes: u32) -> usize {
         let longest_record = 2 * frame_bytes as usize;
         let needed = self.link_pause_bytes() + self.in_flight_bytes() + 2 * longest_record;
-        let share = 2 * self.link_pause_bytes();
-        if needed > share { needed } else { share }
+        let usual = 2 * self.link_pause_bytes();
+        if needed > usual { needed } else { usual }
     }
 
     /// The newest transactions, which a member keeps for learners that come back.
     #[inline]
     pub const fn history_bytes(self) -> usize {
-        self.share(32, 2, limits::RECENT_RECORD_BYTES)
+        self.fraction(32, 2, limits::RECENT_RECORD_BYTES)
     }
 
     /// Transactions that a learner keeps for its own slow disk.
     #[inline]
     pub const fn unwritten_bytes(self) -> usize {
-        2 * self.share(32, 4, limits::UNWRITTEN_BYTES / 2)
+        2 * self.fraction(32, 4, limits::UNWRITTEN_BYTES / 2)
     }
 
     /// Requests of all learners that a leader has not ordered yet.
     #[inline]
     pub const fn learner_request_bytes(self) -> usize {
-        self.share(8, 24, limits::LEARNERS_REQUEST_BYTES)
+        self.fraction(8, 24, limits::LEARNERS_REQUEST_BYTES)
     }
 
     /// Old versions and applied transactions that are kept for a slow client core or helper thread.
     #[inline]
     pub const fn old_version_bytes(self) -> usize {
-        self.share(16, 8, 256 << 20)
+        self.fraction(16, 8, 256 << 20)
     }
 
     /// The size of the tree at which an observer stops serving. Its limit refuses no write, so the tree can pass its share.
@@ -238,7 +238,7 @@ impl MemoryBudget {
     /// The memory that the tree does not get. It must never rise: a tree that was full under an earlier release has to fit.
     #[inline]
     const fn reserved_bytes(self) -> u64 {
-        let clients = self.share(16, 4, 1 << 30) + self.request_bytes();
+        let clients = self.fraction(16, 4, 1 << 30) + self.request_bytes();
         let replication = 3 * self.in_flight_bytes() + 2 * self.link_pause_bytes();
         16 * MIB + (clients + replication + self.old_version_bytes()) as u64
     }
@@ -279,7 +279,7 @@ impl MemoryBudget {
         self.limit / 100 * 90
     }
 
-    /// Asserts how the shares relate.
+    /// Asserts how the parts relate.
     #[inline]
     const fn check(self) {
         let frame = limits::FRAME_BYTES_DEFAULT as usize;

@@ -74,7 +74,7 @@ pub struct BufferLimits {
 }
 
 impl BufferLimits {
-    /// One core's share. However many cores there are, each can work on two requests of the default
+    /// One core's part. However many cores there are, each can work on two requests of the default
     /// `jute.maxbuffer` while the pool has room.
     pub(crate) fn new(budget: MemoryBudget, client_cores: usize) -> Self {
         Self {
@@ -232,11 +232,11 @@ fn connections_by_files(files: u64, client_cores: usize) -> u32 {
     u32::try_from(files.saturating_sub(reserved).max(1)).unwrap_or(u32::MAX)
 }
 
-/// Unanswered requests that one client core holds: its share of `request_throttle_max_requests` (R8), if the operator
+/// Unanswered requests that one client core holds: its part of `request_throttle_max_requests` (R8), if the operator
 /// set that, and no more than `globalOutstandingLimit` (O40) or its part of the pool.
 fn outstanding_limit(cfg: &ZooCfg, client_cores: usize) -> usize {
-    let share = cfg.protection.requests_max.map_or(usize::MAX, |most| most.div_ceil(client_cores));
-    share.min(cfg.outstanding_limit as usize).min(fitting_requests(cfg.memory_limit.budget(), client_cores))
+    let part = cfg.protection.requests_max.map_or(usize::MAX, |most| most.div_ceil(client_cores));
+    part.min(cfg.outstanding_limit as usize).min(fitting_requests(cfg.memory_limit.budget(), client_cores))
 }
 
 /// The requests that fit into one core's part of the pool.

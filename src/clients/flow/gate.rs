@@ -57,9 +57,9 @@ pub(crate) fn may_take(next: &NextRequest, load: &Load) -> Result<(), Wait> {
     // As with Apache's globalOutstandingLimit, a connection without outstanding requests may always send one
     // (O40).
     let has_outstanding = next.own_requests > 0;
-    let has_share =
+    let is_fair =
         || load.fairness.allows(next.own_requests, next.latency_ns, next.now_ns, next.core_requests_max);
-    let exceeds_braked_share = || next.own_cost + next.frame_bytes > bounds::large_message_bytes();
+    let exceeds_braked_limit = || next.own_cost + next.frame_bytes > bounds::large_message_bytes();
     let is_small = || next.own_cost.max(next.frame_bytes) < bounds::large_message_bytes();
     match () {
         () if !next.has_lane_room => Err(Wait::Lane),
@@ -69,11 +69,11 @@ pub(crate) fn may_take(next: &NextRequest, load: &Load) -> Result<(), Wait> {
         () if next.is_verifying_login => Err(Wait::Login),
         () if next.own_cost >= bounds::connection_request_bytes() => Err(Wait::OwnRequests),
         () if has_outstanding && load.requests() >= next.core_requests_max => Err(Wait::CoreRequests),
-        () if has_outstanding && !has_share() => Err(Wait::FairShare),
+        () if has_outstanding && !is_fair() => Err(Wait::FairShare),
         () if !load.has_write_space(next.is_memory_low) && !is_small() => Err(Wait::WriteBytes),
         () if !next.is_braking => Ok(()),
         () if !load.has_braked_space(next.frame_bytes) && !is_small() => Err(Wait::WriteBytes),
-        () if has_outstanding && exceeds_braked_share() => Err(Wait::WriteBytes),
+        () if has_outstanding && exceeds_braked_limit() => Err(Wait::WriteBytes),
         () => Ok(()),
     }
 }

@@ -1,6 +1,6 @@
 //! Counts what a client core has accepted from its connections and not answered yet (rows R5, R9).
 
-use super::{bounds, fair_share::FairShare, hold::Hold};
+use super::{bounds, fairness::Fairness, hold::Hold};
 
 /// The load of one client core. All sizes are bytes.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct Load {
     reserved_bytes: usize,
     /// The early input of all connections.
     early_bytes: usize,
-    pub(crate) fairness: FairShare,
+    pub(crate) fairness: Fairness,
 }
 
 /// Whether a request is too long for a socket's default receive buffer.

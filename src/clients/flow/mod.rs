@@ -5,7 +5,7 @@
 //! `rate_limit` act on the core's connections.
 
 pub(super) mod bounds;
-pub(super) mod fair_share;
+pub(super) mod fairness;
 pub(super) mod gate;
 pub(super) mod hold;
 pub(super) mod load;

@@ -1,4 +1,4 @@
-//! Measures a client core's connections for the ledger, and closes those that the ledger requires (row R9).
+//! Measures a client core's connections, and closes some if they exceed the grant (row R9).
 //!
 //! The two reasons do not mix. A lack of buffers closes only clients that do not keep up, whatever they
 //! watch. A watch that does not fit closes only the largest holders of watches. So does a tree that grows
@@ -28,6 +28,10 @@ struct Holder {
     stalled_ms: u64,
     /// Its part of `Core::measured`.
     measured: Charge,
+}
+
+fn last_bytes(holders: &[Holder]) -> usize {
+    holders.last().map_or(0, |holder| holder.bytes)
 }
 
 /// The result of measuring all connections.
@@ -137,7 +141,7 @@ impl Core {
             self.evict(&holder, Holding::Buffers);
             evicted.push(holder.id);
         }
-        self.context.memory.set_largest(Holding::Buffers, holders.last().map_or(0, |holder| holder.bytes));
+        self.context.memory.set_largest(Holding::Buffers, last_bytes(&holders));
     }
 
     /// Closes the largest holders of watches until the watches fit.
@@ -150,10 +154,7 @@ impl Core {
         }
         while is_settled
             && self.context.memory.lacks_watch_room()
-            && self
-                .context
-                .memory
-                .is_largest(Holding::Watches, holders.last().map_or(0, |holder| holder.bytes))
+            && self.context.memory.is_largest(Holding::Watches, last_bytes(&holders))
             && let Some(holder) = holders.pop()
         {
             is_settled = self.evict(&holder, Holding::Watches);

@@ -1,7 +1,7 @@
 //! Tests that one client's load, leak or long read does not harm the others.
 
 use super::*;
-use crate::clients::flow::fair_share::{CONTENDED_NS, OWN_REQUESTS, SHARED_NS, WINDOW_MAX, WINDOW_MIN};
+use crate::clients::flow::fairness::{CONTENDED_NS, OWN_REQUESTS, SHARED_NS, WINDOW_MAX, WINDOW_MIN};
 use std::num::NonZeroU32;
 
 const REFUSED: ErrorCode = ErrorCode::QUOTA_EXCEEDED;

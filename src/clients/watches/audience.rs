@@ -96,7 +96,7 @@ impl EventAudience {
 
     /// Whether a connection's watch fires now. The caller adds an event that is left out for
     /// [`Recipients::Current`] to the backlog.
-    pub(super) fn admits(&mut self, table: &WatchTable, slot: u32, recipients: Recipients) -> bool {
+    pub(super) fn includes(&mut self, table: &WatchTable, slot: u32, recipients: Recipients) -> bool {
         match recipients {
             Recipients::Behind(round) => self.standing(slot).cleared_in < round,
             Recipients::Current => {

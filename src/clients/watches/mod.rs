@@ -26,7 +26,7 @@ use zkfast_wire::EventKind;
 /// Index that stands for "none" in chains.
 const NONE: u32 = u32::MAX;
 
-/// The memory of a record, with its share of the indices.
+/// The memory of a record, with its part of the indices.
 const WATCH_BYTES: usize = 32;
 
 /// The same for a path, without its text.
@@ -200,27 +200,27 @@ impl WatchTable {
         self.fire_for(path, kind, interests, notified, |_, _| true);
     }
 
-    /// As [`Self::fire`], for the slots that `admits` accepts. The watches of other slots stay.
+    /// As [`Self::fire`], for the slots that `includes` accepts. The watches of other slots stay.
     fn fire_for(
         &mut self,
         path: &str,
         kind: EventKind,
         interests: &mut impl Interests,
         notified: &mut Vec<u32>,
-        mut admits: impl FnMut(&Self, u32) -> bool,
+        mut includes: impl FnMut(&Self, u32) -> bool,
     ) {
         if self.is_empty() {
             return;
         }
         self.begin_event();
         if let Some(index) = self.find_path(path) {
-            self.fire_path(index, Modes::triggered_by(kind), interests, notified, &mut admits);
+            self.fire_path(index, Modes::triggered_by(kind), interests, notified, &mut includes);
         }
         if self.reaches_ancestors(kind) {
             let hasher = self.hasher.clone();
             for (ancestor, hash) in hasher.ancestors(path) {
                 if let Some(index) = self.find_recursive(ancestor, hash) {
-                    self.fire_path(index, Modes::RECURSIVE, interests, notified, &mut admits);
+                    self.fire_path(index, Modes::RECURSIVE, interests, notified, &mut includes);
                 }
             }
         }
@@ -279,14 +279,14 @@ impl WatchTable {
         concerned: Modes,
         interests: &mut impl Interests,
         notified: &mut Vec<u32>,
-        admits: &mut impl FnMut(&Self, u32) -> bool,
+        includes: &mut impl FnMut(&Self, u32) -> bool,
     ) {
         let consumed = concerned.without(Modes::PERSISTENT.or(Modes::RECURSIVE));
         let mut index = self.firsts[path];
         while index != NONE {
             let Watch { slot, next_of_path, .. } = self.watches[index];
             let modes = self.states[index].modes();
-            if modes.any(concerned) && admits(self, slot) {
+            if modes.any(concerned) && includes(self, slot) {
                 let watcher = &mut self.watchers[slot as usize];
                 if watcher.notified_at != self.event {
                     watcher.notified_at = self.event;

@@ -320,9 +320,9 @@ impl WatchRegistry {
     ) {
         let mut skipped = 0;
         self.table.fire_for(path, kind, interests, &mut self.watchers, |table, slot| {
-            let is_admitted = self.audience.admits(table, slot, recipients);
-            skipped += usize::from(!is_admitted);
-            is_admitted
+            let is_included = self.audience.includes(table, slot, recipients);
+            skipped += usize::from(!is_included);
+            is_included
         });
         self.work += skipped / SKIPS_PER_WORK;
         self.owes_events |= skipped > 0 && matches!(recipients, Recipients::Current);

@@ -79,7 +79,7 @@ pub(super) struct Repeats {
 
 impl Repeats {
     /// Whether the line is to be written. If not, a summary will count it.
-    pub(super) fn admits(&mut self, site: Site, message: &str, now: Instant) -> bool {
+    pub(super) fn allows(&mut self, site: Site, message: &str, now: Instant) -> bool {
         let state = self.sites.entry(site).or_insert(SiteState { full_at: now, summary_at: now });
         let text = fingerprint(site, message);
         let text_full_at = self.texts.get(&text).copied().unwrap_or(now);
@@ -148,8 +148,8 @@ mod tests {
     const SITE: Site = Site { file: "a.rs", line: 1, level: Level::Info };
 
     /// How many of the messages are written.
-    fn admitted(repeats: &mut Repeats, now: Instant, messages: impl Iterator<Item = String>) -> usize {
-        messages.filter(|message| repeats.admits(SITE, message, now)).count()
+    fn allowed(repeats: &mut Repeats, now: Instant, messages: impl Iterator<Item = String>) -> usize {
+        messages.filter(|message| repeats.allows(SITE, message, now)).count()
     }
 
     fn retry(number: u32) -> String {
@@ -160,15 +160,15 @@ mod tests {
     #[test]
     fn retries_are_summed_up_and_hide_nothing_else() {
         let (mut repeats, now) = (Repeats::default(), Instant::now());
-        assert_eq!(admitted(&mut repeats, now, (0..3000).map(retry)), 50);
-        assert!(repeats.admits(SITE, &retry(0).replace("10.0.0.1", "10.0.0.2"), now));
-        assert!(repeats.admits(Site { line: 2, ..SITE }, &retry(0), now));
+        assert_eq!(allowed(&mut repeats, now, (0..3000).map(retry)), 50);
+        assert!(repeats.allows(SITE, &retry(0).replace("10.0.0.1", "10.0.0.2"), now));
+        assert!(repeats.allows(Site { line: 2, ..SITE }, &retry(0), now));
         assert_eq!(repeats.take_summary(now, false), None);
         let due = repeats.due().expect("a summary");
         let summary = format!("Omitted 2950 similar lines in 1 s. The last one: {}", retry(2999));
         assert_eq!(repeats.take_summary(due, false), Some((Level::Info, summary)));
         assert_eq!(repeats.due(), None);
-        assert_eq!(admitted(&mut repeats, now + Duration::from_secs(3600), (0..50).map(retry)), 50);
+        assert_eq!(allowed(&mut repeats, now + Duration::from_secs(3600), (0..50).map(retry)), 50);
     }
 
     /// Danger: a client that retries slowly stays below every limit, or the counts are wrong.
@@ -178,7 +178,7 @@ mod tests {
         let (mut lines, mut counted) = (0, 0);
         for second in 0..3600_u32 {
             let now = start + Duration::from_secs(second.into());
-            if repeats.admits(SITE, &retry(second), now) {
+            if repeats.allows(SITE, &retry(second), now) {
                 (lines, counted) = (lines + 1, counted + 1);
             }
             if let Some((_, summary)) = repeats.take_summary(now, second == 3599) {
@@ -203,7 +203,7 @@ mod tests {
             let (mut repeats, start) = (Repeats::default(), Instant::now());
             for hour in 0..4 {
                 let now = start + Duration::from_secs(hour * 3600);
-                assert_eq!(admitted(&mut repeats, now, (0..1000).map(message)), 1000, "{}", message(0));
+                assert_eq!(allowed(&mut repeats, now, (0..1000).map(message)), 1000, "{}", message(0));
             }
         }
     }
@@ -214,14 +214,14 @@ mod tests {
         let (mut repeats, now) = (Repeats::default(), Instant::now());
         for line in 0..3 {
             let site = Site { line, ..SITE };
-            let written = (0..2500).filter(|number| repeats.admits(site, &format!("user {number}"), now));
+            let written = (0..2500).filter(|number| repeats.allows(site, &format!("user {number}"), now));
             assert_eq!(written.count(), 2000);
         }
         assert_eq!((repeats.texts.len(), repeats.omitted.len()), (TEXTS_MAX, 3));
 
         let mut repeats = Repeats::default();
         let long = (0..20).map(|number| format!("{number} {}", "€".repeat(70_000)));
-        assert_eq!(admitted(&mut repeats, now, long), 10);
+        assert_eq!(allowed(&mut repeats, now, long), 10);
         let (_, summary) = repeats.take_summary(now, true).expect("a summary");
         assert!(summary.len() < LINE_BYTES + 100, "{}", summary.len());
     }

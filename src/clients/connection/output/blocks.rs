@@ -150,7 +150,7 @@ impl Blocks {
     }
 
     /// The memory that is attributed to one user of a block. Unread events count in full, because their number has no bound.
-    pub(crate) fn share_bytes(&self, segment: BlockSegment) -> usize {
+    pub(crate) fn part_bytes(&self, segment: BlockSegment) -> usize {
         let block = &self.blocks[segment.block.0 as usize];
         SEGMENT_BYTES + (block.size / block.users).max(if block.has_events { segment.len() } else { 0 })
     }

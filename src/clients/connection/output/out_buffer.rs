@@ -229,12 +229,12 @@ impl OutBuffer {
         self.tail.capacity()
     }
 
-    /// Its share of the blocks, bytes.
+    /// Its part of the blocks, bytes.
     pub(crate) fn held_bytes(&self, blocks: &Blocks) -> usize {
         self.sealed
             .iter()
             .flat_map(|sealed| &sealed.segments)
-            .map(|segment| blocks.share_bytes(*segment))
+            .map(|segment| blocks.part_bytes(*segment))
             .sum()
     }
 }

@@ -27,14 +27,14 @@ pub(crate) const SHARED_NS: u64 = 10_000_000_000;
 
 /// The window of one client core.
 #[derive(Debug, Default)]
-pub(crate) struct FairShare {
+pub(crate) struct Fairness {
     writes: usize,
     /// The last connection that changed the tree, unless it was another server's.
     last_writer: Option<ConnectionId>,
     shared_until_ns: u64,
 }
 
-impl FairShare {
+impl Fairness {
     pub(crate) fn add_write(&mut self) {
         self.writes += 1;
     }
