@@ -49,9 +49,12 @@ fn hung_disk_counts_as_slow_disk() {
     let mut fixture = Fixture::new(0);
     let time = fixture.stop_time(1000);
     fixture.use_up_the_log();
-    // No thread carries out this log's writes. The records fill both halves of its buffer.
     let log = &mut fixture.alone().owners.log;
-    (1..200).for_each(|zxid| log.append(&Proposals::single(Zxid(zxid), vec![0; 1000].into())));
+    let record = |zxid| Proposals::single(Zxid(zxid), vec![0; 1000].into());
+    // A short write is left to the pipeline's own thread, which this test lacks. So it never ends.
+    log.append(&record(1));
+    log.flush().expect("a disk");
+    (2..200).for_each(|zxid| log.append(&record(zxid)));
     fixture.submissions.push(write(OpCode::SetData)).expect("room");
     assert_eq!(run(&mut fixture, time, 3000), [("slow_disk", 3000)]);
 }
