@@ -37,7 +37,7 @@ pub(crate) struct Moment {
 
 /// What must happen to the readers after a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum ReaderVerdict {
     /// They have room.
     Continue,
     /// No reader is needed, and the optional ones retain too much.
@@ -108,13 +108,13 @@ impl Brake {
         readers: TreeMemory,
         progress: Option<f32>,
         now: Moment,
-    ) -> Verdict {
+    ) -> ReaderVerdict {
         let (taken, least) = (self.measure_growth(readers), least_bytes(size));
         let is_used_up = size.room(Mark::Last) == 0;
         let Some(progress) = progress.filter(|_| size.limit_bytes < u64::MAX) else {
             *self = Self { least_footprint: self.least_footprint, ..Self::default() };
             let is_too_much = is_used_up || taken >= least && size.room(Mark::Full) == 0;
-            return if is_too_much { Verdict::CancelOptional } else { Verdict::Continue };
+            return if is_too_much { ReaderVerdict::CancelOptional } else { ReaderVerdict::Continue };
         };
         let stalled_ms = self.follow(progress, taken, size, now.now_ms);
         let allowance = self.allowed.saturating_sub(taken);
@@ -126,7 +126,11 @@ impl Brake {
         let credit = if self.is_overrun { 0 } else { allowance.max(trickle) };
         self.credit = Some(credit);
         // A tiny credit slows even the writes that retain nothing.
-        if credit > least / DEBT_DIVISOR { Verdict::Continue } else { Verdict::Short { stalled_ms } }
+        if credit > least / DEBT_DIVISOR {
+            ReaderVerdict::Continue
+        } else {
+            ReaderVerdict::Short { stalled_ms }
+        }
     }
 
     /// The growth of the footprint that the readers have caused.

@@ -44,7 +44,7 @@ impl Charge {
 
 /// The state of the memory at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Facts {
+pub(crate) struct MemoryFacts {
     /// The limit, the tree's share and the pool.
     pub(crate) budget: MemoryBudget,
     pub(crate) client_cores: usize,
@@ -81,7 +81,7 @@ impl Fact {
     }
 }
 
-/// Written by the pipeline. Most fields are those of [`Facts`].
+/// Written by the pipeline. Most fields are those of [`MemoryFacts`].
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct PipelineFacts {
@@ -154,14 +154,14 @@ impl SharedFacts {
     }
 
     /// Each thread has its own copy of the `budget`, which it replaces at a reload.
-    pub(crate) fn read(&self, budget: MemoryBudget) -> Facts {
+    pub(crate) fn read(&self, budget: MemoryBudget) -> MemoryFacts {
         let (mut clients, mut lasting_watches) = (Charge::default(), 0);
         for core in &self.cores {
             let charge = core.charge();
             clients = clients.plus(charge);
             lasting_watches += if core.is_freeing.load(SeqCst) { 0 } else { charge.watches as u64 };
         }
-        Facts {
+        MemoryFacts {
             budget,
             client_cores: self.cores.len().saturating_sub(1),
             tree: self.pipeline.tree.get(),

@@ -1,7 +1,7 @@
 //! How much memory the tree, the buffers, the watches and the old versions may have: a pure function of the
-//! [`Facts`]. The tests at the end are worked examples. All sizes are bytes.
+//! [`MemoryFacts`]. The tests at the end are worked examples. All sizes are bytes.
 
-use super::{Mark, facts::Facts};
+use super::{Mark, facts::MemoryFacts};
 use zkfast_config::MemoryBudget;
 use zkfast_mutation::client_core::Limit;
 
@@ -33,7 +33,7 @@ pub(crate) struct Grant {
 }
 
 /// The pool and the marks follow from the budget; see [`super`] for the sum.
-pub(crate) fn grant(facts: &Facts) -> Grant {
+pub(crate) fn grant(facts: &MemoryFacts) -> Grant {
     let budget = MemoryBudget::of(facts.budget.limit_bytes().unwrap_or(ENDLESS_BYTES));
     let (limit, pool) = (budget.limit_bytes().unwrap_or(0), budget.pool_bytes() as u64);
     let below = |mark: Mark, bytes: u64| mark.of(limit).saturating_sub(bytes);
@@ -86,7 +86,7 @@ pub(crate) fn grant(facts: &Facts) -> Grant {
 
 impl Grant {
     /// Asserts the promises that hold for any facts.
-    fn check(&self, facts: &Facts) {
+    fn check(&self, facts: &MemoryFacts) {
         let Some(limit) = facts.budget.limit_bytes() else { return };
         let (share, pool) = (facts.budget.tree_bytes(), facts.budget.pool_bytes() as u64);
         let usable_pool = Limit::ClientMemoryBytes.of(pool as usize) as u64;
@@ -112,9 +112,9 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     /// A limit of 2,000 MiB has a share of 1,500, a pool of 100, and marks at 1,700 and 1,800.
-    fn facts([tree, server, files, watches, input, output, granted_output]: [u64; 7]) -> Facts {
+    fn facts([tree, server, files, watches, input, output, granted_output]: [u64; 7]) -> MemoryFacts {
         let [input, output, watches] = [input, output, watches].map(|mib| (mib * MIB) as usize);
-        Facts {
+        MemoryFacts {
             budget: MemoryBudget::of(2000 * MIB),
             client_cores: 1,
             tree: tree * MIB,
@@ -128,7 +128,7 @@ mod tests {
         }
     }
 
-    fn in_mib(facts: &Facts) -> [u64; 6] {
+    fn in_mib(facts: &MemoryFacts) -> [u64; 6] {
         let Grant { tree, buffers, buffers_max, output, watches, old_versions } = grant(facts);
         [tree, buffers, buffers_max, output, watches, old_versions].map(|bytes| bytes / MIB)
     }
@@ -153,9 +153,9 @@ mod tests {
 
     #[test]
     fn full_memory_stops_the_tree_and_at_last_its_locks() {
-        let full = Facts { is_full: true, ..facts([640, 1750, 0, 0, 0, 0, 0]) };
+        let full = MemoryFacts { is_full: true, ..facts([640, 1750, 0, 0, 0, 0, 0]) };
         assert_eq!(in_mib(&full), [630, 100, 948, 100, 50, 0]);
-        assert_eq!(grant(&Facts { is_used_up: true, ..full }).tree, TREE_BYTES_MIN);
+        assert_eq!(grant(&MemoryFacts { is_used_up: true, ..full }).tree, TREE_BYTES_MIN);
     }
 
     /// Danger: an assertion ends the server; more load raises a limit; or the tree's growth leaves no room
@@ -169,16 +169,16 @@ mod tests {
             let mut before = facts([(); 7].map(|()| random.u64(..=limit / MIB) >> random.u32(..6)));
             (before.budget, before.client_cores) = (budget, random.usize(..16));
             let old = grant(&before);
-            let new = grant(&Facts { server: before.server + random.u64(..limit), ..before });
+            let new = grant(&MemoryFacts { server: before.server + random.u64(..limit), ..before });
             assert!(new.buffers <= old.buffers && new.watches <= old.watches, "{before:?}");
             assert_eq!((new.tree, new.buffers_max), (old.tree, old.buffers_max), "{before:?}");
 
             let clients = Charge { input: 0, output: 0, ..before.clients };
-            let grown = grant(&Facts { tree: old.tree, server: 0, client_cores: 1, clients, ..before });
+            let grown = grant(&MemoryFacts { tree: old.tree, server: 0, client_cores: 1, clients, ..before });
             if before.client_cores == 1 && old.tree > TREE_BYTES_MIN {
                 assert!(grown.watches >= clients.watches as u64 + pool / 2, "{before:?}");
             }
-            assert_eq!(grant(&Facts { budget: MemoryBudget::UNLIMITED, ..before }).tree, u64::MAX);
+            assert_eq!(grant(&MemoryFacts { budget: MemoryBudget::UNLIMITED, ..before }).tree, u64::MAX);
         }
     }
 }

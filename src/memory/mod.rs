@@ -1,6 +1,6 @@
 //! Decides who may use how much of the memory limit (row R9).
 //!
-//! The server's memory is one sum. Each addend is a [fact](facts::Facts) with one writer:
+//! The server's memory is one sum. Each addend is a [fact](facts::MemoryFacts) with one writer:
 //!
 //! ```text
 //! sum = server     the process without the clients' memory: the tree, old versions, gaps, copies of writes

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     memory::{
-        facts::{Facts, SharedFacts},
+        facts::{MemoryFacts, SharedFacts},
         grant::grant,
     },
     metrics::PipelineCounters,
@@ -250,7 +250,7 @@ impl MemoryGuard {
             return log::info!("memory is available again: all writes are accepted");
         }
         let is_own = self.own.lowered.or(self.own.share) == Some(self.limits.tree_limit);
-        let by_watches = grant(&Facts { is_full: false, ..self.facts.read(self.budget) }).tree;
+        let by_watches = grant(&MemoryFacts { is_full: false, ..self.facts.read(self.budget) }).tree;
         if is_own && (by_watches..self.budget.tree_bytes()).contains(&tree_bytes) {
             log::warn!(
                 "the watches and connections of this server take {} MiB of the tree's share. No data is lost. Close the \

@@ -6,7 +6,7 @@
 
 use crate::{
     memory::{
-        brake::{Brake, Moment, Verdict},
+        brake::{Brake, Moment, ReaderVerdict},
         gauge::{Measurement, TreeMemory},
     },
     runtime::messages::Step,
@@ -60,10 +60,10 @@ impl PinnedReaders {
         let retained = tree.pins().map(Pin::retained_bytes).sum();
         let memory = TreeMemory { live: tree.memory_bytes(), retained, gaps: tree.heap_usage().free_bytes };
         let verdict = self.brake.step(size, memory, slowest.map(Pin::progress), now);
-        if verdict == Verdict::Continue || cancel_optional_readers(size, tree) {
+        if verdict == ReaderVerdict::Continue || cancel_optional_readers(size, tree) {
             return;
         }
-        let (Verdict::Short { stalled_ms }, Some(reader)) = (verdict, slowest) else { return };
+        let (ReaderVerdict::Short { stalled_ms }, Some(reader)) = (verdict, slowest) else { return };
         if stalled_ms >= stall_ms_max {
             log::warn!(
                 "cancelling a snapshot of {}: it has made no progress for {stalled_ms} ms, writes wait for it, and {}. No \
