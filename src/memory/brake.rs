@@ -100,8 +100,8 @@ impl Brake {
         self.is_overrun
     }
 
-    /// Follows a measurement. `readers` counts the old versions of each reader, and only the gaps in the heap.
-    /// `progress` is that of the slowest needed reader, from 0 to 1.
+    /// Follows a measurement. `readers` counts the old versions of each reader, and only the gaps in the
+    /// heap. `progress` is that of the slowest needed reader, from 0 to 1.
     pub(crate) fn step(
         &mut self,
         size: Measurement,

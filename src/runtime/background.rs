@@ -51,8 +51,8 @@ impl BackgroundTasks {
         }
     }
 
-    /// Starts a low-priority task. With more threads than CPUs it gets 10 % of a core's time, so it progresses without
-    /// noticeably delaying the cores.
+    /// Starts a low-priority task. With more threads than CPUs it gets 10 % of a core's time, so it
+    /// progresses without noticeably delaying the cores.
     ///
     /// # Errors
     /// As [`Self::start`].

@@ -232,8 +232,8 @@ fn connections_by_files(files: u64, client_cores: usize) -> u32 {
     u32::try_from(files.saturating_sub(reserved).max(1)).unwrap_or(u32::MAX)
 }
 
-/// Unanswered requests that one client core holds: its part of `request_throttle_max_requests` (R8), if the operator
-/// set that, and no more than `globalOutstandingLimit` (O40) or its part of the pool.
+/// Unanswered requests that one client core holds: its part of `request_throttle_max_requests` (R8), if the
+/// operator set that, and no more than `globalOutstandingLimit` (O40) or its part of the pool.
 fn outstanding_limit(cfg: &ZooCfg, client_cores: usize) -> usize {
     let part = cfg.protection.requests_max.map_or(usize::MAX, |most| most.div_ceil(client_cores));
     part.min(cfg.outstanding_limit as usize).min(fitting_requests(cfg.memory_limit.budget(), client_cores))

@@ -165,7 +165,8 @@ impl Compactor {
         }
     }
 
-    /// Does a turn's part of the run, if there is one. Returns whether there was progress, and whether a pass has ended.
+    /// Does a turn's part of the run, if there is one. Returns whether there was progress, and whether a pass
+    /// has ended.
     pub(in crate::pipeline) fn step(
         &mut self,
         tree: &mut Tree,

@@ -23,8 +23,8 @@ const LAYERS: &[(&str, &[&str])] = &[
 const TOOL_USERS: [&str; 3] = ["src/main.rs", "src/startup/command.rs", "src/compat/"];
 
 /// The parts of each event loop, lowest first: state lies below the logic that drives it. A part imports only
-/// earlier parts. Types that are imported from the loop's root are listed too. A file that drives its folder's
-/// state through the whole core has an entry of its own, such as `flow/retry`.
+/// earlier parts. Types that are imported from the loop's root are listed too. A file that drives its
+/// folder's state through the whole core has an entry of its own, such as `flow/retry`.
 const PARTS: &[(&str, &str)] = &[
     (
         "clients",
