@@ -162,11 +162,11 @@ impl MemoryGauge {
                 ..Default::default()
             });
         }
-        let size = self.judge(size, now_ms);
 
         // Memory that the clients have just freed may not be back with the kernel yet.
         let client_bytes = (clients.total() as u64).saturating_sub(facts.socket_bytes());
         let client_bytes = std::mem::replace(&mut self.client_bytes, client_bytes).max(client_bytes);
+        let size = self.judge(size, now_ms);
         facts.pipeline.server.set((process_bytes + reserve).saturating_sub(client_bytes));
         facts.pipeline.is_full.store(self.is_full, Relaxed);
         facts.pipeline.is_used_up.store(size.room(Mark::Last) == 0, Relaxed);
@@ -190,9 +190,11 @@ impl MemoryGauge {
         if is_full && !self.is_full {
             log::warn!(
                 "{} and cannot free more: with a reserve of {} MiB for buffers, the tree counts as full. No data is \
-                 lost. Delete znodes, restart this server, or raise that limit",
+                 lost. Clients hold {} MiB; if that is much, look for unread replies or leaked watches. Otherwise delete \
+                 znodes, restart this server, or raise that limit",
                 size.describe(),
-                size.reserved_bytes >> 20
+                size.reserved_bytes >> 20,
+                self.client_bytes >> 20
             );
         }
         self.is_full = is_full;

@@ -70,7 +70,7 @@ pub(super) struct Balance {
     /// By how much output that cannot wait, such as events, exceeds its grant.
     pub(super) overdraft: isize,
     pub(super) watch_room: isize,
-    /// Whether writes are refused for a full memory, while output has borrowed some of it.
+    /// Whether output has borrowed memory, and the tree is less than half a pool away from a full memory.
     pub(super) blocks_growth: bool,
     pub(super) shortfall: Shortfall,
     /// Whether writes may soon be slowed for a snapshot.
@@ -128,13 +128,15 @@ impl Ledger {
         let room = |granted: u64, bytes: usize| granted as isize - bytes as isize;
         let free = room(grant.buffers, charge.input + charge.output);
         let pool = grant.buffers.min(budget.pool_bytes() as u64);
+        let watch_room = room(grant.watches, charge.watches);
         Balance {
             grant,
             free,
             reply_room: free.max(room(pool, charge.output)),
             overdraft: -room(grant.output, charge.output),
-            watch_room: room(grant.watches, charge.watches),
-            blocks_growth: facts.is_full && room(pool, charge.output) < 0 && grant.old_versions == 0,
+            watch_room,
+            // The limit of the watches is half a pool beyond a full memory.
+            blocks_growth: room(pool, charge.output) < 0 && watch_room < pool as isize,
             shortfall: self.shortfall(),
             is_braking: self.is_braking(),
         }

@@ -17,7 +17,6 @@ use crate::{
         grant::grant,
     },
 };
-use std::sync::atomic::Ordering::Relaxed;
 use zkfast_config::MemoryBudget;
 
 const MIB: u64 = 1 << 20;
@@ -178,17 +177,17 @@ fn input_cannot_take_the_pool_from_replies() {
     assert_eq!(story.data(reader, "/large").len(), 900_000);
 }
 
-/// Danger: a client that never reads keeps the memory for lack of which writes are refused. Or it is closed
+/// Danger: a client that never reads keeps its memory until writes are refused. Or it is closed
 /// for other programs' memory, while it still reads, or for a pause of a few seconds.
 #[test]
 fn borrowed_memory_is_taken_back_only_from_stalled_clients() {
     let mut story = full_server();
     let ids = fetchers(&mut story, 12);
     facts(&story).container.files.set(60 * MIB);
-    facts(&story).pipeline.is_full.store(true, Relaxed);
     assert_eq!(story.review_after(10_000), []);
     ids.iter().for_each(|id| _ = story.take_piece(*id, 1000, &mut Vec::new()));
-    facts(&story).pipeline.server.set(56 * MIB);
+    // The memory is 89 % full, so no write is refused yet.
+    facts(&story).pipeline.server.set(45 * MIB + MIB / 2);
     assert_eq!(story.review_after(5000), []);
     ids[1..].iter().for_each(|id| _ = story.take_piece(*id, 1000, &mut Vec::new()));
     assert_eq!(story.review_after(5000), [ids[0]]);
