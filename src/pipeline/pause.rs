@@ -4,12 +4,19 @@
 //! forwarded requests, and keep their order. Writes in flight still commit, and the client cores still answer
 //! reads. `Pipeline::pause` in `turn.rs` asks the owner of each condition, and returns the first that holds.
 //!
-//! The work itself also takes time, which is not listed: a write in flight waits for the disks and the
-//! network, and a turn takes a bounded number of requests. `src/clients/flow/wait.rs` lists why a write waits
-//! before it enters its lane.
+//! Writes also stand still if those in flight do not commit, before any queue is full. After [`STALL_MS`],
+//! that time counts as `SlowDisk`, `SlowQuorum` or `ForwardedWrites` too.
+//!
+//! The work itself also takes time, which is not listed: a turn takes a bounded number of requests, and a
+//! member that changes its role first writes its epoch, truncates its log or installs a snapshot.
+//! `src/clients/flow/wait.rs` lists why a write waits before it enters its lane.
 
 use crate::metrics::PipelineCounters;
-use zkfast_wire::ErrorCode;
+use zkfast_wire::{ErrorCode, Zxid};
+
+/// Writes in flight count as paused once none has committed for so many milliseconds. A commit across a
+/// continent takes less.
+const STALL_MS: u64 = 200;
 
 macro_rules! pauses {
     ($($(#[$doc:meta])* $variant:ident = $name:literal;)*) => {
@@ -30,7 +37,7 @@ pauses! {
     // The disk of this server's log.
 
     /// The disk is slow or hangs. On a standalone server, the log's buffer is full, or the writes in flight
-    /// have reached their limit. A member has its limit of unwritten records. Ends with a flush.
+    /// have reached their limit. A member has reached its limit of unwritten records. Ends with a flush.
     SlowDisk = "slow_disk";
     /// The same, but the records wait for free space. Ends when there is some.
     FullDisk = "full_disk";
@@ -40,13 +47,13 @@ pauses! {
 
     // The other servers.
 
-    /// A leader has its limit of uncommitted writes, in number or in bytes. Ends when a quorum has
+    /// A leader has reached its limit of uncommitted writes, in number or in bytes. Ends when a quorum has
     /// acknowledged some.
     SlowQuorum = "slow_quorum";
     /// A leader's send queue for a follower is long. Ends when that queue has shrunk, the link has stalled
     /// for 100 ms, or the quorum has been idle for 1 s.
     SlowFollower = "slow_follower";
-    /// A learner has its limit of forwarded requests, in number or in bytes. Ends when the leader has
+    /// A learner has reached its limit of forwarded requests, in number or in bytes. Ends when the leader has
     /// committed some.
     ForwardedWrites = "forwarded_writes";
     /// Clients wait for the next leader. Or this leader is ending its epoch: for a handover, a reconfig or a
@@ -99,9 +106,23 @@ pauses! {
 pub(super) struct PauseTimer {
     /// The pause for which requests waited in the last turn, and that turn's time in milliseconds.
     running: Option<(Pause, u64)>,
+    /// The last applied transaction and the number of requests in flight, at the last turn.
+    progress: (Zxid, usize),
+    /// When a request in flight last completed, or none was in flight, in milliseconds.
+    progress_ms: u64,
 }
 
 impl PauseTimer {
+    /// Call it once a turn. Returns whether the requests in flight have stalled.
+    #[inline]
+    pub(super) fn is_stalled(&mut self, applied: Zxid, in_flight: usize, now_ms: u64) -> bool {
+        let (last_applied, last_in_flight) = std::mem::replace(&mut self.progress, (applied, in_flight));
+        if applied != last_applied || in_flight < last_in_flight || last_in_flight == 0 {
+            self.progress_ms = now_ms;
+        }
+        now_ms - self.progress_ms >= STALL_MS
+    }
+
     /// Call it once a turn, with the pause for which requests wait now. The time since the last turn counts
     /// for that turn's pause, so a long pause shows while it lasts.
     #[inline]
@@ -174,6 +195,12 @@ refusals! {
     /// The parent of a sequential znode has used up its counter (`crates/tree/src/sequence_limit.rs`).
     #[expect(dead_code, reason = "the tree decides it")]
     UsedUpCounter = BAD_ARGUMENTS;
+    /// The write creates a TTL znode, and `extendedTypesEnabled` is off (`crates/tree/src/draft.rs`).
+    #[expect(dead_code, reason = "the tree decides it")]
+    TtlDisabled = UNIMPLEMENTED;
+    /// The write is one of ClickHouse Keeper's, which this server does not offer to the client.
+    #[expect(dead_code, reason = "a client core decides it")]
+    KeeperWritesOff = UNIMPLEMENTED;
     /// The write has waited in its client core for longer than `throttled_op_wait_time`.
     #[expect(dead_code, reason = "a client core decides it")]
     Throttled = THROTTLED_OP, "throttled_ops";

@@ -390,11 +390,15 @@ impl<F: LogDisk> Pipeline<F> {
         self.pause().is_some()
     }
 
-    /// Counts the time of a pause, but only while requests wait for its end.
+    /// Counts the time of a pause while requests wait for its end, and the time of a stall.
     #[inline]
     fn time_pause(&mut self, pause: Option<Pause>) {
-        let (pause, context) = (pause.filter(|_| self.has_paused_requests()), &self.owners.context);
-        self.schedule.pause_timer.note(pause, &context.counters, context.now_ms);
+        let Owners { context, store, .. } = &self.owners;
+        let pause = pause.filter(|_| self.has_paused_requests());
+        let (timer, in_flight) = (&mut self.schedule.pause_timer, self.role.in_flight_count(store));
+        let is_stalled = timer.is_stalled(store.state.last_applied(), in_flight, context.now_ms);
+        let pause = pause.or_else(|| is_stalled.then(|| self.role.commit_pause(&self.owners)));
+        timer.note(pause, &context.counters, context.now_ms);
     }
 
     /// Whether any request waits for the end of a pause.

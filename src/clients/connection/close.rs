@@ -62,7 +62,7 @@ macro_rules! disconnects {
 disconnects! {
     // The client ends it.
 
-    /// The client has closed or reset its socket. Its session lives on until it expires.
+    /// The client has closed or reset its socket. Unless it has sent closeSession, its session lives on.
     ClientClosed = "client_closed", Trace, [], "{client} has closed its connection.";
     /// The client has sent closeSession, and gets the reply (C24).
     CloseSession = "close_session", Trace, [], "Closing {client}: it has closed its session.";

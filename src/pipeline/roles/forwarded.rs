@@ -51,8 +51,12 @@ impl Forwarded {
 
     /// Whether as much is under way as may be.
     pub(super) fn is_full(&self, bytes_max: usize) -> bool {
-        let count = self.requests.len() + self.syncs.len();
+        let count = self.len();
         count >= limits::FORWARDED_REQUESTS || self.request_bytes + count * ENTRY_BYTES >= bytes_max
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.requests.len() + self.syncs.len()
     }
 
     /// Whether no request or sync waits for the leader.

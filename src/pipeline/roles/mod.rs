@@ -36,6 +36,7 @@ use super::{
         requests::LaterAnswer,
         served_clients::{ServedClients, send_readers},
     },
+    store::ReplicatedStore,
 };
 use crate::runtime::delivery::Delivery;
 use leader::LeaderRole;
@@ -83,13 +84,12 @@ impl ServingRole {
     /// The pause that the role requires.
     #[inline]
     pub(super) fn pause<F: LogDisk>(&self, owners: &Owners<F>) -> Option<Pause> {
-        let Owners { context, log, store, .. } = owners;
+        let Owners { context, store, .. } = owners;
         match self {
             Self::Leader(_) => {
                 let pending = store.state.pending_count();
                 if pending >= limits::PENDING_TRANSACTIONS || store.admission.is_full() {
-                    // A standalone server commits with its own disk alone.
-                    return Some(if context.is_member() { Pause::SlowQuorum } else { log.disk_pause() });
+                    return Some(self.commit_pause(owners));
                 }
                 store.admission.pause().or_else(|| match store.replication.node().next_zxid() {
                     Some(_) => None,
@@ -102,6 +102,25 @@ impl ServingRole {
             }
             Self::Suspended(_) => Some(Pause::LeaderChange),
             Self::ReadOnly | Self::Idle => None,
+        }
+    }
+
+    /// The pause while the requests in flight do not commit.
+    pub(super) fn commit_pause<F: LogDisk>(&self, owners: &Owners<F>) -> Pause {
+        match (self.is_leader(), owners.context.is_member()) {
+            (true, true) => Pause::SlowQuorum,
+            (true, false) => owners.log.disk_pause(),
+            (false, _) => Pause::ForwardedWrites,
+        }
+    }
+
+    /// The requests that this role has ordered or forwarded, and that await their commit.
+    #[inline]
+    pub(super) fn in_flight_count(&self, store: &ReplicatedStore) -> usize {
+        match self {
+            Self::Leader(_) => store.state.pending_count(),
+            Self::Learner(learner) => learner.forwarded.len(),
+            Self::Suspended(_) | Self::ReadOnly | Self::Idle => 0,
         }
     }
 

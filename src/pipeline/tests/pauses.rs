@@ -37,10 +37,8 @@ fn pause_counts_only_while_a_request_waits_for_it() {
     assert!(fixture.pipeline.is_paused());
     fixture.submissions.push(write(OpCode::SetData)).expect("room");
     assert_eq!(run(&mut fixture, time, 300), [("log_preallocation", 300)]);
-    assert_eq!(
-        run(&mut fixture, time, 2 * RESERVE_TIMEOUT_MS),
-        [("log_preallocation", RESERVE_TIMEOUT_MS - 800)]
-    );
+    let left_ms = RESERVE_TIMEOUT_MS - 800;
+    assert_eq!(run(&mut fixture, time, left_ms + 100), [("log_preallocation", left_ms)]);
 }
 
 /// Danger: a hung disk shows under another key, or not before it responds again.
@@ -85,4 +83,16 @@ fn forwarded_write_counts_during_a_leader_change() {
     assert!(!fixture.take_deliveries().iter().any(|delivery| matches!(delivery, Delivery::Failed { .. })));
     fixture.pipeline.carry_out(Effect::Suspend);
     assert_eq!(run(&mut fixture, time, 100), [("leader_change", 100)]);
+}
+
+/// Danger: ordinary small writes fill no queue, so no key grows while all of them stand still.
+#[test]
+fn single_write_that_does_not_commit_counts_after_a_moment() {
+    let mut fixture = Fixture::new(1);
+    let time = fixture.stop_time(1000);
+    fixture.follow();
+    assert_eq!(run(&mut fixture, time, 500), []);
+    fixture.pipeline.submit(0, write(OpCode::CloseSession));
+    assert_eq!(run(&mut fixture, time, 200), []);
+    assert_eq!(run(&mut fixture, time, 300), [("forwarded_writes", 300)]);
 }
