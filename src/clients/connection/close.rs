@@ -38,6 +38,10 @@ macro_rules! disconnects {
             /// The names in the metric `client_disconnects`, in the order of the variants.
             pub(crate) const NAMES: &'static [&'static str] = &[$($name),*];
 
+            pub(crate) const fn name(self) -> &'static str {
+                Self::NAMES[self.row().0]
+            }
+
             /// The index in `NAMES`, the log level and the further counters.
             const fn row(self) -> (usize, Level, &'static [Tally]) {
                 enum Index {
@@ -157,7 +161,7 @@ disconnects! {
 
     // A request is refused.
 
-    /// A request's header, an auth packet, a SASL packet or an `stmk` cannot be read.
+    /// A frame's length, a request's header, an auth packet, a SASL packet or an `stmk` cannot be read.
     Malformed { what: Detail<'a> } = "malformed", Warn, [Dropped], "Closing {client}: {what}.";
     /// The operation is not available to clients (C25). A warning has named it when it arrived.
     UnknownOperation = "unknown_operation", Debug, [Dropped],

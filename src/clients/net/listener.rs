@@ -17,6 +17,7 @@ use rustix::{
     net::{SocketFlags, acceptfrom_with, sockopt::set_tcp_nodelay},
 };
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr, TcpListener},
     os::fd::OwnedFd,
     sync::Arc,
@@ -49,7 +50,8 @@ pub struct ClientAcceptor {
     pub(crate) config: EdgeConfig,
     pub(crate) shared: Arc<EdgeShared>,
     pub(crate) counters: Arc<CoreCounters>,
-    refusals: LogThrottle,
+    /// By the name of the reason, so that one limit does not hide another.
+    refusals: BTreeMap<&'static str, LogThrottle>,
     errors: LogThrottle,
     reloads: Reloads,
     /// Whether the receive buffer of a listener was ever changed.
@@ -65,7 +67,7 @@ impl ClientAcceptor {
             reloads: shared.reloads.clone(),
             shared,
             counters,
-            refusals: LogThrottle::default(),
+            refusals: BTreeMap::new(),
             errors: LogThrottle::default(),
             has_capped: false,
         }
@@ -88,6 +90,7 @@ impl ClientAcceptor {
                 return AcceptOutcome::Failed;
             }
         };
+        // The kernel returns an IP address for every TCP connection.
         let Some(Ok(peer)) = address.map(SocketAddr::try_from) else { return AcceptOutcome::Gone };
         let host = peer.ip().to_canonical();
         if let Some(live) = self.reloads.take() {
@@ -126,7 +129,8 @@ impl ClientAcceptor {
         reason: Disconnect<'_>,
         now_ms: u64,
     ) -> AcceptOutcome {
-        close::refuse(&self.counters, peer, reason, Line::Throttled(self.refusals.allow(now_ms)));
+        let line = Line::Throttled(self.refusals.entry(reason.name()).or_default().allow(now_ms));
+        close::refuse(&self.counters, peer, reason, line);
         // If it fails the connection closes in the ordinary way.
         let _ = socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO));
         AcceptOutcome::Gone

@@ -148,7 +148,11 @@ impl Core {
     /// R1: closes without a reply, as Apache does, but logs the client and the request. Consumes all `bytes`.
     fn refuse_frame(&mut self, connection: &mut Connection, bytes: &[u8], error: FrameTooLong) -> Consumed {
         let request = format!("{error}{}", describe(&bytes[frame::LENGTH_BYTES..]));
-        self.context.close(connection, Disconnect::Oversized { request: &request });
+        let reason = match error.length {
+            ..0 => Disconnect::Malformed { what: &request },
+            0.. => Disconnect::Oversized { request: &request },
+        };
+        self.context.close(connection, reason);
         (bytes.len(), Ok(()))
     }
 }

@@ -1,9 +1,11 @@
 //! The metric `client_disconnects`, and its table in the manual.
 
+use socket2::{Domain, Socket, Type};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     io::{Read, Write},
+    net::SocketAddr,
 };
 use support::{Client, Handshake, Kind, Server, Settings, await_that, client};
 
@@ -56,11 +58,14 @@ fn each_close_counts_once_under_its_reason() {
     let mut oversized = server.client(10_000);
     assert!(oversized.try_create(&"/a".repeat(1 << 20)).is_none());
     assert_counted("oversized");
+    let negative = server.client(10_000);
+    negative.stream().write_all(&(-5_i32).to_be_bytes()).expect("it is sent");
+    assert_counted("malformed");
 
     let metric = |name: &str| server.monitor(&format!("zk_{name}")).expect("a metric");
     let groups =
         ["connection_drop_count", "unsuccessful_handshake", "auth_failed_count", "connection_rejected"];
-    assert_eq!(groups.map(metric), ["5", "2", "1", "0"]);
+    assert_eq!(groups.map(metric), ["6", "2", "1", "0"]);
 }
 
 /// Danger: the accept thread has counters of its own, and the metric omits them.
@@ -112,4 +117,19 @@ fn manual_explains_every_reason() {
         let listed: BTreeSet<_> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
         assert_eq!(listed, by_key(&server, metric).keys().map(String::as_str).collect(), "{heading}");
     }
+}
+
+/// Danger: the log lines about one limit suppress the first line about another.
+#[test]
+fn each_limit_that_refuses_a_connection_is_logged() {
+    let server = Server::fresh(Kind::Zkfast, &Settings::with(&["maxClientCnxns=1", "maxCnxns=2"]));
+    let connect_from = |host: u8| {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+        socket.bind(&SocketAddr::from(([127, 0, 0, host], 0)).into()).expect("a loopback address");
+        // A refused connection may be reset before this call returns.
+        let _ = socket.connect(&server.address.into());
+        socket
+    };
+    let _sockets = [2, 2, 3, 4].map(connect_from);
+    server.await_log(&["Refusing", "the limit is maxCnxns"]);
 }
