@@ -21,7 +21,7 @@ use zkfast_config::MemoryBudget;
 /// Without room, a reader's progress still earns one part in this many of the limit.
 const LEAST_DIVISOR: u64 = 32;
 
-/// Writes that have overdrawn their credit pay for at most one part in this many of the reader's work.
+/// After writes have overdrawn their credit, the reader needs at most 1/8 of its work to earn new credit.
 const DEBT_DIVISOR: u64 = 8;
 
 /// Bytes per second: about 250 small writes or new sessions. It takes 4 MiB in a minute.
@@ -125,7 +125,7 @@ impl Brake {
         self.is_overrun = is_used_up && taken > least;
         let credit = if self.is_overrun { 0 } else { allowance.max(trickle) };
         self.credit = Some(credit);
-        // A tiny credit slows even the writes that retain nothing.
+        // A tiny credit counts as short: it slows all writes, even those that create no old version.
         if credit > least / DEBT_DIVISOR {
             ReaderVerdict::Continue
         } else {

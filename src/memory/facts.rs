@@ -52,11 +52,11 @@ pub(crate) struct MemoryFacts {
     pub(crate) tree: u64,
     /// The process without the clients' memory at the last measurement, plus a reserve for copies of writes.
     pub(crate) server: u64,
-    /// The server's files on a tmpfs, as far as its container has no room for them beside the limit.
+    /// The server's files on a tmpfs. If the container is larger than the limit, only the excess counts.
     pub(crate) files: u64,
     /// The charge of all client cores.
     pub(crate) clients: Charge,
-    /// The watches of the cores that are not freeing those of a closed connection.
+    /// `clients.watches`, without the cores that are still freeing a closed connection's watches.
     pub(crate) lasting_watches: u64,
     /// [`Grant::output`](super::grant::Grant::output) of the last grant.
     pub(crate) granted_output: u64,

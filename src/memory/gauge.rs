@@ -106,7 +106,7 @@ pub(crate) struct MemoryGauge {
     client_bytes: u64,
     /// The steady part of the process beside the tree and its old versions, and the time of that measurement.
     overhead: Option<(u64, u64)>,
-    /// The most old versions of the last second, and until when their gaps count as old versions.
+    /// The peak of the retained bytes, and when it expires. Until then, gaps count as old versions.
     recently_retained: (u64, u64),
 }
 
@@ -120,7 +120,7 @@ impl MemoryGauge {
         self.process.as_ref().map_or(0, ProcessSize::resident_bytes)
     }
 
-    /// Whether the process itself is about to be killed. That takes writes that ignore its limit.
+    /// Whether the process itself is about to be killed. This happens if the leader lets the tree outgrow it.
     pub(crate) const fn is_exhausted(&self) -> bool {
         self.last.bytes - self.last.outside_bytes > Mark::Last.of(self.last.limit_bytes)
     }

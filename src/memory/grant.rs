@@ -32,7 +32,9 @@ pub(crate) struct Grant {
     pub(crate) old_versions: u64,
 }
 
-/// The pool and the marks follow from the budget; see [`super`] for the sum.
+/// See [`super`] for the sum and the marks. [`MemoryBudget`] has the other sizes: the pool is 1/20 of the
+/// limit and at least 4 MiB, the tree's share is 3/4 of a limit of about 2 GiB or more, and a core takes 2.5
+/// MiB.
 pub(crate) fn grant(facts: &MemoryFacts) -> Grant {
     let budget = MemoryBudget::of(facts.budget.limit_bytes().unwrap_or(ENDLESS_BYTES));
     let (limit, pool) = (budget.limit_bytes().unwrap_or(0), budget.pool_bytes() as u64);
@@ -46,8 +48,9 @@ pub(crate) fn grant(facts: &MemoryFacts) -> Grant {
     let server_min = base + facts.tree;
     let server = facts.server.max(server_min);
 
-    // Buffers always have the pool. They borrow until one more pool is left below their mark, because only
-    // their clients can free them, and the tree, the watches and a snapshot must not run out meanwhile.
+    // Buffers always have the pool, and may borrow more. Only their clients can free them, so they stop one
+    // pool below their mark. That gap is for the tree, the watches and a snapshot. `Limit::of` changes the
+    // value only in simulators.
     let buffers_beside = |bytes: u64| {
         Limit::ClientMemoryBytes.of(below(Mark::Borrow, bytes.saturating_add(pool)).max(pool) as usize) as u64
     };
@@ -57,8 +60,8 @@ pub(crate) fn grant(facts: &MemoryFacts) -> Grant {
     let output_room = buffers_beside(server + watches).checked_sub(input + output);
     let granted_output = output_room.map_or(facts.granted_output.min(output), |room| output + room);
 
-    // Watches always have half a pool. They may go that much further than the tree, whose growth would
-    // otherwise leave no room for the watch of a lock.
+    // Watches always have half a pool, and their limit is half a pool beyond the mark `Full`. The tree stops
+    // at that mark, so its growth always leaves room for the watch of a lock.
     let watches_min = pool / 2;
 
     // The tree lends watches the part of its share for which they have no other room.
@@ -66,7 +69,7 @@ pub(crate) fn grant(facts: &MemoryFacts) -> Grant {
     let beside_watches = budget.tree_bytes().saturating_sub(watches.saturating_sub(beside_share));
     let by_gauge = match (facts.is_full, facts.is_used_up) {
         (false, _) => u64::MAX,
-        // Just below its size, which leaves the room for locks.
+        // A limit just below the tree's size refuses growth. Locks may exceed a limit by 1/32, so they fit.
         (true, false) => facts.tree / 64 * 63,
         (true, true) => 0,
     };

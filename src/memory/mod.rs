@@ -10,8 +10,9 @@
 //! ```
 //!
 //! [`grant::grant`] compares that sum with the [marks](Mark), and returns a limit for each user of memory.
-//! The [gauge] measures the process, and the [brake] turns the room for old versions into a credit for
-//! writes. The client cores and the pipeline act on the results. This module imports neither of them.
+//! Files count only where they delay or refuse something, and never close a connection. The [gauge] measures
+//! the process, and the [brake] turns the room for old versions into a credit for writes. The client cores
+//! and the pipeline act on the results. This module imports neither of them.
 //!
 //! The promises, in the order in which a growing sum costs something:
 //!

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | The process beside the tree has grown by more than the slack. | once a second, unless memory is short |
 //! | Memory is short: the process has reached the mark `Return`. | for 5 % of the time |
-//! | The tree has lost 1/8 of its size, and that is freed. | twice, because readers may still hold some |
+//! | The tree has lost 1/8 of its size, and that is freed. | twice: a reader may delay a part of it |
 //! | The writes have stopped for 1 s. | once for each 16 MiB of writes |
 //! | A pass of [compaction](super::compaction) has ended. | |
 //!
@@ -169,7 +169,7 @@ impl Reclaimer {
             self.begin_pass(context, tree, applied_bytes);
         }
 
-        // `applied_bytes` counts each record twice.
+        // `applied_bytes` counts each write twice: as a record, and as the old version that it leaves.
         let moment = Moment { now_ms, written_bytes: applied_bytes / 2 };
         self.readers.step(size, tree, context.sync_limit_ms, moment);
         let portion = size.limit_bytes / 128;

@@ -300,8 +300,8 @@ impl<F: LogDisk> Orderer<'_, F> {
         let LearnerRequest { link, ref request, is_left, is_shed, record } = *queued;
         let session = request.session;
         match record {
-            // If the session has moved again since, the record of that later move may be ordered already.
-            // Servers obey the last record, so this one must not name its server.
+            // If the session has moved again since, the record of that later move may be ordered already. The
+            // last record in the log decides which server has the session, so a late one names no server.
             Some(ResumeRecord::Move(server)) => {
                 return self
                     .propose(&moves::record(session, if is_left { moves::NO_SERVER } else { server }));
@@ -352,7 +352,7 @@ impl<F: LogDisk> Orderer<'_, F> {
         if needs_owner && !through.is_some_and(|owner| self.may_write(session, owner)) {
             // This check must come first. On the session's new server, the client may be waiting for another
             // request with the same xid. That server would take any other error as the answer to that
-            // request. Only this one is treated differently (`claim_refused`).
+            // request. It recognizes only SESSIONMOVED as the answer to an older request (`claim_refused`).
             return Err(WriteRefusal::SessionMoved);
         }
         let state = &self.store.state;
