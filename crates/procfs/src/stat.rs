@@ -1,9 +1,12 @@
 //! The `stat` file of a process or a thread, as in proc_pid_stat(5).
 
-use std::{fs, path::Path, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 /// The unit of the file's times. `USER_HZ` is 100 on every architecture that Rust supports.
 const TICK_MS: u64 = 10;
+
+/// Bounds the listings of a process whose threads start and end all the time.
+const LISTINGS_MAX: usize = 10;
 
 /// The fields that zkfast uses. Times are multiples of 10 ms.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,10 +39,20 @@ impl ProcessStat {
 
     /// The threads of the process in a directory such as `/proc/42`, sorted by ID. Empty if it has ended.
     pub fn of_threads(directory: impl AsRef<Path>) -> Vec<Self> {
-        let tasks = fs::read_dir(directory.as_ref().join("task")).into_iter().flatten().flatten();
-        let mut threads: Vec<Self> = tasks.filter_map(|task| Self::read(task.path())).collect();
-        threads.sort_by_key(|thread| thread.id);
-        threads
+        let tasks = directory.as_ref().join("task");
+        let mut threads = BTreeMap::new();
+        // If a thread ends during a listing, the kernel may skip others. So list until two listings agree.
+        let mut previous = Vec::new();
+        for _ in 0..LISTINGS_MAX {
+            let entries = fs::read_dir(&tasks).into_iter().flatten().flatten();
+            let listed: Vec<_> = entries.map(|task| task.path()).collect();
+            if listed == previous {
+                break;
+            }
+            threads.extend(listed.iter().filter_map(Self::read).map(|thread| (thread.id, thread)));
+            previous = listed;
+        }
+        threads.into_values().collect()
     }
 
     /// CPU time in user mode and in the kernel, without that of children.
@@ -115,5 +128,25 @@ mod tests {
         let threads = ProcessStat::of_threads("/proc/self");
         assert!(threads.iter().any(|one| one.name == "a) Z (\u{fffd}" && one.state == 'R'), "{threads:?}");
         assert_eq!((ProcessStat::read("/proc/0"), ProcessStat::of_threads("/proc/0")), (None, Vec::new()));
+    }
+
+    /// Danger: a thread that ends during the listing hides the threads that started after it.
+    #[test]
+    fn no_thread_is_missed_while_others_end() {
+        use std::{sync::Barrier, thread};
+        for _ in 0..2_000 {
+            let start = Barrier::new(4);
+            thread::scope(|scope| {
+                for _ in 0..3 {
+                    scope.spawn(|| start.wait());
+                }
+                scope.spawn(|| {
+                    let own = ProcessStat::read("/proc/thread-self").unwrap();
+                    start.wait();
+                    let threads = ProcessStat::of_threads("/proc/self");
+                    assert!(threads.iter().any(|one| one.id == own.id), "{threads:?}");
+                });
+            });
+        }
     }
 }
