@@ -26,7 +26,8 @@ public class Handshakes {
             return new FilterOutputStream(super.getOutputStream()) {
                 @Override
                 public void write(byte[] bytes, int offset, int length) throws IOException {
-                    if (bytes[offset] == HANDSHAKE_RECORD && bytes[offset + RECORD_HEADER_BYTES] == CLIENT_HELLO) {
+                    boolean isHandshake = bytes[offset] == HANDSHAKE_RECORD;
+                    if (isHandshake && bytes[offset + RECORD_HEADER_BYTES] == CLIENT_HELLO) {
                         hellos++;
                     }
                     out.write(bytes, offset, length);
