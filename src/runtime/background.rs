@@ -43,6 +43,11 @@ impl BackgroundTasks {
         Ok(BackgroundTask(Some(thread?)))
     }
 
+    /// Whether the clock is manual.
+    pub(crate) const fn is_simulated(self) -> bool {
+        self.time.is_some()
+    }
+
     /// Starts a task for which the caller is about to wait. With a manual clock, or if no thread can be created,
     /// it runs on the calling thread.
     pub(crate) fn start_or_run(self, name: &str, work: impl FnOnce() + Clone + Send + 'static) {

@@ -20,3 +20,4 @@ pub mod reply_address;
 pub(crate) mod session_scan;
 pub mod stage_times;
 pub(crate) mod submission;
+pub(crate) mod worker;

@@ -7,6 +7,7 @@ use crate::{
     runtime::{
         background::{BackgroundTask, BackgroundTasks},
         clock::Clock,
+        worker::{Worker, WorkerTask},
     },
 };
 use std::sync::{Arc, Mutex, OnceLock};
@@ -31,9 +32,12 @@ pub const REPLAYED_BYTES: u64 = 1 << 30;
 /// The size of a log file beside a large tree, in percent of the last snapshot.
 const LOG_FILE_PERCENT: std::ops::Range<u64> = 150..250;
 
-/// A small snapshot counts so many times, up to so many bytes: a longer log costs it little replay time, and saves snapshots.
-const SMALL_TREE_FACTOR: u64 = 8;
-const SMALL_TREE_BYTES: u64 = 64 << 20;
+/// A small snapshot counts so many times: a longer log costs it little replay time, and saves snapshots.
+const SMALL_TREE_FACTOR: u64 = 32;
+
+/// It counts at most as much as so many transactions. They are at least so large, so a log has 64 MiB.
+const SMALL_TREE_TRANSACTIONS: u64 = 1 << 18;
+const TRANSACTION_BYTES_MIN: u64 = 256;
 
 /// A large tree is written again at the latest when the log is this many times as large.
 const LOG_PER_SNAPSHOT_MAX: u64 = 3;
@@ -86,6 +90,8 @@ pub(in crate::pipeline) struct Snapshots {
     dirs: DataDirs,
     transactions: u64,
     log_bytes: u64,
+    /// The same two sums for the last round.
+    earlier: (u64, u64),
     /// Thresholds of this round: half plus a random part, so that the servers of an ensemble do not all snapshot at once.
     transactions_due: u64,
     log_bytes_due: u64,
@@ -113,7 +119,8 @@ pub(in crate::pipeline) struct Snapshots {
     tasks: BackgroundTasks,
     running: Option<BackgroundTask>,
     /// The check of the free disk space.
-    making_room: Option<BackgroundTask>,
+    making_room: Option<WorkerTask>,
+    space_checker: Worker,
     /// A leader's snapshot has turned this server's files into history, which may be too large.
     is_purge_due: bool,
 }
@@ -133,6 +140,7 @@ impl Snapshots {
             dirs,
             transactions: 0,
             log_bytes: 0,
+            earlier: (0, 0),
             transactions_due: 0,
             log_bytes_due: 0,
             log_file_percent: 0,
@@ -151,6 +159,7 @@ impl Snapshots {
             tasks: BackgroundTasks::new(clock),
             running: None,
             making_room: None,
+            space_checker: Worker::new("space-check", BackgroundTasks::new(clock)),
             is_purge_due: false,
         };
         this.draw();
@@ -167,8 +176,7 @@ impl Snapshots {
             0 => u64::MAX,
             half => half + self.random.u64(..half),
         };
-        self.transactions = 0;
-        self.log_bytes = 0;
+        self.earlier = (std::mem::take(&mut self.transactions), std::mem::take(&mut self.log_bytes));
     }
 
     /// Counts transactions that were appended to the log.
@@ -217,12 +225,15 @@ impl Snapshots {
     /// The size to which log files may grow. A snapshot follows every file, so with a fixed size the cost of a write would
     /// grow with the tree. The size is random, so that the members do not all write a snapshot at once.
     pub(in crate::pipeline) fn log_file_bytes(&self) -> u64 {
-        if self.policy.awaits_growth {
-            let weighted = self.last_bytes().saturating_mul(SMALL_TREE_FACTOR).min(SMALL_TREE_BYTES);
-            weighted.max(self.last_bytes()).saturating_mul(self.log_file_percent) / 100
-        } else {
-            0
+        if !self.policy.awaits_growth {
+            return 0;
         }
+        let drawn = |bytes: u64| bytes.saturating_mul(self.log_file_percent) / 100;
+        let transaction_bytes =
+            (self.earlier.1 + self.log_bytes) / (self.earlier.0 + self.transactions).max(1);
+        let weighted_max = transaction_bytes.max(TRANSACTION_BYTES_MIN) * SMALL_TREE_TRANSACTIONS;
+        let weighted = self.last_bytes().saturating_mul(SMALL_TREE_FACTOR).min(weighted_max);
+        drawn(weighted).min(self.policy.log_bytes).max(drawn(self.last_bytes()))
     }
 
     /// Whether a purge follows each snapshot.
@@ -414,22 +425,22 @@ impl Snapshots {
         self.end_attempt();
     }
 
-    /// With default purging, starts a thread that removes old history if the disk is nearly full.
+    /// With default purging, has a thread remove old history if the disk is nearly full.
     pub(in crate::pipeline) fn check_space(&mut self) {
         if let Some(purger) = self.purger.clone()
             && self.has_default_purging()
-            && self.making_room.as_ref().is_none_or(BackgroundTask::is_finished)
+            && self.making_room.as_ref().is_none_or(WorkerTask::is_finished)
         {
             let work = if std::mem::take(&mut self.is_purge_due) { purge } else { make_room };
             // Without a thread this check is skipped.
-            self.making_room = self.tasks.start("space-check", move || work(&purger)).ok();
+            self.making_room = self.space_checker.start(move || work(&purger)).ok();
         }
     }
 
     /// Waits for that thread. It could take a leader's snapshot for an old one while that replaces the files.
     pub(in crate::pipeline) fn await_space_check(&mut self) {
-        if self.making_room.take().is_some_and(|task| task.join().is_err()) {
-            log::error!("the purge thread panicked");
+        if let Some(task) = self.making_room.take() {
+            task.wait();
         }
     }
 
@@ -631,5 +642,32 @@ mod tests {
         check(100_000, 1000, 50_000, true);
         check(200_000, 1000, 0, true);
         check(300_000, 1000, 0, false);
+    }
+
+    /// Danger: a log of large values ends long before the documented threshold. Or a log of small ones, which
+    /// takes longer to replay, grows with it; or the bound for a small disk is lost.
+    #[test]
+    fn log_files_of_large_values_reach_the_threshold() {
+        const MIB: u64 = 1 << 20;
+        let data = tempfile::tempdir().unwrap();
+        for (tree_mib, transaction_bytes, limit_mib, expected_mib) in [
+            (64, 64 << 10, 1024, 1024..=1024),
+            (64, 64 << 10, 256, 256..=256),
+            (64, 200, 1024, 96..=160),
+            (1, 64 << 10, 1024, 48..=80),
+            (1000, 200, 1024, 1500..=2500),
+        ] {
+            let (loaded_bytes, log_bytes) = (tree_mib * MIB, limit_mib * MIB);
+            let policy =
+                SnapshotPolicy { awaits_growth: true, loaded_bytes, log_bytes, ..Default::default() };
+            let dirs = DataDirs::new(data.path(), None);
+            let mut snapshots = Snapshots::new(policy, dirs, Zxid::ZERO, Arc::default(), Clock::start());
+            snapshots.count(100, 100 * transaction_bytes);
+            for _ in 0..2 {
+                let file_mib = snapshots.log_file_bytes() / MIB;
+                assert!(expected_mib.contains(&file_mib), "{tree_mib} {transaction_bytes}: {file_mib}");
+                snapshots.draw();
+            }
+        }
     }
 }

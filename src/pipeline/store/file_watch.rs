@@ -12,7 +12,7 @@ use crate::{
         options::LogDisk,
         store::state::StateMachine,
     },
-    runtime::background::BackgroundTasks,
+    runtime::{background::BackgroundTasks, worker::Worker},
 };
 use std::{
     io,
@@ -79,7 +79,7 @@ impl Check {
 pub(in crate::pipeline) struct FileWatch {
     dirs: DataDirs,
     helpers: Arc<HelperFiles>,
-    tasks: BackgroundTasks,
+    checker: Worker,
     running: Option<Receiver<io::Result<Findings>>>,
     next_poll_ms: u64,
     next_check_ms: u64,
@@ -98,7 +98,7 @@ impl FileWatch {
             needed_log: NeededLog::new(context.options.dirs.clone(), tasks, is_only_voter),
             dirs: context.options.dirs.clone(),
             helpers: Arc::new(HelperFiles::watch(&context.options.dirs)),
-            tasks,
+            checker: Worker::new("file-check", tasks),
             running: None,
             next_poll_ms: 0,
             next_check_ms: context.now_ms + CHECK_MS,
@@ -140,7 +140,7 @@ impl FileWatch {
                 }
                 let (check, (sender, receiver)) = (self.check(log, state), sync_channel(1));
                 // Without a thread this check is skipped.
-                let started = self.tasks.start("file-check", move || drop(sender.send(check.run())));
+                let started = self.checker.start(move || drop(sender.send(check.run())));
                 self.running = started.is_ok().then_some(receiver);
             }
             Some(Err(TryRecvError::Empty)) | None => {}

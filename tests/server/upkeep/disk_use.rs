@@ -1,12 +1,13 @@
 //! What a server takes of its disk where zoo.cfg says nothing of it: little at first, and never all.
 
+use crate::busy_machine::{LONG_SESSION_MS, long_sessions};
 use rustix::fs::{CWD, Mode, mkfifoat};
-use std::{fs, os::unix::fs::MetadataExt, path::Path};
+use std::{fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
 use support::{
-    Client, Kind, Server, Settings,
+    Client, Kind, Server, Settings, client,
     small_disk::{Medium, SmallDisk},
 };
-use zkfast_wire::ErrorCode;
+use zkfast_wire::{ErrorCode, OpCode};
 
 const MEBIBYTE: u64 = 1 << 20;
 const VALUE_BYTES: usize = 256 << 10;
@@ -101,6 +102,44 @@ fn a_server_leaves_room_on_a_small_disk() {
     }
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     assert_eq!(server.client(10_000).exists("/often", false).expect("exists").version, version);
+}
+
+/// Danger: a tree of large values is written again after a short log, and read back each time, which takes
+/// half of a volume's quota from the log. Both the tree and the disk are half as large as in the benchmark.
+#[test]
+#[ignore = "needs namespaces"]
+fn large_values_cost_little_more_than_their_bytes() {
+    const VALUE: [u8; 64 << 10] = [7; 64 << 10];
+    const ZNODES: usize = 500;
+    let home = support::directory();
+    let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 8 << 10, "rw") else { return };
+    // The process's counters leave out what goes through io_uring.
+    let lines = vec!["txnLogWriter=threads".to_owned()];
+    let settings = long_sessions(Settings { launcher: disk.launcher(), lines, ..defaults() });
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let mut client = server.client(LONG_SESSION_MS);
+    (0..ZNODES).for_each(|number| _ = client.create(&format!("/{number}"), &VALUE, 0).expect("create"));
+    let mut paths = (0..ZNODES).cycle().map(|number| format!("/{number}"));
+    let mut write = |mebibytes: u64| {
+        for _ in 0..mebibytes {
+            let sets = paths.by_ref().take(16).map(|path| client::set(&path, Some(&VALUE), -1));
+            client.call_all(sets.map(|set| (OpCode::SetData, set)));
+            // Sleeps to stay below the rate of a cloud volume. A faster writer gets fewer snapshots.
+            std::thread::sleep(Duration::from_millis(8));
+        }
+    };
+    let transferred = || -> u64 {
+        let counts = fs::read_to_string(format!("/proc/{}/io", server.pid())).expect("a running server");
+        // The first two lines are rchar and wchar.
+        counts.lines().take(2).map(|line| line["rchar: ".len()..].parse::<u64>().expect("a number")).sum()
+    };
+    // The first log files are small.
+    write(256);
+    let before = transferred();
+    write(512);
+    let per_byte = (transferred() - before) as f64 / (512 * MEBIBYTE) as f64;
+    println!("{per_byte:.3}: {:?}", taken(&disk.file("version-2")).1);
+    assert!((0.99..=1.2).contains(&per_byte), "{per_byte} bytes read and written for each byte of a value");
 }
 
 /// The disk for a writer that outruns the purge.

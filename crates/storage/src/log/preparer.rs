@@ -24,10 +24,11 @@ use std::{
     io,
     os::fd::OwnedFd,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering, fence},
         mpsc::{Receiver, RecvTimeoutError},
     },
+    thread::{self, Thread},
     time::{Duration, Instant},
 };
 use zkfast_wire::Zxid;
@@ -65,8 +66,8 @@ const DISK_SHARE: u64 = 16;
 /// How long zeros wait after the last long batch. An idle server then prepares for short ones.
 const LONG_BATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// Meanwhile, a segment that is wanted comes at most this late.
-const WANTED_POLL: Duration = Duration::from_millis(5);
+/// Meanwhile, the helper looks for further long batches at this interval. The log wakes it for anything else.
+const LONG_BATCH_POLL: Duration = Duration::from_millis(250);
 
 /// How long to wait before asking again for space that was not there.
 const SPACE_RETRY: Duration = Duration::from_millis(500);
@@ -167,6 +168,8 @@ pub struct Shared<F> {
     /// The writer may sleep: wake it with the next answer.
     wake_wanted: AtomicBool,
     wake: Option<Arc<OwnedFd>>,
+    /// The helper's thread, once it runs.
+    helper: OnceLock<Thread>,
     /// The number of checks that report no space, regardless of the helper's state.
     #[cfg(feature = "test-hooks")]
     low_looks: std::sync::atomic::AtomicU32,
@@ -189,6 +192,7 @@ impl<F> Shared<F> {
             left_bytes: AtomicU64::new(0),
             wake_wanted: AtomicBool::new(false),
             wake,
+            helper: OnceLock::new(),
             #[cfg(feature = "test-hooks")]
             low_looks: 0.into(),
         })
@@ -207,7 +211,14 @@ impl<F> Shared<F> {
 
     /// Says that the next segment is needed as it is.
     pub fn want(&self) {
-        self.wanted.store(true, Ordering::Relaxed);
+        if !self.wanted.swap(true, Ordering::Relaxed) {
+            self.wake_helper();
+        }
+    }
+
+    /// Ends the helper's pause between two steps.
+    pub(super) fn wake_helper(&self) {
+        self.helper.get().inspect(|helper| helper.unpark());
     }
 
     /// Says that the batches are single records of so many bytes.
@@ -524,8 +535,12 @@ impl<D: Directory> Preparer<D> {
     fn next_size(&self, before_bytes: u64, most: u64) -> u64 {
         // A segment ends when the longest batch no longer fits.
         let was_full = before_bytes + HALF_BYTES as u64 >= self.named_bytes;
-        let factor = if was_full { GROWTH_FACTOR } else { EXPECTED_FACTOR };
-        let wanted = before_bytes.saturating_mul(factor).next_multiple_of(SEGMENT_BYTES_FIRST);
+        let wanted = match was_full {
+            // Each further step would cost a snapshot.
+            true if before_bytes + HALF_BYTES as u64 >= most => u64::MAX,
+            true => (before_bytes * GROWTH_FACTOR).next_multiple_of(SEGMENT_BYTES_FIRST),
+            false => (before_bytes * EXPECTED_FACTOR).next_multiple_of(SEGMENT_BYTES_FIRST),
+        };
         let large = self.shared.large_bytes.load(Ordering::Relaxed);
         if wanted.min(large) <= most {
             return wanted.min(most);
@@ -670,7 +685,7 @@ impl<D: Directory> Preparer<D> {
                 }
                 if may_lack_zeros && self.must_zeros_wait(now) {
                     self.stage = Stage::Zeroing(segment);
-                    return Step::More { pause: WANTED_POLL };
+                    return Step::More { pause: LONG_BATCH_POLL };
                 }
                 match self.zero_chunk(&mut segment) {
                     Ok(()) => {
@@ -711,6 +726,7 @@ impl<D: Directory> Preparer<D> {
 
     /// Runs until told to stop, or until the log is gone.
     pub fn run(mut self, requests: &Receiver<Request<D::File>>) {
+        self.shared.helper.get_or_init(thread::current);
         let mut wait = Some(Duration::ZERO);
         loop {
             let request = match wait {
@@ -726,7 +742,10 @@ impl<D: Directory> Preparer<D> {
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     wait = match self.step(Instant::now()) {
-                        Step::More { pause } => Some(pause),
+                        Step::More { pause } => {
+                            thread::park_timeout(pause);
+                            Some(Duration::ZERO)
+                        }
                         Step::Idle { again } => again,
                     };
                 }

@@ -1,9 +1,9 @@
 //! Removes snapshots and logs that nobody needs any more (row P36; ZooKeeper's `PurgeTxnLog`).
 //!
-//! Only *verified* snapshots count: each of the ones to keep is read and its checksum compared (ZOOKEEPER-3231: a purge
-//! that counted files deleted the only good one). Kept are the N newest of them, every log from the one in which the
-//! oldest of them is continued, and every snapshot newer than that, valid or not. So are the logs that a learner still needs
-//! ([`LogHold`]). Recent history stays too, as far as it fits. Runs on a helper; it blocks.
+//! Only *verified* snapshots count, which were read and have the right checksum (ZOOKEEPER-3231: a purge that
+//! counted files deleted the only good one). Kept are N of them, every log from the one in which the oldest
+//! of them is continued, and every snapshot newer than that, valid or not. So are the logs that a learner
+//! still needs ([`LogHold`]). Recent history stays too, as far as it fits. Runs on a helper; it blocks.
 
 use crate::{
     data_dirs::{DataDirs, NamedFile, first_log_after, hex, list, sync_names},
@@ -115,7 +115,8 @@ pub struct PurgeError {
     pub source: io::Error,
 }
 
-/// Purges again and again while new snapshots come: it reads each of them once.
+/// Purges again and again while new snapshots come. It reads a snapshot at most once, and only if a removal
+/// depends on it: the read takes the log's share of a volume's quota.
 #[derive(Debug)]
 pub struct Purger {
     dirs: DataDirs,
@@ -176,8 +177,8 @@ impl Purger {
     }
 
     fn keep(&mut self, kept: usize, history: Duration) -> Result<Purged, PurgeError> {
-        let whole = &mut self.whole;
-        let purged = purge_by(&self.dirs, (kept, history), &self.mark, |path| {
+        let (known, whole) = (self.whole.clone(), &mut self.whole);
+        let purged = purge_by(&self.dirs, (kept, history), &self.mark, Some(&known), |path| {
             whole.contains(path) || is_whole_uncached(path) && whole.insert(path.to_owned())
         })?;
         self.whole.retain(|path| !purged.removed.contains(path));
@@ -193,7 +194,7 @@ impl Purger {
 /// [`PurgeError`].
 pub fn purge(dirs: &DataDirs, kept: usize, mark: &PurgeMark) -> Result<Purged, PurgeError> {
     let history = locked(&mark.rule).1;
-    purge_by(dirs, (kept.max(KEPT_MIN), history), mark, is_whole_uncached).inspect(warn_of_invalid)
+    purge_by(dirs, (kept.max(KEPT_MIN), history), mark, None, is_whole_uncached).inspect(warn_of_invalid)
 }
 
 fn warn_of_invalid(purged: &Purged) {
@@ -228,19 +229,32 @@ fn remove_folders(
     Ok(())
 }
 
+/// `known` are the snapshots that were verified earlier. Without it, the newest ones are always verified.
 fn purge_by(
     dirs: &DataDirs,
     (kept, history): (usize, Duration),
     mark: &PurgeMark,
+    known: Option<&BTreeSet<PathBuf>>,
     is_whole: impl FnMut(&Path) -> bool,
 ) -> Result<Purged, PurgeError> {
     let snapshots = dirs.snapshots().map_err(failed("list", &dirs.snapshots))?;
     let logs = dirs.logs().map_err(failed("list", &dirs.logs))?;
     let mut outcome = Purged::default();
-    let oldest_kept = oldest_to_keep(&snapshots, kept, &mut outcome.invalid, is_whole);
     let bytes = free_bytes(&dirs.snapshots).min(free_bytes(&dirs.logs)) / (HISTORY_DISK_DIVISOR - 1);
-    let mut allowance = HistoryAllowance { age: history, bytes };
-    let oldest_kept = oldest_kept.map(|needed| allowance.oldest_snapshot(&snapshots, &logs, needed));
+    // The oldest snapshot to keep, and the allowance that this leaves.
+    let with_history = |needed: Option<Zxid>| {
+        let mut allowance = HistoryAllowance { age: history, bytes };
+        (needed.map(|needed| allowance.oldest_snapshot(&snapshots, &logs, needed)), allowance)
+    };
+    let if_all_whole = with_history(snapshots.iter().rev().nth(kept - 1).map(|snapshot| snapshot.zxid));
+    let (oldest_kept, mut allowance) = match (if_all_whole, known.filter(|_| !history.is_zero())) {
+        ((None, allowance), Some(_)) => (None, allowance),
+        ((Some(oldest), allowance), Some(_)) if !has_older(&snapshots, &logs, oldest) => (None, allowance),
+        ((Some(oldest), allowance), Some(known)) if count_known(&snapshots, oldest, known) >= kept => {
+            (Some(oldest), allowance)
+        }
+        _ => with_history(oldest_to_keep(&snapshots, kept, &mut outcome.invalid, is_whole)),
+    };
     let folders = dirs.superseded().into_iter().rev().take(HISTORY_SNAPSHOTS_MAX).take_while(|(_, part)| {
         allowance.takes(&part.snapshots, [part.snapshots(), part.logs()].iter().flatten().flatten())
     });
@@ -275,6 +289,16 @@ fn purge_by(
     Ok(outcome)
 }
 
+/// Whether a purge that keeps the snapshot at `oldest` has any file to remove.
+fn has_older(snapshots: &[NamedFile], logs: &[NamedFile], oldest: Zxid) -> bool {
+    snapshots[0].zxid < oldest || first_log_after(logs, oldest) > 0
+}
+
+/// How many of the snapshots from `oldest` on are `known`.
+fn count_known(snapshots: &[NamedFile], oldest: Zxid, known: &BTreeSet<PathBuf>) -> usize {
+    snapshots.iter().filter(|snapshot| snapshot.zxid >= oldest && known.contains(&snapshot.path)).count()
+}
+
 fn total_bytes<'a>(files: impl IntoIterator<Item = &'a NamedFile>) -> u64 {
     files.into_iter().filter_map(|file| file.path.metadata().ok()).map(|file| file.len()).sum()
 }
@@ -284,6 +308,7 @@ fn free_bytes(directory: &Path) -> u64 {
 }
 
 /// How much more history may be kept.
+#[derive(Clone, Copy)]
 struct HistoryAllowance {
     age: Duration,
     bytes: u64,
@@ -390,7 +415,7 @@ mod tests {
         };
         assert_eq!([109, 219, 220].map(within), [0x60, 0x50, 0x40]);
         let after = |hours| {
-            purge_by(&dirs, (KEPT_MIN, hour * hours), &PurgeMark::default(), |_| true).unwrap();
+            purge_by(&dirs, (KEPT_MIN, hour * hours), &PurgeMark::default(), None, |_| true).unwrap();
             (folder.exists(), dirs.snapshots().unwrap()[0].zxid.0, dirs.logs().unwrap()[0].zxid.0)
         };
         assert_eq!([24, 5, 0].map(after), [(true, 0x10, 0x11), (false, 0x30, 0x31), (false, 0x60, 0x61)]);
@@ -407,7 +432,7 @@ mod tests {
             fs::write(dirs.logs.join(format!("log.{:x}", zxid + 1)), [0; 100]).unwrap();
         }
         let purged_to = || {
-            purge_by(&dirs, (KEPT_MIN, Duration::ZERO), &mark, |_| true).unwrap();
+            purge_by(&dirs, (KEPT_MIN, Duration::ZERO), &mark, None, |_| true).unwrap();
             (mark.floor().0, dirs.logs().unwrap()[0].zxid.0)
         };
         let hold = mark.hold(Zxid(0x25));
@@ -417,5 +442,41 @@ mod tests {
         assert_eq!([200, 199].map(floor), [0x25, 0x40]);
         drop(hold);
         assert_eq!(purged_to(), (0x40, 0x41));
+    }
+
+    /// Danger: each snapshot is read back, which takes the log's share of a volume's quota. Or files are
+    /// removed although fewer than three of the remaining snapshots were found whole.
+    #[test]
+    fn snapshots_are_read_only_when_a_removal_depends_on_them() {
+        const HISTORY_HOURS: u32 = 12;
+        for damaged in [0..0, 14..30] {
+            let home = tempfile::tempdir().unwrap();
+            let (dirs, hour) = (DataDirs::new(home.path(), None), Duration::from_secs(3600));
+            dirs.prepare(true).unwrap();
+            let (mut known, mut reads) = (BTreeSet::new(), 0);
+            // One snapshot an hour.
+            for number in 1..=60 {
+                for older in dirs.snapshots().unwrap() {
+                    let file = fs::File::open(older.path).unwrap();
+                    file.set_modified(file.metadata().unwrap().modified().unwrap() - hour).unwrap();
+                }
+                let content = if damaged.contains(&number) { "damaged" } else { "whole" };
+                fs::write(dirs.snapshots.join(format!("snapshot.{number:x}0")), content).unwrap();
+                fs::write(dirs.logs.join(format!("log.{number:x}1")), "").unwrap();
+                let (rule, earlier) = ((KEPT_MIN, hour * HISTORY_HOURS), known.clone());
+                let is_whole = |path: &Path| {
+                    reads += 1;
+                    let is_whole = fs::read(path).unwrap() == b"whole";
+                    known.extend(is_whole.then(|| path.to_owned()));
+                    is_whole
+                };
+                let purged = purge_by(&dirs, rule, &PurgeMark::default(), Some(&earlier), is_whole).unwrap();
+                let verified = count_known(&dirs.snapshots().unwrap(), Zxid::ZERO, &known);
+                assert!(purged.removed.is_empty() || verified >= KEPT_MIN, "{damaged:?} {number}");
+                assert!(number > HISTORY_HOURS || reads == 0, "{number}");
+            }
+            assert_eq!(dirs.snapshots().unwrap().len(), HISTORY_HOURS as usize + 1);
+            assert!(!damaged.is_empty() || reads <= 15, "{reads}");
+        }
     }
 }

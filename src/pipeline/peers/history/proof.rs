@@ -4,7 +4,10 @@
 use crate::{
     peers::PeerLinks,
     pipeline::{options::LogDisk, owners::Owners, peers::Peers, replication::Replication},
-    runtime::background::BackgroundTask,
+    runtime::{
+        background::BackgroundTasks,
+        worker::{Worker, WorkerTask},
+    },
 };
 use std::{
     io,
@@ -22,15 +25,16 @@ use zkfast_wire::Zxid;
 const WRITE_EVERY_MS: u64 = 5000;
 
 /// The stored committed zxid, and the thread that writes it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::pipeline::peers) struct Proof {
     stored: Option<Zxid>,
     next_ms: u64,
     was_idle: bool,
     /// The last write on that thread has failed. It is repeated even if the zxid is the same.
     has_failed: Arc<AtomicBool>,
-    /// The thread of the last write, and when it began.
-    writer: Option<(BackgroundTask, u64)>,
+    worker: Worker,
+    /// The last write, and when it began.
+    writer: Option<(WorkerTask, u64)>,
 }
 
 impl<L: PeerLinks> Peers<L> {
@@ -54,7 +58,7 @@ impl<L: PeerLinks> Peers<L> {
             let failed_before = has_failed.swap(written.is_err(), Relaxed);
             written.err().filter(|_| !failed_before).iter().for_each(|error| log_failure(&directory, error));
         };
-        match self.tasks.start("proof", write) {
+        match proof.worker.start(write) {
             Ok(writer) => (proof.writer, proof.stored) = (Some((writer, now_ms)), Some(committed)),
             Err(error) => {
                 log::warn!(
@@ -67,6 +71,11 @@ impl<L: PeerLinks> Peers<L> {
 }
 
 impl Proof {
+    pub(in crate::pipeline::peers) fn new(tasks: BackgroundTasks) -> Self {
+        let worker = Worker::new("proof", tasks);
+        Self { stored: None, next_ms: 0, was_idle: false, has_failed: Arc::default(), worker, writer: None }
+    }
+
     pub(in crate::pipeline::peers) fn has_failed(&self) -> bool {
         self.has_failed.load(Relaxed)
     }
@@ -78,8 +87,7 @@ impl Proof {
     /// Stores the committed zxid synchronously.
     pub(in crate::pipeline::peers) fn store_now(&mut self, directory: &Path, committed: Zxid) {
         if let Some((writer, _)) = self.writer.take() {
-            // It logs its own errors.
-            let _ = writer.join();
+            writer.wait();
         }
         if self.stored.replace(committed) != Some(committed) || self.has_failed() {
             store_committed(directory, committed);

@@ -195,7 +195,8 @@ fn segments_grow_with_use() {
 fn segments_grow_with_the_tree_as_far_as_the_disk_allows() {
     for (disk_mib, tree_mib, before_mib, expected_mib) in [
         (9000, 10, 64, 64),
-        (9000, 400, 64, 256),
+        (9000, 400, 16, 64),
+        (9000, 400, 64, 400),
         (9000, 400, 256, 400),
         (9000, 400, 1, 4),
         (1600, 400, 256, 100),

@@ -42,7 +42,9 @@ impl<F> HelperLink<F> {
 
     /// Never blocks: a switch of segments sends at most two requests, and only after the previous ones were answered.
     pub(super) fn send(&self, request: Request<F>) -> Result<(), LogFailure> {
-        self.requests.try_send(request).map_err(|_| LogFailure::HelperGone)
+        self.requests.try_send(request).map_err(|_| LogFailure::HelperGone)?;
+        self.shared.wake_helper();
+        Ok(())
     }
 
     /// Sends a `last` request, and waits for the thread to end. The helper removes the segment with the sequence number `unused`.
@@ -52,6 +54,7 @@ impl<F> HelperLink<F> {
             // This fails only if the helper has ended already.
             let _ = self.requests.send(request);
         }
+        self.shared.wake_helper();
         let _ = thread.join();
     }
 }
