@@ -43,7 +43,7 @@ pub const OUTSTANDING_PER_CONNECTION: usize = 4096;
 /// request may exceed it. Full: as above.
 pub const OUTSTANDING_BYTES_PER_CONNECTION: usize = 2 << 20;
 
-/// The weight of each byte of a multi against that limit: a few dozen bytes are enough to change a znode.
+/// The most that each byte of a multi weighs against that limit: 32 bytes are enough to change a znode.
 pub const MULTI_BYTE_COST: usize = 4;
 
 /// Requests and replies from this length on wait while memory is low; shorter ones never do.

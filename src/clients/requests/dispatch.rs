@@ -12,11 +12,11 @@ use crate::{
         connection::{
             Connection,
             close::Disconnect,
-            outstanding::{Outcome, Waiting, WaitsFor, cost},
+            outstanding::{Outcome, Waiting, WaitsFor, cost, work_bytes_of_parts},
         },
         context::{intake, mode::ServingMode, reporting::slow},
         core::Core,
-        flow::wait::Wait,
+        flow::{bounds, wait::Wait},
         session::{auth, kerberos::VerifiedToken},
     },
     runtime::{
@@ -28,7 +28,23 @@ use bytes::Bytes;
 use std::ops::Range;
 use zkfast_config::limits;
 use zkfast_tree::Answer;
-use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, RequestHeader, Xid};
+use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, RequestHeader, Xid, request::next_part};
+
+/// The weight of a multi against its connection's limit. Counting its parts takes time, so it gets the
+/// greatest weight while that is far from the limit.
+fn multi_work_bytes(body: &[u8], own_cost: usize) -> usize {
+    let most = body.len() * limits::MULTI_BYTE_COST;
+    if own_cost + most < bounds::connection_request_bytes() / 16 {
+        return most;
+    }
+    let (mut decoder, mut parts) = (Decoder::new(body), 0);
+    while let Ok(Some(op)) = next_part(&mut decoder, OpCode::is_multi_part)
+        && Request::decode(op, &mut decoder).is_ok()
+    {
+        parts += 1;
+    }
+    work_bytes_of_parts(body.len(), parts)
+}
 
 impl Core {
     /// Handles the request at `range` of `chunk`.
@@ -185,7 +201,7 @@ impl Core {
 
     pub(crate) fn submit_write(&mut self, connection: &mut Connection, xid: Xid, op: OpCode, body: Bytes) {
         let work = match op {
-            OpCode::Multi => body.len() * limits::MULTI_BYTE_COST,
+            OpCode::Multi => multi_work_bytes(&body, connection.outstanding.cost()),
             OpCode::KEEPER => keeper::work_bytes(&body),
             _ => body.len(),
         };

@@ -91,3 +91,20 @@ fn sets_between_small_gets_share_flushes() {
         })
     });
 }
+
+/// Danger: so few large multis of one connection are in flight that a bulk load waits for a flush after every
+/// fourth. A flush takes at most 1.25 MiB, so these need 16.
+#[test]
+#[ignore = "needs strace"]
+fn pipelined_large_multis_share_flushes() {
+    let server = with_slow_disk();
+    let mut client = server.client(LONG_SESSION_MS);
+    client.create("/value", b"", 0).expect("a node");
+    for (parts, value_bytes) in [(50, 1000), (400, 100)] {
+        let set = (OpCode::SetData, client::set("/value", Some(&vec![7; value_bytes]), -1));
+        let multi = client::multi(&vec![set; parts]);
+        assert_flushes_at_most(30, || {
+            count_flushes(&server, || client.call_all([(OpCode::Multi, &multi); 400]))
+        });
+    }
+}

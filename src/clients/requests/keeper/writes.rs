@@ -1,7 +1,11 @@
 //! Builds the replies to Keeper's writes from their requests. The records are multis whose parts may differ from the request's.
 
 use super::counted_as;
-use crate::clients::{connection::Connection, replies::ReplyWriter, requests::answers};
+use crate::clients::{
+    connection::{Connection, outstanding::work_bytes_of_parts},
+    replies::ReplyWriter,
+    requests::answers,
+};
 use zkfast_config::limits;
 use zkfast_tree::{Answer, MultiAnswer};
 use zkfast_wire::{
@@ -20,9 +24,10 @@ pub(in crate::clients) fn work_bytes(request: &[u8]) -> usize {
         Extension::RemoveRecursive { limit } => limit as usize * DELETE_BYTES,
         _ => 0,
     };
-    let deletes = KeeperRequest::decode(request)
-        .map_or(0, |request| request.operations().iter().map(delete_bytes).sum());
-    (request.len() + deletes).saturating_mul(limits::MULTI_BYTE_COST)
+    let (parts, deletes) = KeeperRequest::decode(request).map_or((0, 0), |request| {
+        (request.operations().len(), request.operations().iter().map(delete_bytes).sum::<usize>())
+    });
+    work_bytes_of_parts(request.len(), parts).saturating_add(deletes.saturating_mul(limits::MULTI_BYTE_COST))
 }
 
 /// Writes the reply to the connection's oldest Keeper write. Returns the operation under which it is counted.
