@@ -29,7 +29,7 @@ use crate::{
         submission::Submission,
     },
 };
-use std::{net::SocketAddr, sync::Arc};
+use std::{io::IoSlice, net::SocketAddr, sync::Arc};
 use zkfast_config::limits;
 use zkfast_tree::Reader;
 use zkfast_wire::{Id, SessionId, Zxid, frame};
@@ -280,6 +280,24 @@ impl Core {
             }
             phase => (self.replies.front(connection), phase),
         })
+    }
+
+    /// Whether any connection has output in a block.
+    #[inline]
+    pub(super) fn has_output_in_blocks(&self) -> bool {
+        self.replies.blocks().used_bytes() > 0
+    }
+
+    /// The bytes of [`Self::output`] where they are, for a connection that stays open. Returns the number of
+    /// `slices` that they fill, or `None` if they must be copied together.
+    pub(super) fn output_in_place<'a>(
+        &'a mut self,
+        id: ConnectionId,
+        slices: &mut [IoSlice<'a>],
+    ) -> Option<usize> {
+        let connection =
+            self.connections.get(id).filter(|it| it.phase() == Phase::Serving && it.sends_in_place())?;
+        connection.output.front_in_place(self.replies.blocks(), slices)
     }
 
     /// Whether [`Self::output`] has bytes for the connection, without preparing them.

@@ -12,16 +12,19 @@ use crate::{
 use rustix::{
     event::{PollFd, PollFlags, Timespec, epoll::EventFlags, poll},
     io::Errno,
-    net::{RecvFlags, SendFlags, recv, send},
+    net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, send, sendmsg},
 };
 use std::{
     cell::RefCell,
+    io::IoSlice,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
 };
 
 /// The events watched on each socket.
 pub const WATCHED: EventFlags =
     EventFlags::IN.union(EventFlags::OUT).union(EventFlags::RDHUP).union(EventFlags::ET);
+
+const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
 thread_local! {
     /// The record buffer shared by all TLS connections of a thread.
@@ -158,6 +161,15 @@ impl Stream {
         }
     }
 
+    /// Writes several slices at once. `None` with TLS, which needs its bytes in one piece.
+    #[doc(hidden)]
+    pub fn send_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<Sent> {
+        let bytes = slices.iter().map(|slice| slice.len()).sum();
+        let write =
+            |socket: &OwnedFd| sendmsg(socket, slices, &mut SendAncillaryBuffer::default(), SEND_FLAGS);
+        self.channel.is_none().then(|| self.socket.send_with(bytes, write))
+    }
+
     /// With TLS, sends close_notify if the socket accepts it at once. Drop the stream afterwards.
     pub fn finish(&mut self) {
         let Some(channel) = &mut self.channel else { return };
@@ -284,12 +296,18 @@ impl<S: AsFd> Descriptor<S> {
     }
 
     fn send(&mut self, bytes: &[u8]) -> Sent {
+        self.send_with(bytes.len(), |socket| send(socket, bytes, SEND_FLAGS))
+    }
+
+    /// `write` is the system call that sends so many `bytes`.
+    #[inline(always)]
+    fn send_with(&mut self, bytes: usize, write: impl Fn(&S) -> Result<usize, Errno>) -> Sent {
         loop {
-            match send(&self.socket, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
+            match write(&self.socket) {
                 Ok(0) => return Sent::Broken,
                 Ok(count) => {
                     // A short write finds the buffer full just as EAGAIN does, and the kernel notes that we wait.
-                    self.is_full = count < bytes.len();
+                    self.is_full = count < bytes;
                     return Sent::Bytes(count);
                 }
                 Err(Errno::AGAIN) => {

@@ -175,6 +175,11 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Whether its output goes to the socket as it is. TLS and Keeper's framings copy it anyway.
+    pub(crate) fn sends_in_place(&self) -> bool {
+        !self.is_secure && self.translator.is_none()
+    }
+
     /// A connection from `peer`, of which nothing is known but its address. `now_ms` is the core's clock.
     pub fn accepted(id: ConnectionId, peer: SocketAddr, now_ms: u64) -> Self {
         Self {

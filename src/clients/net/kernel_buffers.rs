@@ -63,10 +63,14 @@ pub(crate) fn set_input(socket: impl AsFd, bytes: usize) {
     let _ = SockRef::from(&socket).set_recv_buffer_size(bytes / 2);
 }
 
-/// Gives the next sockets of `listener` a receive buffer of about `bytes`, or at most the kernel's own.
-pub(crate) fn cap_next_sockets(listener: impl AsFd, bytes: usize) {
-    set_input(&listener, bytes.clamp(INPUT_BYTES_MIN, INPUT_BYTES_DEFAULT));
-    if bytes >= INPUT_BYTES_DEFAULT {
-        lock_input(&listener, false);
-    }
+/// The first receive buffer for a socket that has about `bytes` to spare. There are only three sizes.
+pub(crate) fn first_input_bytes(bytes: usize) -> usize {
+    1 << bytes.clamp(INPUT_BYTES_MIN, INPUT_BYTES_DEFAULT).ilog2()
+}
+
+/// Sets the first receive buffer of the next sockets of `listener`. The kernel may still enlarge it. A lock on
+/// the listener would fix their window scale at 0, and so their window at 64 KiB for good.
+pub(crate) fn set_first_input(listener: impl AsFd, bytes: usize) {
+    set_input(&listener, bytes);
+    lock_input(&listener, false);
 }

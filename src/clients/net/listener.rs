@@ -19,7 +19,7 @@ use rustix::{
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr, TcpListener},
-    os::fd::OwnedFd,
+    os::fd::{AsRawFd, OwnedFd, RawFd},
     sync::Arc,
     time::Duration,
 };
@@ -54,8 +54,8 @@ pub struct ClientAcceptor {
     refusals: BTreeMap<&'static str, LogThrottle>,
     errors: LogThrottle,
     reloads: Reloads,
-    /// Whether the receive buffer of a listener was ever changed.
-    has_capped: bool,
+    /// The receive buffers that were set on listeners, by their descriptors.
+    first_input_bytes: BTreeMap<RawFd, usize>,
 }
 
 impl ClientAcceptor {
@@ -69,7 +69,7 @@ impl ClientAcceptor {
             counters,
             refusals: BTreeMap::new(),
             errors: LogThrottle::default(),
-            has_capped: false,
+            first_input_bytes: BTreeMap::new(),
         }
     }
 
@@ -109,14 +109,16 @@ impl ClientAcceptor {
         AcceptOutcome::New(NewSocket { socket, peer, host })
     }
 
-    /// The more connections there are, the smaller is the receive buffer of the next. The tree may still
+    /// The more connections there are, the smaller is the first receive buffer of the next. The tree may still
     /// grow, so only the pool counts, and as much again of the memory that the gauge leaves for the kernel.
     fn cap_next_sockets(&mut self, listener: &TcpListener) {
-        let bytes =
-            2 * self.config.buffers.budget.pool_bytes() / self.shared.connection_count().max(1) as usize;
-        self.has_capped |= bytes < kernel_buffers::INPUT_BYTES_DEFAULT;
-        if self.has_capped {
-            kernel_buffers::cap_next_sockets(listener, bytes);
+        let pool_bytes = self.config.buffers.budget.pool_bytes();
+        let bytes = kernel_buffers::first_input_bytes(
+            2 * pool_bytes / self.shared.connection_count().max(1) as usize,
+        );
+        let before = self.first_input_bytes.insert(listener.as_raw_fd(), bytes);
+        if before.unwrap_or(kernel_buffers::INPUT_BYTES_DEFAULT) != bytes {
+            kernel_buffers::set_first_input(listener, bytes);
         }
     }
 

@@ -6,7 +6,7 @@ use crate::{
     runtime::messages::ConnectionId,
 };
 use socket2::SockRef;
-use std::{net::IpAddr, time::Duration};
+use std::{io::IoSlice, net::IpAddr, time::Duration};
 use zkfast_config::limits;
 use zkfast_tls::{Received, Sent, Stream};
 
@@ -33,6 +33,10 @@ impl Socket {
     pub(crate) fn new(mut stream: Stream, host: IpAddr, id: ConnectionId) -> Self {
         stream.end_records_at_messages();
         let input_buffer_bytes = SockRef::from(&stream).recv_buffer_size().unwrap_or(0);
+        // It may have connected at a moment when the listener's buffer was locked.
+        if input_buffer_bytes < kernel_buffers::INPUT_BYTES_DEFAULT {
+            kernel_buffers::lock_input(&stream, false);
+        }
         Self {
             stream,
             host,
@@ -94,6 +98,15 @@ impl Socket {
         if narrows | self.is_narrowed { self.send_in_pieces(bytes, narrows) } else { self.stream.send(bytes) }
     }
 
+    /// As [`Stream::send_slices`]. `None` also while the socket is narrowed.
+    pub(crate) fn send_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<Sent> {
+        if self.is_narrowed {
+            return None;
+        }
+        self.buffered_bytes += slices.iter().map(|slice| slice.len()).sum::<usize>();
+        self.stream.send_slices(slices)
+    }
+
     #[cold]
     fn send_in_pieces(&mut self, bytes: &[u8], narrows: bool) -> Sent {
         if std::mem::replace(&mut self.is_narrowed, narrows) != narrows {
@@ -113,6 +126,10 @@ impl Socket {
             }
         }
         Sent::Bytes(taken)
+    }
+
+    pub(crate) fn input_buffer_bytes(&self) -> usize {
+        self.input_buffer_bytes
     }
 
     /// Keeps the receive buffer at its size while it is near `bytes_max`. The kernel would grow it to several

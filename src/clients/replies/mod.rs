@@ -58,6 +58,11 @@ pub(crate) struct ReplyWriter {
     freed_bytes_max: usize,
 }
 
+/// Whether so many bytes are sent faster from the connection's own buffer than from a block.
+fn is_worth_copying(connection: &Connection, bytes: usize) -> bool {
+    bytes < if connection.sends_in_place() { bounds::large_message_bytes() } else { bounds::gather_bytes() }
+}
+
 impl ReplyWriter {
     /// `output_bytes` are divided among cached lists, cached values and freed buffers.
     pub(crate) fn new(counters: Arc<CoreCounters>, output_bytes: usize) -> Self {
@@ -120,7 +125,7 @@ impl ReplyWriter {
 
     /// Writes a reply whose body is already encoded. A long body is not copied.
     pub(crate) fn write_body(&mut self, connection: &mut Connection, header: ReplyHeader, body: Vec<u8>) {
-        if body.len() < bounds::gather_bytes() {
+        if is_worth_copying(connection, body.len()) {
             return self.write(connection, header, |out, _| out.extend_from_slice(&body));
         }
         let body = self.blocks.insert_as(body.len(), body);
@@ -162,7 +167,7 @@ impl ReplyWriter {
             return Ok(());
         }
         memory.reserve_reply(connection, charge)?;
-        if bytes < bounds::gather_bytes() && connection.output.len() + bytes < memory.pause_bytes() {
+        if is_worth_copying(connection, bytes) && connection.output.len() + bytes < memory.pause_bytes() {
             self.write(connection, header, |out, _| {
                 out.reserve(bytes + Stat::ENCODED_BYTES);
                 reply::put_data(out, node.data(), &stat);
@@ -295,7 +300,10 @@ impl ReplyWriter {
             connection.output.push_shared(names, &mut self.blocks);
         } else {
             put_header(connection.output.tail(), other_bytes + names.len());
-            if connection.output.len() + names.len() < bounds::gather_bytes().min(copied_bytes_max) {
+            let output_bytes = connection.output.len() + names.len();
+            if is_worth_copying(connection, names.len())
+                && output_bytes < bounds::gather_bytes().min(copied_bytes_max)
+            {
                 connection.output.tail().extend_from_slice(self.blocks.bytes(names));
             } else {
                 connection.output.push_shared(names, &mut self.blocks);

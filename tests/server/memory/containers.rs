@@ -227,6 +227,32 @@ fn unread_bytes(server: &Server) -> u64 {
     queues.values().map(|queues| u64::from_str_radix(&queues[9..], 16).expect("a hexadecimal number")).sum()
 }
 
+/// Danger: a client that connects beside many idle ones keeps a window of 64 KiB, so a large value takes 16
+/// round trips. What a paused server's socket takes shows the window.
+#[test]
+fn receive_window_grows_beside_many_idle_connections() {
+    crate::bad_input::raise_own_file_limit();
+    let (server, _) = super::start("256m");
+    let _idle = Vec::from_iter((0..900).map(|_| server.client(LONG_SESSION_MS)));
+    let mut sender = server.client(LONG_SESSION_MS);
+    let set = client::set("/", Some(&vec![7; 1_000_000]), -1);
+    await_ok("the window takes half of a large value", || {
+        sender.call_all([(OpCode::SetData, &set); 4]);
+        server.freeze(true);
+        let xid = sender.submit(OpCode::SetData, &set);
+        let bytes = thread::scope(|scope| {
+            scope.spawn(|| sender.flush().expect("an open connection"));
+            // Sleeps while the kernel takes what it can.
+            thread::sleep(Duration::from_millis(100));
+            let bytes = unread_bytes(&server);
+            server.freeze(false);
+            bytes
+        });
+        sender.reply(xid).expect("a write");
+        if bytes >= 500_000 { Ok(()) } else { Err(bytes) }
+    });
+}
+
 /// 700 clients each send a request of 120 kB to a paused server. Each has sent `earlier` such requests.
 /// cgroup v1 does not charge sockets, so the test also adds up what v2 would charge.
 fn check_requests_during_a_pause(earlier: i32) {

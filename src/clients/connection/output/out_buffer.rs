@@ -5,7 +5,7 @@
 
 use super::blocks::{BlockId, BlockSegment, Blocks};
 use crate::clients::flow::bounds;
-use std::collections::VecDeque;
+use std::{collections::VecDeque, io::IoSlice};
 
 /// Spare buffers of one core: one for each connection that a turn may answer.
 const SPARES_MAX: usize = 256;
@@ -174,11 +174,7 @@ impl OutBuffer {
             return &first[..first.len().min(bounds::send_bytes())];
         }
         scratch.clear();
-        let ready = sealed
-            .segments
-            .iter()
-            .map(|segment| (!blocks.is_pending(segment.block())).then(|| blocks.bytes(*segment)));
-        for bytes in ready.chain([Some(&self.tail[..])]).map_while(|bytes| bytes) {
+        for bytes in self.ready(sealed, blocks) {
             let free = bounds::send_bytes() - scratch.len();
             scratch.extend_from_slice(&bytes[..bytes.len().min(free)]);
             if bytes.len() >= free {
@@ -186,6 +182,34 @@ impl OutBuffer {
             }
         }
         scratch
+    }
+
+    /// As [`Self::front`], without a copy. Returns the number of `slices` that it has filled. `None` if no
+    /// block is ready, or if the segments are too short for so few slices.
+    pub(crate) fn front_in_place<'a>(
+        &'a self,
+        blocks: &'a Blocks,
+        slices: &mut [IoSlice<'a>],
+    ) -> Option<usize> {
+        let (mut count, mut free) = (0, bounds::send_bytes());
+        for bytes in self.ready(self.sealed.as_ref()?, blocks) {
+            let bytes = &bytes[..bytes.len().min(free)];
+            if bytes.is_empty() {
+                break;
+            }
+            *slices.get_mut(count)? = IoSlice::new(bytes);
+            count += 1;
+            free -= bytes.len();
+        }
+        (count > 0).then_some(count)
+    }
+
+    /// The unsent bytes up to the first pending block.
+    fn ready<'a>(&'a self, sealed: &'a SealedOutput, blocks: &'a Blocks) -> impl Iterator<Item = &'a [u8]> {
+        let segments = sealed.segments.iter();
+        let ready =
+            segments.map(|segment| (!blocks.is_pending(segment.block())).then(|| blocks.bytes(*segment)));
+        ready.chain([Some(&self.tail[..])]).map_while(|bytes| bytes)
     }
 
     /// The socket took `count` bytes. A buffer that is empty then goes back to `spare`, so that an idle connection has none.
@@ -274,6 +298,11 @@ mod tests {
                         front.len() >= bounds::gather_bytes().min(expected.len())
                             && expected.starts_with(front)
                     );
+                    let mut slices = [IoSlice::new(&[]); 4];
+                    if let Some(count) = buffer.front_in_place(&blocks, &mut slices) {
+                        let in_place = Vec::from_iter(slices[..count].iter().map(|slice| &**slice)).concat();
+                        assert!(in_place == expected[..expected.len().min(bounds::send_bytes())]);
+                    }
                     let count = front.len().min(bytes.len());
                     buffer.advance(count, &mut blocks, &mut spare);
                     expected.drain(..count);

@@ -42,7 +42,14 @@ use crate::{
     },
 };
 use rustix::event::epoll::{self, EventData};
-use std::{collections::VecDeque, io, net::TcpListener, os::fd::OwnedFd, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    io::{self, IoSlice},
+    net::TcpListener,
+    os::fd::OwnedFd,
+    sync::Arc,
+    time::Duration,
+};
 use zkfast_config::limits;
 use zkfast_mutation::client_core;
 use zkfast_tls::{Received, Sent, Stream, WATCHED};
@@ -56,6 +63,9 @@ const FLUSHES_PER_CHECK: usize = 128;
 
 /// All requests wait while the lane is interrupted. Sending after each such turn would lengthen that wait.
 const EVENT_TURNS_PER_FLUSH: usize = 8;
+
+/// The slices of one send: enough for a turn's output of the shortest shared values, with their headers.
+const SLICES_PER_SEND: usize = 2 * limits::SEND_BYTES_PER_TURN / limits::LARGE_MESSAGE_BYTES + 2;
 
 /// Epoll tokens that are not connection ids.
 const BELL: u64 = u64::MAX;
@@ -233,7 +243,8 @@ impl ClientCore {
             self.core.context.memory.request_review();
             self.has_work_left = true;
         }
-        let input_bytes_max = self.core.context.memory.socket_input_bytes();
+        let sizes = self.sockets.iter().flatten().map(Socket::input_buffer_bytes);
+        let input_bytes_max = self.core.context.memory.socket_input_bytes(sizes);
         self.sockets.iter_mut().flatten().for_each(|socket| socket.limit_input(input_bytes_max));
         match self.core.has_freed_much() {
             true => memory::give_back(),
@@ -444,6 +455,12 @@ impl ClientCore {
         if socket.stream.is_full() && self.core.has_unsent(id) {
             return;
         }
+        if self.core.has_output_in_blocks()
+            && !narrows
+            && let Some(sent) = send_in_place(&mut self.core, socket)
+        {
+            return self.note_sent(id, sent);
+        }
         let Some((unsent, phase)) = self.core.output(id) else { return };
         let is_ending = matches!(phase, Phase::Finishing | Phase::Dead);
         if phase == Phase::Dead && socket.stream.is_full() {
@@ -455,23 +472,25 @@ impl ClientCore {
             return;
         } else {
             let wanted = unsent.len();
-            match socket.send(unsent, narrows) {
-                Sent::Bytes(count) => {
-                    let is_all_sent = count == wanted && !socket.stream.holds_back();
-                    if count > 0 {
-                        self.core.sent(id, count);
-                        self.has_work_left |= self.core.has_held();
-                    }
-                    if socket.is_blocked() && socket.must_queue() {
-                        self.queued.push_back(id);
-                    }
-                    is_all_sent
-                }
-                Sent::Broken => return self.abort(id, Disconnect::SendFailed),
-            }
+            let sent = socket.send(unsent, narrows);
+            let is_all_sent = sent == Sent::Bytes(wanted) && !socket.stream.holds_back();
+            self.note_sent(id, sent);
+            is_all_sent
         };
         if is_all_sent && is_ending {
             self.close(id);
+        }
+    }
+
+    #[inline(always)]
+    fn note_sent(&mut self, id: ConnectionId, sent: Sent) {
+        let Sent::Bytes(count) = sent else { return self.abort(id, Disconnect::SendFailed) };
+        if count > 0 {
+            self.core.sent(id, count);
+            self.has_work_left |= self.core.has_held();
+        }
+        if socket(&mut self.sockets, id).is_some_and(|socket| socket.is_blocked() && socket.must_queue()) {
+            self.queued.push_back(id);
         }
     }
 
@@ -504,6 +523,14 @@ impl ClientCore {
         }
         self.core.publish();
     }
+}
+
+/// Sends a connection's blocks without copying them together. `None` if they must be copied.
+#[inline(never)]
+fn send_in_place(core: &mut Core, socket: &mut Socket) -> Option<Sent> {
+    let mut slices = [IoSlice::new(&[]); SLICES_PER_SEND];
+    let count = core.output_in_place(socket.id, &mut slices)?;
+    socket.send_slices(&slices[..count])
 }
 
 /// The socket of a connection that is still there.
