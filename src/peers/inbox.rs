@@ -83,7 +83,9 @@ impl Inbox {
     /// system call for the length.
     pub(super) fn read_in_place(&mut self, socket: &TcpStream) -> io::Result<usize> {
         let available = rustix::io::ioctl_fionread(socket)? as usize;
-        self.rest.reserve(available.clamp(1, limits::LINK_READ_BYTES));
+        // Space for all of a long packet, which would otherwise be copied each time that the buffer grows.
+        let missing = self.least_bytes().saturating_sub(self.rest.len());
+        self.rest.reserve(available.clamp(1, limits::LINK_READ_BYTES).max(missing));
         Ok(rustix::io::read(socket, rustix::buffer::spare_capacity(&mut self.rest))?)
     }
 
