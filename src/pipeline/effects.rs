@@ -355,14 +355,22 @@ impl<F: LogDisk> Pipeline<F> {
         if !self.with_peers(|peers, _, _| peers.is_tick_due(now_ms)) {
             return;
         }
+        self.with_peers(|peers, owners, _| peers.report_reading(&mut owners.store.replication));
+        self.deliver_queued();
+        self.step(Event::Tick);
+        self.check_member();
+        self.with_peers(|peers, owners, _| {
+            peers.set_next_tick(now_ms + owners.store.replication.node().tick_every_ms());
+        });
+    }
+
+    /// The periodic checks of a member.
+    pub(super) fn check_member(&mut self) {
         if let Some(floor) = self.with_peers(|peers, owners, _| {
             peers.history.newly_cheap_from(owners.store.state.snapshots().last_bytes())
         }) {
             self.step(Event::Cheaper { floor });
         }
-        self.with_peers(|peers, owners, _| peers.report_reading(&mut owners.store.replication));
-        self.deliver_queued();
-        self.step(Event::Tick);
         self.role.watch_suspension(&mut self.owners);
         self.watch_disk();
         self.hand_over_if_slow();
@@ -380,7 +388,6 @@ impl<F: LogDisk> Pipeline<F> {
                 role.serve_reads(owners, waited_ms);
                 peers.publish_status(owners, role);
             }
-            peers.set_next_tick(now_ms + owners.store.replication.node().tick_every_ms());
         });
     }
 

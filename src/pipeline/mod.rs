@@ -19,6 +19,7 @@ mod context;
 mod disk;
 mod effects;
 mod fatal;
+mod idle;
 mod memory;
 mod options;
 mod owners;
@@ -85,6 +86,7 @@ pub struct Pipeline<F: LogDisk = LogDevice> {
     reloads: Reloads,
     readiness: readiness::ReadinessWatch,
     schedule: Schedule,
+    idleness: idle::Idleness,
 }
 
 /// The data retained for slow readers. The simulator checks each number against its bound.
@@ -213,6 +215,7 @@ impl<F: LogDisk> Pipeline<F> {
             files: FileWatch::new(&context, replication.node().is_only_voter()),
             extremes: Extremes::default(),
             reloads: Reloads::default(),
+            idleness: idle::Idleness::default(),
             schedule: Schedule::new(context.now_ms + u64::from(options.tick_ms)),
             owners: Owners {
                 log: LogWriter::new(

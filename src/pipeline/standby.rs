@@ -21,7 +21,10 @@ use crate::{
     runtime::memory,
 };
 use std::{
-    sync::{Arc, Condvar, Mutex, MutexGuard},
+    sync::{
+        Arc, Condvar, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 use zkfast_storage::LogFailure;
@@ -30,11 +33,18 @@ use zkfast_storage::LogFailure;
 /// takes on a disk that works, and a small part of a tick, in which everybody else counts.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(50);
 
+/// After this long without a write, the standby thread looks only this often, and the next write wakes it.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Where the pipeline waits while its thread writes.
 struct Handoff<T> {
     place: Mutex<Place<T>>,
-    /// Rung at the end, and when the standby thread leaves the pipeline.
+    /// Rung at the end, when the standby thread leaves the pipeline, and for an idle standby thread.
     changed: Condvar,
+    /// Whether the pipeline was left since the standby thread last looked, and whether that thread is idle.
+    /// Both change only under the lock.
+    was_left: AtomicBool,
+    is_idle: AtomicBool,
 }
 
 enum Place<T> {
@@ -60,7 +70,12 @@ impl<T> Place<T> {
 
 impl<T> Handoff<T> {
     fn new() -> Self {
-        Self { place: Mutex::new(Place::Taken), changed: Condvar::new() }
+        Self {
+            place: Mutex::new(Place::Taken),
+            changed: Condvar::new(),
+            was_left: false.into(),
+            is_idle: false.into(),
+        }
     }
 
     fn place(&self) -> MutexGuard<'_, Place<T>> {
@@ -68,8 +83,13 @@ impl<T> Handoff<T> {
     }
 
     fn leave(&self, it: T) {
-        let before = std::mem::replace(&mut *self.place(), Place::Left(it, Instant::now()));
+        let mut place = self.place();
+        let before = std::mem::replace(&mut *place, Place::Left(it, Instant::now()));
         assert!(matches!(before, Place::Taken), "one thread has it");
+        self.was_left.store(true, Relaxed);
+        if self.is_idle.load(Relaxed) {
+            self.changed.notify_all();
+        }
     }
 
     /// Takes back the parked value, unless the other thread has taken over.
@@ -80,12 +100,17 @@ impl<T> Handoff<T> {
     /// Waits until it was left there for longer than `timeout`, and takes it; `None` when there are no more turns.
     fn stand_by(&self, timeout: Duration) -> Option<T> {
         let mut checked = Instant::now();
+        let mut written = checked;
         loop {
             // This thread may have allocated buffers and large values.
             memory::give_back_if_asked();
             let mut place = self.place();
             let last = std::mem::replace(&mut checked, Instant::now());
             let gap_ms = (checked - last).as_millis() as u64;
+            if self.was_left.swap(false, Relaxed) || matches!(*place, Place::Left(..)) {
+                written = checked;
+            }
+            self.is_idle.store(checked - written >= IDLE_TIMEOUT, Relaxed);
             match &*place {
                 Place::Ended => return None,
                 // The other thread has not run either, so its write may be over.
@@ -93,7 +118,11 @@ impl<T> Handoff<T> {
                 Place::Left(_, since) if since.elapsed() >= timeout => return place.take(),
                 Place::Left(..) | Place::Taken => {}
             }
-            let poll = if timeout.is_zero() { TAKEOVER_TIMEOUT } else { timeout };
+            let poll = match () {
+                () if self.is_idle.load(Relaxed) => IDLE_TIMEOUT,
+                () if timeout.is_zero() => TAKEOVER_TIMEOUT,
+                () => timeout,
+            };
             drop(self.changed.wait_timeout(place, poll).expect("nobody panics here"));
         }
     }
@@ -222,5 +251,27 @@ mod tests {
             assert_eq!(other.join().expect("no panic"), Some(()));
             assert!(left.elapsed() >= timeout);
         });
+    }
+
+    /// Danger: after a quiet time, a write can hang for seconds before the standby thread looks.
+    #[test]
+    fn write_wakes_an_idle_standby_thread() {
+        let is_prompt = || {
+            let handoff = Handoff::new();
+            std::thread::scope(|scope| {
+                let other = scope.spawn(|| handoff.stand_by(TAKEOVER_TIMEOUT));
+                assert!((0..6000).any(|_| {
+                    // Sleeps between two looks, because nothing announces that the thread is idle.
+                    std::thread::sleep(Duration::from_millis(10));
+                    handoff.is_idle.load(Relaxed)
+                }));
+                let left = Instant::now();
+                handoff.leave(());
+                assert_eq!(other.join().expect("no panic"), Some(()));
+                left.elapsed() < IDLE_TIMEOUT / 2
+            })
+        };
+        // A busy machine can only delay an attempt.
+        assert!((0..5).any(|_| is_prompt()));
     }
 }

@@ -49,8 +49,7 @@ use zkfast_tree::{Draft, Tree, prefetch_bytes};
 use zkfast_wire::{OpCode, SessionId, Zxid};
 use zkfast_zab::{Event, ROLLOVER_MARGIN, SUSPENSION_MS_MAX};
 
-/// Longest sleep of the thread that the pipeline is on. It bounds how late a tick can be. Twenty wake-ups a second
-/// of an idle server, and as many of the thread that stands by, are not to be seen in `top`.
+/// Longest sleep of the thread that the pipeline is on, unless it is idle. It bounds how late a tick can be.
 pub const SLEEP_MAX: Duration = Duration::from_millis(50);
 
 /// Longest sleep while a reader is waited for, which rings no bell when it has caught up.
@@ -173,6 +172,7 @@ impl<F: LogDisk> Pipeline<F> {
         {
             log_pause(gap_ms, cpu_ms);
         }
+        self.end_sleep(now_ms);
         if now_ms >= self.schedule.next_tick_ms {
             self.tick();
             self.schedule.next_tick_ms = now_ms + u64::from(self.owners.context.options.tick_ms);
@@ -199,6 +199,9 @@ impl<F: LogDisk> Pipeline<F> {
             return Ok(Work::Done);
         }
         self.owners.log.arm_wake(self.stalled_reader().is_none())?;
+        if !stops {
+            self.plan_sleep(now_ms);
+        }
         Ok(Work::None)
     }
 
@@ -634,9 +637,16 @@ impl<F: LogDisk> Pipeline<F> {
         {
             return READER_POLL;
         }
-        let Some(peers) = &self.peers else { return SLEEP_MAX };
-        let next_ms = self.schedule.next_tick_ms.min(peers.next_deadline_ms());
-        Duration::from_millis(next_ms.saturating_sub(self.owners.context.clock.now_ms())).min(SLEEP_MAX)
+        let until = |at_ms: u64| {
+            let next_ms = at_ms.min(self.schedule.next_tick_ms);
+            Duration::from_millis(next_ms.saturating_sub(self.owners.context.clock.now_ms()))
+        };
+        match (&self.peers, self.idleness.wake_ms()) {
+            (None, None) => SLEEP_MAX,
+            (None, Some(wake_ms)) => until(wake_ms),
+            (Some(peers), None) => until(peers.next_deadline_ms().min(peers.next_tick_ms())).min(SLEEP_MAX),
+            (Some(peers), Some(wake_ms)) => until(peers.next_deadline_ms().min(wake_ms)),
+        }
     }
 
     /// Sleeps until there is work, after busy-polling for it if that is expected soon.

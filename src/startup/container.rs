@@ -5,8 +5,8 @@
 
 use super::reload::SharedReloader;
 use crate::{memory::Mark, metrics::mutex::locked, runtime::memory};
-use std::{fs::File, io, sync::Arc, thread, time::Duration};
-use zkfast_config::{ContainerMemory, MemoryBudget};
+use std::{io, sync::Arc, thread, time::Duration};
+use zkfast_config::{ContainerMemory, ContainerWatch, MemoryBudget};
 use zkfast_storage::Space;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -25,10 +25,11 @@ pub(super) fn follow(reloader: &SharedReloader) -> io::Result<()> {
     let follow = move || {
         memory::stay_small();
         let mut container = Container::default();
+        let mut watch = ContainerWatch::default();
         loop {
             // Without a free descriptor, the container would seem to have no limit.
-            if File::open("/proc/self/cgroup").is_ok() {
-                container.update(&reloader);
+            if let Ok(memory) = watch.read() {
+                container.update(memory, &reloader);
             }
             thread::sleep(INTERVAL);
         }
@@ -37,8 +38,7 @@ pub(super) fn follow(reloader: &SharedReloader) -> io::Result<()> {
 }
 
 impl Container {
-    fn update(&mut self, reloader: &SharedReloader) {
-        let container = ContainerMemory::read();
+    fn update(&mut self, container: Option<ContainerMemory>, reloader: &SharedReloader) {
         let file_bytes = container.map_or(0, Space::own_tmpfs_bytes);
         container.inspect(|container| self.warn_of_neighbours(*container, file_bytes));
 

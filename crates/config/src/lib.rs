@@ -32,7 +32,7 @@ pub use ensemble::{Ensemble, EnsembleSettings, Member, MemberKeys, PeerAddress, 
 pub use environment::Environment;
 pub use error::ConfigError;
 pub use host::{
-    cgroup::{ContainerMemory, available_memory},
+    cgroup::{ContainerMemory, ContainerWatch, available_memory},
     cpus,
 };
 pub use java_flags::JavaFlags;

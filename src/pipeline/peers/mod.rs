@@ -168,7 +168,7 @@ impl<L: PeerLinks> Peers<L> {
             receiver: SnapshotReceiver::new(),
             divergence: Divergence::default(),
             epochs: EpochWriter::default(),
-            proof: Proof::default(),
+            proof: Proof::new(BackgroundTasks::new(clock)),
             health: HealthWatch::default(),
             batching: Batching::new(),
             candidacy: Candidacy::default(),
@@ -327,9 +327,13 @@ impl<L: PeerLinks> Peers<L> {
         self.timers.next_tick_ms = at_ms;
     }
 
-    /// When there is something to do next, if nothing arrives.
+    pub(super) const fn next_tick_ms(&self) -> u64 {
+        self.timers.next_tick_ms
+    }
+
+    /// When there is something to do next besides a tick, if nothing arrives.
     pub(super) fn next_deadline_ms(&self) -> u64 {
-        self.timers.next_tick_ms.min(self.heartbeats.next_ms()).min(self.batching.flush_at_ms())
+        self.heartbeats.next_ms().min(self.batching.flush_at_ms())
     }
 
     /// For how long there has been no leader at least, milliseconds, if read-only mode is on and that is long enough.

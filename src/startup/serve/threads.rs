@@ -85,7 +85,9 @@ fn run_on_one_thread(
     loop {
         match pipeline.work(stop)? {
             Work::Done => edge.turn(Duration::ZERO, || false),
-            Work::None => edge.turn(pipeline::SLEEP_MAX, || pipeline.may_sleep(stop)),
+            Work::None => {
+                edge.turn(pipeline.sleep_limit().max(pipeline::SLEEP_MAX), || pipeline.may_sleep(stop))
+            }
             Work::Over => break,
         }
     }

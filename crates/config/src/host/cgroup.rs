@@ -1,7 +1,14 @@
 //! How much memory the kernel lets this process use: the limits of its cgroup and of those above it, and the machine's memory.
 
-use std::{fs, path::Path};
+use std::{
+    fs::{self, File},
+    io::{self, Read},
+    path::{Path, PathBuf},
+};
 use zkfast_procfs::Mount;
+
+/// Version 1 writes a larger number than this for no limit.
+const LIMIT_BYTES_MAX: u64 = 1 << 60;
 
 /// The memory of a cgroup, version 1 or 2, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,26 +24,25 @@ pub struct ContainerMemory {
 impl ContainerMemory {
     /// Reads the cgroup of this process that has the smallest limit. `None` if the machine has less memory.
     pub fn read() -> Option<Self> {
-        let root = Path::new("/");
-        let machine_bytes = machine_memory(root).unwrap_or(u64::MAX);
-        Self::smallest(root).filter(|group| group.limit_bytes < machine_bytes)
-    }
-
-    /// `root` is `/`, except in tests.
-    fn smallest(root: &Path) -> Option<Self> {
-        groups(root).into_iter().min_by_key(|group| (group.limit_bytes, group.room_bytes()))
+        ContainerWatch::default().read().ok()?
     }
 
     /// `None` if the group has no limit. Above `memory.high` the kernel slows a process to a crawl.
-    fn of_group(group: &Path) -> Option<Self> {
-        let read = |name: &str| fs::read_to_string(group.join(name)).ok();
-        // Version 2 writes "max" for no limit, version 1 a huge number.
-        let own = ["memory.max", "memory.high", "memory.limit_in_bytes"]
-            .map(|name| read(name)?.trim().parse().ok());
-        let stat = read("memory.stat").unwrap_or_default();
+    fn of_group(group: &Group) -> Option<Self> {
+        let read = |name: &str| read_text(&group.directory.join(name)).ok();
+        let names: &[&str] =
+            if group.is_version_2 { &["memory.max", "memory.high"] } else { &["memory.limit_in_bytes"] };
+        // Version 2 writes "max" for no limit.
+        let own = names.iter().filter_map(|name| read(name)?.trim().parse().ok()).min();
         // Version 1 also shows the limits of groups that a container cannot see.
+        let may_inherit = group.is_own && !group.is_version_2;
+        // The kernel takes long to add up the statistics.
+        if own.is_none_or(|bytes| bytes > LIMIT_BYTES_MAX) && !may_inherit {
+            return None;
+        }
+        let stat = read("memory.stat").unwrap_or_default();
         let inherited = value_after(&stat, "hierarchical_memory_limit ");
-        let limit_bytes = own.into_iter().chain([inherited]).flatten().min()?;
+        let limit_bytes = own.into_iter().chain(inherited).min().filter(|bytes| *bytes <= LIMIT_BYTES_MAX)?;
         // The two versions have different names, and only version 2 charges sockets.
         let parts: [&[&str]; 3] = [&["total_rss ", "anon "], &["total_shmem ", "shmem "], &["sock "]];
         let [anonymous, tmpfs_bytes, sockets] =
@@ -55,9 +61,55 @@ impl ContainerMemory {
     }
 }
 
+/// The directory of a cgroup.
+#[derive(Debug)]
+struct Group {
+    directory: PathBuf,
+    is_version_2: bool,
+    /// The process is in this group, not in one below it.
+    is_own: bool,
+}
+
+/// Reads [`ContainerMemory`] again and again. It looks for the cgroups only when the process has moved.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct ContainerWatch {
+    /// The text of `/proc/self/cgroup` for which `groups` were found.
+    memberships: String,
+    groups: Vec<Group>,
+}
+
+impl ContainerWatch {
+    /// As [`ContainerMemory::read`].
+    ///
+    /// # Errors
+    /// If the list of the process's cgroups cannot be read, as without a free file descriptor.
+    pub fn read(&mut self) -> io::Result<Option<ContainerMemory>> {
+        let root = Path::new("/");
+        let memberships = read_text(&root.join("proc/self/cgroup"))?;
+        if memberships != self.memberships {
+            self.groups = find_groups(root, &memberships, &Mount::read_all(root)?);
+            self.memberships = memberships;
+        }
+        let smallest = smallest(self.groups.iter().filter_map(ContainerMemory::of_group));
+        Ok(smallest.filter(|group| machine_memory(root).is_none_or(|bytes| group.limit_bytes < bytes)))
+    }
+}
+
+fn smallest(groups: impl IntoIterator<Item = ContainerMemory>) -> Option<ContainerMemory> {
+    groups.into_iter().min_by_key(|group| (group.limit_bytes, group.room_bytes()))
+}
+
+/// A file of the kernel has no size, so `fs::read_to_string` would read it in many small pieces.
+fn read_text(path: &Path) -> io::Result<String> {
+    let mut text = String::with_capacity(4096);
+    File::open(path)?.take(u64::MAX).read_to_string(&mut text)?;
+    Ok(text)
+}
+
 /// The smallest memory limit of this process's cgroups, in bytes.
 pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
-    ContainerMemory::smallest(root).map(|group| group.limit_bytes)
+    smallest(groups(root)).map(|group| group.limit_bytes)
 }
 
 /// The bytes that this process can take now, without taking them from another process of the machine or of
@@ -71,11 +123,20 @@ pub fn available_memory() -> Option<u64> {
 fn groups(root: &Path) -> Vec<ContainerMemory> {
     let memberships = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let mounts = Mount::read_all(root).unwrap_or_default();
+    find_groups(root, &memberships, &mounts).iter().filter_map(ContainerMemory::of_group).collect()
+}
+
+/// This process's cgroups and those above them. `root` is `/`, except in tests.
+fn find_groups(root: &Path, memberships: &str, mounts: &[Mount]) -> Vec<Group> {
     let hierarchies = mounts.iter().filter_map(|mount| {
         let top = root.join(mount.point.strip_prefix("/").ok()?);
         // A container sees a part of the hierarchy, and perhaps a path from outside that part.
-        let below = own_group(mount, &memberships)?.strip_prefix(&mount.root).unwrap_or(Path::new(""));
-        Some(below.ancestors().filter_map(move |group| ContainerMemory::of_group(&top.join(group))))
+        let below = own_group(mount, memberships)?.strip_prefix(&mount.root).unwrap_or(Path::new(""));
+        Some(below.ancestors().map(move |group| Group {
+            directory: top.join(group),
+            is_version_2: mount.kind == "cgroup2",
+            is_own: group == below,
+        }))
     });
     hierarchies.flatten().collect()
 }
@@ -86,7 +147,7 @@ pub(crate) fn machine_memory(root: &Path) -> Option<u64> {
 }
 
 fn meminfo(root: &Path, name: &str) -> Option<u64> {
-    let text = fs::read_to_string(root.join("proc/meminfo")).ok()?;
+    let text = read_text(&root.join("proc/meminfo")).ok()?;
     value_after(&text, name)?.checked_mul(1024)
 }
 
@@ -178,11 +239,9 @@ mod tests {
             let group = tempfile::tempdir().unwrap();
             fs::write(group.path().join(name), limit).unwrap();
             fs::write(group.path().join("memory.stat"), stat).unwrap();
-            assert_eq!(
-                ContainerMemory::of_group(group.path()).map(ContainerMemory::room_bytes),
-                room,
-                "{name}"
-            );
+            let is_version_2 = name != "memory.limit_in_bytes";
+            let group = Group { directory: group.path().to_owned(), is_version_2, is_own: true };
+            assert_eq!(ContainerMemory::of_group(&group).map(ContainerMemory::room_bytes), room, "{name}");
         }
     }
 }

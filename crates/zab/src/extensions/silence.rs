@@ -32,6 +32,10 @@ impl RunningClock {
         Self { ticked_ms: now_ms }
     }
 
+    pub(crate) const fn ticked_ms(&self) -> u64 {
+        self.ticked_ms
+    }
+
     /// Whether `at_ms` lies in the interval that the next tick ends.
     pub(crate) const fn is_recent(&self, at_ms: u64) -> bool {
         at_ms >= self.ticked_ms

@@ -149,10 +149,15 @@ impl LeaderHeartbeats {
         });
         // A driver applies what is committed before it delivers a tick.
         self.long_work.take_if(|zxid| *zxid <= member.history.committed());
-        if overdue(step.now_ms, self.sent_ms, member.extensions.leader_timeout_ms / MESSAGES_PER_TIMEOUT) {
+        if step.now_ms >= self.next_ms(member) {
             self.sent_ms = step.now_ms;
             self.send(member, links, |_| true, step);
         }
+    }
+
+    /// When the next heartbeat is due.
+    pub(super) const fn next_ms(&self, member: &Replica) -> u64 {
+        self.sent_ms + member.extensions.leader_timeout_ms / MESSAGES_PER_TIMEOUT
     }
 
     /// A learner that has not subscribed turns the timeout off for all. It would stay with a deposed leader for syncLimit, and an

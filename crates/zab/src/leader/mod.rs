@@ -414,6 +414,14 @@ impl Leading {
         Ok(())
     }
 
+    /// See [`Node::quiet_until_ms`](crate::Node::quiet_until_ms).
+    pub(crate) fn quiet_until_ms(&self, member: &Replica) -> u64 {
+        match self.is_established() {
+            true => self.heartbeats.next_ms(member).min(self.checked_ms + member.deadlines.half_tick),
+            false => 0,
+        }
+    }
+
     /// During discovery, requests the votes of the voters that have not connected. A voter whose stale vote elected this server
     /// sends nothing unprompted (Apache servers repeat their last notification on each new connection). Servers reply only to
     /// LOOKING, and the vote sent is still valid for a recipient that is itself looking. See `is_outvoted`.

@@ -722,6 +722,15 @@ impl Learner {
         if overdue(step.now_ms, since_ms, limit_ms) { Err(Trouble::Silent) } else { Ok(()) }
     }
 
+    /// See [`Node::quiet_until_ms`](crate::Node::quiet_until_ms).
+    pub(crate) fn quiet_until_ms(&self, member: &Replica) -> u64 {
+        if !matches!(self.stage, Stage::Active { .. }) || self.observer_links().is_some() {
+            return 0;
+        }
+        let missed_ms = self.watch.as_ref().map_or(u64::MAX, LeaderWatch::missed_from_ms);
+        missed_ms.min(self.received_ms + member.deadlines.sync)
+    }
+
     fn send(&self, packet: Packet, effects: &mut Vec<Effect>) {
         effects.push(Effect::Send { link: self.expect_link(), packet });
     }

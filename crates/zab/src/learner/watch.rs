@@ -121,6 +121,16 @@ impl LeaderWatch {
         if is_cut_off && self.can_others_serve { Err(Trouble::Unreachable) } else { Ok(()) }
     }
 
+    /// The earliest time at which a tick can report the leader as missed.
+    pub(super) fn missed_from_ms(&self) -> u64 {
+        match self.last.timeout_ms {
+            0 => u64::MAX,
+            timeout_ms => {
+                self.clock.ticked_ms() + (timeout_ms / (BACKOFF_FACTOR + 1)).saturating_sub(self.silent_ms)
+            }
+        }
+    }
+
     /// Counts a voter's notification. `misses` is whether it reports that it misses this leader.
     pub(crate) fn note_vote(
         &mut self,

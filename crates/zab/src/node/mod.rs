@@ -406,6 +406,18 @@ impl Node {
         }
     }
 
+    /// Until when ticks only count time, if no other event comes. A driver may sleep through those ticks. It
+    /// then delivers each with its own time, before any other event.
+    #[doc(hidden)]
+    pub fn quiet_until_ms(&self, now_ms: u64) -> u64 {
+        match &self.state {
+            State::Member(member, _) if member.members.is_in_transition() || self.is_handing_over() => now_ms,
+            State::Member(member, MemberState::Leading(leading)) => leading.quiet_until_ms(member),
+            State::Member(member, MemberState::Learning(learner)) => learner.quiet_until_ms(member),
+            State::Member(_, MemberState::Looking(_)) | State::Alone(_) => now_ms,
+        }
+    }
+
     /// Takes one event, pushes what must be done about it onto `effects`, which the caller empties and reuses.
     ///
     /// `now_ms` is a monotonic clock in milliseconds; it never decides what is safe, only what is overdue.
