@@ -59,8 +59,9 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     for warning in &options.cfg.warnings {
         log::warn!(target: "zkfast::command", "{place}: {warning}");
     }
+    // Fewer cores need no action, and one command line should suit machines of any size.
     if let Some(notice) = &options.notice {
-        log::warn!(target: "zkfast::command", "{notice}");
+        log::info!(target: "zkfast::command", "{notice}");
     }
     kerberos::check(&options.cfg);
     match serve::run(&options, live)? {

@@ -50,6 +50,30 @@ fn follow(page: &Page) {
     }
 }
 
+/// Danger: a newcomer's first command greets them with a warning, because their machine is small.
+#[test]
+#[ignore = "needs iproute2, kazoo, namespaces"]
+fn first_command_starts_without_a_warning() {
+    let readme = Page::read(README);
+    let command = readme.blocks()[0].text.trim_end();
+    let cpu = zkfast_config::cpus::allowed_cpus()[0];
+    let text = format!(
+        "```sh\n\
+         taskset -c {cpu} {command} > log 2>&1 &\n\
+         until grep -q 'serving on' log; do jobs %% > /dev/null; sleep 0.05; done\n\
+         cat log\n\
+         ```\n"
+    );
+    let log = match session::run(&Page::new(README, &text)) {
+        Ok(log) => log,
+        Err(why) => return support::skip::because(format!("no network namespace can be made: {why}")),
+    };
+    let start = log.lines().take_while(|line| !line.contains("serving on"));
+    // Other tests can make the disk slow, which deserves its warning.
+    let mut lines = start.filter(|line| !line.contains("fsync"));
+    assert!(!lines.any(|line| line.contains(" WARN ") || line.contains(" ERROR ")), "{log}");
+}
+
 /// Asserts that following a page of this text fails, with `reason` as the first line of the message.
 fn assert_page_fails(text: &str, reason: &str) {
     let page = Page::new("page.md", text);
