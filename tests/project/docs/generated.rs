@@ -5,6 +5,7 @@
 use super::page::{Page, anchor, root, text};
 use clap::{Arg, Command, CommandFactory};
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
     fs,
@@ -25,7 +26,13 @@ fn assert_current(path: &str, title: &str, body: &str) {
     assert!(text(path) == page, "{path} is stale. Run: {WRITE}=1 cargo test --test project docs::generated");
 }
 
-fn option_row(option: &Arg) -> String {
+/// An option that so many commands have is described once, at the end of the page.
+const COMMON_COMMANDS_MIN: usize = 3;
+
+/// The name and the help text of an option, as the cells of a table.
+type OptionRow = (String, String);
+
+fn option_row(option: &Arg) -> OptionRow {
     let value = option.get_value_names().and_then(<[_]>::first);
     let value = value.map_or_else(|| option.get_id().as_str().to_uppercase(), ToString::to_string);
     let name = match option.get_long() {
@@ -37,25 +44,64 @@ fn option_row(option: &Arg) -> String {
     if let Some(default) = option.get_default_values().first() {
         help += &format!(" [default: {}]", default.to_string_lossy());
     }
-    format!("| {} | {} |\n", name.replace('|', "\\|"), help.replace('|', "\\|"))
+    (name.replace('|', "\\|"), help.replace('|', "\\|"))
 }
 
-/// Appends the sections of `command` and its subcommands. `tables` has each table so far, with the name of
-/// its command. A command with the same table links to that one.
-fn describe(command: &Command, name: &str, page: &mut String, tables: &mut BTreeMap<String, String>) {
-    let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-    write!(page, "\n## {name}\n\n{}.\n", about.trim_end_matches('.')).expect("a String takes everything");
-    let rows: String =
-        command.get_arguments().filter(|option| !option.is_hide_set()).map(option_row).collect();
-    if let Some(first) = tables.get(&rows) {
-        *page += &format!("\nThe options are those of [`{first}`](#{}).\n", anchor(first));
-    } else if !rows.is_empty() {
-        write!(page, "\n| Option | Meaning |\n|---|---|\n{rows}").expect("a String takes everything");
-        tables.insert(rows, name.to_owned());
-    }
+/// One command on the page.
+struct CommandSection {
+    name: String,
+    about: String,
+    rows: Vec<OptionRow>,
+}
+
+/// The sections of `command` and its subcommands.
+fn sections(command: &Command, name: &str) -> Vec<CommandSection> {
+    let mut found = vec![CommandSection {
+        name: name.to_owned(),
+        about: command.get_about().map(ToString::to_string).unwrap_or_default(),
+        rows: command.get_arguments().filter(|option| !option.is_hide_set()).map(option_row).collect(),
+    }];
     for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
-        describe(below, &format!("{name} {}", below.get_name()), page, tables);
+        found.extend(sections(below, &format!("{name} {}", below.get_name())));
     }
+    found
+}
+
+/// The options that many commands share. A name appears once, with its most frequent help text. Positional
+/// arguments stay with their commands.
+fn common_rows(sections: &[CommandSection]) -> Vec<&OptionRow> {
+    let lists: BTreeSet<&Vec<OptionRow>> = sections.iter().map(|section| &section.rows).collect();
+    let mut counts = BTreeMap::<&OptionRow, usize>::new();
+    for row in lists.into_iter().flatten().filter(|(name, _)| name.starts_with('`')) {
+        *counts.entry(row).or_default() += 1;
+    }
+    let mut rows: Vec<_> = counts.into_iter().filter(|(_, count)| *count >= COMMON_COMMANDS_MIN).collect();
+    rows.sort_by_key(|&(row, count)| (&row.0, Reverse(count)));
+    rows.dedup_by(|(later, _), (first, _)| later.0 == first.0);
+    rows.into_iter().map(|(row, _)| row).collect()
+}
+
+fn option_table(rows: &[&OptionRow]) -> String {
+    let mut table = "\n| Option | Meaning |\n|---|---|\n".to_owned();
+    table.extend(rows.iter().map(|(name, help)| format!("| {name} | {help} |\n")));
+    table
+}
+
+/// The options of a command. If an earlier command has the same ones, a link to it.
+fn options_of(section: &CommandSection, earlier: &[CommandSection], common: &[&OptionRow]) -> String {
+    let (shared, own): (Vec<_>, Vec<_>) = section.rows.iter().partition(|row| common.contains(row));
+    let mut text = String::new();
+    if !own.is_empty() {
+        if let Some(first) = earlier.iter().find(|first| first.rows == section.rows) {
+            return format!("\nThe options are those of [`{}`](#{}).\n", first.name, anchor(&first.name));
+        }
+        text += &option_table(&own);
+    }
+    if !shared.is_empty() {
+        let names: Vec<&str> = shared.iter().map(|(name, _)| name.as_str()).collect();
+        text += &format!("\n[Common options](#common-options): {}\n", names.join(", "));
+    }
+    text
 }
 
 /// Danger: a command or an option is added, removed or changed, and the manual does not show it.
@@ -64,7 +110,15 @@ fn list_of_options_is_current() {
     let mut page = "This page lists every command and option with its help text. A command also takes the options of the command above\n\
         it. The [command reference](commands.md) explains their behavior, and the [shell reference](shell.md) covers `zkfast cli`.\n"
         .to_owned();
-    describe(&CommandLine::command(), "zkfast", &mut page, &mut BTreeMap::new());
+    let sections = sections(&CommandLine::command(), "zkfast");
+    let common = common_rows(&sections);
+    for (index, section) in sections.iter().enumerate() {
+        let (name, about) = (&section.name, section.about.trim_end_matches('.'));
+        let options = options_of(section, &sections[..index], &common);
+        write!(page, "\n## {name}\n\n{about}.\n{options}").expect("a String takes everything");
+    }
+    page += "\n## Common options\n";
+    page += &option_table(&common);
     assert_current("docs/reference/all-options.md", "All commands and options", &page);
 }
 
