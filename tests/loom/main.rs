@@ -2,6 +2,11 @@
 //!
 //! Modules with a `path` are the server's own source files, and `stand_ins` has their imports. `weakening`
 //! runs each model again with one ordering weakened at a time, and expects a failure.
+//!
+//! An ordering whose weakening fails no model must be listed as redundant. The models cover the reader
+//! protocol, the path table, the lanes and the watch masks, with 2 threads and at most 3 preemptions. They
+//! replace crossbeam's queue, the heap and the znodes, and do not cover full lanes, version chains or child
+//! lists.
 #![allow(missing_docs)]
 #![cfg(loom)]
 #![allow(unsafe_code)]

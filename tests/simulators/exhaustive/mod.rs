@@ -1,6 +1,26 @@
 //! An exhaustive check of three real [`Node`](zkfast_zab::Node)s within small bounds.
 //!
-//! `docs/internals/testing.md` states the reduction and its limits, under "The exhaustive check".
+//! The driver, the disks and the network are models. The search tries every short sequence of actions:
+//! writes, crashes, starts, handovers, partitions, delayed messages, damaged files, wrong trees and
+//! `accept-loss`. An action comes when the ensemble is at rest, except that one may come after any step of a
+//! server. Each test prints its bounds and counts. `ZKFAST_EXHAUSTIVE=long` raises the bounds.
+//!
+//! It checks `zab`'s assertions, and these invariants:
+//!
+//! - While a server has an acknowledged write intact, no leader serves without it, unless an operator has
+//!   accepted the loss.
+//! - The last intact copy of such a write is never replaced.
+//! - An epoch has one leader, unless a majority has lost files.
+//! - When the faults end, an intact majority brings every running server back to service with equal data.
+//!   Otherwise `accept-loss` leads to a leader, if any tree is usable. An empty server of an ensemble that
+//!   has run is not intact. Neither is a suspect one that alone has the newest writes.
+//!
+//! The search is not a proof. Between actions, messages arrive in the order of sending, and the servers share
+//! one clock. States at rest are merged if their files, roles, health and kinds of waiting packets are equal,
+//! even if timers or votes differ. Epoch files and snapshots are written atomically.
+//!
+//! A run that meets a known exception to the guarantees ends there, and is counted. `safety` lists those
+//! cases.
 
 mod disk;
 mod liveness;

@@ -6,6 +6,12 @@
 //! runs. `ZKFAST_TURNS_SEED=n` repeats one seed; if it fails it is made as small as it can be, and told.
 //! `ZKFAST_TURNS_LEFT_OUT=name` leaves a precaution of the servers out, by its name in
 //! `crates/mutation/src/lib.rs`.
+//!
+//! To split a run, give each process a different first seed in `ZKFAST_TURNS_FROM`.
+//!
+//! Every read must match a model, and locks must be exclusive without any tolerance. A session must last for
+//! its timeout after its last reply, minus the time that a touch needs to reach the leader
+//! (`Plan::reports_ms`). Only `order` has slow readers.
 
 mod backups;
 mod cleanup;

@@ -1,4 +1,7 @@
 //! Disks whose flushes take seconds, and clients with the Java client's timeouts.
+//!
+//! Flush times are drawn up to `syncLimit`, for one disk and for all. The clients must move to another server
+//! and keep their sessions.
 
 use super::{
     caught, left_out,

@@ -3,6 +3,13 @@
 //!
 //! [`steps`] has the operator's steps, [`site`] runs the ensemble and its client, and [`promises`] knows which writes must survive.
 //! Each run ends with an operator who follows the servers' [`advice`], also where no guarantee is left.
+//!
+//! A run checks that:
+//!
+//! - An acknowledged write is lost only with consent given after it, and acknowledged zxids only rise.
+//! - An intact, connected quorum serves within 7 s, at the shipped timeouts.
+//! - A restart neither begins nor ends a recovery, and a recovering member serves no client.
+//! - An operator who follows the messages gets a serving ensemble, and is never asked to repeat a step.
 
 mod advice;
 mod promises;

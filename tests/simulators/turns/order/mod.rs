@@ -5,6 +5,8 @@
 //! kind of operation on the same znodes, and read promptly, slowly, or not while they send. `oracle` holds
 //! each packet against the transaction log. It knows only what ZooKeeper promises.
 //!
+//! No client that keeps reading may be disconnected. Memory becomes low in some seeds, but never exhausted.
+//!
 //! `ZKFAST_TURNS_SEEDS=10000 cargo test -p simulators turns::order` makes a long run, and
 //! `ZKFAST_TURNS_SEED=n` repeats one seed.
 
