@@ -91,3 +91,15 @@ fn released_pages_lead_to_the_current_ones() {
         assert!(!page.links().any(|(_, link)| is_pointer(link)), "{name} leads to another pointer");
     }
 }
+
+/// Danger: a page is added, and no reader finds it.
+#[test]
+fn table_of_contents_lists_every_page() {
+    let contents = Page::read("docs/README.md");
+    let is_listed = |name: &str| contents.links().any(|(_, link)| link.strip_suffix(".md") == Some(name));
+    let paths = files("docs");
+    let names = paths.iter().filter_map(|path| path.strip_prefix("docs/")?.strip_suffix(".md"));
+    let missing: Vec<_> =
+        names.filter(|name| *name != "README" && !MOVED.contains(name) && !is_listed(name)).collect();
+    assert!(missing.is_empty(), "docs/README.md lacks {missing:?}");
+}
