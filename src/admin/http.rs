@@ -42,6 +42,8 @@ use zkfast_tls::identity::x509::Certificate;
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// The first byte of TLS, with which no request of HTTP begins (RFC 8446, 5.1).
 const HANDSHAKE: u8 = 22;
+/// Bytes that hold a usual ClientHello, also with post-quantum key shares.
+const HELLO_BYTES: usize = 4096;
 /// How long accepting rests after an error such as "too many open files".
 const REST: Duration = Duration::from_millis(100);
 
@@ -83,13 +85,15 @@ async fn serve(stream: TcpStream, peer: SocketAddr, offer: Offer, service: Arc<S
     let Some((credentials, https)) = tls else {
         return connection.converse(stream).await;
     };
-    let mut first = [0];
-    let Ok(Ok(1)) = timeout(idle, stream.peek(&mut first)).await else { return };
+    let mut received = vec![0; HELLO_BYTES];
+    let Ok(Ok(count @ 1..)) = timeout(idle, stream.peek(&mut received)).await else { return };
+    let (first, credentials) = (received[0], credentials.for_client_hello(&received[..count]));
+    drop(received);
     let either = second_trust.and_then(|quorum| credentials.or_trusted_by(quorum));
     let (config, either) = either.unzip();
     let config = || config.unwrap_or_else(|| credentials.current());
     let shaken = match (first, https) {
-        ([HANDSHAKE], _) => timeout(idle, TlsAcceptor::from(config()).accept(stream))
+        (HANDSHAKE, _) => timeout(idle, TlsAcceptor::from(config()).accept(stream))
             .await
             .unwrap_or_else(|late| Err(late.into())),
         (_, Https::Offered) => return connection.converse(stream).await,

@@ -3,12 +3,15 @@
 //! rustls is given whole records only. So the plaintext of one call is never longer than its input, and fits the caller's buffer.
 //! Handshake messages that span records are joined by rustls, in a buffer of its own of 64 KiB at most.
 
-use crate::{messages::MessageCursor, verifier::Verifier};
-use rustls::{Connection, Error, InvalidMessage, pki_types::CertificateDer};
+use crate::{hello::choose_group, messages::MessageCursor, verifier::Verifier};
+use rustls::{
+    Connection, Error, InvalidMessage, NamedGroup, ServerConfig, ServerConnection, pki_types::CertificateDer,
+};
 use std::{
     fmt,
     io::{self, BufRead, Write},
     sync::Arc,
+    task::Poll,
 };
 
 /// Bytes of a record's header: content type, version, length.
@@ -35,12 +38,17 @@ pub(crate) enum ChannelState {
     Over,
 }
 
+/// Returns the server's configuration with one group for the key exchange, or with all.
+type Configure = Box<dyn Fn(Option<NamedGroup>) -> Arc<ServerConfig> + Send + Sync>;
+
 /// A connection's TLS state and buffers.
 pub(crate) struct Channel {
     connection: Connection,
+    /// Set on the server side until the ClientHello is complete. `connection` has received nothing until then.
+    configure: Option<Configure>,
     /// Knows why the peer's certificate was refused; kept until the handshake is over.
     verifier: Option<Arc<Verifier>>,
-    /// Received bytes of an incomplete record; shorter than [`RECORD_BYTES_MAX`].
+    /// Received bytes of an incomplete record or ClientHello; shorter than [`RECORD_BYTES_MAX`].
     partial: Vec<u8>,
     /// The data that the peer sent right after its handshake.
     early: Vec<u8>,
@@ -67,6 +75,7 @@ impl Channel {
         let (partial, early, unsent, messages) = Default::default();
         Self {
             connection,
+            configure: None,
             verifier,
             partial,
             early,
@@ -75,6 +84,12 @@ impl Channel {
             state: ChannelState::Shaking,
             failure: None,
         }
+    }
+
+    /// The server side of a channel, whose group for the key exchange depends on the ClientHello.
+    pub(crate) fn accepting(configure: Configure, verifier: Option<Arc<Verifier>>) -> Result<Self, Error> {
+        let connection = ServerConnection::new(configure(None))?.into();
+        Ok(Self { configure: Some(configure), ..Self::new(connection, verifier) })
     }
 
     /// The other side's certificate, if it has shown one, which was accepted.
@@ -86,6 +101,13 @@ impl Channel {
     pub(crate) fn shake(&mut self, received: &[u8]) -> Result<ChannelState, Error> {
         let mut records = std::mem::take(&mut self.partial);
         records.extend_from_slice(received);
+        if let Some(configure) = &self.configure {
+            let Poll::Ready(group) = choose_group(&records) else {
+                self.partial = records;
+                return Ok(self.state);
+            };
+            *self = Self::new(ServerConnection::new(configure(group))?.into(), self.verifier.take());
+        }
         let mut early = std::mem::take(&mut self.early);
         let opened = self.open(&records, |bytes| early.extend_from_slice(bytes));
         self.early = early;

@@ -6,10 +6,11 @@
 use crate::{
     channel::Channel,
     either::EitherStore,
+    hello::choose_group,
     hosts::{HostCheck, MemberHosts, names_any},
     identity::{hosts::is_named, names, pkix::TlsRole, x509::Certificate},
     own_keys::OwnKeys,
-    provider::{provider, versions},
+    provider::{GROUPS, provider, versions},
     revocations::Revocations,
     stores::{self, Store, StoreError},
     suites,
@@ -17,8 +18,9 @@ use crate::{
     verifier::Verifier,
 };
 use rustls::{
-    ClientConfig, ClientConnection, ConfigBuilder, Error, ServerConfig, ServerConnection, WantsVerifier,
+    ClientConfig, ClientConnection, ConfigBuilder, Error, NamedGroup, ServerConfig, WantsVerifier,
     client::Resumption,
+    crypto::{CryptoProvider, SupportedKxGroup},
     server::{NoServerSessionStorage, danger::ClientCertVerifier},
     sign::CertifiedKey,
 };
@@ -28,6 +30,7 @@ use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, TryLockError},
+    task::Poll,
     time::{Duration, Instant},
 };
 use time::OffsetDateTime;
@@ -49,6 +52,8 @@ pub struct Credentials {
     current: Arc<RwLock<Arc<Loaded>>>,
     files: Arc<Mutex<Files>>,
     members: MemberHosts,
+    /// The only group for the key exchange in a server's configuration; `None` for all.
+    group: Option<NamedGroup>,
 }
 
 /// The content of the files when they were last read.
@@ -59,7 +64,10 @@ struct Loaded {
     trust: Option<Arc<Trust>>,
     /// A configuration builder with the TLS versions and cipher suites set.
     called: ConfigBuilder<ServerConfig, WantsVerifier>,
+    /// The same with one group for the key exchange, for each group.
+    called_by_group: Vec<(NamedGroup, ConfigBuilder<ServerConfig, WantsVerifier>)>,
     calling: ConfigBuilder<ClientConfig, WantsVerifier>,
+    client_auth: ClientAuth,
 }
 
 /// The files that `current` was made of.
@@ -84,12 +92,22 @@ impl Credentials {
         let marks = marks(keys);
         let current = Arc::new(RwLock::new(Arc::new(read(keys, false)?)));
         let files = Arc::new(Mutex::new(Files { marks, looked: Instant::now(), complaint: String::new() }));
-        Ok(Self { keys: keys.clone(), current, files, members: MemberHosts::default() })
+        Ok(Self { keys: keys.clone(), current, files, members: MemberHosts::default(), group: None })
     }
 
     /// The same credentials for a connection whose peer's certificate may name one of `hosts`.
     pub(crate) fn among(&self, hosts: &[String], at_any_address: bool) -> Self {
         Self { members: MemberHosts { hosts: hosts.to_vec(), at_any_address }, ..self.clone() }
+    }
+
+    /// The same credentials for a connection that begins with `received`. If those bytes contain the whole
+    /// ClientHello, the key exchange uses one of the client's key shares, which saves a round trip.
+    #[must_use]
+    pub fn for_client_hello(&self, received: &[u8]) -> Self {
+        match choose_group(received) {
+            Poll::Ready(group) => Self { group, ..self.clone() },
+            Poll::Pending => self.clone(),
+        }
     }
 
     pub(crate) fn disable_host_checks(&mut self) {
@@ -153,7 +171,7 @@ impl Credentials {
         let loaded = self.loaded();
         let verifier =
             self.verifier(&loaded, None).map(|verifier| Arc::new(Verifier { refusal: None, ..verifier }));
-        self.server_config(&loaded, verifier)
+        loaded.server_config(verifier, self.group)
     }
 
     /// The same for one connection whose peer may also be one that `other` trusts; `None` unless both have a trust store.
@@ -161,15 +179,15 @@ impl Credentials {
         let loaded = self.loaded();
         let either = EitherStore::new(self.verifier(&loaded, None)?, other.verifier(&other.loaded(), None)?);
         let either = Arc::new(either);
-        Some((self.server_config(&loaded, Some(either.clone())), either))
+        Some((loaded.server_config(Some(either.clone()), self.group), either))
     }
 
     /// The server side of one connection, with a verifier that will know why its peer is refused.
     pub(crate) fn accept(&self, host: Option<HostCheck>) -> Result<Channel, Error> {
         let loaded = self.loaded();
         let verifier = self.verifier(&loaded, host).map(Arc::new);
-        let config = self.server_config(&loaded, verifier.clone());
-        Ok(Channel::new(ServerConnection::new(config)?.into(), verifier))
+        let shared = verifier.clone();
+        Channel::accepting(Box::new(move |group| loaded.server_config(shared.clone(), group)), verifier)
     }
 
     /// The client side of a connection to `address`, which was dialled as one of `hosts`. The client sends first, so start the
@@ -189,22 +207,6 @@ impl Credentials {
         let is_needed = self.keys.client_auth == ClientAuth::Need;
         let trust = loaded.trust.clone()?;
         Some(Verifier { trust, is_needed, host, checks_name: false, refusal: Some(OnceLock::new()) })
-    }
-
-    fn server_config(
-        &self,
-        loaded: &Loaded,
-        verifier: Option<Arc<impl ClientCertVerifier + 'static>>,
-    ) -> Arc<ServerConfig> {
-        let builder = match verifier.filter(|_| self.keys.client_auth != ClientAuth::None) {
-            Some(verifier) => loaded.called.clone().with_client_cert_verifier(verifier),
-            None => loaded.called.clone().with_no_client_auth(),
-        };
-        let mut config = builder.with_cert_resolver(loaded.own.clone());
-        // No TLS session resumption: each connection authenticates both ends again.
-        config.send_tls13_tickets = 0;
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        Arc::new(config)
     }
 
     fn loaded(&self) -> Arc<Loaded> {
@@ -289,6 +291,12 @@ fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<Loaded, ConfigError> {
     let called = called.map_err(|error| {
         ConfigError::new(format!("cannot set up TLS: {error}"), format!("Check {prefix}enabledProtocols."))
     })?;
+    let with_group = |group: &'static dyn SupportedKxGroup| {
+        let provider = CryptoProvider { kx_groups: vec![group], ..CryptoProvider::clone(&provider) };
+        let builder = ServerConfig::builder_with_provider(provider.into()).with_protocol_versions(&versions);
+        (group.name(), builder.expect("each suite works with each group"))
+    };
+    let called_by_group = GROUPS.map(with_group).to_vec();
     let calling =
         ClientConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
     let calling = calling.expect("the other side was made of the same");
@@ -305,12 +313,30 @@ fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<Loaded, ConfigError> {
     let store =
         keys.trust_store.as_ref().filter(|_| keys.client_auth != ClientAuth::None || keys.is_quorum());
     let trust = store.map(|store| trust(store, keys)).transpose()?.map(Arc::new);
-    let loaded = Loaded { own, trust, called, calling };
+    let loaded = Loaded { own, trust, called, called_by_group, calling, client_auth: keys.client_auth };
     loaded.announce(&key_store.location);
     Ok(loaded)
 }
 
 impl Loaded {
+    fn server_config(
+        &self,
+        verifier: Option<Arc<impl ClientCertVerifier + 'static>>,
+        group: Option<NamedGroup>,
+    ) -> Arc<ServerConfig> {
+        let narrowed = self.called_by_group.iter().find(|(name, _)| Some(*name) == group);
+        let builder = narrowed.map_or(&self.called, |(_, builder)| builder).clone();
+        let builder = match verifier.filter(|_| self.client_auth != ClientAuth::None) {
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(self.own.clone());
+        // No TLS session resumption: each connection authenticates both ends again.
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        Arc::new(config)
+    }
+
     /// The certificates in use, each once: the server's own, those that it shows with them, and their authority in the trust store.
     fn in_use(&self) -> Vec<Certificate<'_>> {
         let mut all: Vec<Certificate<'_>> = Vec::new();

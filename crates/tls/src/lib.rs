@@ -15,6 +15,7 @@ mod either;
 #[doc(hidden)]
 pub mod fuzzing;
 mod handshakes;
+mod hello;
 mod hosts;
 pub mod identity;
 mod messages;

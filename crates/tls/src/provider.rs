@@ -25,15 +25,17 @@ use zkfast_config::tls::TlsKeys;
 /// Bytes of a secret on P-521.
 const P521_BYTES: usize = 66;
 
+/// The groups for the key exchange, fastest first: P-384 takes as long as the rest of a handshake. With
+/// TLS 1.2, Java presents a P-521 certificate only to a peer that offers that group.
+pub(crate) static GROUPS: [&dyn SupportedKxGroup; 4] = [X25519, SECP256R1, SECP384R1, &P521Group];
+
 pub(crate) fn provider() -> CryptoProvider {
     #[expect(
         deprecated,
         reason = "it compiles fastest, and no client of ZooKeeper needs a post-quantum key exchange"
     )]
     let provider = rustls::crypto::ring::default_provider();
-    // Fastest first: a P-384 key exchange takes as long as the rest of a handshake. With TLS 1.2, Java presents a P-521
-    // certificate only to a peer that offers that group.
-    CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1, &P521Group], ..provider }
+    CryptoProvider { kx_groups: GROUPS.to_vec(), ..provider }
 }
 
 /// The enabled versions of TLS.

@@ -1,6 +1,6 @@
 //! The libraries that people use, unchanged: kazoo, and Apache's Java client with Netty.
 
-use super::Secured;
+use super::{Secured, hellos::HelloCounter};
 use std::{fs, path::Path, process::Command};
 use support::{
     Ran,
@@ -50,6 +50,7 @@ fn status_works_with_a_tls_only_server() {
 }
 
 /// A24, O10. Danger: Kafka, HBase and the like (Java) cannot, with the stores that keytool makes, on either side.
+/// Or each of their handshakes takes a second ClientHello.
 #[test]
 #[ignore = "needs java, openssl"]
 fn the_java_client_speaks_tls() {
@@ -98,12 +99,14 @@ fn the_java_client_speaks_tls() {
     let classes = support::directory();
     script::compile(&script::test_file("interop/tls/JavaTls.java"), classes.path());
     for version in ["TLSv1.3", "TLSv1.2"] {
+        let counter = HelloCounter::start(secured.address);
         let mut command = script::java("JavaTls", classes.path());
         command
-            .arg(format!("localhost:{}", secured.address.port()))
+            .arg(format!("localhost:{}", counter.address.port()))
             .arg(version)
             .current_dir(secured.home.path());
         assert_eq!(script::transcript(&mut command).trim_end(), "x509 CN=java,O=Example");
+        assert_eq!(counter.count(), 1, "ClientHellos with {version}");
     }
     assert!(!secured.server.log_text().contains("secret1"));
 }

@@ -5,6 +5,7 @@
 mod beginnings;
 mod chains;
 mod checks;
+mod hellos;
 mod identities;
 mod libraries;
 mod matrix;
