@@ -8,6 +8,7 @@
 use crate::{
     channel::{Channel, ChannelState},
     credentials::Credentials,
+    hello::HANDSHAKE,
     hosts::{self, HostCheck},
     identity::x509::Certificate,
     reasons::reason,
@@ -58,9 +59,6 @@ const NICE: i32 = 5;
 
 /// Clients of one thread whose addresses are being looked up, each by a thread more. Further ones are refused.
 const LOOKUPS_MAX: usize = 64;
-
-/// The first byte of a record with a handshake in it.
-pub(crate) const HANDSHAKE: u8 = 0x16;
 
 /// A token that no connection uses.
 const BELL: u64 = u64::MAX;

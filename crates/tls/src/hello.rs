@@ -5,9 +5,15 @@
 //! group. rustls is therefore configured with the one group that is chosen here. It still validates the
 //! whole message.
 
-use crate::{channel::RECORD_BYTES_MAX, handshakes::HANDSHAKE, provider::GROUPS};
+use crate::provider::GROUPS;
 use rustls::NamedGroup;
 use std::task::Poll;
+
+/// The first byte of a record with a handshake in it.
+pub(crate) const HANDSHAKE: u8 = 0x16;
+
+/// Bytes of a plaintext record's content (RFC 8446, 5.1). A longer ClientHello is not awaited.
+const FRAGMENT_BYTES_MAX: usize = 16 << 10;
 
 /// The types of the message and of its two extensions (RFC 8446, 4 and 4.2).
 const CLIENT_HELLO: u8 = 1;
@@ -30,7 +36,7 @@ pub(crate) fn choose_group(received: &[u8]) -> Poll<Option<NamedGroup>> {
             break;
         }
         let Some(fragment) = records.take(3).and_then(|_| records.vector(2)) else {
-            let is_too_long = received.len() >= RECORD_BYTES_MAX || has_impossible_length(&records);
+            let is_too_long = received.len() > FRAGMENT_BYTES_MAX || has_impossible_length(&records);
             return if is_too_long { Poll::Ready(None) } else { Poll::Pending };
         };
         message.extend_from_slice(fragment.0);
@@ -42,9 +48,9 @@ pub(crate) fn choose_group(received: &[u8]) -> Poll<Option<NamedGroup>> {
     Poll::Ready(None)
 }
 
-/// Whether `rest` begins with the length of a record that the channel refuses.
+/// Whether `rest` begins with the length of a record that is too long.
 fn has_impossible_length(rest: &Fields<'_>) -> bool {
-    matches!(rest.0, [high, low, ..] if usize::from(u16::from_be_bytes([*high, *low])) > 16 << 10)
+    matches!(rest.0, [high, low, ..] if usize::from(u16::from_be_bytes([*high, *low])) > FRAGMENT_BYTES_MAX)
 }
 
 fn best_group(mut hello: Fields<'_>) -> Option<NamedGroup> {

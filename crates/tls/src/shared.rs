@@ -7,7 +7,7 @@
 use crate::{
     Credentials, HandshakeError, Received, Sent,
     channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_AT_ONCE, SEALED_BYTES_MAX},
-    handshakes::HANDSHAKE,
+    hello::HANDSHAKE,
     scratch::Scratch,
     stream::{Descriptor, open, push, seal},
 };
