@@ -55,11 +55,22 @@ remove_services() {
     tr -d - < /proc/sys/kernel/random/uuid > /etc/machine-id
 }
 
+# The machine may have the packages itself, with its own user and configuration. The host must not inherit them.
+forget_packages() {
+    local file
+    sed -i -E '/^(zookeeper|zkfast):/d' /etc/{passwd,shadow,group,gshadow}
+    rm -rf /etc/zkfast /lib/systemd/system/{zookeeper,zkfast}.service{,.d}
+    for file in /etc/{zookeeper,default/zookeeper,init.d/zookeeper}; do
+        rm -rf "$file"
+        cp -a "$unpacked$file" "$file"
+    done
+}
+
 # Does what the installation of the packages zookeeper, zookeeperd and zkfast does.
 install_packages() {
     [ -e /usr/bin/java ] || ln -sf /usr/lib/jvm/default-java/bin/java /usr/bin
-    adduser --system --group --quiet --home /var/lib/zookeeper zookeeper
-    install -d -o zookeeper -g zookeeper /var/log/zookeeper
+    adduser --system --group --quiet --home /var/lib/zookeeper --no-create-home zookeeper
+    install -d -o zookeeper -g zookeeper /var/{lib,log}/zookeeper
     ln -sfn conf_example /etc/zookeeper/conf
     ln -s /etc/zookeeper/conf/myid /var/lib/zookeeper
     update-rc.d zookeeper defaults
@@ -94,6 +105,7 @@ boot() {
     enter_root
     echo "$name" > /etc/hostname
     remove_services
+    forget_packages
     install_packages
     echo up
     exec env -i container=test setpriv --bounding-set -sys_time,-sys_module,-sys_rawio,-syslog,-audit_control,-audit_read \
