@@ -4,6 +4,7 @@
 //! to write.
 
 use crate::{
+    addresses::AddressPreference,
     connect_string::{ConnectString, ServerAddress},
     error::{ClientError, ConnectionError},
     event::{ClientEvent, ClientState},
@@ -20,7 +21,7 @@ use std::{
     fmt,
     hash::{BuildHasher, RandomState},
     io::{self, Read, Write},
-    net::{SocketAddr, TcpStream, ToSocketAddrs},
+    net::{SocketAddr, TcpStream},
     os::fd::AsFd,
     sync::Arc,
     thread,
@@ -75,6 +76,7 @@ pub struct Client {
     /// Empty if the caller supplied the socket.
     servers: Vec<ServerAddress>,
     next_server: usize,
+    address_preference: AddressPreference,
     chroot: String,
     stream: Option<ClientStream<Box<dyn Duplex>>>,
     buffer: Vec<u8>,
@@ -95,6 +97,7 @@ impl Client {
             session: ClientSession::new(options.session.clone(), now),
             options,
             next_server: RandomState::new().hash_one(()) as usize % servers.servers.len().max(1),
+            address_preference: AddressPreference::default(),
             servers: servers.servers,
             chroot: servers.chroot,
             stream: None,
@@ -105,6 +108,11 @@ impl Client {
             keeper_features: None,
             page_bytes: PAGE_BYTES_MAX,
         }
+    }
+
+    /// Sets which addresses of a server's name later connections try. By default, IPv4 comes first.
+    pub fn set_address_preference(&mut self, preference: AddressPreference) {
+        self.address_preference = preference;
     }
 
     /// Opens a session, trying each server once.
@@ -360,7 +368,7 @@ impl Client {
     /// A name may have several addresses. The error of one that accepted the connection says the most.
     fn try_server(&mut self, server: &ServerAddress) -> Result<(), ConnectionError> {
         let mut failure = None;
-        for address in (server.host.as_str(), server.port).to_socket_addrs()? {
+        for address in self.address_preference.resolve(&server.host, server.port)? {
             match dial(address, self.options.session.connect_timeout) {
                 Ok(socket) => match self.handshake(Box::new(socket), &server.host) {
                     Err(error) if !self.state().has_ended() => failure = Some(error),

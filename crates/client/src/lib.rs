@@ -40,6 +40,7 @@
 
 #![forbid(unsafe_code)]
 
+mod addresses;
 mod blocking;
 mod children;
 mod connect_string;
@@ -58,6 +59,7 @@ mod stream;
 mod walk;
 mod watches;
 
+pub use addresses::AddressPreference;
 pub use blocking::{Client, ClientOptions};
 #[doc(hidden)]
 pub use children::ChildNames;

@@ -8,11 +8,10 @@ use std::{
     env,
     ffi::OsString,
     fs,
-    net::ToSocketAddrs,
     path::{Path, PathBuf},
     sync::Arc,
 };
-use zkfast_client::{ClientOptions, ConnectString};
+use zkfast_client::{AddressPreference, Client, ClientOptions, ConnectString};
 use zkfast_config::{
     Environment, JavaFlags, StartError,
     client::{self, ClientKeys},
@@ -50,6 +49,21 @@ pub struct ConnectionOptions {
     /// Java client properties, for SASL and for key stores with passwords. [env: ZKFAST_CLIENT_CONFIGURATION]
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     pub(crate) client_configuration: Option<PathBuf>,
+}
+
+/// How a command connects to client ports.
+pub(crate) struct ClientSettings {
+    pub(crate) options: ClientOptions,
+    addresses: AddressPreference,
+}
+
+impl ClientSettings {
+    /// A client that has not connected yet.
+    pub(crate) fn client(&self, servers: ConnectString) -> Client {
+        let mut client = Client::new(servers, self.options.clone());
+        client.set_address_preference(self.addresses);
+        client
+    }
 }
 
 /// Adds `--admin-server` to the help of a command that uses an AdminServer. The other commands ignore that
@@ -162,8 +176,8 @@ impl ConnectionOptions {
         tls(&ClientKeys::read(&self.added_to(JavaFlags::default())?)?)
     }
 
-    /// TLS and SASL for client ports. The files in `config_dir` may set `CLIENT_JVMFLAGS`.
-    pub(crate) fn client_options(&self, config_dir: Option<&Path>) -> Result<ClientOptions, StartError> {
+    /// TLS, SASL and the choice of addresses. The files in `config_dir` may set `CLIENT_JVMFLAGS`.
+    pub(crate) fn client_settings(&self, config_dir: Option<&Path>) -> Result<ClientSettings, StartError> {
         let variable = env::var_os("ZOOCFGDIR").filter(|dir| !dir.is_empty()).map(PathBuf::from);
         let config_dir =
             config_dir.map(Path::to_owned).or(variable).or_else(|| Some(Installation::of_process()?.conf));
@@ -183,13 +197,19 @@ impl ConnectionOptions {
         }
         let tls = tls(&keys)?;
         let is_kerberos = sasl.as_ref().is_some_and(Initiator::is_kerberos);
-        Ok(ClientOptions {
+        let addresses = match (keys.is_ipv4_only, keys.prefers_ipv6) {
+            (true, _) => AddressPreference::Ipv4Only,
+            (false, true) => AddressPreference::Ipv6First,
+            (false, false) => AddressPreference::Ipv4First,
+        };
+        let options = ClientOptions {
             tls,
             sasl,
             sasl_service: Some(keys.service_principal),
             sasl_host: (is_kerberos && keys.canonicalizes_host).then_some(canonical_name),
             ..ClientOptions::default()
-        })
+        };
+        Ok(ClientSettings { options, addresses })
     }
 }
 
@@ -199,6 +219,6 @@ fn tls(keys: &ClientKeys) -> Result<Option<Arc<ClientConfig>>, StartError> {
 
 /// The name that the host's address resolves back to, or else the host as it is (`SaslServerPrincipal`).
 fn canonical_name(host: &str) -> String {
-    let address = (host, 0).to_socket_addrs().ok().and_then(|mut addresses| addresses.next());
+    let address = AddressPreference::default().resolve(host, 0).ok().and_then(|all| all.first().copied());
     address.and_then(|address| dns_lookup::lookup_addr(&address.ip()).ok()).unwrap_or_else(|| host.to_owned())
 }

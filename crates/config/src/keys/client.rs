@@ -4,6 +4,7 @@
 use super::parse::boolean;
 use super::row::KeyReader;
 use super::sasl::{SaslKeys, lacks_section};
+use super::server::{IPV4_ONLY, PREFERS_IPV6};
 use super::tls::{Password, StoreKeys, TlsKeys, VERIFIES_CALLED};
 use crate::{ConfigError, JavaFlags, properties, sources::settings::Settings};
 use std::{fs, path::Path};
@@ -29,6 +30,10 @@ pub struct ClientKeys {
     pub service_principal: String,
     /// `zookeeper.sasl.client.canonicalize.hostname`.
     pub canonicalizes_host: bool,
+    /// `java.net.preferIPv4Stack`.
+    pub is_ipv4_only: bool,
+    /// `java.net.preferIPv6Addresses`.
+    pub prefers_ipv6: bool,
 }
 
 /// Adds the lines of a properties file to `flags`, in place of flags of the same name.
@@ -62,6 +67,8 @@ impl ClientKeys {
             section: set.non_empty("sasl.clientconfig").map(str::to_owned),
             service_principal: principal.unwrap_or_else(|| format!("{user}/_HOST{realm}")),
             canonicalizes_host: boolean(set, "sasl.client.canonicalize.hostname", true),
+            is_ipv4_only: set.get(IPV4_ONLY),
+            prefers_ipv6: set.get(PREFERS_IPV6),
         })
     }
 

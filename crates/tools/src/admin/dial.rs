@@ -19,6 +19,7 @@ use tokio::{
     time::timeout,
 };
 use tokio_rustls::TlsConnector;
+use zkfast_client::AddressPreference;
 use zkfast_config::{
     admin::Https,
     admin_location::{self, AdminLocation},
@@ -54,6 +55,13 @@ pub(super) struct HttpLink {
     peer: SocketAddr,
 }
 
+/// Tries IPv4 first, as the shell does: the AdminServer applies ACLs of the scheme `ip` too.
+async fn connect_by_name(name: &str, port: u16) -> io::Result<TcpStream> {
+    let name = name.to_owned();
+    let addresses = tokio::task::spawn_blocking(move || AddressPreference::default().resolve(&name, port));
+    TcpStream::connect(&addresses.await??[..]).await
+}
+
 impl HttpLink {
     /// Connects to `address` if it is given, else to `host`. The certificate must name `host` in both cases.
     async fn open(
@@ -66,7 +74,7 @@ impl HttpLink {
         let connected = async {
             match address {
                 Some(address) => timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await?,
-                None => timeout(CONNECT_TIMEOUT, TcpStream::connect((name, port))).await?,
+                None => timeout(CONNECT_TIMEOUT, connect_by_name(name, port)).await?,
             }
         };
         let stream = connected.await.map_err(|error| with_hint(&error, UNREACHABLE))?;

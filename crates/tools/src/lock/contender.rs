@@ -10,13 +10,14 @@ use super::{
     processes::SignalInbox,
     queue::{self, QueuePosition},
 };
+use crate::connection::ClientSettings;
 use std::{
     sync::mpsc::{Receiver, Sender, TryRecvError},
     time::{Duration, Instant},
 };
 use zkfast_client::{
-    Acl, Client, ClientError, ClientEvent, ClientOptions, ClientState, ConnectString, CreateMode, ErrorCode,
-    MultiWrite, Request, Zxid, path,
+    Acl, Client, ClientError, ClientEvent, ClientState, ConnectString, CreateMode, ErrorCode, MultiWrite,
+    Request, Zxid, path,
 };
 use zkfast_config::StartError;
 
@@ -29,7 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct LockRequest {
     path: String,
     servers: ConnectString,
-    options: ClientOptions,
+    settings: ClientSettings,
     digest: Option<String>,
     timeout: Option<Duration>,
     session_timeout: Duration,
@@ -39,13 +40,13 @@ pub(super) struct LockRequest {
 
 impl LockRequest {
     pub(super) fn new(arguments: &LockArguments) -> Result<Self, StartError> {
-        let mut options = arguments.connection.client_options(None)?;
-        options.session.timeout_ms = i32::from(arguments.session_timeout) * 1000;
+        let mut settings = arguments.connection.client_settings(None)?;
+        settings.options.session.timeout_ms = i32::from(arguments.session_timeout) * 1000;
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Ok(Self {
             path: arguments.path.clone(),
             servers: arguments.connection.servers()?,
-            options,
+            settings,
             digest: arguments.connection.digest()?,
             timeout: arguments.timeout.or(arguments.nonblock.then_some(Duration::ZERO)),
             session_timeout: Duration::from_secs(arguments.session_timeout.into()),
@@ -114,7 +115,7 @@ struct LockContender<'a> {
 
 impl<'a> LockContender<'a> {
     fn new(request: &'a LockRequest, link: &'a GuardLink) -> Self {
-        let client = Client::new(request.servers.clone(), request.options.clone());
+        let client = request.settings.client(request.servers.clone());
         Self { request, link, client, is_logged_in: false, touches: TouchLog::new(), connection: None }
     }
 

@@ -1,13 +1,14 @@
 //! The client's side of `zkfast members`: a session that outlives the loss of its server, and probes of the members.
 
 use super::arguments::ClientAccess;
+use crate::connection::ClientSettings;
 use crate::error::ToolError;
 use std::{
     path::Path,
     thread,
     time::{Duration, Instant},
 };
-use zkfast_client::{Client, ClientError, ClientOptions, ConnectString, ServerAddress};
+use zkfast_client::{Client, ClientError, ConnectString, ServerAddress};
 use zkfast_config::{JavaFlags, ZooCfg, ensemble::reconfig::has_wildcard_host};
 use zkfast_host::{
     installation::known_members,
@@ -28,7 +29,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct EnsembleSession {
     /// Those of `--server`, then the members that were seen since.
     servers: Vec<ServerAddress>,
-    options: ClientOptions,
+    settings: ClientSettings,
     digest: Option<String>,
     client: Option<Client>,
     /// Has the port of `--server` as its client port, for members whose line names none.
@@ -42,16 +43,16 @@ impl EnsembleSession {
         digest: Option<String>,
     ) -> Result<(Self, ServerLines), ToolError> {
         let usage = |error: &dyn std::fmt::Display| ToolError::Usage(error.to_string());
-        let mut options = access.connection.client_options(access.config.as_deref())?;
-        options.session.connect_timeout = REPLY_TIMEOUT;
+        let mut settings = access.connection.client_settings(access.config.as_deref())?;
+        settings.options.session.connect_timeout = REPLY_TIMEOUT;
         let servers = access.connection.servers()?.servers;
         let port = servers[0].port;
         let mut defaults =
             ZooCfg::standalone(Path::new("/"), port, &JavaFlags::default()).map_err(|error| usage(&error))?;
-        if options.tls.is_some() {
+        if settings.options.tls.is_some() {
             (defaults.client_port, defaults.tls.port) = (None, Some(port));
         }
-        let mut session = Self { servers, options, digest, client: None, defaults };
+        let mut session = Self { servers, settings, digest, client: None, defaults };
         let text = session.read().map_err(|error| {
             ToolError::Failed(format!(
                 "{}. --server must name the client port of a server that has a quorum; zkfast status --cluster shows which do. \
@@ -70,7 +71,7 @@ impl EnsembleSession {
         let Some(mut own) = own else { return ensemble };
         let (id, targets) = (own.id, cluster::targets_of(&self.defaults, &ensemble));
         let real = targets.iter().filter(|target| target.id != id).find_map(|target| {
-            let theirs = known_members::committed_at(target, self.options.tls.as_ref())?;
+            let theirs = known_members::committed_at(target, self.settings.options.tls.as_ref())?;
             theirs.member(id).filter(|line| !has_wildcard_host(line)).cloned()
         });
         if let Some(real) = real {
@@ -83,7 +84,7 @@ impl EnsembleSession {
     /// From now on the members of `ensemble` are tried too, when the connection is lost.
     pub(super) fn learn(&mut self, ensemble: &ServerLines) {
         let targets = cluster::targets_of(&self.defaults, ensemble).into_iter();
-        let usable = targets.filter(|target| target.is_tls == self.options.tls.is_some());
+        let usable = targets.filter(|target| target.is_tls == self.settings.options.tls.is_some());
         for address in usable.filter_map(|target| target.address) {
             let server = ServerAddress { host: address.host, port: address.port };
             if !self.servers.contains(&server) {
@@ -101,7 +102,8 @@ impl EnsembleSession {
             Some(client) => client,
             None => {
                 let servers = ConnectString { servers: self.servers.clone(), chroot: "/".to_owned() };
-                let mut client = Client::connect(servers, self.options.clone())?;
+                let mut client = self.settings.client(servers);
+                client.wait_connected(Duration::ZERO)?;
                 if let Some(digest) = &self.digest {
                     client.add_auth("digest", Some(digest.as_bytes()))?;
                 }
@@ -159,18 +161,18 @@ impl EnsembleSession {
     pub(super) fn survey(&self, ensemble: &ServerLines) -> (Cluster, Vec<Obstacle>) {
         let targets = cluster::targets_of(&self.defaults, ensemble);
         let (cluster, obstacles) =
-            cluster::survey_members(ensemble, targets, self.options.tls.as_ref(), REPLY_TIMEOUT);
+            cluster::survey_members(ensemble, targets, self.settings.options.tls.as_ref(), REPLY_TIMEOUT);
         (cluster.with_silent_leader(), obstacles)
     }
 
     /// Whether the operator has given a trust store, without which no TLS port can be probed.
     pub(super) fn has_tls(&self) -> bool {
-        self.options.tls.is_some()
+        self.settings.options.tls.is_some()
     }
 
     /// A leader among the servers that `member` has for its ensemble, if that leader is no voter of `ours`.
     pub(super) fn other_leader(&self, member: &Target, ours: &ServerLines) -> Option<ServerId> {
-        let theirs = known_members::committed_at(member, self.options.tls.as_ref())?;
+        let theirs = known_members::committed_at(member, self.settings.options.tls.as_ref())?;
         let is_ours = |id: &ServerId| ours.voters().any(|voter| voter.id == *id);
         if theirs.voters().all(|voter| is_ours(&voter.id)) {
             return None;
@@ -180,7 +182,7 @@ impl EnsembleSession {
 
     /// The line of `zoo.cfg` that opens the port at which a member without a client port in its line is asked.
     pub(super) fn port_setting(&self) -> String {
-        let key = if self.options.tls.is_some() { "secureClientPort" } else { "clientPort" };
+        let key = if self.settings.options.tls.is_some() { "secureClientPort" } else { "clientPort" };
         format!("{key}={}", self.servers[0].port)
     }
 }

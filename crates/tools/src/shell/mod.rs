@@ -143,10 +143,10 @@ pub(crate) fn run_undo(arguments: &UndoArguments, source: &Path) -> Result<ExitC
 
 /// A shell that has not connected yet.
 fn open(options: &ShellOptions) -> Result<SharedShell, StartError> {
-    let mut client_options = options.connection.client_options(options.config_dir.as_deref())?;
-    client_options.session = options.session.clone();
+    let mut settings = options.connection.client_settings(options.config_dir.as_deref())?;
+    settings.options.session = options.session.clone();
     let output = ShellOutput::new(options.is_json, is_zk_cli());
-    Ok(SharedShell::new(Shell::new(options, client_options, output)))
+    Ok(SharedShell::new(Shell::new(options, settings, output)))
 }
 
 fn greet(shell: &mut Shell, has_command: bool, is_terminal: bool) -> Result<(), CommandError> {

@@ -6,6 +6,7 @@ use super::{
     output::ShellOutput,
     queued::OpenTransaction,
 };
+use crate::connection::ClientSettings;
 use std::{
     collections::VecDeque,
     fs,
@@ -16,9 +17,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use zkfast_client::{
-    ChildNames, Client, ClientError, ClientEvent, ClientOptions, ClientState, ConnectString, Visit, Walk,
-};
+use zkfast_client::{ChildNames, Client, ClientError, ClientEvent, ClientState, ConnectString, Visit, Walk};
 use zkfast_config::{ContainerMemory, available_memory};
 
 /// How long a command waits for a session that has lost its server: enough for an election.
@@ -83,7 +82,7 @@ pub(super) struct SessionFacts {
 pub(super) struct Shell {
     /// Locked for one request at a time, and never while printing: a reader that stalls must not cost the session.
     client: Arc<Mutex<Client>>,
-    client_options: ClientOptions,
+    settings: ClientSettings,
     digest: Option<String>,
     pub(super) server_text: String,
     pub(super) servers: ConnectString,
@@ -107,11 +106,11 @@ pub(super) struct Shell {
 }
 
 impl Shell {
-    pub(super) fn new(options: &ShellOptions, client_options: ClientOptions, output: ShellOutput) -> Self {
+    pub(super) fn new(options: &ShellOptions, settings: ClientSettings, output: ShellOutput) -> Self {
         Self {
-            client: Arc::new(Mutex::new(new_client(&options.servers, &client_options))),
+            client: Arc::new(Mutex::new(new_client(&options.servers, &settings))),
             session: SessionFacts::default(),
-            client_options,
+            settings,
             digest: options.digest.clone(),
             server_text: options.server_text.clone(),
             servers: options.servers.clone(),
@@ -137,7 +136,9 @@ impl Shell {
     pub(super) fn connect(&mut self, path: &str) -> CommandResult {
         let is_new = self.client().granted().timeout_ms == 0;
         let timeout = match (self.waits_for_connection, is_new) {
-            (true, _) => Duration::from_millis(self.client_options.session.timeout_ms.unsigned_abs().into()),
+            (true, _) => {
+                Duration::from_millis(self.settings.options.session.timeout_ms.unsigned_abs().into())
+            }
             (false, true) => Duration::ZERO,
             (false, false) => RECONNECT_WAIT,
         };
@@ -163,7 +164,7 @@ impl Shell {
     pub(super) fn replace_session(&mut self, text: &str, servers: ConnectString) -> CommandResult {
         self.client().close();
         self.print_events()?;
-        *self.client() = new_client(&servers, &self.client_options);
+        *self.client() = new_client(&servers, &self.settings);
         (self.server_text, self.servers) = (text.to_owned(), servers);
         self.session = SessionFacts::default();
         Ok(())
@@ -334,11 +335,11 @@ impl SharedShell {
 
 /// The shell may run in the container of a server whose tree is full. So a page of names takes 1/4 of the
 /// free memory, and the kernel is asked to kill the shell before any other process there.
-fn new_client(servers: &ConnectString, options: &ClientOptions) -> Client {
+fn new_client(servers: &ConnectString, settings: &ClientSettings) -> Client {
     if ContainerMemory::read().is_some() {
         let _ = fs::write("/proc/self/oom_score_adj", "1000");
     }
-    let mut client = Client::new(servers.clone(), options.clone());
+    let mut client = settings.client(servers.clone());
     if let Some(free_bytes) = available_memory() {
         client.set_page_bytes((free_bytes as usize / 4).max(PAGE_BYTES_MIN));
     }

@@ -37,7 +37,7 @@ pub(crate) fn run_cluster(
 
 /// The servers are numbered in the order in which they were named.
 fn probe(connection: &ConnectionOptions) -> Result<Cluster, ToolError> {
-    let tls = connection.client_options(None)?.tls;
+    let tls = connection.client_settings(None)?.options.tls;
     let target = |(ServerAddress { host, port }, id)| Target {
         id: ServerId(id),
         address: Some(HostPort { host: host.clone(), port }),
