@@ -5,7 +5,7 @@
 use super::ApacheVersion;
 use crate::{
     JavaFlags,
-    keys::{self, log_writes, member, purging, server},
+    keys::{self, log_writes, member, purging, sasl, server},
     limits,
     sources::{
         properties::{self, Property},
@@ -37,6 +37,9 @@ const ZKFAST_ONLY: &[&str] = &[
     log_writes::LOG_WRITER.name,
 ];
 
+/// The first releases that have `fips-mode`.
+const FIPS_MODE_SINCE: &str = "3.8.2 3.9.0";
+
 /// A part of the name of each key that 3.6.0 lacks, and the first releases that have the key.
 const LATER_KEYS: &[(&str, &str)] = &[
     ("admin.forceHttps", "3.6.3 3.7.1 3.8.0"),
@@ -49,7 +52,7 @@ const LATER_KEYS: &[(&str, &str)] = &[
     ("throttled_op_wait_time", "3.7.0"),
     ("metricsProvider.httpHost", "3.8.0"),
     ("Store.passwordPath", "3.8.0"),
-    ("fips-mode", "3.8.2 3.9.0"),
+    (sasl::FIPS_MODE.name, FIPS_MODE_SINCE),
     ("allowReverseDnsLookup", "3.8.6 3.9.5"),
     ("admin.needClientAuth", "3.9.0"),
     ("admin.rateLimiterIntervalInMS", "3.9.0"),
@@ -58,6 +61,8 @@ const LATER_KEYS: &[(&str, &str)] = &[
     ("usexforwardedfor", "3.9.3"),
     ("clientHostnameVerification", "3.9.4"),
     ("multiRead.", "3.9.7"),
+    ("client.keyStore.", "3.10.0"),
+    ("server.trustStore.", "3.10.0"),
     ("metricsProvider.httpsPort", "3.10.0"),
     ("metricsProvider.ssl.", "3.10.0"),
 ];
@@ -102,14 +107,46 @@ pub(super) const REPORTED: [&str; 6] = [
 
 const EXTRA_BYTES: &str = "jute.maxbuffer.extrasize";
 
+/// How Apache verifies the host names of its peers, unless a key turns that off.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PeerCheck {
+    /// FIPS mode turns the verification off.
+    Off,
+    /// In FIPS mode, Java verifies them, and never looks an address up (`SSLContextAndOptions`).
+    ByJava,
+    /// Outside FIPS mode, `ZKTrustManager` verifies them.
+    ByApache,
+}
+
+impl PeerCheck {
+    pub(super) fn of(settings: &Settings, version: ApacheVersion) -> Self {
+        match (is_in_fips_mode(settings, version), version.has("3.8.7 3.9.6")) {
+            (false, _) => Self::ByApache,
+            (true, false) => Self::Off,
+            (true, true) => Self::ByJava,
+        }
+    }
+}
+
+/// The mode is off by default in every 3.8, and on from 3.9.0 (`X509Util`).
+pub(super) fn is_in_fips_mode(settings: &Settings, version: ApacheVersion) -> bool {
+    match settings.text(sasl::FIPS_MODE.name) {
+        Some(value) => version.has(FIPS_MODE_SINCE) && value.eq_ignore_ascii_case("true"),
+        None => version.has("3.9.0"),
+    }
+}
+
 /// The lines of a `zoo.cfg` with these `bytes`, and those of the `flags`, that Apache's `version` obeys.
 pub(super) fn obeyed(bytes: &[u8], flags: &JavaFlags, version: ApacheVersion) -> (Vec<Property>, JavaFlags) {
     let mut lines = properties::parse(bytes).unwrap_or_default();
-    let has_netty = uses_netty(&Settings::new(None, &lines, flags));
+    let written = Settings::new(None, &lines, flags);
+    let has_netty = uses_netty(&written);
+    let never_looks_up = PeerCheck::of(&written, version) == PeerCheck::ByJava;
     let knows = |key: &str| {
         !ZKFAST_ONLY.iter().any(|end| key.ends_with(end))
             && LATER_KEYS.iter().all(|(part, first)| !key.contains(part) || version.has(first))
             && (has_netty || key != "client.portUnification")
+            && !(never_looks_up && key.ends_with(".allowReverseDnsLookup"))
     };
     // Java takes a byte order mark for a part of the first key.
     let has_mark = bytes.starts_with("\u{feff}".as_bytes());

@@ -1,7 +1,11 @@
 //! Compares the configuration of a running Apache with zkfast's. The server's own code reads both,
 //! but gets only those of Apache's settings that its version takes notice of.
 
-use super::{ApacheVersion, apache_rules, flags};
+use super::{
+    ApacheVersion,
+    apache_rules::{self, PeerCheck},
+    flags,
+};
 use crate::{
     ConfigError, JavaFlags, LiveConfig, MemoryLimit, Whitelist,
     container::access::{Concern, WHITELIST, concern},
@@ -130,7 +134,7 @@ impl SwitchSide {
     /// The changes if this configuration replaces `apache`, which runs in `directory`. An unknown
     /// `version` counts as the newest.
     pub fn changes_from(&self, apache: &Self, directory: &Path, version: Option<&str>) -> Vec<SwitchChange> {
-        let version = version.and_then(ApacheVersion::parse).unwrap_or_default().0;
+        let version = version.and_then(ApacheVersion::parse).unwrap_or_default();
         let defaults = apache.stricter_defaults(version);
         let mut changes = Vec::new();
         for setting in apache.compared() {
@@ -152,7 +156,7 @@ impl SwitchSide {
         };
         changes.extend(self.compared().filter(is_new).filter_map(|setting| self.added(setting, apache)));
         changes.extend(
-            apache_rules::obstacles(&apache.settings, ApacheVersion(version))
+            apache_rules::obstacles(&apache.settings, version)
                 .into_iter()
                 .map(|(what, advice)| SwitchChange::advised(SwitchRisk::AccessOrData, what, advice)),
         );
@@ -310,19 +314,21 @@ impl SwitchSide {
 
     /// The defaults of Apache's `version` that admit less than zkfast's, as the keys that make zkfast do the
     /// same. docs/reference/differences.md lists them.
-    fn stricter_defaults(&self, version: [u32; 3]) -> Vec<(&'static str, &'static str)> {
+    fn stricter_defaults(&self, version: ApacheVersion) -> Vec<(&'static str, &'static str)> {
         let Ok(LiveConfig { cfg, .. }) = &self.live else { return Vec::new() };
         let has_quorum_tls = cfg.is_distributed() && cfg.member.tls.is_on;
         let has_client_tls = cfg.tls.is_on();
-        // In these versions, the default FIPS mode turns the check off.
-        let skips_hosts = ([3, 8, 2]..=[3, 9, 5]).contains(&version);
-        let checks_revocation = self.settings.is_true("com.sun.net.ssl.checkRevocation");
-        let has_only_tls_1_3 = version == [3, 9, 3] && self.text("ssl.protocol").is_none();
+        let peer_check = PeerCheck::of(&self.settings, version);
+        let skips_lookup = peer_check == PeerCheck::ByJava || version.has("3.10.0");
+        let checks_revocation =
+            version.has("3.10.0") && self.settings.is_true("com.sun.net.ssl.checkRevocation");
+        let has_only_tls_1_3 =
+            version.has("3.9.2") && !version.has("3.9.6") && self.text("ssl.protocol").is_none();
         let has_two_trust_stores =
             cfg.admin.needs_certificate && self.text("ssl.trustStore.location").is_some();
         [
-            ("ssl.quorum.hostnameVerification", "true", has_quorum_tls && !skips_hosts),
-            ("ssl.quorum.allowReverseDnsLookup", "false", has_quorum_tls && version >= [3, 10, 0]),
+            ("ssl.quorum.hostnameVerification", "true", has_quorum_tls && peer_check != PeerCheck::Off),
+            ("ssl.quorum.allowReverseDnsLookup", "false", has_quorum_tls && skips_lookup),
             ("ssl.quorum.crl", "true", has_quorum_tls && checks_revocation),
             ("ssl.crl", "true", has_client_tls && checks_revocation),
             ("ssl.enabledProtocols", "TLSv1.3", has_client_tls && has_only_tls_1_3),
@@ -348,7 +354,7 @@ impl SwitchSide {
     }
 
     /// The changes that no setting avoids, unless this server's own warnings already have them.
-    fn unsupported(&self, apache: &Self, directory: &Path, version: [u32; 3]) -> Vec<SwitchChange> {
+    fn unsupported(&self, apache: &Self, directory: &Path, version: ApacheVersion) -> Vec<SwitchChange> {
         let (own_keys, own_flags) = (self.settings.ineffective(), flags::ignored(&self.flags, Path::new("")));
         let (mut keys, mut ignored) =
             (apache.settings.ineffective(), flags::ignored(&apache.flags, directory));
@@ -366,10 +372,10 @@ impl SwitchSide {
             changes.push(SwitchChange::advised(SwitchRisk::AccessOrData, what, error.cure.as_str()));
         }
         let has_passwords = matches!(&cfg.sasl.jaas, Some((_, Ok(jaas))) if jaas.has_passwords());
-        if has_passwords && version >= [3, 10, 0] && apache.text(sasl::FIPS_MODE.name).is_none() {
+        if has_passwords && version.has("3.9.6") && apache_rules::is_in_fips_mode(&apache.settings, version) {
             changes.push(SwitchChange::advised(
                 SwitchRisk::AccessOrData,
-                "Apache's default FIPS mode refuses the passwords in the JAAS file, but zkfast accepts them".to_owned(),
+                "Apache's FIPS mode refuses the passwords in the JAAS file, but zkfast accepts them".to_owned(),
                 "Remove those users from the JAAS file. To admit them, add fips-mode=false to Apache's zoo.cfg and to zkfast's.",
             ));
         }
@@ -383,7 +389,7 @@ impl SwitchSide {
     }
 }
 
-fn risk_of_losing(key: &str, value: &str) -> SwitchRisk {
+pub(super) fn risk_of_losing(key: &str, value: &str) -> SwitchRisk {
     // To stop skipping fsync only costs time.
     let is_safer = key == storage::FORCE_SYNC.name && value == "no";
     let is_vital = !is_safer && (VITAL.contains(&key) || concern(key, value) != Concern::Tuning);

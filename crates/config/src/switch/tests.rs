@@ -122,8 +122,62 @@ fn lost_flag_is_restored_by_its_fix() {
 fn stricter_default_of_the_running_version_is_kept() {
     let host = Host::new(QUORUM_TLS, QUORUM_TLS);
     assert!(host.changes("", "3.9.3-c26634f").is_empty());
-    host.assert_fixed("", "3.9.7", AccessOrData, "hostnameVerification=true (its default)");
+    host.assert_fixed("", "3.8.4", AccessOrData, "hostnameVerification=true (its default)");
     host.assert_fixed("", "3.10.0-abc", AccessOrData, "allowReverseDnsLookup=false (its default)");
+    // In FIPS mode, this line has no effect on Apache.
+    let lines =
+        format!("{QUORUM_TLS}ssl.quorum.hostnameVerification=true\nssl.quorum.allowReverseDnsLookup=true");
+    Host::new(&lines, &lines).assert_fixed("", "3.9.7", AccessOrData, "allowReverseDnsLookup=false");
+}
+
+/// Danger: a range of versions is off by one release, and `check` passes a switch that admits more. Each row
+/// is what those releases did with a wrong certificate, a certificate without an address, TLS 1.2 and a login.
+#[test]
+fn errors_match_what_each_release_refuses() {
+    const HOST: &str = "ssl.quorum.hostnameVerification=true";
+    const LOOKUP: &str = "ssl.quorum.allowReverseDnsLookup=false";
+    const TLS_1_2: &str = "ssl.enabledProtocols=TLSv1.3";
+    const PASSWORD: &str = "refuses the passwords";
+    for (mode, versions, refused) in [
+        ("", "3.6.4 3.7.2 3.8.1 3.8.2 3.8.6 3.8.7", &[HOST][..]),
+        ("", "3.9.0 3.9.1", &[]),
+        ("", "3.9.2 3.9.3 3.9.4 3.9.5", &[TLS_1_2]),
+        ("", "3.9.6 3.9.7 3.10.0", &[HOST, LOOKUP, PASSWORD]),
+        ("fips-mode=true", "3.8.1", &[HOST]),
+        ("fips-mode=true", "3.8.2 3.8.6", &[]),
+        ("fips-mode=true", "3.8.7", &[HOST, LOOKUP]),
+        ("fips-mode=true", "3.9.6", &[HOST, LOOKUP, PASSWORD]),
+        // With this line, zkfast verifies host names strictly too.
+        ("fips-mode=false", "3.9.5", &[TLS_1_2]),
+        ("fips-mode=false", "3.9.0 3.9.6 3.9.7", &[]),
+        ("fips-mode=false", "3.10.0", &[LOOKUP]),
+    ] {
+        let lines = format!(
+            "{QUORUM_TLS}{mode}\nsecureClientPort=2\nssl.keyStore.location=/k.pem\nssl.trustStore.location=/t.pem"
+        );
+        let host = Host::new(&lines, &lines);
+        host.append("jaas", "Server { a.DigestLoginModule required user_a=b; };");
+        let flag = format!("-Djava.security.auth.login.config={}", host.0.path().join("jaas").display());
+        host.append("java.env", &format!("JVMFLAGS={flag}"));
+        for version in versions.split(' ') {
+            let mut errors = host.changes(&flag, version);
+            errors.retain(|change| change.risk == AccessOrData);
+            let is_reported = |words: &&str| errors.iter().any(|change| change.what.contains(words));
+            let is_exact = errors.len() == refused.len() && refused.iter().all(is_reported);
+            assert!(is_exact, "{version} {mode}: {errors:#?}");
+        }
+    }
+}
+
+/// Danger: zkfast trusts a store that Apache 3.9 has never read.
+#[test]
+fn separate_stores_count_from_3_10() {
+    for key in ["ssl.quorum.server.trustStore", "ssl.quorum.client.keyStore"] {
+        let lines = format!("{QUORUM_TLS}{key}.location=/other.pem");
+        let host = Host::new(&lines, &lines);
+        let is_reported = |version| host.changes("", version).iter().any(|change| change.what.contains(key));
+        assert_eq!(["3.9.7", "3.10.0"].map(is_reported), [true, false], "{key}");
+    }
 }
 
 /// Danger: zkfast obeys a setting that Apache has always ignored, and then accepts writes that Apache

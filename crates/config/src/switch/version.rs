@@ -2,7 +2,7 @@
 
 /// Such as 3.9.3. The default counts as newer than every release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ApacheVersion(pub(super) [u32; 3]);
+pub struct ApacheVersion([u32; 3]);
 
 impl Default for ApacheVersion {
     fn default() -> Self {
