@@ -53,7 +53,8 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     let place =
         options.cfg.file.as_deref().map_or("configuration".to_owned(), |file| file.display().to_string());
     let ignored = zkfast_config::switch::ignored_flags(&flags);
-    for warning in flags.unread().iter().chain(flags.warnings()).chain(&ignored) {
+    let unread = zkfast_config::switch::unread_variables(&flags);
+    for warning in unread.iter().map(|(_, message)| message).chain(flags.warnings()).chain(&ignored) {
         log::warn!(target: "zkfast::command", "{warning}");
     }
     for warning in &options.cfg.warnings {

@@ -2,7 +2,7 @@
 
 use super::Host;
 use std::fs;
-use support::{Kind, Process, Server, client, script, tools};
+use support::{Kind, Process, Server, client, script, server::free_port, tools};
 use zkfast_wire::{Acl, Id, OpCode, Perms};
 
 const SESSION_MS: i32 = 10_000;
@@ -112,6 +112,25 @@ fn fixes_for_debian_s_environment_hold_after_the_switch() {
     host.check().ok();
     let command = script::transcript(support::zkfast(&["print-cmd"]).arg(&host.config));
     assert!(command.contains(&format!("> \"{}/zookeeper-", logs.display())), "{command}");
+}
+
+/// Danger: a fix turns off the AdminServer, and the backup before a rollback fails.
+#[test]
+#[ignore = "needs java"]
+fn advice_on_the_admin_server_keeps_backups_working() {
+    let host = Host::new();
+    let lines = fs::read_to_string(&host.config).expect("zoo.cfg").replace("admin.enableServer=false\n", "");
+    fs::write(&host.config, format!("{lines}admin.serverPort={}\n", free_port())).expect("zoo.cfg");
+    let apache = host.start(Kind::Apache);
+    let advice = || host.findings().into_iter().find(|found| found.message.contains("open its AdminServer"));
+    let cure = advice().expect("a warning").cure;
+    host.append("apache/zoo.cfg", cure.split(' ').find(|word| word.contains('=')).expect("a line"));
+    assert!(advice().is_none());
+    apache.stop();
+
+    let zkfast = host.start(Kind::Zkfast);
+    let mut backup = support::zkfast(&["backup", "--admin-server", &zkfast.admin_url()]);
+    script::transcript(backup.arg(host.path("backup")));
 }
 
 /// Danger: a line that was added for zkfast keeps Apache from starting on the day of the rollback.

@@ -86,6 +86,7 @@ impl Host {
         let finding = |found: &serde_json::Value| {
             let [severity, topic, message, cure] = ["severity", "topic", "message", "cure"]
                 .map(|key| found[key].as_str().expect(key).to_owned());
+            assert!(severity != "unknown" || !cure.is_empty(), "nothing to act on: {message}");
             Finding { severity, topic, message, cure }
         };
         report["findings"].as_array().expect("findings").iter().map(finding).collect()

@@ -39,6 +39,7 @@ fn flags_in_unread_variables_are_reported_without_their_values() {
     site.ok(1, "echo 'Server { a.DigestLoginModule required user_kafka=word; };' > hidden");
     let flags = "'-Djava.security.auth.login.config=hidden -Dzookeeper.sessionRequireClientSASLAuth=true'";
     for (command, code, message) in [
+        ("JAVA_OPTS=-Dzookeeper.snapCount=5 zkfast check zoo.cfg", 0, "affect neither access nor data"),
         ("KAFKA_OPTS=$flags zkfast check zoo.cfg", 1, "KAFKA_OPTS holds flags"),
         ("KAFKA_OPTS=$flags zkfast start zoo.cfg", 0, "Warning: KAFKA_OPTS holds flags"),
         ("zkfast check zoo.cfg", 1, "in the running server, KAFKA_OPTS holds flags"),
@@ -138,6 +139,39 @@ fn default_host_verification_keeps_released_ensembles_working() {
         site.ok(host, "echo ssl.quorum.hostnameVerification=true >> zoo.cfg");
     }
     start_all(&site);
+}
+
+/// Danger: the shell comes from ::1 where Apache's comes from 127.0.0.1, and an ACL refuses it.
+#[test]
+#[ignore = "needs iproute2, ipv6, namespaces, nftables"]
+fn tools_choose_the_address_of_localhost_as_java_does() {
+    let Some(site) = Site::new() else { return };
+    if site.run(1, "ip -6 address show dev lo | grep ::1").code != 0 {
+        return support::skip::because("this machine has no IPv6");
+    }
+    site.configure(1, "dataDir=$PWD/data\nclientPort=2181\nadmin.serverAddress=::\n");
+    site.ok(1, "printf '%s localhost\\n' ::1 127.0.0.1 > /etc/hosts; zkfast start zoo.cfg");
+    let run = |flags: &str, command: &str| {
+        site.run(1, &format!("RESOLV_MULTI=on CLIENT_JVMFLAGS='{flags}' zkfast {command}"))
+    };
+    let (ipv4, ipv6) = ("-Djava.net.preferIPv4Stack=true", "-Djava.net.preferIPv6Addresses=true");
+    let both = format!("{ipv4} {ipv6}");
+    run("", "cli setAcl / ip:127.0.0.1:cdrwa").ok();
+    for command in
+        ["cli ls /", "lock /lock -- true", "backup --admin-server http://localhost:8080 all.backup"]
+    {
+        run("", command).ok();
+    }
+    for command in ["cli ls /", "lock /other -- true"] {
+        assert_ne!(run(ipv6, command).code, 0, "{command}");
+        run(&both, command).ok();
+    }
+    run("", "cli --server [::1]:2181 ls /").fails(1, "Insufficient permission");
+
+    // Without the flag, the shell falls back on IPv6.
+    site.ok(1, "echo clientPortAddress=::1 >> zoo.cfg; zkfast restart zoo.cfg");
+    run("", "cli whoami").ok();
+    assert_ne!(run(ipv4, "cli whoami").code, 0);
 }
 
 /// Danger: Apache dials only the IPv6 address of a dual-stack name, and a migrated member listens only on IPv4.

@@ -78,7 +78,7 @@ pub(crate) fn concern(key: &str, value: &str) -> Concern {
 }
 
 /// Whether the name of a key or variable suggests that it concerns access.
-pub(super) fn names_access(name: &str) -> bool {
+pub(crate) fn names_access(name: &str) -> bool {
     let letters = name.to_ascii_lowercase().replace('_', "");
     ACCESS_WORDS.iter().any(|word| letters.contains(word))
 }

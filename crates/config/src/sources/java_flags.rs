@@ -12,8 +12,7 @@ use std::{
 
 use crate::{
     keys::{self, Treatment, Way},
-    sources::environment::Environment,
-    sources::shell,
+    sources::{environment::Environment, secrets::key_without_secret, shell},
 };
 
 /// A larger file is assumed not to hold Java's options.
@@ -52,6 +51,8 @@ pub struct JavaFlags {
     options: Vec<Flag>,
     warnings: Vec<String>,
     unread: Vec<String>,
+    /// For each message in `unread`, the flags that it names, as `-Dname=value`.
+    unread_flags: Vec<Vec<String>>,
 }
 
 impl JavaFlags {
@@ -110,14 +111,19 @@ impl JavaFlags {
                     .filter(|line| !line.starts_with('#'))
                     .flat_map(quoted_words),
             );
-            if words.iter().any(|word| flags.lacks_server_flag(word, environment)) {
-                let file = file.map(|file| format!(" in {}", file.display())).unwrap_or_default();
-                flags.unread.push(format!(
-                    "{name}{file} holds flags for a ZooKeeper server, but zkfast does not read it: authentication or TLS that they \
-                     require is off. Add them to SERVER_JVMFLAGS, in the environment or in java.env beside zoo.cfg. If they are for \
-                     another program, unset {name} for zkfast."
-                ));
+            words.retain(|word| flags.lacks_server_flag(word, environment));
+            if words.is_empty() {
+                continue;
             }
+            let names = words.iter().filter_map(|word| Some(key_without_secret(word.split_once('=')?.0)));
+            let names = names.collect::<Vec<_>>().join(", ");
+            let file = file.map(|file| format!(" in {}", file.display())).unwrap_or_default();
+            flags.unread.push(format!(
+                "{name}{file} holds flags for a ZooKeeper server, but zkfast does not read it: {names}. Add them \
+                 to SERVER_JVMFLAGS, in the environment or in java.env beside zoo.cfg. If they are for another \
+                 program, unset {name} for zkfast."
+            ));
+            flags.unread_flags.push(words);
         }
         flags
     }
@@ -159,6 +165,11 @@ impl JavaFlags {
     /// A message for each variable that holds server flags and is not read, such as `KAFKA_OPTS`. None contains a value.
     pub fn unread(&self) -> &[String] {
         &self.unread
+    }
+
+    /// The same messages, each with the flags that it names.
+    pub(crate) fn unread_with_flags(&self) -> impl Iterator<Item = (&String, &Vec<String>)> {
+        self.unread.iter().zip(&self.unread_flags)
     }
 
     /// Those of `CLIENT_JVMFLAGS` alone. The other variables may hold a server's stores under the same keys.

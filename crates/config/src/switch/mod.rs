@@ -6,9 +6,11 @@ mod comparison;
 mod flags;
 #[cfg(test)]
 mod tests;
+mod unread;
 mod version;
 
 pub use crate::sources::{java_flags::quoted_words, jvm_command::JvmCommand};
 pub use comparison::{SwitchChange, SwitchFix, SwitchRisk, SwitchSide};
 pub use flags::ignored_flags;
+pub use unread::unread_variables;
 pub use version::ApacheVersion;

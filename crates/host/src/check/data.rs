@@ -1,7 +1,7 @@
 //! Checks of what the data directories hold, against the configuration. The start's own code reads the files
 //! that a start needs. `zkfast verify` reads the older files too.
 
-use super::diagnosis::{Diagnosis, Severity};
+use super::diagnosis::Diagnosis;
 use crate::{
     installation::known_members,
     launch::forecast::{self, RecoveredState, StartForecast},
@@ -96,7 +96,7 @@ pub(super) fn start(cfg: &ZooCfg, found: StartForecast, is_running: bool) -> Vec
         .extend(found.findings.iter().map(|finding| Diagnosis::warning("data", finding.to_string(), cure)));
     if let Some(reason) = found.unchecked {
         let cure = "Run zkfast verify with this zoo.cfg on a copy of the data, on a host with more memory.";
-        findings.push(Diagnosis { severity: Severity::Unknown, ..Diagnosis::warning("data", reason, cure) });
+        findings.push(Diagnosis::unknown("data", reason, cure));
     }
     if let Some(state) = &found.state {
         findings.extend(uncuttable_log(state));

@@ -40,6 +40,11 @@ pub struct Diagnosis {
 }
 
 impl Diagnosis {
+    /// Something that the check cannot observe. `cure` says how the operator can.
+    pub(super) fn unknown(topic: &'static str, what: impl Into<String>, cure: impl Into<String>) -> Self {
+        Self { severity: Severity::Unknown, topic, what: what.into(), cure: cure.into() }
+    }
+
     pub(super) fn ok(topic: &'static str, what: impl Into<String>) -> Self {
         Self { severity: Severity::Ok, topic, what: what.into(), cure: String::new() }
     }

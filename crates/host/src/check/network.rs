@@ -10,10 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    certificates,
-    diagnosis::{Diagnosis, Severity},
-};
+use super::{certificates, diagnosis::Diagnosis};
 use crate::{
     launch::{address, options::ServeOptions},
     parallel::in_parallel,
@@ -118,7 +115,11 @@ impl Hosts {
             (Some(cure), true) => Diagnosis::warning("myid", what, cure),
             (None, true) => {
                 let what = format!("{id}: {host} is taken to lead here (quorumListenOnAllIPs)");
-                Diagnosis { severity: Severity::Unknown, ..Diagnosis::ok("myid", what) }
+                Diagnosis::unknown(
+                    "myid",
+                    what,
+                    "Make sure that the other members reach this host at that address.",
+                )
             }
             (None, false) => Diagnosis::error(
                 "myid",

@@ -8,7 +8,10 @@ use super::{
 use crate::launch::{options::ServeOptions, reload};
 use serde_json::Value;
 use std::path::Path;
-use zkfast_config::{JavaFlags, MemoryLimit, ZooCfg};
+use zkfast_config::{
+    JavaFlags, MemoryLimit, ZooCfg,
+    switch::{self, SwitchRisk},
+};
 use zkfast_tls::quorum::security::LinkSecurity;
 
 /// The name of the socket.
@@ -39,7 +42,11 @@ pub fn reply(
 }
 
 pub(super) fn unread_variables(flags: &JavaFlags) -> Vec<Diagnosis> {
-    flags.unread().iter().map(|what| Diagnosis::error("environment", what, "")).collect()
+    let finding = |(risk, what): (SwitchRisk, String)| match risk {
+        SwitchRisk::AccessOrData => Diagnosis::error("environment", what, ""),
+        SwitchRisk::Behaviour | SwitchRisk::Usual => Diagnosis::warning("environment", what, ""),
+    };
+    switch::unread_variables(flags).into_iter().map(finding).collect()
 }
 
 /// Leaves a finding on these topics "ok" only if the running server confirms it. Without a server, the resource limits are those
@@ -53,6 +60,7 @@ pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path) {
         {
             finding.severity = Severity::Unknown;
             finding.what += " (as configured; no running server confirms it)";
+            "Check again while zkfast runs.".clone_into(&mut finding.cure);
         }
         return;
     };

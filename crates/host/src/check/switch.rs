@@ -10,7 +10,7 @@ use std::{
 use super::{
     apache_process::{self, ApacheProcess, overlap},
     data,
-    diagnosis::{Diagnosis, Severity},
+    diagnosis::Diagnosis,
     switch_ports,
 };
 use crate::{
@@ -153,7 +153,8 @@ impl RunningApache {
             changes.extend(missing_provider(process, &apache));
             let what =
                 "Apache's zoo.cfg has changed since its start, so Apache may not use every line of it yet";
-            findings.push(Diagnosis { severity: Severity::Unknown, ..Diagnosis::ok(TOPIC, what) });
+            let cure = "If the changes are more than this command's fixes, restart Apache and check again.";
+            findings.push(Diagnosis::unknown(TOPIC, what, cure));
         }
         changes.extend(
             options.iter().flat_map(|options| switch_ports::changes(&process.listeners, options, &own)),

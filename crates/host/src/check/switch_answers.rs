@@ -5,7 +5,7 @@
 //! requests cannot be observed, and is reported as unknown.
 
 use super::{
-    diagnosis::{Diagnosis, Severity},
+    diagnosis::Diagnosis,
     switch::{RunningApache, TOPIC},
 };
 use crate::text::escaped;
@@ -25,6 +25,8 @@ enum Versions {
     All,
     Before(&'static str),
     Since(&'static str),
+    /// Since the first change, and before the second.
+    Between(&'static str, &'static str),
     /// Any version whose JVM has another default charset than UTF-8.
     WithoutUtf8,
 }
@@ -32,10 +34,10 @@ enum Versions {
 /// What it takes to meet a difference.
 #[derive(Clone, Copy)]
 enum Cause {
-    /// Any client may meet it.
-    Requests,
-    /// A client may meet it under these settings.
-    Settings(fn(&ZooCfg) -> bool),
+    /// Any client may meet it. The text says what to do.
+    Requests(&'static str),
+    /// The same, but only under these settings.
+    Settings(&'static str, fn(&ZooCfg) -> bool),
     /// Clients meet it at these znodes, which the text describes.
     Znodes(&'static str, fn(&ZooCfg, NodeRef<'_>) -> bool),
     /// It loses data, if a client makes the request.
@@ -44,7 +46,7 @@ enum Cause {
 
 use {
     Cause::{Requests, RiskyRequests, Settings, Znodes},
-    Versions::{All, Before, Since, WithoutUtf8},
+    Versions::{All, Before, Between, Since, WithoutUtf8},
 };
 
 const PROTECTED: Cause = Znodes("that not everybody may read", is_protected);
@@ -63,7 +65,7 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
          (ZOOKEEPER-4799)",
     ),
     (
-        Before("3.9.6"),
+        Before("3.8.7 3.9.6"),
         PROTECTED,
         "sends the events that a client missed while disconnected without READ permission, but zkfast withholds them",
     ),
@@ -92,33 +94,41 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
     ),
     (
         Before("3.9.0"),
-        Requests,
+        Requests("If a client uses addWatch and other watches on one path, test it on zkfast."),
         "keeps one watch of a session on a path, but zkfast keeps its standard, persistent and recursive watches \
          apart, also in removeWatches and checkWatches (ZOOKEEPER-4466, 4471, 4472)",
     ),
     (
         Before("3.9.0"),
-        Requests,
+        Requests("Act only if a client library requires the zxid -1."),
         "sends watch events with the zxid -1, but zkfast with the write's zxid (ZOOKEEPER-4655)",
     ),
-    (Before("3.7.0"), Requests, "refuses whoAmI, but zkfast answers it (ZOOKEEPER-3969)"),
-    (Before("3.9.4"), Requests, "refuses IPv6 addresses in ACLs, but zkfast accepts them (ZOOKEEPER-4240)"),
+    (
+        Before("3.7.0"),
+        Requests("Act only if a client calls whoAmI to detect the version."),
+        "refuses whoAmI, but zkfast answers it (ZOOKEEPER-3969)",
+    ),
+    (
+        Before("3.9.4"),
+        Requests("Put no IPv6 address into an ACL while you may still roll back."),
+        "refuses IPv6 addresses in ACLs, but zkfast accepts them (ZOOKEEPER-4240)",
+    ),
     (
         All,
-        Requests,
+        Requests("Act only if a client sends such requests and tests the error code."),
         "may reject invalid requests otherwise than zkfast: a check outside a multi, deleteContainer, unknown \
          create flags in a multi, or a malformed quota",
     ),
     (
         Since("3.9.7"),
-        Requests,
+        Requests("To keep the limits, set multiRead.maxOps=1000 and multiRead.maxResponseBytes=67108864."),
         "limits a multiRead to 1,000 operations and 64 MiB, but zkfast only with multiRead.maxOps and \
          multiRead.maxResponseBytes",
     ),
     (
         Before("3.9.7"),
         Znodes("with a malformed quota", has_malformed_quota),
-        "fails the writes under a malformed quota, but zkfast ignores that quota",
+        "fails the writes under a malformed quota (from 3.7 on, with enforceQuota), but zkfast ignores that quota",
     ),
     (
         Since("3.7.0"),
@@ -154,7 +164,7 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
     ),
     (
         Before("3.7.2 3.8.3 3.9.1"),
-        Settings(|cfg| {
+        Settings("Make sure that each member's principal has its host, as in zookeeper/HOST@REALM.", |cfg| {
             cfg.member.sasl.stage != SaslStage::Off && cfg.member.sasl.service_principal.contains("_HOST")
         }),
         "admits a server whose Kerberos principal has no host, unless it has Debian's backport, but zkfast does \
@@ -162,40 +172,53 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
     ),
     (
         Before("3.9.7"),
-        Settings(|cfg| cfg.sasl.has_scheme),
+        Settings("If a client sets an authorization id, name its own identity in the ACLs.", |cfg| {
+            cfg.sasl.has_scheme
+        }),
         "grants the authorization id that a SASL client requests, but zkfast only the identity that it has proved",
     ),
     (
         Before("3.7.0"),
-        Settings(|cfg| cfg.member.read_only_mode && !cfg.member.local_sessions),
+        Settings("If clients connect during a loss of quorum, set localSessionsEnabled=true.", |cfg| {
+            cfg.member.read_only_mode && !cfg.member.local_sessions
+        }),
         "opens global sessions in read-only mode, but zkfast needs localSessionsEnabled=true (ZOOKEEPER-3863)",
     ),
     (
         All,
-        Settings(|cfg| cfg.tls.is_on()),
+        Settings("Test one client of each kind. A refused handshake is logged with its reason.", |cfg| {
+            cfg.tls.is_on()
+        }),
         "has other defaults for TLS: zkfast offers TLS 1.2 and 1.3, and no suite with CBC or without ECDHE",
     ),
     (
-        Before("3.9.3"),
-        Settings(|cfg| cfg.admin.server.is_some()),
-        "may take an AdminServer client's address from X-Forwarded-For, but zkfast only with \
+        Between("3.9.0", "3.9.3"),
+        Settings("Set that key only if the port is reached through a proxy alone.", |cfg| {
+            cfg.admin.server.is_some()
+        }),
+        "takes an AdminServer client's address from X-Forwarded-For, but zkfast only with \
          IPAuthenticationProvider.usexforwardedfor=true (ZOOKEEPER-4851)",
     ),
     (
         Before("3.8.4 3.9.2"),
-        Settings(|cfg| cfg.data_dir != cfg.data_log_dir),
+        Settings("Adapt monitoring that reads datadir_size or logdir_size.", |cfg| {
+            cfg.data_dir != cfg.data_log_dir
+        }),
         "swaps the two sizes in the reply to dirs, but zkfast does not (ZOOKEEPER-4730)",
     ),
-    (All, Requests, "lists children in the order of their hashes, but zkfast lists the oldest first"),
+    (
+        All,
+        Requests("Make sure that clients sort the children if they need an order."),
+        "lists children in the order of their hashes, but zkfast lists the oldest first",
+    ),
 ];
 
 /// The differences between `apache` and a zkfast with `cfg`. `tree` is missing if it could not be built.
 pub(super) fn differences(apache: &RunningApache, cfg: &ZooCfg, tree: Option<&Tree>) -> Vec<Diagnosis> {
-    let unknown = |what: String| Diagnosis { severity: Severity::Unknown, ..Diagnosis::ok(TOPIC, what) };
     let Some(version) = apache.version() else {
-        return vec![unknown(
-            "Apache's answers were not compared, because it does not report its version".to_owned(),
-        )];
+        let what = "Apache's answers were not compared, because it does not report its version";
+        let cure = "Check again while Apache serves, with srvr in its 4lw.commands.whitelist.";
+        return vec![Diagnosis::unknown(TOPIC, what, cure)];
     };
     let name = apache.name();
     if !version.has("3.6.0") {
@@ -205,8 +228,12 @@ pub(super) fn differences(apache: &RunningApache, cfg: &ZooCfg, tree: Option<&Tr
     let finding = |(_, cause, text): &(Versions, Cause, &str)| {
         let what = format!("{name} {text}");
         match (*cause, tree.and_then(|tree| tree.node("/"))) {
-            (Requests, _) | (Znodes(..), None) => Some(unknown(what)),
-            (Settings(applies), _) => applies(cfg).then(|| unknown(what)),
+            (Requests(cure), _) => Some(Diagnosis::unknown(TOPIC, what, cure)),
+            (Settings(cure, applies), _) => applies(cfg).then(|| Diagnosis::unknown(TOPIC, what, cure)),
+            (Znodes(kind, _), None) => {
+                let cure = format!("The data was not loaded, so look for znodes {kind} yourself.");
+                Some(Diagnosis::unknown(TOPIC, what, cure))
+            }
             (RiskyRequests, _) => Some(Diagnosis::warning(
                 TOPIC,
                 what,
@@ -240,6 +267,7 @@ impl Versions {
             All => true,
             Before(first) => !version.has(first),
             Since(first) => version.has(first),
+            Between(first, end) => version.has(first) && !version.has(end),
             WithoutUtf8 => !has_utf_8,
         }
     }

@@ -52,7 +52,8 @@ pub(super) fn absent_apache(cfg: &ZooCfg) -> Option<Diagnosis> {
         && lock::last_holder(&dirs.snapshots).is_none()
         && !origin::is_made_here(&dirs).ok()?;
     let what = "no running Apache was found, so neither its settings nor its data were compared";
-    is_apache_s.then(|| Diagnosis { severity: Severity::Unknown, ..Diagnosis::ok(TOPIC, what) })
+    let cure = "If you are migrating, start Apache and check again on its host, as its user or as root.";
+    is_apache_s.then(|| Diagnosis::unknown(TOPIC, what, cure))
 }
 
 /// The error for files that reach the right zxid, but skip writes on the way. A start only warns of that, as
@@ -75,9 +76,8 @@ fn last_zxid(found: &StartForecast) -> Zxid {
 }
 
 fn compare(served: Option<&Serving>, found: &StartForecast) -> Diagnosis {
-    let not_compared = |reason: &str, cure: &str| Diagnosis {
-        severity: Severity::Unknown,
-        ..Diagnosis::warning(TOPIC, format!("the files were not compared with Apache's data: {reason}"), cure)
+    let not_compared = |reason: &str, cure: &str| {
+        Diagnosis::unknown(TOPIC, format!("the files were not compared with Apache's data: {reason}"), cure)
     };
     let Some(served) = served else {
         let cure = "Check again while Apache serves. For a TLS port, compare the zxid of its srvr by hand.";

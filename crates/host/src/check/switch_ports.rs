@@ -13,12 +13,15 @@ use zkfast_config::{
 /// The kernel's default start of `ip_local_port_range`.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
 
+/// The line that keeps the AdminServer of both servers on this host.
+const LOCAL_ADMIN: &str = "admin.serverAddress=127.0.0.1";
+
 /// What zkfast serves on a port.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Service {
     Clients,
     SecureClients,
-    /// `is_asked_for` is true with an explicit `admin.enableServer`.
+    /// `is_asked_for` is true with an explicit `admin.enableServer`, or an explicit loopback address.
     Admin {
         is_asked_for: bool,
     },
@@ -53,11 +56,14 @@ pub(super) fn changes(
         let wanted = wanted?;
         address::named(cfg, wanted.host.as_deref().unwrap_or("127.0.0.1"), wanted.port).ok()
     };
-    let is_asked_for = own.text(admin::ENABLED.name).is_some();
+    let admin_address = http(cfg.admin.server.as_ref());
+    let is_local = admin_address.is_some_and(|address| address.ip().is_loopback());
+    let is_asked_for =
+        own.text(admin::ENABLED.name).is_some() || is_local && own.text(admin::HOST.name).is_some();
     let services: Vec<_> = [
         (Service::Clients, options.client_address),
         (Service::SecureClients, options.secure_address),
-        (Service::Admin { is_asked_for }, http(cfg.admin.server.as_ref())),
+        (Service::Admin { is_asked_for }, admin_address),
         (Service::Metrics, http(cfg.admin.metrics.as_ref())),
         (Service::Metrics, http(cfg.admin.secure_metrics.as_ref().map(|metrics| &metrics.address))),
     ]
@@ -134,13 +140,16 @@ fn opened(service: Service, own: SocketAddr) -> Option<SwitchChange> {
     match service {
         // Only a key opens these ports, for example to replace a metrics agent.
         Service::Admin { is_asked_for: true } | Service::Metrics => None,
+        // Not admin.enableServer: false stops backups, and true opens Apache's AdminServer to all hosts.
+        Service::Admin { is_asked_for: false } if own.ip().is_loopback() => {
+            let advice = format!(
+                "Keep it: zkfast backup and the console need it. Every user of this host can reach it; see \
+                 docs/security.md, \"Protect the AdminServer\". To accept that, add {LOCAL_ADMIN} to zoo.cfg."
+            );
+            Some(change(risk, what, &advice))
+        }
         Service::Admin { is_asked_for: false } => {
-            let what = what + "; set admin.enableServer=true if you want it, for example for the console";
-            Some(SwitchChange {
-                risk,
-                what,
-                fix: SwitchFix::ConfigLine("admin.enableServer=false".to_owned()),
-            })
+            Some(SwitchChange { risk, what, fix: SwitchFix::ConfigLine(LOCAL_ADMIN.to_owned()) })
         }
         Service::Clients | Service::SecureClients => {
             Some(change(risk, what, "Use Apache's ports for the switch."))
@@ -182,8 +191,8 @@ mod tests {
                 Some((AccessOrData, "where Apache does not listen")),
             ),
             ("[::]:8080", admin, "127.0.0.1:8080", Some((Behaviour, "set admin.serverAddress=0.0.0.0"))),
-            ("[::]:40000", admin, "127.0.0.1:8080", Some((Behaviour, "admin.enableServer=false"))),
-            ("[::]:40000", admin, "[::]:8080", Some((AccessOrData, "admin.enableServer=false"))),
+            ("[::]:40000", admin, "127.0.0.1:8080", Some((Behaviour, "Keep it"))),
+            ("[::]:40000", admin, "[::]:8080", Some((AccessOrData, LOCAL_ADMIN))),
             ("[::]:40000", Service::Admin { is_asked_for: true }, "127.0.0.1:8080", None),
             ("[::]:7071", Service::Metrics, "[::]:7071", None),
         ] {

@@ -232,7 +232,8 @@ impl<'a> Operator<'a> {
     }
 
     fn roll_back(&mut self, member: usize) {
-        let [no_metrics, by_hand, service] = self.steps("Roll back");
+        let [backup, no_metrics, by_hand, service] = self.steps("Roll back");
+        self.hosts[member].run(&backup);
         if member == BY_HAND && !self.apache_has_metrics {
             self.hosts[member].run(&no_metrics);
         }

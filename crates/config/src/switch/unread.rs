@@ -1,0 +1,81 @@
+//! What zkfast loses with the flags in a variable that it does not read, such as `JAVA_OPTS`.
+
+use super::comparison::{SwitchRisk, risk_of_losing};
+use crate::{
+    JavaFlags,
+    container::access::{Concern, concern, names_access},
+};
+
+/// The risk and a message for each such variable. No message contains a value.
+pub fn unread_variables(flags: &JavaFlags) -> Vec<(SwitchRisk, String)> {
+    let judge = |(message, lost): (&String, &Vec<String>)| {
+        let (risk, consequence) = match lost.iter().map(|flag| FlagLoss::of(flag)).max() {
+            Some(FlagLoss::Authentication) => (
+                SwitchRisk::AccessOrData,
+                "Without these flags, the authentication or TLS that they require is off.",
+            ),
+            Some(FlagLoss::AccessOrData) => {
+                (SwitchRisk::AccessOrData, "These flags decide on access or data.")
+            }
+            Some(FlagLoss::Tuning) | None => {
+                (SwitchRisk::Behaviour, "These flags affect neither access nor data.")
+            }
+        };
+        (risk, format!("{message} {consequence}"))
+    };
+    flags.unread_with_flags().map(judge).collect()
+}
+
+/// What a server loses without a flag, the least first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum FlagLoss {
+    Tuning,
+    AccessOrData,
+    Authentication,
+}
+
+impl FlagLoss {
+    /// `flag` is `-Dname=value`.
+    fn of(flag: &str) -> Self {
+        let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
+        let key = name.trim_start_matches("-D").trim_start_matches("zookeeper.");
+        match concern(key, value) {
+            // The flag only spells out the default.
+            Concern::Neutral => Self::Tuning,
+            Concern::Restriction | Concern::Tuning if names_access(key) && !key.starts_with("admin.") => {
+                Self::Authentication
+            }
+            _ if risk_of_losing(key, value) == SwitchRisk::AccessOrData => Self::AccessOrData,
+            _ => Self::Tuning,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Environment;
+
+    /// Danger: a tuning flag is called a loss of authentication, and operators learn to ignore that message.
+    #[test]
+    fn unread_variable_is_an_error_only_for_access_or_data() {
+        for (value, is_error, words) in [
+            ("-Dzookeeper.snapCount=5", false, ": -Dzookeeper.snapCount. Add"),
+            ("-Dzookeeper.skipACL=no -Dzookeeper.admin.enableServer=true", false, "neither access nor data"),
+            ("-Dzookeeper.forceSync=no", false, "neither access nor data"),
+            ("-Dzookeeper.4lw.commands.whitelist=*", true, "decide on access or data"),
+            ("-Dzookeeper.admin.enableServer=false", true, "decide on access or data"),
+            ("-Dzookeeper.snapCount=5 -Djute.maxbuffer=5", true, "decide on access or data"),
+            ("-Djute.maxbuffer=5 -Dzookeeper.enforce.auth.enabled=true", true, "authentication or TLS"),
+            ("-Djava.security.auth.login.config=/j", true, "authentication or TLS"),
+            ("-Dzookeeper.laterAuthKey=true", true, "authentication or TLS"),
+        ] {
+            let found = unread_variables(&JavaFlags::of(&Environment::of(&[("JAVA_OPTS", value)])));
+            let [(risk, text)] = &found[..] else { panic!("{value}: {found:?}") };
+            assert!(
+                (*risk == SwitchRisk::AccessOrData) == is_error && text.contains(words),
+                "{value}: {text}"
+            );
+        }
+    }
+}
