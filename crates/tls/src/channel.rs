@@ -44,7 +44,7 @@ type Configure = Box<dyn Fn(Option<NamedGroup>) -> Arc<ServerConfig> + Send + Sy
 /// A connection's TLS state and buffers.
 pub(crate) struct Channel {
     connection: Connection,
-    /// Set on the server side until the ClientHello is complete. `connection` has received nothing until then.
+    /// Set on the server side until the ClientHello is complete. `connection` is unused until then.
     configure: Option<Configure>,
     /// Knows why the peer's certificate was refused; kept until the handshake is over.
     verifier: Option<Arc<Verifier>>,

@@ -1,9 +1,9 @@
 //! Chooses the group of the key exchange from a ClientHello.
 //!
 //! rustls ranks P-384 above X25519, whatever the provider's order, and does not look at the client's key
-//! shares. Java sends shares for X25519 and P-256, so it would have to send a second ClientHello, for a slower
-//! group. rustls is therefore configured with the one group that is chosen here. It still validates the
-//! whole message.
+//! shares. Java sends shares for X25519 and P-256, so it would have to send a second ClientHello, for a
+//! slower group. rustls is therefore configured with the one group that is chosen here. It still validates
+//! the whole message.
 
 use crate::provider::GROUPS;
 use rustls::NamedGroup;

@@ -119,9 +119,9 @@ impl JavaFlags {
             let names = names.collect::<Vec<_>>().join(", ");
             let file = file.map(|file| format!(" in {}", file.display())).unwrap_or_default();
             flags.unread.push(format!(
-                "{name}{file} holds flags for a ZooKeeper server, but zkfast does not read it: {names}. Add them \
-                 to SERVER_JVMFLAGS, in the environment or in java.env beside zoo.cfg. If they are for another \
-                 program, unset {name} for zkfast."
+                "{name}{file} holds flags for a ZooKeeper server, but zkfast does not read it: {names}. \
+                 Add them to SERVER_JVMFLAGS, in the environment or in java.env beside zoo.cfg. If they are \
+                 for another program, unset {name} for zkfast."
             ));
             flags.unread_flags.push(words);
         }

@@ -131,7 +131,8 @@ fn stricter_default_of_the_running_version_is_kept() {
 }
 
 /// Danger: a range of versions is off by one release, and `check` passes a switch that admits more. Each row
-/// is what those releases did with a wrong certificate, a certificate without an address, TLS 1.2 and a login.
+/// is what those releases did with a wrong certificate, a certificate without an address, TLS 1.2 and a
+/// login.
 #[test]
 fn errors_match_what_each_release_refuses() {
     const HOST: &str = "ssl.quorum.hostnameVerification=true";
@@ -153,7 +154,8 @@ fn errors_match_what_each_release_refuses() {
         ("fips-mode=false", "3.10.0", &[LOOKUP]),
     ] {
         let lines = format!(
-            "{QUORUM_TLS}{mode}\nsecureClientPort=2\nssl.keyStore.location=/k.pem\nssl.trustStore.location=/t.pem"
+            "{QUORUM_TLS}{mode}\nsecureClientPort=2\nssl.keyStore.location=/k.pem\n\
+             ssl.trustStore.location=/t.pem"
         );
         let host = Host::new(&lines, &lines);
         host.append("jaas", "Server { a.DigestLoginModule required user_a=b; };");

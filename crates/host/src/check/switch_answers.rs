@@ -128,7 +128,8 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
     (
         Before("3.9.7"),
         Znodes("with a malformed quota", has_malformed_quota),
-        "fails the writes under a malformed quota (from 3.7 on, with enforceQuota), but zkfast ignores that quota",
+        "fails the writes under a malformed quota (from 3.7 on, with enforceQuota), but zkfast ignores \
+         that quota",
     ),
     (
         Since("3.7.0"),

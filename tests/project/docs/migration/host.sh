@@ -55,7 +55,7 @@ remove_services() {
     tr -d - < /proc/sys/kernel/random/uuid > /etc/machine-id
 }
 
-# The machine may have the packages itself, with its own user and configuration. The host must not inherit them.
+# The machine may have the packages itself, with its own user and configuration. The host inherits neither.
 forget_packages() {
     local file
     sed -i -E '/^(zookeeper|zkfast):/d' /etc/{passwd,shadow,group,gshadow}
