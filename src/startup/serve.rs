@@ -46,7 +46,7 @@ use wiring::Wiring;
 use zkfast_config::{
     JavaFlags, StartError,
     access::Logins,
-    keys::{client_limits::ANSWERS_OVERSIZED, protection::EXPIRES_AHEAD},
+    keys::{client_limits::ANSWERS_OVERSIZED, protection::EXPIRES_AHEAD, tls::NAMED_GROUPS},
     reload::LiveConfig,
     zoo_cfg::ZooCfg,
 };
@@ -136,7 +136,7 @@ impl RunningServer {
         signals: Option<&SignalWatch>,
     ) -> Result<Self, StartError> {
         let cfg = &options.cfg;
-        let authentication = Authentication::load(cfg)?;
+        let authentication = Authentication::load(cfg, &live)?;
         check::warn_of_certificate(cfg, &authentication.between_servers);
         let (dirs, locks) = directories::claim(cfg)?;
         let mut audit = open_audit(options);
@@ -243,7 +243,10 @@ struct Authentication {
 }
 
 impl Authentication {
-    fn load(cfg: &ZooCfg) -> Result<Self, StartError> {
+    fn load(cfg: &ZooCfg, live: &LiveConfig) -> Result<Self, StartError> {
+        if let Some(names) = live.get(NAMED_GROUPS) {
+            zkfast_tls::allow_groups(&names);
+        }
         Ok(Self {
             credentials: cfg.tls.is_on().then(|| Credentials::load(&cfg.tls.keys)).transpose()?,
             logins: zkfast_config::access::logins(cfg)?,

@@ -10,7 +10,7 @@ use crate::{
     hosts::{HostCheck, MemberHosts, names_any},
     identity::{hosts::is_named, names, pkix::TlsRole, x509::Certificate},
     own_keys::OwnKeys,
-    provider::{GROUPS, provider, versions},
+    provider::{groups, provider, versions},
     revocations::Revocations,
     stores::{self, Store, StoreError},
     suites,
@@ -296,7 +296,7 @@ fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<Loaded, ConfigError> {
         let builder = ServerConfig::builder_with_provider(provider.into()).with_protocol_versions(&versions);
         (group.name(), builder.expect("each suite works with each group"))
     };
-    let called_by_group = GROUPS.map(with_group).to_vec();
+    let called_by_group = groups().iter().copied().map(with_group).collect();
     let calling =
         ClientConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
     let calling = calling.expect("the other side was made of the same");

@@ -5,7 +5,7 @@
 //! slower group. rustls is therefore configured with the one group that is chosen here. It still validates
 //! the whole message.
 
-use crate::provider::GROUPS;
+use crate::provider;
 use rustls::NamedGroup;
 use std::task::Poll;
 
@@ -71,7 +71,8 @@ fn best_group(mut hello: Fields<'_>) -> Option<NamedGroup> {
             }
         }
     }
-    let common = GROUPS.iter().map(|group| group.name()).filter(|group| supported.contains(group));
+    let common =
+        provider::groups().iter().map(|group| group.name()).filter(|group| supported.contains(group));
     common.min_by_key(|group| !shared.contains(group))
 }
 

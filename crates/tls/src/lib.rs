@@ -36,6 +36,7 @@ pub use ask::ask;
 pub use client::client_config;
 pub use credentials::Credentials;
 pub use handshakes::{Greeted, HandshakeError, Handshakes, Opening, Told};
+pub use provider::allow_groups;
 pub use reasons::io_reason;
 pub use shared::SharedStream;
 pub use stream::{Received, Sent, Stream, WATCHED};

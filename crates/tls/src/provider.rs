@@ -19,7 +19,7 @@ use rustls::{
     sign::{Signer, SigningKey},
     version::{TLS12, TLS13},
 };
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use zkfast_config::tls::TlsKeys;
 
 /// Bytes of a secret on P-521.
@@ -27,7 +27,34 @@ const P521_BYTES: usize = 66;
 
 /// The groups for the key exchange, fastest first: P-384 takes as long as the rest of a handshake. With
 /// TLS 1.2, Java presents a P-521 certificate only to a peer that offers that group.
-pub(crate) static GROUPS: [&dyn SupportedKxGroup; 4] = [X25519, SECP256R1, SECP384R1, &P521Group];
+static GROUPS: [&dyn SupportedKxGroup; 4] = [X25519, SECP256R1, SECP384R1, &P521Group];
+
+/// The operator's choice among them. As in Java, it holds for the whole process.
+static ALLOWED_GROUPS: OnceLock<Vec<&dyn SupportedKxGroup>> = OnceLock::new();
+
+/// Allows only the groups with these names of Java's. Call it before any credentials are loaded.
+#[doc(hidden)]
+pub fn allow_groups(names: &[String]) {
+    // Java accepts the list in quotes.
+    let is_named = |group: &&dyn SupportedKxGroup| {
+        let own = group.name().as_str().unwrap_or_default();
+        names.iter().any(|name| name.trim_matches('"').eq_ignore_ascii_case(own))
+    };
+    let allowed = Vec::from_iter(GROUPS.into_iter().filter(is_named));
+    if allowed.is_empty() {
+        log::warn!(
+            "jdk.tls.namedGroups names no supported group, so all are used. Add x25519, secp256r1, secp384r1 \
+             or secp521r1."
+        );
+    } else {
+        ALLOWED_GROUPS.get_or_init(|| allowed);
+    }
+}
+
+/// The allowed groups, fastest first.
+pub(crate) fn groups() -> &'static [&'static dyn SupportedKxGroup] {
+    ALLOWED_GROUPS.get().map_or(&GROUPS, Vec::as_slice)
+}
 
 pub(crate) fn provider() -> CryptoProvider {
     #[expect(
@@ -35,7 +62,7 @@ pub(crate) fn provider() -> CryptoProvider {
         reason = "it compiles fastest, and no client of ZooKeeper needs a post-quantum key exchange"
     )]
     let provider = rustls::crypto::ring::default_provider();
-    CryptoProvider { kx_groups: GROUPS.to_vec(), ..provider }
+    CryptoProvider { kx_groups: groups().to_vec(), ..provider }
 }
 
 /// The enabled versions of TLS.

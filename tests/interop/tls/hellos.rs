@@ -4,11 +4,12 @@ use super::Secured;
 use std::{
     io::{Read, Write},
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
+    process::Stdio,
     thread::{self, JoinHandle},
     time::Instant,
 };
 use support::{
-    DEADLINE, Piped,
+    DEADLINE, Kind, Piped, Server, Settings,
     authority::{Authority, SERVER},
     client, script,
 };
@@ -95,6 +96,34 @@ fn every_port_uses_the_key_share_of_its_client() {
             assert!(key.contains(group), "{options} on {port}: {text}");
             assert_eq!(counter.count(), hellos, "{options} on {port}");
         }
+    }
+}
+
+/// Danger: a client's key share overrides the groups that the operator has allowed.
+#[test]
+#[ignore = "needs openssl"]
+fn only_the_named_groups_are_used() {
+    let home = support::directory();
+    let authority = Authority::new(home.path());
+    authority.issue("server", "/CN=localhost", SERVER);
+    let port = support::free_port();
+    let settings = Settings {
+        java_flags: vec!["-Djdk.tls.namedGroups=secp384r1,ffdhe3072".to_owned()],
+        ..Settings::with(&[
+            &format!("secureClientPort={port}"),
+            "secureClientPortAddress=127.0.0.1",
+            &format!("ssl.keyStore.location={}", authority.path("server.pem").display()),
+            "ssl.clientAuth=none",
+        ])
+    };
+    let _server = Server::start(Kind::Zkfast, home.path(), &settings);
+    for (groups, expected) in [("X25519:P-256:P-384", Some(true)), ("X25519:P-256", None)] {
+        let mut command = support::tools::command("openssl");
+        command.args(["s_client", "-connect", &format!("127.0.0.1:{port}"), "-groups", groups]);
+        let output = command.stdin(Stdio::null()).output().expect("openssl");
+        let text = String::from_utf8_lossy(&output.stdout);
+        let key = text.lines().find(|line| line.contains("Temp Key"));
+        assert_eq!(key.map(|key| key.contains("secp384r1")), expected, "{groups}: {text}");
     }
 }
 

@@ -152,7 +152,6 @@ pub(super) const JAVA_PROPERTIES: &[(&str, Treatment)] = &[
     ),
     ("jdk.tls.server.*", absent("", "such setting; see ssl.enabledProtocols and ssl.ciphersuites")),
     ("jdk.tls.client.*", absent("", "such setting; see ssl.quorum.enabledProtocols")),
-    ("jdk.tls.namedGroups", absent("", "choice of groups for the key exchange")),
     (
         "java.security.properties",
         absent("", "security properties of Java's; see ssl.enabledProtocols and ssl.ciphersuites"),

@@ -2,7 +2,7 @@
 //! Files that they name are not read here.
 
 use super::parse::{Checked, boolean, int, non_empty, one_of, or_refuse, port, text_or};
-use super::row::{ConfigKey, EITHER, FILE, KeyReader, KeyScope, rows};
+use super::row::{ConfigKey, EITHER, FILE, FLAG, KeyReader, KeyScope, rows};
 use super::{Way, sasl::PROVIDERS};
 use crate::ConfigError;
 use std::{fmt, path::PathBuf};
@@ -17,6 +17,7 @@ rows! {
     PROTOCOL: Option<String> = SSL "protocol", non_empty();
     VERSIONS: Option<String> = SSL_AND_METRICS "enabledProtocols", non_empty();
     CIPHER_SUITES: Option<Vec<String>> = SSL_AND_METRICS "ciphersuites", list();
+    NAMED_GROUPS: Option<Vec<String>> = FLAG "jdk.tls.namedGroups", list();
     CLIENT_AUTH: ClientAuth = SSL "clientAuth",
         one_of(CLIENT_AUTHS, "unknown; need is used instead. Write need, want or none.");
     DETECTION_MS: u32 = SSL "handshakeDetectionTimeoutMillis", int(5000, 1);
