@@ -12,7 +12,7 @@ use crate::{
     files::{
         output::Printer,
         place::{self, ToolInput},
-        point::HistoryPoint,
+        point::{HistoryPoint, TimeCrossings},
         tree_config,
         verify::span_text,
     },
@@ -262,6 +262,18 @@ pub(super) fn load_backup(
             return Err(ToolError::Failed(format!("{} ends inside its snapshot", path.display())));
         }
     };
+    if let Some(mut crossings) = until.and_then(TimeCrossings::after) {
+        let mut reader = BackupReader::open(path)?;
+        // Damage was reported above, and a backup that is kept current may have grown since.
+        while let Ok(Some(item)) = reader.next_item() {
+            if let BackupItem::Transaction(record) = item
+                && let Some(time_ms) = TxnHeader::time_of(record.transaction).filter(|_| record.zxid <= last)
+            {
+                crossings.add(record.zxid, time_ms);
+            }
+        }
+        crossings.require_one(path)?;
+    }
     let span =
         choose_span(&index.spans, until.unwrap_or(HistoryPoint::Zxid(last))).map_err(ToolError::at(path))?;
 
@@ -277,8 +289,6 @@ pub(super) fn load_backup(
     while tree.last_applied() < span.last
         && let Some(BackupItem::Transaction(record)) = reader.next_item()?
     {
-        // Timestamps may go backwards after a leader change. A state is a prefix of the history, so it ends at the first record
-        // that is later than the requested time.
         let time_of_record = TxnHeader::time_of(record.transaction).unwrap_or(time_ms);
         if record.zxid > span.base.exact_from
             && until.is_some_and(|until| until.compare(record.zxid, time_of_record).is_lt())

@@ -6,10 +6,14 @@ use super::{
 };
 use crate::{
     error::ToolError,
-    files::{output::Printer, place::ToolInput, point::HistoryPoint},
+    files::{
+        output::Printer,
+        place::ToolInput,
+        point::{HistoryPoint, TimeCrossings},
+    },
     text::format::FormatOption,
 };
-use std::{env, fs::Permissions, os::unix::fs::PermissionsExt, path::Path};
+use std::{convert::Infallible, env, fs::Permissions, os::unix::fs::PermissionsExt, path::Path};
 use zkfast_storage::{
     DataDirs,
     backup_file::BackupWriter,
@@ -38,8 +42,8 @@ pub(crate) fn load(
             let directory = directory.map_err(ToolError::at(&env::temp_dir()))?;
             let backup = directory.path().join("backup");
             let superseded = dirs.superseded();
-            let zxid =
-                until.and_then(|until| zxid_at(until, superseded.iter().map(|(_, part)| part).chain([dirs])));
+            let parts = superseded.iter().map(|(_, part)| part).chain([dirs]);
+            let zxid = until.map(|until| zxid_at(until, parts, source)).transpose()?.flatten();
             // Such a folder has no record of what was committed.
             let older =
                 superseded.iter().find(|(end, _)| zxid.is_some_and(|zxid| zxid < *end)).map(|(_, part)| part);
@@ -65,23 +69,31 @@ pub(crate) fn load(
 }
 
 /// The zxid of the state at `point`. For a time, one of `parts` must have transactions before and after it.
-fn zxid_at<'a>(point: HistoryPoint, mut parts: impl Iterator<Item = &'a DataDirs>) -> Option<Zxid> {
-    let time_ms = match point {
-        HistoryPoint::Zxid(zxid) => return Some(zxid),
-        HistoryPoint::Time(time_ms) => time_ms,
-    };
-    parts.find_map(|part| {
-        let mut last = None;
-        let found = log_scan::scan(&part.logs().ok()?, Zxid::ZERO, &|_| {}, |event| {
-            last = match event {
-                LogEvent::Record(record, _) if TxnHeader::time_of(record.transaction) > Some(time_ms) => {
-                    return Err(last);
+fn zxid_at<'a>(
+    point: HistoryPoint,
+    parts: impl Iterator<Item = &'a DataDirs>,
+    source: &Path,
+) -> Result<Option<Zxid>, ToolError> {
+    if let HistoryPoint::Zxid(zxid) = point {
+        return Ok(Some(zxid));
+    }
+    let (mut crossings, mut found) = (TimeCrossings::after(point), None);
+    for logs in parts.filter_map(|part| part.logs().ok()) {
+        let mut last_early = None;
+        let Ok(_) = log_scan::scan::<Infallible>(&logs, Zxid::ZERO, &|_| {}, |event| {
+            let previous = last_early.take();
+            if let LogEvent::Record(record, _) = event
+                && let Some(time_ms) = TxnHeader::time_of(record.transaction)
+            {
+                crossings.iter_mut().for_each(|crossings| crossings.add(record.zxid, time_ms));
+                match point.compare(record.zxid, time_ms).is_lt() {
+                    true => found = found.or(previous),
+                    false => last_early = Some(record.zxid),
                 }
-                LogEvent::Record(record, _) => Some(record.zxid),
-                LogEvent::Finding(_) => None,
-            };
+            }
             Ok(())
         });
-        found.err()?
-    })
+    }
+    crossings.iter().try_for_each(|crossings| crossings.require_one(source))?;
+    Ok(found)
 }

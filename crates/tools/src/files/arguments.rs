@@ -1,6 +1,6 @@
 //! The command lines of the verbs that work on files.
 
-use super::point::{self, HistoryPoint};
+use super::point::{self, HistoryPoint, TimeCrossings};
 use crate::{connection::ConnectionOptions, text::format::FormatOption};
 use clap::{Args, Subcommand};
 use std::{ops::RangeInclusive, path::PathBuf};
@@ -58,6 +58,12 @@ pub(crate) struct RangeOptions {
 }
 
 impl RangeOptions {
+    /// One for each end that is a time.
+    pub(super) fn crossings(&self) -> Vec<TimeCrossings> {
+        let ends = [self.since.and_then(TimeCrossings::before), self.until.and_then(TimeCrossings::after)];
+        ends.into_iter().flatten().collect()
+    }
+
     pub(super) fn holds(&self, &TxnHeader { zxid, time_ms, .. }: &TxnHeader) -> bool {
         self.since.is_none_or(|since| since.compare(zxid, time_ms).is_le())
             && self.until.is_none_or(|until| until.compare(zxid, time_ms).is_ge())

@@ -1,6 +1,7 @@
 //! A point in a server's history, as an operator writes it: a zxid or a time.
 
-use std::fmt;
+use crate::error::ToolError;
+use std::{fmt, path::Path};
 use time::{Date, Month};
 use zkfast_config::calendar::wall_ms;
 use zkfast_host::history::span::time_text;
@@ -31,6 +32,66 @@ impl fmt::Display for HistoryPoint {
             Self::Zxid(zxid) => zxid.fmt(f),
             Self::Time(ms) => f.write_str(&time_text(*ms)),
         }
+    }
+}
+
+/// The places at which a history passes one time. A leader's wrong clock can cause several, and then the
+/// time names no single state.
+pub(crate) struct TimeCrossings {
+    point: HistoryPoint,
+    /// The latest time on the early side.
+    early_until_ms: i64,
+    /// The zxid and the time of the latest transaction.
+    last: Option<(Zxid, i64)>,
+    has_gone_back: bool,
+    /// A line for each of the first places, and for the last one.
+    places: Vec<String>,
+}
+
+impl TimeCrossings {
+    const PLACES_MAX: usize = 10;
+
+    /// For the boundary just after `point`. `None` for a zxid, which is never ambiguous.
+    pub(crate) fn after(point: HistoryPoint) -> Option<Self> {
+        let HistoryPoint::Time(early_until_ms) = point else { return None };
+        Some(Self { point, early_until_ms, last: None, has_gone_back: false, places: Vec::new() })
+    }
+
+    /// The same for the boundary just before `point`.
+    pub(super) fn before(point: HistoryPoint) -> Option<Self> {
+        Self::after(point).map(|after| Self { early_until_ms: after.early_until_ms - 1, ..after })
+    }
+
+    /// Takes the transactions in their order. Ignores one that a source has twice.
+    pub(crate) fn add(&mut self, zxid: Zxid, time_ms: i64) {
+        if self.last.is_some_and(|(last, _)| zxid <= last) {
+            return;
+        }
+        let is_late = time_ms > self.early_until_ms;
+        let place = match self.last.replace((zxid, time_ms)) {
+            Some((_, last_ms)) if last_ms > self.early_until_ms => return self.has_gone_back |= !is_late,
+            _ if !is_late => return,
+            Some((last, last_ms)) => format!("{last} ({}) is followed by", time_text(last_ms)),
+            None => "the first transaction is".to_owned(),
+        };
+        self.places.truncate(Self::PLACES_MAX - 1);
+        self.places.push(format!("{place} {zxid} ({})", time_text(time_ms)));
+    }
+
+    /// Fails if the times have gone back across the point.
+    pub(crate) fn require_one(&self, source: &Path) -> Result<(), ToolError> {
+        if !self.has_gone_back {
+            return Ok(());
+        }
+        let early_end = self.last.filter(|(_, time_ms)| *time_ms <= self.early_until_ms);
+        let end = early_end.map(|(zxid, ms)| format!("{zxid} ({}) is the last transaction", time_text(ms)));
+        let places = Vec::from_iter(self.places.iter().cloned().chain(end)).join("\n  ");
+        Err(ToolError::Failed(format!(
+            "the times in {} go back across {}, because a leader's clock was wrong. Nothing was changed. \
+             Give one of these zxids instead of the time:\n  {places}",
+            source.display(),
+            self.point
+        )))
     }
 }
 

@@ -8,6 +8,7 @@ use super::{
     log,
     output::Printer,
     place::ToolInput,
+    point::HistoryPoint,
     replay::{FollowedNodes, HistoryPart, PastNode, PastState},
 };
 use crate::{error::ToolError, text::format::FormatOption};
@@ -227,14 +228,24 @@ pub(crate) fn zxids_within(
     let printer = &mut Printer::new(FormatOption::default());
     let is_own = |change: &LoggedChange<'_>| accident.includes(change) || accident.deletes_ancestor(change);
     let (mut first, mut last) = (None, Zxid::ZERO);
+    let (mut crossings, mut oldest) = (range.crossings(), None);
     for part in HistoryPart::all(source, ToolInput::of(source, log_dir)?)? {
         log::read(&part.input, source, None, printer, |_, (header, txn, _)| {
+            oldest.get_or_insert(header.zxid);
+            crossings.iter_mut().for_each(|crossings| crossings.add(header.zxid, header.time_ms));
             if range.holds(&header) && LoggedChange::all(&header, &txn).iter().any(is_own) {
                 first.get_or_insert(header.zxid);
                 last = header.zxid;
             }
             Ok(())
         })?;
+    }
+    crossings.iter().try_for_each(|crossings| crossings.require_one(source))?;
+    if let (Some(HistoryPoint::Zxid(since)), Some(oldest)) = (range.since, oldest)
+        && since < oldest
+    {
+        let name = source.display();
+        printer.note(format_args!("warning: {name} begins with {oldest}. Earlier changes are not reversed"));
     }
     Ok(first.ok_or_else(|| not_found(accident, source))?..=last)
 }
@@ -246,7 +257,9 @@ fn survey(
     printer: &mut Printer,
 ) -> Result<AccidentInverse, ToolError> {
     let first = *accident.zxids.start();
-    let mut missing = vec![first, *accident.zxids.end()];
+    // With named sessions the first zxid is only a bound, which a new epoch may have skipped.
+    let mut missing = Vec::from_iter(accident.sessions.is_empty().then_some(first));
+    missing.push(*accident.zxids.end());
     let mut inverse = AccidentInverse::default();
     let free_bytes = available_memory().unwrap_or(u64::MAX);
     log::read(&part.input, part.source, Some(Zxid(first.0 - 1)), printer, |_, (header, txn, _)| {
