@@ -20,6 +20,7 @@ use zkfast_config::{
 use zkfast_host::{
     installation::scripts::{self, Installation, Script},
     launch::kerberos,
+    text::absolute_word,
 };
 use zkfast_sasl::{Audience, Initiator};
 
@@ -93,6 +94,19 @@ impl ConnectionOptions {
             return Err(StartError::configuration("--server or ZKFAST_SERVER has a URL", cure));
         }
         text.parse().map_err(|error| StartError::configuration(format!("{error}").trim_end_matches('.'), ""))
+    }
+
+    /// The options that name files for TLS and logins, for a printed command. Each begins with a space.
+    pub(crate) fn credential_options(&self) -> String {
+        let files = [
+            ("--ca", &self.ca),
+            ("--cert", &self.cert),
+            ("--digest-file", &self.digest_file),
+            ("--client-configuration", &self.client_configuration),
+        ];
+        let option =
+            |(name, file): (_, &Option<PathBuf>)| Some(format!(" {name} {}", absolute_word(file.as_ref()?)));
+        files.into_iter().filter_map(option).collect()
     }
 
     /// AdminServers, or client addresses that lead to them. `--server` wins over both variables, which may name another ensemble.

@@ -14,6 +14,7 @@ mod deploy;
 pub mod entry_point;
 mod error;
 mod files;
+mod ignored_signals;
 pub mod installation;
 pub mod launch;
 mod lock;

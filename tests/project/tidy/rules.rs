@@ -23,7 +23,7 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("src/pipeline/store/keeper.rs", "ctime and mtime of ClickHouse Keeper's writes"),
     ("src/pipeline/store/state.rs", "times of the node that holds the configuration"),
     ("src/clients/connection/activity.rs", "since when a connection stands, for `cons`"),
-    ("crates/tools/src/shell/find.rs", "the age of a znode"),
+    ("crates/tools/src/shell/find/conditions.rs", "the age of a znode"),
     ("crates/tls/src/credentials.rs", "whether a certificate is valid"),
     ("crates/tls/src/own_keys.rs", "whether a certificate is valid"),
     ("crates/tools/src/secure/authority.rs", "from when a certificate is valid"),

@@ -1,4 +1,4 @@
-//! The `zkfast undo` and `zkfast history` commands that are printed for a change.
+//! The `zkfast undo` and `zkfast history` commands that are printed for a change or a bulk deletion.
 
 use super::{
     changes::GroupedChange,
@@ -6,8 +6,64 @@ use super::{
 };
 use crate::text::{absolute_word, shell_word};
 use std::path::PathBuf;
+use zkfast_client::{Client, ClientError};
 use zkfast_storage::DataDirs;
-use zkfast_wire::Zxid;
+use zkfast_wire::{SessionId, Zxid};
+
+/// A zxid that lies at or after all earlier writes of the client's session, and before all later ones.
+///
+/// # Errors
+/// The server did not reply, or `path` is invalid.
+pub fn settled_zxid(client: &mut Client, path: &str) -> Result<Zxid, ClientError> {
+    // A follower may lag. Only the reply to a read is sure to have the server's zxid, even a refusal.
+    let unless_refused = |error| if let ClientError::Refused(_) = error { Ok(()) } else { Err(error) };
+    client.sync(path).or_else(unless_refused)?;
+    client.exists(path, false).map(drop).or_else(unless_refused)?;
+    Ok(client.last_zxid())
+}
+
+/// The deletes that one command or one confirmation has caused.
+pub struct BulkDeletion {
+    /// The path on the server.
+    pub root: String,
+    /// Each is named: a range would include the sessions that other clients opened in between.
+    pub sessions: Vec<SessionId>,
+    /// The [`settled_zxid`] before the first delete.
+    pub before: Zxid,
+    /// The same after the last delete, if it is known.
+    pub after: Option<Zxid>,
+}
+
+impl BulkDeletion {
+    /// The end of the range. Without one, the command covers all later deletes of the sessions.
+    pub fn last(&self) -> Option<Zxid> {
+        self.after.filter(|after| *after > self.before)
+    }
+
+    /// The undo command, for the `zoo.cfg` that it finds.
+    pub fn command(&self) -> String {
+        format!("zkfast undo {} {}", shell_word(&self.root), self.selection())
+    }
+
+    /// The undo command for the files of a running server.
+    pub fn command_on_server(&self, dirs: &DataDirs, server: Option<String>) -> String {
+        let undo = Undo::of_server(dirs, server, Zxid::ZERO..Zxid::ZERO);
+        let start = format!("zkfast undo {} {}", shell_word(&self.root), absolute_word(&undo.source));
+        undo.with_options(vec![start, self.selection()])
+    }
+
+    fn selection(&self) -> String {
+        let first = Zxid(self.before.0 + 1);
+        let range = match self.last() {
+            // The start of an epoch is no transaction, and `--zxid` requires its last one in the source.
+            Some(last) if last.counter() == 0 => format!("--since {first} --until {last}"),
+            Some(last) => format!("--zxid {}", range_text(&(first..=last))),
+            None => format!("--since {first}"),
+        };
+        let sessions = Vec::from_iter(self.sessions.iter().map(ToString::to_string)).join(",");
+        format!("{range} --by {sessions} --only delete")
+    }
+}
 
 /// Writes the undo commands.
 pub struct Undo {

@@ -1,6 +1,7 @@
 //! Receives signals, lists the processes, and reaps children.
 
 use super::daemons::looks_like_daemon;
+use crate::ignored_signals::IgnoredSignals;
 use nix::{
     sys::{
         signal::{SigSet, Signal::*},
@@ -32,13 +33,9 @@ pub(super) struct SignalInbox(SignalFd);
 impl SignalInbox {
     /// Call this before any thread starts. Ignored signals, as under `nohup`, stay ignored.
     pub(super) fn open() -> io::Result<Self> {
-        let status = fs::read("/proc/self/status")?;
-        let status = String::from_utf8_lossy(&status);
-        let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+        let ignored = IgnoredSignals::read()?;
         let passed = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM].into_iter();
-        let mut signals: SigSet =
-            passed.filter(|signal| ignored & (1 << (*signal as i32 - 1)) == 0).collect();
+        let mut signals: SigSet = passed.filter(|signal| !ignored.contains(*signal as i32)).collect();
         // Any handler replaces an inherited SIG_IGN, with which the kernel would discard exit codes.
         signal_hook::flag::register(SIGCHLD as i32, Arc::default())?;
         signals.add(SIGCHLD);

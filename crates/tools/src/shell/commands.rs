@@ -112,7 +112,8 @@ pub(super) const COMMANDS: &[ShellCommand] = &[
         .takes(&["f", "snapshot"], 1).more_help("\n -snapshot   Write all of / with versions and sequence counters, for 'zkfast restore'"),
     command("find", "[path] [-name pattern] [-data text] [-type ephemeral|persistent] [-maxdepth depth] [test]... [-delete]",
         "Print or delete matching nodes", find::run).more_help(find::OPTIONS_HELP)
-        .takes(&["name:", "data:", "type:", "maxdepth:", "mindepth:", "ctime:", "cmin:", "mtime:", "mmin:", "empty", "delete"], 0),
+        .takes(&["name:", "path:", "data:", "type:", "size:", "maxdepth:", "mindepth:", "ctime:", "cmin:",
+            "mtime:", "mmin:", "empty", "delete"], 0),
     command("get", "[-s] [-w] [-b] [-x] path", "Print a node's data", nodes::get).takes(&["s", "w", "b", "x", "raw"], 1)
         .more_help("\n -raw Output exactly the data's bytes, without a line break")
         .details("\n -b   Output data in base64 format\n -s   Print znode stats additionally\n -w   Watch for changes on the znode\n -x   Output data in hexdump format\n"),
@@ -218,6 +219,7 @@ pub(super) fn execute(shell: &mut Shell, words: &[String]) -> CommandResult {
     }
     (command.action)(shell, &invocation).map_err(|error| match error {
         CommandError::Usage => CommandError::Invalid(command.usage()),
+        CommandError::UnexpectedWord(_) => CommandError::Invalid(format!("{error}\n{}", command.usage())),
         other => other,
     })
 }

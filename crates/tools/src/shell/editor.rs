@@ -2,6 +2,7 @@
 
 use super::{
     commands::{self, COMMANDS},
+    signals,
     state::SharedShell,
     syntax,
 };
@@ -53,12 +54,12 @@ pub(super) fn run(shared: &SharedShell) -> Result<(), StartError> {
         Ok(mut printer) => shared.keep_alive(move |text| drop(printer.print(text))),
         Err(_) => shared.keep_alive(|text| print!("{text}")),
     }
-    // The first Ctrl-C stops a running command. If that does not help, the second ends the shell.
     let interrupt = Arc::clone(&shared.lock().interrupt);
-    flag::register_conditional_shutdown(SIGINT, 130, Arc::clone(&interrupt)).map_err(StartError::signals)?;
     flag::register(SIGINT, Arc::clone(&interrupt)).map_err(StartError::signals)?;
 
     loop {
+        // Completion can wait for a server too.
+        signals::exit_at_second_interrupt(true).map_err(StartError::signals)?;
         let prompt = shared.lock().prompt();
         let text = match editor.readline(&prompt) {
             Ok(text) => text,
@@ -76,6 +77,8 @@ pub(super) fn run(shared: &SharedShell) -> Result<(), StartError> {
             }
             let mut shell = shared.lock();
             if shell.check_interrupt().is_ok() {
+                // The first Ctrl-C stops a running command. If that does not help, the second ends the shell.
+                signals::exit_at_second_interrupt(true).map_err(StartError::signals)?;
                 commands::execute_line(&mut shell, line);
             }
             if shell.has_quit {

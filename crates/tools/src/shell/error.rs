@@ -16,6 +16,9 @@ pub(super) enum CommandError {
     /// The arguments do not fit the command.
     #[error("Wrong arguments")]
     Usage,
+    /// The command does not support this word.
+    #[error("Unsupported argument: {0}")]
+    UnexpectedWord(String),
     /// A request about this path failed. The path may be empty.
     #[error("{}", request_failure(.0, .1))]
     Request(ClientError, String),
@@ -60,7 +63,12 @@ impl CommandError {
             // As a shell reports SIGINT and SIGPIPE.
             Self::Interrupted => 130,
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 141,
-            Self::Invalid(_) | Self::Usage | Self::Request(..) | Self::Reported | Self::Output(_) => 1,
+            Self::Invalid(_)
+            | Self::Usage
+            | Self::UnexpectedWord(_)
+            | Self::Request(..)
+            | Self::Reported
+            | Self::Output(_) => 1,
         }
     }
 

@@ -5,12 +5,11 @@
 
 mod acl;
 mod commands;
+mod confirmation;
 mod editor;
 mod error;
 mod export;
 mod find;
-mod find_delete;
-mod find_parents;
 mod identity;
 mod import;
 mod members;
@@ -30,6 +29,7 @@ mod subtree;
 mod syntax;
 mod transaction;
 mod undo;
+mod undo_advice;
 mod watches;
 mod writer;
 

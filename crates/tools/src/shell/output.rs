@@ -104,7 +104,7 @@ impl ShellOutput {
 
     /// A remark on standard error, after all output so far.
     pub(super) fn note(&mut self, text: &str) {
-        self.error_line(text, || json!({ "note": text }));
+        self.note_with(text, || json!({ "note": text }));
     }
 
     /// A note that JSON output leaves out.
@@ -115,10 +115,11 @@ impl ShellOutput {
     }
 
     pub(super) fn error(&mut self, error: &CommandError) {
-        self.error_line(&error.to_string(), || error.json());
+        self.note_with(&error.to_string(), || error.json());
     }
 
-    fn error_line(&mut self, text: &str, value: impl FnOnce() -> Value) {
+    /// A note with its own object in JSON format.
+    pub(super) fn note_with(&mut self, text: &str, value: impl FnOnce() -> Value) {
         self.progress.hide();
         // A failure shows at the flush that ends the command.
         let _ = self.out.flush();

@@ -22,7 +22,7 @@ use zkfast_client::{
 use zkfast_config::{ContainerMemory, available_memory};
 
 /// How long a command waits for a session that has lost its server: enough for an election.
-const RECONNECT_WAIT: Duration = Duration::from_secs(5);
+pub(super) const RECONNECT_WAIT: Duration = Duration::from_secs(5);
 /// How often that wait looks for Ctrl-C.
 const CONNECT_SLICE: Duration = Duration::from_millis(500);
 /// How often the second thread looks at the session.
@@ -87,6 +87,8 @@ pub(super) struct Shell {
     digest: Option<String>,
     pub(super) server_text: String,
     pub(super) servers: ConnectString,
+    /// For a printed command that connects as this shell does.
+    pub(super) credential_options: String,
     pub(super) waits_for_connection: bool,
     pub(super) session: SessionFacts,
     pub(super) output: ShellOutput,
@@ -115,6 +117,7 @@ impl Shell {
             digest: options.digest.clone(),
             server_text: options.server_text.clone(),
             servers: options.servers.clone(),
+            credential_options: options.connection.credential_options(),
             waits_for_connection: options.waits_for_connection,
             output,
             history: CommandHistory::default(),

@@ -3,10 +3,13 @@
 use super::{
     error::{AtPath, CommandError, CommandResult},
     output::stat_json,
+    signals,
     state::Shell,
     syntax::Invocation,
+    undo_advice::UndoAdvice,
 };
 use serde_json::json;
+use std::io::{self, IsTerminal};
 use zkfast_client::{ClientError, Visit, Walk, WalkOptions, WalkedNode, path};
 use zkfast_wire::{ErrorCode, Request, SessionId, request::PathVersion};
 
@@ -39,13 +42,33 @@ pub(super) fn list(shell: &mut Shell, root: &str, watch: bool) -> CommandResult 
     Ok(())
 }
 
+/// At a terminal, ends with the undo command. Scripts rely on the silence of zkCli.
+pub(super) fn delete_all(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
+    let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
+    if !shell.has_editor && (!has_terminal || shell.output.has_banner) {
+        return delete_subtree(shell, invocation, &mut false);
+    }
+    signals::deferred(shell, |shell| {
+        let (advice, mut may_have_deleted) = (UndoAdvice::begin(shell, invocation.path())?, false);
+        let outcome = delete_subtree(shell, invocation, &mut may_have_deleted);
+        if may_have_deleted {
+            advice.print(shell);
+        }
+        outcome
+    })
+}
+
 /// As zkCli does, deletes nothing unless it can list everything, and then deletes the deepest nodes first, in atomic batches.
 ///
 /// Without `-b`, it first tries Keeper's recursive remove. If that is refused, the batches find and report the cause.
-pub(super) fn delete_all(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
+fn delete_subtree(shell: &mut Shell, invocation: &Invocation, may_have_deleted: &mut bool) -> CommandResult {
     let batch_size = invocation.number::<i32>("b", "an int")?;
-    if batch_size.is_none() && shell.client().try_delete_subtree(invocation.path()).at(invocation.path())? {
-        return Ok(());
+    if batch_size.is_none() {
+        let outcome = shell.client().try_delete_subtree(invocation.path());
+        *may_have_deleted = matches!(outcome, Ok(true) | Err(ClientError::Connection(_)));
+        if outcome.at(invocation.path())? {
+            return Ok(());
+        }
     }
     let batch_size = batch_size.unwrap_or(DELETE_BATCH);
     let mut walk = Walk::without_names(invocation.path(), WalkOptions::default());
@@ -60,14 +83,19 @@ pub(super) fn delete_all(shell: &mut Shell, invocation: &Invocation) -> CommandR
     if bytes > KEPT_BYTES_MAX {
         drop(nodes);
         shell.output.end_progress();
-        return delete_while_walking(shell, invocation.path(), batch_size);
+        return delete_while_walking(shell, invocation.path(), batch_size, may_have_deleted);
     }
     nodes.sort_by_key(|(depth, _)| *depth);
-    delete_paths(shell, nodes.iter().rev().map(|(_, path)| path.as_str()), batch_size)
+    delete_paths(shell, nodes.iter().rev().map(|(_, path)| path.as_str()), batch_size, may_have_deleted)
 }
 
 /// Deletes each node after its subtree has been listed and deleted.
-fn delete_while_walking(shell: &mut Shell, root: &str, batch_size: i32) -> CommandResult {
+fn delete_while_walking(
+    shell: &mut Shell,
+    root: &str,
+    batch_size: i32,
+    may_have_deleted: &mut bool,
+) -> CommandResult {
     let mut walk = Walk::without_names(root, WalkOptions::default());
     let (mut open, mut closed, mut bytes) = (Vec::new(), Vec::new(), 0);
     while let Some(Visit { path, depth, node, .. }) = shell.step(&mut walk)? {
@@ -76,19 +104,26 @@ fn delete_while_walking(shell: &mut Shell, root: &str, batch_size: i32) -> Comma
         bytes += path.len();
         open.push(path);
         if closed.len() >= batch_size.max(1) as usize || bytes >= KEPT_BYTES_MAX {
-            delete_paths(shell, closed.iter().map(String::as_str), batch_size)?;
+            delete_paths(shell, closed.iter().map(String::as_str), batch_size, may_have_deleted)?;
             closed.clear();
             bytes = 0;
         }
     }
-    delete_paths(shell, closed.iter().chain(open.iter().rev()).map(String::as_str), batch_size)
+    delete_paths(
+        shell,
+        closed.iter().chain(open.iter().rev()).map(String::as_str),
+        batch_size,
+        may_have_deleted,
+    )
 }
 
-/// Deletes nodes in the given order, in atomic batches.
+/// Deletes nodes in the given order, in atomic batches. Sets `may_have_deleted` unless it is certain that no
+/// node was deleted.
 pub(super) fn delete_paths<'a>(
     shell: &mut Shell,
     paths: impl Iterator<Item = &'a str>,
     batch_size: i32,
+    may_have_deleted: &mut bool,
 ) -> CommandResult {
     let mut paths = paths.peekable();
     while paths.peek().is_some() {
@@ -101,7 +136,7 @@ pub(super) fn delete_paths<'a>(
             bytes += shell.servers.chroot.len() + path.len() + DELETE_OVERHEAD_BYTES;
             batch.push(path);
         }
-        match delete_batch(shell, &batch) {
+        match delete_batch(shell, &batch, may_have_deleted) {
             Err(error) if batch_size > 0 && error.code().is_some() => {
                 shell.output.note("Failed to delete some node(s) in the subtree!");
                 return Err(error);
@@ -112,12 +147,15 @@ pub(super) fn delete_paths<'a>(
     Ok(())
 }
 
-fn delete_batch(shell: &Shell, paths: &[&str]) -> CommandResult {
+fn delete_batch(shell: &Shell, paths: &[&str], may_have_deleted: &mut bool) -> CommandResult {
     let delete =
         |path: &&'_ str| Request::Delete(PathVersion { path: (*path).to_owned().into(), version: -1 });
     let mut client = shell.client();
-    let response = client.call(Request::Multi(paths.iter().map(delete).collect())).at(paths[0])?;
-    match response.failed_part().at(paths[0])? {
+    let response = client.call(Request::Multi(paths.iter().map(delete).collect()));
+    let failed = response.and_then(|response| response.failed_part());
+    *may_have_deleted |=
+        matches!(failed, Ok(None | Some((_, ErrorCode::NO_NODE))) | Err(ClientError::Connection(_)));
+    match failed.at(paths[0])? {
         None => Ok(()),
         // Some nodes, such as ephemeral ones, were deleted meanwhile.
         Some((_, ErrorCode::NO_NODE)) => {
@@ -162,7 +200,9 @@ pub(super) fn name_of(path: &str) -> &str {
 
 /// These commands take one path. A second one is more likely a pattern without its option than something to ignore.
 pub(super) fn single_path(invocation: &Invocation) -> Result<&str, CommandError> {
-    if invocation.operands.len() > 1 { Err(CommandError::Usage) } else { Ok(invocation.path()) }
+    invocation
+        .operand(1)
+        .map_or(Ok(invocation.path()), |word| Err(CommandError::UnexpectedWord(word.to_owned())))
 }
 
 pub(super) fn tree(shell: &mut Shell, invocation: &Invocation) -> CommandResult {

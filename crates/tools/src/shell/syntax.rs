@@ -36,6 +36,14 @@ pub(super) fn words(line: &str) -> Vec<String> {
 pub(super) struct Invocation {
     options: Vec<(&'static str, Option<String>)>,
     pub(super) operands: Vec<String>,
+    /// For each operand in front of `--`, the number of options that precede it.
+    options_before: Vec<usize>,
+}
+
+/// An option with its value, or an operand.
+pub(super) enum Argument<'a> {
+    Option(&'static str, Option<&'a str>),
+    Operand(&'a str),
 }
 
 impl Invocation {
@@ -53,6 +61,7 @@ impl Invocation {
         while let Some(word) = words.next() {
             let Some(mut rest) = word.strip_prefix('-').filter(|rest| !rest.is_empty()) else {
                 parsed.operands.push(word.clone());
+                parsed.options_before.push(parsed.options.len());
                 continue;
             };
             if rest == "-" {
@@ -88,6 +97,17 @@ impl Invocation {
             }
         }
         Ok(parsed)
+    }
+
+    /// The options and the operands in the order in which they were written.
+    pub(super) fn arguments(&self) -> Vec<Argument<'_>> {
+        let options = self.options.iter().map(|(name, value)| Argument::Option(name, value.as_deref()));
+        let mut arguments = Vec::from_iter(options);
+        for (index, operand) in self.operands.iter().enumerate() {
+            let options_before = self.options_before.get(index).copied().unwrap_or(self.options.len());
+            arguments.insert(options_before + index, Argument::Operand(operand));
+        }
+        arguments
     }
 
     pub(super) fn has(&self, name: &str) -> bool {

@@ -1,39 +1,13 @@
 //! The runbook for a full tree, in the container of a server whose tree a queue has filled.
 
-use std::{fs, process::Command};
+use super::past::{PastLog, ZKFAST_FUNCTION, runbook_steps};
+use std::process::Command;
 use support::{Container, Kind, Ran, Server, Settings, await_that, client};
-use zkfast_storage::segment::{LOG_HEADER, push_record};
-use zkfast_wire::{
-    Acl, ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid,
-    txn::{CreateTxn, CreateTxnMode},
-};
+use zkfast_wire::{Acl, ErrorCode, OpCode};
 
 const SESSION_MS: i32 = 1_800_000;
 const QUEUE: &str = "/app/queue";
 const SEQUENTIAL: i32 = 2;
-
-/// A log in which `paths` were created in 1970.
-fn old_log(paths: impl Iterator<Item = String>) -> Vec<u8> {
-    let mut log = LOG_HEADER.to_vec();
-    for (path, zxid) in paths.zip(1..) {
-        let mode = CreateTxnMode::Create { ephemeral: false };
-        let create =
-            CreateTxn { path: path.into(), data: None, acl: vec![Acl::OPEN], parent_cversion: -1, mode };
-        let header =
-            TxnHeader { session: SessionId(0), cxid: 1, zxid: Zxid(zxid), time_ms: 1, kind: OpCode::Create };
-        let mut transaction = Vec::new();
-        Txn::Create(create).encode_record(&header, &mut transaction);
-        push_record(&mut log, &transaction);
-    }
-    log
-}
-
-/// The blocks of commands with the mark `on a full tree`.
-fn printed_commands() -> Vec<String> {
-    let page = fs::read_to_string(support::repository().join("docs/runbooks.md")).expect("the page");
-    let blocks = page.split("<!-- on a full tree -->\n```sh\n").skip(1);
-    blocks.map(|rest| rest.split_once("```").expect("the end of the block").0.to_owned()).collect()
-}
 
 /// `old` items with names of `name_bytes` have leaked, and new ones fill the rest of the tree.
 fn follow_runbook(limit_mib: u64, name_bytes: usize, old: usize) {
@@ -41,9 +15,9 @@ fn follow_runbook(limit_mib: u64, name_bytes: usize, old: usize) {
     let prefix = format!("{QUEUE}/{}", "x".repeat(name_bytes - 10));
     let parents = ["/app", "/app/config", QUEUE].map(String::from);
     let items = (0..old).map(|number| format!("{prefix}{number:010}"));
-    let directory = home.path().join("data/version-2");
-    fs::create_dir_all(&directory).expect("a directory");
-    fs::write(directory.join("log.1"), old_log(parents.into_iter().chain(items))).expect("a log");
+    let mut log = PastLog::default();
+    parents.into_iter().chain(items).for_each(|path| log.create(&path, None));
+    log.write(home.path());
     let lines = format!("maxSessionTimeout={SESSION_MS}\nforceSync=no\nsnapshot.trust.empty=true");
     let settings = Settings { launcher: container.launcher(), cores: 2, ..Settings::with(&[&lines]) };
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
@@ -62,7 +36,7 @@ fn follow_runbook(limit_mib: u64, name_bytes: usize, old: usize) {
 
     let in_container = |commands: &str| {
         let launcher = container.launcher();
-        let script = format!("zkfast() {{ \"$0\" \"$@\"; }}\n{commands}");
+        let script = format!("{ZKFAST_FUNCTION}\n{commands}");
         let mut command = Command::new(&launcher[0]);
         command.args(&launcher[1..]).args([
             "bash",
@@ -79,14 +53,10 @@ fn follow_runbook(limit_mib: u64, name_bytes: usize, old: usize) {
     };
     let list_bytes = (old + new) * (name_bytes + 2) + 1;
     assert_eq!(in_container("zkfast cli ls /app/queue | wc -c"), format!("{list_bytes}\n"));
-    let [sizes, preview, deleted] =
-        &Vec::from_iter(printed_commands().iter().map(|block| in_container(block)))[..]
-    else {
-        panic!("three steps were expected");
-    };
+    let [sizes, preview, deleted] = runbook_steps().map(|step| in_container(&step));
     assert!(sizes.contains(&format!("0\t{}\t{QUEUE}\n", 1 + old + new)), "{sizes}");
-    assert_eq!(*preview, format!("{old}\n"));
     let expected = (0..old).map(|number| format!("{prefix}{number:010}"));
+    assert!(preview.lines().eq(expected.clone().take(20).chain([old.to_string()])), "{preview}");
     assert!(deleted.lines().eq(expected), "{} lines", deleted.lines().count());
 
     await_alert("0");

@@ -1,6 +1,6 @@
 //! Finding and removing leaked znodes: `find -delete`, and walks of a wide tree.
 
-use super::{Bench, restore::tool};
+use super::Bench;
 use std::{
     process::Command,
     sync::atomic::{AtomicBool, Ordering},
@@ -14,7 +14,7 @@ const SESSION_MS: i32 = 120_000;
 const EPHEMERAL_SEQUENTIAL: i32 = 3;
 
 /// Creates `parent` with `count` children, whose names are `prefix` and 10 digits.
-fn leak(client: &mut Client, parent: &str, prefix: &str, count: usize) {
+pub(super) fn leak(client: &mut Client, parent: &str, prefix: &str, count: usize) {
     client.create(parent, b"", 0).expect("the parent");
     let create = (OpCode::Create, client::create(&format!("{parent}/{prefix}"), None, &[Acl::OPEN], 2));
     for first in (0..count).step_by(1000) {
@@ -146,12 +146,17 @@ fn find_frees_a_tree_that_former_parents_fill() {
     spares_lock_on_full_tree(true);
 }
 
-/// Danger: a znode is deleted although its data has changed since the test, or takes its batch with it.
+/// Danger: a znode is deleted although its data or children have changed since the test, or takes its
+/// batch with it.
 #[test]
 fn find_spares_a_node_that_changes_after_its_test() {
     let bench = Bench::new();
     // The former parent makes the command wait between its tests and its deletes.
-    bench.script("create -p /app/a/x\ndelete /app/a/x\ncreate /app/b\ncreate /app/c\ncreate /app/d").ok();
+    bench
+        .script(
+            "create -p /app/a/x\ndelete /app/a/x\ncreate /app/b\ncreate /app/c\ncreate /app/d\ncreate /app/e",
+        )
+        .ok();
     let mut app = bench.server.client(SESSION_MS);
     let lists = || bench.server.monitor("zk_cnt_app_read_per_namespace").unwrap_or_default();
     let before = lists();
@@ -161,25 +166,61 @@ fn find_spares_a_node_that_changes_after_its_test() {
         support::await_that("the tests", || lists().parse().unwrap_or(0) >= before.parse().unwrap_or(0) + 2);
         app.set("/app/b", b"new", -1).expect("the znode");
         app.create("/app/c/new", b"", 0).expect("its parent");
+        app.create("/app/e/first-holder", b"", 0).expect("its parent");
+        app.delete("/app/e/first-holder", -1).expect("the lock");
         command.join().expect("the command")
     });
     assert_eq!(ran.ok(), "/app/a\n/app/d\n");
 }
 
-/// Danger: a wrong pattern cannot be taken back.
+/// Danger: an ACL refuses the probe, so that a full tree is taken for a free one and a blocked lock for a
+/// leak.
 #[test]
-fn undo_reverses_find_delete() {
-    let bench = Bench::of(Kind::Zkfast, &Settings::default());
-    leak(&mut bench.server.client(SESSION_MS), "/jobs", "job-", 150);
-    let before = bench.run("tree /jobs").ok();
-    let ran = bench.run("find /jobs -mindepth 1 -delete").expect(0, &["Deleted 150 nodes"]);
-    let session = ran.err.trim_end().trim_end_matches('.').rsplit(' ').next().expect("a session");
-    tool(
-        &bench,
-        &format!("undo /jobs data --by {session} --since 1h --yes --server {}", bench.server.address),
-    )
-    .ok();
-    assert_eq!(bench.run("tree /jobs").ok(), before);
+fn find_spares_lock_parents_if_the_probe_is_refused() {
+    let bench = Bench::new();
+    let login = "addauth digest carol:pw\n";
+    let tree = "create -p /app/lock/x\ndelete /app/lock/x\ncreate /app/job\n";
+    bench.script(&format!("{login}{tree}setAcl /zookeeper auth::cdrwa,world:anyone:r")).ok();
+    let command = "find /app -mindepth 1 -empty -delete";
+    assert_eq!(bench.run(command).expect(1, &["the tree may be full: 1.", "login"]).out, "/app/job\n");
+    assert_eq!(bench.script(&format!("{login}{command}")).ok(), "/app/lock\n");
+}
+
+/// Danger: a test selects other znodes than in find(1), or a word that is not supported is ignored.
+#[test]
+fn find_negates_and_tests_paths_and_sizes() {
+    let bench = Bench::new();
+    let large = "x".repeat(513);
+    let tree =
+        format!("create -p /t/locks/a/b\ncreate /t/[a] ''\ncreate /t/counter 1234\ncreate /t/large {large}");
+    bench.script(&tree).ok();
+    for (tests, expected) in [
+        ("-path /t/lo*", "/t/locks /t/locks/a /t/locks/a/b"),
+        ("! -path /t/locks* -empty", "/t/[a] /t/counter /t/large"),
+        ("! -empty ! -name t", "/t/locks /t/locks/a"),
+        ("! ! -name [a]", "/t/[a]"),
+        ("-empty -size 0", "/t/[a] /t/locks/a/b"),
+        ("-size +0 ! -data 23", "/t/large"),
+        ("-size 1", "/t/counter"),
+        ("-size +3c -size -513c", "/t/counter"),
+        ("-size 1k", "/t/counter /t/large"),
+    ] {
+        let found = bench.run(&format!("find /t {tests}")).ok();
+        assert_eq!(Vec::from_iter(found.lines()).join(" "), expected, "{tests}");
+    }
+    for (words, error) in [
+        ("( -empty ) -delete", "Unsupported argument: ("),
+        ("-name a b -delete", "Unsupported argument: b"),
+        ("-empty -o -name a -delete", "option: -o"),
+        ("-type f -delete", "not 'f'"),
+        ("-size 1kb -delete", "not '1kb'"),
+        ("! -delete -name a", "'!' must"),
+        ("-delete !", "'!' must"),
+    ] {
+        bench.run(&format!("find /t {words}")).fails(1, error);
+    }
+    bench.script("create /t/secret x digest:carol:x:cdrwa").ok();
+    assert_eq!(bench.run("find /t -name secret ! -data y").expect(1, &["permission"]).out, "");
 }
 
 /// Danger: the undo of a large clean-up fills the container, and the kernel kills a process in it.

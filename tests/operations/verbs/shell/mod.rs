@@ -1,10 +1,13 @@
 //! `zkfast cli`, against running servers.
 
+mod ages;
 mod beside_apache;
+mod bulk_deletions;
 mod extras;
 mod full_tree;
 mod keeper;
 mod leaks;
+mod past;
 mod recovery;
 mod restore;
 mod scripts;

@@ -6,6 +6,7 @@ mod planner;
 pub(super) mod request;
 
 use super::{
+    confirmation,
     error::{AtPath, CommandError, CommandResult},
     identity::ShellIdentity,
     output::counted,
@@ -22,11 +23,7 @@ use plan::{PlanDetail, UndoConflict, UndoPlan};
 use planner::UndoPlanner;
 use request::{UndoMode, UndoRequest};
 use serde_json::json;
-use std::{
-    collections::BTreeMap,
-    fs::File,
-    io::{self, BufRead, IsTerminal, Read, Write},
-};
+use std::collections::BTreeMap;
 use zkfast_client::path;
 use zkfast_host::{
     history::{clients::KnownClients, selection::range_text, span::time_text},
@@ -146,19 +143,7 @@ fn confirm(shell: &mut Shell, totals: &WriteTotals) -> CommandResult {
          Type 'yes' to carry it out:",
         shell.server_text
     );
-    shell.output.flush()?;
-    // A redirected prompt would look like a hang.
-    match File::options().write(true).open("/dev/tty") {
-        Ok(mut terminal) if !io::stderr().is_terminal() => {
-            writeln!(terminal, "{prompt}").map_err(CommandError::Output)?
-        }
-        Ok(_) | Err(_) => shell.output.note(&prompt),
-    }
-    let mut answer = String::new();
-    match io::stdin().lock().take(1024).read_line(&mut answer) {
-        Ok(_) if answer.trim().eq_ignore_ascii_case("yes") => Ok(()),
-        _ => Err(CommandError::invalid("The plan was not confirmed. Nothing was changed.")),
-    }
+    confirmation::ask(shell, &prompt, "The plan")
 }
 
 /// The planned creates of znodes that a client has created and deleted while the operator read the plan. Only

@@ -142,7 +142,7 @@ pub(in crate::shell) fn apply(
     signals::deferred(shell, |shell| {
         let deletions = deletions.iter().map(String::as_str);
         let outcome = write_all(shell, writer, writes)
-            .and_then(|()| subtree::delete_paths(shell, deletions, subtree::DELETE_BATCH));
+            .and_then(|()| subtree::delete_paths(shell, deletions, subtree::DELETE_BATCH, &mut false));
         if let Err(error) = &outcome {
             // The next run may need the extra ACL entries.
             if matches!(error, CommandError::Interrupted) {

@@ -5,7 +5,7 @@
 //! command first gives each lock some time to show that it is in use. A full tree may refuse the creates of
 //! locks too, and then silence proves nothing. The former parents then wait for another walk.
 
-use super::{
+use crate::shell::{
     error::{AtPath, CommandError},
     state::Shell,
 };
@@ -50,21 +50,48 @@ impl MatchedNode {
     }
 }
 
-/// Waits while the locks can show that they are in use. Returns false as soon as the server refuses a create.
-pub(super) fn observe_locks(shell: &Shell) -> Result<bool, CommandError> {
+/// What the probe shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TreeRoom {
+    Free,
+    Full,
+    /// The probe was refused for another reason, such as an ACL. The tree may be full.
+    Unknown(ErrorCode),
+}
+
+impl TreeRoom {
+    /// Why `count` former parents stay, and what to do.
+    pub(super) fn explain(self, count: u64) -> String {
+        let nodes = "Nodes that may be the parents of locks stay";
+        match self {
+            Self::Free | Self::Full => format!(
+                "{nodes} while the tree is full: {count}. Stop the application that fills it, make room, and \
+                 run the command again."
+            ),
+            Self::Unknown(code) => format!(
+                "{nodes}, because the tree may be full: {count}. The test for that cannot create {PROBE} \
+                 ({code}). Run the command with a login that may create and delete that node."
+            ),
+        }
+    }
+}
+
+/// Waits while the locks can show that they are in use. Returns as soon as the server refuses a create.
+pub(super) fn observe_locks(shell: &Shell) -> Result<TreeRoom, CommandError> {
     for _ in 0..OBSERVATION_SECONDS {
-        if is_tree_full(shell)? {
-            return Ok(false);
+        let room = probe(shell)?;
+        if room != TreeRoom::Free {
+            return Ok(room);
         }
         for _ in 0..CHECKS_PER_SECOND {
             shell.check_interrupt()?;
             thread::sleep(Duration::from_secs(1) / CHECKS_PER_SECOND);
         }
     }
-    Ok(!is_tree_full(shell)?)
+    probe(shell)
 }
 
-pub(super) fn is_tree_full(shell: &Shell) -> Result<bool, CommandError> {
+pub(super) fn probe(shell: &Shell) -> Result<TreeRoom, CommandError> {
     let create = CreateMode::Persistent.request(PROBE, None, &[Acl::OPEN]);
     let delete = Request::Delete(PathVersion { path: PROBE.into(), version: -1 });
     let mut client = shell.client();
@@ -74,10 +101,15 @@ pub(super) fn is_tree_full(shell: &Shell) -> Result<bool, CommandError> {
         Err(ClientError::Refused(code)) => Some(code),
         Err(error) => return Err(error).at(PROBE),
     };
-    Ok(code == Some(ErrorCode::QUOTA_EXCEEDED))
+    Ok(match code {
+        // A server without /zookeeper is ClickHouse Keeper.
+        None | Some(ErrorCode::NO_NODE) => TreeRoom::Free,
+        Some(ErrorCode::QUOTA_EXCEEDED) => TreeRoom::Full,
+        Some(code) => TreeRoom::Unknown(code),
+    })
 }
 
-/// The former parents that one walk has left because the tree was full.
+/// The former parents that one walk has left because the tree was or may have been full.
 #[derive(Default)]
 pub(super) struct WaitingParents {
     count: u64,

@@ -1,0 +1,348 @@
+//! The action `-delete` of `find`. It deletes children before their parents, in small batches, while the walk
+//! goes on.
+//!
+//! A delete carries the version that was tested, and the server refuses it for a node with children. Neither
+//! protects the parent of a lock between two holders, so a node also stays if its children change while
+//! the command runs, or have changed within the age that the command tests. `parents.rs` gives them the time
+//! for the first, and `age.rs` tells the second.
+
+use super::{
+    age::AgeBoundary,
+    parents::{self, MatchedNode, TreeRoom, WaitingParents},
+};
+use crate::shell::{
+    error::{AtPath, CommandError, CommandResult},
+    output::counted,
+    sequence::counter_of,
+    state::Shell,
+    undo_advice::UndoAdvice,
+};
+use std::{
+    thread,
+    time::{Duration, Instant},
+    vec,
+};
+use zkfast_client::{ClientError, Response, Visit, Walk, WalkOptions, path};
+use zkfast_wire::{
+    ErrorCode, Request, SessionId, Stat, Zxid,
+    request::{PathVersion, PathWatch},
+};
+
+/// Deletes in one multi, and nodes that are read between two pauses. Other clients wait for a whole multi.
+const BATCH: usize = 64;
+
+/// The paths of one multi stay far below a server's default limit for a request.
+const BATCH_BYTES_MAX: usize = 64 << 10;
+
+/// The longest pause after a batch.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// An application that keeps leaking can fill the tree again during each walk.
+const WALKS_MAX: usize = 8;
+
+/// A node on the way from the root to the latest visit.
+struct Ancestor {
+    /// `None` if the node stays.
+    candidate: Option<MatchedNode>,
+    /// Its children that are still to be deleted.
+    children_left: i32,
+}
+
+/// One `find -delete` in progress.
+pub(super) struct Deletion {
+    advice: UndoAdvice,
+    /// A node stays if its children have changed after this transaction.
+    idle_since: Zxid,
+    open: Vec<Ancestor>,
+    batch: Vec<MatchedNode>,
+    /// The end of the last pause.
+    busy_since: Instant,
+    visited: usize,
+    /// The room while the locks were observed. `None` until this walk needs to know.
+    observed: Option<TreeRoom>,
+    waiting: WaitingParents,
+    /// The matches of this walk that are not deleted.
+    staying: u64,
+    deleted: u64,
+    deleted_with_data: u64,
+    /// The reply to a delete was lost.
+    is_unconfirmed: bool,
+    has_failed: bool,
+}
+
+impl Deletion {
+    pub(super) fn begin(shell: &Shell, root: &str) -> Result<Self, CommandError> {
+        let advice = UndoAdvice::begin(shell, root)?;
+        Ok(Self {
+            idle_since: advice.before,
+            advice,
+            open: Vec::new(),
+            batch: Vec::new(),
+            busy_since: Instant::now(),
+            visited: 0,
+            observed: None,
+            waiting: WaitingParents::default(),
+            staying: 0,
+            deleted: 0,
+            deleted_with_data: 0,
+            is_unconfirmed: false,
+            has_failed: false,
+        })
+    }
+
+    /// Walks the subtree, to keep the nodes whose children may have changed after `old_until_ms`.
+    pub(super) fn spare_young_parents(
+        &mut self,
+        shell: &mut Shell,
+        root: &str,
+        depth_max: Option<usize>,
+        old_until_ms: i64,
+    ) -> CommandResult {
+        let (mut boundary, mut last_old) = (AgeBoundary::new(old_until_ms), None);
+        for _ in 0..2 {
+            let mut walk = Walk::without_names(root, WalkOptions { depth_max, ..WalkOptions::default() });
+            while let Some(visit) = shell.step(&mut walk)? {
+                match visit.node {
+                    // A server stamps /zookeeper/config at its start, without a transaction.
+                    Ok(_) if is_system(shell, &visit.path) => {}
+                    Ok(node) => boundary.add(&node.stat),
+                    // The walk that deletes reports it.
+                    Err(ClientError::Refused(_)) => {}
+                    Err(error) => return Err(error).at(&visit.path),
+                }
+                self.count_visit();
+            }
+            shell.output.end_progress();
+            last_old = boundary.end_walk();
+            if last_old.is_some() {
+                break;
+            }
+        }
+        self.idle_since = self.idle_since.min(last_old.unwrap_or(Zxid::ZERO));
+        Ok(())
+    }
+
+    /// Takes the next node of the walk, with its stat if it has `matched`.
+    pub(super) fn visit(&mut self, shell: &mut Shell, visit: &Visit, matched: Option<Stat>) -> CommandResult {
+        self.close_to(shell, visit.depth)?;
+        self.staying += u64::from(matched.is_some());
+        let is_system = is_system(shell, &visit.path);
+        let stat =
+            matched.filter(|stat| !is_system && stat.ephemeral_owner == SessionId(0) && self.is_idle(stat));
+        self.open.push(Ancestor {
+            candidate: stat.map(|stat| MatchedNode { path: visit.path.clone(), stat }),
+            children_left: stat.map_or(0, |stat| stat.num_children),
+        });
+        self.count_visit();
+        Ok(())
+    }
+
+    fn count_visit(&mut self) {
+        self.visited += 1;
+        if self.visited.is_multiple_of(BATCH) {
+            self.pause();
+        }
+    }
+
+    /// Calls `walk`, which passes each node to [`Self::visit`], as often as needed. Prints the totals and
+    /// the undo command.
+    pub(super) fn run(
+        mut self,
+        shell: &mut Shell,
+        walk: impl FnMut(&mut Shell, &mut Self) -> CommandResult,
+    ) -> CommandResult {
+        let outcome = self.walk_repeatedly(shell, walk);
+        let session = shell.client().granted().session;
+        let mut text = format!("Deleted {} in session {session}.", counted(self.deleted, "node"));
+        if self.deleted_with_data > 0 {
+            text += &format!(" {} of them held data.", self.deleted_with_data);
+        }
+        if self.is_unconfirmed {
+            text += &format!(" Up to {BATCH} more may be deleted, because their replies were lost.");
+        }
+        if outcome.is_err() {
+            text += " The command has not finished. Run it again for the rest.";
+        } else if self.waiting.count() > 0 {
+            let room = self.observed.unwrap_or(TreeRoom::Full);
+            text += &format!(" {}", room.explain(self.waiting.count()));
+            self.has_failed = true;
+        } else if self.staying > 0 {
+            text += &format!(" Matches that stay, such as nodes in use or with children: {}.", self.staying);
+        }
+        shell.output.note(&text);
+        if self.deleted > 0 || self.is_unconfirmed {
+            self.advice.print(shell);
+        }
+        outcome.and(if self.has_failed { Err(CommandError::Reported) } else { Ok(()) })
+    }
+
+    fn walk_repeatedly(
+        &mut self,
+        shell: &mut Shell,
+        mut walk: impl FnMut(&mut Shell, &mut Self) -> CommandResult,
+    ) -> CommandResult {
+        for _ in 0..WALKS_MAX {
+            (self.observed, self.waiting, self.staying) = (None, WaitingParents::default(), 0);
+            let deleted_before = self.deleted;
+            match walk(shell, self) {
+                Err(CommandError::Reported) => self.has_failed = true,
+                outcome => outcome?,
+            }
+            self.close_to(shell, 0)?;
+            self.delete_batch(shell)?;
+            if self.waiting.count() > 0 && parents::probe(shell)? != TreeRoom::Free {
+                let mut leaked = self.waiting.take_leaked().into_iter().peekable();
+                while leaked.peek().is_some() {
+                    shell.check_interrupt()?;
+                    let mut batch = Vec::new();
+                    while !is_full(&batch)
+                        && let Some(parent) = leaked.next()
+                    {
+                        batch.push(parent);
+                    }
+                    self.delete_idle(shell, batch)?;
+                }
+            }
+            if self.waiting.count() == 0 || self.deleted == deleted_before {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Judges a stat from before the command deleted the node's children.
+    fn is_idle(&self, stat: &Stat) -> bool {
+        // The tests have seen the time of the creation.
+        let is_unchanged = stat.pzxid == stat.czxid && stat.czxid <= self.advice.before;
+        is_unchanged || stat.pzxid <= self.idle_since
+    }
+
+    /// Ends the subtrees at `depth` and below it.
+    fn close_to(&mut self, shell: &mut Shell, depth: usize) -> CommandResult {
+        while self.open.len() > depth {
+            let Some(Ancestor { candidate: Some(candidate), children_left: 0 }) = self.open.pop() else {
+                continue;
+            };
+            if let Some(parent) = self.open.last_mut() {
+                parent.children_left -= 1;
+            }
+            self.batch.push(candidate);
+            if is_full(&self.batch) {
+                self.delete_batch(shell)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Rests for as long as the work since the last pause has taken, which leaves half of the time to others.
+    fn pause(&mut self) {
+        thread::sleep(self.busy_since.elapsed().min(PAUSE_MAX));
+        self.busy_since = Instant::now();
+    }
+
+    fn delete_batch(&mut self, shell: &mut Shell) -> CommandResult {
+        let mut batch = std::mem::take(&mut self.batch);
+        if self.observed.is_none() && batch.iter().any(MatchedNode::is_former_parent) {
+            self.observed = Some(parents::observe_locks(shell)?);
+        }
+        if self.observed.is_some_and(|room| room != TreeRoom::Free) {
+            batch.extract_if(.., |node| node.is_former_parent()).for_each(|node| self.waiting.add(node));
+        }
+        self.delete_idle(shell, batch)
+    }
+
+    fn delete_idle(&mut self, shell: &mut Shell, batch: Vec<MatchedNode>) -> CommandResult {
+        let batch = self.without_changed(shell, batch)?;
+        let Some(first) = batch.first() else { return Ok(()) };
+        shell.check_interrupt()?;
+        let response = shell.client().call(Request::Multi(batch.iter().map(delete).collect()));
+        let failed = response.and_then(|response| response.failed_part());
+        self.is_unconfirmed = matches!(failed, Err(ClientError::Connection(_)));
+        let replies = match failed.at(&first.path)? {
+            None => vec![Ok(()); batch.len()],
+            // One node that has changed fails the whole multi.
+            Some(_) => call_each(shell, &batch, delete).map(|reply| reply?.done()).collect(),
+        };
+        // The totals must be right even if the list cannot be printed.
+        let mut outcome = Ok(());
+        for (MatchedNode { path, stat }, reply) in batch.iter().zip(replies) {
+            match reply {
+                Ok(()) => {
+                    self.deleted += 1;
+                    self.deleted_with_data += u64::from(stat.data_length > 0);
+                    self.staying -= 1;
+                    outcome = outcome.and_then(|()| shell.output.found(path, Some(stat)));
+                }
+                Err(ClientError::Refused(
+                    ErrorCode::NO_NODE | ErrorCode::BAD_VERSION | ErrorCode::NOT_EMPTY,
+                )) => {}
+                Err(ClientError::Refused(code)) => {
+                    shell.output.error(&CommandError::refused(code, path));
+                    self.has_failed = true;
+                }
+                Err(error) => {
+                    self.is_unconfirmed = true;
+                    outcome = outcome.and(Err(error).at(path));
+                }
+            }
+        }
+        // A signal must not lose the list of what is gone.
+        outcome.and(shell.output.flush())?;
+        self.pause();
+        Ok(())
+    }
+
+    /// Reads the nodes again, because seconds may have passed since their tests. A node that another client
+    /// has used or deleted meanwhile stays, and so do its ancestors.
+    fn without_changed(
+        &mut self,
+        shell: &Shell,
+        batch: Vec<MatchedNode>,
+    ) -> Result<Vec<MatchedNode>, CommandError> {
+        let Some(first) = batch.first() else { return Ok(batch) };
+        // A follower may lag.
+        shell.client().sync(&first.path).at(&first.path)?;
+        let replies = call_each(shell, &batch, exists);
+        // The counter rises with each new child, and not with the command's own deletes.
+        let marks = |stat: &Stat| (stat.czxid, stat.mzxid, counter_of(stat));
+        let (mut idle, mut changed) = (Vec::new(), Vec::<String>::new());
+        let is_above = |changed: &[String], node: &MatchedNode| {
+            changed.iter().any(|path| path::relative(&node.path, path).is_some())
+        };
+        for (node, reply) in batch.into_iter().zip(replies) {
+            let is_same = reply.at(&node.path)?.stat().is_ok_and(|stat| marks(&stat) == marks(&node.stat));
+            if is_same && !is_above(&changed, &node) { idle.push(node) } else { changed.push(node.path) }
+        }
+        for ancestor in &mut self.open {
+            ancestor.candidate.take_if(|node| is_above(&changed, node));
+        }
+        Ok(idle)
+    }
+}
+
+/// Sends one request for each node, and then waits for all replies.
+fn call_each(
+    shell: &Shell,
+    nodes: &[MatchedNode],
+    request: fn(&MatchedNode) -> Request<'_>,
+) -> vec::IntoIter<Result<Response, ClientError>> {
+    let mut client = shell.client();
+    let pending = Vec::from_iter(nodes.iter().map(|node| client.submit(request(node))));
+    Vec::from_iter(pending.into_iter().map(|pending| client.wait(pending))).into_iter()
+}
+
+fn exists(node: &MatchedNode) -> Request<'_> {
+    Request::Exists(PathWatch { path: node.path.as_str().into(), watch: false })
+}
+
+fn is_system(shell: &Shell, path: &str) -> bool {
+    path == "/" || path::relative("/zookeeper", &path::under(&shell.servers.chroot, path)).is_some()
+}
+
+fn is_full(batch: &[MatchedNode]) -> bool {
+    batch.len() == BATCH || batch.iter().map(|node| node.path.len()).sum::<usize>() >= BATCH_BYTES_MAX
+}
+
+fn delete(node: &MatchedNode) -> Request<'_> {
+    Request::Delete(PathVersion { path: node.path.as_str().into(), version: node.stat.version })
+}
