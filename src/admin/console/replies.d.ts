@@ -114,6 +114,10 @@ interface SubtreeDeletion {
   deleted_bytes: number;
   /** `newer`: znodes created after `through`, and their ancestors. `more`: repeat the request. */
   remains: "nothing" | "newer" | "more" | null;
+  /** The command that reverses the whole deletion so far. Absent if the request got no session. */
+  undo?: string;
+  /** For the next request, so that its `undo` covers this one. */
+  earlier?: string;
 }
 
 /** The parts of a znode that a change has set. */

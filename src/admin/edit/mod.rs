@@ -3,6 +3,7 @@
 //! Each is a short session over a pair of sockets, with the caller's identity. So ACLs, quotas, the audit log and the ensemble
 //! treat it as they treat any client, and there is no second way into the tree.
 
+pub(super) mod parked;
 mod subtree;
 
 use super::{

@@ -1,19 +1,25 @@
 //! Deletes a subtree, children before their parents, in small multis of the caller's session.
 //!
-//! One request works for about 2 s, and the page repeats it. The server keeps no state in between, so the
+//! One request works for about 2 s, and the page repeats it. The server deletes nothing in between, so the
 //! deletion ends when the page is closed. It deletes only znodes that existed at the count that the user
 //! has confirmed, so it also ends beside a client that keeps creating znodes.
+//!
+//! The requests share one session, so that the history shows one deletion with one undo command. If that
+//! session is lost, the reply's undo command names all sessions, which the page passes on.
 //!
 //! Each round finds a few znodes with a new reader, and drops the reader before it deletes them: a reader
 //! would keep the deleted znodes in memory.
 
-use super::{REQUEST_HEADER_BYTES, UNKNOWN, authorised, connect, digest_of, in_words, open_session};
+use super::{
+    REQUEST_HEADER_BYTES, UNKNOWN, authorised, connect, digest_of, in_words, open_session,
+    parked::DeletionKey,
+};
 use crate::admin::{
     commands::{fields_of, refusal, success},
     content::{Answer, json},
     guard::{Denial, HttpCall},
-    query::parse_zxid,
-    tree::{ReadAccess, Visitor, visitor},
+    query::{Query, parse_zxid},
+    tree::{ReadAccess, Visitor, history::client_address, visitor},
 };
 use hyper::StatusCode;
 use serde_json::json as value;
@@ -23,8 +29,12 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_client::{Client, path};
+use zkfast_host::history::{
+    selection::session_range,
+    undo_command::{BulkDeletion, settled_zxid},
+};
 use zkfast_tree::path::ZOOKEEPER;
-use zkfast_wire::{ErrorCode, Request, Zxid, request::PathVersion};
+use zkfast_wire::{ErrorCode, Request, SessionId, Zxid, request::PathVersion};
 
 /// No multi begins after this time, except the first. The page waits for 30 s.
 const REQUEST_TIME: Duration = Duration::from_secs(2);
@@ -59,6 +69,14 @@ struct Deleted {
     bytes: u64,
 }
 
+/// What a request reports, also after a failure.
+#[derive(Default)]
+struct Report {
+    deleted: Deleted,
+    /// The deletes of this request and of the earlier ones.
+    whole: Option<BulkDeletion>,
+}
+
 /// The state of the subtree after a request.
 #[derive(Clone, Copy)]
 enum Remains {
@@ -70,22 +88,52 @@ enum Remains {
 }
 
 /// `POST /console/tree?path=/a&do=deleteall&through=0x1f`, where `through` is the `counted_at` of the sizes
-/// that the user has confirmed. A refusal also reports what was deleted.
+/// that the user has confirmed. A repeated request adds the `earlier` of the last reply. A refusal also
+/// reports what was deleted.
 pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
-    let mut deleted = Deleted::default();
-    let (status, mut fields, remains) = match delete(call, &mut deleted).await {
+    let mut report = Report::default();
+    let (status, mut fields, remains) = match delete(call, &mut report).await {
         Ok(Remains::Nothing) => (StatusCode::OK, success("edit"), Some("nothing")),
         Ok(Remains::Newer) => (StatusCode::OK, success("edit"), Some("newer")),
         Ok(Remains::More) => (StatusCode::OK, success("edit"), Some("more")),
         Err((status, words)) => (status, refusal("edit", words), None),
     };
-    let Deleted { znodes, bytes } = deleted;
+    let Deleted { znodes, bytes } = report.deleted;
+    if let Some(whole) = report.whole {
+        let undo = whole.command_on_server(&call.service.sources.dirs, client_address(call.service));
+        let sessions = Vec::from_iter(whole.sessions.iter().map(ToString::to_string));
+        let earlier = format!("{},{}", whole.before, sessions.join(","));
+        fields.extend(fields_of(value!({ "undo": undo, "earlier": earlier })));
+    }
     fields
         .extend(fields_of(value!({ "deleted_znodes": znodes, "deleted_bytes": bytes, "remains": remains })));
     json(status, &fields)
 }
 
-async fn delete(call: HttpCall<'_>, deleted: &mut Deleted) -> Result<Remains, Failure> {
+/// The zxid before the first request, and the sessions so far.
+fn earlier_requests(query: &Query) -> Option<(Zxid, Vec<SessionId>)> {
+    let mut words = query.get("earlier")?.split(',');
+    let before = parse_zxid(words.next()?).filter(|zxid| zxid.0 < i64::MAX)?;
+    let sessions = words.map(|word| Some(*session_range(word).ok()?.start()));
+    Some((before, sessions.collect::<Option<_>>()?))
+}
+
+/// The session of the previous request if it still works, or else a new one; and its [`settled_zxid`].
+async fn session(call: HttpCall<'_>, key: &DeletionKey) -> Result<(Client, Zxid), Failure> {
+    let HttpCall { service, headers, caller, .. } = call;
+    let settled = |mut client: Client| settled_zxid(&mut client, "/").ok().map(|zxid| (client, zxid));
+    if let Some(client) = service.parked_sessions.take(key)
+        && let Some(resumed) = blocking(move || settled(client)).await?
+    {
+        return Ok(resumed);
+    }
+    let socket = connect(&service.sources.inquire, caller.peer, caller.subject.clone(), false);
+    let (socket, digest) = (socket.map_err(|_| failure(UNKNOWN))?, digest_of(headers));
+    let opened = blocking(move || open_session(socket, digest.as_deref()).and_then(settled)).await?;
+    opened.ok_or_else(|| failure(UNKNOWN))
+}
+
+async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, Failure> {
     let HttpCall { service, headers, caller, query } = call;
     authorised(call).map_err(failure)?;
     let top = query.get("path").filter(|top| top.starts_with('/'));
@@ -97,11 +145,15 @@ async fn delete(call: HttpCall<'_>, deleted: &mut Deleted) -> Result<Remains, Fa
         let words = "The console does not delete / or the znodes of /zookeeper.";
         return Err(failure((StatusCode::BAD_REQUEST, words)));
     }
-    let socket = connect(&service.sources.inquire, caller.peer, caller.subject.clone(), false);
-    let (socket, digest) = (socket.map_err(|_| failure(UNKNOWN))?, digest_of(headers));
-    let client = blocking(move || open_session(socket, digest.as_deref())).await?;
+    let (address, subject, digest) = (caller.peer.ip(), caller.subject.clone(), digest_of(headers));
+    let key = DeletionKey { address, subject, digest, top: top.to_owned(), through };
+    let (client, now) = session(call, &key).await?;
+    let (before, mut sessions) = earlier_requests(query).unwrap_or((now, Vec::new()));
+    let own = client.granted().session;
+    sessions.extend((!sessions.contains(&own)).then_some(own));
+    let whole = report.whole.insert(BulkDeletion { root: top.to_owned(), sessions, before, after: None });
     let mut deletion = Deletion {
-        client: client.ok_or_else(|| failure(UNKNOWN))?,
+        client,
         top: top.to_owned(),
         through,
         multi_bytes_max: MULTI_BYTES.min(service.request_bytes_max()),
@@ -115,12 +167,23 @@ async fn delete(call: HttpCall<'_>, deleted: &mut Deleted) -> Result<Remains, Fa
         };
         let outcome;
         (outcome, deletion) = blocking(move || (deletion.round(visitor), deletion)).await?;
-        *deleted = deletion.deleted;
+        report.deleted = deletion.deleted;
         if !matches!(outcome, Ok(Remains::More)) || Instant::now() >= deletion.until {
             break outcome;
         }
     };
-    blocking(move || deletion.client.close()).await?;
+    let mut client = deletion.client;
+    if let Ok(Remains::More) = outcome {
+        // The undo command gets no last zxid, so it also covers a later request whose reply is lost.
+        service.parked_sessions.park(key, client);
+    } else {
+        let close = move || {
+            let after = settled_zxid(&mut client, "/").ok();
+            client.close();
+            after
+        };
+        whole.after = blocking(close).await?;
+    }
     outcome
 }
 

@@ -88,7 +88,7 @@ async fn read_today(
 }
 
 /// The address at which a command on this host reaches the server.
-fn client_address(service: &Service) -> Option<String> {
+pub(in crate::admin) fn client_address(service: &Service) -> Option<String> {
     let settings = service.sources.board.status(Word::Srvr).settings;
     let ports = [settings.client_port, settings.secure_port];
     ports.into_iter().zip(&service.context.client_hosts).find_map(|(port, host)| {

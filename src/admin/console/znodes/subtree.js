@@ -42,6 +42,7 @@ export async function confirmDeletion({ path, data_tag: known = "" }, done) {
   const own = (deletion = { path, through: "", stage: "asking", done });
   $("subtree-title").textContent = `Delete ${path}`;
   $("subtree-trouble").hidden = true;
+  $("subtree-undo").hidden = true;
   Object.assign(field("subtree-do"), { hidden: false, disabled: true });
   show("Counting…", "Cancel");
   dialog("subtree").showModal();
@@ -73,10 +74,15 @@ function refuse(reason) {
 async function run(own) {
   const query = new URLSearchParams({ do: "deleteall", path: own.path, through: own.through });
   const total = { znodes: 0, bytes: 0 };
-  /** @param {Partial<SubtreeDeletion>} reply */
-  const add = (reply) => {
+  /** @param {Partial<SubtreeDeletion>} reply @param {boolean} isUnconfirmed more may have been deleted */
+  const add = (reply, isUnconfirmed = false) => {
     total.znodes += reply.deleted_znodes ?? 0;
     total.bytes += reply.deleted_bytes ?? 0;
+    if (reply.earlier) query.set("earlier", reply.earlier);
+    if (reply.undo && (total.znodes > 0 || isUnconfirmed) && own === deletion) {
+      $("subtree-command").textContent = reply.undo;
+      $("subtree-undo").hidden = false;
+    }
     return `${znodes(total.znodes)}, ${bytes(total.bytes)}`;
   };
   try {
@@ -99,7 +105,9 @@ async function run(own) {
     const isKnown = error instanceof Refusal && error.status < 500;
     const reply = error instanceof Refusal ? /** @type {Partial<SubtreeDeletion>} */ (error.reply) : {};
     if (isKnown) return `Stopped after deleting ${add(reply)}. The rest remains.`;
-    return `Stopped after deleting at least ${add(reply)}.`;
+    const deleted = add(reply, true);
+    const advice = $("subtree-undo").hidden ? " To find the undo command, run zkfast history." : "";
+    return `Stopped after deleting at least ${deleted}.${advice}`;
   }
 }
 

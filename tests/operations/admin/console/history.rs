@@ -15,7 +15,7 @@ use support::{
 use zkfast_storage::DataDirs;
 use zkfast_wire::{Acl, OpCode};
 
-fn run_printed(command: &Value) -> String {
+pub(super) fn run_printed(command: &Value) -> String {
     script::follow_advice(&format!("run: {}", command.as_str().expect("a command"))).ok()
 }
 

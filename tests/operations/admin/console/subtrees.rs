@@ -2,11 +2,13 @@
 
 use super::{
     super::{ask, browser::Browser, fresh, start},
-    CONSOLE, create_many, ensemble, own_acl, tree,
+    CONSOLE, create_many, ensemble,
+    history::run_printed,
+    history_pages, own_acl, tree,
 };
 use serde_json::{Value, json};
-use std::net::SocketAddr;
-use support::{Client, client, script};
+use std::{net::SocketAddr, path::Path};
+use support::{Client, Kind, Server, Settings, client, script};
 use zkfast_wire::{Acl, ErrorCode, OpCode, Perms};
 
 const WRITABLE: [&str; 2] = ["admin.console.writable=true", "maxSessionTimeout=600000"];
@@ -39,13 +41,19 @@ fn confirmed(address: SocketAddr, path: &str) -> String {
     format!("path={path}&through={}", page["counted_at"].as_str().expect("a zxid"))
 }
 
+fn delete_once(address: SocketAddr, query: &str, more: &str) -> (u16, Value) {
+    let head = format!("HTTP/1.0\r\nHost: localhost\r\nContent-Length: 0\r\n{more}\r\n");
+    let (status, _, body) = ask(address, &format!("POST /console/tree?do=deleteall&{query} {head}"));
+    (status, serde_json::from_str(&body).expect("JSON"))
+}
+
 /// Repeats the request as the page does. Returns the last status and reply, with the totals of all replies.
 fn delete_all(address: SocketAddr, query: &str, more: &str) -> (u16, Value) {
-    let head = format!("HTTP/1.0\r\nHost: localhost\r\nContent-Length: 0\r\n{more}\r\n");
     let mut totals = [("deleted_znodes", 0), ("deleted_bytes", 0)];
+    let mut earlier = String::new();
     loop {
-        let (status, _, body) = ask(address, &format!("POST /console/tree?do=deleteall&{query} {head}"));
-        let mut reply: Value = serde_json::from_str(&body).expect("JSON");
+        let (status, mut reply) = delete_once(address, &format!("{query}&earlier={earlier}"), more);
+        earlier = reply["earlier"].as_str().unwrap_or_default().to_owned();
         for (name, total) in &mut totals {
             *total += reply[*name].as_u64().expect(name);
             reply[*name] = (*total).into();
@@ -208,6 +216,60 @@ fn concurrent_deletions_count_each_znode_once() {
     assert_eq!(replies.iter().filter_map(|reply| reply["deleted_znodes"].as_u64()).sum::<u64>(), 2001);
 }
 
+/// Deletes `/jobs` in several requests, while another client finishes a job. The later requests have the
+/// headers `later`. `undo_of` gets the first and the last reply.
+fn delete_slowly_and_undo(later: &str, undo_of: impl Fn(SocketAddr, [Value; 2]) -> Value) {
+    const JOBS: usize = 5000;
+    // The limit makes the deletion take several requests.
+    let home = support::directory();
+    let (server, address) = start(home.path(), &[&WRITABLE[..], &["maxClientRequestsPerSecond=15"]].concat());
+    let mut client = server.client(600_000);
+    plant(&mut client, &[("/jobs", 0)]);
+    create_many(&mut client, "/jobs", JOBS);
+    let query = confirmed(address, "/jobs");
+    let (_, first) = delete_once(address, &query, CONSOLE);
+    let mut consumer = server.client(600_000);
+    let done = consumer.children("/jobs", false).expect("the parent").0.remove(0);
+    consumer.delete(&format!("/jobs/{done}"), -1).expect("a job");
+    let mut reply = first.clone();
+    while reply["remains"] == "more" {
+        let earlier = reply["earlier"].as_str().expect("a text");
+        reply = delete_once(address, &format!("{query}&earlier={earlier}"), later).1;
+    }
+    support::await_that("the deletion's sessions are over", || {
+        server.monitor("zk_global_sessions").as_deref() == Some("2")
+    });
+    let names = children_after_undo(server, home.path(), &undo_of(address, [first, reply]), "/jobs");
+    assert_eq!((names.len(), names.contains(&done)), (JOBS - 1, false));
+}
+
+/// Restarts the server without its limit on requests, and runs the `undo` command.
+fn children_after_undo(server: Server, home: &Path, undo: &Value, parent: &str) -> Vec<String> {
+    let port = server.address.port();
+    server.stop();
+    let server = Server::start_at(Kind::Zkfast, home, port, &Settings::with(&WRITABLE));
+    run_printed(undo);
+    server.client(600_000).children(parent, false).expect("the parent").0
+}
+
+/// Danger: the history offers to undo the whole deletion, and restores only its last request.
+#[test]
+fn undo_in_the_history_covers_all_requests_of_a_deletion() {
+    delete_slowly_and_undo(CONSOLE, |address, _| {
+        history_pages(address, "/jobs")[0]["changes"][0]["undo"]["command"].clone()
+    });
+}
+
+/// Danger: another login gets the deletion's session, or the undo for several sessions revives the job of a
+/// client that connected between them.
+#[test]
+fn undo_in_the_reply_covers_all_sessions_of_a_deletion_and_no_other() {
+    delete_slowly_and_undo(&format!("{CONSOLE}{ANN}"), |_, [first, last]| {
+        assert_ne!(first["earlier"], last["earlier"]);
+        last["undo"].clone()
+    });
+}
+
 /// Danger: a full tree cannot be sized or freed, because a list of children or a recursion is too large.
 #[test]
 fn wide_and_deep_subtrees_are_deleted_from_a_full_tree() {
@@ -311,7 +373,8 @@ fn largest_subtree_is_found_and_deleted_on_a_phone() {
 fn long_deletion_shows_progress_and_stops() {
     const CHILDREN: usize = 20_000;
     // The limit keeps the deletion from ending by itself.
-    let (server, address) = fresh(&[&WRITABLE[..], &["maxClientRequestsPerSecond=10"]].concat());
+    let home = support::directory();
+    let (server, address) = start(home.path(), &[&WRITABLE[..], &["maxClientRequestsPerSecond=10"]].concat());
     let mut client = server.client(600_000);
     plant(&mut client, &[("/many", 0)]);
     create_many(&mut client, "/many", CHILDREN);
@@ -325,4 +388,6 @@ fn long_deletion_shows_progress_and_stops() {
     let gone = CHILDREN - client.exists("/many", false).expect("the parent").num_children as usize;
     let report = browser.text("subtree-text").replace(',', "");
     assert_eq!(report, format!("Stopped after deleting {gone} znodes 0 B. The rest remains."));
+    let undo = browser.text("subtree-command").into();
+    assert_eq!(children_after_undo(server, home.path(), &undo, "/many").len(), CHILDREN);
 }
