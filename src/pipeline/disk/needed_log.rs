@@ -6,7 +6,10 @@
 use super::log_writer::LogWriter;
 use crate::{
     pipeline::options::LogDisk,
-    runtime::background::{BackgroundTask, BackgroundTasks},
+    runtime::{
+        background::BackgroundTasks,
+        worker::{Worker, WorkerTask},
+    },
 };
 use std::{fs::File, io, path::Path};
 use zkfast_storage::{DataDirs, needed_log};
@@ -15,17 +18,17 @@ use zkfast_wire::Zxid;
 /// The stored value, and the thread that writes it.
 pub(in crate::pipeline) struct NeededLog {
     dirs: DataDirs,
-    tasks: BackgroundTasks,
+    worker: Worker,
     /// A member with other voters detects a lost log by `committedZxid`, and is refilled.
     is_only_voter: bool,
     stored: Zxid,
-    writer: Option<BackgroundTask>,
+    writer: Option<WorkerTask>,
 }
 
 impl NeededLog {
     pub(in crate::pipeline) fn new(dirs: DataDirs, tasks: BackgroundTasks, is_only_voter: bool) -> Self {
         let stored = needed_log::read(&dirs.snapshots);
-        Self { dirs, tasks, is_only_voter, stored, writer: None }
+        Self { dirs, worker: Worker::new("needed-log", tasks), is_only_voter, stored, writer: None }
     }
 
     pub(in crate::pipeline) const fn set_only_voter(&mut self, is_only_voter: bool) {
@@ -43,7 +46,7 @@ impl NeededLog {
             let newest = log.files().spans.iter().rfind(|(first, _)| *first <= durable);
             newest.map_or(self.stored, |(first, _)| self.stored.max(*first))
         };
-        if needed != self.stored && self.writer.as_ref().is_none_or(BackgroundTask::is_finished) {
+        if needed != self.stored && self.writer.as_ref().is_none_or(WorkerTask::is_finished) {
             self.start_write(needed);
         }
     }
@@ -59,7 +62,7 @@ impl NeededLog {
             }
             store_needed_log(&dirs.snapshots, needed);
         };
-        self.writer = self.tasks.start("needed-log", store.clone()).ok();
+        self.writer = self.worker.start(store.clone()).ok();
         if self.writer.is_none() {
             store();
         }
@@ -67,8 +70,7 @@ impl NeededLog {
 
     pub(in crate::pipeline) fn await_write(&mut self) {
         if let Some(writer) = self.writer.take() {
-            // The thread logs its own errors.
-            let _ = writer.join();
+            writer.wait();
         }
     }
 }

@@ -40,12 +40,13 @@ impl Heartbeats {
         self.next_ms
     }
 
-    /// Whether a heartbeat is due. Called once a turn.
+    /// Whether a heartbeat is due. Called once a turn. A server that is awake anyway sends it in the last
+    /// quarter of its interval, which saves both ends a wake-up.
     pub(in crate::pipeline) fn is_due(&self, context: &TurnContext, role: &ServingRole) -> bool {
         if role.is_leader() && Mutation::LeaseWithoutQuorum.is_on() {
             context.options.pulse.renew(Some(context.now_ms));
         }
-        context.now_ms >= self.next_ms
+        context.now_ms + self.next_ms.saturating_sub(self.last_ms) / 4 >= self.next_ms
     }
 
     /// Sends a follower's next heartbeat soon if its memory report has changed. Each credit is new, because

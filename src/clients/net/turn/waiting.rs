@@ -16,6 +16,9 @@ use zkfast_config::limits;
 /// How often to retry a request that waits for another core: for its memory, or for its listing.
 const RETRY: Duration = Duration::from_millis(5);
 
+/// How late the sweep of a core without connections may be, milliseconds. It only frees memory then.
+const EMPTY_SWEEP_DELAY_MS: u64 = 1000;
+
 impl ClientCore {
     /// Waits until there is something to do, and notes what epoll reports.
     pub(super) fn wait(&mut self, limit: Duration, may_sleep: impl FnOnce() -> bool) {
@@ -79,8 +82,9 @@ impl ClientCore {
         let due_ns = self.lingering.next_due_ns().into_iter().chain(self.core.scheduler.next_due_ns()).min();
         let due_ns = due_ns.map(|due_ns| due_ns.saturating_sub(begun_ns));
         let accept_ms = self.listener.as_ref().and_then(|listener| listener.due_ms).unwrap_or(u64::MAX);
-        let left_ms =
-            self.next_sweep_ms.min(accept_ms).saturating_sub(self.core.context.config.clock.now_ms());
+        let is_empty = self.core.context.memory.facts().connections.get() == 0;
+        let sweep_ms = self.next_sweep_ms + if is_empty { EMPTY_SWEEP_DELAY_MS } else { 0 };
+        let left_ms = sweep_ms.min(accept_ms).saturating_sub(self.core.context.config.clock.now_ms());
         let limit = limit.min(Duration::from_millis(left_ms)).min(due_ns.map_or(limit, Duration::from_nanos));
         let must_retry = self.core.listings.has_waiting() || self.core.context.memory.has_waiters();
         let limit = if must_retry { limit.min(RETRY) } else { limit };
