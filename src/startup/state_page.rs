@@ -12,8 +12,8 @@ use zkfast_procfs::ProcessStat;
 use zkfast_storage::LogGauges;
 use zkfast_wire::Zxid;
 
-/// An idle core takes a turn at least every 500 ms. After this time without a turn it is reported as stalled.
-const SEEN_MS: u64 = 1000;
+/// An idle core takes a turn at least every 1.5 s. After this time without a turn it is reported as stalled.
+const SEEN_MS: u64 = 2000;
 
 /// Returns the number of messages in a lane.
 pub type LaneLength = Box<dyn Fn() -> usize + Send + Sync>;

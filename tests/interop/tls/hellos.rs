@@ -106,7 +106,7 @@ fn only_the_named_groups_are_used() {
     let home = support::directory();
     let authority = Authority::new(home.path());
     authority.issue("server", "/CN=localhost", SERVER);
-    let port = support::free_port();
+    let port = super::free_port();
     let settings = Settings {
         java_flags: vec!["-Djdk.tls.namedGroups=secp384r1,ffdhe3072".to_owned()],
         ..Settings::with(&[
