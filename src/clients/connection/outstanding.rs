@@ -120,7 +120,7 @@ pub fn cost(bytes: usize) -> u32 {
     bytes.clamp(most.div_ceil(bounds::connection_requests()), most) as u32
 }
 
-/// The work of a request of so many bytes and operations. A short operation takes as long as one of 128 bytes.
+/// The work of a request of so many bytes and operations. No operation is faster than one of 128 bytes.
 pub(crate) fn work_bytes_of_parts(bytes: usize, parts: usize) -> usize {
     (parts * 128).clamp(bytes, bytes * zkfast_config::limits::MULTI_BYTE_COST)
 }

@@ -39,14 +39,6 @@ fn patience_ms(connection: &Connection) -> u64 {
     u64::from(connection.timeout_ms.unsigned_abs()) / 3
 }
 
-/// Half of `capacity` is divided equally among the receive buffers. The other half is lent to the clients that
-/// need more, such as for large values from far away. Each borrows at most 1/8 of what is left of it.
-fn input_bytes_max(capacity: usize, connections: usize, sizes: impl Iterator<Item = usize>) -> usize {
-    let equal_part = capacity / 2 / connections;
-    let lent: usize = sizes.map(|bytes| bytes.saturating_sub(equal_part)).sum();
-    equal_part + (capacity / 2).saturating_sub(lent) / 8
-}
-
 /// All sizes are bytes.
 pub(crate) struct MemoryAccount {
     ledger: Arc<Ledger>,
@@ -238,11 +230,9 @@ impl MemoryAccount {
         self.pause.get()
     }
 
-    /// The size to which a receive buffer may grow, given the `sizes` of this core's. All clients may send at
-    /// once, also while the server is paused, so together they stay within the pool's capacity.
-    pub(crate) fn socket_input_bytes(&self, sizes: impl Iterator<Item = usize>) -> usize {
-        let connections = self.facts().connections.get().max(1) as usize;
-        input_bytes_max(self.granted_bytes() / self.ledger.core_count(), connections, sizes)
+    /// The memory that the receive buffers of this core's sockets may take together.
+    pub(crate) fn socket_input_bytes(&self) -> usize {
+        self.granted_bytes() / self.ledger.core_count()
     }
 
     /// Whether the kernel's send buffers must stay small. They grow by themselves, so this begins before the
@@ -541,29 +531,6 @@ impl MemoryAccount {
                 "Delaying large requests and replies: the server is short of memory. No data is lost. Look for clients that \
                  read or send slowly, or raise memoryLimit."
             );
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Danger: idle connections keep a sender's buffer small, or the buffers of many senders exceed the memory.
-    #[test]
-    fn receive_buffers_share_their_capacity() {
-        const CAPACITY: usize = 200 << 20;
-        for (connections, senders, least) in [(1500, 1, 4 << 20), (1500, 20, 1 << 20), (1500, 1500, 32 << 10)]
-        {
-            let mut sizes = vec![32 << 10; connections];
-            for sender in (0..senders).cycle().take(10 * senders) {
-                let bytes_max = input_bytes_max(CAPACITY, connections, sizes.iter().copied());
-                if 2 * sizes[sender] <= bytes_max {
-                    sizes[sender] *= 2;
-                }
-            }
-            assert!(sizes.iter().sum::<usize>() <= CAPACITY, "{senders}");
-            assert!(sizes[..senders].iter().all(|bytes| *bytes >= least), "{senders}");
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A receive buffer is never made smaller. The client may already send a whole window, the kernel would drop
 //! the excess, and retransmissions back off for up to minutes. So a small buffer must come from the listener.
+//! A limit on the window is no substitute, because the kernel forgets it.
 //!
 //! `unsafe` here: getsockopt and setsockopt, for options that neither rustix nor socket2 offers.
 
@@ -11,6 +12,9 @@ use std::os::fd::{AsFd, AsRawFd};
 /// Linux's default receive buffer, and the smallest that a listener gives its sockets.
 pub(crate) const INPUT_BYTES_DEFAULT: usize = 128 << 10;
 const INPUT_BYTES_MIN: usize = 32 << 10;
+
+/// The largest receive buffer that a process can set, unless `net.core.rmem_max` was changed.
+pub(crate) const INPUT_BYTES_SETTABLE: usize = 416 << 10;
 
 /// `SO_BUF_LOCK` of Linux 5.14, and its bit for the receive buffer.
 const SO_BUF_LOCK: libc::c_int = 72;
@@ -49,12 +53,16 @@ pub(crate) fn of(socket: impl AsFd) -> Option<KernelBuffers> {
     })
 }
 
+/// Returns whether the kernel has accepted the option.
+fn set_option(socket: impl AsFd, level: libc::c_int, name: libc::c_int, value: libc::c_int) -> bool {
+    let (socket, length) = (socket.as_fd().as_raw_fd(), size_of_val(&value) as libc::socklen_t);
+    // SAFETY: the kernel reads `length` bytes of `value`.
+    unsafe { libc::setsockopt(socket, level, name, (&raw const value).cast(), length) == 0 }
+}
+
 /// Keeps the kernel from enlarging the receive buffer, or lets it again. Returns whether the kernel can.
 pub(crate) fn lock_input(socket: impl AsFd, is_locked: bool) -> bool {
-    let (socket, value) = (socket.as_fd().as_raw_fd(), if is_locked { SOCK_RCVBUF_LOCK } else { 0 });
-    let length = size_of_val(&value) as libc::socklen_t;
-    // SAFETY: the kernel reads `length` bytes of `value`.
-    unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, SO_BUF_LOCK, (&raw const value).cast(), length) == 0 }
+    set_option(socket, libc::SOL_SOCKET, SO_BUF_LOCK, if is_locked { SOCK_RCVBUF_LOCK } else { 0 })
 }
 
 /// Sets and locks the receive buffer. If the kernel refuses, the buffer is still counted.
@@ -63,13 +71,24 @@ pub(crate) fn set_input(socket: impl AsFd, bytes: usize) {
     let _ = SockRef::from(&socket).set_recv_buffer_size(bytes / 2);
 }
 
+/// The same for a larger buffer than the socket has, which its window may then use.
+pub(crate) fn enlarge_input(socket: impl AsFd, bytes: usize) {
+    set_input(&socket, bytes);
+    set_option(
+        &socket,
+        libc::IPPROTO_TCP,
+        libc::TCP_WINDOW_CLAMP,
+        bytes.try_into().unwrap_or(libc::c_int::MAX),
+    );
+}
+
 /// The first receive buffer for a socket that has about `bytes` to spare. There are only three sizes.
 pub(crate) fn first_input_bytes(bytes: usize) -> usize {
     1 << bytes.clamp(INPUT_BYTES_MIN, INPUT_BYTES_DEFAULT).ilog2()
 }
 
-/// Sets the first receive buffer of the next sockets of `listener`. The kernel may still enlarge it. A lock on
-/// the listener would fix their window scale at 0, and so their window at 64 KiB for good.
+/// Sets the first receive buffer of the next sockets of `listener`. The kernel may still enlarge it. A lock
+/// on the listener would fix their window scale at 0, and so their window at 64 KiB for good.
 pub(crate) fn set_first_input(listener: impl AsFd, bytes: usize) {
     set_input(&listener, bytes);
     lock_input(&listener, false);

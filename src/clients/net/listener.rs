@@ -109,8 +109,8 @@ impl ClientAcceptor {
         AcceptOutcome::New(NewSocket { socket, peer, host })
     }
 
-    /// The more connections there are, the smaller is the first receive buffer of the next. The tree may still
-    /// grow, so only the pool counts, and as much again of the memory that the gauge leaves for the kernel.
+    /// The more connections there are, the smaller is the first receive buffer of the next. The tree may
+    /// still grow, so only the pool counts, and as much again of what the gauge leaves for the kernel.
     fn cap_next_sockets(&mut self, listener: &TcpListener) {
         let pool_bytes = self.config.buffers.budget.pool_bytes();
         let bytes = kernel_buffers::first_input_bytes(

@@ -7,5 +7,6 @@ pub(super) mod inbox;
 mod kernel_buffers;
 pub(super) mod linger;
 pub(super) mod listener;
+mod receive_budget;
 pub(super) mod socket;
 pub(super) mod turn;

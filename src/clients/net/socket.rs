@@ -1,6 +1,6 @@
 //! A client's socket as the epoll loop tracks it, and the memory of its buffers.
 
-use super::kernel_buffers;
+use super::{kernel_buffers, receive_budget::ReceiveBudget};
 use crate::{
     clients::{connection::output::PIECE_BYTES, memory::ledger::SocketMemory},
     runtime::messages::ConnectionId,
@@ -21,6 +21,8 @@ pub(crate) struct Socket {
     /// The size of its receive buffer at the last measurement, and whether that is locked.
     input_buffer_bytes: usize,
     is_input_locked: bool,
+    /// Whether the last measurement has found traffic.
+    is_active: bool,
     /// Whether its `TCP_NOTSENT_LOWAT` is lowered.
     is_narrowed: bool,
     /// Whether the socket is in the read queue.
@@ -43,6 +45,7 @@ impl Socket {
             id,
             input_buffer_bytes,
             is_input_locked: false,
+            is_active: false,
             buffered_bytes: 0,
             is_narrowed: false,
             is_queued: false,
@@ -78,7 +81,8 @@ impl Socket {
     /// The bytes in the kernel's buffers and those of TLS.
     pub(crate) fn measure(&mut self) -> SocketMemory {
         let is_full = self.stream.is_full();
-        if self.buffered_bytes < PIECE_BYTES && !self.stream.has_input() {
+        self.is_active = self.buffered_bytes >= PIECE_BYTES || self.stream.has_input();
+        if !self.is_active {
             return SocketMemory { is_full, ..SocketMemory::default() };
         }
         let kernel = kernel_buffers::of(&self.stream);
@@ -132,15 +136,19 @@ impl Socket {
         self.input_buffer_bytes
     }
 
-    /// Keeps the receive buffer at its size while it is near `bytes_max`. The kernel would grow it to several
-    /// MiB for a fast sender, and fill it while the next request waits.
-    pub(crate) fn limit_input(&mut self, bytes_max: usize) {
-        let must_lock = bytes_max < self.input_buffer_bytes * if self.is_input_locked { 8 } else { 2 };
+    /// Locks the receive buffer unless the budget lets it grow. A locked one still gets its equal part.
+    pub(crate) fn limit_input(&mut self, budget: ReceiveBudget) {
+        let bytes = self.input_buffer_bytes;
+        let must_lock = !budget.may_grow(bytes, self.is_input_locked);
         if std::mem::replace(&mut self.is_input_locked, must_lock) != must_lock
             && !kernel_buffers::lock_input(&self.stream, must_lock)
             && must_lock
         {
-            kernel_buffers::set_input(&self.stream, self.input_buffer_bytes);
+            kernel_buffers::set_input(&self.stream, bytes);
+        }
+        let is_small = 2 * bytes <= budget.equal_part() && bytes < kernel_buffers::INPUT_BYTES_SETTABLE;
+        if must_lock && self.is_active && is_small {
+            kernel_buffers::enlarge_input(&self.stream, budget.equal_part());
         }
     }
 

@@ -5,6 +5,7 @@
 //! versions of cgroups. `tests/run --long cgroup2` runs them with v2 on a machine that has v1.
 
 use crate::busy_machine::{LONG_SESSION_MS, long_sessions, metric};
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use socket2::SockRef;
 use std::{collections::HashMap, fs, thread, time::Duration};
 use support::{
@@ -251,6 +252,34 @@ fn receive_window_grows_beside_many_idle_connections() {
         sender.reply(xid).expect("a write");
         if bytes >= 500_000 { Ok(()) } else { Err(bytes) }
     });
+}
+
+/// The sizes of the receive buffers of the server's sockets.
+fn receive_buffer_bytes(server: &Server) -> usize {
+    let pid = Pid::from_raw(server.pid() as i32).expect("a process");
+    let process = pidfd_open(pid, PidfdFlags::empty()).expect("a running server");
+    let size = |entry: fs::DirEntry| {
+        let number = entry.file_name().to_str()?.parse().ok()?;
+        let socket = pidfd_getfd(&process, number, PidfdGetfdFlags::empty()).ok()?;
+        SockRef::from(&socket).recv_buffer_size().ok()
+    };
+    fs::read_dir(format!("/proc/{}/fd", server.pid())).expect("its files").flatten().filter_map(size).sum()
+}
+
+/// Danger: a few large values make the kernel enlarge each receive buffer to many MiB, and a later burst of
+/// those clients fills them all.
+#[test]
+#[ignore = "needs root"]
+fn receive_buffers_of_earlier_senders_fit_into_the_limit() {
+    let (server, _) = super::start("128m");
+    let set = client::set("/", Some(&vec![7; 1_000_000]), -1);
+    let mut clients = Vec::from_iter((0..100).map(|_| server.client(LONG_SESSION_MS)));
+    for client in &mut clients {
+        (0..3).for_each(|_| client.call_all([(OpCode::SetData, &set)]));
+    }
+    let bytes = receive_buffer_bytes(&server);
+    println!("the receive buffers have {bytes} bytes");
+    assert!((3 << 20..120 << 20).contains(&bytes), "{bytes} bytes");
 }
 
 /// 700 clients each send a request of 120 kB to a paused server. Each has sent `earlier` such requests.

@@ -15,6 +15,7 @@ use super::{
     inbox::{Accepted, ClientInbox},
     linger::{self, Lingering},
     listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
+    receive_budget::ReceiveBudget,
     socket::Socket,
 };
 use crate::{
@@ -110,6 +111,8 @@ pub struct ClientCore {
     buffer: Box<[u8]>,
     ids: Vec<ConnectionId>,
     lingering: Lingering,
+    /// As of the last review.
+    receive_budget: ReceiveBudget,
     next_sweep_ms: u64,
     /// Something is left for the next turn, which therefore must not wait.
     has_work_left: bool,
@@ -164,6 +167,7 @@ impl ClientCore {
             buffer: vec![0; limits::READ_CHUNK_BYTES].into_boxed_slice(),
             ids: Vec::new(),
             lingering: Lingering::default(),
+            receive_budget: ReceiveBudget::UNLIMITED,
             next_sweep_ms,
             has_work_left: false,
             has_unflushed_events: false,
@@ -244,8 +248,8 @@ impl ClientCore {
             self.has_work_left = true;
         }
         let sizes = self.sockets.iter().flatten().map(Socket::input_buffer_bytes);
-        let input_bytes_max = self.core.context.memory.socket_input_bytes(sizes);
-        self.sockets.iter_mut().flatten().for_each(|socket| socket.limit_input(input_bytes_max));
+        self.receive_budget = ReceiveBudget::new(self.core.context.memory.socket_input_bytes(), sizes);
+        self.sockets.iter_mut().flatten().for_each(|socket| socket.limit_input(self.receive_budget));
         match self.core.has_freed_much() {
             true => memory::give_back(),
             // The pipeline frees the requests.
@@ -394,6 +398,7 @@ impl ClientCore {
         let name = EventData::new_u64(u64::from(id.slot) | u64::from(id.generation) << 32);
         let watched = epoll::add(&self.epoll, &stream, name, WATCHED);
         let socket = self.sockets[slot].insert(Socket::new(stream, host, id));
+        socket.limit_input(self.receive_budget);
         // Epoll does not report data that was read together with the end of a TLS handshake.
         if socket.must_queue() {
             self.queued.push_back(id);
