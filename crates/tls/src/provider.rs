@@ -35,20 +35,10 @@ static ALLOWED_GROUPS: OnceLock<Vec<&dyn SupportedKxGroup>> = OnceLock::new();
 /// Allows only the groups with these names of Java's. Call it before any credentials are loaded.
 #[doc(hidden)]
 pub fn allow_groups(names: &[String]) {
-    // Java accepts the list in quotes.
     let is_named = |group: &&dyn SupportedKxGroup| {
-        let own = group.name().as_str().unwrap_or_default();
-        names.iter().any(|name| name.trim_matches('"').eq_ignore_ascii_case(own))
+        names.iter().any(|name| name.eq_ignore_ascii_case(group.name().as_str().unwrap_or_default()))
     };
-    let allowed = Vec::from_iter(GROUPS.into_iter().filter(is_named));
-    if allowed.is_empty() {
-        log::warn!(
-            "jdk.tls.namedGroups names no supported group, so all are used. Add x25519, secp256r1, secp384r1 \
-             or secp521r1."
-        );
-    } else {
-        ALLOWED_GROUPS.get_or_init(|| allowed);
-    }
+    ALLOWED_GROUPS.get_or_init(|| GROUPS.into_iter().filter(is_named).collect());
 }
 
 /// The allowed groups, fastest first.

@@ -29,7 +29,8 @@ pub(crate) fn reason(error: &Error) -> String {
             "it names no signature algorithms, as with TLS 1.1 and older: have it speak TLS 1.2 or 1.3".to_owned()
         }
         Error::PeerIncompatible(PeerIncompatible::NoKxGroupsInCommon) => {
-            "it offers no key exchange that is supported here: enable X25519 or P-256 there".to_owned()
+            let names = Vec::from_iter(crate::provider::groups().iter().filter_map(|group| group.name().as_str()));
+            format!("it offers no key exchange that is supported here: enable {} there", names.join(" or "))
         }
         Error::PeerIncompatible(PeerIncompatible::NoSignatureSchemesInCommon) => {
             "it accepts no signature that this server's key can make: add a key of another type to the key store".to_owned()

@@ -17,7 +17,7 @@ rows! {
     PROTOCOL: Option<String> = SSL "protocol", non_empty();
     VERSIONS: Option<String> = SSL_AND_METRICS "enabledProtocols", non_empty();
     CIPHER_SUITES: Option<Vec<String>> = SSL_AND_METRICS "ciphersuites", list();
-    NAMED_GROUPS: Option<Vec<String>> = FLAG "jdk.tls.namedGroups", list();
+    NAMED_GROUPS: Option<Vec<String>> = FLAG "jdk.tls.namedGroups", groups();
     CLIENT_AUTH: ClientAuth = SSL "clientAuth",
         one_of(CLIENT_AUTHS, "unknown; need is used instead. Write need, want or none.");
     DETECTION_MS: u32 = SSL "handshakeDetectionTimeoutMillis", int(5000, 1);
@@ -366,6 +366,19 @@ fn verifies_callers(set: &KeyReader, key: &str) -> bool {
 
 fn list(set: &KeyReader, key: &str) -> Option<Vec<String>> {
     Some(set.non_empty(key)?.split(',').map(|name| name.trim().to_owned()).collect())
+}
+
+/// The supported groups among those named, in lower case. Java accepts the list in quotes.
+fn groups(set: &KeyReader, key: &str) -> Option<Vec<String>> {
+    const SUPPORTED: [&str; 4] = ["x25519", "secp256r1", "secp384r1", "secp521r1"];
+    let names = list(set, key)?.into_iter().map(|name| name.trim_matches('"').to_ascii_lowercase());
+    let groups = Vec::from_iter(names.filter(|name| SUPPORTED.contains(&name.as_str())));
+    if groups.is_empty() {
+        let cure = format!("Add one of {}.", SUPPORTED.join(", "));
+        set.warn(key, format!("{key} names no supported group, so all are used. {cure}"));
+        return None;
+    }
+    Some(groups)
 }
 
 /// Whether TLS 1.2 and 1.3 are enabled: by `ssl.enabledProtocols`, else by `ssl.protocol`, else both, as in Apache 3.8 and the

@@ -375,7 +375,8 @@ impl SwitchSide {
         if has_passwords && version.has("3.9.6") && apache_rules::is_in_fips_mode(&apache.settings, version) {
             changes.push(SwitchChange::advised(
                 SwitchRisk::AccessOrData,
-                "Apache's FIPS mode refuses the passwords in the JAAS file, but zkfast accepts them".to_owned(),
+                "Apache's FIPS mode refuses the passwords in the JAAS file, but zkfast accepts them"
+                    .to_owned(),
                 "Remove those users from the JAAS file. To admit them, add fips-mode=false to Apache's zoo.cfg and to zkfast's.",
             ));
         }
