@@ -26,7 +26,8 @@ pub(in crate::pipeline) const RESERVE_TIMEOUT_MS: u64 = 2000;
 /// The same on a leader whose followers can commit without it.
 const DISPENSABLE_RESERVE_TIMEOUT_MS: u64 = 100;
 
-/// Turns follow each other within 150 ms, even while the disk hangs. After a longer gap than this, the pipeline was not running.
+/// Turns follow each other within 150 ms, even while the disk hangs. After a longer gap than this, the
+/// pipeline was not running.
 pub(in crate::pipeline) const PAUSE_MS_MIN: u64 = 500;
 
 /// Buffered records of this many bytes are flushed before what has just become durable is applied. With fewer the disk

@@ -23,6 +23,7 @@ const VERSUS: &str = "loadgen/src/bin/versus/main.rs";
 const SIMULATOR: &str = "tests/simulators/endless.rs";
 const SHELL_HELP: [&str; 2] = ["crates/tools/src/shell/options.rs", "crates/tools/src/shell/restore.rs"];
 const COMPARE: &str = "benches/compare";
+const JOBS: &str = "benches/jobs";
 const TESTS: &str = "tests/run";
 /// Folders of the repository that the pages name files of.
 const FOLDERS: &[&str] = &["benches", "crates", "docs", "examples", "loadgen", "src", "tests"];
@@ -41,6 +42,7 @@ pub fn wrong(text: &str) -> Option<String> {
         ["loadgen", _, ..] => parse::<loadgen::args::Invocation>(command),
         ["versus", rest @ ..] => options(rest, VERSUS),
         ["benches/compare", rest @ ..] => options(rest, COMPARE),
+        ["benches/jobs", rest @ ..] => options(rest, JOBS),
         ["tests/run", rest @ ..] => options(rest, TESTS),
         ["sudo", "-u", _, rest @ ..] | ["sudo", rest @ ..] => wrong(&rest.join(" ")),
         [option] if option.starts_with("--") => {
@@ -166,7 +168,7 @@ fn is_known(option: &str) -> bool {
     CARGO.contains(&option)
         || SHELL_HELP.into_iter().any(is_in_help)
         || programs.iter().any(|program| has(program, option))
-        || [VERSUS, SIMULATOR, COMPARE, TESTS].iter().any(|source| options(&[option], source).is_none())
+        || [VERSUS, SIMULATOR, COMPARE, JOBS, TESTS].iter().any(|source| options(&[option], source).is_none())
 }
 
 /// A path of the repository exists.

@@ -175,11 +175,11 @@ fn costly_reads_of_one_client_leave_room_for_the_others() {
 #[test]
 fn memory_of_slow_readers_goes_back_to_the_system() {
     // The pipeline reacts only to 1/32 of the limit, so the client core must return these 18 MB by itself.
-    check_memory_is_returned(16, 11, 100_000);
+    check_memory_is_returned(16, 44, 25_000);
     check_memory_is_returned(60, 75, 50_000);
 }
 
-/// Larger values, or fewer of them, would be shared. One client's replies must be few enough for a write to
+/// Up to 32 values would be cached and shared. One client's replies must be few enough for a write to
 /// pass them.
 fn check_memory_is_returned(clients: u64, reads: u64, bytes: usize) {
     // The allocator's timer must not return the memory in place of the server.

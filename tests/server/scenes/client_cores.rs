@@ -190,11 +190,11 @@ fn thirty_clients_get_a_long_list_that_changes() {
     });
 }
 
-/// R5. Danger: a write waits for all the large multis that another client has sent.
+/// R5. Danger: a write waits for all the multis of many operations that another client has sent.
 #[test]
 fn a_write_waits_for_few_multis_of_another_client() {
     const MULTIS: usize = 92;
-    let (size, data_bytes) = if is_full_size() { (10_000, 10) } else { (500, 500) };
+    let (size, data_bytes) = if is_full_size() { (10_000, 10) } else { (3000, 1) };
     play("parts of each of 92 multis", size, |server, parts| {
         let (mut noisy, mut bystander) = (server.client(LONG_SESSION_MS), server.client(LONG_SESSION_MS));
         noisy.create("/p", b"", 0).expect("a node");
