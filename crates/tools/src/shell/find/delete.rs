@@ -160,7 +160,7 @@ impl Deletion {
         if self.is_unconfirmed {
             text += &format!(" Up to {BATCH} more may be deleted, because their replies were lost.");
         }
-        if outcome.is_err() {
+        if outcome.is_err() && self.visited > 0 {
             text += " The command has not finished. Run it again for the rest.";
         } else if self.waiting.count() > 0 {
             let room = self.observed.unwrap_or(TreeRoom::Full);
