@@ -36,6 +36,11 @@ impl<F: LogDisk> Pipeline<F> {
         if std::mem::replace(&mut self.idleness.appended, appended) != appended {
             self.idleness.appended_ms = now_ms;
         } else if now_ms >= self.idleness.appended_ms + IDLE_AFTER_MS {
+            // The next tick must know what has arrived. A later one would take that for a sign of life.
+            if let Some(peers) = &mut self.peers {
+                peers.report_reading(&mut self.owners.store.replication);
+                self.deliver_queued();
+            }
             self.idleness.wake_ms = self.long_sleep_end_ms(now_ms);
         }
     }
