@@ -109,7 +109,7 @@ fn a_server_leaves_room_on_a_small_disk() {
 #[test]
 #[ignore = "needs namespaces"]
 fn large_values_cost_little_more_than_their_bytes() {
-    const VALUE: [u8; 64 << 10] = [7; 64 << 10];
+    static VALUE: [u8; 64 << 10] = [7; 64 << 10];
     const ZNODES: usize = 500;
     let home = support::directory();
     let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 8 << 10, "rw") else { return };
