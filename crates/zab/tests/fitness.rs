@@ -141,6 +141,22 @@ fn member_is_fit_after_serving_under_a_lasting_leader() {
     }
 }
 
+/// Danger: after two leaders have failed in a row, the only member with the last commit waits for a
+/// vote of the second, until its clients are disconnected.
+#[test]
+fn member_with_the_longest_log_does_not_wait_for_its_lost_leader() {
+    let mut story = failed(&[z(1, 1), z(1, 2)]).follow(2);
+    story.packet(Packet::Diff { zxid: z(1, 2) });
+    story.new_leader(2);
+    story.saved(2);
+    story.packet(Packet::UpToDate);
+    // The leader's election link stays up.
+    story.on(Event::Down { link: LINK });
+    assert_eq!(story.vote(), UNFIT);
+    story.receives_now(FIRST, FIRST, z(1, 1), Looking);
+    assert!(story.wait_ms(|story| story.vote() == (ME, 2, z(1, 2))) < 50);
+}
+
 /// Danger: followers wait until initLimit for a server that they have elected, and that has too few votes itself.
 #[test]
 fn server_that_is_not_elected_releases_its_learners_and_defers() {

@@ -5,18 +5,25 @@ use crate::{member::fitness::Outlook, trust::ballot::Electorate};
 use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
 
 impl Election {
-    pub(crate) fn outlook(&self, context: &ElectionContext<'_>, electorate: &Electorate<'_>) -> Outlook {
+    /// `lost_leader` has led this member until this election. So it has at least this member's history, and
+    /// will not vote for a candidate that this member refuses. While it is silent, it counts as unfit.
+    pub(crate) fn outlook(
+        &self,
+        context: &ElectionContext<'_>,
+        electorate: &Electorate<'_>,
+        lost_leader: Option<ServerId>,
+    ) -> Outlook {
         let members = context.members;
         let vote_of = |voter| {
             let received =
                 self.received.get(&voter).filter(|received| received.state == ServerState::Looking);
             received.map(|received| received.vote)
         };
-        let has_leader = |voter: &ServerId| context.is_alive(*voter) && vote_of(*voter).is_none();
+        let is_expected = |voter: &ServerId| context.is_alive(*voter) && vote_of(*voter).is_none();
         let is_agreed = |vote| members.decides(|voter| vote_of(voter) == Some(vote));
         let votes = || members.voters().into_iter().filter_map(vote_of);
         if !members.decides(|voter| vote_of(voter).is_some())
-            || self.out_of_election.keys().any(has_leader)
+            || self.out_of_election.keys().any(is_expected)
             || votes().any(is_agreed)
         {
             return Outlook::Open;
@@ -24,13 +31,14 @@ impl Election {
         let best = votes().filter(|vote| members.is_electable(vote.leader)).map(|vote| vote.summary()).max();
         let may_agree = |voter| match vote_of(voter) {
             Some(_) => electorate.present.get(&voter).is_none_or(|health| Some(health.owes()) <= best),
-            None => context.is_alive(voter),
+            None => context.is_alive(voter) && lost_leader != Some(voter),
         };
         if members.decides(may_agree) {
             return Outlook::Stalled;
         }
         let is_unfit = |vote: Vote| vote.zxid == Zxid::ZERO && vote.peer_epoch <= Epoch(0);
-        let has_rival = votes().any(|vote| vote.leader != context.config.server && is_unfit(vote));
+        let has_rival = votes().any(|vote| vote.leader != context.config.server && is_unfit(vote))
+            || lost_leader.as_ref().is_some_and(is_expected);
         if has_rival { Outlook::Deadlocked } else { Outlook::Indispensable }
     }
 

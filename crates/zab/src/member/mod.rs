@@ -192,6 +192,14 @@ impl Replica {
             })
     }
 
+    /// The leader under which this server has served, if it has taken no role under another one since.
+    pub(crate) fn lost_leader(&self) -> Option<ServerId> {
+        self.clients
+            .followed()
+            .map(|(leader, _)| leader)
+            .filter(|leader| *leader == self.voting.vote().leader)
+    }
+
     /// When the next role may begin.
     pub(crate) fn pauses(&self) -> Pauses {
         self.voting.pauses(self.extensions.keeps_connections && self.clients.is_suspended())

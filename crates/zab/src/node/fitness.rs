@@ -70,7 +70,8 @@ pub(super) fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Ste
         member.fitness.note_end(Trouble::NoQuorum);
     }
     if member.fitness.is_unfit() {
-        let outlook = looking.election.outlook(&member.election_context(), &member.electorate());
+        let (context, electorate) = (member.election_context(), member.electorate());
+        let outlook = looking.election.outlook(&context, &electorate, member.lost_leader());
         member.fitness.wait(outlook, elapsed_ms, member.deadlines.init);
         review_vote(member, state, step);
     }
