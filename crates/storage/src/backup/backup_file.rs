@@ -305,7 +305,8 @@ impl BackupReader {
                 (Some(BackupItem::Transaction(record)), None, Some(span)) if record.zxid > span.last => {
                     span.transactions += 1;
                     (span.last, span.last_checksum) = (record.zxid, Some(checksum(record.transaction)));
-                    span.end_ms = span.end_ms.max(TxnHeader::time_of(record.transaction).unwrap_or(0));
+                    // Not the greatest time: a clock that was once ahead would hide a stalled backup.
+                    span.end_ms = TxnHeader::time_of(record.transaction).unwrap_or(span.end_ms);
                 }
                 _ => return Err(self.damaged("its parts are out of order")),
             }

@@ -223,6 +223,21 @@ fn time_that_the_log_passes_twice_is_refused_with_the_zxids() {
     }
 }
 
+/// Danger: one write under a clock that was ahead hides that a backup has stalled.
+#[test]
+fn backup_is_not_current_through_the_time_of_a_misdated_write() {
+    const YEAR_2100_MS: i64 = 4_102_444_800_000;
+    let bench = PastLog::default().start();
+    let mut log = log_with_queue(wall_ms() - DAY_MS);
+    for (time_ms, path) in [(YEAR_2100_MS, "/app/ahead"), (wall_ms() - HOUR_MS, "/app/last")] {
+        log.time_ms = time_ms;
+        log.create(path, None);
+    }
+    back_up(&bench, log);
+    let report = tool(&bench, "verify old.backup").text();
+    assert!(report.contains("to 0x4 (") && !report.contains("(2100-"), "{report}");
+}
+
 /// Danger: a printed undo is refused, because a new leader has skipped the zxid at which its range begins.
 #[test]
 fn undo_of_named_sessions_may_begin_at_a_skipped_zxid() {
