@@ -52,6 +52,9 @@ pub(super) fn delete_all(shell: &mut Shell, invocation: &Invocation) -> CommandR
         let (advice, mut may_have_deleted) = (UndoAdvice::begin(shell, invocation.path())?, false);
         let outcome = delete_subtree(shell, invocation, &mut may_have_deleted);
         if may_have_deleted {
+            if outcome.is_err() {
+                shell.output.note("The command has not finished, so a part of the subtree may remain.");
+            }
             advice.print(shell);
         }
         outcome

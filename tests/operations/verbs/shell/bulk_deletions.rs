@@ -181,9 +181,17 @@ fn repeated_interrupt_at_the_terminal_still_shows_the_undo() {
     (0..3).for_each(|_| terminal.keys(&["C-c"]));
     bench.server.freeze(false);
     let screen = terminal.shows("1]");
-    assert!(job_count(&bench) < JOBS);
+    assert!(job_count(&bench) < JOBS && screen.contains("has not finished"), "{screen}");
     bench.on_host(undo_command(&screen)).ok();
     assert_eq!(job_count(&bench), JOBS);
+}
+
+/// Danger: a command that was copied from a script for find(1) is refused at the prompt.
+#[test]
+fn escaped_negation_excludes() {
+    let bench = Bench::new();
+    bench.script("create -p /app/lock\ncreate /app/job").ok();
+    assert_eq!(bench.script(r"find /app -mindepth 1 \! -name lock").ok(), "/app/job\n");
 }
 
 /// Danger: a script hangs at the question or gets no warning, or `deleteall` breaks the silence of zkCli.

@@ -126,7 +126,8 @@ impl<'a> FindConditions<'a> {
         let (mut root, mut all, mut negations) = (None, Vec::new(), 0);
         for argument in invocation.arguments() {
             match argument {
-                Argument::Operand("!") => negations += 1,
+                // Scripts for find(1) escape it, and the shell's own input keeps the backslash.
+                Argument::Operand("!" | "\\!") => negations += 1,
                 Argument::Operand(word) if root.is_some() || ["(", ")", ","].contains(&word) => {
                     return Err(CommandError::UnexpectedWord(word.to_owned()));
                 }

@@ -218,6 +218,12 @@ fn advise(shell: &mut Shell, request: &UndoRequest<'_>, plan: &UndoPlan<'_>, ref
             "The server refused the writes of {count}. Run the same command again for a new plan."
         ));
     }
+    if refused.values().any(|code| *code == ErrorCode::QUOTA_EXCEEDED) {
+        shell.output.text_note(
+            "A hard quota is reached, or the tree fills the servers' memory. If a second run is refused too, \
+             raise the quota or memoryLimit, or delete other nodes.",
+        );
+    }
 }
 
 /// `None` if the source cannot be read again.

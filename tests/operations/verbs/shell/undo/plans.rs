@@ -165,7 +165,7 @@ fn second_run_completes_an_undo_under_a_hard_quota() {
     }
     culprit.create("/a/wrong", b"", 0).unwrap();
     let undo = format!("zkfast undo /a data --by {} --since 1h", culprit.session);
-    run(&bench, &undo).expect(1, &["(quota)", "Run the same command again"]);
+    run(&bench, &undo).expect(1, &["(quota)", "Run the same command again", "memoryLimit"]);
     run(&bench, &undo).ok();
     assert_eq!(bench.script("ls /a\nls /a/q").ok(), "[q]\n[0000000000, 0000000001]\n");
 }
