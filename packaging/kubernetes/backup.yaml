@@ -42,7 +42,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: zkfast:0.6.0
+              image: zkfast:0.7.0
               workingDir: /backups
               # Old backups are deleted only after the new one is verified.
               command:
