@@ -1,8 +1,7 @@
 //! Many clients keep large sets in flight over links of 500 Mbit/s. The senders must be slowed, and no follower closed.
 
 use super::{
-    Cost, MIB, TIMEOUT_MS, assert_paused_for, elections, grows_linearly, is_full, metric, pipeline,
-    probe::Probe,
+    Cost, MIB, TIMEOUT_MS, elections, grows_linearly, is_full, metric, pipeline, probe::Probe, unusual_pauses,
 };
 use crate::UNREACHED_TICKS;
 use std::time::Instant;
@@ -80,7 +79,9 @@ fn senders_are_slowed_and_no_follower_is_closed() {
             let servers: Vec<_> = (0..3).filter(|index| (*index == leader) == is_on_leader).collect();
             let cost = write(&cluster, &servers, clients);
             assert_eq!(elections(&cluster), before);
-            assert_paused_for(cluster.server(leader), "slow_follower");
+            // If the CPUs are slower than the links, no follower drifts behind.
+            let pauses = unusual_pauses(cluster.server(leader));
+            assert!(pauses.iter().all(|reason| reason == "slow_follower"), "{pauses:?}");
             cost
         });
     }

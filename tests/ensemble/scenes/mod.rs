@@ -81,17 +81,15 @@ fn metric(server: &Server, name: &str) -> u64 {
     server.monitor(name).and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no {name}"))
 }
 
-/// Asserts that writes have paused for `reason`, and otherwise only for the reasons that any heavy load has.
-#[track_caller]
-fn assert_paused_for(server: &Server, reason: &str) {
+/// The reasons for which writes have paused, except those that any heavy load has.
+fn unusual_pauses(server: &Server) -> Vec<String> {
     const LOAD: [&str; 5] =
         ["slow_disk", "log_preallocation", "slow_quorum", "slow_client_core", "compaction"];
     let metrics = server.four_letter("mntr").expect("the metrics");
     let pauses = metrics.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once("_write_pause_ms\t"));
     let pauses = Vec::from_iter(pauses.filter(|(_, ms)| *ms != "0"));
     println!("writes have paused, in ms: {pauses:?}");
-    let others = pauses.iter().map(|(key, _)| *key).filter(|key| !LOAD.contains(key));
-    assert_eq!(Vec::from_iter(others), [reason]);
+    pauses.iter().map(|(key, _)| *key).filter(|key| !LOAD.contains(key)).map(String::from).collect()
 }
 
 /// How often each server has looked for a leader. A follower that loses its link does, too.

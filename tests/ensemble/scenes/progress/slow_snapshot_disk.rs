@@ -2,10 +2,11 @@
 
 use super::{LIMIT_MIB, Values, finished_snapshots, lines};
 use crate::scenes::{
-    MIB, TIMEOUT_MS, assert_paused_for, elections, is_full, metric,
+    MIB, TIMEOUT_MS, elections, is_full, metric,
     probe::Probe,
     real_size::{peak::Peak, requests::reply},
     snapshot_disk::SnapshotDisk,
+    unusual_pauses,
 };
 use std::{
     sync::mpsc::{self, TryRecvError},
@@ -138,7 +139,7 @@ fn small_write_of_a_follower_overtakes_a_slowed_bulk_writer() {
         (applied - arrived) as usize
     });
     await_that("the pause shows", || metric(cluster.server(LEADER), "zk_slow_snapshot_write_pause_ms") > 0);
-    assert_paused_for(cluster.server(LEADER), "slow_snapshot");
+    assert_eq!(unusual_pauses(cluster.server(LEADER)), ["slow_snapshot"]);
     drop(running);
     snapshots.set_rate(0);
     bulk.join().expect("the bulk writer stays connected");
