@@ -5,7 +5,14 @@
 use crate::simulated::batches::leading_batch;
 use crate::simulated::disk::Random;
 use bytes::Bytes;
-use std::{cell::RefCell, collections::VecDeque, io, rc::Rc, sync::PoisonError, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeSet, VecDeque},
+    io,
+    rc::Rc,
+    sync::PoisonError,
+    time::Duration,
+};
 use zkfast::{
     metrics::{LinkMetrics, snapshot::LearnerStatus},
     peers::{GivenUp, LinkError, PeerLinks, SnapshotEnd, SnapshotReader, Source, Waker},
@@ -484,6 +491,8 @@ pub struct SimulatedLinks {
     network: Rc<RefCell<Network>>,
     given_up: GivenUp,
     waker: Waker,
+    /// The links on which packets have arrived since the pipeline last asked.
+    receiving: BTreeSet<LinkId>,
     /// Makes the log's files what the disk has, for who reads history from them.
     lay_down: Box<dyn Fn()>,
 }
@@ -491,7 +500,7 @@ pub struct SimulatedLinks {
 impl SimulatedLinks {
     pub fn new(server: usize, network: Rc<RefCell<Network>>, lay_down: Box<dyn Fn()>) -> Self {
         let waker = Waker::new().expect("a descriptor");
-        Self { server, network, given_up: GivenUp::default(), waker, lay_down }
+        Self { server, network, given_up: GivenUp::default(), waker, receiving: BTreeSet::new(), lay_down }
     }
 
     fn send_all(&mut self, link: LinkId, packets: impl IntoIterator<Item = Packet>) {
@@ -512,7 +521,12 @@ impl PeerLinks for SimulatedLinks {
         let mut network = self.network.borrow_mut();
         let before = events.len();
         network.receive(self.server, events);
-        events[before..].iter().for_each(|event| log::debug!("hears {event:?}"));
+        for event in &events[before..] {
+            log::debug!("hears {event:?}");
+            if let Event::Packet { link, .. } | Event::Batch { link, .. } = event {
+                self.receiving.insert(*link);
+            }
+        }
         let given_up = std::mem::take(&mut *self.given_up.lock().unwrap_or_else(PoisonError::into_inner));
         for (link, _) in given_up {
             if let Some(side) = network.side_of(link, self.server) {
@@ -521,6 +535,10 @@ impl PeerLinks for SimulatedLinks {
             }
         }
         Ok(())
+    }
+
+    fn take_receiving(&mut self, note: impl FnMut(LinkId)) {
+        std::mem::take(&mut self.receiving).into_iter().for_each(note);
     }
 
     fn dial(&mut self, leader: ServerId) {

@@ -1,12 +1,16 @@
-//! Leaders that are deposed while their clients write.
+//! Silent leaders: how soon they are deposed, and what their clients see.
 
 use super::{
     left_out,
     plan::{Fault, Plan},
     seeds,
-    server::{SHIPPED_TICK_MS, Shape},
+    server::{SHIPPED_TICK_MS, Server, Shape},
     setting, tell, try_run,
+    world::World,
 };
+
+/// The default.
+const LEADER_TIMEOUT_MS: u64 = 1000;
 
 /// Servers stand still or are cut off for up to twice `leaderTimeout`, which no lease here notices.
 pub fn with_silent_leaders(plan: Plan) -> Plan {
@@ -46,6 +50,45 @@ fn short_pauses_disconnect_nobody() {
             ..plan.with_leader_changes()
         }
     });
+}
+
+/// Runs the servers until `is_done`, and returns how long that took in milliseconds.
+fn run_until(world: &mut World, is_done: impl Fn(&World) -> bool) -> u64 {
+    let began_ms = world.now_ms;
+    while !is_done(world) {
+        assert!(world.now_ms < began_ms + 30 * LEADER_TIMEOUT_MS, "the servers are stuck");
+        world.go_on();
+    }
+    world.now_ms - began_ms
+}
+
+/// Danger: an idle follower sleeps through its ticks, and then takes an old heartbeat for a sign of life.
+#[test]
+fn an_idle_ensemble_replaces_a_frozen_leader_after_leader_timeout() {
+    // One tick of each follower, and the election.
+    const MARGIN_MS: u64 = 100;
+    for seed in seeds(30) {
+        let plan = Plan::from_seed(seed);
+        let mut world = World::new(Plan {
+            shape: Shape { servers: 3, cores: 1, tick_ms: SHIPPED_TICK_MS, ..plan.shape },
+            faults: Vec::new(),
+            lasting: None,
+            disk_rounds: 1,
+            round_ms_max: 1,
+            latency_ms_max: 0,
+            ..plan
+        });
+        run_until(&mut world, |world| (0..3).all(|server| world.is_healthy(server)));
+        let freeze_ms = world.now_ms + 2000 + world.random.below(1000);
+        run_until(&mut world, |world| world.now_ms >= freeze_ms);
+
+        let frozen = world.leader().expect("all serve");
+        world.stall_only(frozen, &[0, 1]);
+        let leads = |world: &World, server| world.running(server).is_some_and(Server::leads);
+        let took_ms =
+            run_until(&mut world, |world| (0..3).any(|server| server != frozen && leads(world, server)));
+        assert!(took_ms <= LEADER_TIMEOUT_MS + MARGIN_MS, "ZKFAST_TURNS_SEED={seed}: {took_ms} ms");
+    }
 }
 
 pub fn run_seeds(focus: fn(Plan) -> Plan) {
