@@ -164,9 +164,18 @@ impl<F: LogDisk> LogWriter<F> {
         Ok(Some(flushed.through))
     }
 
-    /// The next record begins a new file.
+    /// Requests a new file. Some more records may go to the old one.
     pub(in crate::pipeline) fn roll(&mut self) {
         self.log.roll();
+    }
+
+    /// The last transaction of the file that has `zxid`. `None` while a [`roll`](Self::roll) is under way.
+    pub(in crate::pipeline) fn end_of_file(&mut self, zxid: Zxid) -> Option<Zxid> {
+        if self.log.is_rolling() {
+            return None;
+        }
+        let span = self.files().spans.iter().rfind(|(first, _)| *first <= zxid);
+        Some(span.map_or(zxid, |(_, last)| *last))
     }
 
     /// Before the pipeline sleeps: the end of a flush wakes it, and the next segment too if `wants_segment`.

@@ -1,9 +1,10 @@
 //! Schedules snapshots. A helper thread writes the tree as of one zxid, while transactions continue (P13, P16).
 
+use super::log_writer::LogWriter;
 use crate::{
     metrics::PipelineCounters,
     metrics::mutex::locked,
-    pipeline::options::SnapshotPolicy,
+    pipeline::options::{LogDisk, SnapshotPolicy},
     runtime::{
         background::{BackgroundTask, BackgroundTasks},
         clock::Clock,
@@ -83,6 +84,15 @@ enum Outcome {
     Failed,
 }
 
+/// A snapshot that waits for the end of a log. If it started earlier, it would need that log too.
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    /// A transaction of that log.
+    zxid: Zxid,
+    /// Another snapshot has become due meanwhile, so the wait is over.
+    is_overdue: bool,
+}
+
 /// Counts transactions and runs one snapshot at a time.
 #[derive(Debug)]
 pub(in crate::pipeline) struct Snapshots {
@@ -97,8 +107,7 @@ pub(in crate::pipeline) struct Snapshots {
     log_bytes_due: u64,
     /// The size of a log file in this round, in percent of the last snapshot.
     log_file_percent: u64,
-    /// The last transaction of a log that has ended. The next snapshot must contain it, or it would need that log too.
-    requested: Option<Zxid>,
+    requested: Option<Request>,
     /// How far the log may outgrow the last snapshot. No log can be purged until the next snapshot is on the disk, too.
     room_bytes: u64,
     random: fastrand::Rng,
@@ -206,14 +215,22 @@ impl Snapshots {
         self.room_bytes = bytes.saturating_mul(LOG_PER_SNAPSHOT_MAX - 1);
     }
 
-    /// The log has rolled after `last`, because a snapshot [is due](Self::is_due).
-    pub(in crate::pipeline) fn request_after(&mut self, last: Zxid) {
+    /// Rolls the log and requests a snapshot, because one [is due](Self::is_due).
+    #[cold]
+    pub(in crate::pipeline) fn request<F: LogDisk>(&mut self, log: &mut LogWriter<F>) {
+        log.roll();
         self.draw();
-        self.requested.get_or_insert(last);
+        match &mut self.requested {
+            Some(request) => request.is_overdue = true,
+            None => self.requested = Some(Request { zxid: log.appended(), is_overdue: false }),
+        }
     }
 
-    pub(in crate::pipeline) fn is_requested(&self, applied: Zxid) -> bool {
-        self.requested.is_some_and(|last| last <= applied)
+    /// Whether a requested snapshot can start from a tree that is at `applied`.
+    #[inline]
+    pub(in crate::pipeline) fn is_ready<F: LogDisk>(&self, log: &mut LogWriter<F>, applied: Zxid) -> bool {
+        let Some(Request { zxid, is_overdue }) = self.requested else { return false };
+        zxid <= applied && (is_overdue || log.end_of_file(zxid).is_some_and(|last| last <= applied))
     }
 
     /// Whether a full log may end: its snapshot can start at once, and is smaller than that log.

@@ -49,10 +49,9 @@ impl ServingRole {
         self.count_applied(context, &mut store.state, count as u64, committed_ms);
         store.state.publish_metrics();
         if store.state.snapshots().is_due() {
-            log.roll();
-            store.state.snapshots_mut().request_after(log.appended());
+            store.state.snapshots_mut().request(log);
         }
-        if store.state.snapshots().is_requested(store.state.last_applied()) {
+        if store.state.snapshots().is_ready(log, store.state.last_applied()) {
             store.state.take_snapshot();
         }
     }

@@ -238,7 +238,9 @@ impl FileWatch {
         if snapshots.may_start(SnapshotReason::Age) {
             log.roll();
             state.take_snapshot();
-        } else if may_supersede_logs && files.count_after(newest) > 1 && files.count_after(applied) <= 1 {
+        } else if may_supersede_logs && files.count_after(newest) > 1 && files.count_after(applied) <= 1
+            || snapshots.is_ready(log, applied)
+        {
             state.take_snapshot();
         }
     }

@@ -5,9 +5,9 @@ use std::{
     path::Path,
     time::{Duration, SystemTime},
 };
-use support::{DEADLINE, Kind, Server, Settings, await_within};
+use support::{DEADLINE, Kind, Server, Settings, await_within, client};
 use zkfast_storage::{DataDirs, data_dirs::first_log_for, lock::DirectoryLock};
-use zkfast_wire::Zxid;
+use zkfast_wire::{OpCode, Zxid};
 
 fn start(home: &Path) -> (Server, DataDirs) {
     let settings = Settings { has_default_files: true, tick_ms: 3000, ..Settings::default() };
@@ -128,6 +128,38 @@ fn each_new_log_gets_a_snapshot() {
     server.kill();
     logs().iter().rev().skip(1).for_each(|log| fs::remove_file(&log.path).expect("a log"));
     assert_recovers(home.path(), version);
+}
+
+/// Danger: a snapshot starts before its log has ended. It then needs that log too, and a restart after a crash
+/// reads all of it.
+#[test]
+fn snapshots_under_load_need_no_earlier_log() {
+    let home = support::directory();
+    let lines = vec!["snapCount=40000".into(), "preAllocSize=65536".into()];
+    let settings = Settings { has_default_files: true, tick_ms: 3000, lines, ..Settings::default() };
+    let server = Server::start(Kind::Zkfast, home.path(), &settings);
+    let dirs = DataDirs::new(&home.path().join("data"), None);
+    let snapshots = || dirs.snapshots().expect("version-2");
+    // With several writers, the next batch fills while the last one is applied.
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            let mut writer = server.client(60_000);
+            scope.spawn(move || {
+                for _ in 0..300 {
+                    writer.call_all(vec![(OpCode::SetData, client::set("/", None, -1)); 50]);
+                }
+            });
+        }
+    });
+    support::await_that("two snapshots", || snapshots().len() > 2);
+    let snapshots = snapshots();
+    // A log gets its name with its first record.
+    server.client(60_000).set("/", b"", -1).expect("set");
+    let logs = dirs.logs().expect("version-2");
+    for (index, snapshot) in snapshots.iter().enumerate() {
+        let needed = first_log_for(&logs, Zxid(snapshot.zxid.0 + 1));
+        assert!(needed >= index, "{} needs {}", snapshot.path.display(), logs[needed].path.display());
+    }
 }
 
 /// Danger: further logs begin while no snapshot may start.

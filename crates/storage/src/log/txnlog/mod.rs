@@ -441,11 +441,27 @@ impl<F: Flusher> TxnLog<F> {
         Ok(())
     }
 
-    /// The next record starts a new file (P12). The records before it go to the old one.
+    /// Requests a new file (P12).
     ///
-    /// The file changes at the next batch for which a prepared segment is at hand, usually at once; never by waiting.
+    /// The file changes at the next batch for which a prepared segment is at hand; never by waiting. Until
+    /// then, records still go to the old file.
     pub fn roll(&mut self) {
         self.rotation.request(&self.current);
+    }
+
+    /// Whether further records may still go to the file that a [`roll`](Self::roll) ends. Asks the helper for
+    /// the next segment if that is missing. A full disk has none to wait for.
+    #[doc(hidden)]
+    pub fn is_rolling(&mut self) -> bool {
+        if !self.rotation.is_requested() || self.space_is_low() {
+            return false;
+        }
+        self.take_answers();
+        if !self.rotation.has_next() {
+            self.helper.shared().want();
+            return true;
+        }
+        self.buffers.pending().records > 0 || !self.rotation.is_named(self.current.segment().sequence)
     }
 
     /// Makes everything appended durable and waits for it. For shutdown and changes of role only: it blocks.

@@ -89,6 +89,10 @@ impl<F: Clone> FileRotation<F> {
         self.is_requested = !current.is_empty();
     }
 
+    pub(super) fn is_requested(&self) -> bool {
+        self.is_requested
+    }
+
     /// Whether a batch of up to `batch_bytes` needs a new file.
     pub(super) fn is_due(&self, current: &CurrentFile<F>, batch_bytes: usize) -> bool {
         self.is_requested || !current.has_reserved(batch_bytes) || current.written() >= self.size_limit_bytes
