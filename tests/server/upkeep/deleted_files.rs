@@ -130,8 +130,8 @@ fn each_new_log_gets_a_snapshot() {
     assert_recovers(home.path(), version);
 }
 
-/// Danger: a snapshot starts before its log has ended. It then needs that log too, and a restart after a crash
-/// reads all of it.
+/// Danger: a snapshot starts before its log has ended. It then needs that log too, and a restart after a
+/// crash reads all of it.
 #[test]
 fn snapshots_under_load_need_no_earlier_log() {
     let home = support::directory();

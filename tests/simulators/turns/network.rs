@@ -522,7 +522,7 @@ impl PeerLinks for SimulatedLinks {
         let before = events.len();
         network.receive(self.server, events);
         for event in &events[before..] {
-            log::debug!("hears {event:?}");
+            log::debug!("receives {event:?}");
             if let Event::Packet { link, .. } | Event::Batch { link, .. } = event {
                 self.receiving.insert(*link);
             }
