@@ -43,6 +43,10 @@ const TRANSACTION_BYTES_MIN: u64 = 256;
 /// A large tree is written again at the latest when the log is this many times as large.
 const LOG_PER_SNAPSHOT_MAX: u64 = 3;
 
+/// A snapshot does not wait for the end of a shorter log. The next file could take longer to prepare than
+/// such a log takes to write, so snapshots would be rarer than `snapCount` says.
+const AWAITED_LOG_BYTES_MIN: u64 = 256 << 10;
+
 /// Pause before a failed snapshot is retried, if it was interrupted or replaces a missing file.
 const RETRY_MS: u64 = 5000;
 
@@ -89,8 +93,8 @@ enum Outcome {
 struct Request {
     /// A transaction of that log.
     zxid: Zxid,
-    /// Another snapshot has become due meanwhile, so the wait is over.
-    is_overdue: bool,
+    /// False after a short log, and once another snapshot has become due.
+    may_wait: bool,
 }
 
 /// Counts transactions and runs one snapshot at a time.
@@ -218,19 +222,20 @@ impl Snapshots {
     /// Rolls the log and requests a snapshot, because one [is due](Self::is_due).
     #[cold]
     pub(in crate::pipeline) fn request<F: LogDisk>(&mut self, log: &mut LogWriter<F>) {
+        let may_wait = self.log_bytes >= AWAITED_LOG_BYTES_MIN;
         log.roll();
         self.draw();
         match &mut self.requested {
-            Some(request) => request.is_overdue = true,
-            None => self.requested = Some(Request { zxid: log.appended(), is_overdue: false }),
+            Some(request) => request.may_wait = false,
+            None => self.requested = Some(Request { zxid: log.appended(), may_wait }),
         }
     }
 
     /// Whether a requested snapshot can start from a tree that is at `applied`.
     #[inline]
     pub(in crate::pipeline) fn is_ready<F: LogDisk>(&self, log: &mut LogWriter<F>, applied: Zxid) -> bool {
-        let Some(Request { zxid, is_overdue }) = self.requested else { return false };
-        zxid <= applied && (is_overdue || log.end_of_file(zxid).is_some_and(|last| last <= applied))
+        let Some(Request { zxid, may_wait }) = self.requested else { return false };
+        zxid <= applied && (!may_wait || log.end_of_file(zxid).is_some_and(|last| last <= applied))
     }
 
     /// Whether a full log may end: its snapshot can start at once, and is smaller than that log.
