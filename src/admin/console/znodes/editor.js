@@ -34,7 +34,7 @@ const EMPTY = { stored: new Uint8Array(), plain: new Uint8Array(), text: "", isG
  * @property {DecodedValue} draft the value that was loaded into the text field
  * @property {string} label the text of the button
  * @property {boolean} isForced the user has seen a warning about this input
- * @property {() => void} done
+ * @property {() => void | Promise<void>} done
  */
 /** @type {Edit} */
 let edit;
@@ -61,7 +61,7 @@ function loadDraft(draft) {
  * @param {string} action
  * @param {Znode} node
  * @param {DecodedValue | null} value its data
- * @param {() => void} done called after the change
+ * @param {() => void | Promise<void>} done shows the change on the page, before the editor closes
  * @param {DecodedValue} [draft] a value to begin with instead
  */
 export function openEditor(action, node, value, done, draft) {
@@ -195,10 +195,14 @@ $("edit").addEventListener("submit", async (event) => {
     showError($("edit-trouble"), error);
     $("edit-login").hidden = !isDenied(error);
   });
-  field("edit-do").disabled = false;
-  if (!isDone || own !== edit) return;
-  dialog("editor").close();
-  own.done();
+  try {
+    if (!isDone || own !== edit) return;
+    // Until the page shows the change, the next edit would start from the old state.
+    await own.done();
+    if (own === edit) dialog("editor").close();
+  } finally {
+    field("edit-do").disabled = false;
+  }
 });
 $("upload").addEventListener("click", () => $("file").click());
 $("file").addEventListener("change", async () => {

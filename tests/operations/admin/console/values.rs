@@ -1,6 +1,6 @@
 //! Values and names as applications store them, in the console of a follower.
 
-use super::{CONSOLE, edit_to, open_on_follower};
+use super::{Browser, CONSOLE, edit_to, open_on_follower};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use std::{
     fs,
@@ -127,6 +127,32 @@ fn values_keep_their_bytes_and_their_format() {
     browser.log_in("ann", "secret");
     browser.save();
     assert_eq!(ann.get(dubbo, false).expect("the node").0, Some(b"kept".into()));
+}
+
+/// Danger: the second edit starts from the value before the first, and blames another client for the change.
+#[test]
+#[ignore = "needs chromium"]
+fn edit_right_after_a_save_starts_from_the_saved_value() {
+    let (server, address) = super::fresh(&["admin.console.writable=true"]);
+    let mut client = server.client(600_000);
+    client.create("/config", b"old", 0).expect("a node");
+    let mut browser = Browser::open(&format!("http://{address}/#/tree?path=/config"));
+    browser.see("Show history");
+    browser.click("do-set");
+    browser.fill("new-data", "first");
+    browser.run(
+        "editor.addEventListener('close', () => {
+            document.getElementById('do-set').click();
+            window.isReopened = true;
+        }, { once: true })",
+    );
+    browser.click("edit-do");
+    browser.until("window.isReopened");
+    assert_eq!(browser.run("document.getElementById('new-data').value"), "first");
+
+    browser.fill("new-data", "second");
+    browser.save();
+    assert_eq!(client.get("/config", false).expect("the node").0, Some(b"second".into()));
 }
 
 #[test]
