@@ -2,7 +2,7 @@
 
 use super::tool::{flip, golden, names, serve, zkfast};
 use std::{fs, path::Path, process::Command};
-use support::{Kind, Server, Settings, script, server, tree};
+use support::{Kind, Server, Settings, await_that, script, server, tree};
 
 /// P28. Danger: the key is ignored; Apache cannot read what is written; the command `snapshot` sends a mixture of both forms.
 #[test]
@@ -16,8 +16,15 @@ fn snapshots_are_compressed_as_the_key_says() {
             &[&format!("snapshot.compression.method={method}"), "snapCount=20", "historyRetention=0"],
         );
         let mut client = server.client(10_000);
+        let first = home.join(format!("data/version-2/snapshot.0.{method}"));
+        assert!(first.exists(), "{:?}", names(home, "snapshot."));
         (0..100)
             .for_each(|index| drop(client.create(&format!("/{index}"), &[b'x'; 1000], 0).expect("a znode")));
+        // A snapshot is skipped while the previous one is written, so the writes go on.
+        await_that("compressed snapshots count for the purge", || {
+            client.set("/0", &[b'x'; 1000], -1).expect("a write");
+            !first.exists()
+        });
         let expected = tree::read(&mut client, "/");
         let curl = |words: &[&str]| {
             script::transcript(
@@ -38,10 +45,6 @@ fn snapshots_are_compressed_as_the_key_says() {
             let bytes = fs::metadata(home.join("data/version-2").join(&snapshot)).expect("a file").len();
             assert!(snapshot.ends_with(method) && bytes < 20_000, "{snapshot}: {bytes} bytes");
         }
-        assert!(
-            !names(home, "snapshot.").contains(&format!("snapshot.0.{method}")),
-            "compressed ones count for the purge"
-        );
         // Debian's Apache has no snappy on its class path.
         for kind in [Kind::Zkfast].into_iter().chain((method == "gz").then_some(Kind::Apache)) {
             let server = Server::start(kind, home, &Settings::default());
