@@ -26,16 +26,27 @@ use zkfast_wire::Zxid;
 const LAST: i64 = 60;
 const DATA_BYTES: usize = 100_001;
 
+/// A counter of this thread's I/O.
+fn io_counter(name: &str) -> u64 {
+    let counts = fs::read_to_string("/proc/thread-self/io").unwrap();
+    counts.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap().parse().unwrap()
+}
+
+/// Whether the page cache had the page at `offset` before this call.
+fn was_cached(file: &fs::File, offset: u64) -> bool {
+    let (mut page, flags) = ([0; 4096], rustix::io::ReadWriteFlags::NOWAIT);
+    let from_disk = io_counter("read_bytes");
+    let read = rustix::io::preadv2(file, &mut [std::io::IoSliceMut::new(&mut page)], offset, flags);
+    // The call starts to fetch a missing page, and succeeds if the disk is quick enough.
+    read.is_ok() && io_counter("read_bytes") == from_disk
+}
+
 /// Counts the `read` calls of this thread only.
 #[track_caller]
 fn reading_at_most<T>(bytes: u64, action: impl FnOnce() -> T) -> T {
-    let total = || -> u64 {
-        let counts = fs::read_to_string("/proc/thread-self/io").unwrap();
-        counts.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
-    };
-    let before = total();
+    let before = io_counter("rchar");
     let result = action();
-    let read = total() - before;
+    let read = io_counter("rchar") - before;
     assert!(read <= bytes, "read {read} bytes, more than {bytes}");
     result
 }
@@ -174,10 +185,7 @@ fn start_leaves_the_covered_records_to_the_background() {
     rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
     let last = opened(&dirs).last;
     assert_eq!(last, dirs.snapshots().unwrap().last().unwrap().zxid);
-    // This read fails, or is refused, unless the page is cached.
-    let (mut page, flags) = ([0; 4096], rustix::io::ReadWriteFlags::NOWAIT);
-    let read = rustix::io::preadv2(&file, &mut [std::io::IoSliceMut::new(&mut page)], 14 << 20, flags);
-    assert!(read.is_err(), "the middle of the log was read");
+    assert!(!was_cached(&file, 14 << 20), "the middle of the log was read");
 
     Damage::FlippedBit.apply(&log, 1 << 20);
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
