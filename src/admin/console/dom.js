@@ -109,6 +109,37 @@ export function showError(element, error) {
   element.hidden = false;
 }
 
+/**
+ * Keeps a dialog open and its controls disabled while `work` runs. A request cannot be cancelled once it is
+ * sent, and the user must see its failure.
+ * @template T
+ * @param {HTMLDialogElement} element
+ * @param {() => Promise<T>} work
+ */
+export async function whileLocked(element, work) {
+  const focused = document.activeElement;
+  const controls = element.querySelectorAll(":enabled");
+  /** @param {KeyboardEvent} event */
+  const ignoreEscape = (event) => {
+    if (event.key !== "Escape") return;
+    event.preventDefault();
+    event.stopPropagation();
+  };
+  const lock = new AbortController();
+  addEventListener("keydown", ignoreEscape, { capture: true, signal: lock.signal });
+  // A phone's back gesture closes a dialog without a key.
+  element.addEventListener("close", () => element.showModal(), { signal: lock.signal });
+  for (const control of controls) control.toggleAttribute("disabled", true);
+  try {
+    return await work();
+  } finally {
+    lock.abort();
+    for (const control of controls) control.toggleAttribute("disabled", false);
+    // On a button, a key that is still held would confirm the warning that has just appeared.
+    if (focused instanceof HTMLInputElement) focused.focus();
+  }
+}
+
 const whole = new Intl.NumberFormat("en");
 
 /** @param {number | null | undefined} value */

@@ -1,6 +1,6 @@
 // The table of sessions, and the dialog that closes one.
 
-import { $, dialog, field, make, number, showError } from "./dom.js";
+import { $, dialog, field, make, number, showError, whileLocked } from "./dom.js";
 import { askAsOperator } from "./requests.js";
 
 const commands = document.body.dataset.commands;
@@ -48,13 +48,12 @@ export async function showSessions() {
 $("sessions-sort").addEventListener("change", showSessions);
 $("closer-cancel").addEventListener("click", () => dialog("closer").close());
 $("closer-do").addEventListener("click", async () => {
-  field("closer-do").disabled = true;
+  const close = () => askAsOperator(`${commands}/close_session?session=${chosen}`, "");
   try {
-    await askAsOperator(`${commands}/close_session?session=${chosen}`, "");
+    await whileLocked(dialog("closer"), close);
     dialog("closer").close();
     showSessions();
   } catch (error) {
     showError($("closer-trouble"), error);
   }
-  field("closer-do").disabled = false;
 });

@@ -1,6 +1,6 @@
 // The dialog that creates and deletes nodes, and changes their data and ACLs.
 
-import { $, bytes, dialog, field, make, showError } from "../dom.js";
+import { $, bytes, dialog, field, make, showError, whileLocked } from "../dom.js";
 import { Refusal, ask, isDenied, readZnode } from "../requests.js";
 import { aclRow, addEntry, editEntries, editedEntries } from "./acl.js";
 import { valueDiff } from "./diff.js";
@@ -91,52 +91,47 @@ function warning(text) {
 
 /**
  * If the znode has changed, shows its new state, which the next save replaces. Returns whether it has.
- * @param {Edit} own
  * @param {DecodedValue} typed
  */
-async function showConflict(own, typed) {
-  if (own.action === "create") return false;
-  const node = await readZnode({ path: own.node.path, poll: "true" });
+async function showConflict(typed) {
+  if (edit.action === "create") return false;
+  const node = await readZnode({ path: edit.node.path, poll: "true" });
   // A znode that was deleted and created again can have the same version.
-  const [seen, now] = [own.node, node].map(({ stat, is_missing: isMissing }) =>
-    [isMissing, stat?.czxid, own.action === "acl" ? stat?.aversion : stat?.version].join());
+  const [seen, now] = [edit.node, node].map(({ stat, is_missing: isMissing }) =>
+    [isMissing, stat?.czxid, edit.action === "acl" ? stat?.aversion : stat?.version].join());
   if (seen === now) return false;
-  if (node.is_missing && own.action !== "set") throw new Error("Another client has deleted the znode.");
+  if (node.is_missing && edit.action !== "set") throw new Error("Another client has deleted the znode.");
   if (!node.is_missing && !node.stat) {
     const error = "You may no longer read the znode: your login has ended, or its ACL has changed.";
     throw new Refusal({ error }, 403);
   }
   const current = await decode(fromBase64(node.data));
-  if (own !== edit) return true;
-  Object.assign(own, { node, current });
+  Object.assign(edit, { node, current });
   const shown = $("conflict");
   if (node.is_missing) {
-    own.label = "Create";
+    edit.label = "Create";
     shown.replaceChildren(warning(`Another client has deleted the znode. ${CREATES_AGAIN}`));
   } else {
-    own.label = own.action === "delete" ? "Delete anyway" : "Overwrite";
-    const theirs = own.action === "acl"
+    edit.label = edit.action === "delete" ? "Delete anyway" : "Overwrite";
+    const theirs = edit.action === "acl"
       ? make("div", [make("table", (node.acl ?? []).map(aclRow))], { className: "wide" })
       : make("pre", current.text ?? `(${bytes(current.plain.length)} of binary data)`, { tabIndex: 0 });
     const words = "Another client has changed the znode. Your change is not saved yet.";
     shown.replaceChildren(warning(words), make("h3", "Now on the server"), theirs);
-    if (own.action === "set") shown.append(make("h3", "If you overwrite it"), valueDiff(current, typed));
+    if (edit.action === "set") shown.append(make("h3", "If you overwrite it"), valueDiff(current, typed));
   }
-  $("edit-do").textContent = own.label;
+  $("edit-do").textContent = edit.label;
   return true;
 }
 
-/**
- * Returns whether the edit is complete.
- * @param {Edit} own
- */
-async function save(own) {
-  const { action, node, isForced } = own;
-  const typed = await decode(await encode(field("new-data").value, own.draft));
+/** Returns whether the edit is complete. */
+async function save() {
+  const { action, node, isForced } = edit;
+  const typed = await decode(await encode(field("new-data").value, edit.draft));
   const body = action === "acl" ? JSON.stringify(editedEntries()) : typed.stored ?? "";
-  if (action === "set" && !node.is_missing && isSame(typed.stored, own.current.stored)) return true;
+  if (action === "set" && !node.is_missing && isSame(typed.stored, edit.current.stored)) return true;
   checkSize(body.length);
-  const doubts = action === "delete" || action === "acl" || isForced ? "" : doubtsAbout(typed, own);
+  const doubts = action === "delete" || action === "acl" || isForced ? "" : doubtsAbout(typed);
   if (doubts) {
     setForced(true);
     throw new Error(doubts);
@@ -148,16 +143,14 @@ async function save(own) {
     force: String(isForced),
     null: String(typed.stored === null),
   });
-  if (await showConflict(own, typed)) return false;
-  // The user may have cancelled meanwhile.
-  if (own !== edit || !dialog("editor").open) return false;
+  if (await showConflict(typed)) return false;
   try {
     await ask(`/console/tree?${query}`, body);
     return true;
   } catch (error) {
     const status = error instanceof Refusal ? error.status : 0;
-    if ([404, 409].includes(status) && await showConflict(own, typed)) return false;
-    if (status === LOCKS_OUT && own === edit) setForced(true);
+    if ([404, 409].includes(status) && await showConflict(typed)) return false;
+    if (status === LOCKS_OUT) setForced(true);
     throw error;
   }
 }
@@ -165,11 +158,10 @@ async function save(own) {
 /**
  * The reasons why applications may fail to read the value.
  * @param {DecodedValue} typed
- * @param {Edit} own
  */
-function doubtsAbout(typed, own) {
-  const fault = brokenJson(own.current, typed) || brokenJson(own.draft, typed);
-  const readable = own.node.bytes_max - REPLY_OVERHEAD_BYTES;
+function doubtsAbout(typed) {
+  const fault = brokenJson(edit.current, typed) || brokenJson(edit.draft, typed);
+  const readable = edit.node.bytes_max - REPLY_OVERHEAD_BYTES;
   const isLarge = (typed.stored?.length ?? 0) > readable;
   return [
     isLarge ? `Java clients with the same jute.maxbuffer cannot read more than ${readable} bytes.` : "",
@@ -188,20 +180,18 @@ function checkSize(length) {
 
 $("edit").addEventListener("submit", async (event) => {
   event.preventDefault();
-  const own = edit;
   $("edit-trouble").hidden = true;
-  field("edit-do").disabled = true;
-  const isDone = await save(own).catch((error) => {
+  try {
+    const isDone = await whileLocked(dialog("editor"), async () => {
+      if (!await save()) return false;
+      // Until the page shows the change, the next edit would start from the old state.
+      await edit.done();
+      return true;
+    });
+    if (isDone) dialog("editor").close();
+  } catch (error) {
     showError($("edit-trouble"), error);
     $("edit-login").hidden = !isDenied(error);
-  });
-  try {
-    if (!isDone || own !== edit) return;
-    // Until the page shows the change, the next edit would start from the old state.
-    await own.done();
-    if (own === edit) dialog("editor").close();
-  } finally {
-    field("edit-do").disabled = false;
   }
 });
 $("upload").addEventListener("click", () => $("file").click());
@@ -226,8 +216,9 @@ $("new-data").addEventListener("input", () => setForced(false));
 $("add-entry").addEventListener("click", () => addEntry().focus());
 $("edit-cancel").addEventListener("click", () => dialog("editor").close());
 $("edit-login").addEventListener("click", () => $("login").click());
-$("editor").addEventListener("keydown", (event) => {
-  if (event.key !== "Escape" || !hasTypedText()) return;
+// Escape closes the uppermost dialog, even if the focus is outside it.
+addEventListener("keydown", (event) => {
+  if (event.key !== "Escape" || dialog("dialog").open || !hasTypedText()) return;
   event.preventDefault();
   showError($("edit-trouble"), new Error("Your text is not saved. To discard it, choose Cancel."));
 });

@@ -1,5 +1,6 @@
 //! The console: what it is told, and the page in a real browser.
 
+mod dialogs;
 mod history;
 mod live;
 mod load;
