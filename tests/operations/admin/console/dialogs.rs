@@ -1,6 +1,6 @@
 //! What a user can do to a dialog while its request waits for the server, and after it has failed.
 
-use super::{Browser, fresh, own_acl};
+use super::{Browser, WRITABLE, fresh, own_acl};
 use zkfast_wire::OpCode;
 
 impl Browser {
@@ -37,7 +37,7 @@ impl Browser {
 #[test]
 #[ignore = "needs chromium"]
 fn editor_shows_the_outcome_of_a_slow_save_and_keeps_the_text() {
-    let (server, address) = fresh(&["admin.console.writable=true"]);
+    let (server, address) = fresh(&WRITABLE);
     let mut ann = server.client_as("ann:secret", 600_000);
     ann.create("/config", b"old", 0).expect("a node");
     let mut browser = Browser::open(&format!("http://{address}/#/tree?path=/config"));
@@ -56,9 +56,11 @@ fn editor_shows_the_outcome_of_a_slow_save_and_keeps_the_text() {
     browser.press("Escape");
     browser.see("Your text is not saved");
 
+    // Escape closes only the login dialog. Its late `close` event would clear the next password.
     browser.click("edit-login");
+    browser.run("dialog.addEventListener('close', () => window.isLoginClosed = true)");
     browser.press("Escape");
-    browser.until("editor.open && !dialog.open");
+    browser.until("editor.open && window.isLoginClosed");
     browser.log_in("ann", "secret");
     browser.save();
     assert_eq!(ann.get("/config", false).expect("the node").0, Some(b"mine".into()));
@@ -68,7 +70,7 @@ fn editor_shows_the_outcome_of_a_slow_save_and_keeps_the_text() {
 #[test]
 #[ignore = "needs chromium"]
 fn closing_a_session_cannot_be_cancelled_once_it_is_sent() {
-    let (server, address) = fresh(&["admin.console.writable=true"]);
+    let (server, address) = fresh(&WRITABLE);
     let client = server.client(600_000);
     let mut browser = Browser::open(&format!("http://{address}/#/clients"));
     let button = format!("close-{}", client.session);

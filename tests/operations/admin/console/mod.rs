@@ -23,6 +23,9 @@ use support::{
 };
 use zkfast_wire::{Acl, OpCode, Perms};
 
+/// A writable console, and sessions that outlast a slow browser.
+const WRITABLE: [&str; 2] = ["admin.console.writable=true", "maxSessionTimeout=600000"];
+
 fn tree(address: SocketAddr, query: &str, more: &str) -> Value {
     get_json(address, &format!("/console/tree?{query}"), more).1
 }
@@ -51,9 +54,9 @@ fn own_acl() -> [Acl<'static>; 1] {
     [Acl { perms: Perms::ALL, id: zkfast_wire::Id::new("auth", "") }]
 }
 
-/// Three members with writable consoles. Their sessions outlast a slow browser.
+/// Three members with writable consoles.
 fn ensemble() -> Cluster {
-    let lines = [LINES, ["admin.console.writable=true", "maxSessionTimeout=600000"]].concat();
+    let lines = [LINES, WRITABLE].concat();
     Cluster::start(
         &[Kind::Zkfast; 3],
         Shape { sync_limit_ticks: Some(100), lists_client_ports: true, ..Shape::with(&lines) },

@@ -2,7 +2,7 @@
 
 use super::{
     super::{ask, browser::Browser, fresh, start},
-    CONSOLE, create_many, ensemble,
+    CONSOLE, WRITABLE, create_many, ensemble,
     history::run_printed,
     history_pages, own_acl, tree,
 };
@@ -11,7 +11,6 @@ use std::{net::SocketAddr, path::Path};
 use support::{Client, Kind, Server, Settings, client, script};
 use zkfast_wire::{Acl, ErrorCode, OpCode, Perms};
 
-const WRITABLE: [&str; 2] = ["admin.console.writable=true", "maxSessionTimeout=600000"];
 const ANN: &str = "Authorization: digest ann:secret\r\n";
 
 /// Creates each znode with so many bytes of data.

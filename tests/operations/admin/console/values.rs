@@ -1,6 +1,6 @@
 //! Values and names as applications store them, in the console of a follower.
 
-use super::{Browser, CONSOLE, edit_to, open_on_follower};
+use super::{Browser, CONSOLE, WRITABLE, edit_to, open_on_follower};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use std::{
     fs,
@@ -133,7 +133,7 @@ fn values_keep_their_bytes_and_their_format() {
 #[test]
 #[ignore = "needs chromium"]
 fn edit_right_after_a_save_starts_from_the_saved_value() {
-    let (server, address) = super::fresh(&["admin.console.writable=true"]);
+    let (server, address) = super::fresh(&WRITABLE);
     let mut client = server.client(600_000);
     client.create("/config", b"old", 0).expect("a node");
     let mut browser = Browser::open(&format!("http://{address}/#/tree?path=/config"));
