@@ -50,7 +50,7 @@ impl NamespaceTable {
                 Some(_) => slot = (slot + 1) % SLOTS,
                 None if self
                     .count
-                    .fetch_update(Relaxed, Relaxed, |count| (count < NAMES_MAX).then_some(count + 1))
+                    .try_update(Relaxed, Relaxed, |count| (count < NAMES_MAX).then_some(count + 1))
                     .is_err() =>
                 {
                     return SLOTS;

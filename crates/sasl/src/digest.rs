@@ -43,7 +43,7 @@ fn narrowed(text: &str) -> Vec<u8> {
 /// 128 random bits from the kernel.
 pub(crate) fn nonce() -> Result<String, Refusal> {
     let mut bytes = [0; 16];
-    getrandom::getrandom(&mut bytes).map_err(|error| Refusal::new(format!("no random numbers: {error}")))?;
+    getrandom::fill(&mut bytes).map_err(|error| Refusal::new(format!("no random numbers: {error}")))?;
     Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
 }
 

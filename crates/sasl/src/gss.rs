@@ -173,15 +173,18 @@ macro_rules! handle {
 
 handle!(
     /// A principal.
-    GssName, gss_release_name()
+    GssName,
+    gss_release_name()
 );
 handle!(
     /// Keys, or a ticket-granting ticket.
-    GssCredential, gss_release_cred()
+    GssCredential,
+    gss_release_cred()
 );
 handle!(
     /// One end of one login.
-    GssContext, gss_delete_sec_context(NONE)
+    GssContext,
+    gss_delete_sec_context(NONE)
 );
 
 impl GssName {

@@ -474,7 +474,7 @@ impl LearnerInfo {
 /// The sessions that a learner's PING reply touches: {session, timeout in milliseconds} (S11). A torn last entry is
 /// left out.
 pub fn touches(data: &[u8]) -> impl Iterator<Item = (SessionId, i32)> + '_ {
-    data.chunks_exact(12).map(|entry| {
+    data.as_chunks::<12>().0.iter().map(|entry| {
         let (session, timeout) = entry.split_at(8);
         let session = i64::from_be_bytes(session.try_into().expect("eight bytes"));
         (SessionId(session), i32::from_be_bytes(timeout.try_into().expect("four bytes")))

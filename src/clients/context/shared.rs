@@ -121,7 +121,7 @@ impl EdgeShared {
     /// Reserves `bytes` for a large request, unless the total would exceed `max` (R2).
     pub fn take_large(&self, bytes: usize, max: usize) -> bool {
         let add = |held: usize| held.checked_add(bytes).filter(|held| *held <= max);
-        self.large_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        self.large_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
     /// Releases the bytes of a large request.

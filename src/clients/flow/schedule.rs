@@ -22,7 +22,7 @@ impl RequestSchedule {
     pub(crate) fn reserve(&self, rate: NonZeroU32, now_ns: u64, latest_ns: u64) -> Option<u64> {
         let next = |ns: u64| ns.max(now_ns) + SECOND_NS / u64::from(rate.get());
         let due = |ns: u64| next(ns).saturating_sub(SECOND_NS);
-        self.0.fetch_update(Relaxed, Relaxed, |ns| (due(ns) <= latest_ns).then(|| next(ns))).ok().map(due)
+        self.0.try_update(Relaxed, Relaxed, |ns| (due(ns) <= latest_ns).then(|| next(ns))).ok().map(due)
     }
 }
 

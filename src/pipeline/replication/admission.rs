@@ -365,7 +365,7 @@ mod tests {
 
             admission.release(Zxid(ordered as i64), Zxid((outcome.committed_bytes / RECORD_BYTES) as i64));
             let queue = LinkQueue { link: LinkId(2), queued_bytes, sent_bytes: sent_bytes as u64 };
-            let long = Some(queue).filter(|_| queued_bytes > BUDGET.link_resume_bytes());
+            let long = (queued_bytes > BUDGET.link_resume_bytes()).then_some(queue);
             outcome.is_too_slow |= !admission.watch_links(long.as_slice(), now_ms).is_empty();
             let pause = admission.pause();
             assert!(matches!(pause, None | Some(Pause::SlowFollower)), "{pause:?}");

@@ -231,6 +231,6 @@ fn find_max_keeps_its_znodes_on_request() {
     let search =
         "find-max --p99 20s --from 100/s --most 100/s -c 1 --znodes 1 --warmup 0s -d 100ms -q --keep";
     let line = format!("loadgen {search} --hosts {}", server.address);
-    loadgen::command::invoke(Invocation::parse_from(line.split(' '))).expect("a search");
+    let _ = loadgen::command::invoke(Invocation::parse_from(line.split(' '))).expect("a search");
     server.client(10_000).exists("/loadgen", false).expect("the root of the load");
 }

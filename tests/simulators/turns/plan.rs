@@ -264,7 +264,7 @@ impl Plan {
     /// Backups, frequent snapshots and cleanup jobs. Ensembles have observers that learn from followers, and every other one reconfigs.
     pub fn with_all_features(self) -> Self {
         let (servers, observers) = if self.shape.servers == 1 { (1, 0) } else { (5, 2) };
-        let first_members = Some(servers).filter(|_| servers > 1 && self.seed % 2 == 1);
+        let first_members = (servers > 1 && self.seed % 2 == 1).then_some(servers);
         Self {
             shape: Shape {
                 servers,

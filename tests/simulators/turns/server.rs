@@ -224,7 +224,7 @@ impl Server {
             Pipeline::new(options, clock, tree, log, core_lanes, counters)
         } else {
             let first = shape.first_members.unwrap_or(shape.servers);
-            let known = (0..first).chain(Some(index).filter(|_| index >= first));
+            let known = (0..first).chain((index >= first).then_some(index));
             let role =
                 |server| if server + shape.observers < shape.servers { "participant" } else { "observer" };
             let mut masters = ObserverMasters::default();

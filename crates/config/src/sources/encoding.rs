@@ -40,7 +40,7 @@ fn utf_16(bytes: &[u8]) -> Option<Vec<u16>> {
         _ => return None,
     };
     let read = if is_little { u16::from_le_bytes } else { u16::from_be_bytes };
-    Some(rest.chunks_exact(2).map(|unit| read([unit[0], unit[1]])).collect())
+    Some(rest.as_chunks().0.iter().copied().map(read).collect())
 }
 
 #[cfg(test)]

@@ -150,7 +150,7 @@ pub fn previous(bytes: &[u8]) -> Option<Zxid> {
 
 /// The same of whole blocks that begin at `offset` of a file of ours; what is after the last whole one counts for nothing.
 pub fn previous_of_blocks(bytes: &[u8], offset: u64) -> Option<Zxid> {
-    let blocks = bytes.chunks_exact(BLOCK_BYTES).enumerate();
+    let blocks = bytes.as_chunks::<BLOCK_BYTES>().0.iter().enumerate();
     // All marks of a file say the same, and lie near its end.
     blocks
         .rev()

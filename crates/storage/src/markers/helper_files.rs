@@ -41,7 +41,7 @@ pub struct HelperFiles {
 impl HelperFiles {
     /// Reads the files, and follows their changes from now on.
     pub fn watch(dirs: &DataDirs) -> Self {
-        let second = Some(&dirs.logs).filter(|_| !dirs.is_one());
+        let second = (!dirs.is_one()).then_some(&dirs.logs);
         let places = NAMES.map(|name| (&dirs.snapshots, name)).into_iter();
         let files: Vec<_> = places
             .chain(second.map(|logs| (logs, origin::NAME)))

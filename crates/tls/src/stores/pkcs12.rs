@@ -233,7 +233,7 @@ fn labels(mut attributes: Elements<'_>) -> Labels {
         let value = values.next().map_or(&[][..], |value| value.content);
         match name.strip_prefix(ATTRIBUTES) {
             Some([20]) => {
-                let letters = value.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
+                let letters = value.as_chunks().0.iter().copied().map(u16::from_be_bytes);
                 labels.alias = String::from_utf16_lossy(&letters.collect::<Vec<_>>());
             }
             Some([21]) => labels.key_id = Some(value.to_vec()),

@@ -210,7 +210,8 @@ fn launch<'a>(
         LaunchMode::Rolling => rollout.roll(Duration::from_secs(arguments.pause.into()))?,
     };
     print("\n");
-    cluster_status::print(&cluster, false, &[], &[]);
+    // The rollout has succeeded, whatever the status says.
+    let _ = cluster_status::print(&cluster, false, &[], &[]);
     show_addresses(&rollout, &cluster);
     Ok(())
 }

@@ -245,7 +245,7 @@ fn compare(arguments: &SnapshotDiffArguments) -> Result<ExitCode, ToolError> {
             }
         }?;
     }
-    printer.finish()?;
+    let _ = printer.finish()?;
     Ok(ExitCode::from(u8::from(!changes.is_empty())))
 }
 

@@ -237,7 +237,7 @@ impl Daemon {
             eprintln!("zkfast: nothing was restarted: {}", supervisor::advice(pid, "restart"));
             return ExitCode::FAILURE;
         }
-        self.stop();
+        let _ = self.stop();
         self.start()
     }
 

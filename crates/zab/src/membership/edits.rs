@@ -191,7 +191,7 @@ impl Membership {
                 .filter(|other| counts_alike(&other.own.ensemble, &peer.own.ensemble));
             let is_believed = lacks_history && allow_two_majorities(&peer.own.ensemble, own)
                 || witnesses.count() > 1 && adds_this_server(&peer.own);
-            Some(&peer.own).filter(|_| is_believed)
+            is_believed.then_some(&peer.own)
         };
         let Some(former) = former.cloned() else { return false };
         self.edits.begin(self.me, former, effects);

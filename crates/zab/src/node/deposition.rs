@@ -57,8 +57,8 @@ pub(super) fn receive(
     if !member.members.votes(from) {
         return !is_report;
     }
-    let theirs = Some(Leadership { leader: notification.leader, epoch: notification.peer_epoch })
-        .filter(|_| notification.state != ServerState::Looking);
+    let theirs = (notification.state != ServerState::Looking)
+        .then_some(Leadership { leader: notification.leader, epoch: notification.peer_epoch });
     let has_lost_contact =
         member.clients.lease_ms().is_some_and(|at_ms| overdue(step.now_ms, at_ms, timeout_ms));
     let deposed = match remark {
