@@ -5,7 +5,7 @@
 #
 # '--build-context program=target/dist' takes a program that is already built.
 
-FROM rust:1.95-bookworm AS compiler
+FROM rust:1.100-bookworm AS compiler
 WORKDIR /source
 COPY . .
 # Cargo ignores a profile's 'strip' for a package that has its own settings.

@@ -16,11 +16,18 @@ make_work_directory() {
     trap 'rm -rf --one-file-system "$work"' EXIT
 }
 
+# Runs the LLVM program $1 of the Rust toolchain. The format of profiles changes with LLVM's version.
+llvm_tool() {
+    local program
+    program=$(rustc --print target-libdir)/../bin/$1
+    [ -x "$program" ] || rustup component add llvm-tools || return
+    "$program" "${@:2}"
+}
+
 # Runs the subcommand $2... of cargo for the architecture $1. Zig links against the old glibc.
 cross_cargo() (
     local triple=$1-unknown-linux-gnu
-    # Debian's compiler serves for a target that was not added with `rustup target add`.
-    [ -d "$(rustc --print target-libdir --target "$triple")" ] || export RUSTC=$release_tools/rustc/rustc
+    [ -d "$(rustc --print target-libdir --target "$triple")" ] || rustup target add "$triple" || exit
     cargo-zigbuild "$2" --locked --target "$triple.$glibc" --target-dir target/cross "${@:3}"
 )
 
