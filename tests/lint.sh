@@ -60,10 +60,10 @@ lint() {
     step clippy cargo_component clippy --quiet --workspace --all-targets --locked -- -D warnings
     step "rustfmt and clippy of the fuzzers" lint_fuzzers
     step shellcheck check_files shellcheck --external-sources
-    step ruff check_files "$tools/python/bin/ruff" check --quiet --no-cache --isolated --line-length 110
+    step ruff check_files "$tools/python/bin/ruff" check --quiet --no-cache --isolated --line-length 110 \
+        --target-version py315
     step mypy check_files mypy
     step actionlint "$tools/conda/bin/actionlint" .github/workflows/*.yml
     step licences "$tools/conda/bin/cargo-deny" --locked check licenses sources
-    step tsc "$tools/conda/bin/node" "$tools/conda/lib/node_modules/typescript/bin/tsc" \
-        -p src/admin/console/jsconfig.json
+    step tsc "$tools/npm/node_modules/.bin/tsc" -p src/admin/console/jsconfig.json
 }

@@ -27,10 +27,11 @@ jobs:
     timeout-minutes: 90
     # The tools come from Debian 12. The tests mount disk images, and create namespaces and cgroups.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns host --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
+      - uses: ./.github/actions/compilers
       - run: git config --global --add safe.directory '*'
       - run: rustup component add clippy rustfmt
       - run: echo madvise > /sys/kernel/mm/transparent_hugepage/enabled
@@ -41,7 +42,8 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.95 --component clippy,rustfmt && rustup default 1.95
+      - run: rustup toolchain install 1.100 --component clippy,rustfmt && rustup default 1.100
+      - uses: ./.github/actions/compilers
       - run: tests/run --lint
 
   advisories:
@@ -49,6 +51,8 @@ jobs:
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5
+      - run: rustup toolchain install 1.100 && rustup default 1.100
+      - uses: ./.github/actions/compilers
       - run: tests/run --advisories
 
   # Arm reorders memory accesses that x86-64 and its emulators keep in order.
@@ -57,7 +61,8 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.95 && rustup default 1.95
+      - run: rustup toolchain install 1.100 && rustup default 1.100
+      - uses: ./.github/actions/compilers
       - run: cargo test --locked --workspace
       - run: tests/run overlap::soak
       - run: tests/run --unsafe

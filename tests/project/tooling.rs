@@ -41,16 +41,18 @@ fn only_the_named_needs_are_downloaded() {
         printf '#!/bin/sh\necho "$@" >> %s/requests' "$PWD" > stubs/apt-get
         chmod +x stubs/apt-get
         printf '%s\n' 'absent-1 one # first' 'absent-2 two # second' 'sh three # third' \
-            > tests/tools/packages.txt
+            'absent-4 Four-4 manual # second' > tests/tools/packages.txt
         PATH=$PWD/stubs:$PATH
         tests/tools/install root third
         tests/tools/install second secnd 2>&1 | grep -q 'unexpected argument secnd'
         [ ! -e requests ]
         # It fails, because the stub delivers nothing.
         tests/tools/install second | grep Downloading.the
-        grep -o 'install .*' requests"#,
+        grep -o 'install .*' requests
+        target/tools/bin/absent-4 2>&1 | grep -o 'installed: .*'"#,
     );
-    assert_eq!(requests, "Downloading the Debian packages\ninstall --download-only two\n");
+    let expected = "Downloading the Debian packages\ninstall --download-only two\n";
+    assert_eq!(requests, format!("{expected}installed: install Four 4\n"));
 }
 
 /// Debian's zookeeper-bin installs its programs outside of `PATH`.

@@ -6,8 +6,8 @@ root=$tools/root
 
 # Prints the path of the program $2, if it is installed, or unpacked below the directory $1.
 find_program() {
-    # Installation leaves cli_mt off PATH, and creates the links to java and mvn.
-    local off_path=(/usr/lib/{zookeeper,jvm/default-java}/bin /usr/share/maven/bin) IFS=:
+    # Installation leaves cli_mt off PATH.
+    local off_path=(/usr/lib/zookeeper/bin) IFS=:
     # Debian's /usr/bin/chromium is a script with absolute paths.
     local unpacked=("$1"/usr/{lib/chromium,bin,sbin} "${off_path[@]/#/"$1"}")
     PATH=${1:+${unpacked[*]}:}$system_path:${off_path[*]} command -v "$2"
@@ -21,9 +21,9 @@ are_installed() {
 
 # Prints the packages of the rows on stdin that name a program that is not on the machine.
 missing_packages() {
-    local programs packages
-    while read -r programs packages _; do
-        are_installed "$programs" || printf '%s ' "${packages//,/ }"
+    local programs packages how
+    while read -r programs packages how; do
+        [ "$how" = manual ] || are_installed "$programs" || printf '%s ' "${packages//,/ }"
     done
 }
 
@@ -102,7 +102,9 @@ write_launchers() {
                 continue
             fi
             path=$(find_program "$root" "$program" || true)
-            if [ -z "$path" ]; then
+            if [ "$how" = manual ]; then
+                write_placeholder "$program" "$program is not installed: install ${packages/-/ }"
+            elif [ -z "$path" ]; then
                 write_placeholder "$program" "$program is not installed (Debian's $packages)"
             elif [ "$how" != overlay ]; then
                 write_launcher "$program" env "${variables[@]}" "$path"

@@ -78,7 +78,7 @@ class JavaApplication(Application):
             dependencies = "".join(f"<dependency>{name(*artifact.split(':'))}</dependency>" for artifact in self.artifacts)
             project = f"<modelVersion>4.0.0</modelVersion>{name('zkfast', home.name, 0)}<dependencies>{dependencies}</dependencies>"
             (home / "pom.xml").write_text(f"<project>{project}</project>")
-            goal = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
+            goal = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
             run(REPOSITORY / "tests/tools/maven", "--file", home / "pom.xml", goal, "-DoutputDirectory=lib")
 
         install_once(self.home.name, self.artifacts, download)

@@ -15,7 +15,7 @@ static sem_t callbacks;
 static char large[900000];
 
 static void await_callbacks(int count) {
-    struct timespec deadline = {.tv_sec = time(NULL) + 25};
+    struct timespec deadline = {.tv_sec = time(nullptr) + 25};
     while (count--) CHECK(sem_timedwait(&callbacks, &deadline) == 0);
 }
 
@@ -43,9 +43,9 @@ int main(int count, char **arguments) {
     sem_init(&callbacks, 0, 0);
     memset(large, 7, sizeof large);
     zhandle_t *zk = strcmp(arguments[2], "tls") == 0
-        ? zookeeper_init_ssl(arguments[1], "ca.pem,client.crt,client.key,none", on_event, 30000, NULL, NULL, 0)
-        : zookeeper_init(arguments[1], on_event, 30000, NULL, NULL, 0);
-    CHECK(zk != NULL);
+        ? zookeeper_init_ssl(arguments[1], "ca.pem,client.crt,client.key,none", on_event, 30000, nullptr, nullptr, 0)
+        : zookeeper_init(arguments[1], on_event, 30000, nullptr, nullptr, 0);
+    CHECK(zk != nullptr);
     for (intptr_t version = 0; version < 20; version++) {
         CHECK(zoo_aget(zk, "/watched", 1, on_data, (void *)version) == ZOK);
         await_callbacks(1);
@@ -59,12 +59,12 @@ int main(int count, char **arguments) {
     }
     await_callbacks(400);
 
-    for (int index = 0; index < 5; index++) CHECK(zoo_aget(zk, "/large", 0, on_large, NULL) == ZOK);
+    for (int index = 0; index < 5; index++) CHECK(zoo_aget(zk, "/large", 0, on_large, nullptr) == ZOK);
     await_callbacks(5);
 
-    CHECK(zoo_exists(zk, "/watched", 1, NULL) == ZOK);
-    CHECK(zoo_create(zk, "/ready", "", 0, &ZOO_OPEN_ACL_UNSAFE, ZOO_EPHEMERAL, NULL, 0) == ZOK);
-    CHECK(fopen("ready", "w") != NULL);
+    CHECK(zoo_exists(zk, "/watched", 1, nullptr) == ZOK);
+    CHECK(zoo_create(zk, "/ready", "", 0, &ZOO_OPEN_ACL_UNSAFE, ZOO_EPHEMERAL, nullptr, 0) == ZOK);
+    CHECK(fopen("ready", "w") != nullptr);
     await_callbacks(1);
     CHECK(zoo_delete(zk, "/ready", 0) == ZOK);
     return 0;

@@ -63,7 +63,7 @@ func main() {
 	written := make(chan struct{})
 	go write(conn, &longest, written)
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
-		for count := 0; count < writesPerReport; count++ {
+		for range writesPerReport {
 			select {
 			case <-written:
 			case <-time.After(deadline):

@@ -49,12 +49,8 @@ func awaitChange(conn *zk.Conn, change func()) {
 
 func concurrently(count int, work func()) {
 	var group sync.WaitGroup
-	group.Add(count)
-	for index := 0; index < count; index++ {
-		go func() {
-			work()
-			group.Done()
-		}()
+	for range count {
+		group.Go(work)
 	}
 	group.Wait()
 }
@@ -62,7 +58,7 @@ func concurrently(count int, work func()) {
 func main() {
 	conn, _, err := zk.Connect(os.Args[1:2], 30*time.Second, zk.WithDialer(dial))
 	check(err == nil, err)
-	for version := int32(0); version < 20; version++ {
+	for version := range int32(20) {
 		awaitChange(conn, func() { must(conn.Set("/watched", nil, version)) })
 	}
 	concurrently(200, func() {
