@@ -6,7 +6,7 @@
 //! there first, it takes the fault itself; nothing else depends on the thread.
 //!
 //! Buffers and large values come from mimalloc. Their memory is needed again soon, so mimalloc keeps it for
-//! `KEPT_MS` before the kernel gets it back. Otherwise the same pages are cleared again and again.
+//! 4 s before the kernel gets it back. Otherwise the same pages are cleared again and again.
 //!
 //! `unsafe` here: calls of madvise, with addresses that may belong to anybody, and of the allocator.
 
@@ -15,7 +15,7 @@ use crate::memory::gauge::address_space_limit;
 use rustix::mm::{Advice, madvise};
 use std::{
     cell::Cell,
-    ffi::c_void,
+    ffi::{c_long, c_void},
     io,
     sync::{
         Arc,
@@ -24,20 +24,6 @@ use std::{
     thread,
 };
 use zkfast_tree::GrowthListener;
-
-/// How long freed memory is kept; mimalloc's default is 10. While a tree grew by 200,000 znodes a second, pages came
-/// and went 25 times as often with that (docs/internals/design-decisions.md, "Memory").
-const KEPT_MS: std::ffi::c_long = 1000;
-
-/// `mi_option_purge_delay` of mimalloc 2, for which libmimalloc-sys has no name: the option behind this one.
-const PURGE_DELAY: libmimalloc_sys::mi_option_t = libmimalloc_sys::mi_option_eager_commit_delay + 1;
-
-/// `mi_option_arena_reserve`, which has no name there either: the addresses that mimalloc reserves at a time,
-/// KiB.
-const ARENA_RESERVE: libmimalloc_sys::mi_option_t = libmimalloc_sys::mi_option_max_segment_reclaim + 2;
-
-/// `mi_option_arena_purge_mult`: how many times longer than other memory a wholly free segment is kept.
-const ARENA_PURGE_FACTOR: libmimalloc_sys::mi_option_t = ARENA_RESERVE + 1;
 
 /// Whether another program owns the process, and with it the allocator and the heap.
 static IS_EMBEDDED: AtomicBool = AtomicBool::new(false);
@@ -52,14 +38,9 @@ pub(crate) fn is_left_to_host() -> bool {
     IS_EMBEDDED.load(Ordering::Relaxed)
 }
 
-/// Has the allocator keep freed memory for a while, unless `MIMALLOC_PURGE_DELAY` in the environment says how long.
-pub fn keep_freed() {
-    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
-        // SAFETY: it stores one aligned word of the allocator's and touches no memory that was given out; a thread that
-        // allocates meanwhile reads the old number or the new one, and is right with either.
-        unsafe { libmimalloc_sys::mi_option_set(PURGE_DELAY, KEPT_MS) }
-    }
-}
+/// Does nothing.
+#[deprecated(note = "mimalloc keeps freed memory for a while by itself")]
+pub fn keep_freed() {}
 
 /// Starts the thread; the tree is to be told of the listener. The thread sleeps until the tree grows.
 /// It ends at once if huge pages are disabled.
@@ -173,11 +154,7 @@ pub(crate) fn is_small(limit_bytes: Option<u64>) -> bool {
 
 /// Suits the process to its memory limit, before it allocates much.
 pub(crate) fn fit_into(limit_bytes: Option<u64>) {
-    // No thread takes over the pages of one that has ended, such as those of recovered ACLs. A sleeping
-    // thread would never give them back; without an owner, `give_back` frees them once they are empty.
-    // SAFETY: as in `keep_freed`.
-    unsafe { libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_max_segment_reclaim, 0) }
-    keep_no_free_segment();
+    return_parts_of_huge_pages();
     // With larger base pages, as on some Arm kernels, a huge page has 32 or 512 MiB, and each thread would hold one.
     if is_small(limit_bytes) || rustix::param::page_size() > 4096 {
         // Where the kernel refuses, the limit is reached a little sooner.
@@ -185,11 +162,17 @@ pub(crate) fn fit_into(limit_bytes: Option<u64>) {
     }
 }
 
-/// A new thread may take a free segment of 32 MiB before the kernel has it back. The allocator then forgets
-/// that those pages are resident, and [`give_back`] cannot return them.
-fn keep_no_free_segment() {
-    // SAFETY: as in `keep_freed`.
-    unsafe { libmimalloc_sys::mi_option_set(ARENA_PURGE_FACTOR, 0) }
+/// By default mimalloc returns only whole huge pages. A few blocks in use would then keep any amount of free
+/// memory resident, also after [`give_back`].
+fn return_parts_of_huge_pages() {
+    const PART_KIB_MIN: c_long = 64;
+    set_option(libmimalloc_sys::mi_option_arena_purge_min_size, PART_KIB_MIN);
+}
+
+fn set_option(option: libmimalloc_sys::mi_option_t, value: c_long) {
+    // SAFETY: it stores one number of the allocator's and touches no memory that was given out; a thread that
+    // allocates meanwhile reads the old number or the new one, and is right with either.
+    unsafe { libmimalloc_sys::mi_option_set(option, value) }
 }
 
 /// Under `ulimit -v`, keeps both allocators from reserving addresses that the tree's heap needs. Call it
@@ -198,8 +181,7 @@ pub(crate) fn spare_address_space() {
     if address_space_limit().is_none() {
         return;
     }
-    // SAFETY: as in `keep_freed`.
-    unsafe { libmimalloc_sys::mi_option_set(ARENA_RESERVE, 0) }
+    set_option(libmimalloc_sys::mi_option_arena_reserve, 0);
     // glibc reserves 64 MiB for each thread, although only its own few allocations go there.
     #[cfg(target_env = "gnu")]
     // SAFETY: it stores one number of the allocator's, under the allocator's lock.
@@ -228,23 +210,10 @@ mod tests {
         assert!(!touch(0), "nothing is mapped at the start of the address space");
     }
 
-    /// Danger: another version of the allocator has another option at this place.
+    /// Danger: a few buffers in use keep the server at its memory limit.
     #[test]
-    fn option_indexes_match_mimalloc() {
-        // SAFETY: it reads one aligned word of the allocator's, which nobody else writes meanwhile.
-        let kept_ms = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
-        assert_eq!(kept_ms(), 10, "mimalloc's default");
-        keep_freed();
-        assert_eq!(kept_ms(), KEPT_MS);
-        // SAFETY: as above.
-        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(ARENA_RESERVE) }, 1 << 20, "mimalloc's default");
-    }
-
-    /// Danger: after a tree of many ACLs was replaced, each new thread holds 32 MiB that nobody uses.
-    #[test]
-    fn free_segment_goes_back_to_the_kernel_at_once() {
-        // Such a block has a segment of its own.
-        const BYTES: usize = 24 << 20;
+    fn free_blocks_between_used_ones_go_back_to_the_kernel() {
+        const BYTES: usize = 256 << 10;
         let pagemap = File::open("/proc/self/pagemap").unwrap();
         let page_bytes = rustix::param::page_size();
         let is_resident = |address: usize| {
@@ -252,16 +221,27 @@ mod tests {
             pagemap.read_exact_at(&mut entry, (address / page_bytes * 8) as u64).unwrap();
             u64::from_ne_bytes(entry) >> 63 == 1
         };
-        keep_no_free_segment();
-        // SAFETY: the write lies within the block, which is freed once and not accessed afterwards.
+        return_parts_of_huge_pages();
+        // SAFETY: each write lies within its block, which is freed once and not accessed afterwards.
         unsafe {
-            let block = libmimalloc_sys::mi_malloc(BYTES);
-            assert!(!block.is_null());
-            let last = block.cast::<u8>().add(BYTES - 1);
-            last.write_volatile(7);
-            assert!(is_resident(last.addr()));
-            libmimalloc_sys::mi_free(block);
-            assert!(!is_resident(last.addr()));
+            let blocks = [(); 32].map(|()| libmimalloc_sys::mi_malloc(BYTES));
+            for block in blocks {
+                assert!(!block.is_null());
+                block.cast::<u8>().write_bytes(7, BYTES);
+            }
+            let (used, freed): (Vec<_>, Vec<_>) = blocks.as_chunks().0.iter().map(|&[a, b]| (a, b)).unzip();
+            let count_resident =
+                || freed.iter().filter(|block| is_resident(block.addr() + BYTES / 2)).count();
+            assert_eq!(count_resident(), freed.len());
+            freed.iter().for_each(|&block| libmimalloc_sys::mi_free(block));
+            // A call returns nothing while the thread of another test is in one.
+            let is_returned = (0..1000).any(|_| {
+                give_back();
+                thread::yield_now();
+                count_resident() == 0
+            });
+            assert!(is_returned, "{} of {} are resident", count_resident(), freed.len());
+            used.into_iter().for_each(|block| libmimalloc_sys::mi_free(block));
         }
     }
 

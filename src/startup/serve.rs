@@ -93,7 +93,6 @@ pub(super) fn run(options: &ServeOptions, live: LiveConfig) -> Result<Ended, Sta
     // The checks may have scanned a snapshot with many ACLs, and this thread will sleep.
     memory::give_back();
     memory::fit_into(options.cfg.memory_limit.bytes());
-    memory::keep_freed();
     crate::pipeline::compact_during_replays(options.cfg.memory_limit.budget());
     let is_restored = std::env::var_os(admin::RESTORED).is_some();
     let mut server =

@@ -102,7 +102,6 @@ fn main() -> ExitCode {
             println!("seed {at}: Assertion: {}", panic.payload_as_str().unwrap_or("a failed assertion"));
         }
     }));
-    zkfast::runtime::memory::keep_freed();
     let started = Instant::now();
     let (mut total, mut failures) = (Figures::default(), 0);
     for count in 0..options.seeds {

@@ -102,7 +102,6 @@ fn tell(mut plan: Plan, trouble: &str) {
 /// writes, two clients hold one lock, or somebody is never answered.
 #[test]
 fn clients_see_consistent_results_under_any_schedule() {
-    zkfast::runtime::memory::keep_freed();
     let mut runs = 0;
     let (mut total, mut failed, begun) = (Figures::default(), Vec::<u64>::new(), Instant::now());
     for seed in seeds(1) {

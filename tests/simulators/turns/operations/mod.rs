@@ -64,7 +64,6 @@ fn shrink(plan: &mut Plan, voters: usize, steps: &mut Vec<Step>, error: &str) {
 #[test]
 #[ignore = "slow"]
 fn guarantees_survive_an_operator() {
-    zkfast::runtime::memory::keep_freed();
     let (mut failed, mut planned, mut covered) = (Vec::new(), 0, 0);
     for seed in seeds(1) {
         let plan = &mut Plan { left_out: left_out(), ..Plan::from_seed(seed).with_operator() };

@@ -33,7 +33,6 @@ const RARE_WAITS: [&str; 4] = ["earlier_requests", "login", "reply_memory", "res
 /// healthy client.
 #[test]
 fn sessions_keep_their_order_under_tiny_limits() {
-    zkfast::runtime::memory::keep_freed();
     if setting("ZKFAST_TURNS_SEED").is_some() {
         story::tell();
     }
