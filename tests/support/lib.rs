@@ -125,14 +125,18 @@ pub fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/support is two levels down")
 }
 
+/// Such as `target/debug`. Cargo puts a test program into `build/PACKAGE/HASH/out` below it.
+pub fn profile_directory() -> std::path::PathBuf {
+    let this = std::env::current_exe().expect("this program");
+    this.ancestors().nth(5).expect("this program is where cargo has put it").to_owned()
+}
+
 /// The path of the zkfast under test: the one that cargo built with this test program, or `ZKFAST_PROGRAM`.
 pub fn program() -> &'static str {
     static PROGRAM: LazyLock<String> = LazyLock::new(|| {
         refuse_operator_variables();
-        let path = std::env::var_os("ZKFAST_PROGRAM").map_or_else(
-            || std::env::current_exe().expect("this program").with_file_name("../zkfast"),
-            Into::into,
-        );
+        let path =
+            std::env::var_os("ZKFAST_PROGRAM").map_or_else(|| profile_directory().join("zkfast"), Into::into);
         let path = path.canonicalize().unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         path.to_str().expect("a UTF-8 path").to_owned()
     });

@@ -29,6 +29,8 @@ const IN_TESTS: &[(&str, &str, &str)] = &[
     ("rustix", "param", "functions that the load generator calls"),
     ("serde_core", "result", "a type that it does not write"),
     ("serde_json", "float_roundtrip", "how numbers are read: it reads none"),
+    ("syn", "extra-traits", "comparisons of syntax trees, in macros"),
+    ("syn", "visit-mut", "walks of syntax trees, in macros"),
     ("zkfast", "mutations", "fault hooks that only a simulator's thread can turn on"),
     ("zkfast-mutation", "mutations", "the same"),
     ("zkfast-zab", "mutations", "the same"),

@@ -4,7 +4,7 @@
 //! The names are compiled when the test runs, against the libraries that cargo built for it. A generic method cannot be
 //! named without its types, so the errors that ask for types are ignored: they show that the method exists.
 
-use std::{collections::BTreeSet, env, fs, path::Path, process::Command};
+use std::{collections::BTreeSet, env, fs, path::PathBuf, process::Command};
 
 const RELEASED: &str = include_str!("released.txt");
 const PATTERNS: &str = include_str!("released_patterns.txt");
@@ -17,14 +17,25 @@ const MISSING: [(&str, &str); 3] = [
     ("method", "zkfast_wire::OpCode::no_such_method"),
 ];
 
+fn entries(folder: PathBuf) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// The libraries that cargo has built. Each has a folder of its own.
+fn libraries() -> Vec<PathBuf> {
+    let builds = entries(support::profile_directory().join("build")).flat_map(entries);
+    let files = builds.flat_map(|build| entries(build.join("out")));
+    files.filter(|file| file.extension().is_some_and(|end| end == "rlib" || end == "so")).collect()
+}
+
 /// The argument for `--extern`. Of several builds the newest is taken: none is newer than cargo's own and has older sources.
-fn library(folder: &Path, name: &str) -> String {
+fn library(libraries: &[PathBuf], name: &str) -> String {
     let prefix = format!("lib{name}-");
-    let builds = fs::read_dir(folder).expect("cargo's folder of libraries").flatten().filter(|entry| {
-        entry.file_name().to_str().is_some_and(|file| file.starts_with(&prefix) && file.ends_with(".rlib"))
+    let builds = libraries.iter().filter(|file| {
+        file.file_name().and_then(|file| file.to_str()).is_some_and(|file| file.starts_with(&prefix))
     });
-    let newest = builds.max_by_key(|entry| entry.metadata().and_then(|found| found.modified()).ok());
-    format!("{name}={}", newest.expect("cargo has built the library").path().display())
+    let newest = builds.max_by_key(|file| file.metadata().and_then(|found| found.modified()).ok());
+    format!("{name}={}", newest.expect("cargo has built the library").with_extension("rmeta").display())
 }
 
 /// Those of the names, each a kind and a path, that the compiler does not find.
@@ -44,8 +55,7 @@ fn unresolved<'a>(names: &[(&str, &'a str)]) -> BTreeSet<&'a str> {
     let file = scratch.path().join("names.rs");
     fs::write(&file, source).expect("the source is written");
 
-    let program = env::current_exe().expect("the path of this test");
-    let libraries = program.parent().expect("its folder");
+    let libraries = libraries();
     let mut rustc = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
     rustc.args([
         "--edition=2024",
@@ -54,9 +64,12 @@ fn unresolved<'a>(names: &[(&str, &'a str)]) -> BTreeSet<&'a str> {
         "--error-format=json",
         "-Awarnings",
     ]);
-    rustc.arg("--out-dir").arg(scratch.path()).arg(format!("-Ldependency={}", libraries.display())).arg(file);
+    rustc.arg("--out-dir").arg(scratch.path()).arg(file);
+    for folder in libraries.iter().filter_map(|library| library.parent()) {
+        rustc.arg(format!("-Ldependency={}", folder.display()));
+    }
     for name in names.iter().filter_map(|(_, path)| path.split("::").next()).collect::<BTreeSet<_>>() {
-        rustc.arg("--extern").arg(library(libraries, name));
+        rustc.arg("--extern").arg(library(&libraries, name));
     }
     let output = rustc.output().expect("rustc runs");
     let name_of = |line: &str| {
