@@ -61,7 +61,7 @@ lint() {
     step "rustfmt and clippy of the fuzzers" lint_fuzzers
     step shellcheck check_files shellcheck --external-sources
     step ruff check_files "$tools/python/bin/ruff" check --quiet --no-cache --isolated --line-length 110 \
-        --target-version py315
+        --target-version py314
     step mypy check_files mypy
     step actionlint "$tools/conda/bin/actionlint" .github/workflows/*.yml
     step licences "$tools/conda/bin/cargo-deny" --locked check licenses sources

@@ -7,7 +7,7 @@ from launcher import write_properties
 
 
 class BookKeeper(JavaApplication):
-    artifacts = ["org.apache.bookkeeper:bookkeeper-server:4.17.2"]
+    artifacts = ["org.apache.bookkeeper:bookkeeper-server:4.18.2"]
     flags = [f"--add-opens=java.base/{name}=ALL-UNNAMED" for name in ("java.io", "java.nio", "sun.nio.ch")]
 
     def start(self) -> None:

@@ -12,6 +12,8 @@ SERVERS = {16001: "master.HMaster", 16002: "master.HMaster", 16021: "regionserve
 
 class HBase(JavaApplication):
     artifacts = ["org.apache.hbase:hbase-server:2.6.4-hadoop3", "org.slf4j:slf4j-simple:1.7.36"]
+    # HBase's own version of Hadoop does not run on Java 25.
+    artifacts += [f"org.apache.hadoop:hadoop-{name}:3.4.3" for name in ("common", "auth")]
     flags = [f"--add-opens=java.base/{name}=ALL-UNNAMED" for name in ("java.lang", "java.nio", "sun.nio.ch", "jdk.internal.misc")]
 
     def start(self) -> None:

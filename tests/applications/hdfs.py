@@ -12,8 +12,7 @@ NAME_NODE, ZKFC = f"{PACKAGE}.server.namenode.NameNode", f"{PACKAGE}.tools.DFSZK
 
 
 class Hdfs(JavaApplication):
-    artifacts = [f"org.apache.hadoop:hadoop-{name}:3.4.1" for name in ("common", "hdfs", "hdfs-client")]
-    artifacts += ["com.fasterxml.jackson.core:jackson-core:2.12.7"]
+    artifacts = [f"org.apache.hadoop:hadoop-{name}:3.5.0" for name in ("common", "hdfs", "hdfs-client")]
     flags = ["--add-opens=java.base/java.lang=ALL-UNNAMED"]
 
     def start(self) -> None:

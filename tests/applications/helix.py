@@ -5,7 +5,7 @@ from harness.processes import Process, until
 
 
 class Helix(JavaApplication):
-    artifacts = ["org.apache.helix:helix-core:1.4.3"]
+    artifacts = ["org.apache.helix:helix-core:2.0.1"]
 
     def start(self) -> None:
         self.start_client()

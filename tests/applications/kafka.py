@@ -7,7 +7,7 @@ from launcher import write_properties
 
 
 class Kafka(JavaApplication):
-    artifacts = ["org.apache.kafka:kafka_2.13:3.9.1", "org.slf4j:slf4j-simple:1.7.36"]
+    artifacts = ["org.apache.kafka:kafka_2.13:3.9.2", "org.slf4j:slf4j-simple:1.7.36"]
     migrates = True
 
     def start(self) -> None:

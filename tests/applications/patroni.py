@@ -19,7 +19,7 @@ def standby() -> str:
 class Patroni(Application):
     def install(self) -> None:
         postgresql()
-        install_python("patroni", "patroni[zookeeper,psycopg2-binary]==4.1.0")
+        install_python("patroni", "patroni[zookeeper,psycopg2-binary]==4.1.6")
 
     def start(self) -> None:
         for id in "12":

@@ -23,6 +23,7 @@ FILES = {
 
 class Solr(JavaApplication):
     # Maven has no Solr distribution. This artifact has the class that starts a node in Jetty.
+    # Maven cannot resolve 10.0.0, whose POM lacks the versions of some dependencies.
     artifacts = ["org.apache.solr:solr-test-framework:9.10.1"]
 
     def start(self) -> None:

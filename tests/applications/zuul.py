@@ -56,10 +56,10 @@ class Zuul(Application):
     def install(self) -> None:
         postgresql()
         # GitPython 3.3 needs a newer Git than Debian 12 has.
-        install_python("zuul", "zuul==14.3.0", "GitPython==3.1.62")
+        install_python("zuul", "zuul==15.1.0", "GitPython==3.1.62")
         # Zuul requires both versions of Ansible. The job needs none of their collections.
-        install_python("ansible/9", "ansible-core==2.16.14")
-        install_python("ansible/11", "ansible-core==2.18.6", "google-re2", "voluptuous")
+        install_python("ansible/11", "ansible-core==2.18.20", "google-re2", "voluptuous")
+        install_python("ansible/13", "ansible-core==2.20.10")
 
     def start(self) -> None:
         run("ssh-keygen", "-t", "ed25519", "-N", "", "-f", "ssh-key")

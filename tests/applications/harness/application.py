@@ -1,5 +1,6 @@
 """The operations of an application's test, and the download of applications into target/tools/applications."""
 
+import platform
 import shutil
 import sys
 from abc import ABC, abstractmethod
@@ -49,11 +50,14 @@ def install_once(name: str, packages: list[str], download: Callable[[Path], None
 
 
 def install_python(name: str, *packages: str) -> None:
+    if sys.version_info >= (3, 15):
+        sys.exit("The applications need Python 3.14: the older versions of ClickHouse and Zuul's Ansible do not run on 3.15.")
+
     def download(home: Path) -> None:
         run(sys.executable, "-m", "venv", "--without-pip", home)
         run(TOOLS / "python/bin/python", "-m", "pip", "--python", home, "install", "--no-cache-dir", "--no-compile", *packages)
 
-    install_once(name, list(packages), download)
+    install_once(name, [*packages, f"(Python {platform.python_version()})"], download)
 
 
 def write_site(path: str, properties: dict[str, object]) -> None:
