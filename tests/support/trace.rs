@@ -24,9 +24,11 @@ pub struct Call {
 impl Call {
     /// Whether data leaves for a client.
     pub fn sends(&self) -> bool {
-        let descriptor = self.arguments.split(',').next().unwrap_or_default();
+        let (descriptor, data) = self.arguments.split_once(", ").unwrap_or_default();
         ["write", "writev", "sendto", "sendmsg"].contains(&&*self.name)
             && (descriptor.contains("<TCP") || descriptor.contains("<socket:"))
+            // signal-hook tests its own socket with an empty message.
+            && !data.starts_with(r#""", 0"#)
     }
 
     /// Whether this file or directory is made durable.
@@ -129,7 +131,7 @@ fn parse(text: &str) -> Vec<Call> {
 
 #[test]
 fn calls_that_overlap_are_put_together() {
-    let text = "7 fsync(3</d/log.1> <unfinished ...>\n8 sendto(9<TCP:[1->2]>, \"\", 0) = 5\n\
+    let text = "7 fsync(3</d/log.1> <unfinished ...>\n8 sendto(9<TCP:[1->2]>, \"imok\", 4) = 4\n\
                 7 <... fsync resumed>)   = 0\n7 rename(\"/d/a\", \"/d/b\") = -1 ENOENT (none)\n7 +++ exited with 0 +++\n";
     let calls = parse(text);
     assert_eq!(calls.len(), 2, "{calls:?}");
