@@ -2,7 +2,7 @@
 //! server uses none of them. The simulators drive it through `lanes`.
 //!
 //! The crate root exports the public modules. A released path that is still a module of the server has a
-//! `pub use crate::compat::...` there. `tests/project/tidy/released.txt` lists the released names.
+//! `pub use crate::compat::...` there.
 #![allow(deprecated, missing_docs, unused_qualifications)]
 
 mod adapters;

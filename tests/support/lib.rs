@@ -126,7 +126,7 @@ pub fn repository() -> &'static Path {
 }
 
 /// Such as `target/debug`. Cargo puts a test program into `build/PACKAGE/HASH/out` below it.
-pub fn profile_directory() -> std::path::PathBuf {
+fn profile_directory() -> std::path::PathBuf {
     let this = std::env::current_exe().expect("this program");
     this.ancestors().nth(5).expect("this program is where cargo has put it").to_owned()
 }

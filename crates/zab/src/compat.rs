@@ -1,6 +1,6 @@
 //! Public names of earlier releases that have moved or were renamed. New code uses none of them.
 //!
-//! Each module here is re-exported where its names used to be. `tests/project/tidy/released.txt` lists the released names.
+//! Each module here is re-exported where its names used to be.
 #![allow(deprecated, missing_docs)]
 
 pub mod config {

@@ -20,8 +20,8 @@ fn differences(list: &str, in_code: &BTreeSet<String>) -> String {
     let sections: [(&str, Vec<&str>); 3] = [
         ("The code has new names. If users may depend on them, add these lines:", added.collect()),
         (
-            "The code has lost these names. Each is a promise to users: restore it, or keep it as an alias. \
-             Remove its line only if it was never released:",
+            "The code has lost these names. Restore them, or remove these lines and give the upgrade step in \
+             the changelog:",
             removed.collect(),
         ),
         ("These lines are repeated, or not sorted by bytes:", unsorted.collect()),
@@ -47,7 +47,7 @@ fn difference_in_each_direction_is_reported() {
     assert_eq!(differences("# A comment.\nkey a\nkey b\n", &in_code), "");
     for (list, ending) in [
         ("key a\n", "add these lines:\nkey b\n"),
-        ("key a\nkey b\nkey c\n", "never released:\nkey c\n"),
+        ("key a\nkey b\nkey c\n", "the changelog:\nkey c\n"),
         ("key b\nkey a\n", "not sorted by bytes:\nkey a\n"),
         ("key a\nkey b\nkey b\n", "not sorted by bytes:\nkey b\n"),
     ] {

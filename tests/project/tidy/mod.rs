@@ -8,7 +8,6 @@ mod cycles;
 mod layers;
 mod names;
 mod package;
-mod released;
 mod rules;
 
 use rules::Finding;
