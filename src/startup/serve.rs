@@ -53,7 +53,7 @@ use zkfast_config::{
 use zkfast_host::{
     check,
     installation::scripts,
-    launch::{detached, directories, options::ServeOptions},
+    launch::{detached, directories, lost_data, options::ServeOptions},
 };
 use zkfast_storage::{DataDirs, lock::DirectoryLock, purge::PurgeMark};
 use zkfast_tls::{Credentials, quorum::security::LinkSecurity};
@@ -307,7 +307,7 @@ impl Cores {
         let registry = Arc::new(MetricsRegistry::new(count, cfg, plain_port));
         let ports = Arc::new(MovablePorts::new(entrances));
         registry.set_start(data.start);
-        registry.accept_loss_command().get_or_init(|| directories::accept_loss_command(cfg));
+        registry.accept_loss_command().get_or_init(|| lost_data::accept_loss_command(cfg));
         authentication.report_expiry(&registry);
         disk_space::report(&registry, dirs);
         let clock = Clock::start();

@@ -24,8 +24,9 @@ use zkfast_config::{
 use zkfast_host::{
     installation::known_members,
     launch::{
-        directories::{self, check_needed_log, has_other_voters, refused, snapshot_options},
+        directories::{self, has_other_voters, refused, snapshot_options},
         health::{HealthRules, accept_recovery},
+        lost_data::check_needed_log,
         options::ServeOptions,
     },
 };

@@ -6,6 +6,7 @@
 use super::{
     directories::{self, NOT_STARTED},
     health::{self, HealthRules},
+    lost_data,
 };
 use crate::installation::known_members;
 use indicatif::HumanBytes;
@@ -95,7 +96,7 @@ impl StartForecast {
         dirs.check(cfg.create_data_dir).map_err(directories::unusable)?;
         directories::check_names(dirs)?;
         known_members::check_standalone(cfg)?;
-        directories::check_needed_log(cfg, dirs).inspect_err(|_| self.is_about_logs = true)?;
+        lost_data::check_needed_log(cfg, dirs).inspect_err(|_| self.is_about_logs = true)?;
         let Some(existing) = existing(dirs) else { return Ok(()) };
         let has_role = cfg.server_id.is_some_and(|me| cfg.ensemble.member(me).is_some());
         let ensemble = if has_role { cfg.ensemble_settings() } else { None };

@@ -2,7 +2,7 @@
 //! too. Damaged files stay in place until a leader's snapshot replaces them, so an operator can still repair
 //! or restore them.
 
-use super::directories::{refused, refused_recovery};
+use super::{directories::refused, lost_data::refused_recovery};
 use std::{io, time::Duration};
 use zkfast_config::{EnsembleSettings, StartError, ZooCfg};
 use zkfast_storage::{

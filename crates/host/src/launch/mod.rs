@@ -7,6 +7,7 @@ pub mod directories;
 pub mod forecast;
 pub mod health;
 pub mod kerberos;
+pub mod lost_data;
 pub mod options;
 pub mod prerequisites;
 pub mod program;

@@ -10,7 +10,7 @@ use super::{
 use crate::text::table::print;
 use std::{fs, io, process::ExitCode};
 use zkfast_config::{JavaFlags, StartError, ZooCfg};
-use zkfast_host::launch::directories;
+use zkfast_host::launch::{directories, lost_data};
 use zkfast_storage::{
     DataDirs, data_dirs, diverged, log_repair, member_state, needed_log, proven,
     recovery::{self, Recovered},
@@ -23,7 +23,7 @@ use zkfast_zab::{Health, new_history_epoch};
 pub(super) fn run(member: &LocalMember) -> Result<ExitCode, StartError> {
     let cfg = load_configuration(member)?;
     let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
-    let has_lost_log = directories::has_lost_log(&cfg, &dirs).map_err(|refusal| {
+    let has_lost_log = lost_data::has_lost_log(&cfg, &dirs).map_err(|refusal| {
         let (problem, fix) = refusal.into_parts();
         StartError::new(problem, format!("{UNCHANGED} {fix}"))
     })?;
