@@ -176,7 +176,7 @@ pub mod edge {
             Self {
                 multi_read: Default::default(),
                 answers_oversized: false,
-                expires_ahead: true,
+                expires_ahead: false,
                 client_cores: old.client_cores,
                 serves_from_start: old.serves_from_start,
                 busy_polls: old.looks_out,

@@ -128,7 +128,9 @@ disconnects! {
         "Closing {client}: this server is read-only now, and cannot ask for its session.";
     /// The client has seen a newer zxid than this server (C6).
     ClientAhead { seen: Zxid, newest: Zxid } = "client_ahead", Info, [Rejected],
-        "Closing {client}: it has seen zxid {seen}, this server has only seen {newest}.";
+        "Closing {client}: it has seen zxid {seen}, this server has only seen {newest}. If no server has that \
+         zxid, check that the data directories are mounted. If they were reset on purpose, restart the client, or \
+         set expireClientsAhead=true.";
     /// Sessions are requested faster than `connection_throttle_tokens` allows (R7).
     Throttled = "throttled", Debug, [Rejected],
         "Closing {client}: more sessions at once than connection_throttle_tokens.";

@@ -176,7 +176,7 @@ impl EdgeConfig {
             protection: cfg.protection.clone(),
             multi_read: MultiReadLimits::default(),
             answers_oversized: false,
-            expires_ahead: true,
+            expires_ahead: false,
             reporting: RequestReporting {
                 audit: None,
                 slow_request_ns: match cfg.reports.slow_request_ms {

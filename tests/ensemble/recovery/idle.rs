@@ -132,10 +132,11 @@ fn idle_lock_survives_a_power_failure_a_new_disk_and_an_accepted_loss() {
 /// by a server that lags, or that has lost its data and its server lines.
 #[test]
 fn client_that_is_ahead_expires_only_if_its_session_is_gone() {
-    let cluster = Cluster::start_led_by_last(&[Kind::Zkfast; 3], Shape::default());
-    let stray = Server::under_test(&[]);
-    let sole_voter = Cluster::start(&[Kind::Zkfast], Shape::with(&["standaloneEnabled=false"]));
-    let as_apache = Server::under_test(&["expireClientsAhead=false"]);
+    const EXPIRES: &str = "expireClientsAhead=true";
+    let cluster = Cluster::start_led_by_last(&[Kind::Zkfast; 3], Shape::with(&[EXPIRES]));
+    let stray = Server::under_test(&[EXPIRES]);
+    let sole_voter = Cluster::start(&[Kind::Zkfast], Shape::with(&["standaloneEnabled=false", EXPIRES]));
+    let by_default = Server::under_test(&[]);
     let mut holder = IdleHolder::new(&cluster);
     let ahead = |client: &Client| Handshake {
         last_zxid: Zxid(client.last_zxid.0 + 1_000_000),
@@ -148,7 +149,7 @@ fn client_that_is_ahead_expires_only_if_its_session_is_gone() {
     let members = [cluster.leader(), cluster.follower()].map(|index| cluster.address(index));
     let check_refusals = || {
         let of_standalone = Handshake { last_zxid: Zxid(9), password: gone.password.clone(), ..gone };
-        assert_eq!(Client::handshake(as_apache.address, &of_standalone).err(), Some(Refusal::Closed));
+        assert_eq!(Client::handshake(by_default.address, &of_standalone).err(), Some(Refusal::Closed));
         for address in [members[0], members[1], stray.address, sole_voter.address(0)] {
             assert_eq!(Client::handshake(address, &alive).err(), Some(Refusal::Closed));
         }
@@ -162,5 +163,6 @@ fn client_that_is_ahead_expires_only_if_its_session_is_gone() {
         if expired == members.len() { Ok(()) } else { Err(replies) }
     });
     check_refusals();
+    by_default.await_log(&["it has seen zxid 0x9", EXPIRES]);
     holder.0.set("/lock", b"", -1).expect("the session has not moved");
 }

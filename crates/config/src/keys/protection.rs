@@ -15,7 +15,7 @@ rows! {
     REQUIRE_SASL: bool = EITHER "sessionRequireClientSASLAuth", boolean(false);
     ENFORCE: bool = EITHER "enforce.auth.enabled", boolean_if(false, (REQUIRE_SASL, false));
     SCHEMES: String = EITHER "enforce.auth.schemes", text_or("");
-    EXPIRES_AHEAD: bool = EITHER "expireClientsAhead", or_warn(switch, true);
+    EXPIRES_AHEAD: bool = EITHER "expireClientsAhead", or_warn(switch, false);
     LARGE_BYTES: i32 = EITHER "largeRequestThreshold", int(-1, -1);
     LARGE_BYTES_MAX: usize = EITHER "largeRequestMaxBytes", int(100 << 20, 0);
     REQUESTS_MAX: usize = EITHER "request_throttle_max_requests", int(0, 0), reloads;
