@@ -126,6 +126,7 @@ mod tests {
         let restored = restore(&upload, &new, TreeConfig::default(), options, seen).expect("restored");
         assert_eq!((restored.zxid, restored.last), (tree.last_applied(), Zxid::new(Epoch(4), 2)));
         let recovery = RecoveryOptions {
+            is_only_copy: false,
             doubts_empty: false,
             trusts_empty: false,
             snapshot: options,

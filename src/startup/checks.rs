@@ -6,6 +6,7 @@ use zkfast_config::StartError;
 use zkfast_host::{
     check,
     launch::{
+        lost_data,
         options::ServeOptions,
         prerequisites::{data_dir_works, enough_files},
     },
@@ -25,6 +26,7 @@ pub fn before_start(options: &ServeOptions) -> Result<(), StartError> {
 /// The part of [`before_start`] that leaves the limits of the process unchanged.
 pub(super) fn storage(options: &ServeOptions) -> Result<(), StartError> {
     let cfg = &options.cfg;
+    lost_data::check_working_directory(cfg)?;
     let mut log_sync = data_dir_works("dataDir", &cfg.data_dir, cfg.create_data_dir)?;
     if cfg.data_log_dir != cfg.data_dir {
         log_sync = data_dir_works("dataLogDir", &cfg.data_log_dir, cfg.create_data_dir)?;

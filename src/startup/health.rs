@@ -9,7 +9,7 @@ use zkfast_storage::{
     data_dirs::sync_names,
     diverged,
     history::LogReader,
-    member_state, proven,
+    member_mark, member_state, proven,
     recovery::{Recovered, RecoveryError},
 };
 use zkfast_tree::Tree;
@@ -45,6 +45,11 @@ pub fn examine(
              snapshot, which needs no action. Check this disk"
         );
     }
+    if history.current_epoch > Some(Epoch(0)) {
+        member_mark::write(directory);
+    } else if dirs.initialize_file().exists() {
+        forget_membership(directory, health)?;
+    }
     let committed = history.committed;
     let idle_since_ms = member_state::idle_since_ms(directory);
     if stored > last.max(health.last) {
@@ -63,6 +68,16 @@ pub fn examine(
         history,
         StartHealth { health, last_time_ms, is_declared_new: false, idle_since_ms, flushed_everywhere },
     ))
+}
+
+/// Makes the operator's word outlast the file `initialize`, which counts for one start.
+fn forget_membership(directory: &Path, health: Health) -> Result<(), StartError> {
+    member_mark::remove(directory).and_then(|()| store_health(directory, health)).map_err(|error| {
+        StartError::data_directory(
+            format!("cannot record in dataDir that this member is new: {error}"),
+            "Make dataDir writable for the server.",
+        )
+    })
 }
 
 /// The transaction after which all are known to be later than `time_ms`. The last one must be.

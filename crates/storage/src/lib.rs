@@ -33,7 +33,7 @@ pub use backup::{backup_file, restore};
 pub use device::{disk, map, ring};
 pub use log::{failure, gauges, history, log_scan, preparer, records, segment, tail, txnlog, window};
 pub use markers::{
-    diverged, epochs, helper_files, lock, member_lines, member_state, needed_log, origin, proven,
+    diverged, epochs, helper_files, lock, member_lines, member_mark, member_state, needed_log, origin, proven,
 };
 pub use recovery::{cut_off, log_repair, misnamed, rebuild, replay, upkeep};
 pub use retention::purge;

@@ -17,7 +17,10 @@ use std::{
     sync::mpsc::{Receiver, RecvTimeoutError, channel},
     time::Duration,
 };
-use zkfast_storage::epochs::{self, EpochError};
+use zkfast_storage::{
+    epochs::{self, EpochError},
+    member_mark,
+};
 use zkfast_wire::Epoch;
 use zkfast_zab::{EpochFile, Event};
 
@@ -80,7 +83,14 @@ fn start(
     };
     let (directory, begun_ms) = (context.options.dirs.snapshots.clone(), context.clock.now_ms());
     let (sender, receiver) = channel();
-    tasks.start_or_run("epoch", move || drop(sender.send(epochs::write(&directory, file, epoch))));
+    tasks.start_or_run("epoch", move || {
+        let written = epochs::write(&directory, file, epoch);
+        // The member acknowledges no write before it has stored currentEpoch.
+        if written.is_ok() && file == epochs::EpochFile::Current {
+            member_mark::write(&directory);
+        }
+        drop(sender.send(written));
+    });
     (receiver, begun_ms)
 }
 

@@ -78,12 +78,11 @@ pub(super) fn open(
     let cfg = &options.cfg;
     known_members::check_standalone(cfg)?;
     check_needed_log(cfg, dirs)?;
-    if has_other_voters(cfg) || dirs.snapshots().is_ok_and(|snapshots| snapshots.is_empty()) {
-        // The record is outdated. Beside the first snapshot of a reset directory, it would look like a loss.
+    if has_other_voters(cfg) {
+        // The record is from a time without other voters, and is no longer kept up to date.
         needed_log::clear(&dirs.snapshots).map_err(refused)?;
     }
     let growth = start_prefaulting();
-    let initialize = dirs.initialize_file();
     let (is_member, is_vouched) = (options.ensemble.is_some(), directories::is_vouched(cfg, dirs));
     let recovery = directories::recovery_options(cfg, is_member, is_vouched);
     if cfg.memory_limit.bytes().is_some() {
@@ -109,7 +108,6 @@ pub(super) fn open(
             std::thread::Builder::new().name("recovery".to_owned()).spawn_scoped(scope, recover_and_free);
         thread.map_err(StartError::thread)?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })?;
-    remove_initialize_file(&initialize)?;
     if options.ensemble.is_none() {
         store_committed(&dirs.snapshots, proven::ALL);
     }
@@ -141,6 +139,7 @@ pub(super) fn open(
         }
         None => None,
     };
+    remove_initialize_file(&dirs.initialize_file())?;
     let log_config = log_config(options, dirs);
     let open_log = if live.get(MAPS_LOG) { TxnLog::open_mapped } else { TxnLog::open };
     let log = open_log(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;

@@ -27,7 +27,7 @@ fn with_data() -> Cluster {
 }
 
 fn lose_disk(cluster: &Cluster, index: usize) {
-    fs::remove_dir_all(cluster.data_dir(index).join("version-2")).expect("a directory");
+    fs::remove_dir_all(cluster.data_dir(index)).expect("a directory");
 }
 
 /// How many nodes this server has whose names begin so.

@@ -5,6 +5,7 @@ mod damage_table;
 mod deleted_files;
 mod disks;
 mod diverged;
+mod former_members;
 pub mod idle;
 mod local_failures;
 mod lost_disks;

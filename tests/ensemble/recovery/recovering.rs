@@ -332,7 +332,7 @@ fn history_with_the_same_zxids_is_not_continued() {
         fs::remove_file(dirs(&cluster, 0).snapshots.join("diverged")).expect("the record of the divergence");
         cluster.launch(0);
         cluster.server(0).await_log(&["looking for a leader"]);
-        cluster.launch(1);
+        (1..3).for_each(|index| cluster.launch(index));
         check_all_have(&cluster, 20);
     }
 }

@@ -147,9 +147,7 @@ fn server_starts_without_logs_after_a_stop_a_restore_or_a_reset() {
     server.kill();
 
     site.lose_volume();
-    for snapshot in site.dirs.snapshots().expect("snapshots") {
-        fs::remove_file(snapshot.path).expect("a file");
-    }
+    fs::remove_dir_all(&site.dirs.snapshots).expect("a directory");
     site.start().kill();
     assert_eq!(names(&site.start()), [""; 0]);
 }

@@ -3,6 +3,7 @@
 mod copies;
 mod deleted_files;
 mod disk_use;
+mod lost_data;
 mod lost_log;
 mod memory_use;
 

@@ -5,35 +5,16 @@ use super::diagnosis::Diagnosis;
 use crate::{
     installation::known_members,
     launch::forecast::{self, RecoveredState, StartForecast},
-    text::{printable, shell_word},
+    text::printable,
 };
 use rustix::{fs::Access, io::Errno};
 use std::path::PathBuf;
 use zkfast_config::ZooCfg;
-use zkfast_storage::{DataDirs, diverged, lock, member_lines};
+use zkfast_storage::{DataDirs, diverged, lock};
 use zkfast_tree::Tree;
 
 pub(super) fn dirs(cfg: &ZooCfg) -> DataDirs {
     DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir))
-}
-
-/// A member that has lost its `server` lines would take writes alone, under zxids that its ensemble uses for other writes.
-pub(super) fn former_member(cfg: &ZooCfg) -> Option<Diagnosis> {
-    let directory = dirs(cfg).snapshots;
-    let members = member_lines::read(&directory)?.members.len();
-    (members > 1 && !cfg.is_distributed()).then(|| {
-        Diagnosis::warning(
-            "data",
-            format!(
-                "this server is configured as standalone, but its data is that of a member of an ensemble of {members}; after a \
-                 write here it differs from the others for good"
-            ),
-            format!(
-                "Put the server lines back. If it is to stay standalone, run: rm {}",
-                shell_word(&directory.join(member_lines::NAME).display().to_string())
-            ),
-        )
-    })
 }
 
 /// With `reconfigEnabled` the server uses the membership in its data, even if an operator has edited older configuration files.
@@ -80,9 +61,9 @@ pub(super) fn start(cfg: &ZooCfg, found: StartForecast, is_running: bool) -> Vec
         // Apache takes no lock, and writes no snapshot when it stops.
         let holder = lock::last_holder(&dirs.snapshots).filter(|_| is_running && found.is_about_logs);
         findings.push(if holder.is_some_and(|process| lock::is_held_by(&dirs.snapshots, process)) {
-            let cure = "The running server has this data in memory, and its next snapshot replaces the log. Do not \
-                        kill it, and check the disk.";
-            Diagnosis::warning("data", refusal.what, cure)
+            let cure = "The running server has this data in memory, and an orderly stop writes it to a snapshot. Do \
+                        not kill it: take a backup with zkfast backup, restart it, and check the disk.";
+            Diagnosis::error("data", refusal.what, cure)
         } else {
             refusal
         });

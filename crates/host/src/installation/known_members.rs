@@ -8,7 +8,7 @@ use rustls::ClientConfig;
 use std::{ops::Deref, path::Path, sync::Arc, time::Duration};
 use zkfast_client::{Client, ClientOptions, ConnectString, ServerAddress, SessionOptions};
 use zkfast_config::{EnsembleSettings, StartError, ZooCfg, ensemble::files::MemberFiles};
-use zkfast_storage::{DataDirs, member_lines};
+use zkfast_storage::{DataDirs, member_lines, member_mark};
 use zkfast_wire::{Ensemble, ServerLines, Zxid, ensemble::HostPort};
 use zkfast_zab::{Config, ConflictingMembers, MembersOnDisk, share_a_server};
 
@@ -113,19 +113,19 @@ pub fn finish_restore(cfg: &ZooCfg, directory: &Path) -> Result<(), StartError> 
     };
     match restored_members(cfg, directory) {
         Some(members) => member_lines::write(directory, &members).map_err(failed)?,
-        None => log::info!(
-            "this server keeps its own members. The restored backup had: {}",
-            printable(&of_backup.to_string().replace('\n', ", "))
-        ),
+        None => {
+            log::info!("this server keeps its own members. The restored backup had: {}", one_line(&of_backup))
+        }
     }
     member_lines::forget_restored(directory).map_err(failed)
 }
 
+fn one_line(members: &Ensemble) -> String {
+    printable(&members.to_string().replace('\n', ", ")).to_string()
+}
+
 fn describe(members: &Ensemble) -> String {
-    format!(
-        "a reconfig in this server's data has made other members: {}",
-        printable(&members.to_string().replace('\n', ", "))
-    )
+    format!("a reconfig in this server's data has made other members: {}", one_line(members))
 }
 
 fn removal(cfg: &ZooCfg) -> String {
@@ -145,20 +145,27 @@ pub fn conflict(cfg: &ZooCfg, ConflictingMembers(members): &ConflictingMembers) 
     )
 }
 
-/// A server that began standalone and grew by reconfig must not take writes alone when its first `zoo.cfg` comes back.
+/// Refuses a member's directory under a standalone configuration, such as a package's first `zoo.cfg`. The
+/// server would acknowledge writes that its ensemble lacks.
 pub fn check_standalone(cfg: &ZooCfg) -> Result<(), StartError> {
     let directory = DataDirs::new(&cfg.data_dir, None).snapshots;
-    let has_grown = |stored: &Ensemble| Zxid(stored.version).counter() != 0 && stored.members.len() > 1;
-    match member_lines::read(&directory).filter(|stored| !cfg.is_distributed() && has_grown(stored)) {
-        None => Ok(()),
-        Some(stored) => Err(StartError::configuration(
-            format!("this server is configured as standalone, but {}", describe(&stored)),
-            format!(
-                "Give it those lines. If it is to be standalone, and no client of the ensemble can reach it, run: {}",
-                removal(cfg)
-            ),
-        )),
-    }
+    let stored = member_lines::read(&directory).filter(|stored| stored.members.len() > 1);
+    let Some(stored) = stored.filter(|_| !cfg.is_distributed()) else { return Ok(()) };
+    let reason = if Zxid(stored.version).counter() != 0 {
+        // Even its own line is no sign of intent: it may have had that line before the ensemble grew.
+        describe(&stored)
+    } else if member_mark::is_original(&directory) && !share_a_server(&stored, &cfg.ensemble) {
+        format!("{} has the data of a member of an ensemble: {}", directory.display(), one_line(&stored))
+    } else {
+        return Ok(());
+    };
+    Err(StartError::configuration(
+        format!("this server is configured as standalone, but {reason}"),
+        format!(
+            "Give it those lines. If it is to be standalone, and no client of the ensemble can reach it, run: {}",
+            removal(cfg)
+        ),
+    ))
 }
 
 /// The configuration that the server at `target` has applied, if an unauthenticated client may read it.

@@ -112,6 +112,7 @@ pub fn recovery_options(cfg: &ZooCfg, is_member: bool, is_vouched: bool) -> Reco
         // A standalone server has no leader that could send it a history.
         doubts_empty: !is_vouched && is_member,
         trusts_empty: cfg.trust_empty_snapshot,
+        is_only_copy: !has_other_voters(cfg),
         snapshot: snapshot_options(cfg),
         told_bytes_max: if is_member { limits::TOLD_LOG_BYTES } else { 0 },
     }

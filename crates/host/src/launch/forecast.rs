@@ -93,11 +93,11 @@ impl StartForecast {
         dirs: &DataDirs,
         inspect: &mut dyn FnMut(&Tree),
     ) -> Result<(), StartError> {
+        lost_data::check_working_directory(cfg)?;
         dirs.check(cfg.create_data_dir).map_err(directories::unusable)?;
         directories::check_names(dirs)?;
         known_members::check_standalone(cfg)?;
         lost_data::check_needed_log(cfg, dirs).inspect_err(|_| self.is_about_logs = true)?;
-        let Some(existing) = existing(dirs) else { return Ok(()) };
         let has_role = cfg.server_id.is_some_and(|me| cfg.ensemble.member(me).is_some());
         let ensemble = if has_role { cfg.ensemble_settings() } else { None };
         let is_member = ensemble.is_some();
@@ -107,11 +107,14 @@ impl StartForecast {
         let tree = directories::tree_config(cfg, is_member);
         let options = directories::recovery_options(cfg, is_member, directories::is_vouched(cfg, dirs));
         let bytes_max = tree_bytes_max(cfg.memory_limit.bytes());
-        let outcome = self.read(&existing, &tree, &options, cfg.force_sync, bytes_max);
-        let is_about_logs = matches!(outcome, Err(RecoveryError::Log(_)));
+        let outcome = match existing(dirs) {
+            Some(existing) => self.read(&existing, &tree, &options, cfg.force_sync, bytes_max),
+            None => Ok(health::empty_state(&tree)),
+        };
+        let is_about_logs = matches!(outcome, Err(RecoveryError::Log(_) | RecoveryError::Lost(_)));
         let (recovered, damage) = health::accept_recovery(outcome, (cfg, is_member), dirs, &tree)
             .inspect_err(|_| self.is_about_logs = is_about_logs)?;
-        if self.unchecked.is_none() {
+        if self.state.is_some() && self.unchecked.is_none() {
             inspect(&recovered.tree);
         }
 

@@ -2,13 +2,17 @@
 //! too. Damaged files stay in place until a leader's snapshot replaces them, so an operator can still repair
 //! or restore them.
 
-use super::{directories::refused, lost_data::refused_recovery};
+use super::{
+    directories::{has_other_voters, refused},
+    lost_data::refused_recovery,
+};
+use crate::installation::known_members;
 use std::{io, time::Duration};
 use zkfast_config::{EnsembleSettings, StartError, ZooCfg};
 use zkfast_storage::{
     DataDirs,
     epochs::{self, EpochError, EpochFile},
-    member_state, proven, rebuild,
+    member_mark, member_state, proven, rebuild,
     recovery::{Recovered, RecoveryError},
     replay::{ReplayError, Replayed},
 };
@@ -55,8 +59,8 @@ fn is_unreadable(error: &io::Error) -> bool {
     !matches!(error.kind(), OutOfMemory | PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull)
 }
 
-/// Decides whether a start goes on after its recovery. A member with damaged files goes on with an empty
-/// state, and the damage is returned for [`judge`].
+/// Decides whether a start goes on after its recovery. A member with peers and damaged files goes on with an
+/// empty state, and the damage is returned for [`judge`].
 ///
 /// # Errors
 /// The refusal.
@@ -66,7 +70,9 @@ pub fn accept_recovery(
     dirs: &DataDirs,
     tree: &TreeConfig,
 ) -> Result<(Recovered, Option<RecoveryError>), StartError> {
-    if is_member {
+    // The data may have more voters than the configuration files.
+    let has_peers = || has_other_voters(cfg) || known_members::stored_if_newer(cfg).is_some();
+    if is_member && has_peers() {
         return or_empty(outcome, tree).map_err(refused);
     }
     outcome.map(|recovered| (recovered, None)).map_err(|error| refused_recovery(cfg, dirs, error))
@@ -91,7 +97,12 @@ pub fn or_empty(
         }
         Err(damage) => damage,
     };
-    let empty = Recovered {
+    Ok((empty_state(tree), Some(damage)))
+}
+
+/// The result of a recovery that has loaded nothing.
+pub(super) fn empty_state(tree: &TreeConfig) -> Recovered {
+    Recovered {
         tree: Tree::new(tree.clone()),
         last: Zxid::ZERO,
         snapshot: None,
@@ -100,8 +111,18 @@ pub fn or_empty(
         skipped: Vec::new(),
         replayed: Replayed::default(),
         elapsed: Duration::ZERO,
-    };
-    Ok((empty, Some(damage)))
+    }
+}
+
+/// The refusal of a member that must not replace its files by itself.
+fn refused_member(damage: &RecoveryError) -> StartError {
+    match damage {
+        RecoveryError::Lost(trace) => StartError::data_directory(
+            trace.to_string(),
+            "Restore the files, or set autoRepair=true so that this member fetches the leader's data.",
+        ),
+        other => refused(other),
+    }
 }
 
 /// The damage, without the advice for a server that cannot start.
@@ -155,6 +176,7 @@ pub fn judge(
     let current_epoch = examination.read_epoch(EpochFile::Current)?;
     examination.note_committed(stored);
     examination.read_member_state();
+    examination.read_member_mark();
     examination.compare_digests();
 
     // A standalone server's whole history is committed. Ensembles begin with epoch 1, so a history that ends
@@ -188,16 +210,18 @@ struct Examination<'a> {
 
 impl<'a> Examination<'a> {
     fn new(recovered: &'a Recovered, dirs: &'a DataDirs, rules: HealthRules) -> Self {
-        let mut findings = FileFindings::default();
-        findings.repairs = rules.may_refill();
-        findings.has_no_data_files = recovered.is_empty();
+        let findings = FileFindings {
+            repairs: rules.may_refill(),
+            has_no_data_files: recovered.is_empty(),
+            ..FileFindings::default()
+        };
         Self { recovered, dirs, rules, findings, cause: None }
     }
 
     fn note_damage(&mut self, damage: Option<RecoveryError>) -> Result<(), StartError> {
         let Some(damage) = damage else { return Ok(()) };
         if !self.rules.may_refill() {
-            return Err(refused(damage));
+            return Err(refused_member(&damage));
         }
         self.cause = Some(describe(&damage));
         self.findings.trace = Some(member_state::last_trace(self.dirs));
@@ -234,6 +258,15 @@ impl<'a> Examination<'a> {
         let Some(text) = member_state::read(directory) else { return };
         let health = Health::parse(&text).unwrap_or(Health::new(Condition::Incomplete, self.recovered.last));
         self.findings.stored = health.with_consent(member_state::consent_ms(directory).or(health.consent_ms));
+    }
+
+    /// The file `initialize` is an operator's word that an empty member is new, whatever it was before.
+    fn read_member_mark(&mut self) {
+        if !self.dirs.initialize_file().exists() {
+            self.findings.has_joined = member_mark::exists(&self.dirs.snapshots);
+        } else if self.recovered.last.max(self.findings.stored.last) == Zxid::ZERO {
+            self.findings.stored = Health::INTACT.with_consent(self.findings.stored.consent_ms);
+        }
     }
 
     fn compare_digests(&mut self) {

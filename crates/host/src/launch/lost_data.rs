@@ -1,12 +1,17 @@
 //! The refusals of a server that has lost data and cannot fetch it from another, with the commands that proceed.
 
-use super::directories::{has_other_voters, lock, refused};
+use super::directories::{has_other_voters, is_vouched, lock, recovery_options, refused, tree_config};
 use crate::{installation::lines::Lines, text::absolute_word};
 use std::path::{Path, PathBuf};
 use zkfast_config::{StartError, zoo_cfg::ZooCfg};
 use zkfast_storage::{
     DataDirs, needed_log,
-    recovery::{self, RecoveryError},
+    recovery::{
+        self, RecoveryError, RecoveryOptions,
+        plan::RecoveryPlan,
+        read_rules::{FileAccess, ReadRules},
+        traces::LossTrace,
+    },
     replay::ReplayError,
 };
 use zkfast_wire::Zxid;
@@ -33,6 +38,8 @@ enum LogFault {
     Lost(PathBuf),
     /// The replay fails.
     Unusable(ReplayError),
+    /// The replay succeeds, but transactions are missing.
+    Traced(LossTrace),
 }
 
 impl LogFault {
@@ -40,6 +47,9 @@ impl LogFault {
         let log = needed_log::find_lost(dirs).filter(|_| !has_other_voters(cfg))?;
         Some(match needed_log::find_own_directory(dirs) {
             Some(directory) => Self::Elsewhere { log, directory },
+            None if !has_files(dirs) => {
+                Self::Traced(LossTrace::Deleted { marker: dirs.snapshots.join(needed_log::NAME) })
+            }
             // A loss can be accepted only after the remaining logs are repaired.
             None => Self::of_replay(dirs).unwrap_or(Self::Lost(log)),
         })
@@ -49,6 +59,15 @@ impl LogFault {
         let error = recovery::check_logs(dirs).err()?;
         matches!(error, ReplayError::Damaged { .. } | ReplayError::Missing { .. })
             .then_some(Self::Unusable(error))
+    }
+
+    /// Returns an error that is not about lost transactions.
+    fn of_recovery(error: RecoveryError) -> Result<Self, RecoveryError> {
+        match error {
+            RecoveryError::Log(error) => Ok(Self::Unusable(error)),
+            RecoveryError::Lost(trace) => Ok(Self::Traced(trace)),
+            other => Err(other),
+        }
     }
 
     /// The advice names no directory of another server, because `dirs` may be a copy of that server's files.
@@ -62,6 +81,10 @@ impl LogFault {
             let fix = format!("{COPY_AGAIN} To continue without the writes after {after}, run: {command}");
             StartError::new(error.to_string(), fix)
         };
+        let restore_or_accept = |places: &str, outcome: &str| {
+            let command = accept_loss_command(cfg);
+            format!("Check {places}, or restore a backup. {COPY_AGAIN} To continue {outcome}, run: {command}")
+        };
         match self {
             Self::Elsewhere { log, directory } => missing(
                 log,
@@ -71,14 +94,19 @@ impl LogFault {
                     directory.display()
                 ),
             ),
-            Self::Lost(log) => missing(
-                log,
-                format!(
-                    "Check dataLogDir and its volume, or restore a backup. {COPY_AGAIN} To continue without \
-                     those writes, run: {}",
-                    accept_loss_command(cfg)
-                ),
-            ),
+            Self::Lost(log) => {
+                missing(log, restore_or_accept("dataLogDir and its volume", "without those writes"))
+            }
+            Self::Traced(trace) => {
+                let outcome = match trace {
+                    LossTrace::Deleted { .. } => "with an EMPTY tree".to_owned(),
+                    LossTrace::Shortened { last: after, .. } | LossTrace::Gap { after, .. } => {
+                        format!("without the writes after {after}")
+                    }
+                };
+                let fix = restore_or_accept("dataDir, dataLogDir and their volumes", &outcome);
+                StartError::data_directory(trace.to_string(), fix)
+            }
             Self::Unusable(error @ ReplayError::Missing { after, .. }) => {
                 cut(error, after, accept_loss_command(cfg))
             }
@@ -96,26 +124,77 @@ pub fn check_needed_log(cfg: &ZooCfg, dirs: &DataDirs) -> Result<(), StartError>
     LogFault::of_needed_log(cfg, dirs).map_or(Ok(()), |fault| Err(fault.refusal(cfg, dirs)))
 }
 
-/// The refusal of a standalone server whose recovery has failed.
+/// The refusal of a server without other voters whose recovery has failed.
 pub fn refused_recovery(cfg: &ZooCfg, dirs: &DataDirs, error: RecoveryError) -> StartError {
-    match error {
-        RecoveryError::Log(error) => LogFault::Unusable(error).refusal(cfg, dirs),
-        other => refused(other),
-    }
+    LogFault::of_recovery(error).map_or_else(refused, |fault| fault.refusal(cfg, dirs))
 }
 
 /// Whether a start would refuse `dirs` and advise `accept-loss`.
 ///
 /// # Errors
 /// The start's refusal of the logs, if it has other advice.
-pub fn has_lost_log(cfg: &ZooCfg, dirs: &DataDirs) -> Result<bool, StartError> {
-    let of_stopped_standalone = || {
-        let _locks = (!cfg.is_distributed()).then(|| lock(dirs))?.ok()?;
-        LogFault::of_replay(dirs)
+pub fn has_lost_data(cfg: &ZooCfg, dirs: &DataDirs) -> Result<bool, StartError> {
+    let of_stopped_server = || {
+        let _locks = (!has_other_voters(cfg)).then(|| lock(dirs))?.ok()?;
+        let is_member = cfg.is_distributed();
+        let options = recovery_options(cfg, is_member, is_vouched(cfg, dirs));
+        LogFault::of_recovery(read_error(cfg, dirs, &options)?).ok()
     };
-    match LogFault::of_needed_log(cfg, dirs).or_else(of_stopped_standalone) {
+    match LogFault::of_needed_log(cfg, dirs).or_else(of_stopped_server) {
         None => Ok(false),
-        Some(LogFault::Lost(_) | LogFault::Unusable(ReplayError::Missing { .. })) => Ok(true),
+        Some(LogFault::Lost(_) | LogFault::Traced(_) | LogFault::Unusable(ReplayError::Missing { .. })) => {
+            Ok(true)
+        }
         Some(other) => Err(other.refusal(cfg, dirs)),
     }
+}
+
+/// The first log in the locked `dirs` before which transactions are missing.
+pub fn log_after_gap(cfg: &ZooCfg, dirs: &DataDirs) -> Option<PathBuf> {
+    match read_error(cfg, dirs, &recovery_options(cfg, false, false))? {
+        RecoveryError::Log(ReplayError::Missing { path, .. })
+        | RecoveryError::Lost(LossTrace::Gap { path, .. }) => Some(path),
+        _ => None,
+    }
+}
+
+/// Why a recovery from the locked `dirs` fails. Changes no file.
+fn read_error(cfg: &ZooCfg, dirs: &DataDirs, options: &RecoveryOptions) -> Option<RecoveryError> {
+    let rules = ReadRules { is_durable: cfg.force_sync, access: FileAccess::Locked };
+    RecoveryPlan::read(dirs, &tree_config(cfg, cfg.is_distributed()), options, rules).err()
+}
+
+fn has_files(dirs: &DataDirs) -> bool {
+    dirs.snapshots().into_iter().chain(dirs.logs()).any(|files| !files.is_empty())
+}
+
+/// Refuses a relative `dataDir` or `dataLogDir` that leads to no data from the working directory, if it does
+/// from the directory of `zoo.cfg`. As in Apache, the path is never taken to mean the latter.
+pub fn check_working_directory(cfg: &ZooCfg) -> Result<(), StartError> {
+    let Some(file) = cfg.file.as_deref().and_then(|file| std::path::absolute(file).ok()) else {
+        return Ok(());
+    };
+    // In an installation, the file is conf/zoo.cfg.
+    let levels = if file.with_file_name("").ends_with("conf") { 2 } else { 1 };
+    let has_data = |directory: &Path| has_files(&DataDirs::new(directory, None));
+    for (key, named) in [("dataDir", &cfg.data_dir), ("dataLogDir", &cfg.data_log_dir)] {
+        if named.is_absolute() || has_data(named) {
+            continue;
+        }
+        if let Some(base) = file.ancestors().skip(1).take(levels).find(|base| has_data(&base.join(named))) {
+            let (here, there) = (absolute_word(named), base.join(named));
+            return Err(StartError::data_directory(
+                format!(
+                    "{key}={} is relative, and means {here}, which has no data. There is data in {}",
+                    named.display(),
+                    there.display()
+                ),
+                format!(
+                    "Start the server in the directory {}, or give {key} an absolute path.",
+                    base.display()
+                ),
+            ));
+        }
+    }
+    Ok(())
 }

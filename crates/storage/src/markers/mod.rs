@@ -5,6 +5,7 @@ pub mod epochs;
 pub mod helper_files;
 pub mod lock;
 pub mod member_lines;
+pub mod member_mark;
 pub mod member_state;
 pub mod needed_log;
 pub mod origin;

@@ -80,11 +80,9 @@ pub fn find_own_directory(dirs: &DataDirs) -> Option<PathBuf> {
 }
 
 /// The path of the needed log, if it is gone or empty and the server would start without its transactions.
-///
-/// Directories without any snapshot were reset on purpose, or are refused by the recovery.
 pub fn find_lost(dirs: &DataDirs) -> Option<PathBuf> {
     let needed = read(&dirs.snapshots);
-    if needed == Zxid::ZERO || dirs.snapshots().ok()?.is_empty() {
+    if needed == Zxid::ZERO {
         return None;
     }
     let logs = match dirs.logs() {
@@ -114,7 +112,7 @@ mod tests {
 
     /// Danger: a lost log goes unnoticed, or a complete directory is refused.
     #[test]
-    fn log_is_lost_only_beside_a_snapshot_and_without_a_successor() {
+    fn log_is_lost_only_without_a_successor() {
         for (files, is_lost) in [
             (&["data/snapshot.0"][..], true),
             (&["data/snapshot.7", "logs/log.1"], true),
@@ -122,7 +120,7 @@ mod tests {
             (&["data/snapshot.0", "logs/before-repair-1/log.5"], false),
             (&["data/snapshot.0", "logs/log.5"], false),
             (&["data/snapshot.a", "logs/log.9"], false),
-            (&["data/currentEpoch"], false),
+            (&["data/currentEpoch"], true),
         ] {
             let home = tempfile::tempdir().unwrap();
             let dirs = DataDirs { snapshots: home.path().join("data"), logs: home.path().join("logs") };

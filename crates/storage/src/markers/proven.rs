@@ -20,6 +20,12 @@ pub fn read(directory: &Path) -> Zxid {
     zxid_file::read(directory, NAME)
 }
 
+/// Whether files that end at `last` lack transactions, although the number `committed` was stored with them.
+pub fn is_beyond(committed: Zxid, last: Zxid) -> bool {
+    // With counter 0 a zxid names the start of an epoch, and no transaction.
+    committed > last && committed != ALL && committed.counter() != 0
+}
+
 /// Writes the number; durable on return.
 ///
 /// # Errors

@@ -17,6 +17,7 @@ pub mod rebuild;
 pub mod replay;
 #[cfg(test)]
 mod second_start;
+pub mod traces;
 pub mod upkeep;
 
 use crate::{
@@ -32,6 +33,7 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
+use traces::LossTrace;
 use zkfast_tree::{ApplyError, EphemeralParent, Tree, TreeConfig};
 use zkfast_wire::Zxid;
 
@@ -44,6 +46,9 @@ pub enum RecoveryError {
     /// The logs cannot be used as they are.
     #[error(transparent)]
     Log(#[from] ReplayError),
+    /// The files lead to a state, but show that they once had more.
+    #[error(transparent)]
+    Lost(#[from] LossTrace),
     /// There are snapshots, but none is valid.
     #[error(
         "none of {tried} snapshots in {} is valid; the newest, {newest}: {reason}. Restore one from a backup; or, in an \
@@ -136,6 +141,8 @@ pub struct RecoveryOptions {
     pub trusts_empty: bool,
     /// A disk with neither logs nor snapshots is not taken for the beginning (P4): it gets no snapshot.
     pub doubts_empty: bool,
+    /// No other voter can refill this server, so the files must hold all that its markers show.
+    pub is_only_copy: bool,
     /// How the first snapshot of an empty disk is written.
     pub snapshot: SnapshotOptions,
     /// The maximum bytes of log before the snapshot that are read to find how much history can be sent to learners; 0 on a

@@ -8,11 +8,12 @@ use super::{
     read_rules::{FileAccess, ReadRules},
     reading, rebuild,
     replay::{self, Gap, GapCause, ReplayError, Replayed, SurvivedDamage, UnsyncedTail},
+    traces::{self, DataMarkers},
 };
 use crate::{
     data_dirs::{DataDirs, NamedFile, naming},
     log::log_scan::Finding,
-    markers::{lock::has_writer, needed_log},
+    markers::{lock::has_writer, needed_log, proven},
     snapshot::{self, InvalidSnapshot, SnapshotFile, snapshot_scan},
 };
 use std::{io, path::Path, thread::Scope, time::Instant};
@@ -42,10 +43,20 @@ impl RecoveryPlan {
         options: &RecoveryOptions,
         rules: ReadRules,
     ) -> Result<Self, RecoveryError> {
-        let source = RecoverySource { dirs, config, options, rules };
+        let markers = options.is_only_copy.then(|| DataMarkers::read(dirs, options.doubts_empty));
+        let plan = Self::of_best_snapshot(RecoverySource { dirs, config, options, rules })?;
+        traces::check_gaps(&plan.recovered, options.is_only_copy)?;
+        if let Some(markers) = markers {
+            markers.check(dirs, &plan.recovered, rules.is_durable)?;
+        }
+        Ok(plan)
+    }
+
+    /// Reads from the newest valid snapshot, or from an older one if only that matches the digests.
+    fn of_best_snapshot(source: RecoverySource<'_>) -> Result<Self, RecoveryError> {
         let (plan, suspect) = source.read_without(&[])?;
         let Some(suspect) = suspect else { return Ok(plan) };
-        let mut files = dirs.snapshots().unwrap_or_default();
+        let mut files = source.dirs.snapshots().unwrap_or_default();
         files.retain(|file| file.zxid <= suspect);
         if files.len() < 2 {
             return Ok(plan);
@@ -191,8 +202,10 @@ impl<'a> RecoverySource<'a> {
         snapshots.retain(|file| !wrong.contains(file));
         let (mut tree, snapshot, LogsRead { replayed, damage, floor, history }) =
             std::thread::scope(|scope| self.load_and_replay(scope, snapshots, &mut skipped))?;
-        // Only zkfast writes that file, and it names a snapshot only once that is complete.
-        let were_complete = self.rules.is_durable && self.dirs.snapshots.join(needed_log::NAME).exists();
+        // Only zkfast writes these files, and it names a snapshot only once that is complete.
+        let is_own =
+            [needed_log::NAME, proven::NAME].iter().any(|name| self.dirs.snapshots.join(name).exists());
+        let were_complete = self.rules.is_durable && is_own;
         if let Some((index, before)) = first_lost(&skipped, &replayed, were_complete) {
             let SkippedSnapshot { path, zxid, reason } = skipped.swap_remove(index);
             return Err(RecoveryError::SnapshotLost { path, reason, zxid, before });

@@ -87,7 +87,7 @@ impl Verifier {
         let mut start = forecast_of(dirs, server);
         let (snapshots, logs) = place::files(dirs)?;
         self.findings = misnamed::find(dirs).map_err(ToolError::at(&dirs.snapshots))?;
-        if snapshots.is_empty() && logs.is_empty() && self.findings.is_empty() {
+        if snapshots.is_empty() && logs.is_empty() && self.findings.is_empty() && !start.has_fault() {
             return Err(ToolError::Usage(format!(
                 "there is neither a snapshot nor a log in {}",
                 dirs.snapshots.display()

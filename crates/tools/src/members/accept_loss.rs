@@ -1,6 +1,6 @@
 //! `zkfast members accept-loss`: lets a server continue without writes that may have been acknowledged.
 //!
-//! A member finds the consent in its file `memberState`. If a server without other voters has lost its log,
+//! A member finds the consent in its file `memberState`. If a server without other voters has lost data,
 //! this command begins the new history itself.
 
 use super::{
@@ -12,9 +12,7 @@ use std::{fs, io, process::ExitCode};
 use zkfast_config::{JavaFlags, StartError, ZooCfg};
 use zkfast_host::launch::{directories, lost_data};
 use zkfast_storage::{
-    DataDirs, data_dirs, diverged, log_repair, member_state, needed_log, proven,
-    recovery::{self, Recovered},
-    replay::ReplayError,
+    DataDirs, data_dirs, diverged, log_repair, member_state, needed_log, proven, recovery::Recovered,
     restore::RestoreTarget,
 };
 use zkfast_wire::Zxid;
@@ -23,12 +21,12 @@ use zkfast_zab::{Health, new_history_epoch};
 pub(super) fn run(member: &LocalMember) -> Result<ExitCode, StartError> {
     let cfg = load_configuration(member)?;
     let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
-    let has_lost_log = lost_data::has_lost_log(&cfg, &dirs).map_err(|refusal| {
+    let has_lost_data = lost_data::has_lost_data(&cfg, &dirs).map_err(|refusal| {
         let (problem, fix) = refusal.into_parts();
         StartError::new(problem, format!("{UNCHANGED} {fix}"))
     })?;
-    if has_lost_log {
-        continue_without_log(&cfg, dirs)?;
+    if has_lost_data {
+        continue_with_remaining(&cfg, dirs)?;
     } else if cfg.is_distributed() {
         store_consent(&cfg)?;
     } else {
@@ -43,7 +41,8 @@ pub(super) fn run(member: &LocalMember) -> Result<ExitCode, StartError> {
 /// A standalone server may have no configuration file. The search may then find another server's.
 fn load_configuration(member: &LocalMember) -> Result<ZooCfg, StartError> {
     let is_alone = |dirs: DataDirs| {
-        needed_log::find_lost(&dirs).is_some() || proven::read(&dirs.snapshots) == proven::ALL
+        let has_id = dirs.snapshots.with_file_name("myid").exists();
+        !has_id || needed_log::find_lost(&dirs).is_some() || proven::read(&dirs.snapshots) == proven::ALL
     };
     match member {
         LocalMember { config: None, config_file: None, data_dir: Some(directory) }
@@ -56,7 +55,7 @@ fn load_configuration(member: &LocalMember) -> Result<ZooCfg, StartError> {
 }
 
 /// Begins a new epoch without sessions, for the reasons that `recover` gives.
-fn continue_without_log(cfg: &ZooCfg, dirs: DataDirs) -> Result<(), StartError> {
+fn continue_with_remaining(cfg: &ZooCfg, dirs: DataDirs) -> Result<(), StartError> {
     let directory = dirs.snapshots.clone();
     let failed = |error: io::Error| {
         StartError::new(
@@ -68,19 +67,22 @@ fn continue_without_log(cfg: &ZooCfg, dirs: DataDirs) -> Result<(), StartError> 
     drop(RestoreTarget::open(dirs).map_err(failed)?);
     let (dirs, _locks) = directories::claim(cfg)?;
     let newest_log = dirs.logs().map_err(failed)?.pop().map_or(Zxid::ZERO, |log| log.zxid);
-    if let Err(ReplayError::Missing { path, .. }) = recovery::check_logs(&dirs) {
+    while let Some(path) = lost_data::log_after_gap(cfg, &dirs) {
         let folder = log_repair::set_aside_from(&path).map_err(failed)?;
         print(&format!("The logs after the missing one are now in {}.\n", folder.display()));
     }
     let Recovered { mut tree, last, .. } = load_data(cfg, &dirs)?;
-    let known = highest_epoch(&dirs, last.max(newest_log).max(needed_log::read(&directory)).epoch())?;
+    let committed = Some(proven::read(&directory)).filter(|zxid| *zxid != proven::ALL);
+    let seen = last.max(newest_log).max(needed_log::read(&directory)).max(committed.unwrap_or_default());
+    let known = highest_epoch(&dirs, seen.epoch())?;
     let epoch = new_history_epoch(known)
         .ok_or_else(|| StartError::new(format!("epoch {} is the last one", known.0), UNCHANGED))?;
     begin_history(cfg, &dirs, &mut tree, Zxid::new(epoch, 1)).map_err(failed)?;
-    print(&format!(
-        "The data through zxid {last} is kept. Later writes are lost, and all sessions have expired.\n\
-         Start the server.\n"
-    ));
+    let kept = match last {
+        Zxid::ZERO => "The tree is empty".to_owned(),
+        last => format!("The data through zxid {last} is kept. Later writes are lost"),
+    };
+    print(&format!("{kept}, and all sessions have expired.\nStart the server.\n"));
     Ok(())
 }
 

@@ -7,7 +7,6 @@ use zkfast_wire::{Epoch, Zxid};
 
 /// The facts that the driver has found beside the history.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct FileFindings {
     /// The file `memberState`.
     pub stored: Health,
@@ -17,6 +16,8 @@ pub struct FileFindings {
     pub trace: Option<Zxid>,
     /// There was neither a snapshot nor a log.
     pub has_no_data_files: bool,
+    /// The file `zkfast.member` shows that this member has joined a leader.
+    pub has_joined: bool,
     pub has_damaged_epoch: bool,
     /// The snapshot contradicts the digest in the log, or its own.
     pub is_snapshot_wrong: bool,
@@ -31,7 +32,7 @@ pub struct FileFindings {
 enum FileLoss {
     /// No tree could be loaded.
     DamagedFiles,
-    /// Only the epoch files are left.
+    /// Only the epoch files are left, or only `zkfast.member`.
     DeletedFiles,
     ShortLog,
     LostPromise,
@@ -127,7 +128,12 @@ impl FileFindings {
 
     fn loss(&self, history: &RecoveredHistory, dropped_epoch: Option<Epoch>) -> Option<FileLoss> {
         let is_damaged = self.trace.is_some();
-        let is_deleted = self.has_no_data_files && history.current_epoch > Some(Epoch(0));
+        let is_deleted = if history.current_epoch > Some(Epoch(0)) {
+            self.has_no_data_files
+        } else {
+            // An earlier start may have left the snapshot of the empty tree, or a standalone server's data.
+            self.has_joined && history.tail.appended().epoch() == Epoch(0)
+        };
         let is_short = self.is_short(history.tail.appended());
         let lacks_promise = dropped_epoch.is_some() || self.has_damaged_epoch;
         let is_stored = self.stored.condition.has_forgotten();
@@ -165,7 +171,7 @@ impl FileFindings {
     fn describe(&self, loss: FileLoss, last: Zxid) -> String {
         match loss {
             FileLoss::DamagedFiles => "its files are damaged".to_owned(),
-            FileLoss::DeletedFiles => "it has no snapshot".to_owned(),
+            FileLoss::DeletedFiles => "it has been a member, but its snapshots and logs are gone".to_owned(),
             FileLoss::ShortLog => {
                 format!("its log ends at {last}, but was committed through {}", self.committed)
             }

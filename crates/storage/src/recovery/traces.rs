@@ -1,0 +1,124 @@
+//! Finds traces of transactions that readable files lack: in the markers, and in the digests after a gap.
+//!
+//! To an application, an empty or shortened tree is an answer. So these traces fail a recovery, although
+//! the files lead to a state.
+
+use super::{
+    Recovered,
+    replay::{Gap, GapCause},
+};
+use crate::{
+    data_dirs::DataDirs,
+    log::{boundary::LogBoundary, log_scan},
+    markers::{
+        epochs::{self, EpochFile},
+        needed_log, proven,
+    },
+};
+use std::path::PathBuf;
+use zkfast_wire::{Epoch, Zxid};
+
+/// The evidence that the files once had more transactions.
+#[derive(Debug, thiserror::Error)]
+pub enum LossTrace {
+    /// Only markers are left.
+    #[error(
+        "all snapshots and logs are missing, although {} shows that this server has had data",
+        marker.display()
+    )]
+    Deleted {
+        /// The marker.
+        marker: PathBuf,
+    },
+    /// The files end before `committedZxid`.
+    #[error(
+        "the snapshots and logs end at {last}, although {} shows that this server has committed {committed}",
+        marker.display()
+    )]
+    Shortened {
+        /// The marker.
+        marker: PathBuf,
+        /// The last transaction in the files.
+        last: Zxid,
+        /// The marker's value.
+        committed: Zxid,
+    },
+    /// A log of Apache is gone.
+    #[error(
+        "transactions are missing between {after} and {}: the digests from that log on do not match the \
+         znodes, so a log file is gone, or the end of the one before",
+        path.display()
+    )]
+    Gap {
+        /// The log after the gap.
+        path: PathBuf,
+        /// The last transaction before the gap.
+        after: Zxid,
+    },
+}
+
+/// The markers that only a server with data writes.
+pub(super) struct DataMarkers {
+    committed: Zxid,
+    /// One of them that exists.
+    found: Option<&'static str>,
+}
+
+impl DataMarkers {
+    /// Call it before the logs are read, so that those of a running server reach the markers. A server that
+    /// `doubts_empty` also writes `neededLog` without having a snapshot.
+    pub(super) fn read(dirs: &DataDirs, doubts_empty: bool) -> Self {
+        let directory = &dirs.snapshots;
+        let committed = proven::read(directory);
+        let epoch = epochs::read(directory, EpochFile::Current).ok().flatten();
+        let found = [
+            (proven::NAME, directory.join(proven::NAME).exists()),
+            (EpochFile::Current.name(), epoch > Some(Epoch(0))),
+            (needed_log::NAME, !doubts_empty && directory.join(needed_log::NAME).exists()),
+        ];
+        Self { committed, found: found.into_iter().find_map(|(name, is_found)| is_found.then_some(name)) }
+    }
+
+    /// Unless the log `is_durable`, a power cut may have taken its end, as the operator has chosen.
+    pub(super) fn check(
+        &self,
+        dirs: &DataDirs,
+        state: &Recovered,
+        is_durable: bool,
+    ) -> Result<(), LossTrace> {
+        let (committed, last) = (self.committed, state.last);
+        if let Some(name) = self.found.filter(|_| state.is_empty()) {
+            return Err(LossTrace::Deleted { marker: dirs.snapshots.join(name) });
+        }
+        // An orderly stop also writes a snapshot, which is durable in any case.
+        let was_stopped = needed_log::read(&dirs.snapshots) == Zxid::ZERO;
+        if proven::is_beyond(committed, last) && (is_durable || was_stopped) {
+            return Err(LossTrace::Shortened { marker: dirs.snapshots.join(proven::NAME), last, committed });
+        }
+        Ok(())
+    }
+}
+
+/// Fails if zxids are missing before one of Apache's logs, and no digest has matched since.
+///
+/// At a new epoch, zxids are always missing. The digests then also differ if the new leader's tree was wrong,
+/// which only the members together can decide. So that boundary counts only for the `is_only_copy`.
+pub(super) fn check_gaps(state: &Recovered, is_only_copy: bool) -> Result<(), LossTrace> {
+    let Some(matched) = state.tree.digest_comparison().1.map(|difference| difference.after) else {
+        return Ok(());
+    };
+    let is_confirmed = |gap: &&Gap| matches!(gap.cause, GapCause::Unknown { .. }) && matched <= gap.after;
+    let gap = state.replayed.gaps.iter().find(is_confirmed).map(|gap| (gap.path.clone(), gap.after));
+    match gap.or_else(|| is_only_copy.then(|| unproven_epoch_after(state, matched))?) {
+        Some((path, after)) => Err(LossTrace::Gap { path, after }),
+        None => Ok(()),
+    }
+}
+
+/// The log that begins a new epoch directly after `last`, if it does not record where the old epoch ended.
+fn unproven_epoch_after(state: &Recovered, last: Zxid) -> Option<(PathBuf, Zxid)> {
+    let (first, _) = *state.history.iter().find(|(_, end)| *end > last)?;
+    let path = state.replayed.files.iter().find(|path| log_scan::alone(path).zxid == first)?;
+    let boundary = LogBoundary::before_file(path, last, first).ok()?;
+    (boundary == LogBoundary::UnprovenEpochChange).then(|| (path.clone(), last))
+}
