@@ -33,7 +33,7 @@ part_seeds() {
         interop::{differential,tls::matrix,tls::records,drop_in::member_lines}:: || status=1
     with ZKFAST_TURNS_SEEDS=5000 "ZKFAST_TURNS_FROM=$ZKFAST_SEED" long_tests 1 guarantees_survive_an_operator || status=1
     with ZKFAST_CONTAINER_SEEDS=2000 long_tests 1 container::tests::mixtures || status=1
-    with ZKFAST_DIRECTORY_SEEDS=1500 long_tests 1 storage::forecast:: || status=1
+    with ZKFAST_DIRECTORY_SEEDS=1500 long_tests 1 storage::forecast:: storage::losses:: || status=1
     with ZKFAST_FUZZ_FRAMES=50000 long_tests 1 logins:: || status=1
     "$target/debug/examples/sim" --from "$ZKFAST_SEED" --seeds 2000 || status=1
     return $status

@@ -54,7 +54,7 @@ fn dirs(home: &Path) -> DataDirs {
 }
 
 /// The regular files below `directory`.
-fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     for path in fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path()) {
         if path.is_dir() {
@@ -77,7 +77,7 @@ fn copy_of(source: &Path) -> TempDir {
     home
 }
 
-fn tool(verb: &str, config: &Path) -> Ran {
+pub(super) fn tool(verb: &str, config: &Path) -> Ran {
     script::run(support::zkfast(&[verb, "--json"]).arg(config))
 }
 
@@ -91,42 +91,55 @@ fn data_findings(check: &Ran) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Runs both tools and then the server, and asserts that they agree. Returns the outcome in the words of
-/// `verify`, and the server's log.
-fn assert_predicted(home: &Path, lines: Vec<String>, story: &str) -> (&'static str, String) {
-    let (port, settings) = (server::free_port(), Settings { lines, ..Settings::default() });
-    let config = server::write_config(home, port, &settings);
-    let before = contents(home);
-    let (check, verify) = (tool("check", &config), tool("verify", &config));
-    assert!(contents(home) == before, "{story}: a tool has changed a file");
+/// The reports of `check` and `verify`.
+pub(super) struct Prediction {
+    pub(super) check: Ran,
+    pub(super) verify: Ran,
+}
 
-    let mut server =
-        Server::launch_from(Kind::Zkfast, &config, server::log_path(home, port), port, &settings);
-    let has_started =
-        |log: &str| log.contains(" - serving on ") || log.contains("looking for a leader; clients on ");
-    support::await_that(story, || has_started(&server.log_text()) || !server.is_running());
-    let log = server.log_text();
-    let outcome = match (has_started(&log), log.contains("This server is recovering")) {
-        (false, _) => "fails",
-        (true, true) => "recovering",
-        (true, false) => "succeeds",
-    };
-    let all = format!("{story}\n{}\n{}\n{log}", check.text(), verify.text());
-    let errors =
-        Vec::from_iter(data_findings(&check).into_iter().filter(|(severity, _)| severity == "error"));
-    assert_eq!((check.code, errors.len()), if outcome == "fails" { (1, 1) } else { (0, 0) }, "{all}");
-    // The server gives the same reason.
-    for (_, message) in errors {
-        assert!(log.contains(message.trim_end_matches('.')), "{all}");
+impl Prediction {
+    /// Starts the server of `config`, and asserts that it does as predicted. Returns the outcome in the words
+    /// of `verify`, and the server's log.
+    pub(super) fn assert_start(&self, config: &Path, port: u16, story: &str) -> (&'static str, String) {
+        let Self { check, verify } = self;
+        let log = config.with_added_extension("log");
+        let mut server = Server::launch_from(Kind::Zkfast, config, log, port, &Settings::default());
+        let has_started =
+            |log: &str| log.contains(" - serving on ") || log.contains("looking for a leader; clients on ");
+        support::await_that(story, || has_started(&server.log_text()) || !server.is_running());
+        let log = server.log_text();
+        let outcome = match (has_started(&log), log.contains("This server is recovering")) {
+            (false, _) => "fails",
+            (true, true) => "recovering",
+            (true, false) => "succeeds",
+        };
+        let all = format!("{story}\n{}\n{}\n{log}", check.text(), verify.text());
+        let errors =
+            Vec::from_iter(data_findings(check).into_iter().filter(|(severity, _)| severity == "error"));
+        assert_eq!((check.code, errors.len()), if outcome == "fails" { (1, 1) } else { (0, 0) }, "{all}");
+        // The server gives the same reason.
+        for (_, message) in errors {
+            assert!(log.contains(message.trim_end_matches('.')), "{all}");
+        }
+        if verify.code == 2 {
+            assert!(outcome == "succeeds" && verify.err.contains("neither a snapshot nor a log"), "{all}");
+        } else {
+            assert_eq!(verify.json()["start"], outcome, "{all}");
+            assert!(outcome != "fails" || verify.code == 1, "{all}");
+            assert!(outcome == "succeeds" || verify.code != 0, "{all}");
+        }
+        (outcome, log)
     }
-    if verify.code == 2 {
-        assert!(verify.err.contains("neither a snapshot nor a log"), "{all}");
-    } else {
-        assert_eq!(verify.json()["start"], outcome, "{all}");
-        assert!(outcome != "fails" || verify.code == 1, "{all}");
-        assert!(outcome == "succeeds" || verify.code != 0, "{all}");
-    }
-    (outcome, log)
+}
+
+/// Runs both tools and then the server, and asserts that they agree.
+fn assert_predicted(home: &Path, lines: Vec<String>, story: &str) -> (&'static str, String) {
+    let port = server::free_port();
+    let config = server::write_config(home, port, &Settings { lines, ..Settings::default() });
+    let before = contents(home);
+    let prediction = Prediction { check: tool("check", &config), verify: tool("verify", &config) };
+    assert!(contents(home) == before, "{story}: a tool has changed a file");
+    prediction.assert_start(&config, port, story)
 }
 
 /// The lines of member 1 of `count`. The others do not run.
@@ -202,7 +215,7 @@ fn unwritable_file_of_a_background_start_is_reported() {
     }
 }
 
-fn pick<'a, T>(dice: &mut Dice, choices: &'a [T]) -> &'a T {
+pub(super) fn pick<'a, T>(dice: &mut Dice, choices: &'a [T]) -> &'a T {
     &choices[dice.below(choices.len())]
 }
 

@@ -4,6 +4,7 @@ mod bytes_read;
 mod damage;
 mod forecast;
 mod golden;
+mod losses;
 mod naive_snapshot;
 mod recovery;
 mod releases;

@@ -63,6 +63,8 @@ impl Comparison {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Damage {
     Wiped,
+    /// `version-2` is gone, and `zkfast.member` remains.
+    DataDeleted,
     /// The log ends one record before `committedZxid`.
     ShortLog,
     /// Recovery fails. The epoch files and a trace of the last zxid remain.
@@ -82,6 +84,8 @@ pub struct Disk {
     pub durable: Zxid,
     pub accepted: Option<Epoch>,
     pub current: Option<Epoch>,
+    /// The file `zkfast.member`.
+    pub has_joined: bool,
     /// The file `committedZxid`.
     pub committed: Zxid,
     /// The file `memberState`.
@@ -129,7 +133,7 @@ impl Disk {
 
     pub fn can_suffer(&self, damage: Damage) -> bool {
         match damage {
-            Damage::Wiped => self.accepted.is_some() || !self.is_empty(),
+            Damage::Wiped | Damage::DataDeleted => self.accepted.is_some() || !self.is_empty(),
             Damage::ShortLog => self.committed.min(self.durable) > self.floor,
             Damage::UnreadableLog => self.durable > Zxid::ZERO,
             Damage::UnreadableEpoch => self.accepted.is_some() && self.current.is_some(),
@@ -142,6 +146,7 @@ impl Disk {
     pub fn suffer(&mut self, damage: Damage, flaw: u8) {
         match damage {
             Damage::Wiped => *self = Self::default(),
+            Damage::DataDeleted => *self = Self { has_joined: self.has_joined, ..Self::default() },
             Damage::ShortLog => self.truncate(Zxid(self.committed.min(self.durable).0 - 1)),
             Damage::UnreadableLog => {
                 self.unreadable = Some(std::mem::take(&mut self.data).last());
@@ -166,12 +171,17 @@ impl Disk {
         let last = self.data.last();
         let logged = self.data.writes.iter().map(|write| write.zxid).filter(|zxid| *zxid > self.floor);
         let tail = Tail::with_records(self.floor, logged);
-        let mut findings = FileFindings::default();
         let stored = self.health.unwrap_or_default();
-        findings.stored = stored.with_consent(stored.consent_ms.or(self.is_loss_accepted.then_some(0)));
-        (findings.committed, findings.trace, findings.repairs) = (self.committed, self.unreadable, true);
-        findings.is_snapshot_wrong = self.contradicts_log;
-        findings.differs_after = self.replay().difference.map(|(after, _)| after);
+        let findings = FileFindings {
+            stored: stored.with_consent(stored.consent_ms.or(self.is_loss_accepted.then_some(0))),
+            committed: self.committed,
+            trace: self.unreadable,
+            has_joined: self.has_joined,
+            is_snapshot_wrong: self.contradicts_log,
+            differs_after: self.replay().difference.map(|(after, _)| after),
+            repairs: true,
+            ..FileFindings::default()
+        };
         let committed = self.committed.min(last);
         let (accepted_epoch, current_epoch) = (self.accepted, self.current);
         let mut history = RecoveredHistory { tail, accepted_epoch, current_epoch, committed, members: None };

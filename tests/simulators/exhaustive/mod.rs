@@ -30,7 +30,9 @@ mod search;
 mod server;
 mod world;
 
-use disk::Damage::{self, HiddenWrongTree, ShortLog, UnreadableEpoch, UnreadableLog, Wiped, WrongTree};
+use disk::Damage::{
+    self, DataDeleted, HiddenWrongTree, ShortLog, UnreadableEpoch, UnreadableLog, Wiped, WrongTree,
+};
 use network::{Id, SERVERS, others};
 use safety::Finding::{self, *};
 use search::{Bounds, Scope};
@@ -133,6 +135,13 @@ fn only_empty_votes_allow_a_second_ensemble() {
     );
     let outcome = scope.search(Bounds { actions: 3, early: 0 });
     assert_eq!(outcome.map_err(|counterexample| counterexample.finding), Err(SecondEnsemble));
+}
+
+/// Danger: a majority loses `version-2`, and serves an empty tree while the last copy is down.
+#[test]
+fn members_that_keep_their_marker_form_no_second_ensemble() {
+    let actions = actions(&[Isolate], &[DataDeleted]);
+    check(&Scope { excluded: &[], ..scope("deleted data", HEALTHY, actions) }, &[(3, 0)], &[(3, 1), (5, 0)]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub enum Finding {
     /// Servers exchange messages without end while no time passes.
     MessageLoop,
     Panic,
-    /// A known limit: two empty servers that have received no vote from the third form a new ensemble.
+    /// A known limit: two servers on new disks that have received no vote from the third form a new ensemble.
     SecondEnsemble,
     /// A known limit: a wrong tree that first differs at the first transaction of an epoch is taken for the sound one.
     WrongTreeDissents,

@@ -176,7 +176,9 @@ impl Server {
             Effect::SaveEpoch { file, epoch } => {
                 match file {
                     EpochFile::Accepted => disk.accepted = Some(epoch),
-                    EpochFile::Current => (disk.current, disk.has_lost_files) = (Some(epoch), false),
+                    EpochFile::Current => {
+                        (disk.current, disk.has_joined, disk.has_lost_files) = (Some(epoch), true, false)
+                    }
                 }
                 if file == EpochFile::Current
                     && disk.health.is_some_and(|health| health.condition.is_recovering())
@@ -261,7 +263,14 @@ impl Server {
         let disk = &self.disk;
         (&disk.data, disk.floor, disk.durable, disk.accepted, disk.current, disk.committed).hash(hasher);
         (disk.unreadable, disk.health.map(|health| (health.condition as u8, health.last))).hash(hasher);
-        [disk.is_loss_accepted, disk.has_diverged, disk.contradicts_log, disk.has_lost_files].hash(hasher);
+        [
+            disk.is_loss_accepted,
+            disk.has_diverged,
+            disk.contradicts_log,
+            disk.has_lost_files,
+            disk.has_joined,
+        ]
+        .hash(hasher);
         self.role().as_ref().map(discriminant).hash(hasher);
         let Some(node) = &self.node else { return };
         (self.comparison, self.next_flaw, node.proven(), node.pending_repair().is_some()).hash(hasher);

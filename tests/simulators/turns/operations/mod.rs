@@ -123,7 +123,16 @@ fn host_that_ran_standalone_does_not_elect_a_lagging_member() {
 
 #[test]
 fn recorded_loss_survives_a_restart() {
-    check_story(3, &[&[Wipe(1), Wipe(2), Start(1), Wait, StopAll, Start(1), Start(2), Wait, Write]]);
+    let losses = &[ReplaceDisk(1), ReplaceDisk(2)];
+    check_story(3, &[losses, &[Start(1), Wait, StopAll, Start(1), Start(2), Wait, Write]]);
+}
+
+/// Danger: the majority serves an empty tree, and then locks out the server that has the data.
+#[test]
+fn wiped_majority_waits_for_the_last_copy() {
+    for second in [Wipe(2), ReplaceDisk(2)] {
+        check_story(3, &[&[StopAll, Wipe(1), second, Start(1), Start(2), Wait, Write]]);
+    }
 }
 
 #[test]
@@ -169,7 +178,7 @@ fn old_consent_does_not_cover_later_writes() {
 
 #[test]
 fn empty_server_leaves_read_only_mode_when_it_meets_data() {
-    check_story(3, &[&[StopAll, Wipe(0), EnableReadOnly(0), Start(0), Wait, Start(1), Wait]]);
+    check_story(3, &[&[StopAll, ReplaceDisk(0), EnableReadOnly(0), Start(0), Wait, Start(1), Wait]]);
 }
 
 #[test]

@@ -38,7 +38,9 @@ pub struct Promises {
     pub intact: BTreeSet<usize>,
     /// The servers whose files surely show that write.
     pub copies: BTreeSet<usize>,
-    /// The wiped servers that have not found out yet.
+    /// The servers that have served, and have kept their disk since, if not their data.
+    pub former_members: BTreeSet<usize>,
+    /// The servers on new disks that have not found out yet.
     pub unaware: BTreeSet<usize>,
     /// The highest epoch that any server was seen to accept.
     pub highest_epoch: i64,
@@ -97,7 +99,7 @@ impl Promises {
     pub fn note_damage(&mut self, world: &World, host: usize) {
         self.intact.remove(&host);
         self.copies.remove(&host);
-        if epoch(world.dirs(host), EpochFile::Accepted) == 0 {
+        if epoch(world.dirs(host), EpochFile::Accepted) == 0 && !self.former_members.contains(&host) {
             self.unaware.insert(host);
         }
         if self.copies.is_empty() {
@@ -119,7 +121,7 @@ impl Promises {
         self.unaware.retain(|host| *host < voters && !store::is_recovering(world.dirs(*host)));
         let has_promised = |host: &usize| epoch(world.dirs(*host), EpochFile::Accepted) > 0;
         if self.unaware.len() > voters / 2 && self.unaware.iter().any(has_promised) {
-            self.void("a majority of empty servers has formed a new ensemble");
+            self.void("a majority of servers on new disks has formed a new ensemble");
         }
         self.unaware.retain(|host| !has_promised(host));
     }

@@ -2,7 +2,7 @@
 
 use super::promises::{self, Promises, history};
 use crate::turns::{operator, plan::Plan, server::Server, store, world::World};
-use zkfast_storage::{diverged, epochs::EpochFile, member_state};
+use zkfast_storage::{diverged, epochs::EpochFile, member_mark, member_state};
 use zkfast_wire::{
     ConnectRequest, Ensemble, ErrorCode, ReplyHeader, Request, SessionId, Xid, Zxid, frame,
     request::SetDataRequest,
@@ -174,6 +174,7 @@ impl Site {
             if self.promises.is_current(server.tree()) && server.durable() >= zxid {
                 self.promises.intact.insert(host);
                 self.promises.copies.insert(host);
+                self.promises.former_members.insert(host);
             }
         }
         Some(())
@@ -205,6 +206,13 @@ impl Site {
         (0..self.voters).filter_map(|host| Some((host, self.world.running(host)?.notice()?))).collect()
     }
 
+    pub fn replace_disk(&mut self, host: usize) {
+        member_mark::remove(&self.world.open_files(host).snapshots).expect("files of ours");
+        self.promises.former_members.remove(&host);
+        self.wipe(host);
+    }
+
+    /// Deletes `version-2`.
     pub fn wipe(&mut self, host: usize) {
         store::wipe(&self.world.open_files(host));
         self.promises.note_damage(&self.world, host);

@@ -41,7 +41,9 @@ pub enum Step {
     Kill(usize),
     /// SIGTERM, and then SIGKILL, after a write that the disk has not completed.
     StopWithHungDisk(usize),
+    /// `version-2` is deleted, and `zkfast.member` remains.
     Wipe(usize),
+    ReplaceDisk(usize),
     Damage(usize, FileDamage),
     /// The host gets a copy of an up-to-date server's directory.
     CloneTo(usize),
@@ -79,7 +81,15 @@ pub fn draw(plan: &Plan) -> (usize, Vec<Step>) {
     for _ in 0..4 + random.below(8) {
         let (host, coin) = (random.below(15) as usize, random.below(2) == 0);
         steps.extend(match kinds[random.below(kinds.len() as u64) as usize] {
-            0..3 => vec![Wipe(host)],
+            0 | 1 => vec![if coin { Wipe(host) } else { ReplaceDisk(host) }],
+            2 => {
+                let majority = host..=host + voters / 2;
+                let losses = majority
+                    .clone()
+                    .map(|host| if coin || random.below(2) == 0 { Wipe(host) } else { ReplaceDisk(host) });
+                let losses = Vec::from_iter(losses);
+                [StopAll].into_iter().chain(losses).chain(majority.map(Start)).collect()
+            }
             3 | 4 => vec![Damage(host, FileDamage::ALL[random.below(5) as usize])],
             5 => vec![CloneTo(host)],
             6 => vec![RunStandalone { host, writes: random.below(4) == 0 }],
@@ -143,6 +153,7 @@ impl Step {
                 site.world.terminate(host % voters);
             }
             Self::Wipe(host) => site.wipe(host % voters),
+            Self::ReplaceDisk(host) => site.replace_disk(host % voters),
             Self::Damage(host, kind) if site.promises.intact.contains(&(host % voters)) => {
                 site.world.halt(host % voters);
                 site.promises.has_wrong_tree |= matches!(kind, FileDamage::WrongSnapshot);
@@ -188,7 +199,7 @@ fn clone_to(site: &mut Site, host: usize) {
 }
 
 fn run_standalone(site: &mut Site, host: usize, writes: bool) {
-    site.wipe(host);
+    site.replace_disk(host);
     site.heal();
     site.world.hosts[host].is_standalone = true;
     site.world.resume(host, false);
@@ -270,7 +281,7 @@ fn resize(site: &mut Site, voters: usize, keeps_disks: bool) {
     for host in (0..before.min(voters)).rev() {
         site.world.terminate(host);
         if !keeps_disks {
-            site.wipe(host);
+            site.replace_disk(host);
         }
         let pause_ms = site.world.random.below(2000);
         site.wait(pause_ms);
