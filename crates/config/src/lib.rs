@@ -16,6 +16,7 @@ pub mod digest;
 pub mod effective;
 pub mod ensemble;
 pub mod error;
+pub mod file_system;
 mod host;
 pub mod keys;
 pub mod limits;

@@ -12,7 +12,7 @@
 //! repeated. Unlike Apache's, the rewritten `zoo.cfg` keeps its comments, its order and its permissions.
 
 use super::{HostPort, is_member_key};
-use crate::{ZooCfg, keys::row::KeyReader, sources::properties};
+use crate::{ZooCfg, file_system, keys::row::KeyReader, sources::properties};
 use std::{
     fs,
     io::{self, Write},
@@ -144,11 +144,11 @@ impl MemberFiles {
             // Only root may change a file's owner.
             let _ = fchown(&file, Some(like.uid()), Some(like.gid()))
                 .or_else(|_| fchown(&file, None, Some(like.gid())));
-            file.set_permissions(like.permissions())?;
+            file_system::set_mode(&file, like.permissions())?;
             file.write_all(content)?;
             file.sync_all()?;
             fs::rename(&temporary, path)?;
-            fs::File::open(path.with_file_name(""))?.sync_all()
+            file_system::sync_names(&path.with_file_name(""))
         };
         write().inspect_err(|_: &io::Error| drop(fs::remove_file(&temporary))).map_err(named(path))
     }
