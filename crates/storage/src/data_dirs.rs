@@ -8,7 +8,10 @@ use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
+use zkfast_config::file_system::set_mode;
 use zkfast_wire::Zxid;
+
+pub use zkfast_config::file_system::sync_names;
 
 /// The folder in which a restore writes.
 pub(crate) const RESTORING: &str = "restoring";
@@ -175,9 +178,20 @@ pub fn logs_in(directory: &Path) -> io::Result<Vec<NamedFile>> {
     list(directory, log_zxid)
 }
 
-/// Makes the names in a directory durable.
-pub fn sync_names(directory: &Path) -> io::Result<()> {
-    fs::File::open(directory)?.sync_all()
+/// Copies a file with its mode, durably. [`fs::copy`] fails where `chmod` is refused.
+pub(crate) fn copy_file(source: &Path, target: &Path) -> io::Result<()> {
+    let (mut source, mut file) = (fs::File::open(source)?, create_anew(target)?);
+    set_mode(&file, source.metadata()?.permissions())?;
+    io::copy(&mut source, &mut file)?;
+    file.sync_all()
+}
+
+/// Gives a file a second name, or copies it on a file system without hard links. An existing `target` stays.
+pub(crate) fn link_or_copy(source: &Path, target: &Path) -> io::Result<()> {
+    match fs::hard_link(source, target) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => copy_file(source, target),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Adds the file's name to an error, and the fix if permission was denied.

@@ -24,6 +24,7 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
+use zkfast_config::file_system::{is_unsupported, sync_open_directory};
 
 /// One write of the log. Its memory belongs to the thread that has this.
 #[derive(Debug)]
@@ -354,7 +355,7 @@ impl Directory for LogDirectory {
         match rustix::fs::fallocate(&file.zeros, FallocateFlags::empty(), 0, bytes) {
             Ok(()) => Ok(()),
             // NFS, FUSE and others have no fallocate: the zeros themselves reserve the space.
-            Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
+            Err(errno) if is_unsupported(&errno.into()) => {
                 for offset in (0..bytes).step_by(ZERO_CHUNK_BYTES as usize) {
                     self.write_zeros(file, offset, ZERO_CHUNK_BYTES.min(bytes - offset))?;
                 }
@@ -423,7 +424,7 @@ impl Directory for LogDirectory {
         match rustix::fs::renameat_with(rustix::fs::CWD, &from, rustix::fs::CWD, &to, RenameFlags::NOREPLACE)
         {
             // File systems without the flag (NFS and others): look first. Nobody else writes here, the lock sees to it.
-            Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => {
+            Err(errno) if is_unsupported(&errno.into()) => {
                 if to.try_exists()? {
                     return Err(io::ErrorKind::AlreadyExists.into());
                 }
@@ -434,7 +435,7 @@ impl Directory for LogDirectory {
     }
 
     fn sync_names(&mut self) -> io::Result<()> {
-        if self.durability != Durability::None { self.names.sync_all() } else { Ok(()) }
+        if self.durability != Durability::None { sync_open_directory(&self.names) } else { Ok(()) }
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {

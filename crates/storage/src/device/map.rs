@@ -5,7 +5,7 @@
 //!
 //! Touching a page that the disk cannot read raises SIGBUS, so every page is read before a map is returned.
 
-use memmap2::{Advice, Mmap};
+use memmap2::{Advice, Mmap, MmapOptions};
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 use std::{
     fs::File,
@@ -87,9 +87,10 @@ impl FileMap {
             // An empty file cannot be mapped.
             return Ok(Self(None));
         }
+        // The map is private, because FUSE refuses a shared one on a mount without a page cache.
         // SAFETY: the data directory is locked by this process, and within it a file is cut or written only when no
         // map of it exists: recovery drops its maps before it repairs, finished logs and snapshots never change.
-        let map = unsafe { Mmap::map(file) }?;
+        let map = unsafe { MmapOptions::new().map_copy_read_only(file) }?;
         // Only a hint.
         let _ = map.advise(Advice::Sequential);
         Ok(Self(Some(map)))
@@ -114,16 +115,35 @@ pub(crate) fn read_at(file: &File, buffer: &mut [u8], offset: usize) -> io::Resu
     })
 }
 
-/// Whether no other descriptor or map of this file exists in any process. Only then does the kernel grant a write lease.
-pub(crate) fn is_only_descriptor(file: &File) -> bool {
+/// Takes a lease of this `kind` on the file, and gives it back at once.
+fn try_lease(file: &File, kind: libc::c_int) -> io::Result<()> {
     // The libc crate lacks it for glibc. If another process opens the file during the lease, SIGIO would end this one.
     const F_SETSIG: libc::c_int = 10;
-    [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, libc::F_WRLCK), (libc::F_SETLEASE, libc::F_UNLCK)]
+    [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, kind), (libc::F_SETLEASE, libc::F_UNLCK)]
         .into_iter()
-        .all(|(command, value)| {
+        .try_for_each(|(command, value)| {
             // SAFETY: the descriptor is open, and these commands take an integer.
-            unsafe { libc::fcntl(file.as_raw_fd(), command, value) == 0 }
+            let outcome = unsafe { libc::fcntl(file.as_raw_fd(), command, value) };
+            if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
         })
+}
+
+/// Whether no other descriptor or map of this file exists in any process. Only then does the kernel grant a write lease.
+pub(crate) fn is_only_descriptor(file: &File) -> bool {
+    try_lease(file, libc::F_WRLCK).is_ok()
+}
+
+/// Whether a process of any user or container has the file open for writing. Only then does the kernel refuse
+/// a read lease. `None` for another user's file, and on file systems such as NFS, which have other reasons to
+/// refuse, or other ways to the file.
+pub(crate) fn is_open_for_writing(file: &File) -> Option<bool> {
+    /// Values of `f_type` in statfs(2): ext4, XFS, btrfs, ZFS and tmpfs.
+    const LOCAL: [u32; 5] = [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0x0102_1994];
+    rustix::fs::fstatfs(file).ok().filter(|found| LOCAL.contains(&(found.f_type as u32)))?;
+    match try_lease(file, libc::F_RDLCK) {
+        Ok(()) => Some(false),
+        Err(error) => (error.kind() == io::ErrorKind::WouldBlock).then_some(true),
+    }
 }
 
 /// The byte that [`lock_far_byte`] locks. No file is that long.

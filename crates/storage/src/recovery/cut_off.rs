@@ -3,13 +3,13 @@
 //!
 //! Usually these are a few proposals that were never acknowledged to a client. Such a folder has the file
 //! `uncommitted`, and is purged with the history. Any other may hold the last copy of acknowledged writes
-//! (`zab/PROTOCOL.md`, "What is never discarded"), and is purged only on a nearly full disk. Nothing reads
+//! (`zab/PROTOCOL.md`, "What is never discarded"), and is never purged. Nothing reads
 //! these folders, and their files have Apache's formats. With `forceSync=no`, such a folder also receives a
 //! log that a power cut has left with a hole.
 
 use crate::{
     DataDirs,
-    data_dirs::{create_anew, naming, sync_names},
+    data_dirs::{copy_file, create_anew, link_or_copy, naming, sync_names},
     device::map::FileMap,
     log::{
         log_cursor::{LogCursor, are_unused},
@@ -40,11 +40,7 @@ pub fn folder(last: Zxid) -> String {
 pub fn save(dirs: &DataDirs, kept: Zxid, last: Zxid) -> io::Result<()> {
     let logs = dirs.logs()?;
     for file in dirs.snapshots()?.iter().chain(&logs).filter(|file| file.zxid > kept) {
-        place(&file.path, last, |target| match fs::hard_link(&file.path, target) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            Err(_) => copy(&file.path, target),
-            Ok(()) => Ok(()),
-        })?;
+        place(&file.path, last, |target| link_or_copy(&file.path, target))?;
     }
     let Some(log) = logs.iter().rfind(|log| log.zxid <= kept) else { return Ok(()) };
     let mut cursor = LogCursor::open(log, None).map_err(naming(&log.path))?;
@@ -97,13 +93,7 @@ pub fn is_unsynced_tail(dirs: &DataDirs, path: &Path, offset: usize) -> bool {
 
 /// Copies a whole log that is about to be cut after `last`, durably.
 pub(crate) fn save_log(path: &Path, last: Zxid) -> io::Result<()> {
-    place(path, last, |target| copy(path, target))
-}
-
-fn copy(source: &Path, target: &Path) -> io::Result<()> {
-    // A leftover may be a hard link to the source.
-    let _ = fs::remove_file(target);
-    fs::copy(source, target).and_then(|_| fs::File::open(target)?.sync_all())
+    place(path, last, |target| copy_file(path, target))
 }
 
 /// Calls `make` to create a file with the same name in the folder beside `path`.

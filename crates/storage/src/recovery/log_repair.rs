@@ -5,7 +5,7 @@
 //! handle the others ([`LossPolicy`]).
 
 use crate::{
-    data_dirs::{NamedFile, create_aside, give_to_owner_of, logs_in, naming, sync_names},
+    data_dirs::{NamedFile, create_aside, give_to_owner_of, link_or_copy, logs_in, naming, sync_names},
     device::map::FileMap,
     log::{
         log_cursor::{PREFIX_BYTES, previous_log},
@@ -22,6 +22,7 @@ use std::{
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
+use zkfast_config::file_system::set_mode;
 use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
 
 /// The policy for a log that has lost transactions.
@@ -204,10 +205,10 @@ impl LogSurvey {
         let aside = |path: &Path| originals.join(path.file_name().unwrap_or_default());
         let repaired = originals.join("repairing");
         let written = self.write(policy, &repaired).and_then(|has_records| {
-            fs::set_permissions(&repaired, model.permissions())?;
+            set_mode(&fs::File::open(&repaired)?, model.permissions())?;
             give_to_owner_of(&model, &repaired)?;
             let original = aside(&self.path);
-            fs::hard_link(&self.path, &original).or_else(|_| fs::copy(&self.path, &original).map(drop))?;
+            link_or_copy(&self.path, &original)?;
             fs::File::open(original)?.sync_all()?;
             sync_names(&originals)?;
             Ok(has_records)

@@ -1,7 +1,7 @@
 //! The files' part in repairing a wrong tree: rebuilding it from a snapshot and the logs, and keeping the evidence.
 
 use crate::{
-    data_dirs::{DataDirs, NamedFile, list, naming, sync_names},
+    data_dirs::{DataDirs, NamedFile, link_or_copy, naming, sync_names},
     log::history::LogReader,
     snapshot::SnapshotFile,
 };
@@ -15,9 +15,6 @@ const FAILED_SKIPPED_MAX: u32 = 100_000;
 
 /// Prefix of a folder with the files that a repair replaced. The last zxid follows, in hex.
 pub const COPY_PREFIX: &str = "before-repair-";
-
-/// Folders of that kind that are kept.
-const COPIES_MAX: usize = 3;
 
 /// A snapshot and logs that have been verified to lead to one transaction. No file is changed, so the log may be open.
 pub struct Rebuild {
@@ -107,25 +104,18 @@ pub(super) fn set_wrong_ones_aside(dirs: &DataDirs, wrong: &[NamedFile], good: &
     }
 }
 
-/// Hard-links all snapshots and logs into a folder beside them, and removes the oldest such folders.
+/// Hard-links all snapshots and logs into a folder beside them. Only an operator removes that folder: after
+/// an accepted loss, a damaged log in it may have committed writes that no other server has.
 pub fn keep_copy(dirs: &DataDirs, last: Zxid) -> io::Result<()> {
     for (directory, files) in [(&dirs.snapshots, dirs.snapshots()?), (&dirs.logs, dirs.logs()?)] {
         let folder = directory.join(format!("{COPY_PREFIX}{:x}", last.0));
         fs::create_dir_all(&folder)?;
         for NamedFile { path, .. } in files {
             let target = folder.join(path.file_name().unwrap_or_default());
-            // An interrupted repair may have linked it, and a purge may have removed it.
-            if !target.exists() && fs::hard_link(&path, &target).is_err() && path.exists() {
-                fs::copy(&path, &target)?;
-            }
+            // A purge may have removed it.
+            link_or_copy(&path, &target).or_else(|error| if path.exists() { Err(error) } else { Ok(()) })?;
         }
         sync_names(&folder)?;
-        let zxid_of = |name: &str| i64::from_str_radix(name.strip_prefix(COPY_PREFIX)?, 16).ok().map(Zxid);
-        // `log repair` numbers its folders from 1, which looks like a zxid of epoch 0. They may hold the only copy of a log.
-        let is_older_copy = |copy: &&NamedFile| copy.path != folder && copy.zxid.epoch().0 > 0;
-        for old in list(directory, zxid_of)?.iter().rev().filter(is_older_copy).skip(COPIES_MAX - 1) {
-            fs::remove_dir_all(&old.path)?;
-        }
         sync_names(directory)?;
     }
     Ok(())
