@@ -36,5 +36,5 @@ pub use markers::{
     diverged, epochs, helper_files, lock, member_lines, member_mark, member_state, needed_log, origin, proven,
 };
 pub use recovery::{cut_off, log_repair, misnamed, rebuild, replay, upkeep};
-pub use retention::purge;
+pub use retention::{only_copies::OnlyCopies, purge};
 pub use snapshot::{compression, snapshot_scan};

@@ -9,7 +9,7 @@ use crate::{
     data_dirs::{DataDirs, NamedFile, first_log_after, hex, list, sync_names},
     device::space::Space,
     markers::watched::locked,
-    recovery::{cut_off, rebuild::COPY_PREFIX},
+    recovery::cut_off,
     snapshot::{SUPERSEDED_PREFIX, snapshot_scan::is_whole_uncached},
 };
 use std::{
@@ -141,7 +141,7 @@ impl Purger {
     }
 
     /// Removes old history while a disk lacks space for the next snapshot and the logs until then. The newest verified snapshot and
-    /// its logs always stay. Returns what was removed.
+    /// its logs always stay, and so do the [`OnlyCopies`](crate::OnlyCopies). Returns what was removed.
     #[doc(hidden)]
     pub fn make_room(&mut self) -> Result<Vec<PathBuf>, PurgeError> {
         let (dirs, mut removed) = (self.dirs.clone(), Vec::new());
@@ -151,26 +151,22 @@ impl Purger {
         // The server's check of its files reports a directory that cannot be listed.
         let snapshots = dirs.snapshots().unwrap_or_default();
         let snapshot_bytes = total_bytes(snapshots.last());
-        let is_short = |directory: &Path, divisor: u64| {
+        let is_short = |directory: &Path| {
             Space::of(directory).is_ok_and(|disk| {
                 let log_bytes = disk.total_bytes / 8;
                 let reserve = 2 * snapshot_bytes + log_bytes.clamp(LOG_RESERVE_BYTES.0, LOG_RESERVE_BYTES.1);
-                disk.total_bytes > 0 && disk.free_bytes < reserve / divisor
+                disk.total_bytes > 0 && disk.free_bytes < reserve
             })
         };
-        remove_folders(&dirs, SUPERSEDED_PREFIX, &mut removed, |folder, _| is_short(&folder.path, 1))?;
+        remove_folders(&dirs, SUPERSEDED_PREFIX, &mut removed, |folder, _| is_short(&folder.path))?;
+        remove_folders(&dirs, cut_off::PREFIX, &mut removed, |folder, _| {
+            cut_off::is_uncommitted(&folder.path) && is_short(&folder.path)
+        })?;
         for kept in (1..=KEPT_MIN).rev() {
-            if is_short(&dirs.snapshots, 1) || is_short(&dirs.logs, 1) {
+            if is_short(&dirs.snapshots) || is_short(&dirs.logs) {
                 // Verify the remaining snapshots again before their fallback is removed.
                 self.whole.retain(|_| snapshots.len() <= kept);
                 removed.extend(self.keep(kept, Duration::ZERO)?.removed);
-            }
-        }
-        // These may hold the last copy of a write. They wait until half of the reserve is used, and for the next call: some file
-        // systems report freed space late.
-        for prefix in [cut_off::PREFIX, COPY_PREFIX] {
-            if removed.is_empty() {
-                remove_folders(&dirs, prefix, &mut removed, |folder, _| is_short(&folder.path, 2))?;
             }
         }
         Ok(removed)
