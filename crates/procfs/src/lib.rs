@@ -10,3 +10,9 @@ mod stat;
 
 pub use mount::Mount;
 pub use stat::ProcessStat;
+
+/// The IDs of the processes that this one can see.
+pub fn pids() -> impl Iterator<Item = i32> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}

@@ -4,6 +4,7 @@ pub mod encoding;
 pub mod environment;
 pub mod java_flags;
 pub(crate) mod jvm_command;
+pub(crate) mod jvm_process;
 pub mod my_id;
 pub mod properties;
 pub(crate) mod secrets;

@@ -1,29 +1,43 @@
 //! One server per data directory.
 //!
 //! Two servers on one directory would write over each other's acknowledged records. An advisory lock (`flock`) on
-//! `zkfast.lock` goes with the process, however it ends, so there is no stale lock to remove by hand. Apache takes no
-//! lock and does not see this one. The directory itself is locked too, in case another program deletes the file.
+//! `zkfast.lock` goes with the process, however it ends, so there is no stale lock to remove by hand. The directory itself is
+//! locked too, in case another program deletes the file. Where `flock` fails, the file's text decides (`holder`). Apache
+//! takes no lock and does not see this one, so `occupant` looks for it first.
+
+mod holder;
+mod occupant;
+mod open_files;
+
+pub use holder::{is_held_by, last_holder};
+pub use occupant::{Occupant, await_vacancy};
+pub use open_files::has_writer;
 
 use crate::device::map;
+use holder::Holder;
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
-    io::{self, Read, Seek, Write},
-    os::unix::fs::{MetadataExt, PermissionsExt},
+    io::{self, Read},
+    os::{
+        fd::AsRawFd,
+        unix::fs::{MetadataExt, PermissionsExt},
+    },
     path::{Path, PathBuf},
 };
+use zkfast_config::file_system::is_unsupported;
 
 /// Name of the lock file in the data directory.
 pub const LOCK_NAME: &str = "zkfast.lock";
-
-/// The text that the holder writes into the lock file, before its PID.
-const HOLDER: &str = "zkfast, process ";
 
 /// Held as long as the server may touch the directory.
 #[derive(Debug)]
 pub struct DirectoryLock {
     file: File,
+    has_flock: bool,
     _directory: Option<File>,
 }
+
+const CHOWN: &str = "; give the directory and its files to the user that runs the server (chown)";
 
 /// Why the directory is not ours.
 #[derive(Debug, thiserror::Error)]
@@ -36,8 +50,26 @@ pub enum LockError {
         /// The holder's description of itself.
         holder: String,
     },
+    /// A process on another host has it, or had it when it crashed.
+    #[error(
+        "{} is in use by {holder} on {host}, and its file system has no locks that would tell whether that server still runs: \
+         stop it, or if it has crashed, remove the lock with `rm '{}'`",
+        path.display(),
+        path.join(LOCK_NAME).to_string_lossy().replace('\'', r"'\''")
+    )]
+    HeldElsewhere {
+        /// The directory.
+        path: PathBuf,
+        /// The holder's description of itself.
+        holder: String,
+        /// The name of its host.
+        host: String,
+    },
+    /// Apache or another program has it.
+    #[error(transparent)]
+    Occupied(#[from] Occupant),
     /// A file operation failed.
-    #[error("cannot lock {}: {source}; give the directory and its files to the user that runs the server (chown)", path.display())]
+    #[error("cannot lock {}: {source}{}", path.display(), if source.kind() == io::ErrorKind::PermissionDenied { CHOWN } else { "" })]
     Io {
         /// The lock file.
         path: PathBuf,
@@ -47,11 +79,12 @@ pub enum LockError {
 }
 
 impl DirectoryLock {
-    /// Takes the lock of `directory` and writes there who has it.
+    /// Takes the lock of `directory` and writes there who has it. An [`Occupant`] gets 10 s to exit.
     ///
     /// # Errors
     /// [`LockError`].
     pub fn take(directory: &Path) -> Result<Self, LockError> {
+        await_vacancy([directory])?;
         // While the file exists it alone decides: systemd-tmpfiles and others lock directories for a moment.
         let is_locked = |handle: File| matches!(handle.try_lock(), Err(TryLockError::WouldBlock));
         if !directory.join(LOCK_NAME).exists() && File::open(directory).is_ok_and(is_locked) {
@@ -75,28 +108,27 @@ impl DirectoryLock {
                 }
                 Err(error) => return Err(io_error(error)),
             };
-            match file.try_lock() {
-                Ok(()) => {}
+            let has_flock = match file.try_lock() {
+                Ok(()) => true,
                 Err(TryLockError::WouldBlock) => {
                     let mut holder = String::new();
                     let _ = (&file).take(200).read_to_string(&mut holder);
-                    let holder = match holder.trim() {
-                        "" => "another process".to_owned(),
-                        words => words.to_owned(),
-                    };
+                    let holder = holder.lines().next().unwrap_or("another process").to_owned();
                     return Err(LockError::Held { path: directory.to_owned(), holder });
                 }
+                Err(error) if lacks_locks(&error) => false,
                 Err(TryLockError::Error(source)) => return Err(io_error(source)),
-            }
+            };
             if !is_at(&file, &path) {
                 continue; // somebody has put another file there since it was opened
             }
+            refuse_unlocked_holder(directory, &file, has_flock)?;
             if is_foreign {
                 // Replace the lock file while the old one is locked, so that no other server can take the lock in between.
                 fs::remove_file(&path).map_err(io_error)?;
                 let made = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
                 match made {
-                    Ok(own) if own.try_lock().is_ok() => file = own,
+                    Ok(own) if !has_flock || own.try_lock().is_ok() => file = own,
                     Ok(_) => continue,
                     Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
                     Err(error) => return Err(io_error(error)),
@@ -104,19 +136,43 @@ impl DirectoryLock {
             }
             // Readable by all, whatever the umask: another user's server must be able to see that it is free.
             let _ = file.set_permissions(fs::Permissions::from_mode(0o644));
-            let words = format!("{HOLDER}{}\n", std::process::id());
-            let written =
-                file.set_len(0).and_then(|()| file.rewind()).and_then(|()| file.write_all(words.as_bytes()));
             // On a full disk the lock still works; a second server just cannot report which process holds it.
-            drop(written);
+            let _ = Holder::write(&file, has_flock);
             let handle = File::open(directory).ok().filter(|handle| handle.try_lock_shared().is_ok());
-            return Ok(Self { file, _directory: handle });
+            return Ok(Self { file, has_flock, _directory: handle });
         }
+    }
+}
+
+/// Whether `flock` has failed because the file system has no locks. NFS without a lock daemon returns ENOLCK.
+fn lacks_locks(error: &TryLockError) -> bool {
+    matches!(error, TryLockError::Error(error) if is_unsupported(error) || error.raw_os_error() == Some(libc::ENOLCK))
+}
+
+/// Refuses a holder that `flock` does not show, because it fails for this process or has failed for the holder.
+fn refuse_unlocked_holder(directory: &Path, file: &File, has_flock: bool) -> Result<(), LockError> {
+    let path = directory.to_owned();
+    if let Some(recorded) = Holder::read(directory).filter(|holder| !has_flock || !holder.has_flock()) {
+        let holder = Holder::name(recorded.process);
+        if let Some(host) = recorded.other_host(file) {
+            return Err(LockError::HeldElsewhere { path, holder, host: host.to_owned() });
+        } else if recorded.lives(directory) {
+            return Err(LockError::Held { path, holder });
+        }
+    }
+    // Of two servers that start at the same moment, neither is recorded yet. Both have opened the file.
+    match (!has_flock).then(|| open_files::find_writer(&[&directory.join(LOCK_NAME)]).map(|(pid, _)| pid)) {
+        Some(Some(process)) => Err(LockError::Held { path, holder: Holder::name(process) }),
+        Some(None) | None => Ok(()),
     }
 }
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
+        if !self.has_flock {
+            // Without its second line, the file keeps no other host out.
+            let _ = Holder::write(&self.file, true);
+        }
         // Closing is not enough: a child that another thread has forked shares the lock until its exec.
         let _ = self.file.unlock();
     }
@@ -131,40 +187,6 @@ pub(crate) fn is_at(file: &File, path: &Path) -> bool {
     matches!((file.metadata(), fs::metadata(path)), (Ok(one), Ok(other)) if identity(&one) == identity(&other))
 }
 
-/// The process that wrote into the lock of `directory`. It may have ended long ago, and the number be another's now: ask
-/// [`is_held_by`].
-pub fn last_holder(directory: &Path) -> Option<i32> {
-    let words = fs::read_to_string(directory.join(LOCK_NAME)).ok()?;
-    words.trim().strip_prefix(HOLDER)?.parse().ok()
-}
-
-/// Has this process the lock file of `directory` open? False too where the system does not tell us.
-pub fn is_held_by(directory: &Path, process: i32) -> bool {
-    // Without opening the file: a process that asks about itself could find that descriptor.
-    let Ok(lock) = fs::metadata(directory.join(LOCK_NAME)) else { return false };
-    let Ok(open) = fs::read_dir(format!("/proc/{process}/fd")) else { return false };
-    open.flatten()
-        .any(|entry| fs::metadata(entry.path()).is_ok_and(|file| identity(&file) == identity(&lock)))
-}
-
-/// Whether another process has `path` open for writing. False too for a process that this one may not
-/// inspect.
-pub fn has_writer(path: &Path) -> bool {
-    let Ok(wanted) = fs::metadata(path) else { return false };
-    // The name comes first, because another process's file may lie on a file system that hangs.
-    let writes = |descriptor: &Path| {
-        fs::read_link(descriptor).is_ok_and(|target| target.file_name() == path.file_name())
-            // The mode of the link is the mode of access (proc_pid_fd(5)).
-            && fs::symlink_metadata(descriptor).is_ok_and(|link| link.mode() & 0o200 != 0)
-            && fs::metadata(descriptor).is_ok_and(|file| identity(&file) == identity(&wanted))
-    };
-    let entries = |directory: &str| fs::read_dir(directory).into_iter().flatten().flatten();
-    entries("/proc")
-        .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
-        .filter(|process| *process != std::process::id())
-        .any(|process| entries(&format!("/proc/{process}/fd")).any(|entry| writes(&entry.path())))
-}
-
 /// Locks a new log for its writer, unless the file system has no locks.
 ///
 /// On SMB, `flock` is a mandatory lock of all bytes: reads and writes through any other descriptor fail (see
@@ -176,10 +198,20 @@ pub(crate) fn lock_for_writing(log: &File, are_mandatory: bool) {
 
 /// Whether a zkfast server has this log open for writing, or a write to it in flight.
 pub fn is_being_written(log: &File) -> bool {
-    let is_flocked = matches!(log.try_lock_shared(), Err(TryLockError::WouldBlock));
+    let is_written =
+        || fs::read_link(format!("/proc/self/fd/{}", log.as_raw_fd())).is_ok_and(|path| has_writer(&path));
+    has_writer_lock(log).unwrap_or_else(is_written)
+}
+
+/// Whether the log has the lock of [`lock_for_writing`]. `None` if the file system has no locks.
+fn has_writer_lock(log: &File) -> Option<bool> {
+    let is_flocked = match log.try_lock_shared() {
+        Err(error) if lacks_locks(&error) => return None,
+        outcome => matches!(outcome, Err(TryLockError::WouldBlock)),
+    };
     // On SMB, a shared lock would keep a server from cutting the file.
     let _ = log.unlock();
-    is_flocked || map::is_far_byte_locked(log)
+    Some(is_flocked || map::is_far_byte_locked(log))
 }
 
 /// Waits until the writes that an earlier server has started in this directory of logs are over. Call it with the directory
@@ -193,7 +225,7 @@ pub fn await_last_writes(logs: &Path) {
     // A file may get its name while the last write to the one before is in flight.
     for log in crate::data_dirs::logs_in(logs).unwrap_or_default().iter().rev().take(2) {
         let Ok(file) = File::open(&log.path) else { continue };
-        if is_being_written(&file) {
+        if has_writer_lock(&file) == Some(true) {
             log::warn!(
                 "{} is locked: waiting until the disk has finished the writes of the server before",
                 log.path.display()

@@ -1,0 +1,102 @@
+//! The text of the lock file, which names the process that took the lock last.
+//!
+//! Where `flock` works, the text is only for messages and tools. Where it fails, as on NFS without a lock
+//! daemon, the text decides: the directory is in use while its holder lives. Such a holder adds a second line,
+//! because `flock` may work again for the next process, and because the next process may run on another host.
+//!
+//! ```text
+//! zkfast, process 4711
+//! without flock, in inode 815 on zk1.example.org
+//! ```
+
+use super::{
+    LOCK_NAME,
+    open_files::{descriptors, leads_to, own_process},
+};
+use std::{
+    fs::{self, File},
+    io::{self, Seek, Write},
+    os::unix::fs::MetadataExt,
+    path::Path,
+};
+use zkfast_procfs::ProcessStat;
+
+const FIRST_LINE: &str = "zkfast, process ";
+const SECOND_LINE: &str = "without flock, in inode ";
+
+/// The process that the lock file names. It may have ended long ago, and the PID be another's now.
+pub(super) struct Holder {
+    pub(super) process: i32,
+    /// If it has no `flock`: the inode of its lock file, and its host.
+    place: Option<(u64, String)>,
+}
+
+impl Holder {
+    pub(super) fn read(directory: &Path) -> Option<Self> {
+        let text = fs::read_to_string(directory.join(LOCK_NAME)).ok()?;
+        let mut lines = text.lines();
+        let process = lines.next()?.strip_prefix(FIRST_LINE)?.parse().ok()?;
+        let place = lines.next().and_then(|line| line.strip_prefix(SECOND_LINE)?.split_once(" on "));
+        let place = place.and_then(|(inode, host)| Some((inode.parse().ok()?, host.to_owned())));
+        Some(Self { process, place })
+    }
+
+    /// Names this process in the lock file.
+    pub(super) fn write(mut file: &File, has_flock: bool) -> io::Result<()> {
+        let mut text = format!("{}\n", Self::name(own_process()));
+        if !has_flock {
+            text += &format!("{SECOND_LINE}{} on {}\n", file.metadata()?.ino(), own_host());
+        }
+        file.set_len(0)?;
+        file.rewind()?;
+        file.write_all(text.as_bytes())?;
+        // Another host must see it.
+        if has_flock { Ok(()) } else { file.sync_data() }
+    }
+
+    pub(super) fn name(process: i32) -> String {
+        format!("{FIRST_LINE}{process}")
+    }
+
+    pub(super) const fn has_flock(&self) -> bool {
+        self.place.is_none()
+    }
+
+    /// Its host, if that is another one. In a copy of the lock file, the line is about another directory.
+    pub(super) fn other_host(&self, file: &File) -> Option<&str> {
+        let (inode, host) = self.place.as_ref()?;
+        (*host != own_host() && file.metadata().is_ok_and(|file| file.ino() == *inode)).then_some(host)
+    }
+
+    /// Whether it runs on this host, and holds `directory`. The caller has opened the lock file once, and in
+    /// a container it often has the PID of its predecessor.
+    pub(super) fn lives(&self, directory: &Path) -> bool {
+        match count_descriptors(directory, self.process) {
+            Ok(count) => count > usize::from(self.process == own_process()),
+            // Another user's process shows only its name.
+            Err(_) => ProcessStat::read(format!("/proc/{}", self.process))
+                .is_some_and(|process| process.name.starts_with("zk") && process.state != 'Z'),
+        }
+    }
+}
+
+fn own_host() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// How often `process` has the lock file of `directory` open.
+fn count_descriptors(directory: &Path, process: i32) -> io::Result<usize> {
+    let path = directory.join(LOCK_NAME);
+    Ok(descriptors(process)?.filter(|descriptor| leads_to(descriptor, &path)).count())
+}
+
+/// The process that wrote into the lock of `directory`. It may have ended long ago, and the number be another's now: ask
+/// [`is_held_by`].
+pub fn last_holder(directory: &Path) -> Option<i32> {
+    Holder::read(directory).map(|holder| holder.process)
+}
+
+/// Has this process the lock file of `directory` open? False too where the system does not tell us.
+pub fn is_held_by(directory: &Path, process: i32) -> bool {
+    count_descriptors(directory, process).is_ok_and(|count| count > 0)
+}
