@@ -6,11 +6,13 @@ use zkfast_config::StartError;
 use zkfast_host::{
     check,
     launch::{
+        directories::refuse_occupied,
         lost_data,
         options::ServeOptions,
         prerequisites::{data_dir_works, enough_files},
     },
 };
+use zkfast_storage::DataDirs;
 
 /// Checks limits and both data directories; raises the soft limits on open files and locked memory.
 /// Logs the warnings of `zkfast check`.
@@ -27,6 +29,7 @@ pub fn before_start(options: &ServeOptions) -> Result<(), StartError> {
 pub(super) fn storage(options: &ServeOptions) -> Result<(), StartError> {
     let cfg = &options.cfg;
     lost_data::check_working_directory(cfg)?;
+    refuse_occupied(&DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir)))?;
     let mut log_sync = data_dir_works("dataDir", &cfg.data_dir, cfg.create_data_dir)?;
     if cfg.data_log_dir != cfg.data_dir {
         log_sync = data_dir_works("dataLogDir", &cfg.data_log_dir, cfg.create_data_dir)?;

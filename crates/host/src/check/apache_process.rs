@@ -12,11 +12,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use crate::installation::scripts::MAIN_CLASS;
-use zkfast_config::{JavaFlags, switch::JvmCommand};
+use zkfast_config::{JavaFlags, switch::JvmProcess};
 use zkfast_procfs::ProcessStat;
-
-const MAIN_CLASSES: [&str; 2] = [MAIN_CLASS, "org.apache.zookeeper.server.ZooKeeperServerMain"];
 
 /// `TCP_LISTEN`, as `/proc/net/tcp` writes it.
 const LISTENING: &str = "0A";
@@ -51,15 +48,12 @@ impl ApacheProcess {
         addresses: &[SocketAddr],
         running: Option<i32>,
     ) -> Result<Self, String> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-        let jvms: Vec<i32> = pids.filter(|pid| is_jvm(*pid)).collect();
+        let jvms = Vec::from_iter(JvmProcess::pids());
         let sockets = if jvms.is_empty() { BTreeMap::new() } else { listening_sockets() };
         let identity = |file: &Path| fs::metadata(file).ok().map(|found| (found.dev(), found.ino()));
         for pid in jvms {
             let Ok((listeners, version)) = open_files(pid, &sockets) else { continue };
-            let holds_port = listeners.iter().any(|held| addresses.iter().any(|own| overlap(*held, *own)));
-            if running == Some(pid) || holds_port {
+            if running == Some(pid) || listens_on(&listeners, addresses) {
                 return Self::read(pid, listeners, version);
             }
             if addresses.is_empty()
@@ -109,33 +103,16 @@ impl ApacheProcess {
     }
 
     fn read(pid: i32, listeners: Vec<SocketAddr>, version: Option<String>) -> Result<Self, String> {
-        let unreadable = |error: io::Error| format!("cannot read process {pid}: {error}");
-        let words = |part: &str| -> Result<Vec<String>, String> {
-            let bytes = fs::read(format!("/proc/{pid}/{part}")).map_err(unreadable)?;
-            Ok(String::from_utf8_lossy(&bytes).split_terminator('\0').map(str::to_owned).collect())
+        let jvm = JvmProcess::read(pid)?;
+        let (variable, locate) = (|name: &str| jvm.variable(name), |file: &str| jvm.locate(file));
+        let command = jvm.command()?;
+        let Some([config]) = command.server_arguments() else {
+            return Err(format!("process {pid} was not started with ZooKeeper's main class and a zoo.cfg"));
         };
-        let (arguments, variables) = (words("cmdline")?, words("environ")?);
-        let directory = fs::read_link(format!("/proc/{pid}/cwd")).map_err(unreadable)?;
-        let variable = |wanted: &str| {
-            let value = variables.iter().find_map(|entry| entry.strip_prefix(wanted)?.strip_prefix('='));
-            value.unwrap_or_default().to_owned()
-        };
-        // The process may have mounts of its own, as with systemd's `PrivateTmp`.
-        let locate =
-            |file: &str| PathBuf::from(format!("/proc/{pid}/root{}", directory.join(file).display()));
-        let JvmCommand { flags, program } =
-            JvmCommand::read(arguments.get(1..).unwrap_or_default(), &variable, &locate)?;
-        let config = match &program[..] {
-            [class, file] if MAIN_CLASSES.contains(&class.as_str()) => locate(file),
-            _ => {
-                return Err(format!(
-                    "process {pid} was not started with ZooKeeper's main class and a zoo.cfg"
-                ));
-            }
-        };
+        let (config, flags) = (locate(config), command.flags);
         let is_class_path =
             |pair: &&[String]| ["-cp", "-classpath", "--class-path"].contains(&pair[0].as_str());
-        let class_path = arguments.windows(2).rfind(is_class_path).map(|pair| pair[1].clone());
+        let class_path = jvm.arguments.windows(2).rfind(is_class_path).map(|pair| pair[1].clone());
         let class_path = class_path.unwrap_or_else(|| variable("CLASSPATH")).split(':').map(locate).collect();
         let locale = ["LC_ALL", "LC_CTYPE", "LANG"].map(variable).into_iter().find(|name| !name.is_empty());
         let has_utf_8 = match flags.get("file.encoding") {
@@ -144,7 +121,7 @@ impl ApacheProcess {
             None | Some("COMPAT") => is_utf_8(&locale.unwrap_or_default()),
             Some(charset) => is_utf_8(charset),
         };
-        Ok(Self { pid, flags, config, directory, listeners, version, class_path, has_utf_8 })
+        Ok(Self { pid, flags, config, directory: jvm.directory, listeners, version, class_path, has_utf_8 })
     }
 }
 
@@ -167,8 +144,9 @@ fn start_time(pid: i32) -> Option<SystemTime> {
     now.checked_sub(Duration::try_from_secs_f64(uptime - started.as_secs_f64()).ok()?)
 }
 
-pub(super) fn is_jvm(pid: i32) -> bool {
-    fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|program| program.trim_end() == "java")
+/// Whether one of `listeners` keeps another process from listening on one of `addresses`.
+pub(super) fn listens_on(listeners: &[SocketAddr], addresses: &[SocketAddr]) -> bool {
+    listeners.iter().any(|held| addresses.iter().any(|own| overlap(*held, *own)))
 }
 
 /// Whether two sockets with these addresses could accept the same connection.

@@ -1,7 +1,7 @@
 //! Checks of what the data directories hold, against the configuration. The start's own code reads the files
 //! that a start needs. `zkfast verify` reads the older files too.
 
-use super::diagnosis::Diagnosis;
+use super::{diagnosis::Diagnosis, switch::RunningApache};
 use crate::{
     installation::known_members,
     launch::forecast::{self, RecoveredState, StartForecast},
@@ -10,11 +10,21 @@ use crate::{
 use rustix::{fs::Access, io::Errno};
 use std::path::PathBuf;
 use zkfast_config::ZooCfg;
-use zkfast_storage::{DataDirs, diverged, lock};
+use zkfast_storage::{DataDirs, diverged, lock, lock::Occupant};
 use zkfast_tree::Tree;
 
 pub(super) fn dirs(cfg: &ZooCfg) -> DataDirs {
     DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir))
+}
+
+/// A start refuses the directories while their `occupant` runs. That is no error if zkfast is to replace that
+/// server, which then has to give up the client port anyway.
+pub(super) fn occupied(occupant: &Occupant, apache: Option<&RunningApache>) -> Diagnosis {
+    if apache.is_some_and(RunningApache::holds_client_port) {
+        let what = format!("{}; zkfast starts only after that server has stopped", occupant.describe());
+        return Diagnosis::ok("directories", what);
+    }
+    Diagnosis::error("directories", occupant.to_string(), "")
 }
 
 /// With `reconfigEnabled` the server uses the membership in its data, even if an operator has edited older configuration files.

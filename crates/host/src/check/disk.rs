@@ -13,7 +13,7 @@ use rustix::fs::{Access, access as may};
 use super::diagnosis::Diagnosis;
 use crate::{launch::prerequisites, text::shell_word};
 use zkfast_config::ZooCfg;
-use zkfast_storage::DataDirs;
+use zkfast_storage::{DataDirs, OnlyCopies};
 
 /// A median above this is warned of. Every write of a client waits for at least one fsync; a spinning disk takes about this long.
 const FSYNC_SLOW: Duration = Duration::from_millis(10);
@@ -40,8 +40,9 @@ fn nearest(dir: &Path) -> &Path {
     dir.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("."))
 }
 
-/// Whether this user may write the directories, and read what is in them.
-pub(super) fn access(cfg: &ZooCfg) -> Vec<Diagnosis> {
+/// Whether this user may write the directories, and read what is in them. A trial write shows that, unless
+/// the directories `are_occupied` by Apache.
+pub(super) fn access(cfg: &ZooCfg, are_occupied: bool) -> Vec<Diagnosis> {
     let examine = |(key, dir): (&str, &Path)| {
         let (shown, word) = (dir.display(), shell_word(&dir.display().to_string()));
         let user = rustix::process::geteuid().as_raw();
@@ -66,14 +67,18 @@ pub(super) fn access(cfg: &ZooCfg) -> Vec<Diagnosis> {
             fs::read_dir(dir.join("version-2")).into_iter().flatten().flatten().map(|file| file.path());
         let mut unreadable =
             files.filter(|file| may(file, Access::READ_OK) == Err(rustix::io::Errno::ACCESS));
-        match (prerequisites::data_dir_works(key, dir, false), unreadable.next()) {
+        let writable = match are_occupied {
+            true => prerequisites::data_dir_is_writable(key, dir),
+            false => prerequisites::data_dir_works(key, dir, false).map(drop),
+        };
+        match (writable, unreadable.next()) {
             (Err(error), _) => Diagnosis::refusal("directories", error),
-            (Ok(_), Some(file)) => Diagnosis::error(
+            (Ok(()), Some(file)) => Diagnosis::error(
                 "directories",
                 format!("{} cannot be read by this user", file.display()),
                 format!("If the server runs as this user, run as root: chown -R {user} {word}"),
             ),
-            (Ok(_), None) => Diagnosis::ok("directories", format!("{key} {shown} is writable")),
+            (Ok(()), None) => Diagnosis::ok("directories", format!("{key} {shown} is writable")),
         }
     };
     directories(cfg).into_iter().map(examine).collect()
@@ -141,7 +146,10 @@ fn free_space(key: &str, dir: &Path, wanted: u64) -> Option<Diagnosis> {
             "only {what}; the next logs and snapshots may need {}, and a full disk refuses writes",
             HumanBytes(wanted)
         ),
-        "Enlarge the disk or free space on it. zkfast cleanup -n 3 removes old snapshots and logs.",
+        format!(
+            "Enlarge the disk or free space on it. zkfast cleanup -n 3 removes old snapshots and logs.{}",
+            OnlyCopies::of(&DataDirs::new(dir, None))
+        ),
     ))
 }
 

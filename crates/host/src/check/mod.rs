@@ -1,12 +1,14 @@
 //! Reads a configuration as the server would, and examines the host for it. `zkfast check` prints the
 //! findings. The server logs the same warnings when it starts ([`warn_at_start`]).
 //!
-//! It leaves nothing behind, and may run beside the server.
+//! It leaves nothing behind, and may run beside the server. In the directories of a running Apache, it writes
+//! nothing at all.
 
 mod apache_process;
 mod certificates;
 mod cgroup;
 mod data;
+mod debian_package;
 mod diagnosis;
 mod disk;
 mod network;
@@ -38,6 +40,7 @@ use zkfast_config::{
     effective::{self, EffectiveValue},
     switch::ignored_flags,
 };
+use zkfast_storage::lock::Occupant;
 
 pub use diagnosis::{Diagnosis, Severity};
 pub use network::PEER_DOWN;
@@ -164,12 +167,15 @@ fn examine_with(
     }
     let (certificates, security) = certificates::examine(&cfg);
     findings.extend(hosts.peers(&cfg, &security));
-    let access = disk::access(&cfg);
+    let occupant = Occupant::find(&Vec::from_iter(data::dirs(&cfg).distinct()));
+    findings.extend(occupant.iter().map(|occupant| data::occupied(occupant, apache.as_ref())));
+    findings.extend(debian_package::examine(&cfg));
+    let access = disk::access(&cfg, occupant.is_some());
     if access.iter().all(|finding| finding.severity < Severity::Error) {
         findings.extend(disk::daemon_files(&daemon));
     }
     findings.extend(access);
-    findings.extend(disk::examine(&cfg, true));
+    findings.extend(disk::examine(&cfg, occupant.is_none()));
     findings.extend(data::newer_members(&cfg));
     findings.extend(data::read_only_files(&cfg));
     findings.extend(match &apache {
@@ -224,6 +230,7 @@ pub fn warn_at_start(options: &ServeOptions, first_sync: Duration) {
     log_warnings(hosts.identity(cfg).into_iter().chain(hosts.loopback(cfg)).chain(disk));
     log_warnings(hosts.unreachable_client_port(options));
     log_warnings(resources::examine(cfg, options.cores, options.pinning));
+    log_warnings(debian_package::examine(cfg));
 }
 
 /// The same for the certificate that this server shows to the others, once it is loaded.

@@ -225,7 +225,7 @@ pub(super) fn unsuitable_directories(cfg: &ZooCfg, is_service: bool) -> Vec<Diag
         let (problem, cure) = if is_below(dir, TEMPORARY) {
             (
                 "a temporary directory: a reboot or a cleaner can delete it, and zkfast.service hides it by default",
-                "Move it while the server is stopped, for example to /var/lib/zookeeper.",
+                "Move it while the server is stopped, for example to /var/lib/zookeeper-data.",
             )
         } else if !is_service && is_below(dir, HOMES) {
             (
@@ -251,7 +251,7 @@ fn drop_in(what: String, lines: &[String]) -> Option<Diagnosis> {
 }
 
 /// Whether `path`, or the place that its links lead to, is below one of `parents`.
-fn is_below(path: &Path, parents: impl IntoIterator<Item = impl AsRef<Path>>) -> bool {
+pub(super) fn is_below(path: &Path, parents: impl IntoIterator<Item = impl AsRef<Path>>) -> bool {
     let real = resolved(path);
     parents.into_iter().any(|parent| path.starts_with(&parent) || real.starts_with(&parent))
 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    apache_process::{self, ApacheProcess, overlap},
+    apache_process::{ApacheProcess, listens_on, overlap},
     data,
     diagnosis::Diagnosis,
     switch_ports,
@@ -21,7 +21,7 @@ use crate::{
 use zkfast_config::{
     JavaFlags,
     keys::admin,
-    switch::{ApacheVersion, SwitchChange, SwitchFix, SwitchRisk, SwitchSide},
+    switch::{ApacheVersion, JvmProcess, SwitchChange, SwitchFix, SwitchRisk, SwitchSide},
 };
 
 pub(super) const TOPIC: &str = "switch";
@@ -38,13 +38,15 @@ pub(super) struct RunningApache {
     /// Its client port without TLS.
     address: Option<SocketAddr>,
     version: Option<String>,
+    /// Whether it listens where zkfast would accept clients.
+    holds_client_port: bool,
 }
 
 impl RunningApache {
     /// `options` are missing if a start would refuse `config`. `running` is the process that serves its data
     /// directory, if that is known.
     pub(super) fn find(config: &Path, options: Option<&ServeOptions>, running: Option<i32>) -> Option<Self> {
-        if running.is_some_and(|pid| !apache_process::is_jvm(pid)) {
+        if running.is_some_and(|pid| !JvmProcess::is_jvm(pid)) {
             return None;
         }
         let addresses: Vec<_> = options
@@ -54,7 +56,9 @@ impl RunningApache {
             .collect();
         let process = ApacheProcess::find(config, &addresses, running);
         let address = options.and_then(|options| client_address(options, process.as_ref().ok()));
-        let mut this = Self { process, address, version: None };
+        let holds_client_port = address.is_some()
+            || process.as_ref().is_ok_and(|process| listens_on(&process.listeners, &addresses));
+        let mut this = Self { process, address, version: None, holds_client_port };
         // A member without a quorum does not report its version.
         this.version = this.served().map(|served| served.version).or_else(|| this.process()?.version.clone());
         (this.process.is_ok() || this.version.is_some() || running.is_some()).then_some(this)
@@ -62,6 +66,10 @@ impl RunningApache {
 
     pub(super) fn process(&self) -> Option<&ApacheProcess> {
         self.process.as_ref().ok()
+    }
+
+    pub(super) const fn holds_client_port(&self) -> bool {
+        self.holds_client_port
     }
 
     /// Its version, if it is known.

@@ -10,7 +10,7 @@ use zkfast_config::{StartError, limits, zoo_cfg::ZooCfg};
 use zkfast_storage::{
     DataDirs,
     data_dirs::DirsError,
-    lock::{DirectoryLock, LockError, await_last_writes},
+    lock::{DirectoryLock, LockError, await_last_writes, await_vacancy},
     misnamed,
     recovery::RecoveryOptions,
     snapshot::SnapshotOptions,
@@ -25,9 +25,16 @@ pub fn refused(error: impl fmt::Display) -> StartError {
     StartError::new(error.to_string(), NOT_STARTED)
 }
 
+/// Refuses the directories of a running Apache. Call it before anything is written to `dataDir` or `dataLogDir`.
+pub fn refuse_occupied(dirs: &DataDirs) -> Result<(), StartError> {
+    await_vacancy(dirs.distinct())
+        .map_err(|occupant| StartError::new(occupant.to_string(), "Nothing was changed."))
+}
+
 /// Creates the directories if allowed, and locks them for this process.
 pub fn claim(cfg: &ZooCfg) -> Result<(DataDirs, Vec<DirectoryLock>), StartError> {
     let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
+    refuse_occupied(&dirs)?;
     dirs.prepare(cfg.create_data_dir).map_err(unusable)?;
     let locks = lock(&dirs)?;
     check_names(&dirs)?;
@@ -85,7 +92,9 @@ pub(super) fn lock(dirs: &DataDirs) -> Result<Vec<DirectoryLock>, StartError> {
                 format!("{} is in use by {holder}, which has another dataDir", path.display()),
                 "Give this server a dataLogDir of its own. If its dataDir is a copy, copy the logs too.",
             ),
-            LockError::Held { .. } => refused(error),
+            LockError::Held { .. } | LockError::HeldElsewhere { .. } | LockError::Occupied(_) => {
+                refused(error)
+            }
             LockError::Io { .. } => StartError::data_directory(error.to_string(), NOT_STARTED),
         })
     };

@@ -7,8 +7,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use rustix::fs::Access;
 use zkfast_config::{StartError, limits};
-use zkfast_storage::{disk::has_prepared, preparer::is_full};
+use zkfast_storage::{DataDirs, OnlyCopies, disk::has_prepared, preparer::is_full};
 
 /// Whether a server with this many cores can start under a limit of `files`.
 pub fn enough_files(files: u64, cores: usize) -> Result<(), StartError> {
@@ -30,11 +31,37 @@ pub(crate) fn test_file(dir: &Path) -> PathBuf {
 /// Checks that a file can be created in `dir`. A missing directory is created if `create` is set. Returns how long writing the
 /// file took.
 pub fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<Duration, StartError> {
+    try_data_dir(key, dir, create, |dir| {
+        let (probe, begun) = (test_file(dir), Instant::now());
+        let written = File::create(&probe).and_then(|mut file| {
+            file.write_all(&[0; 4096])?;
+            file.sync_all().map(|()| begun.elapsed())
+        });
+        // Remove the test file whatever the result. If that fails, the next start overwrites or reports it.
+        let _ = fs::remove_file(&probe);
+        if written.as_ref().is_err_and(is_full) && has_prepared(dir) { Ok(Duration::ZERO) } else { written }
+    })
+}
+
+/// The same by the permissions alone, for a directory that another server uses.
+pub(crate) fn data_dir_is_writable(key: &str, dir: &Path) -> Result<(), StartError> {
+    try_data_dir(key, dir, false, |dir| Ok(rustix::fs::access(dir, Access::WRITE_OK | Access::EXEC_OK)?))
+}
+
+/// Calls `try_writing` with the directory that the server must be able to write to.
+fn try_data_dir<T>(
+    key: &str,
+    dir: &Path,
+    create: bool,
+    try_writing: impl FnOnce(&Path) -> io::Result<T>,
+) -> Result<T, StartError> {
     let shown = dir.display();
-    let failed = |action: &str, dir: &Path, error: io::Error| {
+    let failed = |action: &str, failed_dir: &Path, error: io::Error| {
+        let copies =
+            if is_full(&error) { OnlyCopies::of(&DataDirs::new(dir, None)) } else { OnlyCopies::default() };
         StartError::data_directory(
-            format!("cannot {action} {key} {}: {error}", dir.display()),
-            cure_for(&error),
+            format!("cannot {action} {key} {}: {error}", failed_dir.display()),
+            format!("{}{copies}", cure_for(&error)),
         )
     };
     match fs::metadata(dir) {
@@ -59,17 +86,7 @@ pub fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<Duration, S
     // In an existing installation only `version-2` has to be writable by the server.
     let inner = dir.join("version-2");
     let dir = if inner.is_dir() { inner.as_path() } else { dir };
-    let (probe, begun) = (test_file(dir), Instant::now());
-    let written = File::create(&probe).and_then(|mut file| {
-        file.write_all(&[0; 4096])?;
-        file.sync_all().map(|()| begun.elapsed())
-    });
-    // Remove the test file whatever the result. If that fails, the next start overwrites or reports it.
-    let _ = fs::remove_file(&probe);
-    if written.as_ref().is_err_and(is_full) && has_prepared(dir) {
-        return Ok(Duration::ZERO);
-    }
-    written.map_err(|error| failed("write to", dir, error))
+    try_writing(dir).map_err(|error| failed("write to", dir, error))
 }
 
 fn cure_for(error: &io::Error) -> &'static str {

@@ -169,6 +169,9 @@ impl Daemon {
 
     /// How the start went, and what the server has logged during it.
     fn spawn(&self) -> io::Result<(Outcome, String)> {
+        // The PID file and the output usually lie in `dataDir`.
+        lock::await_vacancy(DataDirs::new(&self.data_dir, self.log_dir.as_deref()).distinct())
+            .map_err(io::Error::other)?;
         let named = |path: &Path, error: io::Error| {
             io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
         };

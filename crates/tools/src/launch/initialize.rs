@@ -6,7 +6,7 @@ use std::{fs, io, path::Path, process::ExitCode};
 use zkfast_config::StartError;
 use zkfast_host::{
     installation::{lines::Lines, scripts},
-    launch::arguments::Arguments,
+    launch::{arguments::Arguments, directories::refuse_occupied},
 };
 use zkfast_storage::{DataDirs, lock::DirectoryLock};
 
@@ -31,12 +31,13 @@ pub(crate) fn run(arguments: &InitializeArguments) -> Result<ExitCode, StartErro
         ));
     }
     let in_use = |reason: String| StartError::new(reason, "Nothing was deleted. Stop the server first.");
-    // Apache's server takes no lock, and a server in another container has no process id here.
+    // A server that is starting has no lock yet, and one in another container has no process id here.
     let daemon =
         Daemon::new(config.clone(), Vec::new(), data_dir.to_owned(), None, &scripts::environment(&config));
     if let Some(pid) = daemon.running() {
         return Err(in_use(format!("the server runs as process {pid}")));
     }
+    refuse_occupied(&dirs)?;
     let locks: Result<Vec<_>, _> = existing.iter().map(|dir| DirectoryLock::take(dir)).collect();
     let _locks = locks.map_err(|error| in_use(error.to_string()))?;
     for dir in existing {
