@@ -1,7 +1,7 @@
 //! The transaction log as the pipeline uses it: appends that never fail, flushes, and free space on its disk (row R15).
 //!
 //! A record that does not fit into the log's buffer waits here. A member continues meanwhile, because a quorum can commit without its
-//! disk. Writes are refused before the disk is full.
+//! disk. Writes are refused before the disk is full, and while deleted files cannot be replaced.
 
 use super::log_files::LogFiles;
 use crate::{
@@ -11,8 +11,8 @@ use crate::{
 use bytes::Bytes;
 use std::{collections::VecDeque, os::fd::RawFd, sync::Arc};
 use zkfast_storage::{
-    DataDirs, DueWrite, LogConfig, LogDevice, LogFailure, Reserve, TxnLog, device::IN_PLACE_BYTES_MAX,
-    segment::RECORD_OVERHEAD_BYTES, txnlog::LogStart,
+    DataDirs, DueWrite, LogConfig, LogDevice, LogFailure, OnlyCopies, Reserve, TxnLog,
+    device::IN_PLACE_BYTES_MAX, segment::RECORD_OVERHEAD_BYTES, txnlog::LogStart,
 };
 use zkfast_wire::{Zxid, quorum::Proposals};
 
@@ -69,6 +69,10 @@ pub(in crate::pipeline) struct LogWriter<F: LogDisk> {
     reserve: ReserveWatch,
     /// On a leader: the followers' disks leave no quorum with space.
     is_quorum_full: bool,
+    /// Files that a restart needs are deleted, and cannot be replaced. This counts as a full disk.
+    are_files_lost: bool,
+    /// For the message about a full disk. Listing them then could block the pipeline.
+    only_copies: OnlyCopies,
     files: LogFiles,
     dirs: DataDirs,
     /// `fsync.warningthresholdms`.
@@ -97,6 +101,8 @@ impl<F: LogDisk> LogWriter<F> {
             backlog_bytes: 0,
             reserve,
             is_quorum_full: false,
+            are_files_lost: false,
+            only_copies: OnlyCopies::of(&dirs),
             files,
             dirs,
             flush_warning_ms,
@@ -277,7 +283,7 @@ impl<F: LogDisk> LogWriter<F> {
     #[inline]
     pub(in crate::pipeline) fn lacks_space(&mut self, bytes: usize, now_ms: u64) -> bool {
         let reserve = self.log.reserve(self.backlog_bytes + bytes + END_BYTES);
-        let is_short = self.reserve.note(reserve, now_ms);
+        let is_short = self.reserve.note(reserve, now_ms) | self.are_files_lost;
         self.report_space(is_short, false);
         is_short || self.is_quorum_full
     }
@@ -292,6 +298,20 @@ impl<F: LogDisk> LogWriter<F> {
             (true, false) => log::info!("writes are no longer refused because of the followers' disks"),
             (false, false) | (true, true) => {}
         }
+    }
+
+    /// Refuses writes because a restart would lose them, or accepts them again. The caller logs the change.
+    pub(in crate::pipeline) fn set_files_lost(&mut self, are_lost: bool) {
+        self.are_files_lost = are_lost;
+        self.counters.log_space_low.set(u64::from(are_lost));
+    }
+
+    pub(in crate::pipeline) const fn are_files_lost(&self) -> bool {
+        self.are_files_lost
+    }
+
+    pub(in crate::pipeline) fn note_only_copies(&mut self, copies: OnlyCopies) {
+        self.only_copies = copies;
     }
 
     /// Before a turn takes requests. Only a server that orders writes waits for space.
@@ -322,9 +342,9 @@ impl<F: LogDisk> LogWriter<F> {
         self.log.has_reserve(backlog + END_BYTES + paths)
     }
 
-    /// Whether the disk has no space for the next segment of the log.
+    /// Whether the disk has no space for the next segment of the log, or the [files are lost](Self::set_files_lost).
     pub(in crate::pipeline) fn is_disk_full(&self) -> bool {
-        self.log.space_is_low()
+        self.log.space_is_low() || self.are_files_lost
     }
 
     /// Returns whether the disk is full, and logs any change.
@@ -334,9 +354,9 @@ impl<F: LogDisk> LogWriter<F> {
         is_full
     }
 
-    /// Whether records wait for space on a full disk.
+    /// Whether records wait for space on a full disk, or for a deleted directory.
     pub(in crate::pipeline) fn is_starved(&self) -> bool {
-        self.log.is_starved()
+        self.log.is_starved() || self.are_files_lost && self.log.awaits_name()
     }
 
     fn report_space(&self, is_full: bool, is_learner: bool) {
@@ -354,7 +374,8 @@ impl<F: LogDisk> LogWriter<F> {
         };
         log::warn!(
             "the disk of {directory} is full: {effect}. Free space there; `zkfast cleanup` and autopurge.purgeInterval remove \
-             old snapshots and logs."
+             old snapshots and logs.{}",
+            self.only_copies
         );
     }
 

@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use std::{fs::File, io, path::Path};
-use zkfast_storage::{DataDirs, needed_log};
+use zkfast_storage::{DataDirs, data_dirs::sync_names, needed_log};
 use zkfast_wire::Zxid;
 
 /// The stored value, and the thread that writes it.
@@ -81,15 +81,16 @@ fn flush_logs(dirs: &DataDirs, needed: Zxid) -> io::Result<()> {
     let mut logs = dirs.logs()?;
     logs.retain(|log| log.zxid <= needed);
     // A purge may have removed the previous one.
-    let files = logs[logs.len().saturating_sub(2)..].iter().flat_map(|log| File::open(&log.path));
-    files.chain([File::open(&dirs.logs)?]).try_for_each(|file| file.sync_all())
+    let mut files = logs[logs.len().saturating_sub(2)..].iter().flat_map(|log| File::open(&log.path));
+    files.try_for_each(|file| file.sync_all())?;
+    sync_names(&dirs.logs)
 }
 
 /// Writes the file, and logs a failure.
 pub(crate) fn store_needed_log(directory: &Path, first: Zxid) {
     if let Err(error) = needed_log::write(directory, first) {
         log::warn!(
-            "cannot write {}: {error}. No data is affected, but the next start may not detect a lost log. \
+            "cannot write {}: {error}. The next start may not detect a lost log. \
              Check that directory's free space and permissions",
             directory.join(needed_log::NAME).display()
         );

@@ -3,7 +3,7 @@
 //! Backup and cleanup jobs that were written for Apache's server assume that the newest snapshot is recent, and that it needs only
 //! the newest log. So each new log starts a snapshot, and a log grows until the next snapshot may start.
 //! A helper thread also checks that the files still exist. If one that a recovery needs is gone, the log rolls and a snapshot is
-//! written from memory.
+//! written from memory. If that is impossible, the server refuses writes, because no restart could read them.
 
 use crate::{
     pipeline::{
@@ -17,13 +17,16 @@ use crate::{
 use std::{
     io,
     os::unix::fs::MetadataExt,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         mpsc::{Receiver, TryRecvError, sync_channel},
     },
 };
-use zkfast_storage::{DataDirs, data_dirs::is_missing, helper_files::HelperFiles, snapshot_scan::is_whole};
+use zkfast_host::text::absolute_word;
+use zkfast_storage::{
+    DataDirs, OnlyCopies, data_dirs::is_missing, helper_files::HelperFiles, snapshot_scan::is_whole,
+};
 use zkfast_wire::Zxid;
 
 /// Between two polls, which do no I/O. Shorter than the time that a busy server takes to fill a log.
@@ -52,10 +55,27 @@ struct Findings {
     /// By their first transactions, in rising order.
     missing_logs: Vec<Zxid>,
     restored: io::Result<()>,
+    only_copies: OnlyCopies,
+}
+
+struct Report {
+    findings: io::Result<Findings>,
+    /// `dataDir` or `dataLogDir`, if its `version-2` is missing and cannot be recreated.
+    lost_directory: Option<PathBuf>,
 }
 
 impl Check {
-    fn run(self) -> io::Result<Findings> {
+    fn run(self) -> Report {
+        let findings = self.examine();
+        let lost = |inner: &Path| {
+            let outer = inner.parent()?;
+            is_missing(if self.may_create { inner } else { outer }).then(|| outer.to_owned())
+        };
+        let lost_directory = findings.is_err().then(|| self.dirs.distinct().find_map(lost)).flatten();
+        Report { findings, lost_directory }
+    }
+
+    fn examine(&self) -> io::Result<Findings> {
         if !self.may_create && (is_missing(&self.dirs.snapshots) || is_missing(&self.dirs.logs)) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -71,7 +91,8 @@ impl Check {
             restored = restored.and_then(|()| self.helpers.restore_files());
         }
         let missing_logs = missing.map(|(first, _)| *first).collect();
-        Ok(Findings { expected_snapshot: self.snapshot, snapshot, missing_logs, restored })
+        let only_copies = OnlyCopies::of(&self.dirs);
+        Ok(Findings { expected_snapshot: self.snapshot, snapshot, missing_logs, restored, only_copies })
     }
 }
 
@@ -80,11 +101,13 @@ pub(in crate::pipeline) struct FileWatch {
     dirs: DataDirs,
     helpers: Arc<HelperFiles>,
     checker: Worker,
-    running: Option<Receiver<io::Result<Findings>>>,
+    running: Option<Receiver<Report>>,
     next_poll_ms: u64,
     next_check_ms: u64,
     /// Checks that have failed in a row.
     failures: u64,
+    /// As of the last check. See [`Report::lost_directory`].
+    lost_directory: Option<PathBuf>,
     /// Logs and snapshots are on one file system.
     is_disk_shared: bool,
     pub(in crate::pipeline) needed_log: NeededLog,
@@ -103,6 +126,7 @@ impl FileWatch {
             next_poll_ms: 0,
             next_check_ms: context.now_ms + CHECK_MS,
             failures: 0,
+            lost_directory: None,
             is_disk_shared: device(&context.options.dirs.logs) == device(&context.options.dirs.snapshots),
         }
     }
@@ -130,7 +154,7 @@ impl FileWatch {
         // After a failure the disk may be full, so the log keeps to its reserved space.
         log.limit_new_files(if snapshots.has_failed() { usize::MAX } else { may_roll.into() });
         match self.running.as_ref().map(Receiver::try_recv) {
-            Some(Ok(findings)) => self.note(findings, log, state),
+            Some(Ok(report)) => self.note(report, log, state),
             Some(Err(TryRecvError::Disconnected)) => self.running = None,
             None if now_ms >= self.next_check_ms => {
                 self.next_check_ms = now_ms + CHECK_MS;
@@ -145,6 +169,7 @@ impl FileWatch {
             }
             Some(Err(TryRecvError::Empty)) | None => {}
         }
+        self.judge_files(log, state, is_committed);
         if is_committed {
             self.start_snapshot(log, state);
         }
@@ -160,8 +185,8 @@ impl FileWatch {
         state: &mut StateMachine,
     ) {
         state.await_snapshot();
-        let findings = Check { may_create: true, ..self.check(log, state) }.run();
-        self.note(findings, log, state);
+        let report = Check { may_create: true, ..self.check(log, state) }.run();
+        self.note(report, log, state);
         self.needed_log.await_write();
         self.needed_log.update(log, state.snapshots().newest());
         self.needed_log.await_write();
@@ -183,11 +208,11 @@ impl FileWatch {
 
     fn note<F: LogDisk>(
         &mut self,
-        findings: io::Result<Findings>,
+        Report { findings, lost_directory }: Report,
         log: &mut LogWriter<F>,
         state: &mut StateMachine,
     ) {
-        self.running = None;
+        (self.running, self.lost_directory) = (None, lost_directory);
         let outcome = findings.and_then(|findings| {
             if state.snapshots().newest() == findings.expected_snapshot {
                 state.snapshots_mut().note_on_disk(findings.snapshot);
@@ -196,6 +221,7 @@ impl FileWatch {
             if log.files().is_newest_deleted {
                 log.roll();
             }
+            log.note_only_copies(findings.only_copies);
             findings.restored
         });
         self.failures = if outcome.is_ok() { 0 } else { self.failures + 1 };
@@ -206,6 +232,42 @@ impl FileWatch {
                 self.dirs.snapshots.display(),
                 self.dirs.logs.display()
             );
+        }
+    }
+
+    /// Refuses writes while a directory is lost, or the snapshot that replaces deleted files has failed. They
+    /// resume when that snapshot is complete. A member needs a leader to write it, so it must be able to join one.
+    fn judge_files<F: LogDisk>(&self, log: &mut LogWriter<F>, state: &StateMachine, is_committed: bool) {
+        let (snapshots, were_lost) = (state.snapshots(), log.are_files_lost());
+        let lacks_snapshot = is_committed
+            && (were_lost || snapshots.has_failed())
+            && snapshots.newest() < Some(log.files().deleted_through);
+        let are_lost = self.lost_directory.is_some() || lacks_snapshot;
+        if are_lost != were_lost {
+            log.set_files_lost(are_lost);
+            self.report_files(are_lost);
+        }
+    }
+
+    #[cold]
+    fn report_files(&self, are_lost: bool) {
+        const EFFECT: &str = "A restart would lose this server's data, so it refuses writes and new sessions; \
+                              reads go on. Keep it running, and save the data with zkfast backup";
+        let snapshots = self.dirs.snapshots.display();
+        match &self.lost_directory {
+            _ if !are_lost => log::warn!("files can be written to {snapshots} again: writes are accepted"),
+            Some(directory) => log::error!(
+                "the files in {} were deleted, and cannot be recreated. {EFFECT}. If its volume is missing, \
+                 mount it. Otherwise, to let the server write its files again, as root, run: install -d -m 750 \
+                 -o {} {}",
+                directory.display(),
+                rustix::process::geteuid().as_raw(),
+                absolute_word(directory)
+            ),
+            None => log::error!(
+                "files that a restart needs were deleted, and no snapshot can be written to {snapshots}. \
+                 {EFFECT}. Check the free space and the permissions of that directory"
+            ),
         }
     }
 

@@ -366,6 +366,12 @@ pub fn lacks_descriptors(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
+/// Whether another program has deleted the file or its directory. A missing directory is not fatal, because
+/// the server's memory may then have the only copy of the data.
+fn is_gone(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound
+}
+
 impl<D: Directory> Preparer<D> {
     /// A helper for segments of `segment_bytes` bytes.
     pub fn new(directory: D, shared: Arc<Shared<D::File>>, segment_bytes: u64) -> Self {
@@ -472,8 +478,8 @@ impl<D: Directory> Preparer<D> {
             .and_then(|()| self.directory.sync(&file))
             .inspect_err(|_| drop(self.directory.remove(&name)))?;
         log::warn!(
-            "another program deleted {name} from the log directory. The file was recreated, and no data is affected. Exclude it \
-             from cleanup jobs"
+            "another program deleted {name} from the log directory. The file was recreated with its records. \
+             Exclude it from cleanup jobs"
         );
         self.to_copy = None;
         self.shared.push(Answer::Replaced(file));
@@ -571,14 +577,10 @@ impl<D: Directory> Preparer<D> {
                 self.shared.space_is_low.store(true, Ordering::Relaxed);
                 self.unnamed = Some(Unnamed { not_before: None, ..segment });
             }
-            Err(error) if lacks_descriptors(&error) => {
+            Err(error) if lacks_descriptors(&error) || is_gone(&error) && self.to_copy.is_some() => {
                 self.unnamed = Some(Unnamed { not_before: None, ..segment })
             }
-            Err(error)
-                if error.kind() == io::ErrorKind::NotFound
-                    && !segment.is_renamed
-                    && self.to_copy.is_none() =>
-            {
+            Err(error) if is_gone(&error) && !segment.is_renamed => {
                 if self.unnamed.take().is_some() {
                     self.shared.space_is_low.store(false, Ordering::Relaxed);
                 }
@@ -658,6 +660,11 @@ impl<D: Directory> Preparer<D> {
                     Step::More { pause: Duration::ZERO }
                 }
                 Err(error) if is_full(&error) => self.give_way(now),
+                // The server's check of its files refuses writes meanwhile.
+                Err(error) if is_gone(&error) => {
+                    self.stage = Stage::Absent { not_before: Some(now + SPACE_RETRY) };
+                    Step::Idle { again: Some(SPACE_RETRY) }
+                }
                 // Writes are taken meanwhile: without a next segment the one in use grows.
                 Err(error) if lacks_descriptors(&error) => {
                     self.shared.may_grow.store(true, Ordering::Relaxed);

@@ -92,7 +92,7 @@ impl HelperFiles {
 
 fn report(path: &Path) {
     log::warn!(
-        "another program deleted {}. The file was recreated, and no data is affected. Exclude it from cleanup jobs",
+        "another program deleted {}. The file was recreated. Exclude it from cleanup jobs",
         path.display()
     );
 }

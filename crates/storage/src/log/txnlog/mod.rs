@@ -52,7 +52,7 @@ use watermarks::Watermarks;
 use writer::SegmentWriter;
 use zkfast_wire::Zxid;
 
-/// How long [`TxnLog::settle`] waits for the rename of the log file on a full disk.
+/// How long [`TxnLog::settle`] waits for the rename of the log file on a full disk, or in a deleted directory.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often [`TxnLog::settle`] retries a write that failed with ENOSPC.
 const SETTLING_TRIES: u32 = 2;
@@ -185,6 +185,11 @@ impl<F: Flusher> TxnLog<F> {
     /// Whether the appended records cannot become durable until disk space is freed.
     pub fn is_starved(&self) -> bool {
         self.writer.lacks_space() || self.watermarks.has_unreported() && self.helper.shared().space_is_low()
+    }
+
+    /// Whether written records wait until their file has its name.
+    pub fn awaits_name(&self) -> bool {
+        self.watermarks.has_unreported()
     }
 
     /// Whether a record of `transaction_bytes` fits into the reserved space of the segment in use, after
@@ -484,9 +489,10 @@ impl<F: Flusher> TxnLog<F> {
             self.latch_failure(waited)?;
             self.poll()?;
             if self.writer.is_idle() && self.watermarks.has_unreported() {
-                if self.helper.shared().space_is_low() && begun.elapsed() > HELPER_TIMEOUT {
-                    let (file, source) =
-                        (self.current.name().to_owned(), Arc::new(io::ErrorKind::StorageFull.into()));
+                if begun.elapsed() > HELPER_TIMEOUT
+                    && let Some(cause) = self.naming_obstacle()
+                {
+                    let (file, source) = (self.current.name().to_owned(), Arc::new(cause.into()));
                     return self.latch_failure(Err(LogFailure::Segment { action: "name", file, source }));
                 }
                 if self.helper.has_died() {
@@ -497,6 +503,13 @@ impl<F: Flusher> TxnLog<F> {
             }
         }
         Ok(())
+    }
+
+    /// Why the helper cannot name a file until an operator acts. Blocks.
+    fn naming_obstacle(&self) -> Option<io::ErrorKind> {
+        let is_deleted = || self.directory.as_deref().is_some_and(crate::data_dirs::is_missing);
+        let full = self.helper.shared().space_is_low().then_some(io::ErrorKind::StorageFull);
+        full.or_else(|| is_deleted().then_some(io::ErrorKind::NotFound))
     }
 
     /// Makes everything appended durable, trims the file to its used size and ends the helper. Blocks.
