@@ -5,10 +5,10 @@
 //! itself stays: it may be a mount point or a link.
 
 use crate::{
-    data_dirs::{DataDirs, RESTORING, create_aside, give_to_owner_of, sync_names},
+    data_dirs::{DataDirs, RESTORING, create_aside, give_to_owner_of, link_or_copy, sync_names},
     markers::{
         epochs::{self, EpochFile},
-        lock::{DirectoryLock, LOCK_NAME},
+        lock::{DirectoryLock, LOCK_NAME, await_vacancy},
         member_lines, origin, proven,
     },
     snapshot::{self, SnapshotOptions},
@@ -65,6 +65,7 @@ pub struct RestoreTarget {
 impl RestoreTarget {
     /// Makes the directories where they are missing, and keeps servers out.
     pub fn open(dirs: DataDirs) -> io::Result<Self> {
+        await_vacancy(dirs.distinct()).map_err(io::Error::other)?;
         let absolute = [std::path::absolute(&dirs.snapshots)?, std::path::absolute(&dirs.logs)?];
         let missing = absolute.iter().flat_map(|path| path.ancestors().take_while(|path| !path.exists()));
         let missing: Vec<&Path> = missing.collect();
@@ -167,7 +168,7 @@ impl RestoreTarget {
                     let aside = folder.join(name);
                     if keeps_members && (name == member_lines::NAME || name == member_lines::START_NAME) {
                         // They are replaced by a rename, never rewritten. Not every file system has links.
-                        fs::hard_link(&path, &aside).or_else(|_| fs::copy(&path, &aside).map(drop))?;
+                        link_or_copy(&path, &aside)?;
                     } else {
                         fs::rename(&path, aside)?;
                     }

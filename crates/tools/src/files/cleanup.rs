@@ -1,4 +1,4 @@
-//! `zkfast cleanup`, which is `zkCleanup.sh`: removes old snapshots and logs, whether a server runs on them or not.
+//! `zkfast cleanup`, which is `zkCleanup.sh`: removes old snapshots and logs, also beside a running zkfast server.
 
 use crate::text::local_time;
 use std::{
@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use zkfast_config::StartError;
-use zkfast_host::installation::lines::Lines;
+use zkfast_host::{installation::lines::Lines, launch::directories::refuse_occupied};
 use zkfast_storage::{
     data_dirs::DataDirs,
     purge::{PurgeMark, purge},
@@ -36,6 +36,12 @@ pub(crate) fn run(
         ));
     }
     let dirs = DataDirs::new(data_dir, lines.get("dataLogDir").map(Path::new));
+    refuse_occupied(&dirs).map_err(|refusal| {
+        StartError::new(
+            refusal.into_parts().0,
+            "Nothing was removed. Beside Apache, use Apache's own zkCleanup.sh.",
+        )
+    })?;
     let hint = "Check dataDir and dataLogDir, and that this user may change them.";
     let entries = [&dirs.snapshots, &dirs.logs].into_iter().flat_map(fs::read_dir).flatten().flatten();
     let modified: HashMap<PathBuf, i64> =

@@ -19,7 +19,7 @@ use zkfast_host::{
 use zkfast_storage::{
     backup_file::{BackupItem, BackupReader},
     data_dirs::first_log_after,
-    lock::{DirectoryLock, LOCK_NAME},
+    lock::{DirectoryLock, LOCK_NAME, await_vacancy},
     log_repair::{LogSurvey, LossPolicy, LostStretch},
     log_scan::{self, Finding, LogEvent},
     misnamed::FileKind,
@@ -279,6 +279,7 @@ pub(crate) fn repair(arguments: &LogRepairArguments) -> Result<ExitCode, ToolErr
         other => return Err(other.refuse(path, "one log")),
     }
     let directory = std::fs::canonicalize(path).map_err(ToolError::at(path))?.with_file_name("");
+    await_vacancy([&*directory]).map_err(|error| ToolError::Failed(error.to_string()))?;
     let lock = directory.join(LOCK_NAME).exists().then(|| DirectoryLock::take(&directory));
     let _lock = lock.transpose().map_err(|error| ToolError::Failed(error.to_string()))?;
     let mut printer = Printer::new(arguments.format);

@@ -21,6 +21,7 @@ use zkfast_zab::{Health, new_history_epoch};
 pub(super) fn run(member: &LocalMember) -> Result<ExitCode, StartError> {
     let cfg = load_configuration(member)?;
     let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
+    directories::refuse_occupied(&dirs)?;
     let has_lost_data = lost_data::has_lost_data(&cfg, &dirs).map_err(|refusal| {
         let (problem, fix) = refusal.into_parts();
         StartError::new(problem, format!("{UNCHANGED} {fix}"))

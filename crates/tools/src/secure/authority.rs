@@ -65,8 +65,12 @@ impl Folder {
         create(&new, true, text)?;
         let replace = || {
             let old = fs::metadata(&path)?;
-            chown(&new, Some(old.uid()), Some(old.gid()))?;
-            fs::set_permissions(&new, old.permissions())?;
+            let file = fs::File::open(&new)?;
+            // A file system that decides the owners may refuse even a call that changes nothing.
+            if file.metadata().map(|new| (new.uid(), new.gid()))? != (old.uid(), old.gid()) {
+                chown(&new, Some(old.uid()), Some(old.gid()))?;
+            }
+            zkfast_config::file_system::set_mode(&file, old.permissions())?;
             fs::rename(&new, &path)
         };
         replace().map_err(|error| unusable(&path, &error))

@@ -88,7 +88,7 @@ fn write_file(
     written.as_file().sync_all().map_err(failed)?;
     let renamed = if may_replace { written.persist(file) } else { written.persist_noclobber(file) };
     renamed.map_err(|error| failed(error.error))?;
-    File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)?;
+    zkfast_config::file_system::sync_names(directory).map_err(failed)?;
     Ok(counts)
 }
 
