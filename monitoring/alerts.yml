@@ -80,7 +80,7 @@ groups:
         expr: log_space_low{job=~"zookeeper.*"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full: writes are refused"
+          summary: "The disk of {{ $labels.instance }} is full, or its files were deleted: writes are refused"
           runbook_url: "docs/runbooks.md#the-disk-is-full-or-nearly-full"
 
       - alert: ZooKeeperMemoryNearLimit

@@ -95,7 +95,7 @@ metrics! {
     commit_count: Server(|pipeline, _| pipeline.committed.get()),
     /// flushes of the log slower than fsync.warningthresholdms
     fsync_threshold_exceed_count: Server(|pipeline, _| pipeline.flushes_slow.get()),
-    /// writes and new sessions refused because the disk is full
+    /// writes and new sessions refused because the disk is full or deleted files cannot be replaced
     log_space_refused_count: Server(|pipeline, _| pipeline.refused_for_space.get()),
     /// writes refused because of the memory limit
     memory_refused_count: Server(|pipeline, _| pipeline.memory.refusals.get()),

@@ -18,10 +18,12 @@ pub(crate) enum DiskFault {
     DataHangs,
     /// The last write to `dataDir` has failed.
     DataFails,
+    /// Files that a restart needs were deleted, and cannot be replaced.
+    FilesLost,
 }
 
 impl DiskFault {
-    const ALL: [Self; 4] = [Self::LogFull, Self::LogHangs, Self::DataHangs, Self::DataFails];
+    const ALL: [Self; 5] = [Self::LogFull, Self::LogHangs, Self::DataHangs, Self::DataFails, Self::FilesLost];
 
     /// Its name in the key of the metric.
     const fn name(self) -> &'static str {
@@ -30,6 +32,7 @@ impl DiskFault {
             Self::LogHangs => "log_hangs",
             Self::DataHangs => "data_hangs",
             Self::DataFails => "data_fails",
+            Self::FilesLost => "files_lost",
         }
     }
 
@@ -39,6 +42,7 @@ impl DiskFault {
             Self::LogHangs => "a write to its transaction log hangs",
             Self::DataHangs => "a write to its dataDir hangs",
             Self::DataFails => "its dataDir cannot be written",
+            Self::FilesLost => "its data files were deleted, and cannot be replaced",
         }
     }
 }

@@ -35,6 +35,7 @@ impl ReadinessWatch {
             _ if context.options.pulse.is_stale(context.now_ms, context.options.tick_ms, STALL_MS) => {
                 Some("This server has no contact with a quorum")
             }
+            _ if log.are_files_lost() => Some("The data files were deleted, and cannot be replaced"),
             _ if log.is_disk_full() => Some("The disk of the transaction log is full"),
             _ if context.now_ms >= self.progress_ms + STALL_MS => {
                 Some("Writes are not being committed; check the disks")

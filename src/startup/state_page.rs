@@ -60,7 +60,8 @@ impl StatePage {
             pipeline.sessions.get() + pipeline.local_sessions.get(),
             sum(|core| core.outstanding.get())
         ));
-        let is_full = if pipeline.log_space_low.get() == 0 { "" } else { "; the disk is full" };
+        let is_full =
+            if pipeline.log_space_low.get() == 0 { "" } else { "; the disk is full, or files are lost" };
         line(format!("log       {}{is_full}", self.log.describe()));
         if self.has_own_pipeline_thread {
             line(format!("pipeline  {}", activity(&pipeline.activity, now_ms)));

@@ -56,7 +56,10 @@ fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
         found.push("This server has no leader, and only answers reads.".to_owned());
     }
     if status.log_space_low > 0 {
-        found.push("The disk of the log is full: writes are refused until it has free space.".to_owned());
+        found.push(
+            "Writes are refused: the disk of the log is full, or its files were deleted. See the log."
+                .to_owned(),
+        );
     }
     found.extend(memory(&status.memory));
     for disk in status.disks.iter().filter(|disk| status.log_space_low == 0 && is_nearly_full(disk)) {

@@ -142,7 +142,7 @@ disconnects! {
         "Closing {client}: it is not decided yet whether its session goes on.";
     /// The pipeline cannot log the session's creation or move.
     DiskFull = "disk_full", Info, [Dropped],
-        "Closing {client}: its session cannot be made, because the log's disk is full.";
+        "Closing {client}: its session cannot be made, because the log's disk is full or its files are lost.";
 
     // Authentication.
 

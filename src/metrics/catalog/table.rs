@@ -85,7 +85,7 @@ metrics! {
     open_file_descriptor_count: gauge(status.files.0),
     /// how many files and connections this process may have
     max_file_descriptor_count: gauge(status.files.1),
-    /// 1: the disk is full, and writes are refused
+    /// 1: the disk is full or deleted files cannot be replaced, and writes are refused
     log_space_low: gauge(status.log_space_low),
     /// 1: the memory limit is reached, and writes that need more memory are refused
     memory_low: gauge(status.memory.is_low),

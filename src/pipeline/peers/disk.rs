@@ -132,6 +132,7 @@ impl<L: PeerLinks> Peers<L> {
         watch.data.note(data_writes.into_iter().flatten().min(), elapsed_ms, data_limit_ms);
 
         let (state, fault) = watch.find_fault(is_full, self.proof.has_failed());
+        let fault = if log.are_files_lost() { Some(DiskFault::FilesLost) } else { fault };
         if std::mem::replace(&mut watch.state, state) != state {
             store.replication.queue(Event::Disk(state));
         }
@@ -154,6 +155,8 @@ fn log_fault(context: &TurnContext, fault: Option<DiskFault>) {
     let (me, dirs) = (context.options.server_id, &context.options.dirs);
     let (directory, state, effect) = match fault {
         None => return log::info!("the disks of server {me} work again, so it can lead"),
+        // `FileWatch` has logged the cause and the fix.
+        Some(DiskFault::FilesLost) => return,
         Some(DiskFault::LogFull) => (&dirs.logs, "has no space", "It lets other servers win elections"),
         Some(DiskFault::LogHangs) => (&dirs.logs, "hangs", ABSTAINS),
         Some(DiskFault::DataHangs) => (&dirs.snapshots, "hangs", ABSTAINS),

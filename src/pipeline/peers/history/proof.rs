@@ -110,7 +110,7 @@ pub(crate) fn store_committed(directory: &Path, zxid: Zxid) {
 
 fn log_failure(directory: &Path, error: &io::Error) {
     log::warn!(
-        "cannot store the last committed zxid in {}: {error}. No data is affected",
+        "cannot store the last committed zxid in {}: {error}. Check that directory",
         directory.display()
     );
 }
