@@ -74,6 +74,8 @@ install_packages() {
     ln -sfn conf_example /etc/zookeeper/conf
     ln -s /etc/zookeeper/conf/myid /var/lib/zookeeper
     update-rc.d zookeeper defaults
+    # What the package's script does to the data at a purge.
+    install -D /dev/stdin /var/lib/dpkg/info/zookeeper.postrm <<< 'rm -rf /var/lib/zookeeper'
 
     cd /run/packaging
     install -D -m 644 deb/zoo.cfg /etc/zkfast/zoo.cfg

@@ -188,7 +188,7 @@ impl<'a> Operator<'a> {
     }
 
     fn prepare(&mut self) {
-        let [backup, restart, check] = self.steps("Before you start");
+        let [backup, restart, move_data, check] = self.steps("Before you start");
         let limits =
             self.spans("Before you start", &["autopurge.purgeInterval=", "historyRetention="]).join(" ");
         let members @ [.., leader] = self.members();
@@ -199,13 +199,19 @@ impl<'a> Operator<'a> {
                 Some((_, by_hand)) if member == BY_HAND => format!("{by_hand}\n"),
                 _ => format!("{line}\n"),
             };
-            let restart = String::from_iter(restart.lines().map(choose));
+            let [restart, move_data] =
+                [&restart, &move_data].map(|block| String::from_iter(block.lines().map(choose)));
             self.hosts[member].run(&format!(
                 "printf '%s\\n' {limits} >> /etc/zookeeper/conf/zoo.cfg
                 before=$(pgrep -nx java)
                 {restart}
                 grep -x db.autocreate=false /etc/zookeeper/conf/zoo.cfg
                 [ $(pgrep -nx java) != $before ]"
+            ));
+            self.members();
+            self.hosts[member].run(&format!(
+                "[[ $(zkfast check /etc/zookeeper/conf/zoo.cfg) = *'dpkg --purge zookeeper would delete'* ]]
+                {move_data}"
             ));
             self.members();
         }
@@ -261,6 +267,9 @@ fn guide_leads_from_apache_to_zkfast_and_back_without_a_false_alert() {
     operator.stage("switched", &MEMBERS, |operator| operator.switch(last));
 
     let [first, second, leader] = operator.members();
+    // An empty member would be refilled, so the files are checked too.
+    operator.hosts[leader]
+        .run("sh /var/lib/dpkg/info/zookeeper.postrm; ls /var/lib/zookeeper-data/version-2/log.*");
     operator.roll_back(first);
     operator.stage("rollback", &[leader], |operator| operator.roll_back(second));
     operator.stage("returned", &[], |operator| operator.roll_back(leader));
