@@ -1,7 +1,7 @@
 //! Checks of what the data directories hold, against the configuration. The start's own code reads the files
 //! that a start needs. `zkfast verify` reads the older files too.
 
-use super::{diagnosis::Diagnosis, switch::RunningApache};
+use super::diagnosis::Diagnosis;
 use crate::{
     installation::known_members,
     launch::forecast::{self, RecoveredState, StartForecast},
@@ -19,12 +19,18 @@ pub(super) fn dirs(cfg: &ZooCfg) -> DataDirs {
 
 /// A start refuses the directories while their `occupant` runs. That is no error if zkfast is to replace that
 /// server, which then has to give up the client port anyway.
-pub(super) fn occupied(occupant: &Occupant, apache: Option<&RunningApache>) -> Diagnosis {
-    if apache.is_some_and(RunningApache::holds_client_port) {
+pub(super) fn occupied(occupant: &Occupant, holds_client_port: bool) -> Diagnosis {
+    if holds_client_port {
         let what = format!("{}; zkfast starts only after that server has stopped", occupant.describe());
         return Diagnosis::ok("directories", what);
     }
     Diagnosis::error("directories", occupant.to_string(), "")
+}
+
+/// On a shared file system without locks, a start refuses the directory of another host's server.
+pub(super) fn held_elsewhere(cfg: &ZooCfg) -> Option<Diagnosis> {
+    let refusal = dirs(cfg).distinct().try_for_each(lock::refuse_other_host).err()?;
+    Some(Diagnosis::error("directories", refusal.to_string(), ""))
 }
 
 /// With `reconfigEnabled` the server uses the membership in its data, even if an operator has edited older configuration files.

@@ -168,7 +168,9 @@ fn examine_with(
     let (certificates, security) = certificates::examine(&cfg);
     findings.extend(hosts.peers(&cfg, &security));
     let occupant = Occupant::find(&Vec::from_iter(data::dirs(&cfg).distinct()));
-    findings.extend(occupant.iter().map(|occupant| data::occupied(occupant, apache.as_ref())));
+    let holds_client_port = apache.as_ref().is_some_and(RunningApache::holds_client_port);
+    findings.extend(occupant.iter().map(|occupant| data::occupied(occupant, holds_client_port)));
+    findings.extend(data::held_elsewhere(&cfg));
     findings.extend(debian_package::examine(&cfg));
     let access = disk::access(&cfg, occupant.is_some());
     if access.iter().all(|finding| finding.severity < Severity::Error) {

@@ -122,7 +122,7 @@ impl DirectoryLock {
             if !is_at(&file, &path) {
                 continue; // somebody has put another file there since it was opened
             }
-            refuse_unlocked_holder(directory, &file, has_flock)?;
+            refuse_unlocked_holder(directory, has_flock)?;
             if is_foreign {
                 // Replace the lock file while the old one is locked, so that no other server can take the lock in between.
                 fs::remove_file(&path).map_err(io_error)?;
@@ -149,21 +149,28 @@ fn lacks_locks(error: &TryLockError) -> bool {
     matches!(error, TryLockError::Error(error) if is_unsupported(error) || error.raw_os_error() == Some(libc::ENOLCK))
 }
 
+/// Refuses a directory that a server on another host has locked without `flock`. Changes nothing.
+///
+/// # Errors
+/// [`LockError::HeldElsewhere`].
+pub fn refuse_other_host(directory: &Path) -> Result<(), LockError> {
+    let Some(recorded) = Holder::read(directory) else { return Ok(()) };
+    let Some(host) = recorded.other_host(directory).map(str::to_owned) else { return Ok(()) };
+    Err(LockError::HeldElsewhere { path: directory.to_owned(), holder: Holder::name(recorded.process), host })
+}
+
 /// Refuses a holder that `flock` does not show, because it fails for this process or has failed for the holder.
-fn refuse_unlocked_holder(directory: &Path, file: &File, has_flock: bool) -> Result<(), LockError> {
-    let path = directory.to_owned();
-    if let Some(recorded) = Holder::read(directory).filter(|holder| !has_flock || !holder.has_flock()) {
-        let holder = Holder::name(recorded.process);
-        if let Some(host) = recorded.other_host(file) {
-            return Err(LockError::HeldElsewhere { path, holder, host: host.to_owned() });
-        } else if recorded.lives(directory) {
-            return Err(LockError::Held { path, holder });
-        }
-    }
+fn refuse_unlocked_holder(directory: &Path, has_flock: bool) -> Result<(), LockError> {
+    refuse_other_host(directory)?;
+    let recorded = Holder::read(directory)
+        .filter(|holder| !(has_flock && holder.has_flock()) && holder.lives(directory));
     // Of two servers that start at the same moment, neither is recorded yet. Both have opened the file.
-    match (!has_flock).then(|| open_files::find_writer(&[&directory.join(LOCK_NAME)]).map(|(pid, _)| pid)) {
-        Some(Some(process)) => Err(LockError::Held { path, holder: Holder::name(process) }),
-        Some(None) | None => Ok(()),
+    let path = directory.join(LOCK_NAME);
+    let rival =
+        || if has_flock { None } else { open_files::find_writer(&[&path]).map(|(process, _)| process) };
+    match recorded.map(|holder| holder.process).or_else(rival) {
+        Some(process) => Err(LockError::Held { path: directory.to_owned(), holder: Holder::name(process) }),
+        None => Ok(()),
     }
 }
 

@@ -63,9 +63,9 @@ impl Holder {
     }
 
     /// Its host, if that is another one. In a copy of the lock file, the line is about another directory.
-    pub(super) fn other_host(&self, file: &File) -> Option<&str> {
-        let (inode, host) = self.place.as_ref()?;
-        (*host != own_host() && file.metadata().is_ok_and(|file| file.ino() == *inode)).then_some(host)
+    pub(super) fn other_host(&self, directory: &Path) -> Option<&str> {
+        let ((inode, host), file) = (self.place.as_ref()?, directory.join(LOCK_NAME).metadata().ok()?);
+        (*host != own_host() && file.ino() == *inode).then_some(host)
     }
 
     /// Whether it runs on this host, and holds `directory`. The caller has opened the lock file once, and in
