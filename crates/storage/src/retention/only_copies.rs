@@ -1,11 +1,14 @@
 //! The folders that may hold the only copy of committed writes. No purge removes them, not even on a full
 //! disk. Messages about a full disk list them instead, so that the operator can decide.
 
-use crate::{DataDirs, recovery::cut_off};
+use crate::{
+    DataDirs,
+    recovery::{cut_off, rebuild},
+};
 use std::{fmt, fs, path::PathBuf};
 
-/// Begins the names of the folders with the files that a repair or a restore has replaced.
-const REPLACED_PREFIX: &str = "before-re";
+/// These begin the names of the folders with the files that a repair or a restore has replaced.
+const REPLACED_PREFIXES: [&str; 2] = [rebuild::COPY_PREFIX, "before-restore"];
 
 /// The folders, each with the bytes of its files. The text is empty, or a sentence with a leading space.
 #[derive(Debug, Default)]
@@ -16,7 +19,7 @@ impl OnlyCopies {
     pub fn of(dirs: &DataDirs) -> Self {
         let is_only_copy = |entry: &fs::DirEntry| {
             let name = entry.file_name().to_string_lossy().into_owned();
-            name.starts_with(REPLACED_PREFIX)
+            REPLACED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
                 || name.starts_with(cut_off::PREFIX) && !cut_off::is_uncommitted(&entry.path())
         };
         let entries = dirs.distinct().flat_map(fs::read_dir).flatten().flatten();
