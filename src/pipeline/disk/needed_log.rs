@@ -90,7 +90,7 @@ fn flush_logs(dirs: &DataDirs, needed: Zxid) -> io::Result<()> {
 pub(crate) fn store_needed_log(directory: &Path, first: Zxid) {
     if let Err(error) = needed_log::write(directory, first) {
         log::warn!(
-            "cannot write {}: {error}. The next start may not detect a lost log. \
+            "cannot write {}: {error}, so the next start may not detect a lost log. \
              Check that directory's free space and permissions",
             directory.join(needed_log::NAME).display()
         );
