@@ -3,9 +3,10 @@
 use crate::{LONG_SESSION_MS, recovery::catch_up::same_state};
 use std::fs;
 use support::{
-    Kind,
+    Kind, await_ok, await_that,
     cluster::{Cluster, Shape},
 };
+use zkfast_wire::ErrorCode;
 
 /// Danger: the job runs on all hosts at once, so no member is left from which the others could copy the data.
 #[test]
@@ -40,5 +41,38 @@ fn members_recreate_their_files_and_survive_a_kill() {
     for index in 0..3 {
         let (data, _) = cluster.server(index).client(LONG_SESSION_MS).get("/kept", false).expect("the node");
         assert_eq!(data.as_deref(), Some(&b"value"[..]));
+    }
+}
+
+/// Danger: a package's script deletes `dataDir` on one host after the other. The first stops a healthy quorum,
+/// or after the second the ensemble acknowledges writes that only one disk has.
+#[test]
+fn writes_are_refused_while_a_majority_has_no_data_directory() {
+    let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default());
+    let leader = cluster.leader();
+    let followers = [1, 2].map(|step| (leader + step) % 3);
+    let mut client = cluster.server(leader).client(LONG_SESSION_MS);
+    client.create("/before", b"", 0).expect("a node");
+    let delete = |index| {
+        await_ok("the directory is deleted", || fs::remove_dir_all(cluster.data_dir(index)));
+        cluster.server(index).await_log(&["were deleted, and cannot be recreated"]);
+    };
+    delete(followers[0]);
+    client.create("/with-quorum", b"", 0).expect("a node");
+    delete(followers[1]);
+    await_that("writes are refused", || client.set("/", b"", -1).err() == Some(ErrorCode::SYSTEM_ERROR.0));
+
+    for index in followers {
+        fs::create_dir(cluster.data_dir(index)).expect("a directory");
+        cluster.server(index).await_log(&["again: writes are accepted"]);
+        cluster.server(index).await_log(&["currentEpoch", "recreated"]);
+    }
+    await_ok("writes are accepted", || client.create("/after", b"", 0));
+    same_state(&cluster);
+    (0..3).for_each(|index| cluster.kill(index));
+    cluster.join_all(followers);
+    let mut client = cluster.server(cluster.leader()).client(LONG_SESSION_MS);
+    for path in ["/before", "/with-quorum", "/after"] {
+        client.exists(path, false).expect(path);
     }
 }

@@ -5,6 +5,9 @@
 //! was reserved for the log is worth nothing there. Each disk is a file that only the test and its server see; that needs root,
 //! and is skipped with a word why without it, or where the kernel does not know the file system.
 
+mod deleted_directory;
+mod lacking_operations;
+
 use crate::busy_machine::{LONG_SESSION_MS, long_sessions, metric};
 use std::{
     fs,

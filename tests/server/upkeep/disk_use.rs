@@ -293,34 +293,51 @@ fn old_snapshots_are_removed_before_a_write_is_refused() {
     assert_eq!(server.client(10_000).exists("/often", false), Ok(stat));
 }
 
-/// Danger: the server's own copies keep the disk full, or the most valuable one is removed first.
+/// Danger: the server's own history keeps the disk full. Or another program fills the disk, and the server
+/// removes the only copy of acknowledged writes.
 #[test]
 #[ignore = "needs namespaces"]
-fn copies_are_removed_in_order_as_the_disk_fills() {
+fn full_disk_removes_history_and_lists_the_only_copies() {
     let home = support::directory();
     let Some(disk) = SmallDisk::mount(home.path(), Medium::Tmpfs, 128, "rw") else { return };
     let server =
         Server::start(Kind::Zkfast, home.path(), &Settings { launcher: disk.launcher(), ..defaults() });
-    server.client(10_000).create("/a", b"", 0).expect("create");
-    let folders = ["superseded-9", "cut-5", "cut-6", "before-repair-3", "before-restore-1"];
-    for folder in folders {
+    let mut client = server.client(10_000);
+    client.create("/a", b"", 0).expect("create");
+    let folders =
+        ["superseded-9", "cut-5", "before-repair-1", "before-repair-100000003", "before-restore-1", "cut-6"];
+    for (folder, mebibytes) in folders.into_iter().zip([20, 20, 11, 12, 13, 1]) {
         fs::create_dir(disk.file("version-2").join(folder)).expect("a folder");
-        disk.fill(&format!("version-2/{folder}/log.1"), 20 << 20);
+        disk.fill(&format!("version-2/{folder}/log.1"), mebibytes << 20);
     }
-    for (index, folder) in folders[..4].iter().enumerate() {
+    disk.fill("version-2/cut-5/uncommitted", 0);
+    let fill = |name: &str| {
         server.freeze(true);
-        disk.fill(&format!("other-{index}"), usize::MAX);
+        disk.fill(name, usize::MAX);
         server.freeze(false);
+    };
+    let left =
+        || Vec::from_iter(folders.into_iter().filter(|folder| disk.file("version-2").join(folder).exists()));
+    for (index, folder) in folders[..2].iter().enumerate() {
+        fill(&format!("other-{index}"));
         server.await_log(&["WARN", "nearly full", folder]);
-        let left = folders.into_iter().filter(|folder| disk.file("version-2").join(folder).exists());
-        assert_eq!(Vec::from_iter(left), folders[index + 1..]);
+        assert_eq!(left(), folders[index + 1..]);
     }
-    server.client(10_000).create("/b", b"", 0).expect("create");
+    client.create("/b", b"", 0).expect("create");
+
+    fill("rest");
+    support::await_that("a write is refused", || client.set("/b", &[0; 256 << 10], -1).is_err());
+    let sizes = ["repair-1 (11 MiB)", "repair-100000003 (12 MiB)", "restore-1 (13 MiB)", "cut-6 (1024 KiB)"];
+    server.await_log(&[&["is full:", "only copy"][..], &sizes].concat());
+    server.kill();
+    let dirs = zkfast_storage::DataDirs::new(&disk.file(""), None);
+    zkfast_storage::purge::Purger::new(dirs, Default::default()).make_room().expect("a purge");
+    assert_eq!(left(), folders[2..]);
 }
 
-/// Danger: the originals that `log repair` saved count as the oldest copy of a self-repair, and are removed.
+/// Danger: a self-repair removes the files of an earlier repair, which may be the only copy of a write.
 #[test]
-fn self_repair_removes_only_its_own_copies() {
+fn self_repair_removes_no_earlier_copy() {
     let home = support::directory();
     let dirs = zkfast_storage::DataDirs { snapshots: home.path().into(), logs: home.path().into() };
     fs::create_dir(home.path().join("before-repair-1")).expect("a folder");
@@ -329,5 +346,8 @@ fn self_repair_removes_only_its_own_copies() {
     }
     let (_, mut names) = taken(home.path());
     names.sort();
-    assert_eq!(names, ["1", "200000000", "300000000", "400000000"].map(|end| format!("before-repair-{end}")));
+    assert_eq!(
+        names,
+        ["1", "100000000", "200000000", "300000000", "400000000"].map(|end| format!("before-repair-{end}"))
+    );
 }

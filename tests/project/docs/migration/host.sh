@@ -75,7 +75,8 @@ install_packages() {
     ln -s /etc/zookeeper/conf/myid /var/lib/zookeeper
     update-rc.d zookeeper defaults
     # What the package's script does to the data at a purge.
-    install -D /dev/stdin /var/lib/dpkg/info/zookeeper.postrm <<< 'rm -rf /var/lib/zookeeper'
+    mkdir /var/lib/dpkg/info
+    echo 'rm -rf /var/lib/zookeeper' > /var/lib/dpkg/info/zookeeper.postrm
 
     cd /run/packaging
     install -D -m 644 deb/zoo.cfg /etc/zkfast/zoo.cfg
