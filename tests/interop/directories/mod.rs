@@ -5,6 +5,7 @@
 mod backups;
 mod point_in_time;
 mod replay;
+mod running_apache;
 mod spaced_paths;
 mod starts;
 mod tool;
