@@ -1,6 +1,8 @@
-"""Becomes the command that it is given, in a process whose file systems lack operations that Apache does not use.
+"""Becomes the given command, on file systems that lack operations which Apache does not use.
 
     lack_operations.py LACK,... COMMAND...
+
+Each LACK is one of these:
 
     mmap    A shared mapping of a file fails with ENODEV, as on a FUSE mount without a page cache.
     flock   flock fails with ENOLCK, as on NFS without a lock daemon.
@@ -18,7 +20,7 @@ import signal
 import struct
 import sys
 
-# The numbers of the system calls. glibc's chmod and link use the newer calls where the older ones do not exist.
+# The numbers of the system calls, each with its variants such as fchmodat.
 CALLS = {
     "x86_64": {"seccomp": 317, "mmap": [9], "flock": [73], "fsync": [74], "chmod": [86, 90, 91, 265, 268]},
     "aarch64": {"seccomp": 277, "mmap": [222], "flock": [32], "fsync": [82], "chmod": [37, 52, 53]},
@@ -57,7 +59,9 @@ def decide_each_fsync(listener):
             fcntl.ioctl(listener, RECEIVE, request)
             cookie, thread = struct.unpack_from("QI", request)
             (descriptor,) = struct.unpack_from("I", request, 32)
-            outcome = (-errno.EINVAL, 0) if os.path.isdir(f"/proc/{thread}/fd/{descriptor}") else (0, CONTINUE)
+            outcome = (
+                (-errno.EINVAL, 0) if os.path.isdir(f"/proc/{thread}/fd/{descriptor}") else (0, CONTINUE)
+            )
             fcntl.ioctl(listener, SEND, struct.pack("QqiI", cookie, 0, *outcome))
         except FileNotFoundError:
             pass  # The caller has been killed.
@@ -70,7 +74,9 @@ for lack in sys.argv[1].split(","):
 instructions.append((RETURN, 0, 0, ALLOW))
 
 libc = ctypes.CDLL(None, use_errno=True)
-program = Program(len(instructions), b"".join(struct.pack("HBBI", *instruction) for instruction in instructions))
+program = Program(
+    len(instructions), b"".join(struct.pack("HBBI", *instruction) for instruction in instructions)
+)
 libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 listener = libc.syscall(CALLS["seccomp"], SET_MODE_FILTER, NEW_LISTENER, ctypes.byref(program))
 if listener < 0:
