@@ -7,6 +7,7 @@ use rustix::{
 };
 use std::{env, fs, os::unix::fs::MetadataExt, path::Path, process::Command};
 use zkfast_config::container::{ServerDirectories, Translation};
+use zkfast_storage::{DataDirs, lock::await_vacancy};
 
 pub(super) struct ServerAccount {
     user: u32,
@@ -48,9 +49,12 @@ impl ServerAccount {
         Some(Self { user: *numbers("-u")?.first()?, group: *groups.first()?, further_groups: groups })
     }
 
-    /// Makes this user the owner of the server's files.
+    /// Makes this user the owner of the server's files, unless Apache still runs on them.
     pub(super) fn take_files(&self, translation: &Translation, jaas_file: Option<&Path>) {
         let ServerDirectories { data, logs, image_owner, .. } = &translation.directories;
+        if await_vacancy(DataDirs::new(data, Some(logs)).distinct()).is_err() {
+            return;
+        }
         let group = image_owner.map(|_| format!(":{}", self.group)).unwrap_or_default();
         let owner = format!("{}{group}", self.user);
         let mut chown = Command::new("chown");
