@@ -108,6 +108,7 @@ pub(super) fn run(options: &ServeOptions, live: LiveConfig) -> Result<Ended, Sta
     let cause = signals.await_stop();
     readiness.end(matches!(cause, StopCause::Restored(_)));
     let ended = server.stop(cause)?;
+    lost_data::check_after_stop(&options.cfg)?;
     if ended == Ended::BeginsAnew && signals.finish() {
         log::info!("a signal has cancelled the restart; the next start loads the restored state");
         return Ok(Ended::Stopped);

@@ -1,9 +1,12 @@
 //! A standalone server does not serve an empty or shortened tree if its files show that it had more.
 
 use crate::busy_machine::{LONG_SESSION_MS, long_sessions};
-use std::{fs, path::Path};
-use support::{Client, Kind, Refusal, Server, Settings, script, server};
-use zkfast_storage::DataDirs;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+use support::{Client, Kind, Refusal, Server, Settings, damage::Damage, script, server};
+use zkfast_storage::{DataDirs, records::Records};
 
 fn dirs(home: &Path) -> DataDirs {
     DataDirs::new(&home.join("data"), None)
@@ -67,20 +70,48 @@ fn files_that_end_before_the_last_commit_stop_the_start() {
     assert_eq!(names(&Server::start(Kind::Zkfast, home.path(), &settings)), ["old"]);
 }
 
+/// Copies some of Apache's files, and returns their new directory.
+fn copy_apaches(home: &Path, names: &[&str]) -> PathBuf {
+    let (source, target) = (script::test_file("golden/apache-3.9.5-plain/version-2"), dirs(home).logs);
+    fs::create_dir_all(&target).expect("a directory");
+    for name in names {
+        fs::copy(source.join(name), target.join(name)).expect("a copy");
+    }
+    target
+}
+
 /// Danger: Apache's logs do not record their predecessor, so a lost one looks like zxids that were skipped.
 #[test]
 fn gap_in_apaches_logs_that_the_digests_confirm_stops_the_start() {
     let (home, settings) =
         (support::directory(), Settings::with(&["extendedTypesEnabled=true", "skipACL=yes"]));
-    let (source, target) = (script::test_file("golden/apache-3.9.5-plain/version-2"), dirs(home.path()).logs);
-    fs::create_dir_all(&target).expect("a directory");
-    for name in ["snapshot.0", "log.1", "log.243"] {
-        fs::copy(source.join(name), target.join(name)).expect("a copy");
-    }
+    let target = copy_apaches(home.path(), &["snapshot.0", "log.1", "log.243"]);
     let refusal = assert_refused(home.path(), &settings, "transactions are missing between 0x16e");
     script::follow_advice(&refusal).expect(0, &["through zxid 0x16e", "before-repair-1"]);
     assert!(target.join("before-repair-1/log.243").exists());
     assert_eq!(names(&Server::start(Kind::Zkfast, home.path(), &settings)), ["golden"]);
+}
+
+/// Danger: the guard takes the transactions that an operator has skipped for a lost log.
+#[test]
+fn skipped_end_of_apaches_log_is_no_gap() {
+    let (home, settings) = (support::directory(), Settings::with(&["extendedTypesEnabled=true"]));
+    let directory = copy_apaches(home.path(), &["snapshot.0", "log.1", "log.16f", "log.243"]);
+    let log = directory.join("log.1");
+    let last = Records::new(&fs::read(&log).expect("a log")).last().expect("a record").end;
+    Damage::FlippedBit.apply(&log, last as u64 - 20);
+    script::run(support::zkfast(&["log", "repair", "--skip"]).arg(&log)).ok();
+    assert_eq!(names(&Server::start(Kind::Zkfast, home.path(), &settings)), ["golden"]);
+}
+
+/// Danger: a supervisor takes the stop for an orderly one.
+#[test]
+fn stop_without_a_data_directory_fails() {
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
+    server.client(LONG_SESSION_MS).create("/kept", b"", 0).expect("a znode");
+    fs::rename(home.path().join("data"), home.path().join("gone")).expect("a directory");
+    assert_eq!(server.stop().code(), Some(3));
 }
 
 /// Danger: a relative dataDir leads to a new, empty directory, although the data lies beside zoo.cfg.

@@ -5,7 +5,9 @@ use crate::{installation::lines::Lines, text::absolute_word};
 use std::path::{Path, PathBuf};
 use zkfast_config::{StartError, zoo_cfg::ZooCfg};
 use zkfast_storage::{
-    DataDirs, needed_log,
+    DataDirs,
+    data_dirs::is_missing,
+    needed_log,
     recovery::{
         self, RecoveryError, RecoveryOptions,
         plan::RecoveryPlan,
@@ -147,6 +149,20 @@ pub fn has_lost_data(cfg: &ZooCfg, dirs: &DataDirs) -> Result<bool, StartError> 
         }
         Some(other) => Err(other.refusal(cfg, dirs)),
     }
+}
+
+/// Fails if a server that has just stopped has had no directory for its last snapshot.
+pub fn check_after_stop(cfg: &ZooCfg) -> Result<(), StartError> {
+    if !is_missing(&cfg.data_dir) {
+        return Ok(());
+    }
+    Err(StartError::data_directory(
+        format!(
+            "dataDir {} was deleted, so the server has stopped without saving its data",
+            cfg.data_dir.display()
+        ),
+        "A member fetches the data from its leader. Otherwise, restore a backup before the next start.",
+    ))
 }
 
 /// The first log in the locked `dirs` before which transactions are missing.

@@ -106,6 +106,8 @@ impl LogSurvey {
         // A log written by zkfast records the last zxid of the previous log.
         let end = self.later.first().map(|next| previous_log(&next.path).map_err(naming(&next.path)));
         let end = end.transpose()?.flatten();
+        // Apache's does not, but within an epoch its name follows that zxid.
+        let before_next = self.later.first().map(|next| Zxid(next.zxid.0.saturating_sub(1)));
         loop {
             let ending = match records::read(bytes, at) {
                 Ok(record) => {
@@ -146,6 +148,7 @@ impl LogSurvey {
                 |at| records::read(bytes, at).is_ok_and(|record| record.zxid.0 == last.0.wrapping_add(2));
             let next = claimed_end.filter(|end| is_successor(*end)).or(next);
             let found = next.and_then(|next| records::read(bytes, next).ok());
+            let end = end.or(before_next.filter(|zxid| zxid.epoch() == last.epoch()));
             let through =
                 found.map(|record| Zxid(record.zxid.0 - 1)).or(end).filter(|through| *through > last);
             self.stretches.push(Stretch::Lost(LostStretch { offset: at, after: last, through, time_ms }));
