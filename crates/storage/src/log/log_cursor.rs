@@ -8,6 +8,7 @@ use super::{
     records::{self, Ending, Record},
     segment::{BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, RECORD_OVERHEAD_BYTES, is_own, is_zero},
     tail::{self, Verdict},
+    window::HALF_BYTES,
 };
 use crate::{
     data_dirs::NamedFile,
@@ -19,6 +20,7 @@ use std::{
     fs::File,
     io,
     path::{Path, PathBuf},
+    time::Duration,
 };
 use zkfast_wire::Zxid;
 
@@ -34,6 +36,13 @@ pub(crate) const PREFIX_BYTES: usize = RECORD_OVERHEAD_BYTES - 1;
 
 /// Bytes of a record through its zxid, which follows the session and the cxid.
 const HEAD_BYTES: usize = PREFIX_BYTES + 8 + 4 + 8;
+
+/// The pauses before each look at the end of a log that is being written. A look can mix the bytes from before
+/// and after a write, so only damage that all of them find is real.
+const LOOK_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(100)];
+
+/// A look copies at most so many bytes other than zeros. That is many flushes, and only one can be torn.
+const LOOK_BYTES_MAX: usize = 64 << 20;
 
 /// A position in a log file. Only [`judge`](Self::judge) maps the file; during all other calls the file may be cut.
 #[derive(Debug)]
@@ -245,19 +254,72 @@ impl LogCursor {
         if end > bytes.len() {
             return Err(io::Error::other("it was cut while it was read"));
         }
-        let verdict = match tail::judge_with_gaps(&bytes, end, ending, self.last, is_readable) {
+        Ok((self.verdict(&bytes, is_readable, ending, later)?, bytes))
+    }
+
+    fn verdict(
+        &mut self,
+        bytes: &[u8],
+        is_readable: bool,
+        ending: Ending,
+        later: &[NamedFile],
+    ) -> io::Result<Verdict> {
+        let end = self.offset();
+        Ok(match tail::judge_with_gaps(bytes, end, ending, self.last, is_readable) {
             Verdict::Clean if end > 0 => Verdict::Clean,
-            Verdict::Torn if end > 0 && (are_unused(later)? || was_taken_over(&bytes, &later[0])?) => {
+            Verdict::Torn if end > 0 && (are_unused(later)? || was_taken_over(bytes, &later[0])?) => {
                 Verdict::Torn
             }
-            _ if self.is_rest_covered(&bytes, later) => {
+            _ if self.is_rest_covered(bytes, later) => {
                 self.skipped.get_or_insert(end);
                 self.is_tail_skipped = true;
                 Verdict::Clean
             }
             _ => Verdict::Damage,
-        };
-        Ok((verdict, bytes))
+        })
+    }
+
+    /// After the last record of a log that its server has locked: whether a start after a crash would find
+    /// damage there. Otherwise the records end here, or the server has appended more since they were read.
+    pub(crate) fn is_damaged_while_written(&mut self, later: &[NamedFile]) -> io::Result<bool> {
+        for pause in LOOK_PAUSES {
+            std::thread::sleep(pause);
+            let Some((bytes, ending)) = self.look_at_end()? else { return Ok(false) };
+            if self.verdict(&bytes, self.read_error.is_none(), ending, later)? != Verdict::Damage {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads the file again from the last flush on, and returns it with zeros in place of the earlier records.
+    /// `None` if the records no longer end at this position. A map would fault when the server trims the file.
+    fn look_at_end(&mut self) -> io::Result<Option<(Vec<u8>, Ending)>> {
+        let (end, log) = (self.offset(), NamedFile { zxid: self.last, path: self.path.clone() });
+        let mut fresh = Self::of(self.file.try_clone()?, &log, None, Advice::Sequential)?;
+        if end == 0 && fresh.offset() > 0 {
+            return Ok(None);
+        }
+        if end > fresh.length {
+            return Err(io::Error::other("it was cut while it was read"));
+        }
+        fresh.seek(end);
+        let Err(ending) = fresh.advance() else { return Ok(None) };
+        // Pages that are never written take no memory.
+        let (mut bytes, mut copied) = (vec![0; fresh.length], 0);
+        bytes.iter_mut().zip(fresh.header).for_each(|(byte, header)| *byte = header);
+        fresh.seek(end.saturating_sub(HALF_BYTES));
+        while copied < LOOK_BYTES_MAX
+            && let (offset, piece @ [_, ..]) = (fresh.offset(), fresh.load(1))
+        {
+            if !is_zero(piece) {
+                bytes[offset..][..piece.len()].copy_from_slice(piece);
+                copied += piece.len();
+            }
+            fresh.at = fresh.filled;
+        }
+        self.read_error = fresh.read_error;
+        Ok(records::read(&bytes, end).is_err().then_some((bytes, ending)))
     }
 
     /// After a bad verdict on the last log, whose map is `bytes`: whether Apache, which does not lock its

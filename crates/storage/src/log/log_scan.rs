@@ -1,8 +1,7 @@
 //! Reads logs for the tools: in bounded memory, without changing them, and past a damaged file to the next.
 //!
 //! It checks the end of a file and a hole between two files as `replay` does, but reports each fault instead of stopping at the
-//! first. The files may belong to a running server: the end of a log is not checked if its writer has locked it, or appends to it
-//! during the scan.
+//! first. The files may belong to a running server: a record that it is appending during the scan is no damage.
 
 use super::{
     boundary::LogBoundary,
@@ -143,9 +142,12 @@ pub fn scan_with<E>(
             };
             on_read(length.saturating_sub(reported as u64));
             let is_usual = cursor.offset() > 0 && matches!(ending, Ending::ZeroLength | Ending::EndOfFile);
-            let finding = match is_being_written || is_usual && !checks_ends {
-                true => cursor.read_error.take().map_or(Ok(header_damage(&cursor)), Err)?,
-                false => check_end(&mut cursor, ending, &logs[index..])?,
+            let finding = if !checks_ends && (is_being_written || is_usual) {
+                cursor.read_error.take().map_or(Ok(header_damage(&cursor)), Err)?
+            } else if is_being_written {
+                check_open_end(&mut cursor, ending, &logs[index..])?
+            } else {
+                check_end(&mut cursor, ending, &logs[index..])?
             };
             let message = "damaged or unreadable, in a part that recovery does not need";
             skipped.extend(cursor.skipped.map(|offset| Finding::warning(path, message).at(offset)));
@@ -259,17 +261,28 @@ fn check_end(cursor: &mut LogCursor, ending: Ending, logs: &[NamedFile]) -> io::
     if verdict == Verdict::Torn && !are_unused(&logs[1..])? {
         return Ok(None);
     }
-    let finding = if verdict == Verdict::Torn {
+    if verdict == Verdict::Torn {
         let message =
             format!("the write after {last} is incomplete, as a crash leaves it. The next start cuts it off");
-        Finding::warning(path, message)
-    } else if let Some(error) = &cursor.read_error {
-        Finding::damage(path, format!("cannot be read: {error}"))
+        return Ok(Some(Finding::warning(path, message).at(end)));
+    }
+    Ok(Some(end_damage(cursor, ending)))
+}
+
+/// The same if a server is writing that log.
+fn check_open_end(cursor: &mut LogCursor, ending: Ending, logs: &[NamedFile]) -> io::Result<Option<Finding>> {
+    let is_unused = cursor.offset() == 0 && are_unused(logs)?;
+    Ok((!is_unused && cursor.is_damaged_while_written(&logs[1..])?).then(|| end_damage(cursor, ending)))
+}
+
+fn end_damage(cursor: &LogCursor, ending: Ending) -> Finding {
+    let finding = if let Some(error) = &cursor.read_error {
+        Finding::damage(cursor.path(), format!("cannot be read: {error}"))
     } else {
-        let message = format!("damaged after {last}: {ending}. See zkfast log repair");
-        header_damage(cursor).unwrap_or(Finding::damage(path, message))
+        let message = format!("damaged after {}: {ending}. See zkfast log repair", cursor.last);
+        header_damage(cursor).unwrap_or(Finding::damage(cursor.path(), message))
     };
-    Ok(Some(finding.at(end)))
+    finding.at(cursor.offset())
 }
 
 #[cfg(test)]

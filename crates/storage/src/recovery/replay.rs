@@ -306,14 +306,13 @@ pub(super) fn replay_with<E: From<ReplayError>>(
             cursor.skip_to_last_flush();
         }
         let ending = progress.apply_records(&mut cursor, &log.path, &mut apply)?;
-        if is_being_written {
-            if cursor.offset() == 0 || cursor.read_error.is_some() {
-                return Err(damage(cursor, ending, progress.newest, &LOG_HEADER).into());
-            }
-            // Its end cannot be judged yet, and a later log would seem to follow a hole.
-            break;
-        }
-        if let Err(error) = progress.finish_file(cursor, &log.path, ending, &used[index + 1..]) {
+        let later = &used[index + 1..];
+        let finished = if is_being_written {
+            progress.finish_open_file(cursor, ending, later)
+        } else {
+            progress.finish_file(cursor, &log.path, ending, later)
+        };
+        if let Err(error) = finished {
             let tail = if rules.is_durable { None } else { UnsyncedTail::of(dirs, &error) };
             progress.plan_cut(tail.ok_or(error)?);
         }
@@ -427,6 +426,7 @@ impl ReplayProgress {
 
     /// Ends the history at `tail`, which is in the last log.
     fn plan_cut(&mut self, tail: UnsyncedTail) {
+        self.outcome.gaps.extend(self.gap_inside.take());
         self.outcome.repairs.push(tail.repair());
         self.outcome.files.push(tail.path.clone());
         self.survived.unsynced = Some(tail);
@@ -516,7 +516,6 @@ impl ReplayProgress {
         ending: Ending,
         later: &[NamedFile],
     ) -> Result<(), ReplayError> {
-        self.outcome.gaps.extend(self.gap_inside.take());
         let end = cursor.offset();
         let (verdict, bytes) = cursor.judge(ending, later).map_err(io_error("read", path))?;
         let may_grow = self.rules.is_shared() && later.is_empty();
@@ -536,12 +535,32 @@ impl ReplayProgress {
             Verdict::Torn => self.outcome.repairs.push(Repair::ending_at(path, end)),
             Verdict::Damage => return Err(damage(cursor, ending, self.newest, &bytes)),
         }
+        self.note_file(&cursor);
+        Ok(())
+    }
+
+    /// The same for a file that a server is writing, which needs no repair.
+    fn finish_open_file(
+        &mut self,
+        mut cursor: LogCursor,
+        ending: Ending,
+        later: &[NamedFile],
+    ) -> Result<(), ReplayError> {
+        if cursor.is_damaged_while_written(later).map_err(io_error("read", cursor.path()))? {
+            return Err(damage(cursor, ending, self.newest, &LOG_HEADER));
+        }
+        self.note_file(&cursor);
+        Ok(())
+    }
+
+    fn note_file(&mut self, cursor: &LogCursor) {
+        let path = cursor.path();
+        self.outcome.gaps.extend(self.gap_inside.take());
         if let Some(offset) = cursor.skipped {
             warn_of_covered_damage(path, offset, self.after);
             self.survived.covered.push((path.to_owned(), offset));
         }
         self.outcome.files.push(path.to_owned());
-        Ok(())
     }
 
     /// Holds after each file, whatever the file contains.
