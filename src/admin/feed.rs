@@ -10,11 +10,14 @@
 //! | `GET /backup/log?stored=true` | nothing; the caller confirms that it has stored its backup |
 //! | `GET /backup/log?after=ZXID[&checksum=N][&offset=N]` | log records; 410 if the logs do not continue `after`; 409 if its checksum is another here |
 //!
-//! Numbers in the query are decimal. A server that has no committed state to show answers 503. A snapshot that is cancelled ends
+//! Both downloads begin with a `sync`, so that a member that lags omits no write that was acknowledged before the request.
+//!
+//! Numbers in the query are decimal. A server that has no committed state to show, or cannot sync, answers 503.
+//! A snapshot that is cancelled ends
 //! without its seal, and with the reason in a trailer.
 
 use super::{
-    Service,
+    Service, TIMEOUT,
     backup::{Job, PIECES},
     commands,
     content::{Answer, BodyReader, Content, json, stream, whole_with},
@@ -58,6 +61,9 @@ const BATCHES_MAX: usize = 8;
 
 /// Snapshots that are sent at once. Each keeps the versions of znodes that it has yet to send.
 const STREAMS_MAX: usize = 2;
+
+/// The interval at which a request looks whether the log has caught up with the tree.
+const LOG_POLL: Duration = Duration::from_millis(5);
 
 /// The bounds on backups.
 #[derive(Debug)]
@@ -116,6 +122,34 @@ pub(super) async fn answer(call: HttpCall<'_>, path: &str) -> Answer {
     }
 }
 
+/// Waits until this server has applied all acknowledged writes, and returns its last transaction.
+async fn sync(service: &Service) -> Result<Zxid, String> {
+    match service.handle(ReadHandleKind::Synced).await {
+        Ok(ReadHandle::Synced(zxid)) => Ok(zxid),
+        Ok(_) => unreachable!("a sync was asked for"),
+        Err(error) => Err(format!("it cannot sync with its leader: {error}")),
+    }
+}
+
+/// The floor and the end of the committed log, once that has all acknowledged writes. A follower can apply a
+/// transaction before its own disk has it.
+async fn synced_log(service: &Service) -> Result<(Option<Zxid>, Zxid), String> {
+    let (synced, begun) = (sync(service).await?, Instant::now());
+    while begun.elapsed() < TIMEOUT {
+        let ReadHandle::CommittedLog { floor, through } =
+            service.handle(ReadHandleKind::CommittedLog).await?
+        else {
+            unreachable!("the log was asked for")
+        };
+        // Counter 0 is the start of an epoch, not a transaction.
+        if through >= synced || synced.counter() == 0 {
+            return Ok((floor, through));
+        }
+        tokio::time::sleep(LOG_POLL).await;
+    }
+    Err(format!("its disk has not stored {synced} within {} s", TIMEOUT.as_secs()))
+}
+
 async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> Answer {
     let Ok(permit) = Arc::clone(&service.feed_limits.streams).try_acquire_owned() else {
         return decline(
@@ -123,6 +157,9 @@ async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> An
             format!("{STREAMS_MAX} other backups are downloading a snapshot"),
         );
     };
+    if let Err(error) = sync(service).await {
+        return decline(StatusCode::SERVICE_UNAVAILABLE, error);
+    }
     let snapshot = match service.handle(ReadHandleKind::CommittedImage).await {
         Ok(ReadHandle::Image(snapshot)) => snapshot,
         Ok(_) => unreachable!("a snapshot was asked for"),
@@ -167,9 +204,8 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
     let checksum = query.get("checksum").and_then(|text| text.parse::<u32>().ok());
     let offset = query.get("offset").and_then(|text| text.parse().ok());
     let now_ms = calendar::wall_ms();
-    let (floor, through) = match service.handle(ReadHandleKind::CommittedLog).await {
-        Ok(ReadHandle::CommittedLog { floor, through }) => (floor, through),
-        Ok(_) => unreachable!("the log was asked for"),
+    let (floor, through) = match synced_log(service).await {
+        Ok(log) => log,
         Err(error) => return decline(StatusCode::SERVICE_UNAVAILABLE, error),
     };
     if through <= after {

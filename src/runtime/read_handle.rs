@@ -19,6 +19,8 @@ pub enum ReadHandleKind {
     CommittedImage,
     /// Which part of the log is committed.
     CommittedLog,
+    /// A `sync`: answered once this server has applied every write that any server has acknowledged so far.
+    Synced,
 }
 
 /// The answer.
@@ -34,6 +36,8 @@ pub enum ReadHandle {
         /// The last transaction.
         through: Zxid,
     },
+    /// The last applied transaction when the `sync` completed.
+    Synced(Zxid),
 }
 
 /// The request, and the slot for its answer.
@@ -65,6 +69,15 @@ impl ReadHandleRequest {
         locked(&self.lent).take()
     }
 }
+
+/// A request equals only itself.
+impl PartialEq for ReadHandleRequest {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
+impl Eq for ReadHandleRequest {}
 
 impl fmt::Debug for ReadHandleRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -121,7 +121,7 @@ impl LeaderRole {
     /// to confirm this leader.
     pub(super) fn answer_in_turn<F: LogDisk>(&mut self, owners: &mut Owners<F>, answer: LaterAnswer) {
         let Owners { context, store, .. } = owners;
-        let is_sync = matches!(answer, LaterAnswer::Synced { .. });
+        let is_sync = matches!(answer, LaterAnswer::Synced { .. } | LaterAnswer::BackupSynced(_));
         let round = is_sync.then(|| store.replication.node().sync_round()).flatten();
         if round.is_some() {
             store.replication.deliver(context, Event::Confirm);

@@ -115,7 +115,7 @@ impl ServingRole {
             Submission::Closed { connection } => owners.clients.sessions.note_closed(connection),
             Submission::Gather(gather) => self.gather(owners, gather),
             Submission::Gathered(gather) => owners.clients.return_gathered(owners.store.state.tree(), gather),
-            Submission::Lend(handle_request) => self.lend(owners, &handle_request),
+            Submission::Lend(handle_request) => self.lend(owners, handle_request),
             Submission::Quiet => owners.clients.fanout.note_quiet(core),
             Submission::StartedOver => self.reinstate(owners, core),
             Submission::Touch(touched) => {
@@ -336,7 +336,12 @@ impl ServingRole {
     }
 
     /// Hands out a read handle. The state of a member without a role may be taken back, and is shown only in read-only mode.
-    fn lend<F: LogDisk>(&self, owners: &mut Owners<F>, handle_request: &ReadHandleRequest) {
+    fn lend<F: LogDisk>(&mut self, owners: &mut Owners<F>, handle_request: Arc<ReadHandleRequest>) {
+        // A server without other voters has applied all that was acknowledged, even while its disk is full.
+        let has_other_voters = owners.context.is_member() && !owners.store.replication.node().is_only_voter();
+        if handle_request.wanted() == ReadHandleKind::Synced && self.is_established() && has_other_voters {
+            return self.answer_in_turn(owners, LaterAnswer::BackupSynced(handle_request));
+        }
         let Owners { log, store: ReplicatedStore { state, replication, .. }, .. } = owners;
         let may_be_uncommitted =
             matches!(handle_request.wanted(), ReadHandleKind::Reader | ReadHandleKind::Image);
@@ -348,6 +353,7 @@ impl ServingRole {
                 let through = state.last_applied().min(log.durable());
                 ReadHandle::CommittedLog { floor: replication.node().history_floor(), through }
             }
+            ReadHandleKind::Synced => ReadHandle::Synced(state.last_applied()),
         }));
     }
 

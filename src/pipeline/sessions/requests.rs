@@ -3,11 +3,15 @@
 //! Most requests are answered by the step of their transaction. The others are queued as a [`LaterAnswer`]. A
 //! [`PendingRequest`] holds a request so that it can be resubmitted after a leader change.
 
-use crate::runtime::messages::{ConnectionId, ReplyAddress, Write};
+use crate::runtime::{
+    messages::{ConnectionId, ReplyAddress, Write},
+    read_handle::ReadHandleRequest,
+};
 use bytes::{BufMut, Bytes, BytesMut};
+use std::sync::Arc;
 use zkfast_wire::{
     ErrorCode, OpCode, SessionId, TxnHeader, Xid, jute,
-    quorum::{BorrowedRequest, ForwardedRequest},
+    quorum::{BorrowedRequest, ForwardedRequest, LEASE_SESSION},
 };
 
 /// The reply address of an internal sync. An Apache master matches requests to transactions by session and xid,
@@ -117,6 +121,8 @@ pub(in crate::pipeline) enum LaterAnswer {
     Failed { reply_to: ReplyAddress, code: ErrorCode },
     /// An internal sync, which reveals the requests that the leader refused or dropped. No client gets an answer.
     Doubt { session: SessionId },
+    /// Answers the `sync` of a backup, which has no session.
+    BackupSynced(Arc<ReadHandleRequest>),
 }
 
 impl LaterAnswer {
@@ -130,7 +136,7 @@ impl LaterAnswer {
             Self::Resumed { connection, .. } | Self::Ended { connection, .. } => {
                 ReplyAddress { connection: *connection, xid: Xid(0) }
             }
-            Self::Doubt { .. } => NO_CLIENT,
+            Self::Doubt { .. } | Self::BackupSynced(_) => NO_CLIENT,
         }
     }
 
@@ -142,6 +148,7 @@ impl LaterAnswer {
             | Self::Resumed { session, .. }
             | Self::Ended { session, .. }
             | Self::Doubt { session } => Some(*session),
+            Self::BackupSynced(_) => Some(LEASE_SESSION),
             Self::Ephemerals { .. } | Self::LocalClosed { .. } | Self::Failed { .. } => None,
         }
     }

@@ -13,6 +13,7 @@ use crate::{
         delivery::{CloseReason, Delivery},
         gather::Gather,
         messages::{ConnectionId, ReplyAddress, Step},
+        read_handle::ReadHandle,
         session_scan::{OperatorTask, ScannedSession},
     },
 };
@@ -181,6 +182,10 @@ impl ServedClients {
             }
             LaterAnswer::Failed { reply_to, code } => Delivery::Failed { asker: reply_to, code },
             LaterAnswer::Doubt { .. } => return None,
+            LaterAnswer::BackupSynced(request) => {
+                request.lend(Some(ReadHandle::Synced(state.last_applied())));
+                return None;
+            }
         })
     }
 }
