@@ -30,7 +30,8 @@ impl ReadRules {
         self.access != FileAccess::Locked
     }
 
-    pub(super) fn has_room_for(self, tree: &Tree) -> bool {
+    /// Whether the reader may keep `tree` in memory.
+    pub fn has_room_for(self, tree: &Tree) -> bool {
         let FileAccess::Shared { tree_bytes_max } = self.access else { return true };
         // Only a server compacts its heap during a replay.
         let heap = tree.heap_usage();
