@@ -138,7 +138,7 @@ pub(super) const COMMANDS: &[ShellCommand] = &[
     command("restore", "[-n] [-until point | -before zxid] [-missing | -delete] path source",
         "Bring a subtree back from a backup or a data directory; -n previews", restore::run)
         .takes(&["n", "until:", "before:", "undo:", "only:", "by:", "overwrite:", "force", "missing",
-            "delete", "from:", "counter-max:", "data-log-dir:", "whole-log"], 2).at_most(2)
+            "delete", "from:", "counter-max:", "data-log-dir:", "salvage", "whole-log"], 2).at_most(2)
         .details(restore::OPTIONS_HELP),
     command("set", "path data [-s] [-v version] [-b]", "Replace a node's data", nodes::set).takes(&["s", "v:", "b", "file:"], 2).at_most(2)
         .more_help("\n -file <arg> Read the data from a file, or - for standard input")

@@ -28,6 +28,9 @@ pub(super) enum CommandError {
     /// The command has printed what went wrong.
     #[error("Failed")]
     Reported,
+    /// The command has done a part of its work, and has warned of the rest.
+    #[error("Incomplete")]
+    Partial,
     /// Ctrl-C.
     #[error("Interrupted")]
     Interrupted,
@@ -60,6 +63,7 @@ impl CommandError {
     pub(super) fn exit_code(&self) -> u8 {
         match self {
             Self::Unknown(_) => 127,
+            Self::Partial => crate::files::WARNINGS,
             // As a shell reports SIGINT and SIGPIPE.
             Self::Interrupted => 130,
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 141,
@@ -74,7 +78,7 @@ impl CommandError {
 
     /// Whether no error message needs to be printed.
     pub(super) fn is_silent(&self) -> bool {
-        matches!(self, Self::Reported | Self::Interrupted) || self.exit_code() == 141
+        matches!(self, Self::Reported | Self::Partial | Self::Interrupted) || self.exit_code() == 141
     }
 
     pub(super) fn json(&self) -> Value {
