@@ -109,7 +109,7 @@ fn an_interrupted_or_damaged_backup_is_refused_by_name() {
         refuse(&whole[..length], "truncated");
     }
     let saved =
-        zkfast(home, "restore bad --data-dir saved --salvage --output json").expect(0, &["is lost"]).json();
+        zkfast(home, "restore bad --data-dir saved --salvage --output json").expect(3, &["is lost"]).json();
     assert!((early..last).contains(&zxid(&saved["restored"])), "{saved}");
     for offset in (14..whole.len()).step_by(whole.len() / 25).chain([20, 30, 37, whole.len() - 1]) {
         let mut bytes = whole.clone();
@@ -168,7 +168,7 @@ fn a_backup_follows_through_purges_and_restarts_and_knows_its_gap() {
     let follower = Follower::start(home, &url);
     write(&mut client, 10);
     let expected = tree::read(&mut client, "/app");
-    assert!(follower.stop().contains("goes on from a snapshot"));
+    assert!(follower.stop_with(3).contains("goes on from a snapshot"));
     zkfast(home, "verify backup").expect(3, &[&format!("has no transactions between {before_gap:#x}")]);
     zkfast(home, &format!("restore backup --data-dir new --until {in_gap:#x}"))
         .expect(1, &["does not have the state"]);
@@ -240,25 +240,24 @@ fn a_backup_needs_all_permissions_on_the_root() {
         .expect(1, &["admin.snapshot.enabled"]);
 }
 
-/// Danger: the files of a member are backed up with proposals that its ensemble dropped; or acknowledged writes are left out in silence.
+/// Danger: acknowledged writes are left out, because the member has not recorded them as committed.
 #[test]
-fn backup_from_member_files_has_only_committed_transactions() {
+fn backup_from_member_files_has_the_whole_log() {
     let home = support::directory();
     let home = home.path();
     golden("zkfast-0da30ee/member-killed.tar.gz", home);
     let proof = home.join("data/version-2/committedZxid");
-    // After its newest snapshot, and before it.
-    for committed in ["0x100000110", "0x100000020"] {
+    let last = zxid(&zkfast(home, "verify data --output json").json()["last"]);
+    assert!(last > 0x1_0000_0110);
+    // After its newest snapshot, before it, and unknown.
+    for committed in ["0x100000110", "0x100000020", ""] {
         fs::write(&proof, committed).expect("a file");
-        zkfast(home, "backup backup --from data --force")
-            .expect(0, &[&format!("through {committed}."), "left out", "--whole-log"]);
-        let restored = zkfast(home, &format!("restore backup --data-dir {committed} --output json"))
+        zkfast(home, "backup backup --from data --force --history").expect(0, &[]);
+        let restored = zkfast(home, &format!("restore backup --data-dir at{committed} --output json"))
             .expect(0, &[])
             .json();
-        assert_eq!(restored["restored"], committed);
+        assert_eq!(zxid(&restored["restored"]), last);
     }
-    fs::remove_file(proof).expect("a file");
-    zkfast(home, "backup none --from data").expect(1, &["do not say which transactions were committed"]);
 
     // Hosts that restore one by one come to the same zxid only with the same state.
     let restore = |words: &str| {
@@ -284,7 +283,7 @@ fn incomplete_files_are_skipped_or_reported() {
     newest.and_then(|file| file.set_len(9000)).expect("half a snapshot");
     zkfast(home, "backup backup --from data").expect(0, &["snapshot.242 is passed over", "through 0x268"]);
     fs::remove_file(home.join("data/version-2/log.16f")).expect("a file");
-    zkfast(home, "backup none --from data").expect(1, &["snapshot.242 is a damaged snapshot"]);
+    zkfast(home, "backup none --from data").expect(1, &["snapshot.242 is damaged"]);
     for log in names(home, "log.") {
         fs::remove_file(home.join("data/version-2").join(log)).expect("a file");
     }
@@ -295,8 +294,7 @@ fn incomplete_files_are_skipped_or_reported() {
         fs::remove_file(home.join("data/version-2").join(snapshot)).expect("a file");
     }
     zkfast(home, "backup none --from data").expect(2, &["--data-log-dir"]);
-    zkfast(home, "backup empty --from data --data-log-dir data")
-        .expect(0, &["only a snapshot", "through 0x0"]);
+    zkfast(home, "backup empty --from data --data-log-dir data").expect(0, &["through 0x0"]);
 
     zkfast(home, "backup - --follow").expect(2, &["standard output"]);
     script::transcript(Command::new("gzip").arg(home.join("backup")));
@@ -308,5 +306,5 @@ fn incomplete_files_are_skipped_or_reported() {
     fs::remove_file(home.join("data/version-2/log.10000010e")).expect("a file");
     let words = ["0x100000110 was committed, and the logs end with 0x10000010d"];
     zkfast(home, "verify data").expect(3, &words);
-    zkfast(home, "backup backup --from data").expect(0, &words);
+    zkfast(home, "backup backup --from data").expect(1, &["was committed through 0x100000110"]);
 }

@@ -106,8 +106,12 @@ impl Follower {
     }
 
     /// SIGTERM, which it must take well.
-    pub fn stop(mut self) -> String {
-        assert_eq!(self.child.stop().code(), Some(0));
+    pub fn stop(self) -> String {
+        self.stop_with(0)
+    }
+
+    pub fn stop_with(mut self, code: i32) -> String {
+        assert_eq!(self.child.stop().code(), Some(code));
         self.log()
     }
 }

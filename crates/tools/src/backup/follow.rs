@@ -130,13 +130,13 @@ fn append(remote: &mut Remote, writer: &mut BackupWriter, position: &mut Positio
     Ok(Ok(is_current))
 }
 
-/// Keeps a backup current until SIGTERM or SIGINT.
+/// Keeps a backup current until SIGTERM or SIGINT. Returns whether it had to leave a gap.
 pub(crate) fn follow(
     remote: &mut Remote,
     writer: &mut BackupWriter,
     position: &mut Position,
     printer: &Printer,
-) -> Result<(), ToolError> {
+) -> Result<bool, ToolError> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGTERM, SIGINT] {
         // A second signal ends the process at once, which leaves a whole backup too.
@@ -147,7 +147,7 @@ pub(crate) fn follow(
     let (mut served, mut next_warning) = (Instant::now(), GRACE);
     // The server that was named last as the source.
     let mut announced = None;
-    let mut errors = Vec::new();
+    let (mut errors, mut has_gap) = (Vec::new(), false);
     // Set when the signal arrives. Transactions committed by then are still fetched.
     let mut stopping: Option<Instant> = None;
     loop {
@@ -161,7 +161,7 @@ pub(crate) fn follow(
                 (served, next_warning) = (Instant::now(), GRACE);
                 errors.clear();
                 match stopping {
-                    Some(_) if is_current => return Ok(()),
+                    Some(_) if is_current => return Ok(has_gap),
                     Some(since) if since.elapsed() >= GRACE => {
                         return Err(stale(position, "it was still catching up"));
                     }
@@ -197,7 +197,7 @@ pub(crate) fn follow(
                          states in between cannot be restored",
                         position.last, new.last
                     ));
-                    (*position, served) = (new, Instant::now());
+                    (*position, served, has_gap) = (new, Instant::now(), true);
                     continue;
                 }
                 Err(error) => {

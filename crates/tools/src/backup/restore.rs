@@ -6,18 +6,17 @@
 //! The members are not rolled back with the data: hosts that still have their first `zoo.cfg` could elect a second leader. A directory
 //! keeps its members, and gets the backup's in a file that only a server of the same ensemble uses (`known_members`).
 
-use super::arguments::RestoreArguments;
+use super::{arguments::RestoreArguments, salvage::Salvage};
 use crate::{
     error::ToolError,
     files::{
+        backup_span::{self, span_text},
         output::Printer,
         place::{self, ToolInput},
         point::{HistoryPoint, TimeCrossings},
         tree_config,
-        verify::span_text,
     },
 };
-use bytes::Bytes;
 use serde_json::json;
 use std::{
     io::Read,
@@ -30,6 +29,7 @@ use zkfast_storage::{
     DataDirs,
     backup_file::{BackupItem, BackupReader, BackupSpan},
     misnamed::FileKind,
+    recovery::plan::digest_finding,
     restore::{RestoreTarget, end_sessions, is_reconfigured},
     snapshot::{InvalidSnapshot, SnapshotFile, SnapshotOptions},
     snapshot_scan,
@@ -56,11 +56,15 @@ pub(super) struct SavedState {
     epoch: Epoch,
 }
 
-pub(super) fn check_digest(tree: &mut Tree, printer: &Printer) {
+/// A tree that does not match its digests lacks writes or has wrong data, so it takes `--salvage`.
+pub(super) fn check_digest(
+    tree: &mut Tree,
+    source: &Path,
+    salvage: &mut Salvage,
+    printer: &Printer,
+) -> Result<(), ToolError> {
     tree.settle_digest();
-    if let (count, Some(last)) = tree.digest_mismatches() {
-        printer.note(format_args!("warning: the tree differs from what the server had: {count} digests do not match, the last at {last}"));
-    }
+    digest_finding(tree, source).map_or(Ok(()), |finding| salvage.accept(finding, printer))
 }
 
 pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
@@ -68,8 +72,9 @@ pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
     let destinations = destinations(arguments)?;
     let path = place::file_or_standard_input(&arguments.backup)?;
     let mut printer = Printer::new(arguments.format);
+    let mut salvage = Salvage::of_process(arguments.salvage);
     let SavedState { mut tree, time_ms, epoch } = match ToolInput::of(path, None)? {
-        ToolInput::File(FileKind::Backup) => load_backup(path, until, arguments.salvage, &printer)?,
+        ToolInput::File(FileKind::Backup) => load_backup(path, until, &mut salvage, &printer)?,
         ToolInput::File(FileKind::Snapshot) if until.is_none() => load_snapshot(path, &printer)?,
         ToolInput::Directories(_) => {
             return Err(ToolError::Usage(format!(
@@ -79,7 +84,7 @@ pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
         }
         other => return Err(other.refuse(path, "a backup")),
     };
-    check_digest(&mut tree, &printer);
+    check_digest(&mut tree, path, &mut salvage, &printer)?;
 
     let targets = destinations
         .iter()
@@ -133,7 +138,7 @@ pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
         "sessionsClosed": sessions, "directories": directories, "replaced": replaced,
     });
     printer.result(&lines.join("\n"), &fields)?;
-    Ok(ExitCode::SUCCESS)
+    Ok(salvage.exit_code())
 }
 
 fn destinations(arguments: &RestoreArguments) -> Result<Vec<Destination>, ToolError> {
@@ -238,7 +243,7 @@ pub(super) fn load_snapshot(path: &Path, printer: &Printer) -> Result<SavedState
 pub(super) fn load_backup(
     path: &Path,
     until: Option<HistoryPoint>,
-    may_salvage: bool,
+    salvage: &mut Salvage,
     printer: &Printer,
 ) -> Result<SavedState, ToolError> {
     let mut reader = BackupReader::open(path)?;
@@ -247,15 +252,9 @@ pub(super) fn load_backup(
     let whole = index.spans.last().filter(|span| span.last >= span.base.exact_from);
     let last = match (index.damage, whole) {
         (None, Some(span)) => span.last,
-        (Some(damage), Some(span)) if may_salvage => {
-            printer.note(format_args!("warning: {damage}. What follows {} is lost", span.last));
-            span.last
-        }
         (Some(damage), Some(span)) => {
-            return Err(ToolError::Failed(format!(
-                "{damage}. Nothing was restored; --salvage uses what it has through {}",
-                span.last
-            )));
+            salvage.accept(format_args!("{damage}. All after {} is lost", span.last), printer)?;
+            span.last
         }
         (Some(damage), None) => return Err(damage.into()),
         (None, None) => {
@@ -277,28 +276,7 @@ pub(super) fn load_backup(
     let span =
         choose_span(&index.spans, until.unwrap_or(HistoryPoint::Zxid(last))).map_err(ToolError::at(path))?;
 
-    printer.stage("loading", Some(reader.length()));
-    reader.seek(span);
-    let mut plain = Vec::new();
-    while let Some(BackupItem::SnapshotPiece(piece)) = reader.next_item()? {
-        plain.extend_from_slice(piece);
-        printer.bar.set_position(reader.offset());
-    }
-    let loaded = SnapshotFile::of_bytes(plain).and_then(|file| file.load(tree_config(), span.base.zxid));
-    let (mut tree, mut time_ms) = (loaded.map_err(ToolError::at(path))?, span.base.time_ms);
-    while tree.last_applied() < span.last
-        && let Some(BackupItem::Transaction(record)) = reader.next_item()?
-    {
-        let time_of_record = TxnHeader::time_of(record.transaction).unwrap_or(time_ms);
-        if record.zxid > span.base.exact_from
-            && until.is_some_and(|until| until.compare(record.zxid, time_of_record).is_lt())
-        {
-            break;
-        }
-        tree.apply(&Bytes::copy_from_slice(record.transaction)).map_err(ToolError::at(path))?;
-        time_ms = time_of_record;
-        printer.bar.set_position(reader.offset());
-    }
+    let (tree, time_ms) = backup_span::load(path, span, until, u64::MAX, printer)?.expect("no memory limit");
     Ok(SavedState { tree, time_ms: Some(time_ms), epoch: last.epoch() })
 }
 

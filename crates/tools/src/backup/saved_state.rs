@@ -1,8 +1,9 @@
 //! Loads one state of a backup, a snapshot or a data directory into memory, for the shell's `restore`.
 
 use super::{
-    create::{CopyOptions, copy_files},
+    copy::{CopyOptions, copy_files},
     restore::{SavedState, check_digest, load_backup, load_snapshot},
+    salvage::Salvage,
 };
 use crate::{
     error::ToolError,
@@ -28,14 +29,14 @@ pub(crate) fn load(
     source: &Path,
     data_log_dir: Option<&Path>,
     until: Option<HistoryPoint>,
-    whole_log: bool,
+    salvage: &mut Salvage,
 ) -> Result<(Tree, Option<i64>), ToolError> {
     let mut printer = Printer::new(FormatOption::default());
     let input = ToolInput::of(source, data_log_dir)?;
     let SavedState { mut tree, time_ms, .. } = match &input {
-        ToolInput::File(FileKind::Backup) => load_backup(source, until, false, &printer)?,
+        ToolInput::File(FileKind::Backup) => load_backup(source, until, salvage, &printer)?,
         ToolInput::File(FileKind::Snapshot) if until.is_none() => load_snapshot(source, &printer)?,
-        // Through a temporary backup, so that the same rules decide which transactions are committed.
+        // Through a temporary backup, so that the same rules decide whether the files are complete.
         ToolInput::Directories(dirs) => {
             let private = Permissions::from_mode(0o700);
             let directory = tempfile::Builder::new().prefix("zkfast-restore-").permissions(private).tempdir();
@@ -44,16 +45,13 @@ pub(crate) fn load(
             let superseded = dirs.superseded();
             let parts = superseded.iter().map(|(_, part)| part).chain([dirs]);
             let zxid = until.map(|until| zxid_at(until, parts, source)).transpose()?.flatten();
-            // Such a folder has no record of what was committed.
             let older =
                 superseded.iter().find(|(end, _)| zxid.is_some_and(|zxid| zxid < *end)).map(|(_, part)| part);
-            let whole_log = whole_log || older.is_some();
-            let options =
-                CopyOptions { from: source, data_log_dir, history: until.is_some(), whole_log, until: zxid };
+            let options = CopyOptions { from: source, data_log_dir, history: until.is_some(), until: zxid };
             let dirs = older.unwrap_or(dirs);
-            copy_files(dirs, &options, &mut BackupWriter::create(&backup, "{}")?, &printer)?;
+            copy_files(dirs, &options, salvage, &mut BackupWriter::create(&backup, "{}")?, &printer)?;
             let until = zxid.map(HistoryPoint::Zxid).or(until);
-            load_backup(&backup, until, false, &printer).map_err(|error| match error {
+            load_backup(&backup, until, salvage, &printer).map_err(|error| match error {
                 // Name the user's path instead of the temporary one.
                 ToolError::Failed(text) => {
                     ToolError::Failed(text.replace(&*backup.to_string_lossy(), &source.to_string_lossy()))
@@ -64,7 +62,7 @@ pub(crate) fn load(
         _ => return Err(input.refuse(source, "a backup or a data directory")),
     };
     printer.end_bar();
-    check_digest(&mut tree, &printer);
+    check_digest(&mut tree, source, salvage, &printer)?;
     Ok((tree, time_ms))
 }
 

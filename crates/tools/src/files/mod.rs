@@ -3,6 +3,7 @@
 //! They choose, print and decide on exit codes. Only `storage` knows the formats.
 
 pub(crate) mod arguments;
+pub(crate) mod backup_span;
 pub(crate) mod cleanup;
 pub(crate) mod diff;
 pub(crate) mod history;
@@ -17,8 +18,9 @@ pub(crate) mod verify;
 
 use zkfast_tree::TreeConfig;
 
-/// Exit code of `verify` and the dumps where there are warnings and no damage.
-const WARNINGS: u8 = 3;
+/// Exit code of `verify` and the dumps where there are warnings and no damage, and of a backup or a restore that
+/// has only a part of the data.
+pub(crate) const WARNINGS: u8 = 3;
 
 /// A tree configuration that can load the files of any server.
 pub(crate) fn tree_config() -> TreeConfig {

@@ -138,6 +138,11 @@ pub(crate) fn files(dirs: &DataDirs) -> Result<(Vec<NamedFile>, Vec<NamedFile>),
     Ok((snapshots, dirs.logs().map_err(ToolError::at(&dirs.logs))?))
 }
 
+/// Whether there is no log, although the server has written some: a new or restored directory has one snapshot.
+pub(crate) fn has_outlived_logs(dirs: &DataDirs) -> bool {
+    files(dirs).is_ok_and(|(snapshots, logs)| snapshots.len() > 1 && logs.is_empty())
+}
+
 /// Their size on the disk.
 pub(crate) fn bytes<'a>(files: impl IntoIterator<Item = &'a NamedFile>) -> u64 {
     files.into_iter().map(|file| file_bytes(&file.path)).sum()

@@ -4,6 +4,7 @@
 
 use super::{
     arguments::VerifyArguments,
+    backup_span::{self, span_text},
     log::{gap, undecodable},
     output::{JsonFields, Printer, put, severity},
     place::{self, ToolInput},
@@ -26,6 +27,7 @@ use zkfast_storage::{
     epochs::{self, EpochFile},
     lock::has_writer,
     log_scan::{self, Finding, LogEvent},
+    member_state,
     misnamed::{self, FileKind},
     needed_log, proven,
     recovery::plan::{digest_finding, snapshot_fits},
@@ -33,6 +35,7 @@ use zkfast_storage::{
     snapshot_scan::SnapshotFacts,
 };
 use zkfast_wire::{Txn, Zxid};
+use zkfast_zab::Health;
 
 /// What was found so far.
 struct Verifier {
@@ -87,6 +90,7 @@ impl Verifier {
         let mut start = forecast_of(dirs, server);
         let (snapshots, logs) = place::files(dirs)?;
         self.findings = misnamed::find(dirs).map_err(ToolError::at(&dirs.snapshots))?;
+        self.findings.extend(lost_log(dirs));
         if snapshots.is_empty() && logs.is_empty() && self.findings.is_empty() && !start.has_fault() {
             return Err(ToolError::Usage(format!(
                 "there is neither a snapshot nor a log in {}",
@@ -108,7 +112,9 @@ impl Verifier {
         put(&mut self.fields, "snapshots", snapshots.len());
         let without_snapshot = if start.state.is_some() { Zxid::ZERO } else { Zxid(i64::MAX) };
         self.logs(&logs, whole.last().map_or(without_snapshot, |newest| newest.zxid));
-        self.findings.extend(lost_log(dirs));
+        if server.is_none() {
+            self.findings.extend(unread_logs(dirs).into_iter().chain(earlier_fault(dirs)));
+        }
         if logs.is_empty() {
             self.lines.push("If the server has a dataLogDir, name it with --data-log-dir.".to_owned());
         } else if snapshots.is_empty() && server.is_none() {
@@ -240,7 +246,25 @@ impl Verifier {
             })
         };
         put(&mut self.fields, "spans", index.spans.iter().map(span).collect::<Value>());
-        self.findings.extend(index.damage.map(damage));
+        match index.damage {
+            Some(error) => self.findings.push(damage(error)),
+            None => index.spans.iter().for_each(|span| self.replay_span(path, span)),
+        }
+    }
+
+    /// Finds the faults for which `restore` would refuse the end of `span`.
+    fn replay_span(&mut self, path: &Path, span: &BackupSpan) {
+        let bytes_max = forecast::tree_bytes_max(None);
+        self.findings.extend(match backup_span::load(path, span, None, bytes_max, &self.printer) {
+            Ok(Some((tree, _))) => {
+                digest_finding(&tree, path).map(|finding| Finding { is_damage: true, ..finding })
+            }
+            Ok(None) => Some(Finding::warning(path, forecast::too_large(bytes_max))),
+            Err(ToolError::Failed(error) | ToolError::Usage(error)) => {
+                Some(Finding::damage(path, format!("cannot be restored: {error}")))
+            }
+            Err(ToolError::Output(error)) => Some(Finding::damage(path, error)),
+        });
     }
 
     fn finish(mut self) -> Result<ExitCode, ToolError> {
@@ -273,14 +297,30 @@ fn forecast_of(dirs: &DataDirs, server: Option<&ServerSettings>) -> StartForecas
 }
 
 /// The log that a standalone server would refuse to start without.
-pub(crate) fn lost_log(dirs: &DataDirs) -> Option<Finding> {
+fn lost_log(dirs: &DataDirs) -> Option<Finding> {
     let log = needed_log::find_lost_anywhere(dirs)?;
     Some(Finding::damage(&log, "this log is missing or empty, and no snapshot has its acknowledged writes"))
 }
 
+/// The server has had logs, and they may lie in a directory that was not named.
+fn unread_logs(dirs: &DataDirs) -> Option<Finding> {
+    let is_elsewhere = needed_log::find_lost(dirs).is_some() || place::has_outlived_logs(dirs);
+    (is_elsewhere && lost_log(dirs).is_none())
+        .then(|| Finding::warning(&dirs.logs, "the server's logs are not here, and were not checked"))
+}
+
+/// The fault that a member has recorded. With a zoo.cfg, the forecast reports it.
+fn earlier_fault(dirs: &DataDirs) -> Option<Finding> {
+    let health = Health::parse(&member_state::read(&dirs.snapshots)?);
+    let message = "this member is recovering, so its files may lack acknowledged writes";
+    health
+        .is_none_or(|health| health.condition.is_recovering())
+        .then(|| Finding::warning(&dirs.snapshots.join(member_state::NAME), message))
+}
+
 /// On a member, only `committedZxid`, which is `committed`, shows that the newest log is gone. A follower may
 /// have been killed before it had logged all that it knew to be committed, so this is no proof of damage.
-pub(crate) fn missing_end(dirs: &DataDirs, committed: Zxid, last: Zxid) -> Option<Finding> {
+fn missing_end(dirs: &DataDirs, committed: Zxid, last: Zxid) -> Option<Finding> {
     // Counter 0 is the start of an epoch, not a transaction.
     (committed > last && committed != proven::ALL && committed.counter() != 0).then(|| {
         let message = format!(
@@ -288,10 +328,4 @@ pub(crate) fn missing_end(dirs: &DataDirs, committed: Zxid, last: Zxid) -> Optio
         );
         Finding::warning(&dirs.snapshots.join(proven::NAME), message)
     })
-}
-
-/// The states that a span has.
-pub(crate) fn span_text(span: &BackupSpan) -> String {
-    let (from, through) = (time_text(span.base.time_ms), time_text(span.end_ms));
-    format!("{} ({from}) to {} ({through})", span.base.exact_from, span.last)
 }

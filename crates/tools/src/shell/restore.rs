@@ -17,7 +17,7 @@ use super::{
     },
 };
 use crate::{
-    backup::saved_state,
+    backup::{salvage::Salvage, saved_state},
     files::{
         place,
         point::{self, HistoryPoint},
@@ -43,7 +43,8 @@ pub(super) const OPTIONS_HELP: &str = "
  -from path          The subtree's path in the source, if it differs
  -counter-max n      Raise sequence counters up to this value
  -data-log-dir dir   The dataLogDir of a data directory
- -whole-log          Also use transactions that a data directory does not mark as committed";
+ -salvage            Use a source that is damaged or does not match its digests, and exit with 3
+ -whole-log          No effect: the whole log of a data directory is always used";
 
 /// The point to load.
 fn history_point(invocation: &Invocation) -> Result<Option<HistoryPoint>, &'static str> {
@@ -83,7 +84,8 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         // Scripts rely on exit code 0 after a conflict.
         return undo::run(shell, &request).map(drop);
     }
-    let (tree, time_ms) = saved_state::load(file, log_dir, until, invocation.has("whole-log"))?;
+    let mut salvage = Salvage::of_shell(invocation.has("salvage"));
+    let (tree, time_ms) = saved_state::load(file, log_dir, until, &mut salvage)?;
     let (zxid, time) = (tree.last_applied(), time_ms.map(time_text));
     let state = time.as_ref().map_or(zxid.to_string(), |time| format!("{zxid} ({time})"));
     let top = tree.node(saved_root).filter(|top| create_mode(*top).is_some()).ok_or_else(|| {
@@ -100,7 +102,10 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     if invocation.has("delete") {
         plan.delete_added(shell)?;
     }
-    execute(shell, invocation, &plan, &format!("as of {state}"), (zxid, time))
+    execute(shell, invocation, &plan, &format!("as of {state}"), (zxid, time))?;
+    // The warnings have named the causes.
+    let is_partial = salvage.has_loss() || !plan.low_counters.is_empty();
+    if is_partial { Err(CommandError::Partial) } else { Ok(()) }
 }
 
 /// Previews or applies the plan, and prints a summary.

@@ -218,8 +218,8 @@ fn numbers_of_deleted_children_are_not_issued_again() {
     assert_eq!(bench.run("create -s /copy/ids/n").err, "Created /copy/ids/n0000000001\n");
     assert_eq!(bench.run("getAcl /copy/ids").ok(), bench.run("getAcl /app/ids").ok());
 
-    as_carol(&bench, "restore -counter-max 4 /small data -from /app")
-        .fails(0, "/small/queue is not raised to 5");
+    Ran::of(&mut bench.command(&["-e"]), &format!("{LOGIN}restore -counter-max 4 /small data -from /app"))
+        .fails(3, "/small/queue is not raised to 5");
     assert_eq!(bench.run("create -s /small/queue/item-").err, "Created /small/queue/item-0000000004\n");
 }
 

@@ -1,0 +1,108 @@
+//! Whether a data directory still has every write that its server acknowledged. The start's own code decides.
+//!
+//! The server's settings play no part: a backup must not fail for a wrong key, or because the server is running.
+
+use crate::files::{output::Printer, place, tree_config};
+use std::path::PathBuf;
+use zkfast_host::launch::{
+    forecast,
+    health::{self, HealthRules},
+};
+use zkfast_storage::{
+    DataDirs, needed_log, proven,
+    recovery::{
+        Recovered, RecoveryOptions,
+        plan::{RecoveryPlan, digest_finding},
+        read_rules::{FileAccess, ReadRules},
+    },
+    replay::GapCause,
+};
+use zkfast_wire::Zxid;
+
+/// A member with other voters notices the most. The digests are compared for all servers alike.
+const MEMBER: HealthRules = HealthRules {
+    has_peers: true,
+    repairs: true,
+    is_durable: true,
+    has_digests: false,
+    has_local_sessions: false,
+};
+
+/// What the files show.
+#[derive(Default)]
+pub(super) struct FileAssessment {
+    /// The snapshot that a start loads.
+    pub(super) snapshot: Option<PathBuf>,
+    /// The last transaction that a start recovers.
+    pub(super) last: Zxid,
+    /// The signs that acknowledged writes are gone.
+    pub(super) losses: Vec<String>,
+    /// The faults that lose nothing.
+    pub(super) warnings: Vec<String>,
+}
+
+impl FileAssessment {
+    /// The caller has checked that logs without a snapshot continue the empty tree.
+    pub(super) fn of(dirs: &DataDirs, printer: &Printer) -> Self {
+        let mut this = Self::default();
+        this.note_lost_logs(dirs);
+        // Read the committed zxid before the logs, so that those of a running server reach it.
+        let committed = proven::read(&dirs.snapshots);
+        printer.stage("recovering", None);
+        let tree_bytes_max = forecast::tree_bytes_max(None);
+        let rules = ReadRules { is_durable: true, access: FileAccess::Shared { tree_bytes_max } };
+        let options = RecoveryOptions { trusts_empty: true, ..RecoveryOptions::default() };
+        match RecoveryPlan::read(dirs, &tree_config(), &options, rules) {
+            Ok(plan) => {
+                this.warnings.extend((!plan.has_tree()).then(|| forecast::too_large(tree_bytes_max)));
+                this.note_recovered(dirs, &plan.into_recovered(), committed);
+            }
+            Err(error) => {
+                this.losses.push(format!("{error}. If the server still runs, back it up without --from"))
+            }
+        }
+        this
+    }
+
+    fn note_lost_logs(&mut self, dirs: &DataDirs) {
+        let hint = "If the server has a dataLogDir, name it with --data-log-dir";
+        if let Some(log) = needed_log::find_lost(dirs) {
+            let log = log.display();
+            self.losses.push(format!(
+                "{log} is missing or empty, and no snapshot has its acknowledged writes. {hint}"
+            ));
+        } else if place::has_outlived_logs(dirs) {
+            self.losses.push(format!(
+                "there is no log in {}, so the writes after the newest snapshot are missing. {hint}",
+                dirs.logs.display()
+            ));
+        }
+    }
+
+    fn note_recovered(&mut self, dirs: &DataDirs, recovered: &Recovered, committed: Zxid) {
+        let Recovered { tree, last, snapshot, skipped, replayed, .. } = recovered;
+        (self.snapshot, self.last) = (snapshot.as_ref().map(|used| used.path.clone()), *last);
+        self.warnings.extend(skipped.iter().map(|file| {
+            let (path, reason) = (file.path.display(), &file.reason);
+            format!("{path} is passed over, because {reason}. An older snapshot and the logs have its data")
+        }));
+        self.losses.extend(digest_finding(tree, &dirs.logs).map(|finding| finding.to_string()));
+        // Only a later digest shows that a gap had no writes.
+        let (compared, _) = tree.digest_comparison();
+        let gaps = replayed.gaps.iter().filter(|gap| matches!(gap.cause, GapCause::Unknown { .. }));
+        self.losses.extend(gaps.filter(|gap| compared < gap.found).map(|gap| {
+            let (after, found, path) = (gap.after, gap.found, gap.path.display());
+            format!("a log may be missing before {path}: there is no transaction between {after} and {found}")
+        }));
+        // A standalone server has stored that all is committed.
+        if committed != proven::ALL {
+            match health::judge((recovered, None), dirs, MEMBER, committed).map(|verdict| verdict.cause) {
+                Ok(None) => {}
+                Ok(Some(cause)) => self.losses.push(format!(
+                    "this member may lack acknowledged writes, because {cause}. Back up another member"
+                )),
+                Err(error) => self.losses.push(error.into_parts().0),
+            }
+        }
+    }
+}
