@@ -30,7 +30,7 @@ test -e backups/zkfast-1997.backup
 
 ZKFAST_DIGEST=super:secret
 job
-files=(backups/*)
+files=(backups/*.backup)
 test "${#files[@]} ${files[0]}" = "2 backups/zkfast-1999.backup"
 zkfast restore "${files[1]}" --data-dir restored
 zkfast snapshot dump restored | grep /kept-0

@@ -73,7 +73,7 @@ create 9 three-backup.json
 enter zkfast-9
 enter zkfast-9 zkfast verify - < local.backup
 client delete /app
-file=$(documented ' ls ')
+file=$(documented ' ls ' | tail -n 1)
 documented '/app FILE'
 client get /app | grep kept
 

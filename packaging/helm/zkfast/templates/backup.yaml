@@ -39,14 +39,17 @@ spec:
             - name: backup
               image: {{ include "zkfast.image" (list . "") }}
               workingDir: /backups
-              # Old backups are deleted only after the new one is verified.
+              # Old backups are deleted only after the new one is verified. `backup` refuses to replace `latest` if the
+              # ensemble has lost its data. `verify` exits with 3 if the tree is too large to compare its digests.
               command:
                 - sh
                 - -ec
                 - |
-                  zkfast backup unverified --force --server "$MEMBERS"
-                  zkfast verify unverified
-                  mv unverified "zkfast-`date -u +%Y%m%dT%H%M%SZ`.backup"
+                  zkfast backup latest --force --server "$MEMBERS"
+                  zkfast verify latest || test $? = 3
+                  cp latest copying
+                  sync copying
+                  mv copying "zkfast-`date -u +%Y%m%dT%H%M%SZ`.backup"
                   ls zkfast-*.backup | head -n "-$KEEP" | xargs -r rm
               envFrom:
                 - secretRef: {name: {{ include "zkfast.adminSecret" . }}}
