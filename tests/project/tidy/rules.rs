@@ -34,6 +34,7 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("src/clients/context/reporting/session_log.rs", "dates of lines"),
     ("src/metrics/registry.rs", "when a backup was taken"),
     ("src/admin/feed.rs", "until when a backup is current"),
+    ("crates/tools/src/backup/copy.rs", "the time of a state that no log dates"),
     ("crates/tools/src/backup/create.rs", "when a backup was taken"),
     ("crates/tools/src/files/point.rs", "the time that `--since 1h` stands for"),
     ("src/admin/mod.rs", "since when an observer is linked, as a date"),

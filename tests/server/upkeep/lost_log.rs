@@ -74,7 +74,7 @@ fn lost_log_stops_the_start_until_the_loss_is_accepted() {
         site.run(&["members", "accept-loss"]).fails(1, "Nothing was changed");
         let by_directory = |words| script::run(support::zkfast(words).arg(site.home.path().join("data")));
         by_directory(&["members", "accept-loss", "--data-dir"]).fails(1, "Set that key again");
-        by_directory(&["verify"]).ok();
+        by_directory(&["verify"]).expect(3, &["logs are not here"]);
         lose(&site);
         by_directory(&["verify"]).expect(1, &["logs/version-2/log.3"]);
         site.run(&["verify"]).expect(1, &["log.3", "is missing", "result: damaged"]);
