@@ -8,8 +8,11 @@
 use super::{small_file, zxid_file};
 use crate::{
     DataDirs,
-    data_dirs::is_missing,
-    log::segment::{LOG_HEADER, log_name},
+    data_dirs::{NamedFile, is_missing},
+    log::{
+        log_cursor::are_unused,
+        segment::{LOG_HEADER, log_name},
+    },
     recovery::rebuild::COPY_PREFIX,
 };
 use std::{
@@ -90,12 +93,14 @@ pub fn find_lost(dirs: &DataDirs) -> Option<PathBuf> {
         listed => listed.ok()?,
     };
     // With a later log, the replay finds any gap. Apache may have written that log, and purged this one.
-    let is_present = logs.iter().any(|log| log.zxid >= needed && !is_empty(&log.path));
+    let is_present = logs.iter().any(|log| log.zxid >= needed && !is_empty(log));
     (!is_present && !is_cut_by_repair(dirs, needed)).then(|| dirs.logs.join(log_name(needed)))
 }
 
-fn is_empty(log: &Path) -> bool {
-    log.metadata().is_ok_and(|file| file.len() <= LOG_HEADER.len() as u64)
+/// The marker names a log only once its first record is durable, so a log of zeros has lost that record.
+fn is_empty(log: &NamedFile) -> bool {
+    log.path.metadata().is_ok_and(|file| file.len() <= LOG_HEADER.len() as u64)
+        || are_unused(std::slice::from_ref(log)).unwrap_or(false)
 }
 
 /// Whether `log repair` has moved the log aside, which the operator has had to confirm.
