@@ -130,6 +130,7 @@ fn backup_of_a_directory_that_has_lost_files_is_refused() {
         ("rm log.d", "log.d is missing or empty"),
         ("rm log.*", "log.d is missing or empty"),
         (": > log.d", "log.d is missing or empty"),
+        (": > log.d; truncate -s 64K log.d", "log.d is missing or empty"),
         ("rm log.* neededLog", "there is no log in"),
         ("rm log.1; truncate -s 100 snapshot.c", "transactions are missing"),
         ("rm snapshot.*", "but no snapshot"),

@@ -58,6 +58,17 @@ fn job_keeps_its_backups_until_the_lost_data_is_restored() {
     run_job(home, &server).expect(0, &[]);
     assert_eq!(restored_count(home, "zkfast-*.backup"), 11);
 
+    // The restore of a subtree creates its znodes anew.
+    run(
+        home,
+        &format!(
+            "for words in 'deleteall /app' 'restore /app latest'; do zkfast cli --server {} $words; done",
+            server.address
+        ),
+    )
+    .expect(0, &[]);
+    run_job(home, &server).expect(0, &[]);
+
     // The operator has emptied the tree on purpose.
     run(home, &format!("zkfast cli --server {} deleteall /app", server.address)).ok();
     let refusal = run_job(home, &server).expect(1, &["would have none of them"]);

@@ -1,7 +1,7 @@
 //! Keeps `--force` from replacing a backup by one of a server that has lost its data.
 //!
 //! The zxids alone do not show that: an ensemble that starts again on empty volumes soon has a higher epoch than
-//! before. Its clients may also recreate their znodes, but those get new creation times, which a restore keeps.
+//! before. Its clients may also recreate their znodes. So the children of `/` are compared as well.
 
 use super::salvage::own_command;
 use crate::{error::ToolError, files::replay::mode_of};
@@ -25,10 +25,9 @@ pub(super) fn check(old: &Path, new: &Path) -> Result<(), ToolError> {
     let Some(before) = Outline::of(old) else { return Ok(()) };
     let after = Outline::of(new)
         .ok_or_else(|| ToolError::Failed(format!("{} cannot be read back", new.display())))?;
-    let is_kept = |(name, created_ms)| after.top_znodes.get(name) == Some(created_ms);
     let cause = if after.last < before.last {
         format!("ends at {}, and the new backup would end earlier, at {}", before.last, after.last)
-    } else if !before.top_znodes.is_empty() && !before.top_znodes.iter().any(is_kept) {
+    } else if after.has_lost_znodes_of(&before) {
         "has znodes below /, and the new backup would have none of them".to_owned()
     } else {
         return Ok(());
@@ -46,22 +45,35 @@ pub(super) fn check(old: &Path, new: &Path) -> Result<(), ToolError> {
 /// The last state of a backup, as far as the comparison needs it.
 struct Outline {
     last: Zxid,
-    /// The creation times of the lasting children of `/`, by the hashes of their paths.
-    top_znodes: HashMap<u32, i64>,
+    /// The zxid and the time of the creation of each lasting child of `/`, by the hash of its path.
+    top_znodes: HashMap<u32, (Zxid, i64)>,
+    /// The number of children that were ever created below `/`: its stored `cversion`.
+    top_creates: i32,
 }
 
 impl Outline {
+    /// Whether all children of `/` in `earlier` are gone, unless the same history has replaced them, as a
+    /// restore of a subtree does. Their successors then have later zxids, and `/` has counted them.
+    fn has_lost_znodes_of(&self, earlier: &Self) -> bool {
+        let is_kept = |(key, creation)| self.top_znodes.get(key) == Some(creation);
+        let new_creates = usize::try_from(self.top_creates.wrapping_sub(earlier.top_creates)).unwrap_or(0);
+        let are_replaced = (1..=new_creates).contains(&self.top_znodes.len())
+            && self.top_znodes.values().all(|(zxid, _)| *zxid > earlier.last);
+        !earlier.top_znodes.is_empty() && !earlier.top_znodes.iter().any(is_kept) && !are_replaced
+    }
+
     /// Of the part before any damage. `None` if that has no state.
     fn of(backup: &Path) -> Option<Self> {
         let mut reader = BackupReader::open(backup).ok()?;
         let span = reader.index(|_| {}).spans.pop()?;
-        let mut top_znodes = HashMap::new();
+        let (mut top_znodes, mut top_creates) = (HashMap::new(), 0);
         let snapshot = BackupReader::open(backup).ok()?.into_snapshot(&span);
         let scanned = snapshot_scan::scan::<InvalidSnapshot>(snapshot, |entry| {
-            if let SnapshotEntry::Node(StoredNode { path, stat, .. }) = entry
-                && mode_of(Owner::decode(stat.ephemeral_owner, true)).is_some()
-            {
-                top_znodes.extend(top_key(path).map(|key| (key, stat.ctime_ms)));
+            let SnapshotEntry::Node(StoredNode { path, stat, .. }) = entry else { return Ok(()) };
+            if path == "/" {
+                top_creates = stat.cversion;
+            } else if mode_of(Owner::decode(stat.ephemeral_owner, true)).is_some() {
+                top_znodes.extend(top_key(path).map(|key| (key, (stat.czxid, stat.ctime_ms))));
             }
             Ok(())
         });
@@ -72,8 +84,10 @@ impl Outline {
             let Ok((header, txn, _)) = Txn::decode_record(record.transaction) else { break };
             for change in LoggedChange::all(&header, &txn) {
                 match (top_key(change.path), change.part) {
-                    (Some(key), Txn::Create(create)) if created_mode(create.mode).is_some() => {
-                        top_znodes.insert(key, header.time_ms);
+                    (Some(key), Txn::Create(create)) => {
+                        top_creates = top_creates.max(create.parent_cversion);
+                        top_znodes
+                            .extend(created_mode(create.mode).map(|_| (key, (header.zxid, header.time_ms))));
                     }
                     (Some(key), Txn::Delete { .. } | Txn::DeleteContainer { .. }) => {
                         _ = top_znodes.remove(&key)
@@ -82,7 +96,7 @@ impl Outline {
                 }
             }
         }
-        Some(Self { last: span.last, top_znodes })
+        Some(Self { last: span.last, top_znodes, top_creates })
     }
 }
 
