@@ -228,6 +228,7 @@ pub(super) async fn snapshot(call: HttpCall<'_>) -> Answer {
 }
 
 async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
+    sync(service).await?;
     let ReadHandle::Image(snapshot) = service.handle(ReadHandleKind::Image).await? else {
         unreachable!("a snapshot was asked for")
     };
@@ -239,6 +240,16 @@ async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
         Ok((written.zxid, export))
     });
     writing.await.map_err(|error| error.to_string())?
+}
+
+/// Waits until this server has applied all acknowledged writes, and returns its last transaction. In
+/// read-only mode there is no leader to wait for.
+pub(super) async fn sync(service: &Service) -> Result<Zxid, String> {
+    match service.handle(ReadHandleKind::Synced).await {
+        Ok(ReadHandle::Synced(zxid)) => Ok(zxid),
+        Ok(_) => unreachable!("a sync was asked for"),
+        Err(error) => Err(format!("it cannot sync with its leader: {error}")),
+    }
 }
 
 /// Takes a snapshot in, and has the process start over with it.

@@ -18,7 +18,7 @@
 
 use super::{
     Service, TIMEOUT,
-    backup::{Job, PIECES},
+    backup::{Job, PIECES, sync},
     commands,
     content::{Answer, BodyReader, Content, json, stream, whole_with},
     guard::{HttpCall, RateLimit},
@@ -119,15 +119,6 @@ pub(super) async fn answer(call: HttpCall<'_>, path: &str) -> Answer {
         json(StatusCode::OK, &commands::success("backup"))
     } else {
         feed_log(service, job, query).await
-    }
-}
-
-/// Waits until this server has applied all acknowledged writes, and returns its last transaction.
-async fn sync(service: &Service) -> Result<Zxid, String> {
-    match service.handle(ReadHandleKind::Synced).await {
-        Ok(ReadHandle::Synced(zxid)) => Ok(zxid),
-        Ok(_) => unreachable!("a sync was asked for"),
-        Err(error) => Err(format!("it cannot sync with its leader: {error}")),
     }
 }
 

@@ -343,8 +343,10 @@ impl ServingRole {
             return self.answer_in_turn(owners, LaterAnswer::BackupSynced(handle_request));
         }
         let Owners { log, store: ReplicatedStore { state, replication, .. }, .. } = owners;
-        let may_be_uncommitted =
-            matches!(handle_request.wanted(), ReadHandleKind::Reader | ReadHandleKind::Image);
+        let may_be_uncommitted = matches!(
+            handle_request.wanted(),
+            ReadHandleKind::Reader | ReadHandleKind::Image | ReadHandleKind::Synced
+        );
         let may_lend = self.is_established() || may_be_uncommitted && matches!(self, Self::ReadOnly);
         handle_request.lend(may_lend.then(|| match handle_request.wanted() {
             ReadHandleKind::Reader => ReadHandle::Reader(state.reader()),

@@ -65,6 +65,12 @@ fn backup_through_a_lagging_member_has_the_write_before_it() {
         run(home, &backup).expect(0, &[]);
         assert_eq!(restored_count(home, &member.to_string()), count + 1);
 
+        write(&mut client, 1);
+        let request = "GET /commands/snapshot HTTP/1.1\r\nAuthorization: ip\r\n";
+        let snapshot = support::http::exchange(cluster.server(member).admin_address(), request, b"").body;
+        fs::write(home.join(format!("download-{member}")), snapshot).expect("a file");
+        assert_eq!(restored_count(home, &format!("download-{member}")), count + 2);
+
         let (log, words) = (home.join(format!("{member}.log")), backup.replacen("zkfast", "exec \"$0\"", 1));
         let mut follow =
             Process::logged(shell(home, &format!("{words} --follow")).arg(support::program()), &log);
@@ -73,7 +79,7 @@ fn backup_through_a_lagging_member_has_the_write_before_it() {
         });
         write(&mut client, 1);
         assert_eq!(follow.stop().code(), Some(0));
-        count += 2;
+        count += 3;
         assert_eq!(restored_count(home, &member.to_string()), count);
         set_link(Way::Pass);
     }
