@@ -106,8 +106,11 @@ fn newest_trace(before: &BTreeMap<PathBuf, Vec<u8>>, first_write: Zxid) -> Zxid 
         let new = fs::read(path).ok()?;
         if log_zxid(name(path)).is_some() {
             let is_intact = |from, to| new.get(from..to) == old.get(from..to);
-            let intact = Records::new(old).filter(|record| is_intact(record.offset, record.end));
-            return intact.last().map(|record| record.zxid);
+            // A crash leaves whole blocks, so a file that ends elsewhere in a record was shortened.
+            let is_cut = |from, to| (from + 12..to).contains(&new.len()) && new.len() % 4096 != 0;
+            let is_shown = |from, to| is_intact(from, to) || is_cut(from, to);
+            let shown = Records::new(old).filter(|record| is_shown(record.offset, record.end));
+            return shown.last().map(|record| record.zxid);
         }
         let stored = || i64::from_str_radix(str::from_utf8(old).ok()?.trim().strip_prefix("0x")?, 16).ok();
         match name(path) {

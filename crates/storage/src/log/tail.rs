@@ -22,7 +22,7 @@
 //! | 4 | any | any | inside | an older mark, or more zeros than the mark says | torn: that flush |
 //! | 5 | any | any | inside | no more than that | damage |
 //! | 6 | any | any | before its beginning | anything | damage |
-//! | 7 | any | none | anything | the file ends in the record | torn |
+//! | 7 | another's, or whole blocks | none | anything | the file ends in the record | torn |
 //! | 8 | own, whole blocks | none | anything | a lost sector, no good record beyond one flush | torn: its mark is lost too |
 //! | 9 | another's | none | anything | a good record | damage |
 //! | 10 | another's | none | anything | a lost sector, no good record | torn |
@@ -32,8 +32,8 @@
 //! nothing but zeros, a whole sector of them, are taken for a sector that never arrived (4); so is damage to that flush
 //! where its mark is gone as well (8), and to the last record of another server's log, whose zeros nobody counted (10).
 //! Not ambiguous: flipped bits anywhere in a log with its mark, and whatever lies before the last flush. A file of ours
-//! that was cut has no mark and no whole blocks, and whatever is wrong in it is damage, unless the file ends in a
-//! record.
+//! that was cut has no mark and no whole blocks, and whatever is wrong in it is damage. That includes an end inside a
+//! record: we write only whole blocks, so another program has shortened such a file.
 //!
 //! Only the last log with anything in it may be torn; the caller sees to that. Pure.
 
@@ -83,7 +83,7 @@ pub fn judge(bytes: &[u8], end: usize, ending: Ending, last: Zxid) -> Verdict {
         None => {
             let may_lack_its_mark = is_own(bytes) && bytes.len().is_multiple_of(BLOCK_BYTES);
             match good_record_from(bytes, end + 1, last) {
-                None if ending == Ending::EndOfFile => Verdict::Torn,
+                None if (may_lack_its_mark || !is_own(bytes)) && ending == Ending::EndOfFile => Verdict::Torn,
                 None if (may_lack_its_mark || !is_own(bytes)) && has_lost_sector(bytes, end, bytes.len()) => {
                     Verdict::Torn
                 }
@@ -422,6 +422,14 @@ mod tests {
         assert!(ranges[2].0 > 8192);
         bytes[4096..8192].fill(0);
         assert_eq!(verdict(&bytes).0, Verdict::Damage);
+    }
+
+    /// Danger: a log that another program has shortened passes for torn, and its acknowledged writes are lost.
+    #[test]
+    fn own_log_that_ends_inside_a_block_and_a_record_is_damaged() {
+        let (bytes, ranges) = log(&[&[100; 100]], 65536);
+        assert_eq!(verdict(&bytes[..ranges[0].1 - 20]), (Verdict::Damage, Zxid(99)));
+        assert_eq!(verdict(&bytes[..BLOCK_BYTES]).0, Verdict::Torn, "a crash while the file grows");
     }
 
     /// Logs of other servers have no marks: P9 as far as it is safe.

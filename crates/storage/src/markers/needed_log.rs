@@ -104,7 +104,7 @@ fn is_empty(log: &NamedFile) -> bool {
 }
 
 /// Whether `log repair` has moved the log aside, which the operator has had to confirm.
-fn is_cut_by_repair(dirs: &DataDirs, first: Zxid) -> bool {
+pub(crate) fn is_cut_by_repair(dirs: &DataDirs, first: Zxid) -> bool {
     let entries = fs::read_dir(&dirs.logs).into_iter().flatten().flatten();
     entries
         .filter(|entry| entry.file_name().to_string_lossy().starts_with(COPY_PREFIX))

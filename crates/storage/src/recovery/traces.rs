@@ -30,9 +30,9 @@ pub enum LossTrace {
         /// The marker.
         marker: PathBuf,
     },
-    /// The files end before `committedZxid`.
+    /// The files end before `committedZxid`, or before the first record of the log in `neededLog`.
     #[error(
-        "the snapshots and logs end at {last}, although {} shows that this server has committed {committed}",
+        "the snapshots and logs end at {last}, although {} shows that this server has had {committed}",
         marker.display()
     )]
     Shortened {
@@ -60,6 +60,7 @@ pub enum LossTrace {
 /// The markers that only a server with data writes.
 pub(super) struct DataMarkers {
     committed: Zxid,
+    needed: Zxid,
     /// One of them that exists.
     found: Option<&'static str>,
 }
@@ -76,7 +77,8 @@ impl DataMarkers {
             (EpochFile::Current.name(), epoch > Some(Epoch(0))),
             (needed_log::NAME, !doubts_empty && directory.join(needed_log::NAME).exists()),
         ];
-        Self { committed, found: found.into_iter().find_map(|(name, is_found)| is_found.then_some(name)) }
+        let found = found.into_iter().find_map(|(name, is_found)| is_found.then_some(name));
+        Self { committed, needed: needed_log::read(directory), found }
     }
 
     /// Unless the log `is_durable`, a power cut may have taken its end, as the operator has chosen.
@@ -91,9 +93,13 @@ impl DataMarkers {
             return Err(LossTrace::Deleted { marker: dirs.snapshots.join(name) });
         }
         // An orderly stop also writes a snapshot, which is durable in any case.
-        let was_stopped = needed_log::read(&dirs.snapshots) == Zxid::ZERO;
+        let was_stopped = self.needed == Zxid::ZERO;
         if proven::is_beyond(committed, last) && (is_durable || was_stopped) {
             return Err(LossTrace::Shortened { marker: dirs.snapshots.join(proven::NAME), last, committed });
+        }
+        if self.needed > last && !needed_log::is_cut_by_repair(dirs, self.needed) {
+            let marker = dirs.snapshots.join(needed_log::NAME);
+            return Err(LossTrace::Shortened { marker, last, committed: self.needed });
         }
         Ok(())
     }

@@ -51,7 +51,9 @@ impl FileAssessment {
         printer.stage("recovering", None);
         let tree_bytes_max = forecast::tree_bytes_max(None);
         let rules = ReadRules { is_durable: true, access: FileAccess::Shared { tree_bytes_max } };
-        let options = RecoveryOptions { trusts_empty: true, ..RecoveryOptions::default() };
+        // Only a server without other voters records a needed log.
+        let is_only_copy = needed_log::read(&dirs.snapshots) != Zxid::ZERO;
+        let options = RecoveryOptions { trusts_empty: true, is_only_copy, ..RecoveryOptions::default() };
         match RecoveryPlan::read(dirs, &tree_config(), &options, rules) {
             Ok(plan) => {
                 this.warnings.extend((!plan.has_tree()).then(|| forecast::too_large(tree_bytes_max)));

@@ -322,7 +322,7 @@ fn earlier_fault(dirs: &DataDirs) -> Option<Finding> {
 /// have been killed before it had logged all that it knew to be committed, so this is no proof of damage.
 fn missing_end(dirs: &DataDirs, committed: Zxid, last: Zxid) -> Option<Finding> {
     // Counter 0 is the start of an epoch, not a transaction.
-    (committed > last && committed != proven::ALL && committed.counter() != 0).then(|| {
+    proven::is_beyond(committed, last).then(|| {
         let message = format!(
             "{committed} was committed, and the logs end with {last}. The newest log may be gone or cut"
         );
