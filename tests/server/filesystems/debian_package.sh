@@ -41,3 +41,25 @@ move_and_purge() {
 move_and_purge 1 dataDir=/var/lib/zookeeper
 move_and_purge 1 'dataDir = /var/lib/zookeeper/' dataLogDir=/var/lib/zookeeper
 move_and_purge 2 dataDir=/var/lib/zookeeper dataLogDir=/var/lib/zookeeper/log
+
+# Follows the advice in the log of a first start, which is written before there is any data.
+follow_log() {
+    printf '%s\n' "clientPort=$port" clientPortAddress=127.0.0.1 admin.enableServer=false dataDir=/var/lib/zookeeper > zoo.cfg
+    ZOO_LOG_DIR=$PWD/$1 "$zkfast" start zoo.cfg
+    "$zkfast" cli --server "127.0.0.1:$port" create /kept value
+    "$zkfast" stop zoo.cfg
+    sed -n 's/.*as root, run: //p' "$1"/* | sh -e
+    sh /var/lib/dpkg/info/zookeeper.postrm
+    "$zkfast" start zoo.cfg
+    [ "$("$zkfast" cli --server "127.0.0.1:$port" get /kept)" = value ]
+    "$zkfast" stop zoo.cfg
+}
+
+rm -rf /var/lib/zookeeper*
+follow_log plain
+# The data stays on the volume to which a link leads.
+rm -rf /var/lib/zookeeper*
+mkdir 'a & b'
+ln -s "$PWD/a & b" /var/lib/zookeeper
+follow_log linked
+[ ! -e /var/lib/zookeeper-data ]

@@ -2,8 +2,11 @@
 //! zkfast has replaced it, and its script runs `rm -rf` on the package's directories, whoever uses them.
 
 use super::{diagnosis::Diagnosis, disk, service::is_below};
-use crate::text::absolute_word;
-use std::path::Path;
+use crate::text::{absolute_word, shell_word};
+use std::{
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
 use zkfast_config::ZooCfg;
 
 /// dpkg keeps the script until the package is purged, also after `apt remove`.
@@ -20,31 +23,52 @@ pub(super) fn examine(cfg: &ZooCfg) -> Vec<Diagnosis> {
             "{key} {} belongs to Debian's package zookeeper, so dpkg --purge zookeeper would delete the data",
             dir.display()
         );
-        let cure = format!("Stop the server, and then as root, run: {}", move_command(cfg, key, dir));
-        Diagnosis::error("directories", what, cure)
+        Diagnosis::error("directories", what, fix(cfg, key, dir))
     };
     disk::directories(cfg).into_iter().filter(is_exposed).map(finding).collect()
 }
 
-/// Moves the data beside the package's directory. A link stays behind, so that a server with another copy of
-/// `zoo.cfg` does not start empty. `myid` is copied, because the package's is a link to one of its files.
-fn move_command(cfg: &ZooCfg, key: &str, dir: &Path) -> String {
+/// The steps that take `dir` out of the package's reach, and leave the data on its volume.
+fn fix(cfg: &ZooCfg, key: &str, dir: &Path) -> String {
     let new = if key == "dataDir" { "/var/lib/zookeeper-data" } else { "/var/lib/zookeeper-log" };
-    let (old, inner) = (absolute_word(dir), dir.join("version-2"));
-    let mut steps = vec![format!("mkdir -p {new}")];
-    if dir.exists() {
-        steps.push(format!("chown --reference={old} {new} && chmod --reference={old} {new}"));
-    }
-    if dir.join("myid").exists() {
-        steps.push(format!("cp -pL {old}/myid {new}"));
-    }
-    let is_moved = inner.canonicalize().is_ok_and(|real| real.starts_with(new));
-    if inner.exists() && !is_moved {
-        steps.push(format!("mv -T {old}/version-2 {new}/version-2 && ln -s {new}/version-2 {old}"));
-    }
+    let real = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let (mut steps, new) = if !is_below(&real, PURGED) {
+        // The purge removes only a link.
+        (Vec::new(), real)
+    } else if device(dir).is_some_and(|own| Some(own) != device(Path::new("/var/lib"))) {
+        return format!("Stop the server, mount that volume at {new}, and set {key} to its new path.");
+    } else {
+        (move_steps(dir, new), PathBuf::from(new))
+    };
     let keys = if cfg.data_dir == cfg.data_log_dir { "data(Log)?Dir" } else { key };
-    let edit =
-        |file| format!(r"sed -Ei --follow-symlinks 's,^\s*({keys})\b.*,\1={new},' {}", absolute_word(file));
+    let new = new.to_string_lossy().replace('\\', r"\\").replace('&', r"\&").replace(',', r"\,");
+    let script = shell_word(&format!(r"s,^\s*({keys})\b.*,\1={new},"));
+    let edit = |file| format!("sed -Ei --follow-symlinks {script} {}", absolute_word(file));
     steps.extend(cfg.file.as_deref().map(edit));
-    steps.join(" && ")
+    if steps.is_empty() {
+        return "Stop the server, and start it with the path that the link leads to.".to_owned();
+    }
+    format!("Stop the server, and then as root, run: {}", steps.join(" && "))
+}
+
+/// Moves the data to `new`. A link stays behind, so that a server with another copy of `zoo.cfg` does not start
+/// empty. `myid` is copied, because the package's is a link to one of its files.
+///
+/// The operator may run the steps long after they were printed, so they test for each file themselves.
+fn move_steps(dir: &Path, new: &str) -> Vec<String> {
+    let old = absolute_word(dir);
+    let with = |name: &str, action: &str| format!("if [ -e {old}{name} ]; then {action}; fi");
+    let copy = |name: &str| with(name, &format!("cp -pL {old}{name} {new}"));
+    let mut steps = vec![
+        format!("mkdir -p {new}"),
+        with("", &format!("chown --reference={old} {new} && chmod --reference={old} {new}")),
+        copy("/myid"),
+        copy("/zkfast_sessions.log"),
+    ];
+    if !dir.join("version-2").canonicalize().is_ok_and(|real| real.starts_with(new)) {
+        let action = format!("mv -T {old}/version-2 {new}/version-2 && ln -s {new}/version-2 {old}");
+        steps.push(with("/version-2", &action));
+    }
+    steps
 }
