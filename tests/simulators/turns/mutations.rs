@@ -15,7 +15,7 @@ const SEEDS: u64 = 10_000;
 
 /// Precautions by their names, each with a seed that goes wrong without it.
 const KNOWN: &[(&str, u64)] = &[
-    ("LeftConnectionObeyed", 40),
+    ("LeftConnectionObeyed", 43),
     ("DiskAwaited", 28),
     ("ExpiryPutOff", 59),
     ("CoreAwaited", 267),
@@ -25,14 +25,14 @@ const KNOWN: &[(&str, u64)] = &[
     ("EventsLast", 0),
     ("AckBeforeFlush", 1),
     ("DiffWithGap", 1),
-    ("OutstandingForgotten", 5),
+    ("OutstandingForgotten", 16),
     ("CommitBeyondLeader", 1),
     ("CommitWithoutQuorum", 1),
-    ("ZxidNotCompared", 698),
+    ("ZxidNotCompared", 865),
     ("CurrentEpochNotSaved", 1),
     ("AcceptedEpochNotSaved", 1),
     ("LeaderCountsItselfEarly", 2),
-    ("LaneOvertaken", 1086),
+    ("LaneOvertaken", 1115),
 ];
 
 /// Turns an ordinary plan into one about something that ordinary plans seldom come to.
@@ -40,24 +40,24 @@ type Focus = fn(Plan) -> Plan;
 
 /// The same for those that need such plans.
 const FOCUSED: &[(&str, Focus, u64)] = &[
-    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 541),
-    ("LeaseWithoutReceipt", Plan::with_slow_links, 313),
+    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 877),
+    ("LeaseWithoutReceipt", Plan::with_slow_links, 347),
     ("HeartbeatsByTick", Plan::calm, 1),
-    ("PulseUnheard", |plan| plan.with_resets(5), 116),
+    ("PulseUnheard", |plan| plan.with_resets(5), 126),
     ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
     ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
-    ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 225),
-    ("EndToldEarly", Plan::with_lasting_resets, 697),
-    ("UnknownToldEnded", Plan::with_lasting_resets, 545),
+    ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 279),
+    ("EndToldEarly", Plan::with_lasting_resets, 1021),
+    ("UnknownToldEnded", Plan::with_lasting_resets, 675),
     ("ReplayedUnclaimed", Plan::with_leader_changes, 1),
-    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 526),
-    ("SyncUnconfirmed", Plan::with_deposed_leaders, 82),
+    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 598),
+    ("SyncUnconfirmed", Plan::with_deposed_leaders, 94),
     ("TouchesUnawaited", Plan::with_stalls, 1141),
 ];
 
 /// The same for those that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
-    &[("ForeignImageTaken", 17), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
+    &[("ForeignImageTaken", 21), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
 
 /// The same for those that keep a damaged server from voting.
 const OF_DAMAGE: &[(&str, u64)] =

@@ -219,7 +219,7 @@ impl FileDamage {
                 fs::write(log.path, bytes).expect("room");
             }
             (Self::NoSnapshot, Some(_)) => remove_snapshots_above(Zxid(-1)),
-            _ => wipe(dirs),
+            _ => replace_disk(dirs),
         }
     }
 }
@@ -243,6 +243,12 @@ pub fn stamp(path: &Path, now_ms: u64) {
     }
 }
 
+pub fn replace_disk(dirs: &DataDirs) {
+    zkfast_storage::member_mark::remove(&dirs.snapshots).expect("files of ours");
+    wipe(dirs);
+}
+
+/// Deletes `version-2`, and keeps `zkfast.member`.
 pub fn wipe(dirs: &DataDirs) {
     fs::remove_dir_all(&dirs.snapshots).expect("files of ours");
     dirs.prepare(true).expect("a directory of ours");

@@ -2,7 +2,7 @@
 
 use super::promises::{self, Promises, history};
 use crate::turns::{operator, plan::Plan, server::Server, store, world::World};
-use zkfast_storage::{diverged, epochs::EpochFile, member_mark, member_state};
+use zkfast_storage::{diverged, epochs::EpochFile, member_state};
 use zkfast_wire::{
     ConnectRequest, Ensemble, ErrorCode, ReplyHeader, Request, SessionId, Xid, Zxid, frame,
     request::SetDataRequest,
@@ -207,9 +207,9 @@ impl Site {
     }
 
     pub fn replace_disk(&mut self, host: usize) {
-        member_mark::remove(&self.world.open_files(host).snapshots).expect("files of ours");
+        store::replace_disk(&self.world.open_files(host));
         self.promises.former_members.remove(&host);
-        self.wipe(host);
+        self.promises.note_damage(&self.world, host);
     }
 
     /// Deletes `version-2`.

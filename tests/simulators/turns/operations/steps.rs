@@ -158,6 +158,8 @@ impl Step {
                 site.world.halt(host % voters);
                 site.promises.has_wrong_tree |= matches!(kind, FileDamage::WrongSnapshot);
                 site.world.damage(host % voters, kind);
+                // The disk may have been replaced.
+                site.promises.former_members.remove(&(host % voters));
                 site.promises.note_damage(&site.world, host % voters);
             }
             Self::Damage(..) => {}
