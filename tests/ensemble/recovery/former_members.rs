@@ -98,6 +98,42 @@ fn member_serves_without_a_marker_that_it_cannot_write() {
     cluster.server(0).client(LONG_SESSION_MS).create("/new", b"", 0).expect("a znode");
 }
 
+/// Danger: only `committedZxid` would show that the newest log is gone.
+#[test]
+fn member_with_a_damaged_committed_zxid_is_refilled() {
+    let mut cluster = stopped();
+    fs::write(cluster.data_dir(0).join("version-2/committedZxid"), "").expect("a file");
+    let verify = |cluster: &Cluster| script::run(support::zkfast(&["verify"]).arg(cluster.zoo_cfg(0)));
+    verify(&cluster).expect(3, &["start: recovering"]);
+    cluster.join_all(0..3);
+    cluster.server(0).await_log(&["is recovering", "committedZxid is damaged"]);
+    assert!(has_kept(cluster.server(0)));
+    cluster.stop(0);
+    verify(&cluster).expect(0, &["start: succeeds"]);
+}
+
+/// Danger: a migration meets the package's standalone zoo.cfg.
+#[test]
+fn directory_of_apaches_member_is_refused_under_a_standalone_configuration() {
+    let cluster = stopped();
+    for name in ["zkfast.member", "version-2/memberLines", "version-2/committedZxid"] {
+        fs::remove_file(cluster.data_dir(0).join(name)).expect("a file that Apache does not write");
+    }
+    run_removal(&Server::assert_refused(
+        cluster.home(0),
+        &Settings::default(),
+        2,
+        &["member of an ensemble"],
+    ));
+    assert!(has_kept(&standalone(cluster.home(0), &[])));
+}
+
+/// Runs the `rm` command in a refusal.
+fn run_removal(refusal: &str) {
+    let command = refusal.split_once("run: ").expect("a command").1.lines().next().expect("a line");
+    script::run(Command::new("sh").args(["-c", command])).ok();
+}
+
 fn standalone(home: &Path, lines: &[&str]) -> Server {
     Server::start(Kind::Zkfast, home, &Settings::with(lines))
 }
@@ -114,8 +150,7 @@ fn members_directory_is_refused_under_a_standalone_configuration() {
         script::run(support::zkfast(&["check"]).arg(&config)).expect(1, &["configured as standalone"]);
         script::run(support::zkfast(&["verify"]).arg(&config)).expect(1, &["start: fails"]);
         let refusal = Server::assert_refused(home, &settings, 2, &["configured as standalone", "server.3="]);
-        let command = refusal.split_once("run: ").expect("a command").1;
-        script::run(Command::new("sh").args(["-c", command.lines().next().expect("a line")])).ok();
+        run_removal(&refusal);
         assert!(has_kept(&standalone(home, lines)));
     }
 }

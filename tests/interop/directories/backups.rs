@@ -250,7 +250,7 @@ fn backup_from_member_files_has_the_whole_log() {
     let last = zxid(&zkfast(home, "verify data --output json").json()["last"]);
     assert!(last > 0x1_0000_0110);
     // After its newest snapshot, before it, and unknown.
-    for committed in ["0x100000110", "0x100000020", ""] {
+    for committed in ["0x100000110", "0x100000020", "0x0"] {
         fs::write(&proof, committed).expect("a file");
         zkfast(home, "backup backup --from data --force --history").expect(0, &[]);
         let restored = zkfast(home, &format!("restore backup --data-dir at{committed} --output json"))

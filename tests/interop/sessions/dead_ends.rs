@@ -9,7 +9,12 @@ use support::{DEADLINE, Kind, Piped, Server, Settings, script, server::free_port
 
 /// The Java client sends its watches in requests of 128 kB, which exceed this limit.
 fn start(home: &Path, port: u16) -> Server {
-    let lines = ["answerOversizedRequests=true", "jute.maxbuffer=50000", "maxSessionTimeout=40000"];
+    let lines = [
+        "answerOversizedRequests=true",
+        "jute.maxbuffer=50000",
+        "maxSessionTimeout=40000",
+        "expireClientsAhead=true",
+    ];
     Server::start_at(Kind::Zkfast, home, port, &Settings::with(&lines))
 }
 

@@ -54,6 +54,7 @@ fn unfinished_write_in_the_log_of_a_running_server_is_no_damage() {
     write(&mut client, 50);
     let log = File::options().write(true).open(data_file(home, "log.1")).expect("a log");
     log.write_all_at(&[7; 512], 8 * 4096).expect("a sector of a later flush");
+    drop(log);
     run(home, "zkfast verify zoo.cfg").expect(0, &["start: succeeds"]);
     run(home, "zkfast backup b --from zoo.cfg").expect(0, &[]);
     assert_eq!(restored_count(home, "b"), 50);

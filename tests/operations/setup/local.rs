@@ -42,7 +42,7 @@ fn one_command_gives_three_servers_with_their_consoles() {
     let check = |edit: &str| {
         run(&format!("sed '{edit}' zkfast-ensemble/1/conf/zoo.cfg > bad.cfg; zkfast check bad.cfg"))
     };
-    check("/^server/d; 1i clientPort=2191").expect(0, &["its data is that of a member of an ensemble of 3"]);
+    check("/^server/d; 1i clientPort=2191").expect(1, &["has the data of a member of an ensemble"]);
     check("s/^admin.serverPort=.*/admin.serverPort=2191/")
         .expect(0, &["is also another port of this server"]);
     check("/^dataDir/{p; s,dataDir=.*,dataLogDir=copy/2/data,}").expect(1, &["are not swapped"]);

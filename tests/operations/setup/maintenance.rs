@@ -66,7 +66,7 @@ fn check_finds_damaged_snapshots() {
     check_after("head -c 50 snapshot.0 > snapshot.ff")
         .expect(1, &["acknowledged transactions would be gone"]);
     // In a directory of Apache's, such a snapshot was never complete.
-    check_after("rm neededLog").expect(0, &["snapshot.ff: is damaged or unfinished"]);
+    check_after("rm neededLog committedZxid").expect(0, &["snapshot.ff: is damaged or unfinished"]);
     check_after("rm snapshot.ff").expect(0, &["snapshot.0 has a valid checksum"]);
     check_after("sed -i s/quota/quote/ snapshot.0")
         .expect(1, &["none of 1 snapshots", "the newest, snapshot.0"]);

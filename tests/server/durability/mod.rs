@@ -159,7 +159,7 @@ fn names_snapshots_and_repairs_are_synced_before_they_are_relied_on() {
     let last = logs.pop().expect("a log");
     let bytes = fs::read(&last).expect("a log");
     let end = bytes.windows(5).rposition(|window| window == b"/b/19").expect("the last record");
-    fs::write(&last, &bytes[..end]).expect("a torn tail");
+    fs::write(&last, &bytes[..end / 4096 * 4096]).expect("a torn tail");
     fs::write(directory.join("log.ffff"), b"").expect("an empty log");
     let second = home.join("second.trace");
     let server = Server::start(Kind::Zkfast, &home, &settings(&second));

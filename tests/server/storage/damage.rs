@@ -156,7 +156,7 @@ fn damage_that_the_snapshot_covers_is_a_warning() {
             site.assert_tool("backup copy --from data", 0, &["log.1", "does not need"]);
             site.assert_tool(
                 "backup all --from data --history",
-                0,
+                3,
                 &["history starts at 0x14", "snapshot.0"],
             );
             site.assert_tool("verify data", 1, &["log.1"]);

@@ -132,10 +132,15 @@ fn relative_data_directory_is_refused_from_another_directory() {
             script::run(support::zkfast(&[verb]).arg(&config).current_dir(directory))
         };
 
-        let advice = format!("Start the server in the directory {}", home.path().display());
+        let advice = format!("Run this command in the directory {}", home.path().display());
         run("check", elsewhere.path()).expect(1, &[&advice]);
         run("start-foreground", elsewhere.path()).expect(3, &["dataDir=data is relative", &advice]);
+        let snapshot = dirs(home.path()).snapshots().expect("a listing").pop().expect("a snapshot").path;
+        let mut restore = support::zkfast(&["restore", "--force", "--config"]);
+        script::run(restore.arg(&config).arg(snapshot).current_dir(&elsewhere)).expect(2, &[&advice]);
         assert!(!elsewhere.path().join("data").exists());
+        Server::start(Kind::Zkfast, elsewhere.path(), &Settings::default()).kill();
+        run("check", elsewhere.path()).expect(1, &[&advice]);
         run("verify", home.path()).expect(0, &["start: succeeds"]);
     }
 }

@@ -131,6 +131,8 @@ fn server_starts_without_logs_after_a_stop_a_restore_or_a_reset() {
     site.write_and_kill();
     site.start().stop();
     site.lose_volume();
+    fs::create_dir(&site.dirs.logs).expect("a directory");
+    site.run(&["backup", site.home.path().join("backup").to_str().expect("UTF-8"), "--from"]).ok();
     let server = site.start();
     assert_eq!(names(&server), ["new", "old"]);
     await_that("the log is recorded", || needed_log::read(&site.dirs.snapshots) > Zxid::ZERO);

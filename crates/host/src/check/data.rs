@@ -10,7 +10,7 @@ use crate::{
 use rustix::{fs::Access, io::Errno};
 use std::path::PathBuf;
 use zkfast_config::ZooCfg;
-use zkfast_storage::{DataDirs, diverged, lock, lock::Occupant};
+use zkfast_storage::{DataDirs, diverged, lock, lock::Occupant, member_lines};
 use zkfast_tree::Tree;
 
 pub(super) fn dirs(cfg: &ZooCfg) -> DataDirs {
@@ -31,6 +31,24 @@ pub(super) fn occupied(occupant: &Occupant, holds_client_port: bool) -> Diagnosi
 pub(super) fn held_elsewhere(cfg: &ZooCfg) -> Option<Diagnosis> {
     let refusal = dirs(cfg).distinct().try_for_each(lock::refuse_other_host).err()?;
     Some(Diagnosis::error("directories", refusal.to_string(), ""))
+}
+
+/// A copy of a member's files starts standalone. A directory that was moved looks the same.
+pub(super) fn copy_of_member(cfg: &ZooCfg) -> Option<Diagnosis> {
+    let members = member_lines::read(&dirs(cfg).snapshots)?.members.len();
+    (members > 1 && !cfg.is_distributed() && known_members::check_standalone(cfg).is_ok()).then(|| {
+        Diagnosis::warning(
+            "data",
+            format!(
+                "this standalone server has data from a member of an ensemble of {members}. After a write, that \
+                 data cannot rejoin the ensemble"
+            ),
+            format!(
+                "If the directory is still meant for a member, put the server lines back. Otherwise, run: {}",
+                known_members::removal(cfg)
+            ),
+        )
+    })
 }
 
 /// With `reconfigEnabled` the server uses the membership in its data, even if an operator has edited older configuration files.
@@ -72,16 +90,12 @@ pub(super) fn start(cfg: &ZooCfg, found: StartForecast, is_running: bool) -> Vec
     let dirs = dirs(cfg);
     let is_intact = !found.has_fault();
     let mut findings = Vec::new();
+    let advice = found.advice_while_running(&dirs.snapshots).filter(|_| is_running);
     if let Some(refusal) = found.refusal {
         let refusal = Diagnosis::refusal("data", refusal);
-        // Apache takes no lock, and writes no snapshot when it stops.
-        let holder = lock::last_holder(&dirs.snapshots).filter(|_| is_running && found.is_about_logs);
-        findings.push(if holder.is_some_and(|process| lock::is_held_by(&dirs.snapshots, process)) {
-            let cure = "The running server has this data in memory, and an orderly stop writes it to a snapshot. Do \
-                        not kill it: take a backup with zkfast backup, restart it, and check the disk.";
-            Diagnosis::error("data", refusal.what, cure)
-        } else {
-            refusal
+        findings.push(match advice {
+            Some(advice) => Diagnosis::error("data", refusal.what, advice),
+            None => refusal,
         });
     }
     if let Some(cause) = found.recovering {

@@ -178,7 +178,7 @@ fn examine_with(
     }
     findings.extend(access);
     findings.extend(disk::examine(&cfg, occupant.is_none()));
-    findings.extend(data::newer_members(&cfg));
+    findings.extend(data::newer_members(&cfg).or_else(|| data::copy_of_member(&cfg)));
     findings.extend(data::read_only_files(&cfg));
     findings.extend(match &apache {
         Some(apache) => switch_data::examine(&cfg, apache),
@@ -232,6 +232,7 @@ pub fn warn_at_start(options: &ServeOptions, first_sync: Duration) {
     log_warnings(hosts.identity(cfg).into_iter().chain(hosts.loopback(cfg)).chain(disk));
     log_warnings(hosts.unreachable_client_port(options));
     log_warnings(resources::examine(cfg, options.cores, options.pinning));
+    log_warnings(data::copy_of_member(cfg));
     log_warnings(debian_package::examine(cfg));
 }
 

@@ -56,15 +56,15 @@ pub(super) fn absent_apache(cfg: &ZooCfg) -> Option<Diagnosis> {
     is_apache_s.then(|| Diagnosis::unknown(TOPIC, what, cure))
 }
 
-/// The error for files that reach the right zxid, but skip writes on the way. A start only warns of that, as
-/// Apache's does.
+/// The error for files that reach the right zxid, but skip writes on the way. Apache still has those writes in
+/// its memory, so a start's advice to accept the loss comes too early.
 fn incomplete_history(cfg: &ZooCfg, found: &StartForecast, digest_mismatches: u64) -> Option<Diagnosis> {
     // With digests, a gap that has lost a write causes a mismatch too.
     let is_gap = |finding: &Finding| {
         !finding.is_damage && finding.path.file_name().and_then(|name| first_zxid(name.to_str()?)).is_some()
     };
     let has_gap = !cfg.digest_enabled && found.findings.iter().any(is_gap);
-    (digest_mismatches > 0 || has_gap).then(|| {
+    (digest_mismatches > 0 || has_gap || found.is_about_logs).then(|| {
         let what = "the files lead to another tree than the one that wrote them, so a switch or a restart would lose writes";
         let cure = format!("{KEEP_RUNNING} If Apache has logged a digest mismatch, see docs/runbooks.md, \"Data differs\".");
         Diagnosis::error(TOPIC, what, cure)

@@ -2,18 +2,24 @@
 
 use crate::{
     status::cluster::Target,
-    text::{printable, shell_word},
+    text::{absolute_word, printable, shell_word},
 };
 use rustls::ClientConfig;
 use std::{ops::Deref, path::Path, sync::Arc, time::Duration};
 use zkfast_client::{Client, ClientOptions, ConnectString, ServerAddress, SessionOptions};
 use zkfast_config::{EnsembleSettings, StartError, ZooCfg, ensemble::files::MemberFiles};
-use zkfast_storage::{DataDirs, member_lines, member_mark};
-use zkfast_wire::{Ensemble, ServerLines, Zxid, ensemble::HostPort};
+use zkfast_storage::{
+    DataDirs,
+    epochs::{self, EpochFile},
+    member_lines, member_mark, proven,
+};
+use zkfast_wire::{Ensemble, Epoch, ServerLines, Zxid, ensemble::HostPort};
 use zkfast_zab::{Config, ConflictingMembers, MembersOnDisk, share_a_server};
 
 /// How long a server has to accept a session, and to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+
+const IF_STANDALONE: &str = "If it is to be standalone, and no client of the ensemble can reach it, run:";
 
 /// The members that the server of `cfg` would start with, if its data has others than its configuration files. That is so when it could
 /// not write them, or they were restored.
@@ -128,7 +134,7 @@ fn describe(members: &Ensemble) -> String {
     format!("a reconfig in this server's data has made other members: {}", one_line(members))
 }
 
-fn removal(cfg: &ZooCfg) -> String {
+pub(crate) fn removal(cfg: &ZooCfg) -> String {
     let file = DataDirs::new(&cfg.data_dir, None).snapshots.join(member_lines::NAME);
     format!("rm -f {}", shell_word(&file.display().to_string()))
 }
@@ -149,8 +155,12 @@ pub fn conflict(cfg: &ZooCfg, ConflictingMembers(members): &ConflictingMembers) 
 /// server would acknowledge writes that its ensemble lacks.
 pub fn check_standalone(cfg: &ZooCfg) -> Result<(), StartError> {
     let directory = DataDirs::new(&cfg.data_dir, None).snapshots;
-    let stored = member_lines::read(&directory).filter(|stored| stored.members.len() > 1);
-    let Some(stored) = stored.filter(|_| !cfg.is_distributed()) else { return Ok(()) };
+    let stored = match member_lines::read(&directory) {
+        _ if cfg.is_distributed() => return Ok(()),
+        None => return check_apaches_member(cfg, &directory),
+        Some(stored) if stored.members.len() <= 1 => return Ok(()),
+        Some(stored) => stored,
+    };
     let reason = if Zxid(stored.version).counter() != 0 {
         // Even its own line is no sign of intent: it may have had that line before the ensemble grew.
         describe(&stored)
@@ -161,10 +171,24 @@ pub fn check_standalone(cfg: &ZooCfg) -> Result<(), StartError> {
     };
     Err(StartError::configuration(
         format!("this server is configured as standalone, but {reason}"),
+        format!("Give it those lines. {IF_STANDALONE} {}", removal(cfg)),
+    ))
+}
+
+/// The same for files that no zkfast has used. Only a member of Apache has `myid` and an epoch.
+fn check_apaches_member(cfg: &ZooCfg, directory: &Path) -> Result<(), StartError> {
+    let has_epoch = epochs::read(directory, EpochFile::Current).is_ok_and(|epoch| epoch > Some(Epoch(0)));
+    let my_id = cfg.data_dir.join("myid");
+    let is_member_s = has_epoch && my_id.exists() && member_mark::is_original(directory);
+    if !is_member_s || !cfg.ensemble.members.is_empty() || directory.join(proven::NAME).exists() {
+        return Ok(());
+    }
+    Err(StartError::configuration(
         format!(
-            "Give it those lines. If it is to be standalone, and no client of the ensemble can reach it, run: {}",
-            removal(cfg)
+            "this server is configured as standalone, but {} has the data of a member of an ensemble",
+            directory.display()
         ),
+        format!("Give it that ensemble's server lines. {IF_STANDALONE} rm {}", absolute_word(&my_id)),
     ))
 }
 

@@ -10,11 +10,12 @@ use super::{
 };
 use crate::installation::known_members;
 use indicatif::HumanBytes;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use zkfast_config::{StartError, ZooCfg, available_memory};
 use zkfast_storage::{
     DataDirs,
     data_dirs::is_missing,
+    lock,
     log_scan::Finding,
     proven,
     recovery::{
@@ -84,6 +85,16 @@ impl StartForecast {
     /// Whether anything is wrong with the files.
     pub fn has_fault(&self) -> bool {
         self.refusal.is_some() || self.recovering.is_some() || !self.findings.is_empty()
+    }
+
+    /// The advice that replaces the refusal's while zkfast still runs on `directory`. Apache takes no lock, and
+    /// writes no snapshot when it stops.
+    pub fn advice_while_running(&self, directory: &Path) -> Option<&'static str> {
+        let holder = lock::last_holder(directory).filter(|_| self.is_about_logs)?;
+        lock::is_held_by(directory, holder).then_some(
+            "The running server has this data in memory, and an orderly stop writes it to a snapshot. Do not kill \
+             it: take a backup with zkfast backup, restart it, and check the disk.",
+        )
     }
 
     /// The steps of `directories::claim`, and of the server's `data::open`, in their order.
@@ -189,7 +200,7 @@ pub fn too_large(bytes_max: u64) -> String {
 /// Whether a server has its newest log open. A write through a mapping need not change the file's time.
 fn is_log_open(dirs: &DataDirs) -> bool {
     let newest = dirs.logs().unwrap_or_default().pop().and_then(|log| std::fs::File::open(log.path).ok());
-    newest.is_some_and(|file| zkfast_storage::lock::is_being_written(&file))
+    newest.is_some_and(|file| lock::is_being_written(&file))
 }
 
 /// Calls `read`, and again if its result `has_fault` and a server may have changed `dirs` meanwhile.

@@ -7,7 +7,7 @@ use super::{
     lost_data::refused_recovery,
 };
 use crate::installation::known_members;
-use std::{io, time::Duration};
+use std::{io, path::Path, time::Duration};
 use zkfast_config::{EnsembleSettings, StartError, ZooCfg};
 use zkfast_storage::{
     DataDirs,
@@ -241,13 +241,20 @@ impl<'a> Examination<'a> {
         if !is_damage || !self.rules.may_refill() {
             return Err(refused(error));
         }
-        self.findings.has_damaged_epoch = true;
-        self.cause.get_or_insert(format!("{} is damaged or unreadable", path.display()));
+        self.note_damaged_marker(path);
         Ok(None)
+    }
+
+    fn note_damaged_marker(&mut self, path: &Path) {
+        self.findings.has_damaged_marker = true;
+        self.cause.get_or_insert(format!("{} is damaged or unreadable", path.display()));
     }
 
     /// Notes the stored committed zxid, if the log must reach it.
     fn note_committed(&mut self, stored: Zxid) {
+        if stored == Zxid::ZERO && self.rules.may_refill() && proven::is_damaged(&self.dirs.snapshots) {
+            self.note_damaged_marker(&self.dirs.snapshots.join(proven::NAME));
+        }
         if stored != proven::ALL && (self.rules.is_durable || self.recovered.last == Zxid::ZERO) {
             self.findings.committed = stored;
         }

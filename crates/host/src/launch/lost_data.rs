@@ -192,7 +192,11 @@ pub fn check_working_directory(cfg: &ZooCfg) -> Result<(), StartError> {
     };
     // In an installation, the file is conf/zoo.cfg.
     let levels = if file.with_file_name("").ends_with("conf") { 2 } else { 1 };
-    let has_data = |directory: &Path| has_files(&DataDirs::new(directory, None));
+    let has_data = |directory: &Path| {
+        let dirs = DataDirs::new(directory, None);
+        // A start in the wrong directory may have left the snapshot of the empty tree.
+        dirs.snapshots().into_iter().chain(dirs.logs()).flatten().any(|file| file.zxid > Zxid::ZERO)
+    };
     for (key, named) in [("dataDir", &cfg.data_dir), ("dataLogDir", &cfg.data_log_dir)] {
         if named.is_absolute() || has_data(named) {
             continue;
@@ -206,7 +210,7 @@ pub fn check_working_directory(cfg: &ZooCfg) -> Result<(), StartError> {
                     there.display()
                 ),
                 format!(
-                    "Start the server in the directory {}, or give {key} an absolute path.",
+                    "Run this command in the directory {}, or give {key} an absolute path.",
                     base.display()
                 ),
             ));

@@ -223,7 +223,10 @@ fn hole(path: &Path, last: Option<Zxid>, base: Zxid, first: Zxid) -> io::Result<
             Some(if is_needed {
                 Finding::damage(path, message + ". A log is gone, or the end of one")
             } else {
-                Finding::warning(path, message + ". A later snapshot has their effects")
+                Finding::warning(
+                    path,
+                    message + ". Recovery begins at a later snapshot, and does not need them",
+                )
             })
         }
         LogBoundary::UnexplainedGap if is_needed => Some(Finding::warning(

@@ -4,7 +4,7 @@
 //! knows that the ensemble is not new. The file holds the path of `version-2`, which tells the member's own
 //! directory from a copy. It is no data: a server works without it, and Apache ignores it.
 
-use super::{member_lines, small_file};
+use super::{epochs::EpochFile, small_file};
 use crate::data_dirs::sync_names;
 use std::{
     fs, io,
@@ -63,7 +63,7 @@ pub fn is_original(snapshots: &Path) -> bool {
     }
     // Without the file, a copy shows in two ways: it has only `version-2`, or its files have kept times from
     // before their creation, as with `cp -a` and `tar`.
-    let times = fs::metadata(snapshots.join(member_lines::NAME))
-        .and_then(|lines| Ok((lines.modified()?, lines.created()?)));
+    let times = fs::metadata(snapshots.join(EpochFile::Accepted.name()))
+        .and_then(|file| Ok((file.modified()?, file.created()?)));
     data_dir(snapshots).join("myid").exists() && !times.is_ok_and(|(modified, created)| modified < created)
 }

@@ -5,7 +5,7 @@
 //! name, or 0 if the snapshot is enough, as after an orderly stop. It does not record where the log ends,
 //! because a copy of a running server's directory must still start.
 
-use super::{small_file, zxid_file};
+use super::{member_lines, small_file, zxid_file};
 use crate::{
     DataDirs,
     data_dirs::{NamedFile, is_missing},
@@ -31,6 +31,13 @@ const DIRECTORY_NAME: &str = "neededLogDir";
 /// The first zxid of the needed log; 0 if there is none.
 pub fn read(directory: &Path) -> Zxid {
     zxid_file::read(directory, NAME)
+}
+
+/// Whether a server without other members has recorded that its newest snapshot has all transactions.
+pub fn is_none_needed(directory: &Path) -> bool {
+    directory.join(NAME).exists()
+        && zxid_file::try_read(directory, NAME).is_ok_and(|first| first == Zxid::ZERO)
+        && member_lines::read(directory).is_none_or(|lines| lines.members.len() == 1)
 }
 
 /// Records the needed log, whose name must be durable. The record is durable on return.

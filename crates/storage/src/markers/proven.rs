@@ -1,7 +1,7 @@
 //! `committedZxid`: through which transaction a member of an ensemble knows its history to be committed.
 //!
 //! It lies beside the epoch files in `dataDir/version-2`, in hexadecimal; Apache's server ignores it. An outdated value is
-//! still a valid lower bound, so it is stored only occasionally, and a missing or damaged value counts as none. Its
+//! still a valid lower bound, so it is stored only occasionally, and a missing value counts as none. Its
 //! purpose is described in `zkfast_zab::RecoveredHistory::proven`.
 
 use super::zxid_file;
@@ -18,6 +18,11 @@ pub const NAME: &str = "committedZxid";
 /// Reads the number; 0 if there is none, or what is there is no number.
 pub fn read(directory: &Path) -> Zxid {
     zxid_file::read(directory, NAME)
+}
+
+/// Whether the file is there, but its number is lost. The log may then be short without any other sign.
+pub fn is_damaged(directory: &Path) -> bool {
+    zxid_file::try_read(directory, NAME).is_err_and(|error| error.kind() != io::ErrorKind::PermissionDenied)
 }
 
 /// Whether files that end at `last` lack transactions, although the number `committed` was stored with them.

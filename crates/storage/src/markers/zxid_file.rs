@@ -6,21 +6,20 @@ use zkfast_wire::Zxid;
 
 /// Returns 0 if the file is missing or damaged.
 pub(super) fn read(directory: &Path, name: &str) -> Zxid {
-    let path = directory.join(name);
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Zxid::ZERO,
-        Err(error) => {
-            log::warn!("{} cannot be read and is ignored: {error}", path.display());
-            return Zxid::ZERO;
-        }
+    try_read(directory, name).unwrap_or_else(|error| {
+        log::warn!("{} is ignored: {error}. Check that disk", directory.join(name).display());
+        Zxid::ZERO
+    })
+}
+
+/// Returns 0 if the file is missing. No crash damages it.
+pub(super) fn try_read(directory: &Path, name: &str) -> io::Result<Zxid> {
+    let text = match fs::read_to_string(directory.join(name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Zxid::ZERO),
+        text => text?,
     };
-    let digits = text.trim().trim_start_matches("0x");
-    let Ok(zxid) = i64::from_str_radix(digits, 16) else {
-        log::warn!("{} does not hold a zxid and is ignored", path.display());
-        return Zxid::ZERO;
-    };
-    Zxid(zxid.max(0))
+    let zxid = i64::from_str_radix(text.trim().trim_start_matches("0x"), 16);
+    zxid.map(|zxid| Zxid(zxid.max(0))).map_err(|_| io::Error::other("it does not hold a zxid"))
 }
 
 /// Durable on return. All values have the same length, so an old value is overwritten in place.

@@ -73,7 +73,7 @@ impl DataMarkers {
         let committed = proven::read(directory);
         let epoch = epochs::read(directory, EpochFile::Current).ok().flatten();
         let found = [
-            (proven::NAME, directory.join(proven::NAME).exists()),
+            (proven::NAME, committed != Zxid::ZERO || proven::is_damaged(directory)),
             (EpochFile::Current.name(), epoch > Some(Epoch(0))),
             (needed_log::NAME, !doubts_empty && directory.join(needed_log::NAME).exists()),
         ];
@@ -97,7 +97,7 @@ impl DataMarkers {
         if proven::is_beyond(committed, last) && (is_durable || was_stopped) {
             return Err(LossTrace::Shortened { marker: dirs.snapshots.join(proven::NAME), last, committed });
         }
-        if self.needed > last && !needed_log::is_cut_by_repair(dirs, self.needed) {
+        if is_durable && self.needed > last && !needed_log::is_cut_by_repair(dirs, self.needed) {
             let marker = dirs.snapshots.join(needed_log::NAME);
             return Err(LossTrace::Shortened { marker, last, committed: self.needed });
         }

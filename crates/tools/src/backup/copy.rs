@@ -52,6 +52,9 @@ pub(super) fn copy_files(
     })?;
     found.losses.iter().try_for_each(|loss| salvage.accept(loss, printer))?;
     found.warnings.iter().for_each(|warning| printer.note(format_args!("warning: {warning}")));
+    if found.lacks_history && options.until.is_none() {
+        salvage.note_loss();
+    }
     writer.commit(None)?;
     Ok(last)
 }
@@ -138,6 +141,7 @@ impl FileCopy<'_> {
         let oldest =
             snapshots.iter().filter(|file| reached.contains(&file.zxid)).find(is_whole).unwrap_or(newest);
         if first.zxid < oldest.zxid {
+            found.lacks_history = true;
             found.warnings.push(format!(
                 "the history starts at {}, not at {}, because an older file is damaged or transactions are \
                  missing. Earlier states cannot be restored",

@@ -37,7 +37,9 @@ pub(super) struct FileAssessment {
     pub(super) last: Zxid,
     /// The signs that acknowledged writes are gone.
     pub(super) losses: Vec<String>,
-    /// The faults that lose nothing.
+    /// `--history` has had to leave earlier states out.
+    pub(super) lacks_history: bool,
+    /// The faults that lose no write of the last state.
     pub(super) warnings: Vec<String>,
 }
 
@@ -73,7 +75,7 @@ impl FileAssessment {
             self.losses.push(format!(
                 "{log} is missing or empty, and no snapshot has its acknowledged writes. {hint}"
             ));
-        } else if place::has_outlived_logs(dirs) {
+        } else if place::has_outlived_logs(dirs) && !needed_log::is_none_needed(&dirs.snapshots) {
             self.losses.push(format!(
                 "there is no log in {}, so the writes after the newest snapshot are missing. {hint}",
                 dirs.logs.display()

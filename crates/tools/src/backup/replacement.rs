@@ -28,7 +28,8 @@ pub(super) fn check(old: &Path, new: &Path) -> Result<(), ToolError> {
     let cause = if after.last < before.last {
         format!("ends at {}, and the new backup would end earlier, at {}", before.last, after.last)
     } else if after.has_lost_znodes_of(&before) {
-        "has znodes below /, and the new backup would have none of them".to_owned()
+        "has znodes below /, and the new backup would have none of them, or only others of the same names"
+            .to_owned()
     } else {
         return Ok(());
     };

@@ -24,6 +24,7 @@ use std::{
     process::ExitCode,
 };
 use zkfast_config::{ZooCfg, my_id};
+use zkfast_host::launch::lost_data::check_working_directory;
 use zkfast_host::{history::span::time_text, installation::scripts, launch::directories::snapshot_options};
 use zkfast_storage::{
     DataDirs,
@@ -153,6 +154,7 @@ fn destinations(arguments: &RestoreArguments) -> Result<Vec<Destination>, ToolEr
         // The server may have this flag set in its own environment.
         let flags = scripts::server_flags(file);
         let cfg = ZooCfg::read(file, &flags, None).map_err(|error| ToolError::Usage(error.to_string()))?;
+        check_working_directory(&cfg).map_err(|error| ToolError::Usage(error.to_string()))?;
         let options = snapshot_options(&cfg);
         let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
         all.push(Destination { data_dir: cfg.data_dir, dirs, id: None, options });

@@ -42,8 +42,13 @@ impl Salvage {
             return Err(ToolError::Failed(format!("{loss}. {advice}")));
         }
         printer.note(format_args!("warning: {loss}"));
-        self.has_loss = true;
+        self.note_loss();
         Ok(())
+    }
+
+    /// The result is only a part, and the caller has warned of that.
+    pub(super) fn note_loss(&mut self) {
+        self.has_loss = true;
     }
 
     pub(crate) fn has_loss(&self) -> bool {

@@ -105,6 +105,10 @@ impl Verifier {
                 self.findings.push(Finding::damage(&dirs.snapshots, error));
             }
         }
+        if proven::is_damaged(&dirs.snapshots) {
+            let message = "is damaged or unreadable, so a lost end of the log would go unnoticed";
+            self.findings.push(Finding::warning(&dirs.snapshots.join(proven::NAME), message));
+        }
         self.printer.stage("verifying", Some(place::bytes(snapshots.iter().chain(&logs))));
         let whole: Vec<&NamedFile> =
             snapshots.iter().filter(|file| self.snapshot(&file.path).is_some()).collect();
@@ -140,6 +144,7 @@ impl Verifier {
     fn start(&mut self, start: &StartForecast, directory: &Path, server: Option<&ServerSettings>) {
         if let Some(refusal) = &start.refusal {
             self.findings.push(Finding::damage(directory, refusal));
+            self.lines.extend(start.advice_while_running(directory).map(str::to_owned));
         }
         if let Some(cause) = &start.recovering {
             let message = format!("this member starts as recovering: {cause}");

@@ -27,7 +27,7 @@ use std::{
 use zkfast_config::{JavaFlags, StartError, ZooCfg, ensemble::files::MemberFiles};
 use zkfast_host::{
     installation::{known_members, scripts},
-    launch::{arguments::Arguments, directories},
+    launch::{arguments::Arguments, directories, lost_data},
     status::cluster::{self, Cluster, MemberStatus, State},
     text::printable,
 };
@@ -67,6 +67,7 @@ pub(super) fn load(arguments: &LocalMember) -> Result<(PathBuf, ZooCfg), StartEr
     let flags = scripts::server_flags(&file);
     let cfg =
         ZooCfg { create_data_dir: false, ..ZooCfg::load(&file, &flags, arguments.data_dir.as_deref())? };
+    lost_data::check_working_directory(&cfg)?;
     Ok((file, cfg))
 }
 

@@ -18,7 +18,8 @@ pub struct FileFindings {
     pub has_no_data_files: bool,
     /// The file `zkfast.member` shows that this member has joined a leader.
     pub has_joined: bool,
-    pub has_damaged_epoch: bool,
+    /// An epoch file or `committedZxid` is there, but cannot be read.
+    pub has_damaged_marker: bool,
     /// The snapshot contradicts the digest in the log, or its own.
     pub is_snapshot_wrong: bool,
     /// The tree differs from the digests of the transactions after this one.
@@ -135,7 +136,7 @@ impl FileFindings {
             self.has_joined && history.tail.appended().epoch() == Epoch(0)
         };
         let is_short = self.is_short(history.tail.appended());
-        let lacks_promise = dropped_epoch.is_some() || self.has_damaged_epoch;
+        let lacks_promise = dropped_epoch.is_some() || self.has_damaged_marker;
         let is_stored = self.stored.condition.has_forgotten();
         let facts = [is_damaged, is_deleted, is_short, lacks_promise, is_stored];
         rows(&LOSSES, facts).next().expect("a complete table")
