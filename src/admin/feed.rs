@@ -10,11 +10,11 @@
 //! | `GET /backup/log?stored=true` | nothing; the caller confirms that it has stored its backup |
 //! | `GET /backup/log?after=ZXID[&checksum=N][&offset=N]` | log records; 410 if the logs do not continue `after`; 409 if its checksum is another here |
 //!
-//! Both downloads begin with a `sync`, so that a member that lags omits no write that was acknowledged before the request.
+//! Both downloads begin with a `sync`, so that a member that lags omits no write that was acknowledged before
+//! the request.
 //!
-//! Numbers in the query are decimal. A server that has no committed state to show, or cannot sync, answers 503.
-//! A snapshot that is cancelled ends
-//! without its seal, and with the reason in a trailer.
+//! Numbers in the query are decimal. A server that has no committed state to show, or cannot sync, answers
+//! 503. A snapshot that is cancelled ends without its seal, and with the reason in a trailer.
 
 use super::{
     Service, TIMEOUT,

@@ -163,9 +163,9 @@ refusals! {
 
     /// The write would grow a tree that has reached its memory limit.
     FullTree = QUOTA_EXCEEDED, "memory_refused_count";
-    /// The disk of the log is full, or deleted files cannot be replaced: here, or on so many followers that no
-    /// quorum has space. A client that asks for a new session is disconnected. The end of a session is still
-    /// logged.
+    /// The disk of the log is full, or deleted files cannot be replaced: here, or on so many followers that
+    /// no quorum has space. A client that asks for a new session is disconnected. The end of a session is
+    /// still logged.
     FullDisk = SYSTEM_ERROR, "log_space_refused_count";
     /// The server has no quorum, and is in read-only mode. Usually the client core refuses the write first.
     ReadOnly = NOT_READ_ONLY;

@@ -342,7 +342,8 @@ impl<F: LogDisk> LogWriter<F> {
         self.log.has_reserve(backlog + END_BYTES + paths)
     }
 
-    /// Whether the disk has no space for the next segment of the log, or the [files are lost](Self::set_files_lost).
+    /// Whether the disk has no space for the next segment of the log, or the [files are
+    /// lost](Self::set_files_lost).
     pub(in crate::pipeline) fn is_disk_full(&self) -> bool {
         self.log.space_is_low() || self.are_files_lost
     }

@@ -236,7 +236,8 @@ impl FileWatch {
     }
 
     /// Refuses writes while a directory is lost, or the snapshot that replaces deleted files has failed. They
-    /// resume when that snapshot is complete. A member needs a leader to write it, so it must be able to join one.
+    /// resume when that snapshot is complete. A member needs a leader to write it, so it must be able to join
+    /// one.
     fn judge_files<F: LogDisk>(&self, log: &mut LogWriter<F>, state: &StateMachine, is_committed: bool) {
         let (snapshots, were_lost) = (state.snapshots(), log.are_files_lost());
         let lacks_snapshot = is_committed

@@ -44,8 +44,8 @@ fn members_recreate_their_files_and_survive_a_kill() {
     }
 }
 
-/// Danger: a package's script deletes `dataDir` on one host after the other. The first stops a healthy quorum,
-/// or after the second the ensemble acknowledges writes that only one disk has.
+/// Danger: a package's script deletes `dataDir` on one host after the other. The first stops a healthy
+/// quorum, or after the second the ensemble acknowledges writes that only one disk has.
 #[test]
 fn writes_are_refused_while_a_majority_has_no_data_directory() {
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default());

@@ -1,4 +1,5 @@
-//! The directories of a running Apache. It takes no lock, and loses acknowledged writes beside a second writer.
+//! The directories of a running Apache. It takes no lock, and loses acknowledged writes beside a second
+//! writer.
 
 use std::{
     collections::BTreeMap,

@@ -89,7 +89,8 @@ fn children(client: &mut Client) -> usize {
     client.children("/golden", false).map_or(0, |(names, _)| names.len())
 }
 
-/// Danger: a log of Apache's is gone, the digests prove it, and the rest is backed up and restored as the whole.
+/// Danger: a log of Apache's is gone, the digests prove it, and the rest is backed up and restored as the
+/// whole.
 #[test]
 fn tree_that_contradicts_its_digests_takes_salvage() {
     let home = support::directory();

@@ -19,7 +19,8 @@ fn with_admin_servers() -> Shape {
     Shape::with(&["admin.enableServer=true", "admin.serverPort=0"])
 }
 
-/// Danger: the backup ends at `committedZxid`, which is up to 5 s old; or a member that has lost writes is backed up.
+/// Danger: the backup ends at `committedZxid`, which is up to 5 s old; or a member that has lost writes is
+/// backed up.
 #[test]
 fn backup_of_a_killed_member_has_all_its_writes_or_is_refused() {
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::default());

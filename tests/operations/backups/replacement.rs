@@ -58,7 +58,7 @@ fn job_keeps_its_backups_until_the_lost_data_is_restored() {
     run_job(home, &server).expect(0, &[]);
     assert_eq!(restored_count(home, "zkfast-*.backup"), 11);
 
-    // The restore of a subtree creates its znodes anew.
+    // The restore of a subtree creates its znodes again.
     run(
         home,
         &format!(

@@ -1,4 +1,5 @@
-//! A package's script deletes the whole `dataDir`, as `dpkg --purge zookeeper` does with `/var/lib/zookeeper`.
+//! A package's script deletes the whole `dataDir`, as `dpkg --purge zookeeper` does with
+//! `/var/lib/zookeeper`.
 
 use crate::busy_machine::{LONG_SESSION_MS, long_sessions};
 use std::{fs, path::Path};
@@ -56,7 +57,8 @@ fn server_refuses_writes_until_it_has_replaced_its_files() {
     }
 }
 
-/// Danger: the log is deleted, the snapshot that should replace it fails, and the server goes on acknowledging.
+/// Danger: the log is deleted, the snapshot that should replace it fails, and the server goes on
+/// acknowledging.
 #[test]
 fn failed_replacement_of_a_deleted_log_refuses_writes() {
     let (home, settings) = (support::directory(), long_sessions(Settings::default()));

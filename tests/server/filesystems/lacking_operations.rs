@@ -131,7 +131,8 @@ fn recorded_holder_keeps_others_out_while_it_lives() {
     }
 }
 
-/// Danger: two hosts use one share without locks. Or a host is kept out after an orderly stop, or from a copy.
+/// Danger: two hosts use one share without locks. Or a host is kept out after an orderly stop, or from a
+/// copy.
 #[test]
 #[ignore = "needs python"]
 fn holder_on_another_host_counts_until_it_stops_or_its_lock_is_removed() {

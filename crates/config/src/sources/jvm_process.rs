@@ -1,4 +1,5 @@
-//! A JVM on this host, as `/proc` shows it. Only its own user and root may read its environment and its files.
+//! A JVM on this host, as `/proc` shows it. Only its own user and root may read its environment and its
+//! files.
 
 use super::jvm_command::JvmCommand;
 use std::{

@@ -1,5 +1,5 @@
 //! Whether a purge of Debian's `zookeeper` package would delete the data. Operators purge that package once
-//! zkfast has replaced it, and its script runs `rm -rf` on the package's directories, whoever uses them.
+//! zkfast has replaced it, and its script runs `rm -rf` on the package's directories, even while in use.
 
 use super::{diagnosis::Diagnosis, disk, service::is_below};
 use crate::text::{absolute_word, shell_word};
@@ -52,8 +52,8 @@ fn fix(cfg: &ZooCfg, key: &str, dir: &Path) -> String {
     format!("Stop the server, and then as root, run: {}", steps.join(" && "))
 }
 
-/// Moves the data to `new`. A link stays behind, so that a server with another copy of `zoo.cfg` does not start
-/// empty. `myid` is copied, because the package's is a link to one of its files.
+/// Moves the data to `new`. A link stays behind, so that a server with another copy of `zoo.cfg` does not
+/// start empty. `myid` is copied, because the package's is a link to one of its files.
 ///
 /// The operator may run the steps long after they were printed, so they test for each file themselves.
 fn move_steps(dir: &Path, new: &str) -> Vec<String> {

@@ -56,8 +56,8 @@ pub(super) fn absent_apache(cfg: &ZooCfg) -> Option<Diagnosis> {
     is_apache_s.then(|| Diagnosis::unknown(TOPIC, what, cure))
 }
 
-/// The error for files that reach the right zxid, but skip writes on the way. Apache still has those writes in
-/// its memory, so a start's advice to accept the loss comes too early.
+/// The error for files that reach the right zxid, but skip writes on the way. Apache still has those writes
+/// in its memory, so a start's advice to accept the loss comes too early.
 fn incomplete_history(cfg: &ZooCfg, found: &StartForecast, digest_mismatches: u64) -> Option<Diagnosis> {
     // With digests, a gap that has lost a write causes a mismatch too.
     let is_gap = |finding: &Finding| {

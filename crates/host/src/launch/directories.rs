@@ -25,7 +25,8 @@ pub fn refused(error: impl fmt::Display) -> StartError {
     StartError::new(error.to_string(), NOT_STARTED)
 }
 
-/// Refuses the directories of a running Apache. Call it before anything is written to `dataDir` or `dataLogDir`.
+/// Refuses the directories of a running Apache. Call it before anything is written to `dataDir` or
+/// `dataLogDir`.
 pub fn refuse_occupied(dirs: &DataDirs) -> Result<(), StartError> {
     await_vacancy(dirs.distinct())
         .map_err(|occupant| StartError::new(occupant.to_string(), "Nothing was changed."))

@@ -87,8 +87,8 @@ impl StartForecast {
         self.refusal.is_some() || self.recovering.is_some() || !self.findings.is_empty()
     }
 
-    /// The advice that replaces the refusal's while zkfast still runs on `directory`. Apache takes no lock, and
-    /// writes no snapshot when it stops.
+    /// The advice that replaces the refusal's while zkfast still runs on `directory`. Apache takes no lock,
+    /// and writes no snapshot when it stops.
     pub fn advice_while_running(&self, directory: &Path) -> Option<&'static str> {
         let holder = lock::last_holder(directory).filter(|_| self.is_about_logs)?;
         lock::is_held_by(directory, holder).then_some(

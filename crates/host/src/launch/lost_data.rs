@@ -1,4 +1,5 @@
-//! The refusals of a server that has lost data and cannot fetch it from another, with the commands that proceed.
+//! The refusals of a server that has lost data and cannot fetch it from another, with the commands that
+//! proceed.
 
 use super::directories::{has_other_voters, is_vouched, lock, recovery_options, refused, tree_config};
 use crate::{installation::lines::Lines, text::absolute_word};

@@ -37,8 +37,8 @@ pub(crate) const PREFIX_BYTES: usize = RECORD_OVERHEAD_BYTES - 1;
 /// Bytes of a record through its zxid, which follows the session and the cxid.
 const HEAD_BYTES: usize = PREFIX_BYTES + 8 + 4 + 8;
 
-/// The pauses before each look at the end of a log that is being written. A look can mix the bytes from before
-/// and after a write, so only damage that all of them find is real.
+/// The pauses before each look at the end of a log that is being written. A look can mix the bytes from
+/// before and after a write, so only damage that all of them find is real.
 const LOOK_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(100)];
 
 /// A look copies at most so many bytes other than zeros. That is many flushes, and only one can be torn.
@@ -292,7 +292,8 @@ impl LogCursor {
         Ok(true)
     }
 
-    /// Reads the file again from the last flush on, and returns it with zeros in place of the earlier records.
+    /// Reads the file again from the last flush on, and returns it with zeros in place of the earlier
+    /// records.
     /// `None` if the records no longer end at this position. A map would fault when the server trims the file.
     fn look_at_end(&mut self) -> io::Result<Option<(Vec<u8>, Ending)>> {
         let (end, log) = (self.offset(), NamedFile { zxid: self.last, path: self.path.clone() });

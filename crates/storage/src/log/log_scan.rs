@@ -1,7 +1,8 @@
 //! Reads logs for the tools: in bounded memory, without changing them, and past a damaged file to the next.
 //!
 //! It checks the end of a file and a hole between two files as `replay` does, but reports each fault instead of stopping at the
-//! first. The files may belong to a running server: a record that it is appending during the scan is no damage.
+//! first. The files may belong to a running server: a record that it is appending during the scan is no
+//! damage.
 
 use super::{
     boundary::LogBoundary,

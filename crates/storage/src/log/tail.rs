@@ -32,8 +32,8 @@
 //! nothing but zeros, a whole sector of them, are taken for a sector that never arrived (4); so is damage to that flush
 //! where its mark is gone as well (8), and to the last record of another server's log, whose zeros nobody counted (10).
 //! Not ambiguous: flipped bits anywhere in a log with its mark, and whatever lies before the last flush. A file of ours
-//! that was cut has no mark and no whole blocks, and whatever is wrong in it is damage. That includes an end inside a
-//! record: we write only whole blocks, so another program has shortened such a file.
+//! that was cut has no mark and no whole blocks, and whatever is wrong in it is damage. That includes an end
+//! inside a record: we write only whole blocks, so another program has shortened such a file.
 //!
 //! Only the last log with anything in it may be torn; the caller sees to that. Pure.
 
@@ -424,7 +424,8 @@ mod tests {
         assert_eq!(verdict(&bytes).0, Verdict::Damage);
     }
 
-    /// Danger: a log that another program has shortened passes for torn, and its acknowledged writes are lost.
+    /// Danger: a log that another program has shortened passes for torn, and its acknowledged writes are
+    /// lost.
     #[test]
     fn own_log_that_ends_inside_a_block_and_a_record_is_damaged() {
         let (bytes, ranges) = log(&[&[100; 100]], 65536);

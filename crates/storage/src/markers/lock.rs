@@ -2,8 +2,8 @@
 //!
 //! Two servers on one directory would write over each other's acknowledged records. An advisory lock (`flock`) on
 //! `zkfast.lock` goes with the process, however it ends, so there is no stale lock to remove by hand. The directory itself is
-//! locked too, in case another program deletes the file. Where `flock` fails, the file's text decides (`holder`). Apache
-//! takes no lock and does not see this one, so `occupant` looks for it first.
+//! locked too, in case another program deletes the file. Where `flock` fails, the file's text decides
+//! (`holder`). Apache takes no lock and does not see this one, so `occupant` looks for it first.
 
 mod holder;
 mod occupant;
@@ -159,7 +159,8 @@ pub fn refuse_other_host(directory: &Path) -> Result<(), LockError> {
     Err(LockError::HeldElsewhere { path: directory.to_owned(), holder: Holder::name(recorded.process), host })
 }
 
-/// Refuses a holder that `flock` does not show, because it fails for this process or has failed for the holder.
+/// Refuses a holder that `flock` does not show, because it fails for this process or has failed for the
+/// holder.
 fn refuse_unlocked_holder(directory: &Path, has_flock: bool) -> Result<(), LockError> {
     refuse_other_host(directory)?;
     let recorded = Holder::read(directory)

@@ -34,7 +34,8 @@ pub struct BackupArguments {
     /// With --from: if acknowledged writes are damaged or missing, back up the rest and exit with 3.
     #[arg(long, requires = "from")]
     pub(crate) salvage: bool,
-    /// Replace the file if it exists, once the new backup is complete. A backup with newer or unrelated data is kept.
+    /// Replace the file if it exists, once the new backup is complete. A backup with newer or unrelated data
+    /// is kept.
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
@@ -67,7 +68,8 @@ pub struct RestoreArguments {
     /// The epoch of the restored state, the same on all servers. [default: more than 1000 above the backup's]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..Epoch::LAST.0))]
     pub(crate) epoch: Option<i64>,
-    /// Use the part of a backup that lies before its damage, or a tree that does not match its digests, and exit with 3.
+    /// Use the part of a backup that lies before its damage, or a tree that does not match its digests, and
+    /// exit with 3.
     #[arg(long)]
     pub(crate) salvage: bool,
     /// Discard the membership that reconfigurations have set, so that only zoo.cfg applies. Use it on all servers or none.

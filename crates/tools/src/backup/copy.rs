@@ -1,7 +1,7 @@
 //! A backup from a server's files: a snapshot, and the whole log after it.
 //!
-//! The log of a member can end in proposals that were never committed. They do no harm, because a client has to
-//! expect that an unanswered write took effect. Without them, the backup could lack acknowledged writes.
+//! The log of a member can end in proposals that were never committed. They do no harm, because a client has
+//! to expect that an unanswered write took effect. Without them, the backup could lack acknowledged writes.
 
 use super::{losses::FileAssessment, salvage::Salvage};
 use crate::{

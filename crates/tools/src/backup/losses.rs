@@ -1,6 +1,7 @@
 //! Whether a data directory still has every write that its server acknowledged. The start's own code decides.
 //!
-//! The server's settings play no part: a backup must not fail for a wrong key, or because the server is running.
+//! The server's settings play no part: a backup must not fail for a wrong key, or because the server is
+//! running.
 
 use crate::files::{output::Printer, place, tree_config};
 use std::path::PathBuf;

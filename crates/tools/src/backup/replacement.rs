@@ -1,7 +1,7 @@
 //! Keeps `--force` from replacing a backup by one of a server that has lost its data.
 //!
-//! The zxids alone do not show that: an ensemble that starts again on empty volumes soon has a higher epoch than
-//! before. Its clients may also recreate their znodes. So the children of `/` are compared as well.
+//! The zxids alone do not show that: an ensemble that starts again on empty volumes soon has a higher epoch
+//! than before. Its clients may also recreate their znodes. So the children of `/` are compared as well.
 
 use super::salvage::own_command;
 use crate::{error::ToolError, files::replay::mode_of};

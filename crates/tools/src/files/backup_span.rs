@@ -16,8 +16,8 @@ use zkfast_storage::{
 use zkfast_tree::Tree;
 use zkfast_wire::TxnHeader;
 
-/// The tree at `until`, or else at the end of `span`, and its time. Its digests are settled. `None` if it needs more
-/// than `bytes_max` of memory.
+/// The tree at `until`, or else at the end of `span`, and its time. Its digests are settled. `None` if it
+/// needs more than `bytes_max` of memory.
 pub(crate) fn load(
     path: &Path,
     span: &BackupSpan,

@@ -18,8 +18,8 @@ pub(crate) mod verify;
 
 use zkfast_tree::TreeConfig;
 
-/// Exit code of `verify` and the dumps where there are warnings and no damage, and of a backup or a restore that
-/// has only a part of the data.
+/// Exit code of `verify` and the dumps where there are warnings and no damage, and of a backup or a restore
+/// that has only a part of the data.
 pub(crate) const WARNINGS: u8 = 3;
 
 /// A tree configuration that can load the files of any server.

@@ -138,7 +138,8 @@ pub(crate) fn files(dirs: &DataDirs) -> Result<(Vec<NamedFile>, Vec<NamedFile>),
     Ok((snapshots, dirs.logs().map_err(ToolError::at(&dirs.logs))?))
 }
 
-/// Whether there is no log, although the server has written some: a new or restored directory has one snapshot.
+/// Whether there is no log, although the server has written some: a new or restored directory has one
+/// snapshot.
 pub(crate) fn has_outlived_logs(dirs: &DataDirs) -> bool {
     files(dirs).is_ok_and(|(snapshots, logs)| snapshots.len() > 1 && logs.is_empty())
 }

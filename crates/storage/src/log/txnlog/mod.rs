@@ -52,7 +52,8 @@ use watermarks::Watermarks;
 use writer::SegmentWriter;
 use zkfast_wire::Zxid;
 
-/// How long [`TxnLog::settle`] waits for the rename of the log file on a full disk, or in a deleted directory.
+/// How long [`TxnLog::settle`] waits for the rename of the log file on a full disk, or in a deleted
+/// directory.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often [`TxnLog::settle`] retries a write that failed with ENOSPC.
 const SETTLING_TRIES: u32 = 2;

@@ -1,8 +1,9 @@
 //! The text of the lock file, which names the process that took the lock last.
 //!
 //! Where `flock` works, the text is only for messages and tools. Where it fails, as on NFS without a lock
-//! daemon, the text decides: the directory is in use while its holder lives. Such a holder adds a second line,
-//! because `flock` may work again for the next process, and because the next process may run on another host.
+//! daemon, the text decides: the directory is in use while its holder lives. Such a holder adds a second
+//! line, because `flock` may work again for the next process, and because the next process may run on another
+//! host.
 //!
 //! ```text
 //! zkfast, process 4711
@@ -90,8 +91,8 @@ fn count_descriptors(directory: &Path, process: i32) -> io::Result<usize> {
     Ok(descriptors(process)?.filter(|descriptor| leads_to(descriptor, &path)).count())
 }
 
-/// The process that wrote into the lock of `directory`. It may have ended long ago, and the number be another's now: ask
-/// [`is_held_by`].
+/// The process that wrote into the lock of `directory`. It may have ended long ago, and the number be
+/// another's now: ask [`is_held_by`].
 pub fn last_holder(directory: &Path) -> Option<i32> {
     Holder::read(directory).map(|holder| holder.process)
 }
