@@ -4,15 +4,15 @@ use super::{data_file, follow_advice, restored_count, run, shell, write};
 use clap::Parser;
 use loadgen::{args::CommandLine, measure::timeline::Second, output::report::Report, run::Watcher};
 use std::{
+    collections::BTreeMap,
     fs,
     sync::{Arc, atomic::AtomicBool, mpsc},
     time::Duration,
 };
 use support::{
-    DEADLINE, Kind, Process, Server, SetOnDrop, Settings, await_that,
+    Client, DEADLINE, Kind, Process, Server, SetOnDrop, Settings, await_that,
     cluster::{Cluster, LONG_SESSION_MS, Shape},
     proxy::Way,
-    tree,
 };
 
 fn with_admin_servers() -> Shape {
@@ -118,7 +118,7 @@ fn backup_through_a_follower_under_load_has_every_earlier_write() {
         let rounds = [1, 2, 3, 4, 5].map(|round| {
             seconds.try_iter().for_each(drop);
             seconds.recv_timeout(DEADLINE).expect("a second of load");
-            let (home, before) = (support::directory(), tree::read(&mut client, "/loadgen"));
+            let (home, before) = (support::directory(), versions(&mut client));
             // All that was acknowledged so far has a lower zxid than this write.
             write(&mut client, 1);
             run(home.path(), &format!("zkfast backup b --server {url}")).expect(0, &[]);
@@ -136,10 +136,20 @@ fn backup_through_a_follower_under_load_has_every_earlier_write() {
         let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
         let mut client = server.client(LONG_SESSION_MS);
         assert_eq!(client.children("/app", false).expect("/app").0.len(), round);
-        let restored = tree::read(&mut client, "/loadgen");
-        assert!(before.values().any(|node| node.stat.version > 0));
-        for (path, node) in before.iter().filter(|(_, node)| node.stat.ephemeral_owner.0 == 0) {
-            assert!(restored[path].stat.version >= node.stat.version, "{path} in round {round}");
+        let restored = versions(&mut client);
+        assert!(before.values().any(|version| *version > 0));
+        for (key, version) in &before {
+            assert!(restored[key] >= *version, "{key} in round {round}");
         }
     }
+}
+
+/// The version of each of the load's keys. Each is read once, because the load may be changing it.
+fn versions(client: &mut Client) -> BTreeMap<String, i32> {
+    let keys = client.children("/loadgen/keys", false).expect("the keys").0;
+    let with_version = |key: String| {
+        let stat = client.exists(&format!("/loadgen/keys/{key}"), false).expect("a key");
+        (key, stat.version)
+    };
+    keys.into_iter().map(with_version).collect()
 }
