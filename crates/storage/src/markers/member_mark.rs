@@ -40,7 +40,7 @@ pub fn write(snapshots: &Path) {
     });
     if let Err(error) = written {
         log::warn!(
-            "cannot write {}: {error}. No data is affected, but without that file, a majority that loses its \
+            "cannot write {}: {error}. Without that file, a majority that loses its \
              data looks like a new ensemble. Make the directory writable for the server",
             snapshots.with_file_name(NAME).display()
         );

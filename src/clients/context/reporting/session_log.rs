@@ -66,7 +66,7 @@ impl SessionLog {
                 let written = session_log::append(&path, &calendar::date_time(calendar::wall_ms()), clients);
                 if let (false, Err(error)) = (std::mem::replace(&mut is_failing, written.is_err()), written) {
                     log::warn!(
-                        "cannot write to {}: {error}. No data is affected, but zkfast history cannot name clients. Check its free \
+                        "cannot write to {}: {error}, so zkfast history cannot name clients. Check its free \
                          space and permissions",
                         path.display()
                     );
