@@ -7,7 +7,8 @@
 use super::{
     Service, commands,
     content::{Answer, BodyReader, Content, json, stream},
-    guard::{HttpCall, RateLimit},
+    guard::HttpCall,
+    rate_limit::RateLimit,
     restore::{self, Restored},
 };
 use crate::{
@@ -31,6 +32,7 @@ use std::{
 };
 use tokio::sync::{Mutex, mpsc, oneshot};
 use zkfast_config::AdminKeys;
+use zkfast_host::admin::local_login;
 use zkfast_storage::{
     data_dirs::create_anew,
     snapshot::{self, Export, SnapshotOptions},
@@ -117,7 +119,11 @@ impl Job {
         let identities = call.identities().unwrap_or_default().into();
         let client = AuditedClient { identities, address: caller.peer.ip().to_canonical() };
         let job = Self { service: Arc::clone(service), operation, session, client };
-        let Err((status, words)) = call.authorise(operation).await else {
+        // Apache's status for a server without a role.
+        let not_serving = Err((StatusCode::OK, commands::NOT_SERVING));
+        let verdict =
+            if service.sources.board.is_serving() { call.administrator().await } else { not_serving };
+        let Err((status, words)) = verdict else {
             return Ok(job);
         };
         let refusal = job.refuse(status, words.to_owned());
@@ -129,7 +135,7 @@ impl Job {
     pub(super) fn caller(&self) -> String {
         let name = self.client.identities.iter().find_map(|id| match &*id.scheme {
             "digest" => id.id.split(':').next(),
-            "x509" => Some(&id.id),
+            "x509" | local_login::SCHEME => Some(&id.id),
             _ => None,
         });
         format!("{} from {}", name.unwrap_or("an unnamed caller").escape_debug(), self.client.address)

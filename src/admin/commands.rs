@@ -110,6 +110,11 @@ impl Command {
         matches!(self.word.needs(), Needs::Connections | Needs::Sessions | Needs::Watches)
     }
 
+    /// Whether it names znodes or sessions, or changes the server. It is then no more public than its word.
+    pub fn is_guarded(&self) -> bool {
+        matches!(self.word, Word::Cons | Word::Dump | Word::Wchc | Word::Wchp) || self.act() != Act::Tell
+    }
+
     /// Whether a server without a role can answer it.
     pub fn answers(&self, status: &StatusSnapshot) -> bool {
         self.answers_always || status.serving

@@ -21,8 +21,9 @@ use super::{
     backup::{Job, PIECES, sync},
     commands,
     content::{Answer, BodyReader, Content, json, stream, whole_with},
-    guard::{HttpCall, RateLimit},
+    guard::HttpCall,
     query::Query,
+    rate_limit::RateLimit,
 };
 use crate::runtime::{
     audit::{AuditResult, Audited},

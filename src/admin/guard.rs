@@ -1,26 +1,31 @@
-//! Authentication, authorization and rate limiting: checks Apache's `Authorization: SCHEME DATA` against the ACL of a node
-//! (O102, O103).
+//! Who may do what on the AdminServer (O102, O103). There are two rules:
+//!
+//! 1. An administrator is a super user or the holder of the local login. The ACL of `/` names others only
+//!    with `admin.trustRootAcl`, because anybody may rewrite the default ACL and name himself.
+//! 2. Everybody else gets no more than the client ports would give him.
 
 use super::{Service, commands::NOT_SERVING, query::Query};
-use crate::{metrics::mutex::locked, runtime::audit::Audited};
+use crate::metrics::four_letter::Word;
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
 use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    sync::Arc,
 };
-use zkfast_config::admin::Https;
+use zkfast_host::admin::local_login;
 use zkfast_tree::acl;
-use zkfast_wire::{Id, Perms};
+use zkfast_wire::{Acl, Id, Perms};
 
 /// The peer of an HTTP connection.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct HttpCaller {
     /// The peer's address.
     pub peer: SocketAddr,
+    /// The address of this host that the peer has connected to.
+    pub local: IpAddr,
     /// Whether the connection uses TLS.
     pub is_secure: bool,
-    /// The subject of the peer's certificate, if it presented one.
+    /// The subject of the peer's certificate, if it presented one that the client ports trust.
     pub subject: Option<String>,
 }
 
@@ -36,7 +41,7 @@ pub(super) struct HttpCall<'a> {
 /// Authenticates a caller from a scheme and its data; `None` if that fails.
 pub type Identify = Box<dyn Fn(&str, Option<&[u8]>, &HttpCaller) -> Option<Vec<Id<'static>>> + Send + Sync>;
 
-/// The status code and message of a denied request, the same as Apache's.
+/// The status code and message of a denied request. The codes, and the first words, are Apache's.
 pub type Denial = (StatusCode, &'static str);
 
 /// CSRF protection: browsers do not let a cross-origin page send a custom header here.
@@ -45,197 +50,156 @@ pub(super) const PROOF_OF_ORIGIN: &str = "x-console";
 /// The individual permissions. A caller has ALL if it has each of them.
 const EACH: [Perms; 5] = [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN];
 
+pub(super) const NO_LOGIN: Denial = (StatusCode::UNAUTHORIZED, "Auth info is missing for the command");
+const WRONG_LOGIN: Denial = (StatusCode::UNAUTHORIZED, "Not authenticated");
+const NO_ADMINISTRATOR: Denial = (
+    StatusCode::FORBIDDEN,
+    "Not authorized: this needs a super user, or the local login in the file zkfast.login of dataDir",
+);
+const NOT_PUBLISHED: Denial = (
+    StatusCode::FORBIDDEN,
+    "Not authorized: the client ports do not offer you this command (see 4lw.commands.whitelist), so it \
+     needs a super user, or the local login in the file zkfast.login of dataDir",
+);
+const NO_CLIENT_PORT: Denial = (
+    StatusCode::UNAUTHORIZED,
+    "This server shows its tree only to administrators, and to callers that its client ports admit. They \
+     require a client certificate, or do not listen on this address.",
+);
+const NOT_AS_ENFORCED: Denial = (
+    StatusCode::UNAUTHORIZED,
+    "This server shows its tree only to administrators, and to callers that authenticated as \
+     enforce.auth.schemes requires.",
+);
+
 impl HttpCall<'_> {
-    /// The identities that the request presents.
+    /// The caller's identities. As for a client, these are its logins, its address and its certificate.
     ///
     /// # Errors
-    /// It says nothing, or proves nothing.
+    /// It has sent logins, and none is valid.
     pub(super) fn identities(self) -> Result<Vec<Id<'static>>, Denial> {
-        let missing = (StatusCode::UNAUTHORIZED, "Auth info is missing for the command");
-        let wrong = (StatusCode::UNAUTHORIZED, "Not authenticated");
-        let text =
-            str::from_utf8(self.headers.get(AUTHORIZATION).ok_or(missing)?.as_bytes()).map_err(|_| wrong)?;
-        let mut words = text.splitn(2, ' ');
-        let (scheme, data) = (words.next().unwrap_or_default(), words.next());
-        // Apache refuses a third word. The console accepts a password with spaces, as the client port does.
-        if data.is_some_and(|data| data.contains(' ')) && !self.headers.contains_key(PROOF_OF_ORIGIN) {
-            return Err(wrong);
+        let identify = |scheme, data| (self.service.sources.identify)(scheme, data, self.caller);
+        let logins = self.headers.get_all(AUTHORIZATION).into_iter().filter_map(|value| {
+            let mut words = str::from_utf8(value.as_bytes()).ok()?.splitn(2, ' ');
+            let (scheme, data) = (words.next()?, words.next());
+            // Apache refuses a third word. The console accepts spaces in a password, as the client port does.
+            if data.is_some_and(|data| data.contains(' ')) && !self.headers.contains_key(PROOF_OF_ORIGIN) {
+                return None;
+            }
+            identify(scheme, data.map(str::as_bytes))
+        });
+        let mut all: Vec<_> = logins.flatten().collect();
+        if all.is_empty() && self.headers.contains_key(AUTHORIZATION) {
+            return Err(WRONG_LOGIN);
         }
-        (self.service.sources.identify)(scheme, data.map(str::as_bytes), self.caller).ok_or(wrong)
+        for id in ["ip", "x509"].into_iter().filter_map(|scheme| identify(scheme, None)).flatten() {
+            if !all.contains(&id) {
+                all.push(id);
+            }
+        }
+        Ok(all)
     }
 
-    /// The identities of a console user. As for a client, these are the address, the certificate and any
-    /// further credentials.
-    ///
-    /// # Errors
-    /// What he says proves nothing, or the server would not serve a client who is no more.
-    pub(super) fn client_identities(self) -> Result<Vec<Id<'static>>, Denial> {
-        let mut all = if self.headers.contains_key(AUTHORIZATION) { self.identities()? } else { Vec::new() };
-        for scheme in ["ip", "x509"] {
-            all.extend((self.service.sources.identify)(scheme, None, self.caller).unwrap_or_default());
-        }
-        let enforced = &self.service.sources.enforced_schemes;
-        if enforced.is_empty()
-            || all.iter().any(|id| id.scheme == "super" || enforced.iter().any(|scheme| *scheme == id.scheme))
-        {
-            return Ok(all);
-        }
-        Err((
-            StatusCode::UNAUTHORIZED,
-            "This server shows its tree only to callers that authenticated as enforce.auth.schemes requires.",
-        ))
-    }
-
-    /// Whether the caller may run this command.
-    pub(super) async fn authorise(self, operation: Audited) -> Result<(), Denial> {
-        let is_verified = self.check_root_access().await?;
-        let disturbs =
-            matches!(operation, Audited::Handover | Audited::CloseSession | Audited::ShedConnections);
-        // Operators turn snapshots off where strangers reach this port.
-        if disturbs && !self.service.keys.may_snapshot && !is_verified {
-            return Err((
-                StatusCode::FORBIDDEN,
-                "Not authorized: with admin.snapshot.enabled=false, this command needs a super user, a client certificate, or an \
-                 identity that the ACL of / names",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Checks that the caller has all permissions on `/`. Returns whether the caller has also proved an identity that a stranger
-    /// could not.
-    pub(super) async fn check_root_access(self) -> Result<bool, Denial> {
-        if !self.service.sources.board.is_serving() {
-            // Apache's status for it.
-            return Err((StatusCode::OK, NOT_SERVING));
+    /// Rule 1.
+    pub(super) async fn administrator(self) -> Result<(), Denial> {
+        // Another site's page has the browser's address and certificate, but can send neither header.
+        if !self.headers.contains_key(AUTHORIZATION) && !self.headers.contains_key(PROOF_OF_ORIGIN) {
+            return Err(NO_LOGIN);
         }
         let identities = self.identities()?;
-        let Ok(reader) = self.service.reader().await else {
-            return Err((StatusCode::INTERNAL_SERVER_ERROR, "Error occurred during auth"));
-        };
-        let root = reader.node("/").expect("there is always a root");
-        // Where clients must authenticate, "anyone" means those who have. The list must name any other caller.
-        let is_stranger = self.client_identities().is_err();
-        let is_named = |perm| {
-            root.acl()
-                .chunks(1)
-                .any(|entry| entry[0].id.scheme != "world" && acl::allowed(entry, perm, &identities))
-        };
-        let may = |perm| {
-            if is_stranger {
-                is_named(perm)
-            } else {
-                self.service.sources.skip_acl || acl::allowed(root.acl(), perm, &identities)
-            }
-        };
-        if !EACH.into_iter().all(may) {
-            return Err((StatusCode::FORBIDDEN, "Not authorized"));
+        if is_super(&identities) {
+            return Ok(());
         }
-        // Any password makes a digest, so a digest alone proves nothing.
-        Ok((self.caller.is_secure && self.service.keys.needs_certificate)
-            || identities.iter().any(|id| id.scheme == "super")
-            || EACH.into_iter().all(is_named))
+        if !self.service.keys.trusts_root_acl {
+            return Err(NO_ADMINISTRATOR);
+        }
+        let reader =
+            self.service.reader().await.map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING))?;
+        let root = reader.node("/").expect("there is always a root");
+        if names_with_all_permissions(root.acl(), &identities) { Ok(()) } else { Err(NO_ADMINISTRATOR) }
+    }
+
+    /// Rule 2 for znodes: the identities to which their ACLs apply.
+    ///
+    /// # Errors
+    /// The server would not serve a client with these identities.
+    pub(super) fn client_identities(self) -> Result<Vec<Id<'static>>, Denial> {
+        let (identities, enforced) = (self.identities()?, &self.service.sources.enforced_schemes);
+        let is_enforced = |id: &Id<'_>| enforced.iter().any(|scheme| *scheme == id.scheme);
+        if is_super(&identities) {
+            Ok(identities)
+        } else if !self.reaches_a_client_port() {
+            Err(NO_CLIENT_PORT)
+        } else if enforced.is_empty() || identities.iter().any(is_enforced) {
+            Ok(identities)
+        } else {
+            Err(NOT_AS_ENFORCED)
+        }
+    }
+
+    /// Rule 2 for commands: whether the caller may have what the four-letter command `word` gives.
+    pub(super) async fn may_run(self, word: Word) -> Result<(), Denial> {
+        if (self.service.context.is_whitelisted)(word) && self.reaches_a_client_port() {
+            return Ok(());
+        }
+        self.administrator().await.map_err(|denial| match denial {
+            NO_LOGIN | NO_ADMINISTRATOR => NOT_PUBLISHED,
+            other => other,
+        })
+    }
+
+    /// Whether a client port listens where the caller can connect, and would accept the connection.
+    fn reaches_a_client_port(self) -> bool {
+        let HttpCall { service, caller, .. } = self;
+        let [plain, secure] = (service.context.client_addresses)();
+        let is_trusted = caller.subject.is_some() || !service.context.clients_need_certificate;
+        let is_reached = |port: SocketAddr| {
+            let bound = port.ip().to_canonical();
+            bound.is_unspecified() || bound == caller.local.to_canonical() || caller.is_on_this_host()
+        };
+        plain.into_iter().chain(secure.filter(|_| is_trusted)).any(is_reached)
     }
 }
 
-impl Service {
-    /// Warns once if anybody on another host can take a snapshot or restore one. A member knows the ACL of `/` when it has a leader.
-    pub(super) async fn warn_if_open(self: Arc<Self>, address: SocketAddr) {
-        let (keys, enforced) = (&self.keys, &self.sources.enforced_schemes);
-        let needs_certificate = keys.https == Https::Forced && keys.needs_certificate;
-        // Everybody has an address, and any password makes a digest.
-        let needs_authentication =
-            !enforced.is_empty() && !enforced.iter().any(|scheme| scheme == "ip" || scheme == "digest");
-        let deeds = match (keys.may_snapshot, keys.may_restore && !self.sources.backup.is_member) {
-            (true, true) => "download all data and replace them",
-            (true, false) if self.sources.backup.is_member => "download all data and force leader changes",
-            (true, false) => "download all data",
-            (false, true) => "replace all data",
-            (false, false) => return,
-        };
-        if address.ip().to_canonical().is_loopback() || needs_certificate || needs_authentication {
-            return;
-        }
-        let is_open = loop {
-            if self.sources.board.is_serving()
-                && let Ok(reader) = self.reader().await
-            {
-                let root = reader.node("/").expect("there is always a root");
-                break EACH.into_iter().all(|perm| acl::allowed(root.acl(), perm, &[]));
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        };
-        if is_open || self.sources.skip_acl {
-            let why = if self.sources.skip_acl {
-                "skipACL is yes"
-            } else {
-                "the ACL of / allows everything to everybody"
-            };
-            log::warn!(
-                "Anybody who reaches the AdminServer on {address} can {deeds}, whatever the ACLs of other znodes say: {why}. \
-                 Restrict the ACL of /, or set admin.snapshot.enabled=false and admin.restore.enabled=false, or remove \
-                 admin.serverAddress and let Prometheus scrape metricsProvider.httpPort."
-            );
-        }
-    }
+/// A password or a ticket that is safe in a header and in a URL.
+pub(crate) fn random_secret() -> Option<String> {
+    let mut random = [0; 32];
+    #[allow(deprecated, reason = "only its key exchange is deprecated, not its random numbers")]
+    let provider = rustls::crypto::ring::default_provider();
+    provider.secure_random.fill(&mut random).ok()?;
+    Some(URL_SAFE_NO_PAD.encode(random))
+}
+
+/// The local login counts as a super user.
+fn is_super(identities: &[Id<'_>]) -> bool {
+    identities.iter().any(|id| id.scheme == "super")
+}
+
+/// `world:anyone` names nobody.
+fn names_with_all_permissions(list: &[Acl<'_>], identities: &[Id<'_>]) -> bool {
+    let named = || list.chunks(1).filter(|entry| entry[0].id.scheme != "world");
+    EACH.into_iter().all(|perm| named().any(|entry| acl::allowed(entry, perm, identities)))
 }
 
 impl HttpCaller {
+    pub(super) fn is_on_this_host(&self) -> bool {
+        local_login::is_same_host(self.local, self.peer.ip())
+    }
+
     /// The caller on whose behalf a proxy asks (`IPAuthenticationProvider.usexforwardedfor`): the last address of `X-Forwarded-For`,
     /// which the nearest proxy added. The client may have written the others.
     ///
     /// # Errors
     /// If that is no address. The proxy's own must not count instead.
     pub(super) fn forwarded(&self, headers: &HeaderMap) -> Result<Self, Denial> {
-        let mut peer = self.peer;
-        if let Some(list) = headers.get_all("x-forwarded-for").iter().next_back() {
-            let last = list.to_str().unwrap_or_default().rsplit(',').next().unwrap_or_default().trim();
-            let address = last.trim_matches(['[', ']']).parse().map(|ip| SocketAddr::new(ip, 0));
-            let wrong = (StatusCode::BAD_REQUEST, "X-Forwarded-For does not end with an IP address");
-            peer = address.or_else(|_| last.parse()).map_err(|_| wrong)?;
-        }
-        Ok(Self { peer, is_secure: self.is_secure, subject: self.subject.clone() })
-    }
-}
-
-/// A rate limit of one event per interval.
-#[derive(Debug)]
-pub struct RateLimit {
-    interval: Duration,
-    last: Mutex<Option<Instant>>,
-}
-
-impl RateLimit {
-    /// Creates a limit with no event recorded yet.
-    pub fn new(interval: Duration) -> Self {
-        Self { interval, last: Mutex::default() }
-    }
-
-    /// The time until the next event is allowed; zero if it is allowed now.
-    pub fn wait(&self, now: Instant) -> Duration {
-        let last = *locked(&self.last);
-        last.map_or(Duration::ZERO, |last| self.interval.saturating_sub(now.duration_since(last)))
-    }
-
-    /// Whether an event is allowed now. If so, records it.
-    pub fn allows(&self, now: Instant) -> bool {
-        let mut last = locked(&self.last);
-        let is_due = last.is_none_or(|last| now.duration_since(last) >= self.interval);
-        if is_due {
-            *last = Some(now);
-        }
-        is_due
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rate_limit_allows_one_request_per_interval() {
-        let (pace, now) = (RateLimit::new(Duration::from_secs(10)), Instant::now());
-        let at = |seconds| pace.allows(now + Duration::from_secs(seconds));
-        assert_eq!([0, 1, 9, 10, 19, 25].map(at), [true, false, false, true, false, true]);
+        let Some(list) = headers.get_all("x-forwarded-for").iter().next_back() else {
+            return Ok(self.clone());
+        };
+        let last = list.to_str().unwrap_or_default().rsplit(',').next().unwrap_or_default().trim();
+        let address = last.trim_matches(['[', ']']).parse().map(|ip| SocketAddr::new(ip, 0));
+        let wrong = (StatusCode::BAD_REQUEST, "X-Forwarded-For does not end with an IP address");
+        let peer = address.or_else(|_| last.parse()).map_err(|_| wrong)?;
+        // The address at which the proxy reaches this server says nothing about its client.
+        Ok(Self { peer, local: Ipv4Addr::UNSPECIFIED.into(), ..self.clone() })
     }
 }

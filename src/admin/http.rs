@@ -25,7 +25,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use std::{
     convert::Infallible,
     io,
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -36,6 +36,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 use zkfast_config::admin::Https;
+use zkfast_host::admin::local_login;
 use zkfast_tls::identity::x509::Certificate;
 
 /// Bytes of a request's head.
@@ -69,8 +70,8 @@ async fn serve(stream: TcpStream, peer: SocketAddr, offer: Offer, service: Arc<S
     // An answer may be several records of TLS; the last must not wait for the acknowledgement of the others.
     let _ = stream.set_nodelay(true);
     let Ok((local, port)) = stream.local_addr().map(|address| (address.ip(), address.port())) else { return };
-    let caller = HttpCaller { peer, is_secure: false, subject: None };
-    let mut connection = HttpConnection { service: &service, offer, caller, local, merit };
+    let caller = HttpCaller { peer, local, is_secure: false, subject: None };
+    let mut connection = HttpConnection { service: &service, offer, caller, merit };
     let (tls, second_trust, name, rule) = match offer {
         Offer::Everything => {
             let tls = service.sources.credentials.as_ref().map(|own| (own, service.keys.https));
@@ -105,7 +106,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, offer: Offer, service: Arc<S
                 !service.context.ignores_subjects && either.is_none_or(|either| either.first_has_accepted());
             let chain = stream.get_ref().1.peer_certificates().filter(|_| is_client);
             let subject = chain.and_then(|chain| Certificate::parse(chain.first()?)?.subject_name());
-            connection.caller = HttpCaller { peer, is_secure: true, subject };
+            connection.caller = HttpCaller { peer, local, is_secure: true, subject };
             connection.converse(stream).await;
         }
         Err(error) => {
@@ -122,7 +123,6 @@ struct HttpConnection<'a> {
     service: &'a Arc<Service>,
     offer: Offer,
     caller: HttpCaller,
-    local: IpAddr,
     merit: Merit,
 }
 
@@ -151,13 +151,13 @@ impl HttpConnection<'_> {
 
     /// The reason to suspect a cross-site request, if there is one.
     fn misuse_of_browser(&self, request: &Request<Incoming>) -> Option<&'static str> {
-        let Self { service, ref caller, local, .. } = *self;
+        let Self { service, ref caller, .. } = *self;
         let (path, headers) = (request.uri().path(), request.headers());
         let is_browser = origin::is_browser(headers);
         let is_checked =
             path.starts_with("/console/") || is_browser && !["/livez", "/readyz"].contains(&path);
         // With TLS the certificate tells a browser that the name is wrong.
-        if is_checked && !caller.is_secure && service.hosts.is_rebound(headers, caller.peer.ip(), local) {
+        if is_checked && !caller.is_secure && service.hosts.is_rebound(headers) {
             return Some(
                 "This server does not know the host name in this URL. Use localhost or an IP address, or add the name to \
              admin.allowedHosts in zoo.cfg.\n",
@@ -229,7 +229,7 @@ async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Inc
             Ok(page) => text(StatusCode::OK, crate::metrics::prometheus::CONTENT_TYPE, page),
             Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", error + "\n"),
         },
-        Route::Liveness => text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
+        Route::Liveness => liveness(call),
         Route::Readiness => match service.sources.board.session_obstacle() {
             None => text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
             Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{reason}\n")),
@@ -254,10 +254,7 @@ async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Inc
         Route::Post(PostCommand::Handover) => handover::answer(call).await,
         Route::Post(PostCommand::CloseSession) => close_session::answer(call).await,
         Route::Post(PostCommand::Shed) => shed::answer(call, body).await,
-        Route::Command(name) => match Command::find(name).filter(|command| command.is_listing()) {
-            Some(command) => listings::answer(service, command).await,
-            None => json(StatusCode::OK, &service.command(name, query).await),
-        },
+        Route::Command(name) => run_command(call, name).await,
         Route::NeedsPost(command) => {
             let fields = refusal(command.name(), "use POST".to_owned());
             allowing("POST", json(StatusCode::METHOD_NOT_ALLOWED, &fields))
@@ -270,6 +267,33 @@ async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Inc
             text(StatusCode::NOT_FOUND, "text/plain", "the numbers are at /metrics\n".to_owned())
         }
     }
+}
+
+/// The tools find the local login through this page.
+fn liveness(call: HttpCall<'_>) -> Answer {
+    let mut answer = text(StatusCode::OK, "text/plain", "ok\n".to_owned());
+    if call.caller.is_on_this_host() {
+        let directory = local_login::encode_directory(&call.service.context.data_dir);
+        let value = HeaderValue::try_from(directory).expect("Base64 is valid in a header");
+        answer.headers_mut().insert(local_login::DIRECTORY_HEADER, value);
+    }
+    answer
+}
+
+async fn run_command(call: HttpCall<'_>, name: &str) -> Answer {
+    let Some(command) = Command::find(name) else {
+        return json(StatusCode::OK, &refusal(name, format!("Unknown command: {name}")));
+    };
+    if command.is_guarded()
+        && let Err((status, words)) = call.may_run(command.word).await
+    {
+        return json(status, &refusal(command.names[0], words.to_owned()));
+    }
+    if command.is_listing() {
+        return listings::answer(call.service, command).await;
+    }
+    let fields = call.service.run(command, call.query).await;
+    json(StatusCode::OK, &fields.unwrap_or_else(|error| refusal(command.names[0], error)))
 }
 
 fn allowing(methods: &'static str, mut answer: Answer) -> Answer {

@@ -20,6 +20,7 @@ mod origin;
 mod page;
 pub mod purge;
 mod query;
+mod rate_limit;
 mod recent;
 pub mod restore;
 mod route;
@@ -49,11 +50,14 @@ use backup::Paces;
 pub use backup::{BackupOptions, BeginAnew};
 use commands::{Command, Facts, Fields, Files};
 use console::{Probes, Recording, SAMPLE_EVERY};
+pub(crate) use guard::random_secret;
 pub use guard::{HttpCaller, Identify};
 use query::Query;
+pub use route::paths;
 use std::{
     io,
-    net::TcpListener,
+    net::{SocketAddr, TcpListener},
+    path::PathBuf,
     sync::Arc,
     thread::{self, JoinHandle},
     time::{Duration, Instant, UNIX_EPOCH},
@@ -99,7 +103,6 @@ pub struct Sources {
 }
 
 /// The state that a full server gives its AdminServer beside the [`Sources`].
-#[derive(Default)]
 pub(crate) struct Context {
     /// Where snapshots and restores are audited.
     pub audit: Option<AuditSender>,
@@ -122,6 +125,14 @@ pub(crate) struct Context {
     pub frame_bytes_limit: Option<u32>,
     /// The hosts of the plain and the TLS client port, unless they listen on all addresses.
     pub client_hosts: [Option<String>; 2],
+    /// The addresses that the plain and the TLS client port are bound to now.
+    pub client_addresses: Box<dyn Fn() -> [Option<SocketAddr>; 2] + Send + Sync>,
+    /// Whether the TLS client port requires a certificate.
+    pub clients_need_certificate: bool,
+    /// Whether `4lw.commands.whitelist` has a word now.
+    pub is_whitelisted: Box<dyn Fn(Word) -> bool + Send + Sync>,
+    /// The absolute path of the directory with the local login.
+    pub data_dir: PathBuf,
 }
 
 /// The TLS settings of a port with [`Offer::Metrics`].
@@ -156,12 +167,7 @@ pub struct Admin {
 ///
 /// # Errors
 /// No thread or no descriptor can be had.
-pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, sources: Sources) -> io::Result<Admin> {
-    start_in(ports, keys, sources, Context::default())
-}
-
-/// [`start`], as a part of a whole server.
-pub(crate) fn start_in(
+pub(crate) fn start(
     ports: Vec<(TcpListener, Offer)>,
     keys: &AdminKeys,
     sources: Sources,
@@ -200,8 +206,7 @@ pub(crate) fn start_in(
         runtime.block_on(async {
             let room = Arc::new(seats::Seats::default());
             for (listener, offer) in ports {
-                if let (Offer::Everything, Ok(address)) = (offer, listener.local_addr()) {
-                    drop(tokio::spawn(Arc::clone(&service).warn_if_open(address)));
+                if offer == Offer::Everything {
                     drop(tokio::spawn(probe(Arc::clone(&service))));
                 }
                 match tokio::net::TcpListener::from_std(listener) {
@@ -303,14 +308,7 @@ impl Service {
         Duration::from_millis(self.keys.idle_timeout_ms.into())
     }
 
-    /// The answer to a command by one of its names.
-    async fn command(&self, name: &str, query: &Query) -> Fields {
-        let Some(command) = Command::find(name) else {
-            return commands::refusal(name, format!("Unknown command: {name}"));
-        };
-        self.run(command, query).await.unwrap_or_else(|error| commands::refusal(command.names[0], error))
-    }
-
+    /// The answer to a command that is no listing.
     async fn run(&self, command: &Command, query: &Query) -> Result<Fields, String> {
         let registry = &self.sources.board;
         match command.act() {

@@ -29,14 +29,12 @@ impl AllowedHosts {
         Self { names: names.map(name_of).collect(), is_configured: !configured.is_empty() }
     }
 
-    /// Whether the request may come from a page whose name was rebound to this server. Without `admin.allowedHosts` only the names
-    /// that this machine has for itself are known, so other machines are not checked.
-    pub fn is_rebound(&self, headers: &HeaderMap, peer: IpAddr, local: IpAddr) -> bool {
-        let is_local = peer.to_canonical().is_loopback() || peer == local;
+    /// Whether the request may come from a page whose name was rebound to this server. The peer's address tells
+    /// nothing: behind a container's published port, a browser on the same machine has another one.
+    pub fn is_rebound(&self, headers: &HeaderMap) -> bool {
         // Browsers send it to HTTPS and to localhost alone. With another name a proxy has shown a certificate for that name.
         let is_vouched = headers.contains_key(SITE);
-        (is_local || self.is_configured)
-            && !is_vouched
+        !is_vouched
             && header(headers, HOST)
                 .map(name_of)
                 .is_some_and(|name| name.parse::<IpAddr>().is_err() && !self.has(&name))
@@ -90,25 +88,21 @@ mod tests {
     /// Danger: a page of somebody else reads the tree through the browser of an operator.
     #[test]
     fn rebound_names_are_recognised() {
-        let check = |configured: &[&str], peer: &str, host: &str, expected| {
+        let check = |configured: &[&str], host: &str, expected| {
             let configured: Vec<String> = configured.iter().map(|name| (*name).to_owned()).collect();
             let hosts = AllowedHosts::new(&configured, &["Zk1.corp".to_owned()]);
             let headers = HeaderMap::from_iter([(HOST, host.parse().expect("a header"))]);
-            let [peer, local] = [peer, "10.0.0.1"].map(|ip| ip.parse().expect("an address"));
-            assert_eq!(hosts.is_rebound(&headers, peer, local), expected, "{configured:?} {peer} {host}");
+            assert_eq!(hosts.is_rebound(&headers), expected, "{configured:?} {host}");
         };
         for host in ["localhost:8080", "127.0.0.1:8080", "[::1]:8080", "10.1.2.3", "zk1.CORP.:80"] {
-            check(&[], "127.0.0.1", host, false);
+            check(&[], host, false);
         }
         for host in
             ["other.example:8080", "127.0.0.1.other.example:80", "zk1.corp.other.example", "notlocalhost"]
         {
-            for peer in ["127.0.0.1", "::1", "::ffff:127.0.0.1", "10.0.0.1"] {
-                check(&[], peer, host, true);
-            }
-            check(&[], "10.0.0.2", host, false);
-            check(&["*.corp"], "10.0.0.2", host, true);
-            check(&["*"], "127.0.0.1", host, false);
+            check(&[], host, true);
+            check(&["*.corp"], host, true);
+            check(&["*"], host, false);
         }
     }
 }

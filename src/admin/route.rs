@@ -3,7 +3,11 @@
 //! `admin.commandURL` may be any prefix, so a path can name both a command and a fixed page. The order of
 //! the match arms decides between them.
 
-use super::{Offer, shed};
+use super::{
+    Offer,
+    commands::{COMMANDS, Command},
+    shed,
+};
 use hyper::Method;
 use zkfast_host::admin::routes;
 
@@ -57,6 +61,42 @@ pub(super) enum Route<'a> {
     OnlyMetrics,
 }
 
+const PAGES: &[(&str, Route<'static>)] = &[
+    ("/metrics", Route::Metrics),
+    ("/livez", Route::Liveness),
+    ("/readyz", Route::Readiness),
+    (routes::SNAPSHOT_PATH, Route::BackupFeed),
+    (routes::LOG_PATH, Route::BackupFeed),
+    ("/console/login", Route::Login),
+    ("/console/tree", Route::Tree),
+    ("/console/history", Route::History),
+    ("/console/export", Route::Export),
+    ("/console/busiest", Route::Busiest),
+    ("/console/status", Route::Status),
+];
+
+/// The commands that are not in [`COMMANDS`].
+const OWN_HANDLERS: &[(&str, Route<'static>)] = &[
+    ("", Route::CommandList),
+    ("snapshot", Route::Snapshot),
+    ("snap", Route::Snapshot),
+    ("restore", Route::Restore),
+    ("rest", Route::Restore),
+    (routes::SESSIONS, Route::Sessions),
+    (routes::HANDOVER, Route::Post(PostCommand::Handover)),
+    (routes::CLOSE_SESSION, Route::Post(PostCommand::CloseSession)),
+    (shed::NAMES[0], Route::Post(PostCommand::Shed)),
+    (shed::NAMES[1], Route::Post(PostCommand::Shed)),
+];
+
+/// The path of each page and command under the default `admin.commandURL`, for the test of who may call it.
+pub fn paths() -> Vec<String> {
+    let listed = COMMANDS.iter().flat_map(|command| command.names);
+    let commands = OWN_HANDLERS.iter().map(|(name, _)| name).chain(listed);
+    let pages = PAGES.iter().map(|(path, _)| (*path).to_owned());
+    pages.chain(commands.map(|name| format!("/commands/{name}"))).collect()
+}
+
 /// The steps that identify a caller before the handler runs. Each variant includes the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum CallerCheck {
@@ -102,32 +142,11 @@ impl<'a> Route<'a> {
     }
 
     fn of_page(path: &str) -> Option<Self> {
-        Some(match path {
-            "/metrics" => Self::Metrics,
-            "/livez" => Self::Liveness,
-            "/readyz" => Self::Readiness,
-            routes::SNAPSHOT_PATH | routes::LOG_PATH => Self::BackupFeed,
-            "/console/login" => Self::Login,
-            "/console/tree" => Self::Tree,
-            "/console/history" => Self::History,
-            "/console/export" => Self::Export,
-            "/console/busiest" => Self::Busiest,
-            "/console/status" => Self::Status,
-            _ => return None,
-        })
+        PAGES.iter().find(|(own, _)| *own == path).map(|(_, route)| *route)
     }
 
     fn of_command(name: &'a str) -> Self {
-        match name {
-            "" => Self::CommandList,
-            "snapshot" | "snap" => Self::Snapshot,
-            "restore" | "rest" => Self::Restore,
-            routes::SESSIONS => Self::Sessions,
-            routes::HANDOVER => Self::Post(PostCommand::Handover),
-            routes::CLOSE_SESSION => Self::Post(PostCommand::CloseSession),
-            _ if shed::NAMES.contains(&name) => Self::Post(PostCommand::Shed),
-            _ => Self::Command(name),
-        }
+        OWN_HANDLERS.iter().find(|(own, _)| *own == name).map_or(Self::Command(name), |(_, route)| *route)
     }
 
     fn of_post(page: Option<Self>, command: Option<Self>) -> Self {
@@ -139,8 +158,11 @@ impl<'a> Route<'a> {
         }
     }
 
-    const fn caller_check(self) -> CallerCheck {
+    fn caller_check(self) -> CallerCheck {
         match self {
+            Self::Command(name) if Command::find(name).is_some_and(Command::is_guarded) => {
+                CallerCheck::Ticket
+            }
             Self::Login | Self::Tree | Self::Edit | Self::History | Self::Export => CallerCheck::Ticket,
             Self::Busiest | Self::Sessions | Self::Post(PostCommand::CloseSession) => CallerCheck::Ticket,
             Self::BackupFeed | Self::Snapshot | Self::Restore => CallerCheck::Forwarded,

@@ -35,11 +35,11 @@ const RATE_WINDOW: Duration = Duration::from_secs(1);
 const IDENTITIES_MAX: usize = 8;
 const IDENTITY_CHARS_MAX: usize = 128;
 
-/// `GET /commands/sessions?sort=rate&limit=100`. Identities are not public, so the caller needs all permissions on `/`.
+/// `GET /commands/sessions?sort=rate&limit=100`. Identities are not public, so the caller must be an administrator.
 pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
     let HttpCall { service, query, .. } = call;
     let refuse = |status, words: String| json(status, &refusal(SESSIONS, words));
-    if let Err((status, words)) = call.check_root_access().await {
+    if let Err((status, words)) = call.administrator().await {
         return refuse(status, words.to_owned());
     }
     let order = match query.get("sort").map_or(Ok(SessionOrder::default()), str::parse) {

@@ -23,6 +23,7 @@ pub struct LocalConnection {
     pub peer: SocketAddr,
     /// The subject of the client's certificate.
     pub subject: Option<String>,
-    /// Whether the AdminServer has authorized the caller as an operator. Connection limits and `enforce.auth.schemes` do not apply then.
+    /// Whether the connection acts with the local login. ACLs, connection limits and `enforce.auth.schemes` do
+    /// not apply then.
     pub is_operator: bool,
 }

@@ -53,6 +53,11 @@ impl Reloads {
         if std::mem::replace(&mut self.seen, version) == version {
             return None;
         }
+        self.last()
+    }
+
+    /// The configuration of the last reload, if there was one.
+    pub(crate) fn last(&self) -> Option<Arc<LiveConfig>> {
         locked(&self.newest.cfg).clone()
     }
 }

@@ -1,18 +1,26 @@
 //! Opens the HTTP ports of the AdminServer and the metrics, and connects them to the cores.
 
 use crate::{
-    admin::{Admin, BackupOptions, Context, Identify, MetricsTls, Offer, Sources, start_in},
+    admin::{Admin, BackupOptions, Context, Identify, MetricsTls, Offer, Sources, random_secret, start},
     clients::{ClientInbox, digest_identity},
-    metrics::MetricsRegistry,
-    runtime::{inquiry::Inquiry, lanes::Doorbell},
+    metrics::{MetricsRegistry, four_letter::Word},
+    runtime::{
+        audit::AuditSender, handover::HandoverRequests, inquiry::Inquiry, lanes::Doorbell, reloads::Reloads,
+    },
 };
 use std::{
+    env,
+    io::{self, IsTerminal, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener},
+    path,
     sync::Arc,
 };
 use subtle::ConstantTimeEq;
-use zkfast_config::{HttpAddress, ZooCfg, admin::Https, zoo_cfg::is_any};
-use zkfast_host::launch::address;
+use zkfast_config::{HttpAddress, LiveConfig, ZooCfg, admin::Https, tls::ClientAuth, zoo_cfg::is_any};
+use zkfast_host::{
+    admin::local_login::{self, LocalLogin},
+    launch::address,
+};
 use zkfast_storage::DataDirs;
 use zkfast_tls::{Credentials, admin::credentials};
 use zkfast_wire::Id;
@@ -20,17 +28,24 @@ use zkfast_wire::Id;
 /// Set in the environment of a server that restarts after the command `restore`.
 pub(super) const RESTORED: &str = "ZKFAST_RESTORED";
 
-/// Starts the configured HTTP listeners, and completes `context` from `cfg`. A failure is logged, and does not affect ZooKeeper
-/// clients.
-pub(super) fn serve_http(
-    cfg: &ZooCfg,
-    configuration: String,
-    registry: Arc<MetricsRegistry>,
-    cores: Vec<(ClientInbox, Doorbell)>,
-    dirs: &DataDirs,
-    backup: BackupOptions,
-    context: Context,
-) -> Option<Admin> {
+/// The parts of a running server that the AdminServer uses.
+pub(super) struct ServerParts {
+    pub(super) registry: Arc<MetricsRegistry>,
+    pub(super) cores: Vec<(ClientInbox, Doorbell)>,
+    pub(super) client_addresses: Box<dyn Fn() -> [Option<SocketAddr>; 2] + Send + Sync>,
+    pub(super) reloads: Reloads,
+    pub(super) backup: BackupOptions,
+    pub(super) audit: Option<AuditSender>,
+    pub(super) handover: Option<Arc<HandoverRequests>>,
+    pub(super) is_restored: bool,
+    /// Whether the process belongs to another program, whose terminal is not ours.
+    pub(super) is_embedded: bool,
+}
+
+/// Starts the configured HTTP listeners. A failure is logged, and does not affect ZooKeeper clients.
+pub(super) fn serve_http(live: &LiveConfig, dirs: &DataDirs, parts: ServerParts) -> Option<Admin> {
+    let ServerParts { registry, cores, reloads, .. } = parts;
+    let cfg = &live.cfg;
     // Never plain text in place of TLS.
     let (server, (credentials, quorum_trust)) = match credentials(cfg) {
         Ok(credentials) => (&cfg.admin.server, credentials),
@@ -45,6 +60,15 @@ pub(super) fn serve_http(
     let admin = server
         .as_ref()
         .and_then(|wanted| open(cfg, &registry, wanted, "AdminServer", "admin.serverPort", cfg.admin.https));
+    LocalLogin::remove(&cfg.data_dir);
+    let login = admin.as_ref().and_then(|listener| {
+        write_login(cfg, listener).inspect_err(|error| warn_of_missing_login(cfg, error)).ok()
+    });
+    // A container's terminal is its log.
+    let is_private = !parts.is_embedded && env::var_os("ZKFAST_DEFAULT_FLAGS").is_none();
+    if let Some(login) = login.as_ref().filter(|_| is_private && io::stderr().is_terminal()) {
+        let _ = writeln!(io::stderr(), "{}", login.console_line());
+    }
     let metrics = cfg.admin.metrics.as_ref().and_then(|wanted| {
         open(cfg, &registry, wanted, "metrics for Prometheus", "metricsProvider.httpPort", Https::Off)
     });
@@ -59,12 +83,16 @@ pub(super) fn serve_http(
         client_cores: cores.len(),
         inquire: Box::new(move |inquiry| inquire(&cores, inquiry)),
         dirs: dirs.clone(),
-        configuration,
-        identify: identify(cfg),
+        configuration: live.shown(),
+        identify: identify(cfg, login),
         credentials,
         enforced_schemes: cfg.protection.enforced_schemes.clone(),
         skip_acl: cfg.skip_acl,
-        backup,
+        backup: parts.backup,
+    };
+    let first_whitelist = cfg.whitelist.clone();
+    let is_whitelisted = move |word: Word| {
+        reloads.last().as_ref().map_or(&first_whitelist, |live| &live.cfg.whitelist).allows(word.text())
     };
     let context = Context {
         ignores_subjects: cfg.tls.keys.trust_store.is_some() && !cfg.admin.accepts_clients,
@@ -74,11 +102,33 @@ pub(super) fn serve_http(
         member: cfg.is_distributed().then(|| cfg.clone()),
         frame_bytes_limit: Some(cfg.frame_bytes_limit),
         client_hosts: [&cfg.client_host, &cfg.tls.host].map(|host| host.clone().filter(|host| !is_any(host))),
-        ..context
+        client_addresses: parts.client_addresses,
+        clients_need_certificate: cfg.tls.keys.client_auth == ClientAuth::Need,
+        is_whitelisted: Box::new(is_whitelisted),
+        data_dir: path::absolute(&cfg.data_dir).unwrap_or_default(),
+        audit: parts.audit,
+        handover: parts.handover,
+        is_restored: parts.is_restored,
     };
-    start_in(ports, &cfg.admin, sources, context)
+    start(ports, &cfg.admin, sources, context)
         .inspect_err(|error| log::error!("cannot start the HTTP listener: {error}. ZooKeeper clients are not affected; fix the cause and restart"))
         .ok()
+}
+
+/// Writes the local login with a new password.
+fn write_login(cfg: &ZooCfg, listener: &TcpListener) -> io::Result<LocalLogin> {
+    let password = random_secret().ok_or_else(|| io::Error::other("the kernel gives no random numbers"))?;
+    let is_secure = cfg.admin.https == Https::Forced;
+    let login = LocalLogin { address: listener.local_addr()?, is_secure, password };
+    login.write(&cfg.data_dir).map(|()| login)
+}
+
+fn warn_of_missing_login(cfg: &ZooCfg, error: &io::Error) {
+    log::warn!(
+        "cannot write the local login into {}: {error}. Clients are not affected, but backups and handovers \
+         need a super user. Make the directory writable for the server, and restart it",
+        cfg.data_dir.display()
+    );
 }
 
 /// Opens `metricsProvider.httpsPort`, if it is set and its stores can be used.
@@ -103,7 +153,7 @@ fn own_hosts(cfg: &ZooCfg) -> Vec<String> {
 }
 
 /// Authenticates HTTP callers with the clients' schemes, as Apache does (`ServerAuthenticationProvider.handleAuthentication`).
-fn identify(cfg: &ZooCfg) -> Identify {
+fn identify(cfg: &ZooCfg, login: Option<LocalLogin>) -> Identify {
     let (protection, super_digest) = (cfg.protection.clone(), cfg.super_digest.clone());
     let super_subject = cfg.tls.super_user.clone();
     Box::new(move |scheme, data, caller| match (scheme, data) {
@@ -114,6 +164,9 @@ fn identify(cfg: &ZooCfg) -> Identify {
                 .any(|own| own.as_bytes().ct_eq(id.as_bytes()).into())
                 .then_some(Id::new("super", ""));
             Some(more.into_iter().chain([Id { scheme: "digest".into(), id: id.into() }]).collect())
+        }
+        (local_login::SCHEME, Some(password)) => {
+            bool::from(login.as_ref()?.password.as_bytes().ct_eq(password)).then(local_login::identities)
         }
         ("ip", _) => Some(vec![Id::of_address(caller.peer.ip())]),
         ("x509", _) => {

@@ -19,7 +19,7 @@ use super::{
     systemd::Readiness,
 };
 use crate::{
-    admin::{Admin, BackupOptions, Context, audit::AuditLog, purge},
+    admin::{Admin, BackupOptions, audit::AuditLog, purge},
     clients::{
         AcceptThread, ClientAcceptor, ClientInbox, ClientPort, EdgeConfig, EdgeShared, MovablePorts,
         SessionLog, reveals_secret,
@@ -174,17 +174,20 @@ impl RunningServer {
             // The send fails only when the server is stopping anyway.
             begin_anew: Box::new(move |stopped| drop(stopper.send(StopCause::Restored(stopped)))),
         };
-        let handover = options.ensemble.is_some().then(|| Arc::clone(&cores.handover));
-        let context = Context { audit: audit_sender, handover, is_restored, ..Context::default() };
-        let admin = admin::serve_http(
-            cfg,
-            live.shown(),
-            Arc::clone(&cores.registry),
-            cores.inboxes.clone(),
-            &dirs,
+        let ports = Arc::clone(&cores.ports);
+        let bound = move |is_secure| client_ports::bound_address(&ports.current(), is_secure);
+        let parts = admin::ServerParts {
+            registry: Arc::clone(&cores.registry),
+            cores: cores.inboxes.clone(),
+            client_addresses: Box::new(move || [false, true].map(&bound)),
+            reloads: cores.shared.reloads.clone(),
             backup,
-            context,
-        );
+            audit: audit_sender,
+            handover: options.ensemble.is_some().then(|| Arc::clone(&cores.handover)),
+            is_restored,
+            is_embedded: signals.is_none(),
+        };
+        let admin = admin::serve_http(&live, &dirs, parts);
         let clients = Arc::clone(&cores.shared);
         let mut settings = Reloader { current: live, dirs: dirs.clone(), clients, purged, purging: None };
         settings.start_purging(purges_unasked).map_err(StartError::thread)?;

@@ -1,14 +1,29 @@
 //! Requests to an AdminServer, as raw bytes on a connection of their own.
 
 use crate::{client, script};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use std::{
+    ffi::OsString,
+    fs,
     io::{Read, Write},
     net::SocketAddr,
+    os::unix::ffi::OsStringExt,
+    path::Path,
 };
 
 /// The lines of zoo.cfg for an AdminServer on this port of loopback.
 pub fn admin_lines(port: u16) -> String {
     format!("admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}")
+}
+
+/// The header with the local login of the AdminServer at `address`, with its line end. It is found as the tools
+/// find it.
+pub fn local_login(address: SocketAddr) -> String {
+    let response = get(address, "localhost", "/livez");
+    let directory = response.header("zkfast-data-dir").expect("a server on this host names its dataDir");
+    let directory = OsString::from_vec(URL_SAFE_NO_PAD.decode(directory).expect("Base64"));
+    let text = fs::read_to_string(Path::new(&directory).join("zkfast.login")).expect("the local login");
+    format!("{}\r\n", text.lines().next().expect("a line"))
 }
 
 pub struct Response {

@@ -41,9 +41,9 @@ pub use java_flags::JavaFlags;
 pub use keys::keeper::KeeperKeys;
 pub use keys::{admin, client, log_writes, protection, reports::ReportKeys, sasl, tls, whitelist};
 pub use memory::{MemoryBudget, MemoryLimit};
-#[doc(hidden)]
-pub use sources::spaced_path;
 pub use sources::{encoding, environment, java_flags, my_id, properties};
+#[doc(hidden)]
+pub use sources::{small_file::read_small_file, spaced_path};
 pub use start_error::StartError;
 pub use whitelist::Whitelist;
 pub use zoo_cfg::{ZooCfg, live::LiveConfig};

@@ -124,10 +124,14 @@ impl ConnectionOptions {
     }
 
     /// AdminServers, or client addresses that lead to them. `--server` wins over both variables, which may name another ensemble.
-    pub(crate) fn admin_text(&self) -> String {
+    pub(crate) fn named_admin_servers(&self) -> Option<String> {
         let typed = joined(&self.admin_server).or_else(|| joined(&self.server));
-        let named = typed.or_else(|| text_variable("ZKFAST_ADMIN_SERVER")).or_else(|| self.named_servers());
-        named.unwrap_or_else(|| "127.0.0.1".to_owned())
+        typed.or_else(|| text_variable("ZKFAST_ADMIN_SERVER")).or_else(|| self.named_servers())
+    }
+
+    /// The same, or else the default client port of this host, as for every other command.
+    pub(crate) fn admin_text(&self) -> String {
+        self.named_admin_servers().unwrap_or_else(|| "127.0.0.1".to_owned())
     }
 
     /// Whether [`Self::admin_text`] comes from `--admin-server` or its variable.

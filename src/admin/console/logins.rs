@@ -8,11 +8,10 @@ use crate::{
     admin::{
         commands::{refusal, success_with},
         content::{Answer, json, private_json},
-        guard::{Denial, HttpCall, HttpCaller},
+        guard::{Denial, HttpCall, HttpCaller, NO_LOGIN, random_secret},
     },
     metrics::mutex::locked,
 };
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use hyper::{
     HeaderMap, StatusCode,
     header::{AUTHORIZATION, HeaderValue},
@@ -89,11 +88,7 @@ impl LoginTickets {
         if tickets.len() >= TICKETS_MAX || own_count >= TICKETS_PER_ADDRESS_MAX {
             return None;
         }
-        let mut random = [0; 32];
-        #[allow(deprecated, reason = "only its key exchange is deprecated, not its random numbers")]
-        let provider = rustls::crypto::ring::default_provider();
-        provider.secure_random.fill(&mut random).ok()?;
-        let name = URL_SAFE_NO_PAD.encode(random);
+        let name = random_secret()?;
         let (authorization, holder) = (authorization.to_vec(), holder_of(caller));
         tickets.push(LoginTicket { name: name.clone(), authorization, holder, issued: now, used: now });
         Some(name)
@@ -102,7 +97,8 @@ impl LoginTickets {
 
 /// `POST /console/login` issues a ticket, or renews the request's ticket. `?out=true` revokes that ticket.
 pub(in crate::admin) fn answer(call: HttpCall<'_>) -> Answer {
-    if let Err((status, words)) = call.identities() {
+    let has_login = call.headers.contains_key(AUTHORIZATION);
+    if let Err((status, words)) = if has_login { call.identities() } else { Err(NO_LOGIN) } {
         return json(status, &refusal("login", words.to_owned()));
     }
     let tickets = &call.service.tickets;
@@ -125,8 +121,12 @@ mod tests {
     #[test]
     fn ticket_is_bound_to_its_caller_and_expires() {
         let (tickets, start) = (LoginTickets::default(), Instant::now());
-        let caller =
-            |host| HttpCaller { peer: ([127, 0, 0, host], 1).into(), is_secure: false, subject: None };
+        let caller = |host| HttpCaller {
+            peer: ([127, 0, 0, host], 1).into(),
+            local: [127, 0, 0, 1].into(),
+            is_secure: false,
+            subject: None,
+        };
         let issue = |host| tickets.issue(b"digest ann:secret", &caller(host), start);
         let is_valid = |name: &str, host, minutes: u64| {
             let mut headers = HeaderMap::new();

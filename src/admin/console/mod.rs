@@ -81,6 +81,7 @@ pub fn file(path: &str, commands: &str) -> Option<Answer> {
 
 /// `/console/busiest`. Not among the metrics: each new path would be a series for Prometheus to keep.
 pub(super) async fn busiest(call: HttpCall<'_>) -> Answer {
+    let may_see_sessions = call.may_run(Word::Cons).await.is_ok();
     // The rates are shown also to a caller who may not see the tree, and while the tree cannot be read.
     let visitor = visitor(call).await.ok();
     let sampled = call.service.sources.board.sampled();
@@ -97,9 +98,10 @@ pub(super) async fn busiest(call: HttpCall<'_>) -> Answer {
     };
     let [paths, subtrees] = [busiest.paths, subtrees]
         .map(|rows| rows.into_iter().map(|(path, counted)| rates(path_row(&path), counted)));
-    let sessions = busiest.sessions.into_iter().map(|((session, peer), counted)| {
-        rates(value!({ "session": session.to_string(), "address": peer.to_string() }), counted)
-    });
+    let sessions =
+        busiest.sessions.into_iter().filter(|_| may_see_sessions).map(|((session, peer), counted)| {
+            rates(value!({ "session": session.to_string(), "address": peer.to_string() }), counted)
+        });
     let mut fields = success("busiest");
     fields.extend([("paths".to_owned(), paths.collect()), ("sessions".to_owned(), sessions.collect())]);
     fields.insert("subtrees".to_owned(), subtrees.collect());

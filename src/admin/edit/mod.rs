@@ -24,6 +24,7 @@ use hyper::{
 use serde_json::Value;
 use std::{io, net::SocketAddr, os::unix::net::UnixStream, sync::Arc, time::Duration};
 use zkfast_client::{Client, ClientOptions, CreateMode, SessionOptions};
+use zkfast_host::admin::local_login;
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request,
     request::{PathVersion, SetAclRequest, SetDataRequest},
@@ -74,7 +75,7 @@ fn authorised(call: HttpCall<'_>) -> Result<Vec<Id<'static>>, Denial> {
 }
 
 async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
-    let HttpCall { service, headers, caller, query } = call;
+    let HttpCall { service, headers, query, .. } = call;
     let identities = authorised(call)?;
     let bytes_max = service.request_bytes_max();
     let length = body.size_hint().exact().map_or(bytes_max, |length| length as usize);
@@ -108,8 +109,7 @@ async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
     if REQUEST_HEADER_BYTES + body.len() > bytes_max {
         return Err(TOO_LARGE);
     }
-    let socket =
-        connect(&service.sources.inquire, caller.peer, caller.subject.clone(), false).map_err(|_| UNKNOWN)?;
+    let socket = connect_as(call)?;
     let code = tokio::task::spawn_blocking(move || exchange(socket, digest.as_deref(), op, &body)).await;
     in_words(code.ok().flatten().ok_or(UNKNOWN)?)
 }
@@ -124,6 +124,13 @@ async fn acl_above(service: &Service, path: &str) -> Result<Vec<Acl<'static>>, D
     let reader = service.reader().await.map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING))?;
     let parent = path.rsplit_once('/').map(|(parent, _)| parent).filter(|parent| !parent.is_empty());
     Ok(reader.node(parent.unwrap_or("/")).ok_or(NO_PARENT)?.acl().to_vec())
+}
+
+/// A connection with the caller's address and certificate, and its local login, which no client port accepts.
+fn connect_as(call: HttpCall<'_>) -> Result<UnixStream, Denial> {
+    let HttpCall { service, caller, .. } = call;
+    let is_operator = call.identities()?.iter().any(|id| id.scheme == local_login::SCHEME);
+    connect(&service.sources.inquire, caller.peer, caller.subject.clone(), is_operator).map_err(|_| UNKNOWN)
 }
 
 /// A connection with a client core; closed if none takes it.

@@ -2,22 +2,19 @@
 
 use std::{
     collections::HashMap,
-    net::IpAddr,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 use zkfast_client::Client;
-use zkfast_wire::Zxid;
+use zkfast_wire::{Id, Zxid};
 
 /// The page repeats its request at once, unless it was stopped or closed.
 const PARKED_TIME: Duration = Duration::from_secs(5);
 
-/// One confirmed deletion. It has all that gives a session its identities, so no other caller gets them.
+/// One confirmed deletion. It has the identities of its session, so no other caller gets them.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct DeletionKey {
-    pub(super) address: IpAddr,
-    pub(super) subject: Option<String>,
-    pub(super) digest: Option<Vec<u8>>,
+    pub(super) identities: Vec<Id<'static>>,
     pub(super) top: String,
     pub(super) through: Zxid,
 }

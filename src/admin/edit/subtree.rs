@@ -11,7 +11,7 @@
 //! would keep the deleted znodes in memory.
 
 use super::{
-    REQUEST_HEADER_BYTES, UNKNOWN, authorised, connect, digest_of, in_words, open_session,
+    REQUEST_HEADER_BYTES, UNKNOWN, authorised, connect_as, digest_of, in_words, open_session,
     parked::DeletionKey,
 };
 use crate::admin::{
@@ -120,22 +120,21 @@ fn earlier_requests(query: &Query) -> Option<(Zxid, Vec<SessionId>)> {
 
 /// The session of the previous request if it still works, or else a new one; and its [`settled_zxid`].
 async fn session(call: HttpCall<'_>, key: &DeletionKey) -> Result<(Client, Zxid), Failure> {
-    let HttpCall { service, headers, caller, .. } = call;
+    let HttpCall { service, headers, .. } = call;
     let settled = |mut client: Client| settled_zxid(&mut client, "/").ok().map(|zxid| (client, zxid));
     if let Some(client) = service.parked_sessions.take(key)
         && let Some(resumed) = blocking(move || settled(client)).await?
     {
         return Ok(resumed);
     }
-    let socket = connect(&service.sources.inquire, caller.peer, caller.subject.clone(), false);
-    let (socket, digest) = (socket.map_err(|_| failure(UNKNOWN))?, digest_of(headers));
+    let (socket, digest) = (connect_as(call).map_err(failure)?, digest_of(headers));
     let opened = blocking(move || open_session(socket, digest.as_deref()).and_then(settled)).await?;
     opened.ok_or_else(|| failure(UNKNOWN))
 }
 
 async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, Failure> {
-    let HttpCall { service, headers, caller, query } = call;
-    authorised(call).map_err(failure)?;
+    let HttpCall { service, query, .. } = call;
+    let identities = authorised(call).map_err(failure)?;
     let top = query.get("path").filter(|top| top.starts_with('/'));
     let Some((top, through)) = top.zip(query.get("through").and_then(parse_zxid)) else {
         let words = "path must begin with /, and through must be a zxid such as 0x1f.";
@@ -145,8 +144,7 @@ async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, Fail
         let words = "The console does not delete / or the znodes of /zookeeper.";
         return Err(failure((StatusCode::BAD_REQUEST, words)));
     }
-    let (address, subject, digest) = (caller.peer.ip(), caller.subject.clone(), digest_of(headers));
-    let key = DeletionKey { address, subject, digest, top: top.to_owned(), through };
+    let key = DeletionKey { identities, top: top.to_owned(), through };
     let (client, now) = session(call, &key).await?;
     let (before, mut sessions) = earlier_requests(query).unwrap_or((now, Vec::new()));
     let own = client.granted().session;

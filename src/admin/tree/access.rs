@@ -3,7 +3,7 @@
 //!
 //! Data and stat need a permission on the znode, and a name needs READ on the parent. Past states also need
 //! READ under the ACLs of their time (`HistoryVisitor`). Every handler asks a [`Visitor`]. Only backups and
-//! Apache's lists of watches and ephemerals ignore the ACLs of single znodes, as they do on Apache.
+//! Apache's lists of watches and ephemerals ignore the ACLs of single znodes; `guard` decides who gets those.
 
 use crate::admin::guard::{Denial, HttpCall};
 use hyper::StatusCode;

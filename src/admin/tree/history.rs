@@ -1,5 +1,5 @@
-//! The history of a znode for the console. It reads the logs and names users, so it needs the permission of a
-//! backup and is audited in the same way. Values and ACLs are shown only to a visitor who may read them.
+//! The history of a znode for the console. It reads the logs and names users, so it needs an administrator
+//! and is audited like a backup. Values and ACLs are shown only to a visitor who may read them.
 
 use super::access::{VisitorRights, visitor};
 use crate::{

@@ -14,6 +14,7 @@ use zkfast_config::{
     limits,
     protection::{DigestAlgorithm, NameVerdict},
 };
+use zkfast_host::admin::local_login;
 use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, Request, RequestHeader, Xid};
 
 pub use zkfast_config::digest::digest_identity;
@@ -129,6 +130,7 @@ pub(crate) fn permits(context: &CoreContext, connection: &Connection, op: Option
     context.config.protection.enforced_schemes.is_empty()
         || matches!(op, Some(OpCode::Auth | OpCode::Sasl))
         || connection.identities.iter().any(|id| context.config.protection.enforces(&id.scheme))
+        || connection.identities.iter().any(|id| id.scheme == local_login::SCHEME)
 }
 
 #[cfg(test)]

@@ -125,11 +125,11 @@ impl Surface {
 
     fn add_http(&mut self, sources: &Sources) {
         let commands =
-            ["&[Command] = commands! {", "fn of_command("].map(|head| sources.strings(head)).concat();
+            ["&[Command] = commands! {", "const OWN_HANDLERS:"].map(|head| sources.strings(head)).concat();
         self.add("admin-command", commands.iter().filter(|name| !name.is_empty()));
         // This name is no string in its table.
         self.add("admin-command", [Audited::ShedConnections.name()]);
-        self.add("route", sources.strings("fn of_page("));
+        self.add("route", sources.strings("const PAGES:"));
         // Any other path in the AdminServer, such as the console's page.
         let files = sources.0.iter().filter(|file| file.path.starts_with("src/admin/"));
         let strings = files.flat_map(|file| literals(&file.text));

@@ -37,6 +37,7 @@ const WEAKENING: &[(&str, Option<&str>)] = &[
     ("readonlymode.enabled", Some("false")),
     ("admin.allowedHosts", None),
     ("admin.console.writable", Some("false")),
+    ("admin.trustRootAcl", Some("false")),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

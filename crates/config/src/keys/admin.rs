@@ -21,6 +21,7 @@ rows! {
     NEEDS_CERTIFICATE: bool = EITHER "admin.needClientAuth", boolean(false);
     ACCEPTS_CLIENTS: bool = EITHER "admin.acceptClientCertificates", boolean(true);
     WRITABLE: bool = EITHER "admin.console.writable", boolean(false);
+    TRUSTS_ROOT_ACL: bool = EITHER "admin.trustRootAcl", boolean(false);
     SNAPSHOT: bool = EITHER "admin.snapshot.enabled", boolean(true);
     RESTORE: bool = EITHER "admin.restore.enabled", boolean(true);
     RESTORE_INTERVAL_MS: u32 = EITHER "admin.rateLimiterIntervalInMS", int(300_000, 0);
@@ -88,6 +89,8 @@ pub struct AdminKeys {
     pub accepts_clients: bool,
     /// `admin.console.writable`: nodes can be changed in the console.
     pub is_writable: bool,
+    /// `admin.trustRootAcl`: identities that the ACL of `/` names with all permissions are administrators.
+    pub trusts_root_acl: bool,
     /// `admin.allowedHosts`: further names by which browsers may call it.
     pub allowed_hosts: Vec<String>,
     /// `IPAuthenticationProvider.usexforwardedfor`: a caller's address is the one that a proxy reports.
@@ -134,6 +137,7 @@ impl AdminKeys {
             needs_certificate,
             accepts_clients: set.get(ACCEPTS_CLIENTS),
             is_writable: set.get(WRITABLE),
+            trusts_root_acl: set.get(TRUSTS_ROOT_ACL),
             server: is_on.then_some(HttpAddress { host, port, is_asked_for }),
             commands: set.get(COMMAND_URL),
             idle_timeout_ms: set.get(IDLE_MS),

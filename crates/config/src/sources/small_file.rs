@@ -10,7 +10,10 @@ use std::{
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The contents of a regular file. A pipe is not opened, because that could block.
-pub(crate) fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
+///
+/// # Errors
+/// It is unreadable, too large, or no regular file.
+pub fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
     let metadata = fs::metadata(path)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(io::Error::other("it is not a regular file of at most 4 MiB"));

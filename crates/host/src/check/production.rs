@@ -46,9 +46,9 @@ pub(super) fn examine(cfg: &ZooCfg, security: &LinkSecurity, is_purged: bool) ->
             "Run zkfast secure, and set sslQuorum=true.",
         ),
         (
-            is_admin_local || cfg.admin.needs_certificate && cfg.admin.https == Https::Forced,
-            "the AdminServer is local or requires a certificate",
-            "See docs/security.md, \"Protect the AdminServer\".",
+            is_admin_local || cfg.admin.https == Https::Forced,
+            "the AdminServer is local or requires HTTPS",
+            "See docs/security.md, \"Administer from another host\".",
         ),
     ];
     let finding = |(is_met, what, cure)| match is_met {

@@ -10,6 +10,7 @@ pub(crate) struct AdminUrl {
     pub(crate) is_secure: Option<bool>,
     /// With brackets if it is an IPv6 address.
     pub(crate) host: String,
+    /// `None` stands for the default client port.
     pub(crate) port: Option<u16>,
 }
 
@@ -30,6 +31,9 @@ impl FromStr for AdminUrl {
         let port =
             (authority.as_str() != authority.host()).then(|| authority.port_u16().ok_or(FORM)).transpose()?;
         let is_secure = text.contains("://").then_some(scheme == "https");
+        if is_secure.is_some() && port.is_none() {
+            return Err("add the AdminServer's port to its URL, as in http://HOST:8080");
+        }
         Ok(Self { is_secure, host: authority.host().to_owned(), port })
     }
 }

@@ -2,7 +2,7 @@
 
 use super::admin_url::AdminUrl;
 use bytes::Bytes;
-use http_body_util::Empty;
+use http_body_util::{BodyExt, Empty, Limited};
 use hyper::{
     Request, Response,
     body::Incoming,
@@ -24,6 +24,7 @@ use zkfast_config::{
     admin::Https,
     admin_location::{self, AdminLocation},
 };
+use zkfast_host::admin::local_login::{self, LocalLogin};
 
 /// How long a server may take to accept a connection, and again for the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,7 +32,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a server may send nothing. It may have to read a whole log before it responds.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
-const DEFAULT_ADMIN_PORT: u16 = 8080;
+/// An AdminServer answers the probe with 3 bytes.
+const PROBE_BYTES_MAX: usize = 64;
+
 const DEFAULT_CLIENT_PORT: u16 = 2181;
 
 const UNREACHABLE: &str = "check that the server runs, and the port. Other hosts reach an AdminServer only if admin.serverAddress is set";
@@ -103,43 +106,73 @@ impl HttpLink {
     }
 }
 
-/// Connects to the AdminServer at `url`, or to the one that the client port at `url` reports. Sends no credentials.
-pub(super) async fn connect(url: &AdminUrl, tls: Option<&TlsConnector>) -> io::Result<HttpLink> {
-    let (host, port) = (&*url.host, url.port.unwrap_or(DEFAULT_ADMIN_PORT));
+/// Connects to the AdminServer at `url`, or to the one that the client port at `url` reports. Also returns its
+/// local login, if this user can read it. Sends no credentials.
+pub(super) async fn connect(
+    url: &AdminUrl,
+    tls: Option<&TlsConnector>,
+) -> io::Result<(HttpLink, Option<LocalLogin>)> {
+    let mut link = open_admin_server(url, tls).await?;
+    if !local_login::is_same_host(link.local.ip(), link.peer.ip()) {
+        return Ok((link, None));
+    }
+    let response = link.send(Request::get(admin_location::TARGET)).await?;
+    let (head, body) = response.into_parts();
+    // The connection takes no further request before this reply is read.
+    let _ = timeout(READ_TIMEOUT, Limited::new(body, PROBE_BYTES_MAX).collect()).await;
+    let Some(directory) = head.headers.get(local_login::DIRECTORY_HEADER) else {
+        // Another program may have closed the connection.
+        return Ok((open_admin_server(url, tls).await?, None));
+    };
+    let login = local_login::decode_directory(directory.as_bytes()).and_then(|dir| LocalLogin::read(&dir));
+    let login = login.filter(|login| login.is_for(link.local.ip(), link.peer));
+    Ok((link, login))
+}
+
+async fn open_admin_server(url: &AdminUrl, tls: Option<&TlsConnector>) -> io::Result<HttpLink> {
+    let (host, port) = (&*url.host, url.port.unwrap_or(DEFAULT_CLIENT_PORT));
     if let Some(is_secure) = url.is_secure {
         return HttpLink::open(host, port, None, tls.filter(|_| is_secure)).await;
     }
-    let probe = async |port| {
+    let probe = async |tls| {
         let mut link = HttpLink::open(host, port, None, tls).await?;
         let response = link.send(Request::get(admin_location::TARGET)).await;
         let response =
             response.map_err(|error| io::Error::new(error.kind(), format!("{error}. {NO_HTTP}")))?;
         io::Result::Ok((link, response))
     };
-    let mut probed = probe(port).await;
-    if url.port.is_none() && !probed.as_ref().is_ok_and(|(_, response)| response.status().is_success()) {
-        let second = probe(DEFAULT_CLIENT_PORT).await.ok();
-        probed = second
-            .filter(|(_, response)| response.headers().contains_key(admin_location::HEADER))
-            .map_or(probed, Ok);
-    }
-    let (link, response) = probed?;
+    let (link, response) = match url.port {
+        Some(_) => probe(tls).await?,
+        // The default client port is usually plain, also where the AdminServer speaks TLS.
+        None => match probe(None).await {
+            Err(_) if tls.is_some() => probe(tls).await?,
+            probed => probed?,
+        },
+    };
     let Some(value) = response.headers().get(admin_location::HEADER) else {
+        if url.port.is_none() {
+            return Err(io::Error::other(format!("port {port} is no client port of zkfast. Use --server")));
+        }
         return HttpLink::open(host, port, Some(link.peer), tls).await;
     };
     let location = value.to_str().ok().and_then(admin_location::parse).ok_or_else(|| {
         io::Error::other("it runs no AdminServer: admin.enableServer is false, or its log has the reason")
     })?;
-    let address = choose_address(&location, &link, host).map_err(io::Error::other)?;
+    let address = choose_address(&location, &link, host, tls.is_some()).map_err(io::Error::other)?;
     let opened =
         HttpLink::open(host, address.port(), Some(address), tls.filter(|_| location.https != Https::Off));
     opened.await.map_err(|error| io::Error::other(format!("its AdminServer at {address}: {error}")))
 }
 
 /// Where to reach the AdminServer that the client port behind `link` has reported, or why it cannot be used from here.
-fn choose_address(location: &AdminLocation, link: &HttpLink, host: &str) -> Result<SocketAddr, String> {
+fn choose_address(
+    location: &AdminLocation,
+    link: &HttpLink,
+    host: &str,
+    has_tls: bool,
+) -> Result<SocketAddr, String> {
     let (bound, port) = (location.address, location.address.port());
-    let is_here = link.peer.ip().is_loopback() || link.peer.ip() == link.local.ip();
+    let is_here = local_login::is_same_host(link.local.ip(), link.peer.ip());
     // The reported port could belong to another server on this machine.
     if is_here && location.caller_port != link.local.port() {
         return Err(format!(
@@ -151,7 +184,7 @@ fn choose_address(location: &AdminLocation, link: &HttpLink, host: &str) -> Resu
             "its AdminServer listens on {bound} only. Set admin.serverAddress, or run this on that host"
         ));
     }
-    match (location.https, link.is_secure) {
+    match (location.https, has_tls) {
         (Https::Forced, false) => Err(format!(
             "its AdminServer requires HTTPS (admin.forceHttps). Use --ca, with the secureClientPort or with --admin-server https://{host}:{port}"
         )),

@@ -3,7 +3,7 @@
 use super::{
     arguments::{AdminAccess, HandoverArguments},
     discovery,
-    remote::Remote,
+    remote::{NEEDS_ADMINISTRATOR, Remote},
 };
 use crate::{
     connection::ConnectionOptions, error::ToolError, files::output::Printer, status::cluster_status,
@@ -20,7 +20,7 @@ pub(crate) fn run(arguments: &HandoverArguments) -> Result<ExitCode, ToolError> 
 
 /// The leader's client address, if the servers were named by their client addresses.
 fn find_leader(connection: &ConnectionOptions) -> Option<String> {
-    // A host without a port names its AdminServer, and stop hooks rely on that having no effect on a follower.
+    // Stop hooks name no server, or a host without a port, and rely on that having no effect on a follower.
     let has_port =
         |server: &str| server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     connection
@@ -33,7 +33,7 @@ fn find_leader(connection: &ConnectionOptions) -> Option<String> {
 fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, ToolError> {
     let mut remote = Remote::new(&arguments.connection)?;
     let target = arguments.path_of(HANDOVER);
-    let (mut reasons, mut followers) = (Vec::new(), 0);
+    let (mut reasons, mut followers, mut is_refused) = (Vec::new(), 0, false);
     for _ in 0..remote.len() {
         match remote.post(&target).map(|fields| fields["leader_id"].as_i64()) {
             Ok(Some(leader)) => {
@@ -43,9 +43,8 @@ fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, Tool
             }
             Ok(None) => reasons.push("a server's answer names no leader: it is no AdminServer".to_owned()),
             Err((Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), reason)) => {
-                reasons.push(format!(
-                    "{reason} (this needs all permissions on /: see --digest-file and --cert)"
-                ));
+                is_refused = true;
+                reasons.push(reason);
             }
             Err((Some(StatusCode::METHOD_NOT_ALLOWED), reason)) => {
                 reasons.push(format!("{reason} (this server cannot hand over: it is Apache's or an older zkfast. Restart it instead)"));
@@ -68,6 +67,9 @@ fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, Tool
     {
         let connection = discovery::with_servers(&arguments.connection, vec![leader]);
         return hand_over(&AdminAccess { connection, ..arguments.clone() }, false);
+    }
+    if is_refused {
+        return Err(ToolError::Failed(format!("{}\n{NEEDS_ADMINISTRATOR}", reasons.join("\n"))));
     }
     Err(ToolError::Failed(format!(
         "no leader has handed over. --server must include the leader, or be the client address of one running member.\n{}",

@@ -4,7 +4,9 @@ use super::{
     admin_url::AdminUrl,
     dial::{self, HttpLink, READ_TIMEOUT, explain},
 };
-use crate::{connection::ConnectionOptions, error::ToolError, files::point};
+use crate::{
+    connection::ConnectionOptions, error::ToolError, files::point, installation::search::locate_config,
+};
 use bytes::{Buf, Bytes};
 use http_body_util::{BodyExt, Limited};
 use hyper::{
@@ -15,7 +17,13 @@ use hyper::{
 use std::io::{self, Read};
 use tokio::{runtime::Runtime, time::timeout};
 use tokio_rustls::TlsConnector;
-use zkfast_host::{admin::routes, text::escaped};
+use zkfast_config::ZooCfg;
+use zkfast_host::{
+    admin::{local_login::LocalLogin, routes},
+    installation::scripts,
+    launch::arguments::Arguments,
+    text::escaped,
+};
 use zkfast_wire::Zxid;
 
 /// Why a request to a server failed. Each message names the server.
@@ -45,10 +53,17 @@ pub(crate) type CommandFailure = (Option<StatusCode>, String);
 const REPLY_BYTES_MAX: usize = 4096;
 const LISTING_BYTES_MAX: usize = 64 << 20;
 
-/// A connection, and the value of the header `Authorization` on it.
+/// What to do after a refusal. The shell's `set -C` keeps an existing file.
+pub(super) const NEEDS_ADMINISTRATOR: &str = r#"On the server's own host, run this command as the server's user or as root.
+From another host, log in as a super user with --digest-file. These lines create one:
+  (umask 077; set -C; printf super:%s "$(openssl rand -hex 16)" > super.login)
+  echo "DigestAuthenticationProvider.superDigest=super:$(openssl dgst -sha1 -binary super.login | base64)"
+Add the printed line to zoo.cfg on each server, restart them in turn, and use --digest-file super.login"#;
+
+/// A connection, and the values of the header `Authorization` on it.
 struct Login {
     link: HttpLink,
-    authorization: String,
+    authorizations: Vec<String>,
 }
 
 /// The servers, and a connection to the current one.
@@ -59,6 +74,8 @@ pub(crate) struct Remote {
     connection: Option<Login>,
     authorization: String,
     tls: Option<TlsConnector>,
+    /// Whether no option or variable names a server.
+    is_default: bool,
 }
 
 /// An answer whose body is still to be read.
@@ -109,6 +126,7 @@ impl Remote {
             connection: None,
             authorization,
             tls: tls.map(TlsConnector::from),
+            is_default: options.named_admin_servers().is_none(),
         })
     }
 
@@ -171,9 +189,9 @@ impl Remote {
             StatusCode::GONE => RemoteError::Gone(said),
             StatusCode::CONFLICT => RemoteError::OtherHistory(said),
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => RemoteError::NotReady(said),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => RemoteError::Refused(format!(
-                "{said} (a backup needs all permissions on /: see --digest-file and --cert)"
-            )),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                RemoteError::Refused(format!("{said}.\n{NEEDS_ADMINISTRATOR}"))
+            }
             StatusCode::NOT_IMPLEMENTED => RemoteError::Refused(said),
             StatusCode::OK | StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => {
                 RemoteError::Refused(format!(
@@ -229,8 +247,10 @@ impl Remote {
         target: &str,
     ) -> io::Result<(Login, Response<Incoming>)> {
         let send = async |mut login: Login| {
-            let request =
-                Request::builder().method(&method).uri(target).header(AUTHORIZATION, &login.authorization);
+            let mut request = Request::builder().method(&method).uri(target);
+            for authorization in &login.authorizations {
+                request = request.header(AUTHORIZATION, authorization);
+            }
             let response = login.link.send(request.header(TE, "trailers")).await?;
             io::Result::Ok((login, response))
         };
@@ -241,17 +261,41 @@ impl Remote {
                 outcome => return outcome,
             }
         }
-        let send_as = async |authorization: &str| {
-            let link = dial::connect(self.url(), self.tls.as_ref()).await?;
-            send(Login { link, authorization: authorization.to_owned() }).await
-        };
-        let (login, response) = send_as(&self.authorization).await?;
+        let send_as = async |authorization| send(self.log_in(authorization).await?).await;
+        let (login, response) = send_as(&*self.authorization).await?;
         // Without admin.needClientAuth the server has not requested the certificate.
         if response.status() == StatusCode::UNAUTHORIZED && self.authorization == "x509" {
             return send_as("ip").await;
         }
         Ok((login, response))
     }
+
+    /// Connects to the current server. Its local login, if readable, is added to `authorization`.
+    async fn log_in(&self, authorization: &str) -> io::Result<Login> {
+        let tls = self.tls.as_ref();
+        let (authorization, (link, local)) = match dial::connect(self.url(), tls).await {
+            // This host's server has another client address, or only a TLS port. Its file may be stale, and
+            // the port another program's, so the user's password is not sent.
+            Err(error)
+                if error.kind() == io::ErrorKind::ConnectionRefused
+                    && self.is_default
+                    && let Some(url) = installed_admin_server() =>
+            {
+                ("ip", dial::connect(&url, tls).await.map_err(|_| error)?)
+            }
+            connected => (authorization, connected?),
+        };
+        let authorizations = [authorization.to_owned()].into_iter();
+        let authorizations = authorizations.chain(local.as_ref().map(LocalLogin::authorization)).collect();
+        Ok(Login { link, authorizations })
+    }
+}
+
+/// The AdminServer of the `zoo.cfg` that `zkfast status` would use.
+fn installed_admin_server() -> Option<AdminUrl> {
+    let config = locate_config(&Arguments::default()).ok()?;
+    let cfg = ZooCfg::load(&config, &scripts::server_flags(&config), None).ok()?;
+    LocalLogin::read(&cfg.data_dir)?.url().parse().ok()
 }
 
 impl Read for Download<'_> {

@@ -3,7 +3,7 @@
 use super::{
     arguments::{AdminAccess, SessionsArguments, SessionsVerb},
     discovery,
-    remote::{CommandFailure, Remote},
+    remote::{CommandFailure, NEEDS_ADMINISTRATOR, Remote},
 };
 use crate::{
     connection::ConnectionOptions, error::ToolError, files::output::Printer, status::cluster_status,
@@ -48,7 +48,7 @@ fn other_members(connection: &ConnectionOptions, known: &BTreeSet<i64>) -> Optio
 fn explain((status, reason): CommandFailure) -> String {
     match status {
         Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
-            format!("{reason} (this needs all permissions on /: see --digest-file and --cert)")
+            format!("{reason}.\n{NEEDS_ADMINISTRATOR}")
         }
         _ if status == Some(StatusCode::METHOD_NOT_ALLOWED) || reason.contains("Unknown command") => {
             format!("{reason} (this server is Apache's or an older zkfast)")

@@ -1,6 +1,6 @@
 //! `zkfast status`: finds the client port as `zkServer.sh` finds it, asks `srvr`, prints the mode.
 
-use std::io;
+use std::io::{self, IsTerminal};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
@@ -14,7 +14,8 @@ use super::cluster_status;
 use crate::text::table;
 use zkfast_config::{ConfigError, JavaFlags, ZooCfg, my_id, tls::TlsKeys};
 use zkfast_host::{
-    installation::lines::Lines,
+    admin::local_login::LocalLogin,
+    installation::{lines::Lines, scripts::Script},
     launch::arguments::Arguments,
     status::cluster::{self, State},
 };
@@ -107,9 +108,11 @@ pub fn status(server: &LocalServer) -> ExitCode {
         Ok(answer) => match answer.lines().find(|line| line.contains("Mode")) {
             Some(mode) => {
                 println!("{}", mode.trim());
+                show_console(server);
                 return ExitCode::SUCCESS;
             }
             None if cluster::parse(&answer) == State::NotServing => {
+                show_console(server);
                 eprintln!(
                     "The server runs but serves no clients. Its log says why; zkfast status --cluster shows the others."
                 );
@@ -121,6 +124,16 @@ pub fn status(server: &LocalServer) -> ExitCode {
     // Scripts look for Apache's first sentence.
     println!("Error contacting service. {problem}");
     ExitCode::FAILURE
+}
+
+/// Prints the console's address with the local login, for a person. Output to a pipe may end in a log.
+fn show_console(server: &LocalServer) {
+    if io::stdout().is_terminal()
+        && Script::of_process().is_none()
+        && let Some(login) = server.cfg.as_ref().ok().and_then(|cfg| LocalLogin::read(&cfg.data_dir))
+    {
+        println!("{}", login.console_line());
+    }
 }
 
 /// As [`status`], but prints one JSON object.

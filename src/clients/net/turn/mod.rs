@@ -52,6 +52,7 @@ use std::{
     time::Duration,
 };
 use zkfast_config::limits;
+use zkfast_host::admin::local_login;
 use zkfast_mutation::client_core;
 use zkfast_tls::{Received, Sent, Stream, WATCHED};
 use zkfast_tree::Reader;
@@ -356,8 +357,9 @@ impl ClientCore {
         }
         let mut proved =
             local.subject.clone().map_or_else(Vec::new, |subject| certified(subject, &config.access));
-        let enforced = config.protection.enforced_schemes.first().filter(|_| local.is_operator);
-        proved.extend(enforced.map(|scheme| zkfast_wire::Id::new(scheme, "").into_owned()));
+        if local.is_operator {
+            proved.extend(local_login::identities());
+        }
         self.assign_here();
         self.register(Accepted { stream: Stream::plain(socket), peer: local.peer, host, proved });
     }
