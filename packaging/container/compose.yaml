@@ -4,6 +4,10 @@
 #   docker compose -f packaging/container/compose.yaml up --wait
 #
 # Clients connect to 127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183. The web consoles are on ports 8081 to 8083.
+# To log in there as the administrator, run this, and open the printed address with 8081 in place of 8080:
+#
+#   docker compose -f packaging/container/compose.yaml exec zoo1 zkfast status
+#
 # The ports are published only on localhost, because the servers require no authentication.
 name: zkfast
 

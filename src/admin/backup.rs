@@ -116,8 +116,13 @@ impl Job {
         session: Option<SessionId>,
     ) -> Result<Self, Box<Answer>> {
         let HttpCall { service, caller, .. } = call;
-        let identities = call.identities().unwrap_or_default().into();
-        let client = AuditedClient { identities, address: caller.peer.ip().to_canonical() };
+        let mut identities = call.identities().unwrap_or_default();
+        // The audit line has the address anyway.
+        if identities.len() > 1 {
+            identities.retain(|id| id.scheme != "ip");
+        }
+        let client =
+            AuditedClient { identities: identities.into(), address: caller.peer.ip().to_canonical() };
         let job = Self { service: Arc::clone(service), operation, session, client };
         // Apache's status for a server without a role.
         let not_serving = Err((StatusCode::OK, commands::NOT_SERVING));

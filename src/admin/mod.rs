@@ -53,7 +53,6 @@ use console::{Probes, Recording, SAMPLE_EVERY};
 pub(crate) use guard::random_secret;
 pub use guard::{HttpCaller, Identify};
 use query::Query;
-pub use route::paths;
 use std::{
     io,
     net::{SocketAddr, TcpListener},

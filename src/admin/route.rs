@@ -3,11 +3,7 @@
 //! `admin.commandURL` may be any prefix, so a path can name both a command and a fixed page. The order of
 //! the match arms decides between them.
 
-use super::{
-    Offer,
-    commands::{COMMANDS, Command},
-    shed,
-};
+use super::{Offer, commands::Command, shed};
 use hyper::Method;
 use zkfast_host::admin::routes;
 
@@ -75,7 +71,7 @@ const PAGES: &[(&str, Route<'static>)] = &[
     ("/console/status", Route::Status),
 ];
 
-/// The commands that are not in [`COMMANDS`].
+/// The commands that are no [`Command`].
 const OWN_HANDLERS: &[(&str, Route<'static>)] = &[
     ("", Route::CommandList),
     ("snapshot", Route::Snapshot),
@@ -88,14 +84,6 @@ const OWN_HANDLERS: &[(&str, Route<'static>)] = &[
     (shed::NAMES[0], Route::Post(PostCommand::Shed)),
     (shed::NAMES[1], Route::Post(PostCommand::Shed)),
 ];
-
-/// The path of each page and command under the default `admin.commandURL`, for the test of who may call it.
-pub fn paths() -> Vec<String> {
-    let listed = COMMANDS.iter().flat_map(|command| command.names);
-    let commands = OWN_HANDLERS.iter().map(|(name, _)| name).chain(listed);
-    let pages = PAGES.iter().map(|(path, _)| (*path).to_owned());
-    pages.chain(commands.map(|name| format!("/commands/{name}"))).collect()
-}
 
 /// The steps that identify a caller before the handler runs. Each variant includes the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -170,6 +158,25 @@ impl<'a> Route<'a> {
             Self::Metrics | Self::Liveness | Self::Readiness => CallerCheck::Peer,
             Self::Status | Self::File | Self::CommandList | Self::Command(_) => CallerCheck::Peer,
             Self::NeedsPost(_) | Self::WrongMethod(_) | Self::OnlyMetrics => CallerCheck::Peer,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::commands::COMMANDS;
+
+    /// Danger: a new route is open because nobody has asked who may call it.
+    #[test]
+    fn each_route_has_a_row_in_the_table_of_callers() {
+        let test = include_str!("../../tests/operations/admin/callers.rs");
+        let rows =
+            test.split("const ROWS").nth(1).and_then(|rest| rest.split("];").next()).expect("the table");
+        let words: Vec<&str> = rows.split([' ', '"', '?']).collect();
+        let own = PAGES.iter().chain(OWN_HANDLERS).map(|(name, _)| name);
+        for name in own.chain(COMMANDS.iter().flat_map(|command| command.names)) {
+            assert!(words.contains(name), "{name} has no row");
         }
     }
 }

@@ -57,21 +57,17 @@ pub(super) fn serve_http(live: &LiveConfig, dirs: &DataDirs, parts: ServerParts)
         }
     };
     super::expiry::report(&registry, "admin", credentials.as_ref());
-    let admin = server
-        .as_ref()
-        .and_then(|wanted| open(cfg, &registry, wanted, "AdminServer", "admin.serverPort", cfg.admin.https));
     LocalLogin::remove(&cfg.data_dir);
-    let login = admin.as_ref().and_then(|listener| {
-        write_login(cfg, listener).inspect_err(|error| warn_of_missing_login(cfg, error)).ok()
-    });
+    let (admin, login) = server.as_ref().and_then(|wanted| open_admin_server(cfg, &registry, wanted)).unzip();
+    let login = login.flatten();
     // A container's terminal is its log.
     let is_private = !parts.is_embedded && env::var_os("ZKFAST_DEFAULT_FLAGS").is_none();
     if let Some(login) = login.as_ref().filter(|_| is_private && io::stderr().is_terminal()) {
         let _ = writeln!(io::stderr(), "{}", login.console_line());
     }
-    let metrics = cfg.admin.metrics.as_ref().and_then(|wanted| {
-        open(cfg, &registry, wanted, "metrics for Prometheus", "metricsProvider.httpPort", Https::Off)
-    });
+    let metrics = cfg.admin.metrics.as_ref();
+    let metrics =
+        metrics.and_then(|wanted| open_metrics(cfg, wanted, "metricsProvider.httpPort", Https::Off));
     let (secure_metrics, metrics_tls) = open_secure_metrics(cfg, &registry).unzip();
     let mut ports = Vec::from_iter(admin.map(|listener| (listener, Offer::Everything)));
     ports.extend(metrics.into_iter().chain(secure_metrics).map(|listener| (listener, Offer::Metrics)));
@@ -115,11 +111,32 @@ pub(super) fn serve_http(live: &LiveConfig, dirs: &DataDirs, parts: ServerParts)
         .ok()
 }
 
+/// Opens the AdminServer's port, and writes its local login before any log line announces the port.
+fn open_admin_server(
+    cfg: &ZooCfg,
+    registry: &MetricsRegistry,
+    wanted: &HttpAddress,
+) -> Option<(TcpListener, Option<LocalLogin>)> {
+    let (listener, https) = (bind(cfg, wanted, "AdminServer", "admin.serverPort")?, cfg.admin.https);
+    let address = listener.local_addr().ok()?;
+    let login = write_login(cfg, address).inspect_err(|error| warn_of_missing_login(cfg, error)).ok();
+    registry.admin_server().get_or_init(|| (address, https));
+    // Test harnesses wait for this line of Apache's.
+    log::info!(
+        "Started AdminServer on address {}, port {} and command URL {}",
+        wanted.host.as_deref().unwrap_or("127.0.0.1"),
+        address.port(),
+        cfg.admin.commands
+    );
+    log_url("AdminServer", https, address, &cfg.admin.commands);
+    log_console(cfg, address);
+    Some((listener, login))
+}
+
 /// Writes the local login with a new password.
-fn write_login(cfg: &ZooCfg, listener: &TcpListener) -> io::Result<LocalLogin> {
+fn write_login(cfg: &ZooCfg, address: SocketAddr) -> io::Result<LocalLogin> {
     let password = random_secret().ok_or_else(|| io::Error::other("the kernel gives no random numbers"))?;
-    let is_secure = cfg.admin.https == Https::Forced;
-    let login = LocalLogin { address: listener.local_addr()?, is_secure, password };
+    let login = LocalLogin { address, is_secure: cfg.admin.https == Https::Forced, password };
     login.write(&cfg.data_dir).map(|()| login)
 }
 
@@ -131,6 +148,13 @@ fn warn_of_missing_login(cfg: &ZooCfg, error: &io::Error) {
     );
 }
 
+fn open_metrics(cfg: &ZooCfg, wanted: &HttpAddress, key: &str, https: Https) -> Option<TcpListener> {
+    const WHAT: &str = "metrics for Prometheus";
+    let listener = bind(cfg, wanted, WHAT, key)?;
+    log_url(WHAT, https, listener.local_addr().ok()?, "/metrics");
+    Some(listener)
+}
+
 /// Opens `metricsProvider.httpsPort`, if it is set and its stores can be used.
 fn open_secure_metrics(cfg: &ZooCfg, registry: &Arc<MetricsRegistry>) -> Option<(TcpListener, MetricsTls)> {
     let (wanted, key) = (cfg.admin.secure_metrics.as_ref()?, "metricsProvider.httpsPort");
@@ -138,7 +162,7 @@ fn open_secure_metrics(cfg: &ZooCfg, registry: &Arc<MetricsRegistry>) -> Option<
         .inspect_err(|error| log::error!("{key} stays closed; clients are served without it: {error}"))
         .ok()?;
     super::expiry::report(registry, "metrics", Some(&credentials));
-    let listener = open(cfg, registry, &wanted.address, "metrics for Prometheus", key, wanted.https)?;
+    let listener = open_metrics(cfg, &wanted.address, key, wanted.https)?;
     let port = listener.local_addr().ok()?.port();
     Some((listener, MetricsTls { port, credentials, https: wanted.https }))
 }
@@ -184,24 +208,26 @@ fn inquire(cores: &[(ClientInbox, Doorbell)], inquiry: &Inquiry) -> bool {
     taker.inspect(|(_, doorbell)| doorbell.ring()).is_some()
 }
 
+fn scheme(https: Https) -> &'static str {
+    if https == Https::Off { "http" } else { "https" }
+}
+
+fn log_url(what: &str, https: Https, address: SocketAddr, path: &str) {
+    let more = if https == Https::Offered { " and in plain HTTP" } else { "" };
+    log::info!("{what}: {}://{address}{path}{more}", scheme(https));
+}
+
 /// Logs a URL of the console that a browser on this host can open.
-fn log_console(cfg: &ZooCfg, scheme: &str, address: SocketAddr) {
+fn log_console(cfg: &ZooCfg, address: SocketAddr) {
     let is_any = address.ip().is_unspecified();
     let host = if is_any { format!("localhost:{}", address.port()) } else { address.to_string() };
     // With admin.commandURL=/, the list of commands takes the console's place.
     if !cfg.admin.commands.is_empty() {
-        log::info!("web console: {scheme}://{host}/");
+        log::info!("web console: {}://{host}/", scheme(cfg.admin.https));
     }
 }
 
-fn open(
-    cfg: &ZooCfg,
-    registry: &MetricsRegistry,
-    wanted: &HttpAddress,
-    what: &str,
-    key: &str,
-    https: Https,
-) -> Option<TcpListener> {
+fn bind(cfg: &ZooCfg, wanted: &HttpAddress, what: &str, key: &str) -> Option<TcpListener> {
     let address = match &wanted.host {
         Some(host) => address::named(cfg, host, wanted.port),
         None => Ok((Ipv4Addr::LOCALHOST, wanted.port).into()),
@@ -209,33 +235,7 @@ fn open(
     let opened = address
         .and_then(|address| address::listen(address, -1).map_err(|error| format!("{address}: {error}")));
     match opened {
-        Ok(listener) => {
-            if let Ok(address) = listener.local_addr() {
-                let path = if key.starts_with("admin") {
-                    registry.admin_server().get_or_init(|| (address, https));
-                    // Test harnesses wait for this line of Apache's.
-                    log::info!(
-                        "Started AdminServer on address {}, port {} and command URL {}",
-                        wanted.host.as_deref().unwrap_or("127.0.0.1"),
-                        address.port(),
-                        cfg.admin.commands
-                    );
-                    &cfg.admin.commands
-                } else {
-                    "/metrics"
-                };
-                let (scheme, more) = match https {
-                    Https::Off => ("http", ""),
-                    Https::Offered => ("https", " and in plain HTTP"),
-                    Https::Forced => ("https", ""),
-                };
-                log::info!("{what}: {scheme}://{address}{path}{more}");
-                if key.starts_with("admin") {
-                    log_console(cfg, scheme, address);
-                }
-            }
-            Some(listener)
-        }
+        Ok(listener) => Some(listener),
         Err(reason) if wanted.is_asked_for => {
             log::error!(
                 "no {what}, because {reason}. Clients are served without it; {key} names another port"

@@ -133,7 +133,6 @@ scale() {
 install_chart() {
     say "the $1 chart is installed"
     deploy "$@"
-    documented 'setAcl /'
 }
 
 scene_operations() {

@@ -123,6 +123,7 @@ fn restore_over_http(home: &Path, admin_port: u16) {
         ("admin.enableServer", "true"),
         ("admin.serverAddress", "127.0.0.1"),
         ("admin.serverPort", &port),
+        ("DigestAuthenticationProvider.superDigest", "super:D/InIHSb7yEEbrWz8b9l71RjZJU="),
         ("audit.enable", "true"),
         ("client.portUnification", "true"),
         ("ssl.clientAuth", "none"),
@@ -132,7 +133,7 @@ fn restore_over_http(home: &Path, admin_port: u16) {
     let call = |command: &str, arguments: [&str; 2]| {
         let mut curl = Command::new("curl");
         curl.current_dir(home)
-            .args(["-fsS", "--noproxy", "127.0.0.1", "-H", "Authorization: digest ann:secret"])
+            .args(["-fsS", "--noproxy", "127.0.0.1", "-H", "Authorization: digest super:test"])
             .args(arguments);
         assert!(curl.arg(format!("http://127.0.0.1:{port}/commands/{command}")).status().unwrap().success());
     };

@@ -97,7 +97,7 @@ pub enum Verb {
     Handover(crate::admin::arguments::HandoverArguments),
     /// List, add, promote or remove members of a running ensemble, or recover one that has lost its quorum.
     Members(crate::members::arguments::MembersArguments),
-    /// List the sessions of a running ensemble, or close them. Needs all permissions on /.
+    /// List the sessions of a running ensemble, or close them. Needs an administrator.
     Sessions(crate::admin::arguments::SessionsArguments),
     /// Print a shell completion script.
     Completions {

@@ -23,7 +23,7 @@ use support::{
     proxy::Way,
     script,
 };
-use zkfast_wire::{Acl, OpCode};
+use zkfast_wire::OpCode;
 
 const EPHEMERAL: i32 = 1;
 const NODE_CREATED: i32 = 1;
@@ -276,8 +276,7 @@ pub fn hand_over(servers: &str, digest: &str) -> (i32, String) {
     (ran.code, ran.text())
 }
 
-/// Danger: a handover on request disconnects the leader's own clients, moves nothing, leaves no leader, or is open to a link or
-/// to a stranger.
+/// Danger: a handover on request disconnects the leader's own clients, moves nothing, leaves no leader, or is open to a link.
 #[test]
 fn a_handover_on_request_disconnects_nobody() {
     let lines = ["admin.enableServer=true", "admin.serverPort=0"];
@@ -302,15 +301,10 @@ fn a_handover_on_request_disconnects_nobody() {
     let link = "GET /commands/handover HTTP/1.0\r\nAuthorization: ip\r\n\r\n";
     assert_eq!(http::exchange(cluster.server(leader).admin_address(), link, b"").status, 405);
 
-    let mut owner = cluster.server(leader).client_as("admin:secret", LONG_SESSION_MS);
-    let only_owner = Acl { id: zkfast_wire::Id { scheme: "auth".into(), id: "".into() }, ..Acl::OPEN };
-    owner.call(OpCode::SetAcl, &client::set_acl("/", &[only_owner], -1)).expect("a list");
-    is_refused(&addresses[leader], "admin:wrong", "all permissions on /");
-
     cluster.stop(follower);
     await_that("the leader has noticed", || {
         cluster.server(leader).monitor("zk_synced_followers").as_deref() == Some("1")
     });
-    is_refused(&all, "admin:secret", "no quorum without this server");
+    is_refused(&all, "", "no quorum without this server");
     assert_eq!(cluster.leader(), leader);
 }

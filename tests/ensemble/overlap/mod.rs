@@ -56,8 +56,8 @@ fn request(port: u16, line: &str) -> io::Result<TcpStream> {
     socket.set_read_timeout(Some(DEADLINE))?;
     socket.connect(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())?;
     let mut stream = TcpStream::from(socket);
-    stream
-        .write_all(format!("{line} HTTP/1.0\r\nAuthorization: ip\r\nContent-Length: 0\r\n\r\n").as_bytes())?;
+    let login = support::http::local_login(stream.peer_addr()?);
+    stream.write_all(format!("{line} HTTP/1.0\r\n{login}Content-Length: 0\r\n\r\n").as_bytes())?;
     let (mut head, mut byte) = (String::new(), [0]);
     while !head.ends_with("\r\n\r\n") {
         stream.read_exact(&mut byte)?;

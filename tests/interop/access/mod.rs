@@ -52,6 +52,7 @@ const LOGINS: &[Row] = &[
 ];
 
 const ADMIN: &str = "admin.enableServer=true admin.serverAddress=127.0.0.1 admin.serverPort=$admin \
+                     DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU= \
                      ssl.quorum.keyStore.location=server.pem ssl.quorum.trustStore.location=ca.pem";
 #[rustfmt::skip]
 const HTTP: &[Row] = &[
@@ -61,11 +62,11 @@ const HTTP: &[Row] = &[
     ["admin.forceHttps=true admin.needClientAuth=true ssl.quorum.server.trustStore.location=other.pem",
         "web https ruok || web https ruok --cert foreign.pem", "web https ruok --cert client.pem"],
     ["admin.forceHttps=true ssl.quorum.enabledProtocols=TLSv1.3", "web https ruok --tls-max 1.2", "web https ruok"],
-    ["admin.snapshot.enabled=false", "web http snapshot -H 'Authorization: digest a:b'", "web http ruok"],
+    ["admin.snapshot.enabled=false", "web http snapshot -H 'Authorization: digest super:test'", "web http ruok"],
     ["admin.restore.enabled=false",
-        "curl -s --noproxy '*' -H 'Authorization: ip' 127.0.0.1:$admin/commands/snapshot > taken; \
-         web http restore -H 'Authorization: ip' -H 'Content-Type: application/octet-stream' --data-binary @taken", "test -s taken"],
-    ["IPAuthenticationProvider.usexforwardedfor=true",
+        "curl -fs --noproxy '*' -H 'Authorization: digest super:test' 127.0.0.1:$admin/commands/snapshot > taken; \
+         web http restore -H 'Authorization: digest super:test' -H 'Content-Type: application/octet-stream' --data-binary @taken", "test -s taken"],
+    ["IPAuthenticationProvider.usexforwardedfor=true admin.trustRootAcl=true",
         "cli setAcl / ip:127.0.0.1:cdrwa; web http snapshot -H 'Authorization: ip' -H 'X-Forwarded-For: 127.0.0.1,127.0.0.9'",
         "web http snapshot -H 'Authorization: ip' -H 'X-Forwarded-For: 127.0.0.1'"],
 ];

@@ -168,7 +168,7 @@ fn a_member_without_a_leader_gives_no_backup() {
             "-qs",
             "--noproxy",
             "*",
-            "-HAuthorization: ip",
+            "-H@data/zkfast.login",
             "-o",
             "answer",
             "-w%{http_code}",

@@ -29,7 +29,7 @@ fn snapshots_are_compressed_as_the_key_says() {
         let curl = |words: &[&str]| {
             script::transcript(
                 Command::new("curl")
-                    .args(["-qsSf", "--noproxy", "*", "-HAuthorization: ip"])
+                    .args(["-qsSf", "--noproxy", "*", "-H@data/zkfast.login"])
                     .args(words)
                     .current_dir(home),
             )

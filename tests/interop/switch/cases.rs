@@ -114,18 +114,15 @@ fn fixes_for_debian_s_environment_hold_after_the_switch() {
     assert!(command.contains(&format!("> \"{}/zookeeper-", logs.display())), "{command}");
 }
 
-/// Danger: a fix turns off the AdminServer, and the backup before a rollback fails.
+/// Danger: a warning makes the operator turn off the AdminServer, and the backup before a rollback fails.
 #[test]
 #[ignore = "needs java"]
-fn advice_on_the_admin_server_keeps_backups_working() {
+fn local_admin_server_needs_no_change_for_backups() {
     let host = Host::new();
     let lines = fs::read_to_string(&host.config).expect("zoo.cfg").replace("admin.enableServer=false\n", "");
     fs::write(&host.config, format!("{lines}admin.serverPort={}\n", free_port())).expect("zoo.cfg");
     let apache = host.start(Kind::Apache);
-    let advice = || host.findings().into_iter().find(|found| found.message.contains("open its AdminServer"));
-    let cure = advice().expect("a warning").cure;
-    host.append("apache/zoo.cfg", cure.split(' ').find(|word| word.contains('=')).expect("a line"));
-    assert!(advice().is_none());
+    assert!(!host.findings().iter().any(|found| found.message.contains("open its AdminServer")));
     apache.stop();
 
     let zkfast = host.start(Kind::Zkfast);

@@ -1,9 +1,9 @@
 //! Who gets what from the AdminServer, and what others can learn or forge by way of its answers and the log.
 
-use super::{LINES, ask, command, fresh, start};
+use super::{LINES, ask, command, fresh};
 use serde_json::Value;
-use std::{net::SocketAddr, process::Command};
-use support::{Incoming, Kind, Server, Settings, client, script};
+use std::net::SocketAddr;
+use support::{Incoming, Kind, Server, Settings, client};
 use zkfast_wire::{Acl, Id, OpCode, Perms, jute};
 
 /// What every browser sends, whatever a script wants.
@@ -16,7 +16,7 @@ fn status(address: SocketAddr, path: &str, host: &str, headers: &str) -> u16 {
 /// Danger: by DNS rebinding a web page reads session ids or takes a snapshot; or the check turns probes and proxies away.
 #[test]
 fn a_web_page_cannot_use_the_operator_s_browser() {
-    let (server, address) = fresh(&["admin.allowedHosts=Proxy.example, *.zk.example"]);
+    let (_server, address) = fresh(&["admin.allowedHosts=Proxy.example, *.zk.example"]);
     let page = format!("{BROWSER}Authorization: ip\r\nX-Forwarded-For: 10.0.0.1\r\n");
     for path in
         ["/console/tree", "/commands/cons", "/commands/srst", "/commands/snapshot", "/commands/restore"]
@@ -62,66 +62,6 @@ fn a_web_page_cannot_use_the_operator_s_browser() {
             200
         );
     }
-    assert!(!server.log_text().contains("download all data"), "it listens on loopback");
-}
-
-/// Danger: on all addresses IPv4 peers are `::ffff:127.0.0.1`, and pass for remote ones. Nobody says that the data lie open, or the
-/// warning is there whatever the ACL is.
-#[test]
-#[ignore = "needs curl, iproute2, namespaces"]
-fn on_all_addresses_the_host_is_checked_and_open_data_are_reported() {
-    if script::run(Command::new("unshare").args(["-rn", "true"])).code != 0 {
-        return support::skip::because("no network namespace can be made");
-    }
-    let home = support::directory();
-    let launcher =
-        ["unshare", "-rn", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""].map(str::to_owned).into();
-    let settings = Settings { launcher, ..Settings::with(&[LINES[0], "admin.serverAddress=0.0.0.0"]) };
-    let launch = || {
-        let server = Server::launch(Kind::Zkfast, home.path(), 2181, &settings);
-        server.await_log(&["serving on"]);
-        server
-    };
-    let curl = |server: &Server, path: &str, header: &str| {
-        let words =
-            "-U -n --preserve-credentials curl -q -s --noproxy * -o /dev/null -w %{http_code} -H".split(' ');
-        let mut command = Command::new("nsenter");
-        command.args(["-t", &server.pid().to_string()]).args(words).arg(header);
-        script::transcript(command.arg(format!("http://127.0.0.1:8080{path}")))
-    };
-    let open = launch();
-    assert_eq!(
-        ["localhost", "other.example"].map(|host| curl(&open, "/console/tree", &format!("Host: {host}"))),
-        ["200", "403"]
-    );
-    open.await_log(&["WARN", "can download all data", "admin.snapshot.enabled=false"]);
-    open.stop();
-
-    let (local, _) = start(home.path(), &[]);
-    let own = [Acl { perms: Perms::ALL, id: Id::new("ip", "127.0.0.1") }];
-    local.client(10_000).call(OpCode::SetAcl, &client::set_acl("/", &own, -1)).expect("an ACL");
-    local.stop();
-    let protected = launch();
-    assert_eq!(curl(&protected, "/commands/snapshot", "Authorization: ip"), "200");
-    protected.await_log(&["Wrote snapshot"]);
-    assert!(!protected.log_text().contains("download all data"), "{}", protected.log_text());
-}
-
-/// Danger: clients need a certificate, and anybody who states his address gets all data.
-#[test]
-fn enforced_schemes_hold_for_backups() {
-    let lines = [
-        "enforce.auth.enabled=true",
-        "enforce.auth.schemes=x509",
-        "authProvider.1=org.apache.zookeeper.server.auth.X509AuthenticationProvider",
-        "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
-    ];
-    let (_server, address) = fresh(&lines);
-    for (proof, expected) in [("ip", 403), ("digest any:body", 403), ("digest super:test", 200)] {
-        let header = format!("Authorization: {proof}\r\n");
-        assert_eq!(status(address, "/commands/snapshot?streaming=false", "a", &header), expected, "{proof}");
-        assert_eq!(status(address, "/commands/restore", "a", &header) == 403, expected == 403, "{proof}");
-    }
 }
 
 /// Danger: behind a proxy everybody has the proxy's address and its rights; or without one anybody names the address that he likes.
@@ -129,7 +69,7 @@ fn enforced_schemes_hold_for_backups() {
 fn x_forwarded_for_counts_where_it_is_asked_for() {
     for is_used in [false, true] {
         let key = format!("IPAuthenticationProvider.usexforwardedfor={is_used}");
-        let (server, address) = fresh(&[&key, "admin.rateLimiterIntervalInMS=0"]);
+        let (server, address) = fresh(&[&key, "admin.trustRootAcl=true", "admin.rateLimiterIntervalInMS=0"]);
         let acl = ["127.0.0.1", "10.0.0.7"].map(|ip| Acl { perms: Perms::ALL, id: Id::new("ip", ip) });
         let mut client = server.client(10_000);
         client.call(OpCode::SetAcl, &client::set_acl("/", &acl, -1)).expect("an ACL");

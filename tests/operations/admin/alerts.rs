@@ -269,7 +269,8 @@ fn slow_requests() -> Option<Vec<Step>> {
 }
 
 pub(super) fn take_snapshot(address: SocketAddr) -> u16 {
-    ask(address, "GET /commands/snapshot?streaming=false HTTP/1.0\r\nAuthorization: ip\r\n\r\n").0
+    let login = support::http::local_login(address);
+    ask(address, &format!("GET /commands/snapshot?streaming=false HTTP/1.0\r\n{login}\r\n")).0
 }
 
 fn snapshots_fail() -> Option<Vec<Step>> {

@@ -17,6 +17,8 @@ use zkfast_wire::{Acl, Id, OpCode, Perms};
 /// Who may do everything in these tests, and as the AdminServer wants to hear it.
 const OWNER: &str = "Authorization: digest ann:secret\r\n";
 
+const OWNER_IS_SUPER: &str = "DigestAuthenticationProvider.superDigest=ann:7RJfAeIvrl4zdj6sS2fXrQHDvHM=";
+
 fn exchange(address: SocketAddr, head: &str, body: &[u8]) -> http::Response {
     let length = if body.is_empty() { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
     http::exchange(address, &format!("{head}{length}Host: a\r\nConnection: close\r\n\r\n"), body)
@@ -45,7 +47,7 @@ fn fill(client: &mut Client) {
 }
 
 fn settings(port: u16) -> Settings {
-    Settings::with(&["admin.enableServer=true", &format!("admin.serverPort={port}")])
+    Settings::with(&["admin.enableServer=true", &format!("admin.serverPort={port}"), OWNER_IS_SUPER])
 }
 
 /// O102, O103. Danger: a backup that cannot be restored; one that everybody can read; a lock with two holders, or clients that stay
@@ -138,7 +140,7 @@ fn an_ensemble_is_restored_by_hand() {
     client.delete("/app/lock", -1).expect("no lock");
     let taken = snapshot(server.admin_address(), OWNER);
     let zxid = taken.header("last_zxid").and_then(|text| text.strip_prefix("0x")).expect("hexadecimal");
-    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::with(&LINES));
+    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::with(&[LINES[0], LINES[1], OWNER_IS_SUPER]));
     for index in 0..3 {
         let version = cluster.data_dir(index).join("version-2");
         fs::create_dir_all(&version).expect("a directory");
@@ -165,8 +167,11 @@ fn an_ensemble_is_restored_by_hand() {
 #[test]
 fn snapshots_that_fail_or_are_refused_are_counted() {
     let home = support::directory();
-    let lines =
-        ["admin.rateLimiterIntervalInMS=2000000000", &format!("dataLogDir={}/log", home.path().display())];
+    let lines = [
+        "admin.rateLimiterIntervalInMS=2000000000",
+        OWNER_IS_SUPER,
+        &format!("dataLogDir={}/log", home.path().display()),
+    ];
     let (server, address) = super::start(home.path(), &lines);
     fs::rename(home.path().join("data/version-2"), home.path().join("away")).expect("no place for snapshots");
     // A file in its place keeps the server from recreating the directory.

@@ -61,7 +61,8 @@ fn transactions_count_only_when_stored() {
 fn download_by_an_older_tool_counts() {
     let (server, address) = fresh(&[]);
     let mut stream = TcpStream::connect(address).expect("an AdminServer");
-    stream.write_all(b"GET /backup/snapshot HTTP/1.0\r\nAuthorization: ip\r\n\r\n").expect("a request");
+    write!(stream, "GET /backup/snapshot HTTP/1.0\r\n{}\r\n", support::http::local_login(address))
+        .expect("a request");
     io::copy(&mut stream, &mut io::sink()).expect("a snapshot");
     await_that("the backup counts", || has_backup(&server));
 }

@@ -42,6 +42,7 @@ fn client_certificate_identifies_the_caller() {
         "admin.needClientAuth=true",
         "admin.rateLimiterIntervalInMS=0",
         "admin.console.writable=true",
+        "admin.trustRootAcl=true",
         "authProvider.1=org.apache.zookeeper.server.auth.X509AuthenticationProvider",
         "X509AuthenticationProvider.superUser=CN=root",
     ];

@@ -45,7 +45,10 @@ fn upload_does_not_reuse_a_leftover() {
     let (_server, address) = start(home.path(), &[]);
     let path = home.path().join("data/version-2/writing-snapshot.upload");
     let leftover = File::create(&path).expect("a file");
-    let head = "POST /commands/restore HTTP/1.0\r\nAuthorization: ip\r\nContent-Length: 6";
+    let head = format!(
+        "POST /commands/restore HTTP/1.0\r\n{}Content-Length: 6",
+        support::http::local_login(address)
+    );
     let (_, _, body) = ask(address, &format!("{head}\r\n\r\nsecret"));
     assert!(!path.exists(), "{body}");
     assert_eq!(leftover.metadata().expect("a file").len(), 0);

@@ -67,8 +67,10 @@ fn backup_through_a_lagging_member_has_the_write_before_it() {
         assert_eq!(restored_count(home, &member.to_string()), count + 1);
 
         write(&mut client, 1);
-        let request = "GET /commands/snapshot HTTP/1.0\r\nAuthorization: ip\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-        let snapshot = support::http::exchange(cluster.server(member).admin_address(), request, b"").body;
+        let address = cluster.server(member).admin_address();
+        let request =
+            format!("GET /commands/snapshot HTTP/1.0\r\n{}\r\n", support::http::local_login(address));
+        let snapshot = support::http::exchange(address, &request, b"").body;
         fs::write(home.join(format!("download-{member}")), snapshot).expect("a file");
         assert_eq!(restored_count(home, &format!("download-{member}")), count + 2);
 

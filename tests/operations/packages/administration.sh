@@ -16,15 +16,14 @@ ZOO_CFG_EXTRA=${ZOO_CFG_EXTRA/snapshot.enabled=false/snapshot.enabled=true}
 ZOO_CFG_EXTRA=${ZOO_CFG_EXTRA/reconfigEnabled=false/reconfigEnabled=true}
 for pod in 0 1 2; do ZKFAST_DIGEST=super:secret start $pod "$@"; done
 for pod in 0 1 2; do await $pod 8080/readyz; done
-zkfast cli -server zkfast-0:2181 setAcl / world:anyone:cdrw
 for pod in 0 1 2; do zkfast cli -server zkfast-$pod:2181 create /kept-$pod; done
 
 # Without the password nothing is handed out, and a failed job deletes no backup.
 mkdir backups
 touch backups/zkfast-{1997,1998,1999}.backup
 export ZKFAST_DIGEST=super:wrong
-refused 'a backup needs all permissions on /' job
-refused 'this needs all permissions on /' zkfast handover --server "$MEMBERS"
+refused 'this needs a super user' job
+refused 'this needs a super user' zkfast handover --server "$MEMBERS"
 refused 'may not write /zookeeper/config' members add "$(line 4)"
 test -e backups/zkfast-1997.backup
 

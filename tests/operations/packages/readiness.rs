@@ -53,8 +53,8 @@ fn a_restore_is_no_stop() {
         Server::start(Kind::Zkfast, home.path(), &Settings { lines, launcher, ..Settings::default() });
     assert_eq!(next(&socket), "READY=1\nSTATUS=Mode: standalone");
     let exchange = |request: &str, body: &[u8]| {
-        let head =
-            format!("{request} HTTP/1.0\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n", body.len());
+        let login = http::local_login(([127, 0, 0, 1], port).into());
+        let head = format!("{request} HTTP/1.0\r\n{login}Content-Length: {}\r\n\r\n", body.len());
         http::exchange(([127, 0, 0, 1], port).into(), &head, body).body
     };
     exchange("POST /commands/restore", &exchange("GET /commands/snapshot", b""));

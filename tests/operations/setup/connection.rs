@@ -4,6 +4,8 @@ use super::site::{OPERATOR, STOCK, Site};
 
 pub const START: &str = "zkfast start --overprovisioned --cores 2 zoo.cfg";
 pub const STANDALONE: &str = "dataDir=$PWD/data\nclientPort=2181\npreAllocSize=1024\n";
+/// Its login is `super:test`.
+pub const SUPER_USER: &str = "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=\n";
 
 /// Danger: each command needs other options, or ignores some.
 #[test]
@@ -18,8 +20,8 @@ fn same_options_and_same_variables_reach_a_tls_ensemble_with_logins() {
     let jaas = format!("java.security.auth.login.config={}/jaas", site.root().display());
     let config = STOCK.replace("clientPort=2181\n", "")
         + "admin.serverAddress=0.0.0.0\nadmin.serverPort=9443\nreconfigEnabled=true\npreAllocSize=1024\n\
-           authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n\
-           DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=\n";
+           authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n"
+        + SUPER_USER;
     site.configure(OPERATOR, &format!("{config}secureClientPort=2281\n"));
     site.ok(OPERATOR, &format!("zkfast secure --out {tls} zoo.cfg > ../advice; rm zoo.cfg; echo super:test > digest; echo {jaas} > sasl"));
     for host in 1..=3 {
@@ -30,13 +32,7 @@ fn same_options_and_same_variables_reach_a_tls_ensemble_with_logins() {
         );
     }
     let printed = site.ok(OPERATOR, "grep '^export ZKFAST_SERVER' ../advice").out;
-    site.ok(
-        OPERATOR,
-        &format!(
-            "{printed}await zkfast members list; await zkfast backup open; zkfast cli setAcl / world:anyone:r"
-        ),
-    );
-    site.ok(OPERATOR, &format!("{printed}for id in 1 2 3; do zkfast cli --server zoo$id:2281 sync /; done"));
+    site.ok(OPERATOR, &format!("{printed}await zkfast members list"));
     site.run(OPERATOR, &format!("{printed}zkfast backup denied")).expect(1, &["Not authorized"]);
 
     let options = format!(
@@ -117,7 +113,7 @@ fn local_commands_share_the_output_options_and_stay_local() {
 #[ignore = "needs iproute2, namespaces, nftables"]
 fn backup_names_the_setting_that_keeps_it_from_the_admin_server() {
     let Some(site) = Site::new() else { return };
-    site.configure(1, &format!("{STANDALONE}admin.serverPort=9090\n"));
+    site.configure(1, &format!("{STANDALONE}admin.serverPort=9090\n{SUPER_USER}"));
     site.ok(
         1,
         "zkfast secure --name zoo1 --out $(dirname $PWD)/tls zoo.cfg | grep -E '^(ssl|secure)' >> zoo.cfg",
@@ -125,7 +121,9 @@ fn backup_names_the_setting_that_keeps_it_from_the_admin_server() {
     let restart_with = |line: &str| {
         site.ok(1, &format!("zkfast stop; echo {line} >> zoo.cfg; {START}; await zkfast status"))
     };
-    let backup = |options: &str| site.run(OPERATOR, &format!("zkfast backup taken --force {options}"));
+    let backup = |options: &str| {
+        site.run(OPERATOR, &format!("ZKFAST_DIGEST=super:test zkfast backup taken --force {options}"))
+    };
     let tls = "--server zoo1:2281 --ca ../tls/ca.pem --cert ../tls/client.pem";
 
     restart_with("");

@@ -72,8 +72,7 @@ fn checklist_describes_the_running_server() {
     let Some(site) = Site::new() else { return };
     site.configure(1, &STOCK.replace("zoo3:2888:3888", "10.99.0.2:2889:3889"));
     let check = "zkfast check --production zoo.cfg";
-    site.run(1, check)
-        .expect(0, &["not met: at least 3 voters", "certificate (as configured; no running server"]);
+    site.run(1, check).expect(0, &["not met: at least 3 voters", "HTTPS (as configured; no running server"]);
     site.ok(
         1,
         "ulimit -n 2000; JVMFLAGS=-Dzookeeper.forceSync=no ZKFAST_DEFAULT_FLAGS=-Dzookeeper.admin.serverAddress=0.0.0.0 zkfast start zoo.cfg",
@@ -91,7 +90,7 @@ fn checklist_describes_the_running_server() {
         line.starts_with("  ok") && (line.contains("AdminServer") || line.contains("open files"))
     };
     assert!(!ran.out.lines().any(is_approved), "{}", ran.out);
-    site.ok(1, &format!("zkfast restart zoo.cfg; {check} | grep 'ok .*AdminServer.*certificate$'"));
+    site.ok(1, &format!("zkfast restart zoo.cfg; {check} | grep 'ok .*AdminServer.*HTTPS$'"));
     site.ok(1, &format!("unshare --net {check} | grep 'unknown .*AdminServer'"));
 }
 

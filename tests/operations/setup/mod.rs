@@ -1,8 +1,9 @@
 //! From nothing to a running ensemble: `zkfast ensemble`, `zkfast check`, `status --cluster` and what `start` reports. Each test has
 //! hosts of its own, so ports and names are the defaults.
 
+mod administrators;
 mod check;
-mod connection;
+pub mod connection;
 mod exposure;
 mod host_settings;
 mod local;

@@ -381,7 +381,10 @@ fn restore_is_refused_in_a_container_that_another_program_fills() {
     let mut writer = Writer::new(&server);
     writer.grow_by(40_000_000);
     let call = |request: &str, body: &[u8]| {
-        let headers = "Host: localhost\r\nAuthorization: ip\r\nConnection: close";
+        let headers = format!(
+            "Host: localhost\r\n{}Connection: close",
+            support::http::local_login(server.admin_address())
+        );
         let head = format!("{request} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n", body.len());
         support::http::exchange(server.admin_address(), &head, body)
     };

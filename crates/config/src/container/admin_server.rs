@@ -1,4 +1,4 @@
-//! Whether the AdminServer runs, and where it listens. It serves backups without a login, and the images'
+//! Whether the AdminServer runs, and where it listens. It serves metrics without a login, and the images'
 //! defaults differ. So it is only as open as in every image for which the container may have been written.
 
 use super::{
@@ -40,7 +40,7 @@ pub(super) fn settle(set: &mut Assignments, choice: &ImageChoice, remarks: &mut 
 /// `place` is where the user can set keys.
 pub(super) fn explain_loopback(place: &str, remarks: &mut Remarks) {
     remarks.notices.push(format!(
-        "The AdminServer listens only on {LOOPBACK}, because it serves data without a login. To open it, add \
+        "The AdminServer listens only on {LOOPBACK}, because it serves metrics without a login. To open it, add \
          {ADDRESS}=0.0.0.0 to {place}."
     ));
 }

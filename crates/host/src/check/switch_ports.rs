@@ -120,12 +120,8 @@ fn moved(service: Service, apaches: SocketAddr, own: SocketAddr) -> Option<Switc
             (what + ", so new hosts could connect", SwitchFix::ConfigLine(format!("{key}={old}")));
         return Some(SwitchChange { risk: SwitchRisk::AccessOrData, what, fix });
     }
-    let first = match service {
-        Service::Admin { .. } => "protect it as in docs/security.md, \"Protect the AdminServer\", and ",
-        Service::Clients | Service::SecureClients | Service::Metrics => "",
-    };
     let old = if old.is_unspecified() { "0.0.0.0".to_owned() } else { old.to_string() };
-    let advice = format!("If they need this port, {first}set {key}={old}.");
+    let advice = format!("If they need this port, set {key}={old}.");
     Some(change(
         SwitchRisk::Behaviour,
         what + ", so clients and probes of another address would fail",
@@ -140,14 +136,9 @@ fn opened(service: Service, own: SocketAddr) -> Option<SwitchChange> {
     match service {
         // Only a key opens these ports, for example to replace a metrics agent.
         Service::Admin { is_asked_for: true } | Service::Metrics => None,
+        // It gives the users of this host no more than the client port does.
+        Service::Admin { .. } if own.ip().is_loopback() => None,
         // Not admin.enableServer: false stops backups, and true opens Apache's AdminServer to all hosts.
-        Service::Admin { is_asked_for: false } if own.ip().is_loopback() => {
-            let advice = format!(
-                "Keep it: zkfast backup and the console need it. Every user of this host can reach it; see \
-                 docs/security.md, \"Protect the AdminServer\". To accept that, add {LOCAL_ADMIN} to zoo.cfg."
-            );
-            Some(change(risk, what, &advice))
-        }
         Service::Admin { is_asked_for: false } => {
             Some(SwitchChange { risk, what, fix: SwitchFix::ConfigLine(LOCAL_ADMIN.to_owned()) })
         }
@@ -191,7 +182,7 @@ mod tests {
                 Some((AccessOrData, "where Apache does not listen")),
             ),
             ("[::]:8080", admin, "127.0.0.1:8080", Some((Behaviour, "set admin.serverAddress=0.0.0.0"))),
-            ("[::]:40000", admin, "127.0.0.1:8080", Some((Behaviour, "Keep it"))),
+            ("[::]:40000", admin, "127.0.0.1:8080", None),
             ("[::]:40000", admin, "[::]:8080", Some((AccessOrData, LOCAL_ADMIN))),
             ("[::]:40000", Service::Admin { is_asked_for: true }, "127.0.0.1:8080", None),
             ("[::]:7071", Service::Metrics, "[::]:7071", None),

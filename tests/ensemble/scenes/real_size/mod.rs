@@ -183,9 +183,8 @@ fn reading_a_snapshot_of_acls_stays_within_the_limit() {
     let server = Server::start(Kind::Zkfast, home.path(), &settings);
     peak.follow(0, &server);
     let get = |path: &str| {
-        let head = format!(
-            "GET {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: ip\r\nConnection: close\r\n\r\n"
-        );
+        let login = support::http::local_login(server.admin_address());
+        let head = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{login}Connection: close\r\n\r\n");
         let response = support::http::exchange(server.admin_address(), &head, b"");
         assert_eq!(response.status, 200, "{}", response.text());
         response.text()

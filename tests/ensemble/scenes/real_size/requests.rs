@@ -99,7 +99,8 @@ pub fn stalled_backup(port: u16, bytes: u64) -> Result<TcpStream, Closed> {
     let (mut stream, mut status) = (client::dial(([127, 0, 0, 1], port).into()), [0; 12]);
     // The kernel would otherwise grow this buffer until it can hold the rest of the backup.
     socket2::SockRef::from(&stream).set_recv_buffer_size(256 << 10).expect("a socket option");
-    let headers = "Host: 127.0.0.1\r\nAuthorization: ip\r\nConnection: close\r\n";
+    let login = support::http::local_login(([127, 0, 0, 1], port).into());
+    let headers = format!("Host: 127.0.0.1\r\n{login}Connection: close\r\n");
     write!(stream, "GET /backup/snapshot HTTP/1.1\r\n{headers}\r\n").expect("a request");
     stream.read_exact(&mut status).expect("a response");
     match &status {
