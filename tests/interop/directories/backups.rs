@@ -202,7 +202,7 @@ fn a_backup_is_not_continued_with_another_history() {
 /// Danger: the backup routes give all data to anybody, or cannot be used where the AdminServer is protected.
 #[test]
 #[ignore = "needs openssl"]
-fn a_backup_needs_all_permissions_on_the_root() {
+fn a_backup_needs_an_administrator() {
     let home = support::directory();
     let home = home.path();
     let authority = Authority::new(home);
@@ -213,10 +213,18 @@ fn a_backup_needs_all_permissions_on_the_root() {
     let x509 = "authProvider.1=org.apache.zookeeper.server.auth.X509AuthenticationProvider";
     let (server, secure) = serve(
         home,
-        &["admin.portUnification=true", "admin.needClientAuth=true", x509, &stores[0], &stores[1]],
+        &[
+            "admin.portUnification=true",
+            "admin.needClientAuth=true",
+            "admin.trustRootAcl=true",
+            x509,
+            &stores[0],
+            &stores[1],
+        ],
     );
     let plain = secure.replace("https", "http");
     zkfast(home, &format!("backup backup --server {plain}")).expect(0, &[]);
+    fs::remove_file(home.join("data/zkfast.login")).expect("the local login");
     let acl = [super::READER, Acl { perms: Perms::ALL, id: Id::new("x509", "CN=ann") }];
     server.client(10_000).call(OpCode::SetAcl, &client::set_acl("/", &acl, -1)).expect("an ACL");
     // The first asks for a snapshot, the second for the log.

@@ -130,7 +130,7 @@ pub fn status(server: &LocalServer) -> ExitCode {
 fn show_console(server: &LocalServer) {
     if io::stdout().is_terminal()
         && Script::of_process().is_none()
-        && let Some(login) = server.cfg.as_ref().ok().and_then(|cfg| LocalLogin::read(&cfg.data_dir))
+        && let Some(login) = data_dir(&server.lines, &server.arguments).and_then(LocalLogin::read)
     {
         println!("{}", login.console_line());
     }
@@ -159,8 +159,7 @@ fn find(lines: &Lines, arguments: &Arguments) -> (Vec<&'static str>, Option<Clie
     if let Some(port) = arguments.client_port.map(|port| port.to_string()).or(configured) {
         return (notes, Some(ClientPort { host, port, is_secure: false }));
     }
-    let data_dir = arguments.data_dir.as_deref().or(lines.get("dataDir").map(Path::new));
-    match data_dir.and_then(|dir| my_id::read(dir).ok().flatten()) {
+    match data_dir(lines, arguments).and_then(|dir| my_id::read(dir).ok().flatten()) {
         None => notes
             .push("myid could not be determined, will not able to locate clientPort in the server configs."),
         Some(id) => {
@@ -185,6 +184,10 @@ fn find(lines: &Lines, arguments: &Arguments) -> (Vec<&'static str>, Option<Clie
         is_secure: true,
     });
     (notes, secure)
+}
+
+fn data_dir<'a>(lines: &'a Lines, arguments: &'a Arguments) -> Option<&'a Path> {
+    arguments.data_dir.as_deref().or(lines.get("dataDir").map(Path::new))
 }
 
 /// The first port for clients in a server line. `default_host` applies if the line names no host for it.
