@@ -3,12 +3,12 @@
 //! Only exact names count: `log.<hex>`, `snapshot.<hex>` with `.gz` or `.snappy`. Anything else in the directory (a copy made by
 //! an operator, a half-written snapshot, a prepared segment) is left alone; `misnamed` decides when such a file prevents startup.
 
+use crate::private;
 use std::{
     fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
-use zkfast_config::file_system::set_mode;
 use zkfast_wire::Zxid;
 
 pub use zkfast_config::file_system::sync_names;
@@ -100,7 +100,7 @@ impl DataDirs {
                 if !may_create {
                     return Err(DirsError::Missing(path.clone()));
                 }
-                fs::create_dir_all(path).map_err(io_error("create"))?;
+                private::create_dir_all(path).map_err(io_error("create"))?;
                 // The new names must survive a crash as well as what will be put below them.
                 for parent in path.ancestors().skip(1).take(2).filter(|parent| !parent.as_os_str().is_empty())
                 {
@@ -178,10 +178,10 @@ pub fn logs_in(directory: &Path) -> io::Result<Vec<NamedFile>> {
     list(directory, log_zxid)
 }
 
-/// Copies a file with its mode, durably. [`fs::copy`] fails where `chmod` is refused.
+/// Copies a file, durably. [`fs::copy`] fails where `chmod` is refused.
 pub(crate) fn copy_file(source: &Path, target: &Path) -> io::Result<()> {
-    let (mut source, mut file) = (fs::File::open(source)?, create_anew(target)?);
-    set_mode(&file, source.metadata()?.permissions())?;
+    let mut source = fs::File::open(source)?;
+    let mut file = create_like(&source.metadata()?, target)?;
     io::copy(&mut source, &mut file)?;
     file.sync_all()
 }
@@ -222,7 +222,7 @@ pub(crate) fn or_none<T>(listed: io::Result<Vec<T>>) -> io::Result<Vec<T>> {
 
 /// Recreates a deleted `version-2`, durably. A missing parent is an error: its volume may be unmounted.
 pub(crate) fn create_if_missing(directory: &Path) -> io::Result<()> {
-    match fs::create_dir(directory) {
+    match private::create_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         created => created.and_then(|()| sync_names(&directory.join(".."))),
     }
@@ -270,7 +270,7 @@ pub(crate) fn list(directory: &Path, zxid: impl Fn(&str) -> Option<Zxid>) -> io:
 pub(crate) fn create_aside(directory: &Path, name: &str) -> io::Result<PathBuf> {
     for number in 1..=u32::MAX {
         let folder = directory.join(format!("{name}-{number}"));
-        match fs::create_dir(&folder) {
+        match private::create_dir(&folder) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             outcome => return outcome.map(|()| folder),
         }
@@ -290,7 +290,13 @@ pub fn give_to_owner_of(model: &fs::Metadata, path: &Path) -> io::Result<()> {
 /// A leftover is never reused, because it would keep its mode, its links and its readers.
 pub fn create_anew(path: &Path) -> io::Result<fs::File> {
     let _ = fs::remove_file(path);
-    fs::File::options().write(true).create_new(true).open(path)
+    private::create_new(&mut fs::File::options(), path, private::FILE_MODE)
+}
+
+/// The same for a file that gets content of `original`.
+pub(crate) fn create_like(original: &fs::Metadata, path: &Path) -> io::Result<fs::File> {
+    let _ = fs::remove_file(path);
+    private::create_new(&mut fs::File::options(), path, private::mode_like(original))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ pub mod data_dirs;
 pub mod device;
 mod log;
 mod markers;
+pub mod private;
 mod read_ahead;
 pub mod recovery;
 mod retention;

@@ -3,6 +3,7 @@
 //!
 //! A line has five fields with tabs between them: time, session, zxid, address, user. A full file is renamed to `.1`.
 
+use crate::private;
 use std::{
     fs::{self, File},
     io::{self, BufRead, BufReader, Write},
@@ -34,7 +35,7 @@ pub fn append(path: &Path, time: &str, clients: impl Iterator<Item = SessionClie
     if path.metadata().is_ok_and(|file| file.len() + lines.len() as u64 > FILE_BYTES_MAX) {
         fs::rename(path, path.with_added_extension("1"))?;
     }
-    File::options().create(true).append(true).open(path)?.write_all(lines.as_bytes())
+    private::append(path)?.write_all(lines.as_bytes())
 }
 
 /// Reads both files, and skips malformed lines.

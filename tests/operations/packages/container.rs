@@ -2,7 +2,12 @@
 
 use super::{isolated, manifest, packaging};
 use serde_json::Value;
-use std::{env, fs, os::unix::fs::symlink, path::Path, process::Command};
+use std::{
+    env, fs,
+    os::unix::fs::{MetadataExt, symlink},
+    path::Path,
+    process::Command,
+};
 use support::script;
 
 /// The variables of the image, with its directories below `root`.
@@ -50,6 +55,8 @@ fn the_entry_point_writes_what_the_official_image_writes() {
         autopurge.purgeInterval=0\nmaxClientCnxns=60\nstandaloneEnabled=true\nadmin.enableServer=true\n\
         server.1=localhost:2888:3888;2181\n";
     assert_eq!(written(home.path(), &[]), [defaults, "1\n"]);
+    let mode = fs::metadata(home.path().join("conf/zoo.cfg")).expect("a file").mode();
+    assert_eq!(mode & 0o007, 0, "unlike that image's file, which may have passwords too");
     let all = [
         ("ZOO_MY_ID", "2"),
         (

@@ -11,6 +11,7 @@ use crate::{
         lock::{DirectoryLock, LOCK_NAME, await_vacancy},
         member_lines, origin, proven,
     },
+    private,
     snapshot::{self, SnapshotOptions},
 };
 use bytes::Bytes;
@@ -73,7 +74,7 @@ impl RestoreTarget {
             .ancestors()
             .find_map(|path| fs::metadata(path).ok())
             .ok_or(io::ErrorKind::NotFound)?;
-        absolute.iter().try_for_each(fs::create_dir_all)?;
+        absolute.iter().try_for_each(|path| private::create_dir_all(path))?;
         for path in missing {
             give_to_owner_of(&owner, path)?;
             sync_names(&path.with_file_name(""))?;
@@ -133,7 +134,7 @@ impl RestoreTarget {
         // Left by an interrupted restore, it must stay: the old files may be half moved.
         let was_there = folder.exists();
         let mut write = || {
-            fs::create_dir_all(&folder)?;
+            private::create_dir_all(&folder)?;
             sync_names(&self.dirs.snapshots)?;
             contents(&folder)?.iter().try_for_each(fs::remove_file)?;
             let (staged, last) =

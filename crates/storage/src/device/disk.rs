@@ -13,6 +13,7 @@ use crate::{
         window::Half,
     },
     markers::lock::{is_at, lock_for_writing},
+    private,
 };
 use memmap2::MmapMut;
 use rustix::fs::{Advice, FallocateFlags, IFlags, RenameFlags};
@@ -323,13 +324,12 @@ impl Directory for LogDirectory {
     fn create(&mut self, name: &str) -> io::Result<Self::File> {
         self.follow_path()?;
         let path = self.path.join(name);
-        let batches = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .mode(0o644)
-            .custom_flags(open_flags(self.is_direct(), self.durability == Durability::Dsync))
-            .open(&path)?;
+        let flags = open_flags(self.is_direct(), self.durability == Durability::Dsync);
+        let batches = private::create_new(
+            OpenOptions::new().read(true).custom_flags(flags),
+            &path,
+            private::FILE_MODE,
+        )?;
         lock_for_writing(&batches, self.has_mandatory_locks);
         let zeros = match OpenOptions::new()
             .read(true)

@@ -5,7 +5,7 @@
 
 use super::lock::LOCK_NAME;
 use crate::{
-    data_dirs::{DataDirs, sync_names},
+    data_dirs::{DataDirs, create_anew, sync_names},
     log::segment::{LOG_HEADER, is_own},
 };
 use std::{
@@ -45,7 +45,7 @@ pub fn purges_by_default(cfg: &zkfast_config::ZooCfg, dirs: &DataDirs) -> io::Re
 
 /// Leaves the file in one directory, durably.
 pub(crate) fn write(directory: &Path) -> io::Result<()> {
-    let mut file = File::create(directory.join(NAME))?;
+    let mut file = create_anew(&directory.join(NAME))?;
     file.write_all(WORDS.as_bytes())?;
     file.sync_all()?;
     sync_names(directory)

@@ -9,13 +9,14 @@
 
 use crate::{
     DataDirs,
-    data_dirs::{copy_file, create_anew, link_or_copy, naming, sync_names},
+    data_dirs::{copy_file, create_like, link_or_copy, naming, sync_names},
     device::map::FileMap,
     log::{
         log_cursor::{LogCursor, are_unused},
         segment::{LOG_HEADER, log_name},
         tail,
     },
+    private,
 };
 use std::{
     fs,
@@ -58,7 +59,8 @@ pub fn save(dirs: &DataDirs, kept: Zxid, last: Zxid) -> io::Result<()> {
     cursor.read_error.take().map_or(Ok(()), Err).map_err(naming(&log.path))?;
     let Some(first) = first else { return Ok(()) };
     place(&dirs.logs.join(log_name(first)), last, |target| {
-        let (mut source, mut file) = (fs::File::open(&log.path)?, create_anew(target)?);
+        let mut source = fs::File::open(&log.path)?;
+        let mut file = create_like(&source.metadata()?, target)?;
         file.write_all(&LOG_HEADER)?;
         source.seek(SeekFrom::Start(begin as u64))?;
         io::copy(&mut source.take((cursor.offset() - begin) as u64), &mut file)?;
@@ -99,7 +101,7 @@ pub(crate) fn save_log(path: &Path, last: Zxid) -> io::Result<()> {
 /// Calls `make` to create a file with the same name in the folder beside `path`.
 fn place(path: &Path, last: Zxid, make: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     let folder = path.with_file_name(folder(last));
-    fs::create_dir_all(&folder)?;
+    private::create_dir_all(&folder)?;
     make(&folder.join(path.file_name().unwrap_or_default()))?;
     sync_names(&folder)?;
     sync_names(&path.with_file_name(""))

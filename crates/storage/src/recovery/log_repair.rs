@@ -5,7 +5,9 @@
 //! handle the others ([`LossPolicy`]).
 
 use crate::{
-    data_dirs::{NamedFile, create_aside, give_to_owner_of, link_or_copy, logs_in, naming, sync_names},
+    data_dirs::{
+        NamedFile, create_aside, create_like, give_to_owner_of, link_or_copy, logs_in, naming, sync_names,
+    },
     device::map::FileMap,
     log::{
         log_cursor::{PREFIX_BYTES, previous_log},
@@ -19,10 +21,8 @@ use std::{
     fs,
     io::{self, BufWriter, Write},
     ops::Range,
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
-use zkfast_config::file_system::set_mode;
 use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
 
 /// The policy for a log that has lost transactions.
@@ -208,7 +208,6 @@ impl LogSurvey {
         let aside = |path: &Path| originals.join(path.file_name().unwrap_or_default());
         let repaired = originals.join("repairing");
         let written = self.write(policy, &repaired).and_then(|has_records| {
-            set_mode(&fs::File::open(&repaired)?, model.permissions())?;
             give_to_owner_of(&model, &repaired)?;
             let original = aside(&self.path);
             link_or_copy(&self.path, &original)?;
@@ -237,9 +236,7 @@ impl LogSurvey {
 
     /// Writes the new file; whether it has any record.
     fn write(&self, policy: LossPolicy, path: &Path) -> io::Result<bool> {
-        // Private until it gets the mode of the original.
-        let mut out =
-            BufWriter::new(fs::File::options().write(true).create_new(true).mode(0o600).open(path)?);
+        let mut out = BufWriter::new(create_like(&fs::metadata(&self.path)?, path)?);
         out.write_all(if self.has_bad_header { &LOG_HEADER } else { &self.bytes[..LOG_HEADER.len()] })?;
         let put = |out: &mut BufWriter<_>, transaction: &[u8]| {
             let mut record = Vec::new();

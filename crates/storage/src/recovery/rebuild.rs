@@ -3,6 +3,7 @@
 use crate::{
     data_dirs::{DataDirs, NamedFile, link_or_copy, naming, sync_names},
     log::history::LogReader,
+    private,
     snapshot::SnapshotFile,
 };
 use bytes::Bytes;
@@ -109,7 +110,7 @@ pub(super) fn set_wrong_ones_aside(dirs: &DataDirs, wrong: &[NamedFile], good: &
 pub fn keep_copy(dirs: &DataDirs, last: Zxid) -> io::Result<()> {
     for (directory, files) in [(&dirs.snapshots, dirs.snapshots()?), (&dirs.logs, dirs.logs()?)] {
         let folder = directory.join(format!("{COPY_PREFIX}{:x}", last.0));
-        fs::create_dir_all(&folder)?;
+        private::create_dir_all(&folder)?;
         for NamedFile { path, .. } in files {
             let target = folder.join(path.file_name().unwrap_or_default());
             // A purge may have removed it.

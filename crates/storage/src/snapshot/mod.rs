@@ -18,6 +18,7 @@ pub mod snapshot_scan;
 use crate::{
     data_dirs::{DataDirs, create_anew, sync_names},
     device::{map::FileMap, space::require_snapshot_memory},
+    private,
     read_ahead::{Feed, ReadAhead},
 };
 use compression::{Compression, Packer, Unpacker};
@@ -402,7 +403,7 @@ pub fn set_superseded_aside(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
     supersede(dirs, zxid, |path| {
         let folder = path.with_file_name(format!("{SUPERSEDED_PREFIX}{:x}", zxid.0));
         let target = folder.join(path.file_name().unwrap_or_default());
-        match fs::create_dir_all(&folder).and_then(|()| fs::rename(path, target)) {
+        match private::create_dir_all(&folder).and_then(|()| fs::rename(path, target)) {
             Err(error) if crate::log::preparer::is_full(&error) => {
                 log::warn!(
                     "{} is removed: the disk has no free space for {}",

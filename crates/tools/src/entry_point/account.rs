@@ -5,7 +5,12 @@ use rustix::{
     process::{Gid, Uid, geteuid},
     thread::{set_thread_gid, set_thread_groups, set_thread_uid},
 };
-use std::{env, fs, os::unix::fs::MetadataExt, path::Path, process::Command};
+use std::{
+    env, fs,
+    os::unix::fs::{MetadataExt, lchown},
+    path::Path,
+    process::Command,
+};
 use zkfast_config::container::{ServerDirectories, Translation};
 use zkfast_storage::{DataDirs, lock::await_vacancy};
 
@@ -64,6 +69,14 @@ impl ServerAccount {
         let _ = chown.status();
         if image_owner.is_some() && !translation.file.exists() {
             let _ = Command::new("chown").args([&owner, "--"]).args(translation.file.parent()).status();
+        }
+    }
+
+    /// A script that runs as root may start the server later, which must then read the private `file`.
+    pub(super) fn give_to_later_server(file: &Path, directories: &ServerDirectories) {
+        if let Ok(Some(account)) = Self::for_program(Path::new("zkfast"), directories) {
+            // If this fails, that server reports the file.
+            let _ = lchown(file, Some(account.user), None);
         }
     }
 

@@ -22,12 +22,16 @@ use zkfast_config::{
     sasl::JAAS_KEY,
 };
 use zkfast_host::text::{printable, shell_word};
+use zkfast_storage::private;
 
 /// The first argument with which `docker-entrypoint.sh` calls the program.
 const ARGUMENT: &str = "--entry-point";
 
 /// The kernel's limit on a chain of symbolic links.
 const LINKS_MAX: usize = 40;
+
+/// The mode of a file without secrets, which the tools read under any user.
+const PUBLIC_MODE: u32 = 0o666;
 
 /// Why the command did not run.
 struct EntryFailure {
@@ -94,7 +98,7 @@ fn enter(words: &[OsString]) -> Result<Infallible, EntryFailure> {
     let jaas_file = write_logins(&translation)?;
     let marker = root_acl::marker(&translation);
     if let Some(marker) = marker.as_deref().filter(|_| directories.is_empty) {
-        write_if_missing(marker, "")?;
+        write_if_missing(marker, "", PUBLIC_MODE)?;
     }
     if may_serve && marker.is_some_and(|marker| marker.exists()) {
         root_acl::start().map_err(|error| format!("cannot start the process that restricts /: {error}"))?;
@@ -103,8 +107,10 @@ fn enter(words: &[OsString]) -> Result<Infallible, EntryFailure> {
         account.take_files(&translation, jaas_file.as_deref());
         account.assume()?;
     }
-    write_if_missing(&translation.file, &translation.zoo_cfg())?;
-    write_if_missing(&directories.data.join("myid"), &format!("{}\n", translation.server_id))?;
+    if let Some(created) = write_if_missing(&translation.file, &translation.zoo_cfg(), private::FILE_MODE)? {
+        ServerAccount::give_to_later_server(&created, directories);
+    }
+    write_if_missing(&directories.data.join("myid"), &format!("{}\n", translation.server_id), PUBLIC_MODE)?;
 
     let error = Command::new(program).args(words.iter().skip(1)).envs(variables(&translation)).exec();
     // The exit codes of a shell.
@@ -136,7 +142,7 @@ fn write_logins(translation: &Translation) -> Result<Option<PathBuf>, String> {
     let flag = format!("-D{JAAS_KEY}={}", jaas_file.display());
     let header = "# zkfast wrote this file so that its tools log in. Remove it when you turn SASL off.";
     let script = format!("{header}\nCLIENT_JVMFLAGS={}\" $CLIENT_JVMFLAGS\"\n", shell_word(&flag));
-    let _ = write_if_missing(&jaas_file.with_file_name("java.env"), &script);
+    let _ = write_if_missing(&jaas_file.with_file_name("java.env"), &script, PUBLIC_MODE);
     if *is_jaas_file_mounted {
         return Ok(None);
     }
@@ -146,14 +152,15 @@ fn write_logins(translation: &Translation) -> Result<Option<PathBuf>, String> {
     Ok(Some(jaas_file.clone()))
 }
 
-/// Replaces nothing. As with a shell's redirection, a dangling link gets its target created.
-fn write_if_missing(path: &Path, text: &str) -> Result<(), String> {
+/// Replaces nothing. As with a shell's redirection, a dangling link gets its target created. Returns the file
+/// if it is new.
+fn write_if_missing(path: &Path, text: &str, mode: u32) -> Result<Option<PathBuf>, String> {
     let follow = |link: &PathBuf| Some(link.with_file_name(fs::read_link(link).ok()?));
     let target = iter::successors(Some(path.to_owned()), follow).take(LINKS_MAX).last().unwrap_or_default();
     match target.symlink_metadata() {
-        Ok(found) if found.is_file() => Ok(()),
+        Ok(found) if found.is_file() => Ok(None),
         Ok(_) => Err(format!("{} is not a regular file. Mount a file there, or remove it.", path.display())),
-        Err(_) => write(&target, text, 0o666),
+        Err(_) => write(&target, text, mode).map(|()| Some(target)),
     }
 }
 

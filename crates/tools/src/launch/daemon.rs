@@ -5,7 +5,7 @@
 //! `$ZOO_LOG_DIR`, or in `dataDir` if that is not set.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -213,7 +213,7 @@ impl Daemon {
         if fs::metadata(&self.output).is_ok_and(|facts| facts.len() > OUTPUT_BYTES_MAX) {
             fs::rename(&self.output, self.output.with_added_extension("1"))?;
         }
-        OpenOptions::new().create(true).append(true).open(&self.output)
+        zkfast_storage::private::append(&self.output)
     }
 
     /// The output after `offset` in the file `first`, and in the next file if the log was rotated meanwhile.

@@ -8,7 +8,7 @@ use zkfast_host::{
     installation::{lines::Lines, scripts},
     launch::{arguments::Arguments, directories::refuse_occupied},
 };
-use zkfast_storage::{DataDirs, lock::DirectoryLock};
+use zkfast_storage::{DataDirs, lock::DirectoryLock, private};
 
 /// Exit code 1 if a directory exists and `--force` is not given. Unlike Apache's script, it never deletes the data of a running server,
 /// keeps `myid` unless it gets a new one, and puts the file `initialize` into `dataLogDir`, where servers look for it.
@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &InitializeArguments) -> Result<ExitCode, StartErro
         println!("Deleted the data in {}", dir.display());
     }
     for dir in all {
-        fs::create_dir_all(dir).map_err(failed(dir))?;
+        private::create_dir_all(dir).map_err(failed(dir))?;
     }
     let (my_id, marker) = (data_dir.join("myid"), dirs.initialize_file());
     if let Some(id) = arguments.myid {
