@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use std::{
-    fs::{File, OpenOptions},
+    fs::File,
     io::{self, Write},
     path::{Path, PathBuf},
     sync::mpsc::{self, Receiver, RecvTimeoutError},
@@ -94,7 +94,7 @@ impl Drop for AuditLog {
 }
 
 fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).open(path)
+    zkfast_storage::private::append(path)
 }
 
 struct AuditWriter {

@@ -11,6 +11,7 @@ use std::{
     collections::BTreeMap,
     fmt, fs, io,
     net::{Ipv4Addr, SocketAddr},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::mpsc::{self, Sender},
     thread::{self, JoinHandle},
@@ -255,7 +256,8 @@ fn reserve_port(address: SocketAddr) -> io::Result<(Socket, u16)> {
 
 /// Creates a temporary directory with a `zoo.cfg`, and returns both.
 fn write_temporary(keys: &[(&str, &str)]) -> io::Result<(TempDir, PathBuf)> {
-    let home = TempDir::with_prefix("zkfast-")?;
+    let mode = fs::Permissions::from_mode(zkfast_storage::private::DIRECTORY_MODE);
+    let home = tempfile::Builder::new().prefix("zkfast-").permissions(mode).tempdir()?;
     let (file, data_dir) = (home.path().join("zoo.cfg"), home.path().join("data"));
     let mut all = BTreeMap::from(TEMPORARY_KEYS);
     all.insert("dataDir", data_dir.to_str().ok_or(io::ErrorKind::InvalidFilename)?);

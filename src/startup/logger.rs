@@ -13,7 +13,7 @@
 mod repeats;
 mod rotation;
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -130,7 +130,7 @@ fn output_file() -> Option<PathBuf> {
 
 fn go_on_in_new(file: Option<&Path>) {
     let Some(file) = file else { return };
-    let opened = OpenOptions::new().create(true).append(true).open(file);
+    let opened = zkfast_storage::private::append(file);
     let outcome = opened.and_then(|new| Ok(rustix::stdio::dup2_stderr(new)?));
     match outcome {
         Ok(()) => log::info!("reopened the log file on SIGHUP"),

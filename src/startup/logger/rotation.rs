@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_host::launch::detached::OUTPUT_BYTES_MAX;
+use zkfast_storage::private;
 
 /// The open file, even if it was renamed or deleted.
 pub(super) const STANDARD_ERROR: &str = "/proc/self/fd/2";
@@ -51,7 +52,8 @@ impl Rotation {
         if is_in_place {
             fs::rename(&self.path, &older)?;
         }
-        let new = OpenOptions::new().create(true).append(true).mode(open.mode() & 0o777).open(&self.path);
+        let new =
+            OpenOptions::new().create(true).append(true).mode(private::mode_like(open)).open(&self.path);
         let switched = new.and_then(|new| Ok(rustix::stdio::dup2_stderr(new)?));
         if switched.is_err() && is_in_place {
             // The disk is full, or no descriptor is free. The file in use keeps its usual name.

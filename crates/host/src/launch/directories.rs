@@ -11,8 +11,9 @@ use zkfast_storage::{
     DataDirs,
     data_dirs::DirsError,
     lock::{DirectoryLock, LockError, await_last_writes, await_vacancy},
-    misnamed,
+    misnamed, private,
     recovery::RecoveryOptions,
+    session_log,
     snapshot::SnapshotOptions,
 };
 use zkfast_tree::{TreeConfig, acl::AclRules};
@@ -39,12 +40,23 @@ pub fn claim(cfg: &ZooCfg) -> Result<(DataDirs, Vec<DirectoryLock>), StartError>
     dirs.prepare(cfg.create_data_dir).map_err(unusable)?;
     let locks = lock(&dirs)?;
     check_names(&dirs)?;
+    close_to_others(&cfg.data_dir, &dirs);
     warn_of_inner_name("dataDir", &cfg.data_dir, &dirs.snapshots);
     if cfg.data_log_dir != cfg.data_dir {
         warn_of_inner_name("dataLogDir", &cfg.data_log_dir, &dirs.logs);
     }
     await_last_writes(&dirs.logs);
     Ok((dirs, locks))
+}
+
+/// Apache leaves its files readable by all users. Closing their directory protects each of them.
+fn close_to_others(data_dir: &Path, dirs: &DataDirs) {
+    for directory in dirs.distinct().filter(|directory| private::close_to_others(directory)) {
+        log::info!("{} is now closed to users other than its owner and its group", directory.display());
+    }
+    let sessions = data_dir.join(session_log::NAME);
+    private::close_to_others(&sessions.with_added_extension("1"));
+    private::close_to_others(&sessions);
 }
 
 pub(super) fn unusable(error: DirsError) -> StartError {
