@@ -228,7 +228,9 @@ impl<'a> Operator<'a> {
             let [copy, check, switch] = self.steps("Migrate a systemd service");
             let is_confined =
                 "grep -q '^Seccomp:.2' /proc/$(systemctl show --value -p MainPID zkfast)/status";
-            [&copy, &check, &metrics, &switch, is_confined].concat()
+            let hide = "chmod o= /etc/zookeeper/conf/zoo.cfg; chgrp zookeeper /etc/zookeeper/conf/zoo.cfg\n";
+            let is_hidden = "test -z \"$(find /etc/zkfast/zoo.cfg -perm /o=rwx)\"\n";
+            [hide, &copy, is_hidden, &check, &metrics, &switch, is_confined].concat()
         };
         self.hosts[member].run(&commands);
         self.switched.insert(member);
