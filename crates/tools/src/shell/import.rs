@@ -24,9 +24,9 @@ use std::{
     fs::File,
     io::{self, BufRead, BufReader, Read, Seek},
 };
-use zkfast_client::{CreateMode, path};
+use zkfast_client::{ClientError, CreateMode, path};
 use zkfast_host::admin::export_format::{FORMAT, VERSION};
-use zkfast_wire::{Acl, ErrorCode, Perms, Request, request::PathWatch};
+use zkfast_wire::{Acl, ErrorCode, Perms};
 
 /// The longest line. A value of 1 MiB takes up to 6 MiB as JSON, and some servers allow larger ones.
 const LINE_BYTES_MAX: u64 = 256 << 20;
@@ -277,6 +277,13 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     shell.output.json(|| json!({ "path": root, "nodes": written }))
 }
 
+/// A node that exists on the server. An unreadable one has the default values.
+#[derive(Clone, Default)]
+struct LiveNode {
+    counter: u32,
+    acl: Vec<Acl<'static>>,
+}
+
 struct Importer<'a> {
     root: &'a str,
     overwrites: bool,
@@ -309,9 +316,11 @@ impl Importer<'_> {
                     false if path == "/" => NodeChange::NONE,
                     false => NodeChange::Create(CreateMode::Persistent),
                 };
-                let counter = self.counters.get(&path).copied().filter(|counter| Some(*counter) > live);
+                let reached = live.as_ref().map(|live| live.counter);
+                let counter = self.counters.get(&path).copied().filter(|counter| Some(*counter) > reached);
                 let mut node = TargetNode::new(path, data.as_deref(), &acl, change);
                 node.counter = counter.unwrap_or(0);
+                node.live_acl = live.map(|live| live.acl).unwrap_or_default();
                 node.may_step = true;
                 node.for_children = if has_children { Perms::CREATE } else { Perms(0) };
                 visit(&node)?;
@@ -320,21 +329,22 @@ impl Importer<'_> {
         Ok(())
     }
 
-    /// The sequence counter of each node that exists; 0 if it is unreadable.
-    fn existing(&self, shell: &Shell, batch: &[(Entry, bool)]) -> Result<Vec<Option<u32>>, CommandError> {
+    fn existing(
+        &self,
+        shell: &Shell,
+        batch: &[(Entry, bool)],
+    ) -> Result<Vec<Option<LiveNode>>, CommandError> {
         if !self.overwrites {
             return Ok(vec![None; batch.len()]);
         }
-        let mut client = shell.client();
-        let ask = |(entry, _): &(Entry, bool)| {
-            client.submit(Request::Exists(PathWatch { path: entry.path.as_str().into(), watch: false }))
-        };
-        let pending: Vec<_> = batch.iter().map(ask).collect();
-        let answer = |(pending, (entry, _)): (_, &(Entry, bool))| {
-            let response = client.wait(pending).at(&entry.path)?;
-            let counter = response.stat().map_or(0, |stat| sequence::counter_of(&stat));
-            Ok((response.code != ErrorCode::NO_NODE).then_some(counter))
-        };
-        pending.into_iter().zip(batch).map(answer).collect()
+        let paths = || batch.iter().map(|(entry, _)| entry.path.as_str());
+        let replies = writer::read_acls(shell, paths()).into_iter().zip(paths());
+        replies
+            .map(|(reply, path)| match reply {
+                Ok((acl, stat)) => Ok(Some(LiveNode { counter: sequence::counter_of(&stat), acl })),
+                Err(ClientError::Refused(code)) => Ok((code != ErrorCode::NO_NODE).then(LiveNode::default)),
+                Err(error) => Err(error).at(path),
+            })
+            .collect()
     }
 }

@@ -217,8 +217,14 @@ impl<'a> RestorePlan<'a> {
         if data.is_none() {
             self.unreadable.push(path.clone());
         }
-        let data = data.is_some_and(|(data, _)| data.as_deref() != target.data);
-        let acl = acl.is_some_and(|(acl, _)| !is_same_acl(target.acl, &acl));
+        let other_acl = acl.map(|(acl, _)| acl).filter(|acl| !is_same_acl(target.acl, acl));
+        let acl = other_acl.is_some();
+        target.live_acl = other_acl.unwrap_or_default();
+        let data = match data {
+            Some((data, _)) => data.as_deref() != target.data,
+            // The saved ACL must not reveal a value that may be another than the saved one.
+            None => target.adds_readers() && !self.rules.only_missing,
+        };
         target.change = NodeChange::Update { data, acl };
         match difference(data, acl && !is_unfinished) {
             Some(difference) if self.rules.only_missing => {

@@ -207,8 +207,9 @@ fn advise(shell: &mut Shell, request: &UndoRequest<'_>, plan: &UndoPlan<'_>, ref
             shell.output.text_note(&format!("To see the changes of {cause}: {command}"));
         }
     }
-    let is_later_change =
-        |(_, conflict)| matches!(conflict, UndoConflict::Changed { .. } | UndoConflict::Deleted);
+    let is_later_change = |(_, conflict)| {
+        matches!(conflict, UndoConflict::Changed { .. } | UndoConflict::Deleted | UndoConflict::Protected)
+    };
     if plan.conflicts().any(is_later_change) {
         shell.output.text_note("To discard the later changes of one znode, add --overwrite ZNODE.");
     }

@@ -26,6 +26,8 @@ pub(super) enum UndoConflict {
     Deleted,
     /// The old data was protected, and the current ACL would publish it.
     Public,
+    /// A later change has set protected data, and the old ACL would publish it.
+    Protected,
     /// The accident created the znode, and it has other children now.
     Children,
     /// The parent is missing or ephemeral, and the plan does not create it.
@@ -39,6 +41,7 @@ impl UndoConflict {
             Self::Changed { data, acl } => difference(data, acl),
             Self::Deleted => Some("deleted"),
             Self::Public => Some("readable by anyone now; restore its ACL first"),
+            Self::Protected => Some("data, which the old ACL would publish"),
             Self::Children => Some("children"),
             Self::NoParent => Some("no parent"),
             Self::Unreadable => Some("unreadable"),

@@ -15,12 +15,13 @@ use crate::{
             BATCH_NODES,
             extensions::LeaderExtensions,
             read_acls,
-            target::{NodeChange, TargetNode},
+            target::{NodeChange, TargetNode, without_new_readers},
         },
     },
 };
 use std::collections::{HashMap, HashSet};
 use zkfast_client::{ClientError, CreateMode, path};
+use zkfast_tree::acl::allowed;
 use zkfast_wire::{Acl, ErrorCode, Perms, SessionId, Stat};
 
 /// A znode on the server.
@@ -29,7 +30,7 @@ enum LiveZnode {
     Missing,
     Unreadable,
     Present(Stat),
-    /// It has its old ACL, and the temporary entry of an interrupted run.
+    /// It has the temporary ACL of an interrupted run.
     Unfinished(Stat),
 }
 
@@ -94,6 +95,7 @@ impl<'a> PlannedZnode<'a> {
         parent: Option<usize>,
         (now, inverse): &'a (PastState, NodeInverse),
         live: LiveZnode,
+        live_acl: Vec<Acl<'static>>,
     ) -> Self {
         let target = inverse.target.as_ref().or(now.as_ref());
         let data = target.and_then(|target| target.data.as_deref());
@@ -101,6 +103,9 @@ impl<'a> PlannedZnode<'a> {
         let acl = final_state.map_or(&[][..], |state| &state.acl);
         let mut write = TargetNode::new(path.to_owned(), data, acl, NodeChange::NONE);
         write.expected = live.stat();
+        if live_acl != acl {
+            write.live_acl = live_acl;
+        }
         let states = [now, &inverse.target];
         let entry = UndoEntry { write, conflict: None, overwrites: false, counter_above_limit: None, states };
         Self { path, parent, now, inverse, live, children: ChildWrites::default(), entry }
@@ -146,6 +151,16 @@ impl<'a> PlannedZnode<'a> {
             LiveZnode::Present(_) => (data || acl).then_some(UndoConflict::Changed { data, acl }),
             LiveZnode::Unfinished(_) => data.then_some(UndoConflict::Changed { data, acl: false }),
         }
+    }
+
+    /// Whether the old ACL would publish a protected value that stays in place of the old one.
+    fn publishes_later_data(&self) -> bool {
+        let UndoEntry { write, conflict, .. } = &self.entry;
+        let is_public = |acl: &[Acl<'_>]| allowed(acl, Perms::READ.or(Perms::ADMIN), &[]);
+        matches!(conflict, Some(UndoConflict::Changed { data: true, .. }))
+            && write.change != NodeChange::NONE
+            && is_public(write.acl)
+            && !is_public(&write.live_acl)
     }
 
     fn leave(&mut self, conflict: UndoConflict) {
@@ -235,18 +250,18 @@ impl UndoPlanner<'_> {
             self.shell.check_interrupt()?;
             let replies = read_acls(self.shell, batch.iter().map(|(path, _)| *path));
             for (&(path, past), reply) in batch.iter().zip(replies) {
-                let live = match reply {
+                let (live, acl) = match reply {
                     Ok((acl, stat)) if self.is_unfinished(&past.1, &acl, &stat) => {
-                        LiveZnode::Unfinished(stat)
+                        (LiveZnode::Unfinished(stat), acl)
                     }
-                    Ok((_, stat)) => LiveZnode::Present(stat),
-                    Err(ClientError::Refused(ErrorCode::NO_NODE)) => LiveZnode::Missing,
-                    Err(ClientError::Refused(ErrorCode::NO_AUTH)) => LiveZnode::Unreadable,
+                    Ok((acl, stat)) => (LiveZnode::Present(stat), acl),
+                    Err(ClientError::Refused(ErrorCode::NO_NODE)) => (LiveZnode::Missing, Vec::new()),
+                    Err(ClientError::Refused(ErrorCode::NO_AUTH)) => (LiveZnode::Unreadable, Vec::new()),
                     Err(error) => return Err(error).at(path),
                 };
                 let parent = path::split(path).and_then(|(parent, _)| indexes.get(parent).copied());
                 indexes.insert(path, znodes.len());
-                znodes.push(PlannedZnode::new(path, parent, past, live));
+                znodes.push(PlannedZnode::new(path, parent, past, live, acl));
             }
         }
         Ok(znodes)
@@ -255,9 +270,15 @@ impl UndoPlanner<'_> {
     fn is_unfinished(&self, inverse: &NodeInverse, acl: &[Acl<'static>], stat: &Stat) -> bool {
         let Some(before) = &inverse.before else { return false };
         let first_aversion = inverse.after.as_ref().map_or(0, |after| after.stat.aversion.wrapping_add(1));
+        let is_extended = |saved: &[Acl<'static>]| self.identity.has_extended(self.shell, saved, acl);
+        let is_interim = |after: &[Acl<'static>]| {
+            let interim = without_new_readers(&before.acl, after);
+            *interim != *before.acl && (interim == acl || is_extended(&interim))
+        };
         stat.aversion == first_aversion
             && DataAndAcl::differing(&inverse.before, &inverse.after).acl
-            && self.identity.has_extended(self.shell, &before.acl, acl)
+            && (is_extended(&before.acl)
+                || inverse.after.as_ref().is_some_and(|after| is_interim(&after.acl)))
     }
 
     /// Parents first: each child's create repeats the counter that its parent is to have.
@@ -336,6 +357,9 @@ fn decide_each(shell: &Shell, znodes: &mut [PlannedZnode<'_>]) -> CommandResult 
         } else {
             znode.entry.write.change = znode.change();
             znode.entry.conflict = znode.conflict();
+            if znode.publishes_later_data() {
+                znode.leave(UndoConflict::Protected);
+            }
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 //!
 //! A parent's sequence counter is raised before any child is visible. The parent gets its final ACL after its
 //! children exist. Until then, an ACL that forbids these writes has one more entry, for this client's login.
-//! No other client gets more than the final ACL gives it.
+//! No other client gets more than the final ACL gives it, and none reads a value under the wrong ACL.
 
 mod counter_batch;
 pub(super) mod extensions;
@@ -22,7 +22,7 @@ use std::{
     mem,
     time::Duration,
 };
-use target::{NodeChange, TargetNode};
+use target::{NodeChange, TargetNode, WriteOrder};
 use zkfast_client::{ClientError, PendingReply, path};
 use zkfast_wire::{
     Acl, ErrorCode, Perms, Request, Stat,
@@ -66,6 +66,8 @@ impl Precondition {
 enum LaterWrite {
     Data(Option<Vec<u8>>, Precondition),
     /// With the version of the ACL that it requires.
+    Acl(Vec<Acl<'static>>, i32),
+    /// The same, in place of a temporary ACL.
     FinalAcl(Vec<Acl<'static>>, i32),
     Delete(Precondition),
 }
@@ -78,9 +80,16 @@ struct UnfinishedParent {
 enum WriteKind {
     Create,
     Data,
-    /// The data follows only once the ACL protects it.
-    Acl(Option<LaterWrite>),
+    Acl,
     Last,
+}
+
+struct WriteInFlight {
+    path: String,
+    pending: PendingReply,
+    kind: WriteKind,
+    /// It is sent only if this write succeeds.
+    next: Option<LaterWrite>,
 }
 
 #[derive(Default)]
@@ -93,9 +102,11 @@ pub(super) struct SubtreeWriter {
     ancestors: Vec<UnfinishedParent>,
     /// Unfinished parents whose children have all been submitted.
     submitted: Vec<UnfinishedParent>,
-    /// The paths that may have the extra entry on the server.
+    /// The paths that may have the extra entry, or an interim ACL, on the server.
     with_extra_entry: BTreeSet<String>,
-    in_flight: VecDeque<(String, PendingReply, WriteKind)>,
+    /// The paths whose final ACL must wait, because it would reveal the data that is to be replaced.
+    with_old_data: BTreeSet<String>,
+    in_flight: VecDeque<WriteInFlight>,
     in_flight_bytes: usize,
     /// The number of nodes whose data the server has acknowledged.
     pub(super) written: u64,
@@ -180,7 +191,7 @@ impl SubtreeWriter {
         }
         shell.client().wait_connected(Duration::ZERO).at(path)?;
         self.in_flight_bytes += node.data.map_or(0, <[u8]>::len);
-        let extra = node.extra_entries(shell, &self.identity)?;
+        let (order, extra) = node.procedure(shell, &self.identity)?;
         let creation = if let NodeChange::Create(mode) = node.change {
             let has_extra_entry = !extra.is_empty();
             if has_extra_entry {
@@ -189,7 +200,7 @@ impl SubtreeWriter {
             let (data, acl) = (node.data.map(<[u8]>::to_vec), [node.acl, &extra].concat());
             Some(NodeCreation { mode, data, acl, has_extra_entry, parent_counter: node.parent_counter })
         } else {
-            self.change_existing(shell, node, &extra)?;
+            self.change_existing(shell, node, &order, &extra)?;
             None
         };
         if creation.is_none() && node.counter == 0 {
@@ -208,6 +219,7 @@ impl SubtreeWriter {
         &mut self,
         shell: &Shell,
         node: &TargetNode<'_>,
+        order: &WriteOrder,
         extra: &[Acl<'static>],
     ) -> CommandResult {
         let path = &node.path;
@@ -224,35 +236,42 @@ impl SubtreeWriter {
         let aversion = node.expected.map_or(-1, |stat| stat.aversion);
         let final_aversion = match node.change {
             NodeChange::Finish { .. } => Some(aversion),
-            _ if extra.is_empty() => None,
+            _ if extra.is_empty() && !matches!(order, WriteOrder::Interim(_)) => None,
             _ => Some(node.expected.map_or(-1, |_| aversion.wrapping_add(1))),
         };
         if let Some(version) = final_aversion {
             self.with_extra_entry.insert(path.clone());
             self.finish_with(path, LaterWrite::FinalAcl(node.acl.to_vec(), version));
+            if node.sets_data() && node.adds_readers() {
+                self.with_old_data.insert(path.clone());
+            }
         }
-        let set_data = |precondition| {
-            node.sets_data().then(|| LaterWrite::Data(node.data.map(<[u8]>::to_vec), precondition))
-        };
         let sets_acl = matches!(node.change, NodeChange::Update { acl: true, .. });
-        let lacks = |perms| extra.is_empty() && self.identity.lacks(shell, node.acl, perms).is_some();
-        let (before_acl, after_acl) = if !sets_acl || lacks(Perms::WRITE) {
-            (set_data(precondition), None)
-        } else if lacks(Perms::READ) {
-            // The new ACL may forbid the check of the incarnation.
-            (None, set_data(Precondition::Version(precondition.version())))
-        } else {
-            (None, set_data(precondition))
+        let first_acl = if let WriteOrder::Interim(interim) = order { interim } else { node.acl };
+        let is_data_first = !sets_acl || matches!(order, WriteOrder::DataFirst);
+        let may_read = |acl: &[Acl<'_>]| self.identity.lacks(shell, acl, Perms::READ).is_none();
+        // The check of the incarnation needs READ.
+        let may_check = || {
+            if is_data_first { may_read(&node.live_acl) } else { !extra.is_empty() || may_read(first_acl) }
         };
-        if let Some(write) = before_acl {
-            self.submit_later(shell, path, write);
+        let precondition = match precondition {
+            Precondition::Incarnation(stat) if !may_check() => Precondition::Version(stat.version),
+            unchanged => unchanged,
+        };
+        let mut writes = [
+            sets_acl.then(|| LaterWrite::Acl([first_acl, extra].concat(), aversion)),
+            node.sets_data().then(|| LaterWrite::Data(node.data.map(<[u8]>::to_vec), precondition)),
+        ];
+        if is_data_first {
+            writes.reverse();
         }
-        if sets_acl {
-            let acl = Some([node.acl, extra].concat());
-            let request = SetAclRequest { path: path.into(), acl, version: aversion };
-            self.submit(shell, path, Request::SetAcl(request), WriteKind::Acl(after_acl));
+        let mut writes = writes.into_iter().flatten();
+        if let Some(first) = writes.next() {
+            self.submit(shell, path, first, writes.next());
         }
-        Ok(())
+        // The writes of the children may need the new ACL.
+        let is_awaited = sets_acl && is_data_first && node.needs_for_children() != Perms(0);
+        if is_awaited { self.settle(shell) } else { Ok(()) }
     }
 
     /// A node with a counter begins a batch, and the nodes below it join while they fit.
@@ -284,7 +303,8 @@ impl SubtreeWriter {
         if creation.has_extra_entry {
             self.with_extra_entry.insert(path.to_owned());
         }
-        self.submit(shell, path, request, WriteKind::Create);
+        let (pending, kind) = (shell.client().submit(request), WriteKind::Create);
+        self.in_flight.push_back(WriteInFlight { path: path.to_owned(), pending, kind, next: None });
         Ok(())
     }
 
@@ -434,8 +454,8 @@ impl SubtreeWriter {
         let paths: String = self.with_extra_entry.iter().map(|path| format!("\n  {path}")).collect();
         if !paths.is_empty() {
             shell.output.note(&format!(
-                "Warning: a temporary ACL entry may still let this login administer these nodes. \
-                 Complete the command, or remove the entry with setAcl in 'zkfast cli':{paths}"
+                "Warning: a temporary ACL entry may still let this login administer these nodes, or keep \
+                 their readers out. Complete the command, or correct the ACL with setAcl in 'zkfast cli':{paths}"
             ));
         }
     }
@@ -450,13 +470,15 @@ impl SubtreeWriter {
 
     fn submit_last_writes(&mut self, shell: &Shell) {
         for UnfinishedParent { path, last } in mem::take(&mut self.submitted) {
-            if matches!(last, LaterWrite::Delete(_)) || self.with_extra_entry.contains(&path) {
-                self.submit_later(shell, &path, last);
+            let needs_final_acl =
+                self.with_extra_entry.contains(&path) && !self.with_old_data.contains(&path);
+            if matches!(last, LaterWrite::Delete(_)) || needs_final_acl {
+                self.submit(shell, &path, last, None);
             }
         }
     }
 
-    fn submit_later(&mut self, shell: &Shell, name: &str, write: LaterWrite) {
+    fn submit(&mut self, shell: &Shell, name: &str, write: LaterWrite, next: Option<LaterWrite>) {
         // The path of an incarnation is not valid, so these requests bypass the client's handling of paths.
         let server_path = path::under(&shell.servers.chroot, name);
         let path = server_path.as_str().into();
@@ -464,6 +486,10 @@ impl SubtreeWriter {
             LaterWrite::Data(ref data, precondition) => {
                 let set = SetDataRequest { path, data: data.as_deref(), version: precondition.version() };
                 (Request::SetData(set), precondition, WriteKind::Data)
+            }
+            LaterWrite::Acl(acl, version) => {
+                let set = SetAclRequest { path, acl: Some(acl), version };
+                (Request::SetAcl(set), Precondition::Version(version), WriteKind::Acl)
             }
             LaterWrite::FinalAcl(acl, version) => {
                 let set = SetAclRequest { path, acl: Some(acl), version };
@@ -480,30 +506,30 @@ impl SubtreeWriter {
             let incarnation = ZnodeIncarnation { path: &server_path, czxid: stat.czxid, aversion };
             request = Request::Multi(vec![extensions::check(incarnation), request]);
         }
-        self.in_flight.push_back((name.to_owned(), shell.client().submit_verbatim(&request), kind));
-    }
-
-    fn submit(&mut self, shell: &Shell, path: &str, request: Request<'_>, kind: WriteKind) {
-        self.in_flight.push_back((path.to_owned(), shell.client().submit(request), kind));
+        let pending = shell.client().submit_verbatim(&request);
+        self.in_flight.push_back(WriteInFlight { path: name.to_owned(), pending, kind, next });
     }
 
     /// Waits for all requests, and returns the first failure.
     fn settle(&mut self, shell: &Shell) -> CommandResult {
         let mut outcome = Ok(());
         self.in_flight_bytes = 0;
-        while let Some((path, pending, kind)) = self.in_flight.pop_front() {
+        while let Some(WriteInFlight { path, pending, kind, next }) = self.in_flight.pop_front() {
             let done = shell.client().wait(pending).and_then(|response| response.done()).at(&path);
             match (kind, done.as_ref().map_err(CommandError::code)) {
-                (WriteKind::Create | WriteKind::Data, Ok(())) => self.written += 1,
-                (WriteKind::Acl(Some(data)), Ok(())) if outcome.is_ok() => {
-                    self.submit_later(shell, &path, data)
+                (WriteKind::Create | WriteKind::Data, Ok(())) => {
+                    self.written += 1;
+                    self.with_old_data.remove(&path);
                 }
                 // After a refusal, the node does not have the ACL with the extra entry.
                 (WriteKind::Last, Ok(()))
-                | (WriteKind::Create | WriteKind::Acl(_) | WriteKind::Last, Err(Some(_))) => {
+                | (WriteKind::Create | WriteKind::Acl | WriteKind::Last, Err(Some(_))) => {
                     self.with_extra_entry.remove(&path);
                 }
                 _ => {}
+            }
+            if let Some(next) = next.filter(|_| done.is_ok() && outcome.is_ok()) {
+                self.submit(shell, &path, next, None);
             }
             outcome = outcome.and(self.record(&path, done));
         }

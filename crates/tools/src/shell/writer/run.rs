@@ -152,8 +152,8 @@ pub(in crate::shell) fn apply(
                 "The restore is incomplete. Run the same command again to complete it. Remove the cause \
                  first, and use the same login.",
             );
-            writer.warn_of_extra_entries(shell);
         }
+        writer.warn_of_extra_entries(shell);
         outcome
     })
 }

@@ -2,6 +2,7 @@
 
 mod advice;
 mod beside_application;
+mod exposure;
 mod listing;
 mod plans;
 mod relay;
@@ -424,7 +425,7 @@ fn random_accident_is_undone_beside_a_random_application() {
         let last = culprit.set("/", b"", -1).unwrap().mzxid;
         let undo = format!("restore {root} data --undo {first}..{last}");
         let is_interrupted = round % 2 == 1;
-        thread::scope(|scope| {
+        let ran = thread::scope(|scope| {
             let (stop, stopped) = std::sync::mpsc::channel::<()>();
             let (app, busy) = (&mut app, &leaves[..5]);
             scope.spawn(move || {
@@ -437,9 +438,14 @@ fn random_accident_is_undone_beside_a_random_application() {
             if is_interrupted {
                 cut_after(&bench, &format!("addauth digest carol:pw\n{undo}"), 1000 + dice.below(2000));
             }
-            as_carol(&bench, &undo);
+            let ran = as_carol(&bench, &undo);
             drop(stop);
+            ran
         });
+        // An ACL waits for the next run if the server has refused the data.
+        if ran.out.contains("changed meanwhile") {
+            as_carol(&bench, &undo);
+        }
         app.check(&root, "the undo");
         let undone = tree::read(&mut app.client, &root);
         as_carol(&bench, &undo);
