@@ -15,6 +15,7 @@ pub mod entry_point;
 mod error;
 mod files;
 mod ignored_signals;
+mod inherited_acl;
 pub mod installation;
 pub mod launch;
 mod lock;

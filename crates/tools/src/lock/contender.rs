@@ -10,7 +10,10 @@ use super::{
     processes::SignalInbox,
     queue::{self, QueuePosition},
 };
-use crate::connection::ClientSettings;
+use crate::{
+    connection::ClientSettings,
+    inherited_acl::{self, InheritError},
+};
 use std::{
     sync::mpsc::{Receiver, Sender, TryRecvError},
     time::{Duration, Instant},
@@ -178,8 +181,12 @@ impl<'a> LockContender<'a> {
                         let chroot = &self.request.servers.chroot;
                         return Ok(LockNews::Failed(format!("the chroot {chroot} does not exist")));
                     }
-                    self.create_parents()?;
-                    continue;
+                    // No container: kazoo creates a lock's znode only once, and fails if it disappears later.
+                    match inherited_acl::create(&mut self.client, parent, Some(b"")) {
+                        Ok(()) => continue,
+                        Err(InheritError::Request(error, _)) => return Err(error),
+                        Err(InheritError::Hidden(message)) => return Ok(LockNews::Failed(message)),
+                    }
                 }
                 outcome => outcome?.0,
             };
@@ -216,24 +223,6 @@ impl<'a> LockContender<'a> {
                 QueuePosition::Unordered => return Ok(counter_overflow()),
             }
         }
-    }
-
-    /// They are not containers: kazoo creates a lock's znode only once, and fails if it disappears later.
-    fn create_parents(&mut self) -> Result<(), ClientError> {
-        let mut missing = vec![self.request.path.as_str()];
-        while let Some(node) = missing.pop() {
-            match (
-                self.client.create(node, Some(b""), &[Acl::OPEN], CreateMode::Persistent),
-                path::split(node),
-            ) {
-                (Ok(_) | Err(ClientError::Refused(ErrorCode::NODE_EXISTS)), _) => {}
-                (Err(ClientError::Refused(ErrorCode::NO_NODE)), Some((parent, _))) => {
-                    missing.extend([node, parent])
-                }
-                (Err(error), _) => return Err(error),
-            }
-        }
-        Ok(())
     }
 
     /// The parent and the name of a contender whose recipe does not queue with ours, whenever it has arrived.

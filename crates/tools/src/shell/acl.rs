@@ -6,6 +6,7 @@ use super::{
     state::Shell,
     syntax::Invocation,
 };
+pub(super) use crate::inherited_acl::open_if_empty;
 use serde_json::{Value, json};
 use zkfast_client::{ChildNames, path};
 use zkfast_host::admin::export_format::acl_json;
@@ -54,11 +55,6 @@ pub(super) fn from_json(value: &Value) -> Option<Vec<Acl<'static>>> {
         Some(Acl { perms, id: Id::new(entry["scheme"].as_str()?, entry["id"].as_str()?).into_owned() })
     };
     value.as_array()?.iter().map(entry).collect()
-}
-
-/// ClickHouse Keeper stores the open ACL as an empty list, which other servers refuse in a request.
-pub(super) fn open_if_empty(acl: Vec<Acl<'static>>) -> Vec<Acl<'static>> {
-    if acl.is_empty() { vec![Acl::OPEN] } else { acl }
 }
 
 /// A string as a jute record prints it (`ToStringOutputArchive`).

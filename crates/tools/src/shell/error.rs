@@ -1,6 +1,6 @@
 //! Why a command failed, in zkCli's words (`CliWrapperException`, `KeeperException`).
 
-use crate::error::ToolError;
+use crate::{error::ToolError, inherited_acl::InheritError};
 use serde_json::{Value, json};
 use std::io;
 use zkfast_client::{ClientError, ConnectionError};
@@ -100,6 +100,15 @@ impl From<ToolError> for CommandError {
         match error {
             ToolError::Failed(message) | ToolError::Usage(message) => Self::Invalid(message),
             ToolError::Output(error) => Self::Output(error),
+        }
+    }
+}
+
+impl From<InheritError> for CommandError {
+    fn from(error: InheritError) -> Self {
+        match error {
+            InheritError::Request(error, path) => Self::Request(error, path),
+            InheritError::Hidden(message) => Self::Invalid(message),
         }
     }
 }

@@ -9,6 +9,7 @@ use super::{
     subtree,
     syntax::Invocation,
 };
+use crate::inherited_acl;
 use base64::{
     Engine, alphabet,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
@@ -76,21 +77,6 @@ fn data(shell: &Shell, invocation: &Invocation) -> Result<Option<Vec<u8>>, Comma
     Ok(Some(data))
 }
 
-/// Creates the missing ancestors of `path` as a plain `create` would: persistent, without data, and with the open ACL.
-fn create_parents(shell: &Shell, path: &str) -> CommandResult {
-    for parent in path.match_indices('/').skip(1).map(|(end, _)| &path[..end]) {
-        let mut client = shell.client();
-        // A server checks the permission to create before it checks whether the node exists.
-        if matches!(client.exists(parent, false), Ok(None))
-            && let Err(error) = client.create(parent, None, &[Acl::OPEN], CreateMode::Persistent)
-            && error.code() != Some(ErrorCode::NODE_EXISTS)
-        {
-            return Err(error).at(parent);
-        }
-    }
-    Ok(())
-}
-
 pub(super) fn create(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (path, mode, data) = (invocation.path(), create_mode(invocation)?, data(shell, invocation)?);
     let acl = invocation.operand(if invocation.has("file") { 1 } else { 2 });
@@ -104,7 +90,9 @@ pub(super) fn create(shell: &mut Shell, invocation: &Invocation) -> CommandResul
     }
     let mut created = shell.client().create(path, data.as_deref(), &acl, mode);
     if invocation.has("p") && created == Err(ClientError::Refused(ErrorCode::NO_NODE)) {
-        create_parents(shell, path)?;
+        // The name of a sequential node may be empty.
+        let parent = path.rsplit_once('/').map(|(parent, _)| parent).filter(|parent| !parent.is_empty());
+        inherited_acl::create(&mut shell.client(), parent.unwrap_or("/"), None)?;
         created = shell.client().create(path, data.as_deref(), &acl, mode);
     }
     match created.as_ref().err().and_then(ClientError::code) {

@@ -5,10 +5,11 @@ use super::{
     state::Shell,
     syntax::Invocation,
 };
+use crate::inherited_acl;
 use serde_json::json;
 use std::{collections::BTreeMap, fmt};
-use zkfast_client::{CreateMode, Walk, WalkOptions, path};
-use zkfast_wire::{Acl, ErrorCode};
+use zkfast_client::{Walk, WalkOptions, path};
+use zkfast_wire::ErrorCode;
 
 const QUOTA_ROOT: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
@@ -67,11 +68,7 @@ fn ensure(shell: &Shell, node: &str, data: Option<&str>) -> CommandResult {
     if exists(shell, node)? {
         return Ok(());
     }
-    match shell.client().create(node, data.map(str::as_bytes), &[Acl::OPEN], CreateMode::Persistent).at(node)
-    {
-        Err(error) if error.code() != Some(ErrorCode::NODE_EXISTS) => Err(error),
-        _ => Ok(()),
-    }
+    Ok(inherited_acl::create(&mut shell.client(), node, data.map(str::as_bytes))?)
 }
 
 /// `path` and its ancestors but the root, from the top.
@@ -118,9 +115,7 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     }
     let parent = format!("{QUOTA_ROOT}{path}");
     refuse_nesting(shell, path, &parent)?;
-    for node in lineage(&parent) {
-        ensure(shell, node, None)?;
-    }
+    ensure(shell, &parent, None)?;
     let [limits_node, stats_node] = [LIMITS, STATS].map(|name| path::child(&parent, name));
     let is_new = !exists(shell, &limits_node)?;
     let mut limits = match is_new {

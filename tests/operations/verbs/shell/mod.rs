@@ -7,6 +7,7 @@ mod extras;
 mod full_tree;
 mod keeper;
 mod leaks;
+mod parents;
 mod past;
 mod recovery;
 mod restore;
