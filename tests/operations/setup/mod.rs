@@ -8,6 +8,7 @@ mod exposure;
 mod host_settings;
 mod local;
 mod maintenance;
+mod protection;
 mod restores;
 pub mod site;
 mod ssh;

@@ -11,7 +11,10 @@ use super::{
 };
 use crate::installation::config_text::{self, ConfigText};
 use zkfast_config::{Member, zoo_cfg::is_any};
-use zkfast_host::status::cluster::State;
+use zkfast_host::{status::cluster::State, text::shell_word};
+
+/// The files in `conf` that give a server its Java flags. These can require logins or TLS.
+const FLAG_SCRIPTS: [&str; 2] = ["java.env", "zookeeper-env.sh"];
 
 /// A server, and all that was found on its host.
 #[derive(Clone, Debug)]
@@ -67,6 +70,8 @@ pub(super) struct HostPlan<'a> {
     /// The zoo.cfg that it will have.
     pub(super) config: ConfigText,
     pub(super) writes_config: bool,
+    /// Whether a new zoo.cfg is for its owner alone, as that of another server is.
+    pub(super) is_config_private: bool,
     pub(super) writes_id: bool,
 }
 
@@ -171,6 +176,8 @@ impl<'a> Planner<'a> {
         let id_step = self.id_step(host)?;
         let config_step = self.config_step(host, &config)?;
         let program = self.program_to_copy(host)?;
+        self.check_flag_files(host)?;
+        let is_config_private = self.hosts.iter().any(|other| other.found.is_config_private);
 
         let writes_id = id_step != FileStep::Keep;
         let writes_config = config_step != FileStep::Keep;
@@ -180,7 +187,43 @@ impl<'a> Planner<'a> {
         if [id_step, config_step].contains(&FileStep::Replace) {
             assert!(self.arguments.overwrite, "only --overwrite replaces myid or zoo.cfg");
         }
-        Ok(HostPlan { host, program, config, writes_config, writes_id })
+        Ok(HostPlan { host, program, config, writes_config, is_config_private, writes_id })
+    }
+
+    /// Refuses to set up a server without the Java flags of the others. They are not copied unasked, because
+    /// they may name keys and paths that belong to one host.
+    fn check_flag_files(&self, host: &Host) -> Result<(), String> {
+        if host.found.config.is_some() && host.is_in_use() {
+            return Ok(());
+        }
+        let is_missing =
+            |name: &&String| FLAG_SCRIPTS.contains(&name.as_str()) && !host.found.flag_files.contains(name);
+        let found = self
+            .hosts
+            .iter()
+            .find_map(|other| Some((other, other.found.flag_files.iter().find(is_missing)?)));
+        let Some((other, name)) = found else { return Ok(()) };
+        let [source, target] = [other, host].map(|host| shell_word(&format!("{}/conf", host.found.dir)));
+        // One last line, because a login shell may print a greeting.
+        let pack = format!("tar -C {source} -chf - -- {} | base64 -w 0", other.found.flag_files.join(" "));
+        let unpack =
+            format!("mkdir -p {target} && tail -n 1 | base64 -d | tar -C {target} --skip-old-files -xpf -");
+        Err(format!(
+            "it has no conf/{name}, but {} has one. Without those flags it could admit clients that the others \
+             refuse. Give it that file and the files that it names, and repeat this command. To copy them, \
+             run: {} | {}",
+            other.server,
+            self.command_on(other, &pack),
+            self.command_on(host, &unpack)
+        ))
+    }
+
+    /// A command line for the operator's shell that runs `script` on `host`.
+    fn command_on(&self, host: &Host, script: &str) -> String {
+        let Some(destination) = &host.server.ssh else { return format!("({script})") };
+        let file = self.arguments.ssh_config.as_ref();
+        let option = file.map(|file| format!(" -F {}", shell_word(&file.to_string_lossy())));
+        format!("ssh{} {destination} {}", option.unwrap_or_default(), shell_word(script))
     }
 
     /// Refuses a host list that a reconfiguration has outdated.

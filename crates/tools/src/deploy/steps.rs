@@ -25,7 +25,7 @@ trap undo EXIT
 trap 'exit 1' HUP PIPE
 if [ "$config_bytes" != 0 ]; then
     # It may hold passwords.
-    if [ -e "$config" ]; then cp -p "$config" "$stage/zoo.cfg"; cksum < "$config" > "$stage/seen"; else (umask 027; : > "$stage/zoo.cfg"); fi
+    if [ -e "$config" ]; then cp -p "$config" "$stage/zoo.cfg"; cksum < "$config" > "$stage/seen"; else (umask "$mask"; : > "$stage/zoo.cfg"); fi
     dd bs=1 count="$config_bytes" of="$stage/zoo.cfg" 2> /dev/null || fail "cannot write $stage/zoo.cfg: is the disk full?"
     [ "$(wc -c < "$stage/zoo.cfg")" -eq "$config_bytes" ] || fail "zoo.cfg arrived incomplete"
     cp "$dir/conf/java.env" "$dir/conf/zookeeper-env.sh" "$stage" 2> /dev/null || true
@@ -93,6 +93,7 @@ pub(super) fn stage(transport: &Transport, change: &HostPlan<'_>) -> Result<Vec<
     }
     let server = &change.host.server;
     let job = ShellJob { input, must_finish: false, ..job(STAGE, change.host) }
+        .with("mask", if change.is_config_private { "go=" } else { "o=" })
         .with("config_bytes", config.len())
         .with("checksum", change.program.map_or("", |program| &program.checksum))
         .with("id", if change.writes_id { server.id.to_string() } else { String::new() });

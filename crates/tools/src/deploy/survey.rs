@@ -9,12 +9,22 @@ use super::{
 };
 use crate::{installation::config_text::ConfigText, status::cluster_status::state_from_json};
 
-/// Five lines, then zoo.cfg.
+/// Seven lines, then zoo.cfg.
 const INSTALLATION: &str = r#"
 uname -sm
 printf '%s\n' "$dir"
 if [ -d "$dir" ]; then echo yes; else echo no; fi
 if [ -f "$dir/bin/zkfast" ]; then cksum < "$dir/bin/zkfast"; else echo none; fi
+for file in "$dir"/conf/*; do
+    name=${file##*/}
+    case $name in
+        zoo.cfg* | *[!A-Za-z0-9._-]*) ;;
+        java.env | zookeeper-env.sh) printf '%s ' "$name" ;;
+        *) if grep -qsF -e "/$name" "$dir/conf/java.env" "$dir/conf/zookeeper-env.sh"; then printf '%s ' "$name"; fi ;;
+    esac
+done
+echo
+ls -lL "$config" 2> /dev/null | cut -c 5 | grep . || echo none
 if [ -e "$config" ]; then echo yes; cat "$config"; else echo no; fi
 "#;
 
@@ -56,6 +66,10 @@ pub(super) struct Installed {
     /// What `cksum` prints for the program.
     pub(super) checksum: Option<String>,
     pub(super) config: Option<ConfigText>,
+    /// Whether zoo.cfg exists, and its group may not read it.
+    pub(super) is_config_private: bool,
+    /// The names of `java.env` and `zookeeper-env.sh` in `conf`, and of the files there that those two name.
+    pub(super) flag_files: Vec<String>,
 }
 
 /// The contents of a host's data directories.
@@ -83,13 +97,15 @@ fn split<const N: usize>(reply: &[u8]) -> Result<([String; N], &[u8]), Failure> 
 
 pub(super) fn installation(transport: &Transport, server: &Server) -> Result<Installed, Failure> {
     let reply = transport.run(server, ShellJob::new(INSTALLATION))?;
-    let ([system, dir, has_dir, checksum, has_config], config) = split(&reply)?;
+    let ([system, dir, has_dir, checksum, flag_files, group_read, has_config], config) = split(&reply)?;
     Ok(Installed {
         system,
         dir,
         has_dir: has_dir == "yes",
         checksum: (checksum != "none").then_some(checksum),
         config: (has_config == "yes").then(|| ConfigText(config.to_vec())),
+        is_config_private: group_read == "-",
+        flag_files: flag_files.split_whitespace().map(str::to_owned).collect(),
     })
 }
 
