@@ -102,7 +102,6 @@ spec:
             - {name: ZOO_SYNC_LIMIT, value: "5"}
             - {name: ZOO_AUTOPURGE_PURGEINTERVAL, value: "1"}
             # A new pod's own name may still resolve to the address of the old one, hence all addresses.
-            # The probes need the AdminServer, through which any pod could otherwise download and replace all data.
             # Before you enable snapshots or reconfig, follow docs/kubernetes.md, "Create an administrator".
             - name: ZOO_CFG_EXTRA
               value: >-

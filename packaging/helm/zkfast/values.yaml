@@ -183,7 +183,7 @@ tls:
   quorumTrustStore: ca.pem
   # Whether clients present a certificate: need, want or none.
   clientAuth: need
-  # With false, the Service and the NetworkPolicy offer clients only the TLS port.
+  # With false, the Service and the NetworkPolicy offer clients only the TLS port. It needs networkPolicy.enabled.
   plainClients: true
   # TLS between the servers: none, accept, use or require. On a running ensemble, move one step in each upgrade.
   quorum: none

@@ -106,6 +106,7 @@ fn unsafe_values_are_refused() {
         ("networkPolicy.allowExternal=true,networkPolicy.clients[0].ipBlock.cidr=10.0.0.0/8", "any address"),
         ("backup.keep=0", "keep"),
         ("tls.quorum=require", "tls.secretName"),
+        ("tls.secretName=keys,tls.plainClients=false,networkPolicy.enabled=false", "port 2181"),
         ("sasl.clients=require", "sasl.secretName"),
         ("readinessProbe.enabled=false", "lose the quorum"),
         ("tls.secretname=keys", "secretname"),

@@ -67,7 +67,8 @@ needs '.policy.spec |= (.egress = [{ports: [{port: 53, protocol: ("UDP", "TCP")}
     "networkPolicy: {allowExternalEgress: false, extraEgress: [$rule], extraIngress: [$rule]}" \
     egress.any {in,e}gress.TCP-88
 needs 'del(.policy)' 'bitnami: {accept: [NetworkPolicy/zk-zookeeper]}' created
-refuses 'del(.policy)' 'networkPolicy: {enabled: false}' 'open to all pods'
+upgrade 'del(.policy)' 'networkPolicy: {enabled: false}'
+# Earlier releases asked for this entry.
 upgrade 'del(.policy)' \
     'networkPolicy: {enabled: false}, bitnami: {accept: [StatefulSet/zk-zookeeper adminServer]}'
 refuses . 'networkPolicy: {enabled: false}' NetworkPolicy/zk-zookeeper deleted

@@ -66,8 +66,7 @@ confidential: '\.env\[|"env":|\.env:|(?i:password|digest)'
 # The advice for a difference. The first match applies.
 hints:
   - ['^ServiceAccount/| pod\.serviceAccount', 'Set serviceAccount.']
-  - ['^NetworkPolicy/\S+: created', 'Accept it to protect port 8080, or set networkPolicy.enabled=false.']
-  - [' adminServer: ', 'Port 8080 shows session ids without a login. Set networkPolicy.enabled=true.']
+  - ['^NetworkPolicy/\S+: created', 'Accept it, or set networkPolicy.enabled=false.']
   - [' server\.env\[\w*ADMIN_SERVER',
     'The probes need the AdminServer. Accept it, or replace only the image.']
   - ['^Service/\S+-metrics: deleted|\b9141\b', 'The metrics move to port 7000. Accept this change.']

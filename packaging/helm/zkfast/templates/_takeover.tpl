@@ -33,10 +33,6 @@ A template can only return text, so these return their results in the maps that 
     {{- include "zkfast.comparable" (dict "objects" $objects "set" (get $objects $setId) "rules" $rules) }}
   {{- end }}
   {{- $found := dict }}
-  {{- /* A difference between the images, which no field shows. */}}
-  {{- if not .Values.networkPolicy.enabled }}
-    {{- $_ := set $found (print $setId " adminServer") "off in Bitnami's newest image -> open to all pods" }}
-  {{- end }}
   {{- range keys $sides.live $sides.new | uniq }}
     {{- if not (hasKey $sides.new .) }}
       {{- $_ := set $found . "deleted" }}

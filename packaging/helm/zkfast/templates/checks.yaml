@@ -18,6 +18,10 @@
 {{- if and (not .Values.tls.secretName) (or (ne .Values.tls.quorum "none") (not .Values.tls.plainClients)) }}
   {{- fail "tls.quorum and tls.plainClients need tls.secretName." }}
 {{- end }}
+{{- /* The servers must listen on that port for each other and for the jobs. */}}
+{{- if and (not .Values.tls.plainClients) (not .Values.networkPolicy.enabled) }}
+  {{- fail "With tls.plainClients=false, only the network policy closes port 2181. Set networkPolicy.enabled=true, or tls.plainClients=true." }}
+{{- end }}
 {{- $sasl := merge (dict) (.Values.sasl | default dict) (dict "clients" "accept" "quorum" "none") }}
 {{- if and (not $sasl.secretName) (or (eq $sasl.clients "require") (ne $sasl.quorum "none")) }}
   {{- fail "sasl.clients and sasl.quorum need sasl.secretName." }}

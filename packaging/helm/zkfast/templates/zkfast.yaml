@@ -163,7 +163,6 @@ spec:
             {{- end }}
             {{- include "zkfast.saslVariable" . | nindent 12 }}
             # A new pod's own name may still resolve to the address of the old one, hence all addresses.
-            # The probes need the AdminServer, through which any pod could otherwise download and replace all data.
             # Before you enable snapshots or reconfig, follow docs/kubernetes.md, "Create an administrator".
             - name: ZOO_CFG_EXTRA
               value: >-
