@@ -222,10 +222,11 @@ tables! {
 /// Danger: a new security switch is never compared with Apache.
 #[test]
 fn every_security_switch_has_a_row() {
-    // The first two refuse nobody. Apache's metrics provider is a separate library, which the tests do not have.
-    let exempt = ["audit.enable", "kerberos.canonicalizeHostNames", "metricsProvider.ssl.need.client.auth"];
+    // The first refuses nobody, and the second is on by default. Apache's metrics provider is a separate
+    // library, which the tests do not have.
+    let exempt = ["audit.enable", "ssl.hostnameVerification", "metricsProvider.ssl.need.client.auth"];
     let rows = [CERTIFICATES, LOGINS, HTTP, PEER_HOSTS, PEERS].concat();
-    for key in zkfast_config::keys::PROTECTING.iter().filter(|key| !exempt.contains(key)) {
+    for key in zkfast_config::keys::guard::protecting_switches().filter(|key| !exempt.contains(key)) {
         assert!(rows.iter().any(|[lines, ..]| lines.contains(&format!("{key}=true"))), "{key}");
     }
 }

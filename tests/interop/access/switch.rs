@@ -216,10 +216,9 @@ fn check_finds_every_key_and_port_of_the_process() {
         assert!(in_effect.iter().any(has_value), "{key}: {report:#}");
     }
 
-    // Apache has not read this line, and the comment makes it false.
+    // Apache has not read this line, which overrides its flag.
     let text = fs::read_to_string(&installation.config).expect("zoo.cfg");
-    fs::write(&installation.config, format!("{text}\nenforce.auth.enabled=true # from the unit\n"))
-        .expect("zoo.cfg");
+    fs::write(&installation.config, format!("{text}\nenforce.auth.enabled=false\n")).expect("zoo.cfg");
     installation.check().expect(1, &["Apache has both enforce.auth.enabled=true (-D"]);
     let file = fs::File::open(&installation.config).expect("zoo.cfg");
     file.set_modified(SystemTime::now() - Duration::from_secs(600)).expect("a time before the start");

@@ -1,8 +1,11 @@
 //! What those who have not logged in can do to a server that requires it.
 
 use super::USERS;
-use std::process::Command;
-use support::{Kind, Server, Settings, script, server::free_port};
+use std::{fs, process::Command};
+use support::{
+    Kind, Server, Settings, script,
+    server::{self, free_port},
+};
 
 fn closed(home: &tempfile::TempDir, more: &[&str]) -> Server {
     let lines = [&["sessionRequireClientSASLAuth=true"], more].concat();
@@ -46,15 +49,28 @@ fn only_an_administrator_takes_a_snapshot() {
     }
 }
 
-/// Danger: a slip in a key or its value leaves a protection off, and nobody says so.
+/// Danger: a slip in a key or its value leaves a protection off.
 #[test]
-fn misspelt_security_setting_causes_a_warning() {
+fn mistyped_protection_fails_the_start_and_check_and_reload() {
     let home = support::directory();
-    let server =
-        closed(&home, &["quorum.auth.serverRequireSASL=true", "ssl.crl=yes", "enforce.auth.schemes=x509"]);
-    for words in
-        ["Did you mean quorum.auth.serverRequireSasl?", "write ssl.crl=true", "without enforce.auth.enabled"]
-    {
-        server.await_log(&[words]);
+    let mut server = closed(&home, &["enforce.auth.schemes=x509", "admin.enableServer=no"]);
+    server.await_log(&["without enforce.auth.enabled"]);
+    server.await_log(&["is read as admin.enableServer=false"]);
+    let file = server::config_path(home.path(), server.address.port());
+    let good = fs::read_to_string(&file).expect("zoo.cfg");
+    for line in [
+        "sessionRequireClientSASLAuth=yes",
+        "enforce.auth.enabled=true # required",
+        "clientPortAdress=127.0.0.2",
+    ] {
+        let lines = good.lines().filter(|line| !line.starts_with("clientPortAddress="));
+        let lines = Vec::from_iter(lines.chain([line]));
+        fs::write(&file, lines.join("\n")).expect("zoo.cfg");
+        let place = format!("{}:{}: {line}", file.display(), lines.len());
+        for verb in ["start-foreground", "check", "reload"] {
+            let ran = script::run(support::zkfast(&[verb]).arg(&file));
+            assert!(ran.code != 0 && ran.text().contains(&place), "{verb}: {ran:?}");
+        }
     }
+    assert!(server.is_running());
 }

@@ -70,7 +70,10 @@ pub(crate) fn concern(key: &str, value: &str) -> Concern {
     }
     let is_admin_feature =
         ["admin.enableServer", "admin.snapshot.enabled", "admin.restore.enabled"].contains(&key);
-    if !is_admin_feature && !names_access(key) && !keys::PROTECTING.contains(&key) {
+    if !is_admin_feature
+        && !names_access(key)
+        && keys::guard::protecting_switches().all(|switch| switch != key)
+    {
         return Concern::Tuning;
     }
     let open_values: &[&str] = if is_admin_feature { &["true"] } else { &["false", "0.0.0.0"] };

@@ -7,7 +7,7 @@ use super::{
     remarks::Remarks,
     variables::{SetVariable, SetVariables},
 };
-use crate::{Environment, JavaFlags, LiveConfig};
+use crate::{Environment, JavaFlags, LiveConfig, keys::guard::GuardedKey};
 
 /// The Java flags, from the lowest priority to the highest.
 pub(super) fn flags(environment: &Environment, variables: &SetVariables) -> Vec<Assignment> {
@@ -40,7 +40,8 @@ pub(super) fn lines(variables: &SetVariables, remarks: &mut Remarks) -> Vec<Assi
         for text in texts(variable, remarks).iter().flat_map(|text| text.lines()) {
             let line = Assignment::line(variable, text);
             let may_be_leftover = !line.belongs_to(Vendor::Official) || line.source == "ZOO_PORT";
-            if may_be_leftover && line.concern() == Concern::Tuning && is_refused(text) {
+            let is_tuning = line.concern() == Concern::Tuning && GuardedKey::resembling(&line.key).is_none();
+            if may_be_leftover && is_tuning && is_refused(text) {
                 remarks.ignore(&variable.name, format!("it is no valid value of {}", line.key));
             } else {
                 lines.push(line);

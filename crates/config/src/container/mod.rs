@@ -22,6 +22,7 @@ mod jaas_file;
 mod logins;
 mod meanings;
 mod members;
+mod misspelt;
 mod remarks;
 mod templates;
 mod translation;

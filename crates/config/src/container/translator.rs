@@ -10,7 +10,7 @@ use super::{
     images::{Meaning, Vendor},
     jaas_file::JaasFile,
     logins::ImageLogins,
-    meanings, members,
+    meanings, members, misspelt,
     remarks::Remarks,
     templates,
     translation::{ServerDirectories, Translation},
@@ -52,6 +52,7 @@ pub(super) fn translate(environment: &Environment, files: &ContainerFiles) -> Tr
     add_feature_defaults(&mut set, &variables);
     admin_server::settle(&mut set, &choice, &mut on_lines);
     add_defaults(&mut set, choice.vendor);
+    misspelt::settle(&variables, &mut set, &mut on_lines);
 
     let other_file = existing.as_ref().filter(|file| !file.was_written_from(&set));
     match other_file {

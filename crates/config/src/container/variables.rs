@@ -30,12 +30,16 @@ impl SetVariable {
     }
 }
 
-/// The variables in the order in which they apply.
-pub(super) struct SetVariables(Vec<SetVariable>);
+pub(super) struct SetVariables {
+    /// In the order in which they apply.
+    known: Vec<SetVariable>,
+    /// The names and values of those that look like an image's, and that no image reads.
+    unknown: Vec<(String, String)>,
+}
 
 impl SetVariables {
     pub(super) fn read(environment: &Environment, files: &ContainerFiles, remarks: &mut Remarks) -> Self {
-        let mut found = Vec::new();
+        let (mut found, mut unknown) = (Vec::new(), Vec::new());
         for (name, value) in environment.texts() {
             if value.is_empty() || name == "JVMFLAGS" || is_service_link(name, &value) {
                 continue;
@@ -43,7 +47,10 @@ impl SetVariables {
             let plain_name = name.strip_suffix("_FILE").filter(|plain| rows_of(plain).next().is_some());
             let rows: Vec<_> = rows_of(plain_name.unwrap_or(name)).collect();
             let Some(&(position, vendor, row)) = rows.first() else {
-                warn_of_unknown(name, remarks);
+                if name.starts_with("ZOO_") || name.starts_with("ZOOKEEPER_") {
+                    warn_of_unknown(name, remarks);
+                    unknown.push((name.to_owned(), value.trim_ascii().to_owned()));
+                }
                 continue;
             };
             let value = match plain_name.map(|_| files.read(&value)) {
@@ -74,11 +81,15 @@ impl SetVariables {
         found.sort_by_key(|(order, _)| *order);
         let mut variables: Vec<_> = found.into_iter().map(|(_, variable)| variable).collect();
         variables.retain(|variable| environment.get(&format!("{}_FILE", variable.name)).is_none());
-        Self(variables)
+        Self { known: variables, unknown }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &SetVariable> {
-        self.0.iter()
+        self.known.iter()
+    }
+
+    pub(super) fn unknown(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.unknown.iter().map(|(name, value)| (&**name, &**value))
     }
 
     pub(super) fn meaning(&self, meaning: Meaning) -> impl Iterator<Item = &SetVariable> {
@@ -133,10 +144,7 @@ fn is_service_link(name: &str, value: &str) -> bool {
 }
 
 fn warn_of_unknown(name: &str, remarks: &mut Remarks) {
-    if name.starts_with("ZOO_") || name.starts_with("ZOOKEEPER_") {
-        let consequence = if access::names_access(name) { ", so it restricts no access" } else { "" };
-        let reason =
-            format!("no ZooKeeper image reads it{consequence}. Put lines of zoo.cfg into ZOO_CFG_EXTRA");
-        remarks.ignore(name, reason);
-    }
+    let consequence = if access::names_access(name) { ", so it restricts no access" } else { "" };
+    let reason = format!("no ZooKeeper image reads it{consequence}. Put lines of zoo.cfg into ZOO_CFG_EXTRA");
+    remarks.ignore(name, reason);
 }

@@ -1,15 +1,17 @@
 //! Every key of ZooKeeper 3.10, and how zkfast treats it.
 //!
 //! Apache never rejects a key: an unknown key becomes a Java system property, so a misspelt key is silently ignored (row
-//! O2). Here each key has a treatment, and a key that will not have its intended effect causes a warning at startup. Each
-//! key also has its sources: Apache reads some keys only from `zoo.cfg`, some only from a Java flag, and most from both.
-//! Keys of the last kind mean the same here from either source.
+//! O2). Here each key has a treatment, and a key that will not have its intended effect causes a warning at
+//! startup; if it is meant to protect, [`guard`] decides. Each key also has its sources: Apache reads some
+//! keys only from `zoo.cfg`, some only from a Java flag, and most from both. Keys of the last kind mean the
+//! same here from either source.
 //!
 //! A key that zkfast obeys is one `row` in the file of its topic. The topic's structs are views that are derived from the rows.
 
 pub mod admin;
 pub mod client;
 pub mod client_limits;
+pub mod guard;
 mod ignored;
 pub mod keeper;
 pub mod log_writes;
@@ -27,7 +29,7 @@ pub mod tls;
 pub mod whitelist;
 
 use ignored::{FILE_KEYS, JAVA_PROPERTIES, PROPERTIES};
-pub(crate) use parse::java_long;
+pub(crate) use parse::{java_long, meaning};
 use row::KeyRow;
 use std::sync::LazyLock;
 
@@ -57,19 +59,24 @@ pub fn reloads(key: &str) -> bool {
     rows().any(|row| row.reloads && row.name == key)
 }
 
+/// A key under one prefix, with its row if it is obeyed.
+type TableEntry = (String, Treatment, Way, Option<&'static KeyRow>);
+
 /// The keys as they are written in `zoo.cfg`. A name that ends in `*` matches by prefix, and the first match of a way wins.
-static TABLE: LazyLock<Vec<(String, Treatment, Way)>> = LazyLock::new(|| {
+static TABLE: LazyLock<Vec<TableEntry>> = LazyLock::new(|| {
     let mut table = Vec::new();
     for (way, others) in [(Way::File, FILE_KEYS), (Way::Either, PROPERTIES), (Way::Flag, JAVA_PROPERTIES)] {
-        table.extend(rows().flat_map(|row| row.names(way)).map(|name| (name, Treatment::Obeyed, way)));
-        table.extend(others.iter().map(|(name, treatment)| ((*name).to_owned(), *treatment, way)));
+        table.extend(
+            rows().flat_map(|row| row.names(way).map(move |name| (name, Treatment::Obeyed, way, Some(row)))),
+        );
+        table.extend(others.iter().map(|(name, treatment)| ((*name).to_owned(), *treatment, way, None)));
     }
     table
 });
 
 /// Every known key; `*` is not expanded.
 pub fn all() -> impl Iterator<Item = (&'static str, Treatment, Way)> {
-    TABLE.iter().map(|(name, treatment, way)| (name.as_str(), *treatment, *way))
+    TABLE.iter().map(|(name, treatment, way, _)| (name.as_str(), *treatment, *way))
 }
 
 /// The way zkfast treats a key.
@@ -106,23 +113,6 @@ pub const FRAME_LIMIT: &str = server::FRAME_BYTES.name;
 /// (`FileTxnLog`, `ConfigUtils.getPropertyBackwardCompatibleWay`).
 pub const WITHOUT_PREFIX_TOO: &[&str] = &[storage::FLUSH_WARNING_MS.name];
 
-/// Security switches for which, as in Java, every value except `true` means off.
-pub const PROTECTING: &[&str] = &[
-    "sessionRequireClientSASLAuth",
-    "enforce.auth.enabled",
-    "audit.enable",
-    "ssl.crl",
-    "ssl.quorum.crl",
-    "ssl.clientHostnameVerification",
-    "ssl.quorum.hostnameVerification",
-    "ssl.quorum.clientHostnameVerification",
-    "admin.forceHttps",
-    "admin.needClientAuth",
-    "metricsProvider.ssl.need.client.auth",
-    "kerberos.canonicalizeHostNames",
-    "IPAuthenticationProvider.usexforwardedfor",
-];
-
 /// Treatment and way of a key that stands in `zoo.cfg`; `None` if neither ZooKeeper nor zkfast knows it.
 pub fn in_file(key: &str) -> Option<(Treatment, Way)> {
     find(key, Way::File).or_else(|| find(key, Way::Either)).or_else(|| find(key, Way::Flag))
@@ -151,18 +141,26 @@ fn find(key: &str, way: Way) -> Option<(Treatment, Way)> {
     all().find(|(name, _, own)| *own == way && is_meant(name)).map(|(_, treatment, _)| (treatment, way))
 }
 
-/// The known key that `key` was probably meant to be: equal but for case, prefix or one or two letters.
+/// The known key that `key` was probably meant to be: equal but for case, prefix, signs, or one or two
+/// letters.
 pub fn likely_meant(key: &str) -> Option<&'static str> {
-    let bare = key.strip_prefix("zookeeper.").unwrap_or(key).to_ascii_lowercase();
-    let letters = bare.chars().count();
-    all()
-        .map(|(name, ..)| name)
-        .filter(|name| !name.ends_with('*'))
-        .filter(|name| name.len().abs_diff(letters) <= 2)
-        .map(|name| (strsim::levenshtein(&bare, &name.to_ascii_lowercase()), name))
+    nearest(key).filter(|(edits, name)| *edits <= 2 && *edits * 3 < name.len()).map(|(_, name)| name)
+}
+
+/// The known key whose [`letters`] are the fewest edits away from those of `key`, after that number.
+fn nearest(key: &str) -> Option<(usize, &'static str)> {
+    let own = letters(key);
+    let own = own.strip_prefix("zookeeper").or(own.strip_prefix("dzookeeper")).unwrap_or(&own);
+    let known = all().filter(|(name, ..)| !name.ends_with('*')).map(|(name, ..)| (letters(name), name));
+    known
+        .filter(|(letters, _)| letters.len().abs_diff(own.len()) <= 4)
+        .map(|(letters, name)| (strsim::osa_distance(own, &letters), name))
         .min_by_key(|(edits, _)| *edits)
-        .filter(|(edits, name)| *edits <= 2 && *edits * 3 < name.len())
-        .map(|(_, name)| name)
+}
+
+/// The ASCII letters and digits of a name, in lower case.
+pub(crate) fn letters(name: &str) -> String {
+    name.chars().filter(char::is_ascii_alphanumeric).map(|char| char.to_ascii_lowercase()).collect()
 }
 
 #[cfg(test)]

@@ -62,6 +62,21 @@ pub(super) fn boolean(set: &KeyReader, key: &str, default: bool) -> bool {
     set.using(key, set.text(key).map_or(default, |text| text.eq_ignore_ascii_case("true")))
 }
 
+/// What a person means by the first word of `text`, if that is clear.
+pub(crate) fn meaning(text: &str) -> Option<bool> {
+    let word =
+        without_comment(text).split(|char: char| !char.is_ascii_alphanumeric()).find(|it| !it.is_empty());
+    match &*word?.to_ascii_lowercase() {
+        "true" | "yes" | "y" | "on" | "1" | "enable" | "enabled" => Some(true),
+        "false" | "no" | "n" | "off" | "0" | "disable" | "disabled" => Some(false),
+        _ => None,
+    }
+}
+
+pub(super) fn without_comment(text: &str) -> &str {
+    text.split('#').next().unwrap_or_default().trim_end()
+}
+
 /// A number as `Long.getLong` reads it, kept within `range`.
 pub(super) fn long<T: TryFrom<i64> + Display>(
     set: &KeyReader,

@@ -9,12 +9,12 @@ pub use crate::keys::client_limits::{ClientLimits, MultiReadLimits};
 rows! {
     SKIP_ACL: bool = EITHER "skipACL", yes_or_no(false);
     SUPER_DIGEST: Option<String> = EITHER "DigestAuthenticationProvider.superDigest", text();
-    DIGEST_SCHEME: bool = EITHER "DigestAuthenticationProvider.enabled", boolean(true);
+    DIGEST_SCHEME: bool = EITHER "DigestAuthenticationProvider.enabled", boolean(true), protects_if false;
     DIGEST_ALGORITHM: DigestAlgorithm = EITHER "DigestAuthenticationProvider.digestAlg", or_refuse(algorithm, DigestAlgorithm::Sha1);
     ENSEMBLE_NAMES: EnsembleNames = EITHER "ensembleAuthName", ensemble_names();
-    REQUIRE_SASL: bool = EITHER "sessionRequireClientSASLAuth", boolean(false);
-    ENFORCE: bool = EITHER "enforce.auth.enabled", boolean_if(false, (REQUIRE_SASL, false));
-    SCHEMES: String = EITHER "enforce.auth.schemes", text_or("");
+    REQUIRE_SASL: bool = EITHER "sessionRequireClientSASLAuth", boolean(false), protects_if true;
+    ENFORCE: bool = EITHER "enforce.auth.enabled", boolean_if(false, (REQUIRE_SASL, false)), protects_if true;
+    SCHEMES: String = EITHER "enforce.auth.schemes", text_or(""), permits;
     EXPIRES_AHEAD: bool = EITHER "expireClientsAhead", or_warn(switch, false);
     LARGE_BYTES: i32 = EITHER "largeRequestThreshold", int(-1, -1);
     LARGE_BYTES_MAX: usize = EITHER "largeRequestMaxBytes", int(100 << 20, 0);

@@ -1,6 +1,6 @@
 //! The keys that protect the ports between servers (rows A27, A28, O28, O34, O65). Files that they name are not read here.
 
-use super::parse::{Checked, switch, text_or};
+use super::parse::{Checked, boolean, text_or};
 use super::row::{ConfigKey, FILE, KeyReader, rows};
 use super::sasl::FIPS_MODE;
 use super::tls::{self, ClientAuth, QUORUM_PREFIX, TlsKeys};
@@ -8,11 +8,11 @@ use crate::ConfigError;
 use zkfast_wire::{ServerLines, ensemble};
 
 rows! {
-    TLS: bool = FILE "sslQuorum", on_or_off();
-    UNIFIED: bool = FILE "portUnification", on_or_off();
-    OFFERED: bool = FILE "quorum.auth.enableSasl", on_or_off();
-    REQUIRED: bool = FILE "quorum.auth.serverRequireSasl", on_or_off();
-    USED: bool = FILE "quorum.auth.learnerRequireSasl", on_or_off();
+    TLS: bool = FILE "sslQuorum", boolean(false), protects_if true, needs_peers;
+    UNIFIED: bool = FILE "portUnification", boolean(false), protects_if false, needs_peers;
+    OFFERED: bool = FILE "quorum.auth.enableSasl", boolean(false), protects_if true, needs_peers;
+    REQUIRED: bool = FILE "quorum.auth.serverRequireSasl", boolean(false), protects_if true, needs_peers;
+    USED: bool = FILE "quorum.auth.learnerRequireSasl", boolean(false), protects_if true, needs_peers;
     PRINCIPAL: String = FILE "quorum.auth.kerberos.servicePrincipal", text_or("zkquorum/localhost");
     LEARNER_SECTION: String = FILE "quorum.auth.learner.saslLoginContext", text_or("QuorumLearner");
     SERVER_SECTION: String = FILE "quorum.auth.server.saslLoginContext", text_or("QuorumServer");
@@ -167,14 +167,6 @@ impl QuorumSasl {
             server_section: set.get(SERVER_SECTION),
         })
     }
-}
-
-/// Off unless it is `true`; a value that is neither is warned of.
-fn on_or_off(set: &KeyReader, key: &str) -> bool {
-    switch(set, key, false).unwrap_or_else(|error| {
-        set.warn(key, format!("{}, so it is off. {}", error.what, error.cure));
-        false
-    })
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use super::row::{EITHER, KeyReader, rows};
 use std::path::PathBuf;
 
 rows! {
-    AUDIT: bool = EITHER "audit.enable", boolean(false);
+    AUDIT: bool = EITHER "audit.enable", boolean(false), protects_if true, spares_clients;
     // The default is that of Apache's `conf/logback.xml`.
     AUDIT_FILE: PathBuf = EITHER "auditlog.file", non_empty_or("zookeeper_audit.log");
     SLOW_REQUEST_MS: u32 = EITHER "request.warningthresholdms", int(1000, 0), reloads;

@@ -32,7 +32,7 @@ macro_rules! rows {
         $(pub const $id: super::row::ConfigKey<$type> =
             super::row::ConfigKey { name: $name, parse: |set, key| $parser(set, key, $($argument),*) };)*
         pub(crate) const ROWS: &[super::row::KeyRow] =
-            &[$(super::row::KeyRow::new($scope, $name, |set| _ = set.get($id))$(.$option($($text)?))*),*];
+            &[$(super::row::KeyRow::new($scope, $name, |set, key| _ = ($id.parse)(set, key))$(.$option($($text)?))*),*];
     };
 }
 pub(super) use rows;
@@ -44,19 +44,83 @@ pub struct ConfigKey<T> {
     pub(super) parse: fn(&KeyReader, &str) -> T,
 }
 
+/// How a key protects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Guard {
+    /// A switch that protects if it has this value.
+    Switch(bool),
+    /// A listen address. Each one but the wildcard protects.
+    Address,
+    /// A list or a file that narrows what is allowed.
+    Limit,
+    /// A list. Without it, least is allowed; but the words of a comment would become entries.
+    Permit,
+}
+
 /// A row without its type.
 pub(crate) struct KeyRow {
     scope: KeyScope,
     pub(crate) name: &'static str,
-    validate: fn(&KeyReader),
+    pub(super) validate: fn(&KeyReader, &str),
+    pub(super) guard: Option<Guard>,
+    /// The guard applies to the keys of the row that end with this.
+    pub(super) guarded_ending: &'static str,
+    pub(super) spares_clients: bool,
+    pub(super) needs_peers: bool,
     pub(super) reloads: bool,
     pub(crate) is_listed: bool,
     pub(crate) default_text: Option<&'static str>,
 }
 
 impl KeyRow {
-    pub(super) const fn new(scope: KeyScope, name: &'static str, validate: fn(&KeyReader)) -> Self {
-        Self { scope, name, validate, reloads: false, is_listed: false, default_text: None }
+    pub(super) const fn new(scope: KeyScope, name: &'static str, validate: fn(&KeyReader, &str)) -> Self {
+        Self {
+            scope,
+            name,
+            validate,
+            guard: None,
+            guarded_ending: name,
+            spares_clients: false,
+            needs_peers: false,
+            reloads: false,
+            is_listed: false,
+            default_text: None,
+        }
+    }
+
+    /// See [`Guard::Switch`].
+    pub(super) const fn protects_if(self, value: bool) -> Self {
+        Self { guard: Some(Guard::Switch(value)), ..self }
+    }
+
+    /// See [`Guard::Address`].
+    pub(super) const fn binds(self) -> Self {
+        Self { guard: Some(Guard::Address), ..self }
+    }
+
+    /// See [`Guard::Limit`].
+    pub(super) const fn limits(self) -> Self {
+        Self { guard: Some(Guard::Limit), ..self }
+    }
+
+    /// The same, only for the keys with this ending.
+    pub(super) const fn limits_as(self, guarded_ending: &'static str) -> Self {
+        Self { guarded_ending, ..self.limits() }
+    }
+
+    /// See [`Guard::Permit`].
+    pub(super) const fn permits(self) -> Self {
+        Self { guard: Some(Guard::Permit), ..self }
+    }
+
+    /// Its protection cannot lock out a client of the client ports.
+    pub(super) const fn spares_clients(self) -> Self {
+        Self { spares_clients: true, ..self }
+    }
+
+    /// It protects nothing on a standalone server.
+    pub(super) const fn needs_peers(self) -> Self {
+        Self { needs_peers: true, ..self }
     }
 
     /// A change takes effect without a restart.
@@ -129,7 +193,7 @@ impl<'a> KeyReader<'a> {
     pub(crate) fn validate_rest(&self) {
         for row in super::rows().filter(|row| matches!(row.scope, [("", _)])) {
             if !self.report.borrow().evaluated.contains(row.name) {
-                (row.validate)(self);
+                (row.validate)(self, row.name);
             }
         }
     }

@@ -18,7 +18,7 @@ rows! {
     KERBEROS_FILE: Option<PathBuf> = FLAG "java.security.krb5.conf", non_empty();
     PROVIDERS: Vec<String> = EITHER "authProvider.*", family();
     SERVER_SECTION: String = EITHER "sasl.serverconfig", non_empty_or("Server");
-    ALLOWS_FAILED: bool = EITHER "allowSaslFailedClients", boolean(false);
+    ALLOWS_FAILED: bool = EITHER "allowSaslFailedClients", boolean(false), protects_if false;
     SUPER_USER: Option<String> = EITHER "superUser", non_empty();
     SUPER_USERS: Vec<String> = EITHER "superUser.*", family();
     SUPER_PASSWORD: Option<String> = EITHER "SASLAuthenticationProvider.superPassword", non_empty();

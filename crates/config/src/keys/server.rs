@@ -3,10 +3,11 @@
 use super::parse::{Checked, boolean, count, int, long, non_empty, number, or_refuse, or_warn, port};
 use super::row::{EITHER, FILE, FLAG, KeyReader, rows};
 use crate::{MemoryLimit, Whitelist, keys::member, limits, sources::settings::Origin};
+use std::net::IpAddr;
 
 rows! {
     CLIENT_PORT: Option<u16> = FILE "clientPort", or_refuse(port, None);
-    CLIENT_HOST: Option<String> = FILE "clientPortAddress", client_host();
+    CLIENT_HOST: Option<String> = FILE "clientPortAddress", client_host(), binds;
     LISTEN_BACKLOG: i32 = FILE "clientPortListenBacklog", or_warn(number, -1);
     IPV4_ONLY: bool = FLAG "java.net.preferIPv4Stack", boolean(false);
     PREFERS_IPV6: bool = FLAG "java.net.preferIPv6Addresses", boolean(false);
@@ -19,7 +20,7 @@ rows! {
     OUTSTANDING_MAX: u32 = EITHER "globalOutstandingLimit", outstanding(limits::OUTSTANDING_PER_CORE), reloads;
     // Apache's property has no prefix; zkfast accepts it in the file or as a flag, with or without the prefix.
     FRAME_BYTES: u32 = EITHER "jute.maxbuffer", frame_bytes(limits::FRAME_BYTES_DEFAULT), listed;
-    WHITELIST: Whitelist = EITHER "4lw.commands.whitelist", whitelist(), reloads, listed_as "srvr";
+    WHITELIST: Whitelist = EITHER "4lw.commands.whitelist", whitelist(), reloads, listed_as "srvr", permits;
     MEMORY_LIMIT: MemoryLimit = EITHER "memoryLimit", memory_limit(), reloads, listed;
     EXTENDED_TYPES: bool = EITHER "extendedTypesEnabled", boolean(false);
     ENFORCE_QUOTA: bool = EITHER "enforceQuota", boolean(false);
@@ -108,4 +109,16 @@ fn memory_limit(set: &KeyReader, key: &str) -> MemoryLimit {
         as_written @ MemoryLimit::Configured(_) => as_written,
         other => set.using(key, other),
     }
+}
+
+/// Parses `host` as an IP address, with or without brackets; `None` for a host name or an address with a
+/// zone.
+pub fn literal(host: &str) -> Option<IpAddr> {
+    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    bare.parse().ok().map(|address: IpAddr| address.to_canonical())
+}
+
+/// Does `host` stand for all addresses of the machine?
+pub fn is_any(host: &str) -> bool {
+    literal(host).is_some_and(|address| address.is_unspecified())
 }

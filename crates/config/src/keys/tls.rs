@@ -1,34 +1,35 @@
 //! The keys of TLS for clients (rows A7, A24, O10, O61, O64, O66): ports, the server certificate and client authentication.
 //! Files that they name are not read here.
 
-use super::parse::{Checked, boolean, int, non_empty, one_of, or_refuse, port, text_or};
+use super::parse::{Checked, boolean, int, meaning, non_empty, one_of, or_refuse, port, text_or};
 use super::row::{ConfigKey, EITHER, FILE, FLAG, KeyReader, KeyScope, rows};
 use super::{Way, sasl::PROVIDERS};
-use crate::ConfigError;
+use crate::{ConfigError, sources::settings::Settings};
 use std::{fmt, path::PathBuf};
 use zkfast_wire::ServerLines;
 
 rows! {
     SECURE_PORT: Option<u16> = FILE "secureClientPort", or_refuse(port, None);
-    SECURE_HOST: Option<String> = FILE "secureClientPortAddress", non_empty();
-    UNIFIED: bool = EITHER "client.portUnification", boolean(false);
+    SECURE_HOST: Option<String> = FILE "secureClientPortAddress", non_empty(), binds;
+    UNIFIED: bool = EITHER "client.portUnification", boolean(false), protects_if false;
     // An empty value must not match the certificates that have an empty subject.
     SUPER_USER: Option<String> = EITHER "X509AuthenticationProvider.superUser", non_empty();
     PROTOCOL: Option<String> = SSL "protocol", non_empty();
-    VERSIONS: Option<String> = SSL_AND_METRICS "enabledProtocols", non_empty();
-    CIPHER_SUITES: Option<Vec<String>> = SSL_AND_METRICS "ciphersuites", list();
+    VERSIONS: Option<String> = SSL_AND_METRICS "enabledProtocols", non_empty(), limits;
+    CIPHER_SUITES: Option<Vec<String>> = SSL_AND_METRICS "ciphersuites", list(), limits;
     NAMED_GROUPS: Option<Vec<String>> = FLAG "jdk.tls.namedGroups", groups();
     CLIENT_AUTH: ClientAuth = SSL "clientAuth",
         one_of(CLIENT_AUTHS, "unknown; need is used instead. Write need, want or none.");
     DETECTION_MS: u32 = SSL "handshakeDetectionTimeoutMillis", int(5000, 1);
-    CRL: bool = SSL "crl", boolean(false);
+    CRL: bool = SSL "crl", boolean(false), protects_if true;
     CRL_FILE: Option<PathBuf> = SSL "crl.location", non_empty();
-    VERIFIES_CALLED: bool = SSL "hostnameVerification", boolean(true);
-    VERIFIES_CALLERS: bool = SSL "clientHostnameVerification", verifies_callers();
-    LOOKS_UP: bool = SSL "allowReverseDnsLookup", quorum_boolean();
-    NEEDS_CERTIFICATE: bool = METRICS "need.client.auth", boolean(true);
+    VERIFIES_CALLED: bool = SSL "hostnameVerification", boolean(true), protects_if true;
+    VERIFIES_CALLERS: bool = SSL "clientHostnameVerification", verifies_callers(), protects_if true;
+    LOOKS_UP: bool = SSL "allowReverseDnsLookup", quorum_boolean(), protects_if false;
+    NEEDS_CERTIFICATE: bool = METRICS "need.client.auth", boolean(true), protects_if true, spares_clients;
     WANTS_CERTIFICATE: bool = METRICS "want.client.auth", boolean(true);
-    LOCATION: Option<PathBuf> = STORES ".location", non_empty();
+    // Without a separate trust store, the general one decides. Any other missing store is an error already.
+    LOCATION: Option<PathBuf> = STORES ".location", non_empty(), limits_as "server.trustStore.location";
     PASSWORD: String = STORES ".password", text_or("");
     PASSWORD_PATH: Option<PathBuf> = STORES ".passwordPath", non_empty();
     STORE_TYPE: () = STORES ".type", store_type();
@@ -211,6 +212,11 @@ pub(crate) fn has_x509(set: &KeyReader, lines: &ServerLines) -> bool {
     has_secure_port_key(set) || lines.has_secure_ports() || set.get(UNIFIED) || has_provider
 }
 
+/// Whether a port can speak TLS with the keys under `prefix`.
+pub(super) fn has_key_store(settings: &Settings, prefix: &str) -> bool {
+    settings.non_empty(&format!("{prefix}keyStore{}", LOCATION.name)).is_some()
+}
+
 pub(super) fn has_secure_port_key(set: &KeyReader) -> bool {
     set.text(SECURE_PORT.name).is_some_and(|port| port != "0")
 }
@@ -302,7 +308,7 @@ impl TlsKeys {
     /// Fails if a revocation check is configured that would not be performed.
     pub(crate) fn check_wishes(&self, set: &KeyReader) -> Result<(), ConfigError> {
         let [crl, ocsp] = ["crl", "ocsp"].map(|name| format!("{}{name}", self.prefix));
-        if boolean(set, &ocsp, false) {
+        if boolean(set, &ocsp, false) || set.text(&ocsp).and_then(meaning) == Some(true) {
             return Err(set.error(
                 &ocsp,
                 format!("{ocsp}=true asks for a check of revoked certificates that zkfast does not have"),
@@ -402,6 +408,12 @@ fn versions(set: &KeyReader, prefix: &str) -> (bool, bool) {
         }
     }
     if versions == (false, false) {
+        // Only versions that are older than 1.2 show that the operator does not ask for 1.3 alone.
+        let is_old = |name: &str| name.starts_with("SSL") || ["TLSv1", "TLSv1.0", "TLSv1.1"].contains(&name);
+        if has_key_store(set, prefix) && !names.split(',').map(str::trim).all(is_old) {
+            let what = format!("{key}={names} names no version of TLS, so all would be allowed");
+            set.or_refuse::<()>(Err(set.error(&key, what, "Write TLSv1.2 or TLSv1.3.")));
+        }
         set.warn(&*key, format!(
             "{key}={names} leaves no version of TLS; TLSv1.2 and TLSv1.3 are used. Write {prefix}enabledProtocols=TLSv1.2,TLSv1.3."
         ));

@@ -59,8 +59,8 @@ pub(crate) struct Settings {
     by_key: BTreeMap<String, Setting>,
     /// Settings without effect: they are set only in a source from which Apache does not read them.
     pub(crate) idle: Vec<Setting>,
-    /// The warnings about keys that are set twice.
-    pub(crate) repeats: Vec<ConfigWarning>,
+    /// The warnings about keys that are set twice, or that were corrected.
+    pub(crate) warnings: Vec<ConfigWarning>,
 }
 
 impl Settings {
@@ -129,7 +129,16 @@ impl Settings {
             place(&new.origin),
             without_secret(&key, &new.value)
         );
-        self.repeats.push(WarningKind::Repeat.about(&*key, text));
+        self.warnings.push(WarningKind::Repeat.about(&*key, text));
+    }
+
+    /// Replaces a `mistyped` setting by `key=value`.
+    pub(crate) fn correct(&mut self, mistyped: &Setting, key: &str, value: String, warning: ConfigWarning) {
+        self.idle.retain(|other| other.origin != mistyped.origin);
+        self.by_key.retain(|_, other| other.origin != mistyped.origin);
+        let (origin, treatment) = (mistyped.origin.clone(), Some(Treatment::Obeyed));
+        self.by_key.insert(key.to_owned(), Setting { key: key.to_owned(), value, origin, treatment });
+        self.warnings.push(warning);
     }
 
     /// All effective settings, ordered by key.
@@ -166,9 +175,16 @@ impl Settings {
     pub(crate) fn blame(&self, key: &str, error: ConfigError) -> ConfigError {
         let idle = || self.idle.iter().find(|setting| setting.key == key).map(|setting| &setting.origin);
         match self.origin(key).or_else(idle) {
-            Some(Origin::Flag { place, .. }) => error.at(Some(place), None),
-            Some(Origin::Line(line)) => error.at(self.file.as_deref(), Some(*line)),
-            None => error.at(self.file.as_deref(), None),
+            Some(origin) => self.locate(origin, error),
+            None => self.place(error),
+        }
+    }
+
+    /// Attaches the location of `origin` to `error`.
+    pub(crate) fn locate(&self, origin: &Origin, error: ConfigError) -> ConfigError {
+        match origin {
+            Origin::Flag { place, .. } => error.at(Some(place), None),
+            Origin::Line(line) => error.at(self.file.as_deref(), Some(*line)),
         }
     }
 
@@ -217,12 +233,6 @@ impl Settings {
                 }
                 (Some(Treatment::Absent { feature, .. }), _) => {
                     format!(" has no effect: zkfast has no {feature}.")
-                }
-                (Some(Treatment::Obeyed), None)
-                    if keys::PROTECTING.contains(&key.as_str())
-                        && value.to_ascii_lowercase().parse::<bool>().is_err() =>
-                {
-                    format!(" means false, as with Apache; write {key}=true.")
                 }
                 (Some(Treatment::Moot), _) | (Some(Treatment::Obeyed), None) => continue,
                 (Some(Treatment::Obeyed), Some(Origin::Line(_))) => {

@@ -5,7 +5,7 @@ use crate::{
     JavaFlags, admin, ensemble,
     error::{ConfigError, ConfigWarning, WarningKind},
     keys::row::{ConfigKey, KeyReader, KeyReport},
-    keys::{client_limits, purging, reports, server},
+    keys::{client_limits, guard, purging, reports, server},
     protection::MultiReadLimits,
     sources::{my_id, properties, settings::Settings},
 };
@@ -54,7 +54,9 @@ impl LiveConfig {
             let cure = "Write \\uXXXX, or \\\\u for a backslash.";
             ConfigError::new("\\u without four hexadecimal digits", cure).at(file, Some(malformed.line))
         })?;
-        let live = Self::derive(Settings::new(file, &properties, flags), flags, data_dir)?;
+        let mut settings = Settings::new(file, &properties, flags);
+        guard::settle(&mut settings, flags)?;
+        let live = Self::derive(settings, flags, data_dir)?;
         Ok(Self { bytes: bytes.to_vec(), ..live })
     }
 

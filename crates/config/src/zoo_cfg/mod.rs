@@ -3,7 +3,6 @@
 //! A mistake stops the start, with file and line, only if going on could lose data, allow two leaders or admit a stranger, or if
 //! there is nothing to go on with (rows O4, O5). All others are listed in [`ZooCfg::warnings`]. Host names are not resolved here.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use zkfast_wire::{ServerId, ServerLines};
@@ -20,6 +19,8 @@ use crate::{
 };
 
 pub(crate) mod live;
+
+pub use crate::keys::server::{is_any, literal};
 
 /// Everything that the configuration says, with the defaults of Apache ZooKeeper 3.9 filled in.
 #[derive(Clone, Debug)]
@@ -227,7 +228,7 @@ impl ZooCfg {
 
     /// Keys are read in the order in which their mistakes are reported.
     fn derive(set: &KeyReader, flags: &JavaFlags, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
-        set.repeats.iter().for_each(|warning| set.add_warning(warning.clone()));
+        set.warnings.iter().for_each(|warning| set.add_warning(warning.clone()));
         let (data_dir, data_log_dir) = storage::directories(set, data_dir)?;
         set.ineffective().into_iter().for_each(|warning| set.add_warning(warning));
         protection::warn_of_unenforced_schemes(set);
@@ -416,17 +417,6 @@ fn take_secure_port(tls: &mut ClientTls, line: &HostPort) -> Result<(), &'static
 fn is_distributed(ensemble: &Ensemble, standalone_enabled: bool) -> bool {
     let voters = ensemble.voters().count();
     voters > 1 || (voters > 0 && !standalone_enabled)
-}
-
-/// Parses `host` as an IP address, with or without brackets; `None` for a host name or an address with a zone.
-pub fn literal(host: &str) -> Option<IpAddr> {
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    bare.parse().ok().map(|address: IpAddr| address.to_canonical())
-}
-
-/// Does `host` stand for all addresses of the machine?
-pub fn is_any(host: &str) -> bool {
-    literal(host).is_some_and(|address| address.is_unspecified())
 }
 
 #[cfg(test)]

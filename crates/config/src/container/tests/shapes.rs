@@ -396,3 +396,33 @@ fn server_line_with_only_a_port_keeps_a_named_client_address() {
         TestContainer::new(&format!("{OFFICIAL_ONE} | ZOO_CFG_EXTRA=clientPortAddress=localhost"));
     assert_eq!(container.start().expect("a server").cfg.client_host.as_deref(), Some("localhost"));
 }
+
+/// Danger: a slip in a variable's name or value starts an open server; or a common Compose file is refused.
+#[test]
+fn mistyped_protection_in_a_variable_is_obeyed_or_refused() {
+    for (image, variable, hint) in [
+        (CONFLUENT, "ZOOKEEPER_CLIENT_PORT_ADRESS=127.0.0.2", "Write ZOOKEEPER_CLIENT_PORT_ADDRESS"),
+        (CONFLUENT, "ZOOKEEPER_SESSION_REQUIRE_CLIENT_SASL_AUTH=true", "Set sessionRequireClientSASLAuth in"),
+        (CONFLUENT, "KAFKA_OPTS=-Dzookeeper.sessionRequireClientSASLAuth=yes", "KAFKA_OPTS"),
+        (CONFLUENT, "KAFKA_OPTS=-DsessionRequireClientSASLAuth=true", "KAFKA_OPTS"),
+        (BITNAMI, "ZOO_ENABLE_AUHT=yes", "Write ZOO_ENABLE_AUTH"),
+        (BITNAMI, "ZOO_TLS_QUORUM_ENABLED=true", "Write ZOO_TLS_QUORUM_ENABLE"),
+        (BITNAMI, "ZOO_CFG_CLIENTPORTADDRESS=127.0.0.2", "Write clientPortAddress=127.0.0.2"),
+        (BITNAMI, "ZOO_CFG_enforce_auth_enabled=yes", "Write enforce.auth.enabled=true"),
+        (OFFICIAL_ONE, "ZOO_CFG_EXTRA=clientPortAdress=127.0.0.2", "Write clientPortAddress=127.0.0.2"),
+    ] {
+        check(&[image, variable], &["refused", "protection would be off", hint]);
+    }
+    check(&[CONFLUENT, "ZOOKEEPER_ADMIN_ENABLE_SERVER=no"], &["admin off"]);
+    check(&[OFFICIAL_ONE, "ZOO_ADMINSERVER_ENABLE=false"], &["admin off", "Write ZOO_ADMINSERVER_ENABLED"]);
+    for variable in [
+        "ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME=sasl",
+        "ZOOKEEPER_JAAS_LOGIN_RENEW=3600000",
+        "ZOOKEEPER_SASL_ENABLED=false",
+        "ZOOKEEPER_QUORUM_AUTH_ENABLE_SASL=true",
+        "ZOO_ENABLE_AUHT=no",
+        "KAFKA_OPTS=-Dquorum.auth.enableSasl=true -DrequireClientAuthScheme=sasl",
+    ] {
+        check(&[CONFLUENT, variable], &["standalone 1 on port 2181"]);
+    }
+}

@@ -1,5 +1,6 @@
 //! Tests of valid and invalid `zoo.cfg` files.
 
+mod guards;
 mod spelling;
 mod ways;
 

@@ -54,7 +54,9 @@ fn outcome(key: &str, line: &str, flags: &JavaFlags) -> Outcome {
             let warnings = std::mem::take(&mut cfg.warnings).into_iter().map(without_place).collect();
             Outcome { whole: format!("{cfg:?}"), warnings }
         }
-        Err(error) => Outcome { whole: format!("{}. {}", error.what, error.cure), warnings: Vec::new() },
+        Err(error) => {
+            Outcome { whole: format!("{}. {}", without_place(error.what), error.cure), warnings: Vec::new() }
+        }
     }
 }
 
@@ -83,6 +85,8 @@ fn keys_mean_the_same_from_every_source() {
                     assert_eq!(by_line, by_flag, "{key}={value}");
                 }
                 // Apache reads these keys from one source only. In the other source they only cause a warning.
+                // A protection in the wrong source is refused or obeyed: see guards.rs.
+                (Way::File, Treatment::Obeyed) if keys::guard::GuardedKey::named(key).is_some() => {}
                 (Way::File, Treatment::Obeyed) => {
                     assert_eq!(by_flag.whole, unset.whole, "{word}");
                     let warned = by_flag
