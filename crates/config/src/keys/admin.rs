@@ -10,24 +10,24 @@ use crate::{
 
 rows! {
     // Apache 3.9 turns it off only for "false", and 3.10 turns it on only for "true".
-    ENABLED: bool = EITHER "admin.enableServer", or_warn(switch, true);
-    HOST: Option<String> = EITHER "admin.serverAddress", text(), listed;
+    ENABLED: bool = EITHER "admin.enableServer", or_warn(switch, true), protects_if false, spares_clients;
+    HOST: Option<String> = EITHER "admin.serverAddress", text(), listed, binds, spares_clients;
     PORT: u16 = EITHER "admin.serverPort", long(PORT_DEFAULT, 0..=u16::MAX.into()), listed;
-    ALLOWED_HOSTS: Vec<String> = EITHER "admin.allowedHosts", names();
+    ALLOWED_HOSTS: Vec<String> = EITHER "admin.allowedHosts", names(), permits;
     COMMAND_URL: String = EITHER "admin.commandURL", url_prefix("/commands");
     IDLE_MS: u32 = EITHER "admin.idleTimeout", int(30_000, 1);
-    UNIFIED: bool = EITHER "admin.portUnification", boolean(false);
-    FORCE_HTTPS: bool = EITHER "admin.forceHttps", boolean(false);
-    NEEDS_CERTIFICATE: bool = EITHER "admin.needClientAuth", boolean(false);
-    ACCEPTS_CLIENTS: bool = EITHER "admin.acceptClientCertificates", boolean(true);
-    WRITABLE: bool = EITHER "admin.console.writable", boolean(false);
-    TRUSTS_ROOT_ACL: bool = EITHER "admin.trustRootAcl", boolean(false);
-    SNAPSHOT: bool = EITHER "admin.snapshot.enabled", boolean(true);
-    RESTORE: bool = EITHER "admin.restore.enabled", boolean(true);
+    UNIFIED: bool = EITHER "admin.portUnification", boolean(false), protects_if false, spares_clients;
+    FORCE_HTTPS: bool = EITHER "admin.forceHttps", boolean(false), protects_if true, spares_clients;
+    NEEDS_CERTIFICATE: bool = EITHER "admin.needClientAuth", boolean(false), protects_if true, spares_clients;
+    ACCEPTS_CLIENTS: bool = EITHER "admin.acceptClientCertificates", boolean(true), protects_if false, spares_clients;
+    WRITABLE: bool = EITHER "admin.console.writable", boolean(false), protects_if false, spares_clients;
+    TRUSTS_ROOT_ACL: bool = EITHER "admin.trustRootAcl", boolean(false), protects_if false, spares_clients;
+    SNAPSHOT: bool = EITHER "admin.snapshot.enabled", boolean(true), protects_if false, spares_clients;
+    RESTORE: bool = EITHER "admin.restore.enabled", boolean(true), protects_if false, spares_clients;
     RESTORE_INTERVAL_MS: u32 = EITHER "admin.rateLimiterIntervalInMS", int(300_000, 0);
-    FORWARDED_FOR: bool = EITHER "IPAuthenticationProvider.usexforwardedfor", boolean(false);
+    FORWARDED_FOR: bool = EITHER "IPAuthenticationProvider.usexforwardedfor", boolean(false), protects_if false, spares_clients;
     HAS_PROMETHEUS: bool = FILE "metricsProvider.className", is_prometheus();
-    METRICS_HOST: String = FILE "metricsProvider.httpHost", text_or("0.0.0.0");
+    METRICS_HOST: String = FILE "metricsProvider.httpHost", text_or("0.0.0.0"), binds, spares_clients;
     // The default applies only without the HTTPS port.
     METRICS_PORT: Checked<Option<u16>> = FILE "metricsProvider.httpPort", port(Some(7000));
     METRICS_TLS_PORT: Checked<Option<u16>> = FILE "metricsProvider.httpsPort", port(None);
