@@ -120,6 +120,27 @@ groups:
           summary: "{{ $labels.instance }} has slow requests: its log shows the time of each stage"
           runbook_url: "docs/runbooks.md#requests-are-slow"
 
+      - alert: ZooKeeperSessionsExpire
+        # A client that exits without closing its session counts too. Raise the number if that is usual.
+        expr: round(increase(stale_sessions_expired{job=~"zookeeper.*"}[10m])) > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has expired {{ $value }} sessions in 10 minutes: the members' logs name the clients"
+          runbook_url: "docs/runbooks.md#sessions-expire"
+
+      - alert: ZooKeeperQuotaNearLimit
+        # Every server reports the same quotas. A quota without a limit of one kind reports -1.
+        expr: >-
+          max by (job, cluster, namespace, ensemble, key) (
+            quota_count_usage_per_namespace{job=~"zookeeper.*"} / (quota_count_limit_per_namespace{job=~"zookeeper.*"} > 0) > 0.8
+            or quota_bytes_usage_per_namespace{job=~"zookeeper.*"} / (quota_bytes_limit_per_namespace{job=~"zookeeper.*"} > 0) > 0.8
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "/{{ $labels.key }} uses {{ $value | humanizePercentage }} of its quota"
+          runbook_url: "docs/runbooks.md#a-tenant-is-near-its-quota"
+
       - alert: ZooKeeperSnapshotsFail
         expr: increase(snapshot_error_count{job=~"zookeeper.*"}[1h]) > 0
         labels: {severity: warning}

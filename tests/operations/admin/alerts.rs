@@ -59,6 +59,11 @@ const SCENARIOS: &[(&[&str], Scenario)] = &[
     (&["ZooKeeperZnodeNearLimit"], || znode_has(900_000)),
     (&["ZooKeeperChildListNearLimit"], long_list),
     (&["ZooKeeperSequenceNearOverflow"], high_sequence),
+    (&[], || sessions_expire(0)),
+    (&["ZooKeeperSessionsExpire"], || sessions_expire(1)),
+    (&[], || quota_holds("count=10,bytes=-1", 7)),
+    (&["ZooKeeperQuotaNearLimit"], || quota_holds("count=10,bytes=-1", 8)),
+    (&["ZooKeeperQuotaNearLimit"], || quota_holds("count=-1,bytes=-1=;byteHardLimit=100", 9)),
     (&[], || backup_aged(24.0)),
     (&["ZooKeeperBackupOld"], || backup_aged(27.0)),
 ];
@@ -390,6 +395,34 @@ fn high_sequence() -> Option<Vec<Step>> {
     fs::write(file, zkfast_storage::snapshot::sealed(body)).expect("a file");
     let (_server, address) = start(home.path(), &NOT_SLOW);
     around(&[address], || await_sample(address, "highest_sequence_number", |number| number == 2e9))
+}
+
+/// One client closes its session, and `count` others vanish.
+fn sessions_expire(count: usize) -> Option<Vec<Step>> {
+    let (server, address) = fresh(&NOT_SLOW);
+    around(&[address], || {
+        server.client(1000).close();
+        (0..count).for_each(|_| drop(server.client(1000)));
+        await_sample(address, "stale_sessions_expired", |expired| expired == count as f64);
+    })
+}
+
+/// A tenant's znode has so many children of 10 bytes.
+fn quota_holds(limits: &str, children: usize) -> Option<Vec<Step>> {
+    let (server, address) = fresh(&NOT_SLOW);
+    let mut client = server.client(30_000);
+    for (path, data) in [
+        ("/tenant", ""),
+        ("/zookeeper/quota/tenant", ""),
+        ("/zookeeper/quota/tenant/zookeeper_limits", limits),
+        ("/zookeeper/quota/tenant/zookeeper_stats", "count=0,bytes=0"),
+    ] {
+        client.create(path, data.as_bytes(), 0).expect("a znode");
+    }
+    around(&[address], || {
+        (0..children).for_each(|_| drop(client.create("/tenant/", &[0; 10], 2).expect("a child")));
+        await_sample(address, "quota_count_usage_per_namespace", |count| count == (children + 1) as f64);
+    })
 }
 
 /// promtool's clock starts at 0, so the timestamp is moved to that many hours before it.
