@@ -8,7 +8,7 @@
 use super::{
     EdgeConfig, EdgeShared,
     commands::{four_letter::CommandRunner, listings::Listings},
-    connection::{Connection, Connections, Phase, close::Disconnect},
+    connection::{Connection, Connections, LoginStage, Phase, close::Disconnect},
     context::{
         CoreContext, cached_clock::CachedClock, intake, mode::ServingMode, reporting::request_log::RequestLog,
     },
@@ -16,7 +16,9 @@ use super::{
     lanes::{downlink::Downlink, liveness::Liveness, uplink::Uplink},
     memory::account::MemoryAccount,
     replies::{ReplyWriter, keeper_output},
-    session::{auth::ClientAuthenticator, handshake::SessionOpener, kerberos::KerberosWorker, sweep},
+    session::{
+        auth::ClientAuthenticator, departure, handshake::SessionOpener, kerberos::KerberosWorker, sweep,
+    },
     watches::registry::WatchRegistry,
 };
 use crate::{
@@ -104,6 +106,11 @@ impl Core {
         self.load.set_write_bytes_max(config.buffers.request_bytes);
         self.watches.set_limit(config.protection.client_limits.watches);
         self.replies.set_output_bytes(config.buffers.output_bytes);
+        for connection in self.connections.iter() {
+            if matches!(&connection.login, LoginStage::Begun(login) if login.is_revoked()) {
+                self.replies.disconnect(connection, Disconnect::UserRemoved);
+            }
+        }
     }
 
     pub(super) fn session_opener(&mut self) -> SessionOpener<'_> {
@@ -231,6 +238,7 @@ impl Core {
         if self.compact_watches() {
             self.context.memory.set_freeing(true);
         }
+        departure::note(&self.context, &connection);
         if self.connections.unbind_if(connection.session, id) {
             let touch = self.liveness.note_closed(&connection);
             self.uplink.send(Submission::Gone { connection: id, session: connection.session, heard: touch });

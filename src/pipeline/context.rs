@@ -4,7 +4,7 @@ use super::options::{MemberOptions, PipelineOptions};
 use crate::{
     memory::facts::SharedFacts,
     metrics::{MetricsRegistry, PipelineCounters, histogram::Histogram},
-    runtime::{clock::Clock, stage_times::Milestone},
+    runtime::{clock::Clock, departures::Departures, stage_times::Milestone},
 };
 use std::sync::Arc;
 use zkfast_config::MemoryBudget;
@@ -22,6 +22,7 @@ pub(super) struct TurnContext {
     pub(super) clock: Clock,
     pub(super) counters: Arc<PipelineCounters>,
     pub(super) memory: Arc<SharedFacts>,
+    pub(super) departures: Arc<Departures>,
     /// The server's clock at the start of this turn, milliseconds.
     pub(super) now_ms: u64,
     /// The wall clock at the start of this turn, milliseconds since 1970.
@@ -41,6 +42,7 @@ impl TurnContext {
             budget: MemoryBudget::UNLIMITED,
             clock,
             memory: Arc::clone(&counters.memory_facts),
+            departures: Arc::default(),
             counters,
             now_ms,
             wall_ms,

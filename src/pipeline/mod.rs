@@ -38,7 +38,9 @@ mod turn;
 pub use crate::compat::lanes::CoreLanes;
 use crate::{
     metrics::{MetricsRegistry, PipelineCounters},
-    runtime::{clock::Clock, handover::HandoverRequests, lanes::Doorbell, reloads::Reloads},
+    runtime::{
+        clock::Clock, departures::Departures, handover::HandoverRequests, lanes::Doorbell, reloads::Reloads,
+    },
 };
 use context::TurnContext;
 use disk::log_writer::LogWriter;
@@ -273,6 +275,11 @@ impl<F: LogDisk> Pipeline<F> {
 
     pub(crate) fn with_reloads(self, reloads: Reloads) -> Self {
         Self { reloads, ..self }
+    }
+
+    pub(crate) fn with_departures(mut self, departures: Arc<Departures>) -> Self {
+        self.owners.context.departures = departures;
+        self
     }
 
     #[cold]

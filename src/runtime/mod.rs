@@ -4,6 +4,7 @@ pub mod audit;
 pub mod background;
 pub mod clock;
 pub(crate) mod delivery;
+pub(crate) mod departures;
 pub mod expectation;
 pub mod gather;
 pub(crate) mod handover;

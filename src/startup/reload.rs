@@ -1,5 +1,5 @@
-//! Serves `zkfast reload`: rereads `zoo.cfg`, and applies the settings that need no restart. Reports the settings in effect to
-//! `zkfast check`.
+//! Serves `zkfast reload`: rereads `zoo.cfg` and the JAAS file, and applies the settings that need no
+//! restart. Reports the settings in effect to `zkfast check`.
 
 use super::logger;
 use crate::{
@@ -23,6 +23,7 @@ use zkfast_host::{
     installation::scripts,
     launch::{options::ServeOptions, reload},
 };
+use zkfast_sasl::Acceptor;
 use zkfast_storage::{DataDirs, purge::PurgeMark};
 use zkfast_tls::quorum::security::LinkSecurity;
 
@@ -35,6 +36,9 @@ const PIPELINE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Owns the current configuration, and the purge that follows from it.
 pub(super) struct Reloader {
     pub(super) current: LiveConfig,
+    pub(super) started: LiveConfig,
+    /// Verifies the SASL logins of clients, if they can log in.
+    pub(super) acceptor: Option<Acceptor>,
     pub(super) dirs: DataDirs,
     pub(super) clients: Arc<EdgeShared>,
     pub(super) purged: Arc<PurgeMark>,
@@ -80,7 +84,7 @@ impl Reloader {
             std::path::absolute(running.file.as_ref().ok_or("this server was started without a zoo.cfg")?)?;
         let flags = JavaFlags::of(&scripts::environment(&file));
         let mut next = LiveConfig::read(&file, &flags, Some(&running.data_dir))?.with_role()?;
-        let changes = next.changes_from(&self.current)?;
+        let mut changes = next.changes_from(&self.current)?;
         let limit = next.cfg.memory_limit;
         if limit.budget().tree_bytes() < running.memory_limit.budget().tree_bytes()
             && !self.clients.fits(limit.budget())
@@ -89,6 +93,7 @@ impl Reloader {
                 format!("the tree and the clients of this server need a higher limit than {limit}").into()
             );
         }
+        changes.extend(self.started.reload_users(&flags, self.acceptor.as_ref())?);
 
         self.current = next;
         logger::set_level(self.current.log_level);

@@ -157,6 +157,7 @@ impl RunningServer {
         own_ports::check(options)?;
         let entrances = client_ports::bind(options)?;
         access::log_requirements(cfg, &entrances, authentication.logins.as_ref());
+        let acceptor = authentication.logins.as_ref().map(|logins| logins.acceptor.clone());
         let cores = Cores::start(
             (options, &live),
             &dirs,
@@ -189,7 +190,15 @@ impl RunningServer {
         };
         let admin = admin::serve_http(&live, &dirs, parts);
         let clients = Arc::clone(&cores.shared);
-        let mut settings = Reloader { current: live, dirs: dirs.clone(), clients, purged, purging: None };
+        let mut settings = Reloader {
+            started: live.clone(),
+            current: live,
+            acceptor,
+            dirs: dirs.clone(),
+            clients,
+            purged,
+            purging: None,
+        };
         settings.start_purging(purges_unasked).map_err(StartError::thread)?;
         *locked(&reloader) = Some(settings);
         if signals.is_some()
@@ -340,6 +349,7 @@ impl Cores {
             .pipeline(data, clients.lanes, authentication.between_servers, bell_end.as_ref(), on_listening)?
             .with_handover_requests(Arc::clone(&handover))
             .with_reloads(shared.reloads.clone())
+            .with_departures(Arc::clone(&shared.departures))
             .with_integrity(cfg.auto_repair, tree_config, Arc::clone(&wiring.registry));
         let Wiring { registry, ports, bell, .. } = wiring;
         if let Some(signals) = signals {

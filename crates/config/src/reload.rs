@@ -1,13 +1,15 @@
-//! The comparison of two readings of `zoo.cfg`, for `zkfast reload`.
+//! The comparison of two readings of `zoo.cfg` and of the JAAS file, for `zkfast reload`.
 
 pub use crate::LiveConfig;
 use crate::{
-    ensemble::is_member_key,
+    JavaFlags,
+    ensemble::{SaslStage, is_member_key},
     error::{ConfigError, WarningKind},
-    keys::{self, member, purging, server},
+    keys::{self, member, purging, row::KeyReader, sasl::SaslKeys, server},
     sources::secrets::{key_without_secret, without_secret},
 };
 use std::collections::BTreeSet;
+use zkfast_sasl::{Acceptor, UserChange};
 
 /// A key whose value differs from the running server's. Secrets are masked, and `None` is the default.
 #[derive(Debug)]
@@ -67,6 +69,61 @@ impl LiveConfig {
         // The other keys keep their values from the start, so each reload reports them again.
         self.values.retain(|key, _| keys::reloads(key));
         self.values.extend(running.values.clone().into_iter().filter(|(key, _)| !keys::reloads(key)));
+        Ok(changes)
+    }
+
+    /// Reads the JAAS file of this configuration again, and gives its users to the `acceptor` of clients.
+    /// Call it on the configuration of the start, because the keys that name the file and its sections need a
+    /// restart.
+    ///
+    /// The logins between servers need one too. A member's established links would keep a removed login.
+    ///
+    /// # Errors
+    /// A section that was usable at the start is broken or gone. The old users stay.
+    pub fn reload_users(
+        &self,
+        flags: &JavaFlags,
+        acceptor: Option<&Acceptor>,
+    ) -> Result<Vec<SettingChange>, ConfigError> {
+        let (old, new) = (&self.cfg.sasl, SaslKeys::read(&KeyReader::new(&self.settings), flags));
+        let change = |key, (old, new): (&str, &str), needs_restart| SettingChange {
+            key,
+            old: Some(old.to_owned()),
+            new: Some(new.to_owned()),
+            needs_restart,
+        };
+        let restart = |name: &str| {
+            let (old, new) = (old.section(name).ok(), new.section(name));
+            let new = if old.is_some() { Some(new?) } else { new.ok() };
+            let key = format!("JAAS section {name}");
+            Ok::<_, ConfigError>((old != new).then(|| change(key, ("as at the start", "changed"), true)))
+        };
+        let (peers, mut changes) = (&self.cfg.member.sasl, Vec::new());
+        for (name, stage) in
+            [(&peers.server_section, SaslStage::Offered), (&peers.learner_section, SaslStage::Used)]
+        {
+            if self.cfg.is_distributed() && peers.stage >= stage {
+                changes.extend(restart(name)?);
+            }
+        }
+        // Last, because nothing may fail after the users are replaced.
+        let replaced = match acceptor {
+            Some(acceptor) => acceptor.replace_users(new.section(&new.server_section)?).map_err(|unfit| {
+                ConfigError::new(unfit.what, unfit.cure).at(new.jaas.as_ref().map(|(path, _)| &**path), None)
+            })?,
+            None => None,
+        };
+        match replaced {
+            Some(users) => changes.extend(users.into_iter().map(|(name, how)| {
+                let values = match how {
+                    UserChange::Added => ("absent", "added"),
+                    UserChange::Removed => ("present", "removed"),
+                    UserChange::Password => ("old password", "new password"),
+                };
+                change(format!("JAAS user {name}"), values, false)
+            })),
+            None => changes.extend(restart(&new.server_section)?),
+        }
         Ok(changes)
     }
 }

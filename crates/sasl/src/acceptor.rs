@@ -7,16 +7,54 @@ use crate::{
     kerberos::{KerberosKeys, TicketTaken},
     terms::{Audience, LoginStep, Refusal, UnfitSection},
 };
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::{Arc, PoisonError, RwLock},
+};
 
-/// The server-side credentials that logins are verified against. Cheap to clone.
+/// The server-side credentials that logins are verified against. Cheap to clone, and clones share
+/// their users.
 #[derive(Clone)]
 pub struct Acceptor(Secrets);
 
 #[derive(Clone)]
 enum Secrets {
-    Passwords(Audience, Arc<BTreeMap<String, String>>),
+    Passwords(Audience, Users),
     Kerberos(Arc<KerberosKeys>),
+}
+
+/// Passwords by name.
+type Passwords = BTreeMap<String, String>;
+
+/// The current users. The lock is held only to copy or replace the pointer.
+#[derive(Clone)]
+struct Users(Arc<RwLock<Arc<Passwords>>>);
+
+impl Users {
+    fn current(&self) -> Arc<Passwords> {
+        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// How a user differs after [`Acceptor::replace_users`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum UserChange {
+    /// The user is new.
+    Added,
+    /// The user is gone.
+    Removed,
+    /// The user has another password.
+    Password,
+}
+
+fn passwords(section: &Section) -> Result<Arc<Passwords>, UnfitSection> {
+    let users = section.users();
+    if users.is_empty() {
+        let what = format!("section {} names no user", section.name);
+        return Err(UnfitSection { what, cure: "Add user_NAME=\"PASSWORD\", or use Krb5LoginModule." });
+    }
+    Ok(users.into())
 }
 
 impl Acceptor {
@@ -28,12 +66,28 @@ impl Acceptor {
         if let Some(module) = section.kerberos() {
             return Ok(Self(Secrets::Kerberos(KerberosKeys::new(section, module, GssUsage::Accept)?.into())));
         }
-        let users = section.users();
-        if users.is_empty() {
-            let what = format!("section {} names no user", section.name);
-            return Err(UnfitSection { what, cure: "Add user_NAME=\"PASSWORD\", or use Krb5LoginModule." });
-        }
-        Ok(Self(Secrets::Passwords(audience, users.into())))
+        Ok(Self(Secrets::Passwords(audience, Users(Arc::new(passwords(section)?.into())))))
+    }
+
+    /// Takes the users of `section`, also for the logins that are under way. Returns the changes, or `None`
+    /// if this acceptor or the section uses Kerberos; nothing is replaced then.
+    ///
+    /// # Errors
+    /// If the section names no user. The old users stay.
+    pub fn replace_users(
+        &self,
+        section: &Section,
+    ) -> Result<Option<Vec<(String, UserChange)>>, UnfitSection> {
+        let (Secrets::Passwords(_, users), None) = (&self.0, section.kerberos()) else { return Ok(None) };
+        let (old, new) = (users.current(), passwords(section)?);
+        *users.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&new);
+        let change = |name: &String| match (old.get(name), new.get(name)) {
+            (None, _) => Some(UserChange::Added),
+            (_, None) => Some(UserChange::Removed),
+            (old, new) => (old != new).then_some(UserChange::Password),
+        };
+        let names = BTreeSet::from_iter(old.keys().chain(new.keys()));
+        Ok(Some(names.into_iter().filter_map(|name| Some((name.clone(), change(name)?))).collect()))
     }
 
     /// Whether the mechanism is Kerberos, whose steps block on file I/O.
@@ -52,12 +106,18 @@ pub struct Accepting(Stage);
 
 enum Stage {
     Fresh(Secrets),
-    Challenged { audience: Audience, users: Arc<BTreeMap<String, String>>, nonce: String },
+    Challenged { audience: Audience, users: Users, nonce: String },
+    Proven { users: Users, name: String },
     Ticket(TicketTaken),
     Over,
 }
 
 impl Accepting {
+    /// Whether this login has proved the password of a user who has been removed since.
+    pub fn is_revoked(&self) -> bool {
+        matches!(&self.0, Stage::Proven { users, name } if !users.current().contains_key(name))
+    }
+
     /// Takes the next token; there are three at most.
     ///
     /// # Errors
@@ -73,7 +133,16 @@ impl Accepting {
                 )
             }
             Stage::Challenged { audience, users, nonce } => {
-                return digest::verify(audience, &nonce, &users, token);
+                let step = digest::verify(audience, &nonce, &users.current(), token)?;
+                if let LoginStep::Proven { name, .. } = &step {
+                    self.0 = Stage::Proven { users, name: name.clone() };
+                }
+                return Ok(step);
+            }
+            // The connection may keep its identity, so its user must stay known.
+            proven @ Stage::Proven { .. } => {
+                self.0 = proven;
+                return Err(Refusal::over());
             }
             Stage::Fresh(Secrets::Kerberos(keys)) => {
                 let (taken, step) = TicketTaken::new(&keys, token)?;

@@ -23,7 +23,7 @@ mod naming;
 mod properties;
 mod terms;
 
-pub use acceptor::{Accepting, Acceptor};
+pub use acceptor::{Accepting, Acceptor, UserChange};
 pub use hosts::canonical_host;
 pub use initiator::{Initiating, Initiator};
 pub use jaas::{Jaas, JaasError, Section};

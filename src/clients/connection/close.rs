@@ -154,6 +154,8 @@ disconnects! {
     /// The queue of Kerberos tokens is full.
     KerberosBusy = "kerberos_busy", Warn, [Dropped],
         "Client {client} failed to SASL authenticate: too many wait for Kerberos.";
+    /// A reload has removed its user from the JAAS file.
+    UserRemoved = "user_removed", Info, [Dropped], "Closing {client}: its user was removed from the JAAS file.";
     /// A request comes before the authentication that `enforce.auth.schemes` requires (A18).
     AuthRequired = "auth_required", Warn, [Dropped],
         "Closing {client}: it has not authenticated, as enforce.auth.schemes asks.";
@@ -303,9 +305,15 @@ impl Connection {
                 self.activity.note_io(now_ms);
             }
         }
+        self.end_reason.get_or_insert(reason.row().0 as u8);
         self.input = Vec::new();
         let (peer, session, identities) = (self.peer, self.session, &self.identities[..]);
         record(counters, reason, Client { peer, session, identities, is_second, line: Line::Written });
+    }
+
+    /// The name of the first reason for which it was closed.
+    pub(crate) fn end_reason(&self) -> Option<&'static str> {
+        self.end_reason.map(|index| Disconnect::NAMES[usize::from(index)])
     }
 }
 

@@ -137,6 +137,8 @@ pub struct Connection {
     pub is_secure: bool,
     /// Private, so that a connection ends only with a reason (`close.rs`).
     phase: Phase,
+    /// An index into `Disconnect::NAMES`.
+    end_reason: Option<u8>,
     /// Its session, 0 before there is one.
     pub session: SessionId,
     /// Whether its session was created for it, by a transaction.
@@ -187,6 +189,7 @@ impl Connection {
             peer,
             is_secure: false,
             phase: Phase::Fresh,
+            end_reason: None,
             session: SessionId(0),
             timeout_ms: 0,
             identities: Arc::new([Id::of_address(peer.ip())]),

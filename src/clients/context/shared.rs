@@ -6,7 +6,7 @@ use crate::{
         ConnectionLimits, connection::close::Disconnect, flow::schedule::Schedules, memory::ledger::Ledger,
     },
     metrics::{MetricsRegistry, mutex::locked},
-    runtime::{gather::Gather, lease::Lease, reloads::Reloads},
+    runtime::{departures::Departures, gather::Gather, lease::Lease, reloads::Reloads},
 };
 use std::{
     collections::HashMap,
@@ -42,6 +42,7 @@ pub struct EdgeShared {
     large_bytes: AtomicUsize,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) reloads: Reloads,
+    pub(crate) departures: Arc<Departures>,
     /// A client may reach another core with each attempt.
     pub(crate) ahead: Mutex<AheadClients>,
     counts: Mutex<ConnectionCounts>,
@@ -95,6 +96,7 @@ impl EdgeShared {
             admission,
             pulse: lease,
             reloads: Reloads::default(),
+            departures: Arc::default(),
             schedules: Schedules::default(),
             large_bytes: AtomicUsize::new(0),
             ahead: Mutex::default(),

@@ -12,7 +12,7 @@ use crate::{
     runtime::{messages::ReplyAddress, stage_times::Milestone},
 };
 use zkfast_config::limits;
-use zkfast_wire::Zxid;
+use zkfast_wire::{OpCode, Zxid};
 
 impl ServingRole {
     /// Applies everything proposed through `through`, oldest first, and adds a step for each to the batch.
@@ -105,6 +105,13 @@ impl ServingRole {
     pub(in crate::pipeline) fn replay<F: LogDisk>(&mut self, owners: &mut Owners<F>, through: Zxid) {
         assert!(!self.is_established(), "what clients see is committed first");
         while let Some(applied) = owners.store.state.replay_next(through) {
+            // A member that was cut off learns here of the sessions that have expired meanwhile. The
+            // suspension delivers the end of a session that still has a connection.
+            if applied.header.kind == OpCode::CloseSession
+                && owners.clients.sessions.connection(applied.header.session).is_none()
+            {
+                owners.clients.report_end(&owners.context, &applied.header);
+            }
             let Self::Suspended(suspension) = self else { continue };
             let is_kept = suspension.keep(owners, applied);
             let Owners { context, store, clients, .. } = owners;

@@ -54,7 +54,17 @@ impl LeaderRole {
             }
             return Some(1);
         }
-        log::info!("session {session} expired");
+        let place = match self.learners.last_server(session) {
+            _ if !context.is_member() => String::new(),
+            Some(Owner::Here) => ". Its client was last on this server".to_owned(),
+            Some(Owner::Learner(link)) => match store.replication.node().learner_at(link) {
+                Some(server) => format!(". Its client was last on server {server}"),
+                None => ". Its client was last on a server that has lost its link to this leader".to_owned(),
+            },
+            None => ". Its client has not been active since this server became the leader".to_owned(),
+        };
+        let timeout_ms = self.learners.timeout_ms(session).or(timeout_ms).unwrap_or_default();
+        log::info!("session {session} expired: no packet within its timeout of {timeout_ms} ms{place}");
         context.counters.sessions_expired.increment();
         let work = 1 + store.state.tree().ephemerals_count_of(session);
         sessions.closing(session);

@@ -123,13 +123,15 @@ impl LearnersClients {
         self.reports.insert(link, now_ms);
     }
 
+    /// The server that probably had the session's last connection.
+    pub(super) fn last_server(&self, session: SessionId) -> Option<Owner> {
+        let owner = self.owners.get(&session).map(|known| known.owner);
+        owner.or_else(|| self.touched_by.get(&session).copied().map(Owner::Learner))
+    }
+
     /// The time of the last touch report from the session's learner.
     pub(super) fn owner_reported_ms(&self, session: SessionId) -> Option<u64> {
-        let link = match self.owners.get(&session).map(|known| known.owner) {
-            Some(Owner::Here) => return None,
-            Some(Owner::Learner(link)) => link,
-            None => *self.touched_by.get(&session)?,
-        };
+        let Owner::Learner(link) = self.last_server(session)? else { return None };
         self.reports.get(&link).copied()
     }
 

@@ -633,7 +633,9 @@ impl ServingRole {
         for session in local.expired(context.clock.now_ms()) {
             log::info!(target: "zkfast::pipeline::roles::local", "local session {session} expired");
             context.counters.sessions_expired.increment();
-            if let Some(connection) = clients.sessions.forget(session) {
+            let connection = clients.sessions.forget(session);
+            context.departures.session_expired(session, connection, context.clock.now_ms());
+            if let Some(connection) = connection {
                 clients.fanout.close(connection, CloseReason::LocalExpired);
             }
         }

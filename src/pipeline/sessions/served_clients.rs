@@ -20,7 +20,7 @@ use crate::{
 use std::{collections::VecDeque, sync::Arc};
 use zkfast_mutation::Mutation;
 use zkfast_tree::{Answer, Applied, Changes, Tree};
-use zkfast_wire::{OpCode, SessionId};
+use zkfast_wire::{OpCode, SessionId, TxnHeader};
 
 /// The owners that are used together to answer or disconnect a client.
 pub(in crate::pipeline) struct ServedClients {
@@ -112,6 +112,7 @@ impl ServedClients {
             header.kind == OpCode::CreateSession && matches!(answer, Answer::SessionCreated { .. });
         let is_closed = header.kind == OpCode::CloseSession;
         if is_closed {
+            self.report_end(context, &header);
             self.sessions.closed(header.session);
             self.audit_gone(context, header.session, &changes);
         }
@@ -121,6 +122,18 @@ impl ServedClients {
             answer: reply_to.map(|reply_to| (reply_to, answer)),
             opened_session: is_opened.then_some(header.session),
             closed_session: is_closed.then_some(header.session),
+        }
+    }
+
+    /// Logs the client of a session that this closeSession transaction has expired, if it was this server's.
+    #[cold]
+    pub(in crate::pipeline) fn report_end(&self, context: &TurnContext, header: &TxnHeader) {
+        // Apache's leaders mark an expiry in the same way. The requests of clients count from 1.
+        if header.cxid == 0 {
+            let connection = self.sessions.connection(header.session);
+            context.departures.session_expired(header.session, connection, context.clock.now_ms());
+        } else {
+            context.departures.session_closed(header.session);
         }
     }
 

@@ -3,6 +3,7 @@
 mod kerberos;
 mod libraries;
 mod passwords;
+mod reload;
 mod secure;
 mod start;
 mod strangers;

@@ -6,7 +6,7 @@ use zkfast_sasl::{Audience, Initiator};
 use zkfast_wire::{Acl, Decoder, Id, OpCode, Perms};
 
 /// Sends a token; the one that comes back.
-fn exchange(client: &mut Client, token: &[u8]) -> Result<Option<Vec<u8>>, i32> {
+pub fn exchange(client: &mut Client, token: &[u8]) -> Result<Option<Vec<u8>>, i32> {
     client.submit(OpCode::Sasl, &client::frame(token));
     client.flush().expect("a connection");
     // Unlike any other refusal, this one has a body.
@@ -25,7 +25,7 @@ pub fn log_in(client: &mut Client, user: &str, password: &str) -> Result<bool, i
     Ok(login.is_complete())
 }
 
-fn user(server: &Server, name: &str) -> Client {
+pub fn user(server: &Server, name: &str) -> Client {
     let mut client = server.client(30_000);
     assert_eq!(log_in(&mut client, name, &format!("{name}-secret")), Ok(true));
     client

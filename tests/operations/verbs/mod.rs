@@ -3,6 +3,7 @@
 //!
 //! With `ZKFAST_UNDER_TEST=apache` the same expectations are held against Debian's `zkServer.sh`.
 
+mod expiry_log;
 mod modes;
 mod monitors;
 mod names;
