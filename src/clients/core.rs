@@ -7,7 +7,7 @@
 
 use super::{
     EdgeConfig, EdgeShared,
-    commands::{four_letter::CommandRunner, listings::Listings},
+    commands::{four_letter::CommandRunner, listings::Listings, operator},
     connection::{Connection, Connections, LoginStage, Phase, close::Disconnect},
     context::{
         CoreContext, cached_clock::CachedClock, intake, mode::ServingMode, reporting::request_log::RequestLog,
@@ -163,6 +163,7 @@ impl Core {
         self.context.clock.refresh();
         self.context.counters.bytes_received.add(bytes.len() as u64);
         self.context.memory.note_traffic(bytes.len());
+        connection.traffic_bytes += bytes.len() as u64;
         if !connection.is_ending() {
             self.take_received(&mut connection, bytes);
         }
@@ -220,6 +221,9 @@ impl Core {
         let Some(mut connection) = self.connections.remove(id) else { return };
         self.context.counters.connections.decrement();
         self.context.memory.note_closed();
+        if let Some(ended) = self.listings.ended.upgrade() {
+            ended.push(operator::row(&connection, 0));
+        }
         if connection.hold.early_bytes() > 0 {
             self.warn_if_input_was_stopped(&connection);
         }
@@ -322,6 +326,7 @@ impl Core {
         let now_ms = self.context.clock.now_ms();
         if let Some(connection) = self.connections.get(id) {
             connection.activity.note_io(now_ms);
+            connection.traffic_bytes += count as u64;
             let count = match connection.translator {
                 None => count,
                 Some(_) => keeper_output::sent(&mut self.replies, connection, count),

@@ -14,7 +14,7 @@ use crate::{
     },
     metrics::{
         four_letter::{self, Act, Needs, Word},
-        snapshot::{ConnectionStatus, QuotaStatus, SessionStatus},
+        snapshot::QuotaStatus,
     },
     runtime::{
         gather::{Gather, Inquirer, Rows},
@@ -25,7 +25,6 @@ use crate::{
 };
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 use zkfast_tree::{Reader, quota::NamespaceQuota};
-use zkfast_wire::{OpCode, SessionId};
 
 /// Output with at least this many rows, about 1 ms of work, is rendered on a background thread.
 const MANY_ROWS: usize = 2000;
@@ -145,6 +144,7 @@ impl CommandRunner<'_> {
         if let Some(task) = gather.task() {
             match task {
                 OperatorTask::Scan(piece) => operator::scan(self.connections, self.watches, piece),
+                OperatorTask::ReportEnds(ended) => self.listings.ended = ended.clone(),
                 OperatorTask::Shed { percentage, count } => {
                     count.fetch_add(operator::shed(self.connections, self.replies, *percentage), Relaxed);
                 }
@@ -158,7 +158,8 @@ impl CommandRunner<'_> {
         match gather.word().needs() {
             Needs::Numbers | Needs::Digests => {}
             Needs::Connections | Needs::Sessions => {
-                rows.connections = self.connections.iter().map(|connection| status(connection)).collect();
+                rows.connections =
+                    self.connections.iter().map(|connection| operator::status(connection)).collect();
             }
             Needs::Watches => {
                 return self.listings.collect(gather, self.watches.table().path_indices());
@@ -215,36 +216,4 @@ fn quotas(reader: &Reader) -> Vec<QuotaStatus> {
     quotas
         .map(|(namespace, NamespaceQuota { limit, usage })| QuotaStatus { namespace, limit, usage })
         .collect()
-}
-
-fn status(connection: &Connection) -> ConnectionStatus {
-    let stats = &connection.stats;
-    let ms = |ns: u64| ns / 1_000_000;
-    ConnectionStatus {
-        peer: connection.peer,
-        interest: match (connection.phase(), connection.output.is_empty()) {
-            (Phase::Collecting | Phase::Finishing | Phase::Dead, _) => 0,
-            (_, true) => 1,
-            (_, false) => 5,
-        },
-        outstanding: connection.outstanding.len() as u64,
-        received: stats.received,
-        sent: stats.sent,
-        is_secure: connection.is_secure,
-        session: (connection.session != SessionId(0)).then(|| SessionStatus {
-            id: connection.session,
-            last_operation: OpCode::from_i32(stats.last_op).map_or("NA", four_letter::operation_name),
-            established_ms: connection.activity.accepted_wall_ms(),
-            timeout_ms: connection.timeout_ms.unsigned_abs(),
-            last_xid: stats.last_cxid.into(),
-            last_zxid: stats.last_zxid,
-            last_response_ms: ms(stats.last_response_ns),
-            latency_ms: [
-                ms(stats.last_latency_ns),
-                ms(stats.min_latency_ns),
-                ms(stats.latency_sum_ns.checked_div(stats.answered).unwrap_or(0)),
-                ms(stats.max_latency_ns),
-            ],
-        }),
-    }
 }

@@ -6,7 +6,10 @@
 
 use crate::{
     metrics::watch_list::WatchListing,
-    runtime::{background::BackgroundTasks, gather::Gather, lanes::Doorbell, memory, messages::ConnectionId},
+    runtime::{
+        background::BackgroundTasks, gather::Gather, lanes::Doorbell, memory, messages::ConnectionId,
+        session_scan::EndedConnections,
+    },
 };
 use std::{
     collections::VecDeque,
@@ -50,6 +53,8 @@ pub(crate) struct Listings {
     printing: usize,
     /// Bytes that this core has allocated for listings, which other threads free.
     lent: Vec<(Weak<Gather>, usize)>,
+    /// Takes the connections that end while the AdminServer measures the load of each address.
+    pub(crate) ended: Weak<EndedConnections>,
 }
 
 impl Listings {

@@ -2,34 +2,44 @@
 
 use crate::{
     clients::{
-        connection::{Connections, Phase, close::Disconnect},
+        connection::{Connection, Connections, Phase, close::Disconnect},
         replies::ReplyWriter,
         watches::registry::WatchRegistry,
+    },
+    metrics::{
+        four_letter,
+        snapshot::{ConnectionStatus, SessionStatus},
     },
     runtime::session_scan::{ScanPiece, ScannedConnection, ScannedSession},
 };
 use std::sync::Arc;
+use zkfast_wire::{OpCode, SessionId};
 
 #[cold]
 pub(super) fn scan(connections: &mut Connections, watches: &WatchRegistry, piece: &ScanPiece) {
     let slots = piece.claim_range(connections.slot_count());
-    let row = |slot: usize| {
-        let connection = connections.at(slot as u32).filter(|found| found.phase() == Phase::Serving)?;
-        Some(ScannedSession {
-            id: connection.session,
-            timeout_ms: connection.timeout_ms,
-            ephemerals: 0,
-            connection: Some(ScannedConnection {
-                id: connection.id,
-                peer: connection.peer,
-                identities: Arc::clone(&connection.identities),
-                received: connection.stats.received,
-                watches: watches.table().count_of(connection.id.slot),
-            }),
-        })
-    };
-    let rows: Vec<_> = slots.filter_map(row).collect();
+    let rows: Vec<_> = slots
+        .filter_map(|slot| Some(row(connections.at(slot as u32)?, watches.table().count_of(slot as u32))))
+        .collect();
     piece.rows().extend(rows);
+}
+
+#[cold]
+pub(crate) fn row(connection: &Connection, watches: usize) -> ScannedSession {
+    ScannedSession {
+        id: connection.session,
+        timeout_ms: connection.timeout_ms,
+        ephemerals: 0,
+        connection: Some(ScannedConnection {
+            id: connection.id,
+            status: status(connection),
+            is_serving: connection.phase() == Phase::Serving,
+            has_opened_session: connection.session != SessionId(0) && connection.resumed.is_none(),
+            identities: Arc::clone(&connection.identities),
+            traffic_bytes: connection.traffic_bytes,
+            watches,
+        }),
+    }
 }
 
 /// Decides for each connection by itself, as Apache does (`ServerCnxnFactory.shedConnections`). The sessions stay.
@@ -43,4 +53,36 @@ pub(super) fn shed(connections: &mut Connections, replies: &mut ReplyWriter, per
         }
     }
     count
+}
+
+pub(super) fn status(connection: &Connection) -> ConnectionStatus {
+    let stats = &connection.stats;
+    let ms = |ns: u64| ns / 1_000_000;
+    ConnectionStatus {
+        peer: connection.peer,
+        interest: match (connection.phase(), connection.output.is_empty()) {
+            (Phase::Collecting | Phase::Finishing | Phase::Dead, _) => 0,
+            (_, true) => 1,
+            (_, false) => 5,
+        },
+        outstanding: connection.outstanding.len() as u64,
+        received: stats.received,
+        sent: stats.sent,
+        is_secure: connection.is_secure,
+        session: (connection.session != SessionId(0)).then(|| SessionStatus {
+            id: connection.session,
+            last_operation: OpCode::from_i32(stats.last_op).map_or("NA", four_letter::operation_name),
+            established_ms: connection.activity.accepted_wall_ms(),
+            timeout_ms: connection.timeout_ms.unsigned_abs(),
+            last_xid: stats.last_cxid.into(),
+            last_zxid: stats.last_zxid,
+            last_response_ms: ms(stats.last_response_ns),
+            latency_ms: [
+                ms(stats.last_latency_ns),
+                ms(stats.min_latency_ns),
+                ms(stats.latency_sum_ns.checked_div(stats.answered).unwrap_or(0)),
+                ms(stats.max_latency_ns),
+            ],
+        }),
+    }
 }

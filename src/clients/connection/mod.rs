@@ -172,6 +172,8 @@ pub struct Connection {
     pub(crate) hold: Hold,
     /// When it last received and sent.
     pub(crate) activity: ConnectionActivity,
+    /// The bytes that it has received and sent.
+    pub(crate) traffic_bytes: u64,
     /// For `cons`.
     pub stats: ConnectionStats,
 }
@@ -207,6 +209,7 @@ impl Connection {
             outstanding: Outstanding::default(),
             hold: Hold::default(),
             activity: ConnectionActivity::new(now_ms),
+            traffic_bytes: 0,
             stats: ConnectionStats::new(),
         }
     }
@@ -466,6 +469,6 @@ mod tests {
     /// A core with 10,000 idle sessions shall need some 2-3 KiB for each, all in.
     #[test]
     fn a_connection_is_small() {
-        assert!(size_of::<Connection>() <= 456, "{} bytes", size_of::<Connection>());
+        assert!(size_of::<Connection>() <= 464, "{} bytes", size_of::<Connection>());
     }
 }
