@@ -1,9 +1,14 @@
-//! The rows of a listing of sessions, and their order. The AdminServer ranks its own rows, and `zkfast sessions list` merges those
-//! of all members. Pure.
+//! The rows of a listing of sessions or of addresses, their filter and their order. The AdminServer ranks its
+//! own rows, and `zkfast sessions list` merges those of all members. Pure.
 
 use clap::ValueEnum;
 use serde_json::{Value, json};
-use std::{cmp::Ordering, net::SocketAddr, str::FromStr};
+use std::{
+    cmp::{Ordering, Reverse},
+    collections::HashMap,
+    net::{IpAddr, SocketAddr},
+    str::FromStr,
+};
 use zkfast_wire::SessionId;
 
 /// The rows of a listing that names no limit.
@@ -32,6 +37,8 @@ pub struct ListedConnection {
     pub identities: Vec<String>,
     /// Pings count as requests.
     pub requests_per_second: u64,
+    /// Received and sent.
+    pub bytes_per_second: u64,
     pub watches: u64,
 }
 
@@ -45,6 +52,7 @@ impl ListedSession {
             "address": connection.map(|found| found.address.to_string()),
             "identities": connection.map(|found| &found.identities),
             "requests_per_second": connection.map(|found| found.requests_per_second),
+            "bytes_per_second": connection.map(|found| found.bytes_per_second),
             "watches": connection.map(|found| found.watches),
             "ephemerals": self.ephemerals,
             "timeout_ms": self.timeout_ms,
@@ -59,6 +67,7 @@ impl ListedSession {
                 address: row["address"].as_str()?.parse().ok()?,
                 identities: identities.map(str::to_owned).collect(),
                 requests_per_second: row["requests_per_second"].as_u64()?,
+                bytes_per_second: row["bytes_per_second"].as_u64().unwrap_or_default(),
                 watches: row["watches"].as_u64()?,
             })
         };
@@ -83,22 +92,69 @@ pub fn parse_session(text: &str) -> Result<SessionId, &'static str> {
     id.filter(|id| *id != 0).map(SessionId).ok_or("write a session id such as 0x100007b3c2a0001")
 }
 
-/// The column by which sessions are sorted.
+/// Selects clients by a session id, an address or a user. The empty filter selects all.
+#[derive(Clone, Debug, Default)]
+pub struct ClientFilter {
+    /// In lower case.
+    text: String,
+    session: Option<SessionId>,
+    /// A whole address is compared exactly, so that 10.0.0.1 does not select 10.0.0.12.
+    host_and_port: Option<(IpAddr, Option<u16>)>,
+}
+
+impl ClientFilter {
+    pub fn new(text: &str) -> Self {
+        // `cons` and Apache's logs write a slash before an address.
+        let text = text.trim().trim_start_matches('/').to_lowercase();
+        let with_port = text.parse::<SocketAddr>().map(|address| (address.ip(), Some(address.port())));
+        let host_and_port = with_port.or_else(|_| text.parse().map(|host| (host, None))).ok();
+        Self { session: parse_session(&text).ok(), host_and_port, text }
+    }
+
+    /// `identities` are as a row shows them, so that nobody can search the hashes of passwords.
+    pub fn selects(&self, session: SessionId, address: Option<SocketAddr>, identities: &[String]) -> bool {
+        let has_text = |text: &String| text.to_lowercase().contains(&self.text);
+        match self.host_and_port {
+            Some((host, port)) => address.is_some_and(|address| {
+                address.ip() == host.to_canonical() && port.is_none_or(|port| port == address.port())
+            }),
+            None => {
+                self.text.is_empty()
+                    || self.session == Some(session)
+                    || has_text(&session.to_string())
+                    || address.is_some_and(|address| has_text(&address.to_string()))
+                    || identities.iter().any(has_text)
+            }
+        }
+    }
+
+    pub fn selects_row(&self, row: &ListedSession) -> bool {
+        let connection = row.connection.as_ref();
+        let identities = connection.map_or(&[][..], |found| &found.identities);
+        self.selects(row.id, connection.map(|found| found.address), identities)
+    }
+}
+
+/// The column by which sessions or addresses are sorted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, ValueEnum)]
 pub enum SessionOrder {
     /// The most requests a second first.
     #[default]
     Rate,
+    /// The most bytes a second first, received and sent.
+    Bytes,
+    /// The most new sessions a second first. Only for addresses.
+    Opened,
     /// The most watches first.
     Watches,
     /// The most ephemerals first.
     Ephemerals,
     /// By the client's address.
     Address,
-    /// By identities, those without any last.
+    /// By identities, those without any last. Only for sessions.
     #[value(alias = "identity")]
     Identities,
-    /// By session id.
+    /// By session id. Only for sessions.
     Session,
 }
 
@@ -118,14 +174,27 @@ impl SessionOrder {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
+    /// # Errors
+    /// The columns to choose from, if a listing of addresses, or else one of sessions, lacks this column.
+    pub fn check(self, is_by_address: bool) -> Result<Self, &'static str> {
+        match (self, is_by_address) {
+            (Self::Opened, false) => Err("only addresses can be sorted by opened"),
+            (Self::Identities | Self::Session, true) => {
+                Err("addresses can be sorted by opened, bytes, rate, watches, ephemerals or address")
+            }
+            _ => Ok(self),
+        }
+    }
+
     /// A total order in which an unknown value comes last. So the first rows of the ensemble are among the first rows of the members
     /// that have their connections.
     fn compare(self, one: &ListedSession, other: &ListedSession) -> Ordering {
         let by_column = match (self, &one.connection, &other.connection) {
-            (Self::Session, ..) => Ordering::Equal,
+            (Self::Session | Self::Opened, ..) => Ordering::Equal,
             (Self::Ephemerals, ..) => other.ephemerals.cmp(&one.ephemerals),
             (_, None, _) | (_, _, None) => one.connection.is_none().cmp(&other.connection.is_none()),
             (Self::Rate, Some(one), Some(other)) => other.requests_per_second.cmp(&one.requests_per_second),
+            (Self::Bytes, Some(one), Some(other)) => other.bytes_per_second.cmp(&one.bytes_per_second),
             (Self::Watches, Some(one), Some(other)) => other.watches.cmp(&one.watches),
             (Self::Address, Some(one), Some(other)) => one.address.cmp(&other.address),
             (Self::Identities, Some(one), Some(other)) => (one.identities.is_empty(), &one.identities)
@@ -171,6 +240,90 @@ impl SessionRanking {
     }
 }
 
+/// The sums over the connections of one address. The rates include connections that have ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct AddressLoad {
+    pub connections: u64,
+    /// New sessions.
+    pub opened_per_second: u64,
+    pub requests_per_second: u64,
+    pub bytes_per_second: u64,
+    pub watches: u64,
+    pub ephemerals: u64,
+}
+
+impl AddressLoad {
+    fn fields(&mut self) -> [(&'static str, &mut u64); 6] {
+        [
+            ("connections", &mut self.connections),
+            ("opened_per_second", &mut self.opened_per_second),
+            ("requests_per_second", &mut self.requests_per_second),
+            ("bytes_per_second", &mut self.bytes_per_second),
+            ("watches", &mut self.watches),
+            ("ephemerals", &mut self.ephemerals),
+        ]
+    }
+
+    pub fn to_json(mut self, address: IpAddr) -> Value {
+        let mut row = json!({ "address": address.to_string() });
+        self.fields().into_iter().for_each(|(name, value)| row[name] = (*value).into());
+        row
+    }
+
+    pub fn from_json(row: &Value) -> Option<(IpAddr, Self)> {
+        let mut load = Self::default();
+        for (name, value) in load.fields() {
+            *value = row[name].as_u64()?;
+        }
+        Some((row["address"].as_str()?.parse().ok()?, load))
+    }
+}
+
+/// Sums the load of each address, over connections or over members.
+#[derive(Default)]
+pub struct AddressRanking(HashMap<IpAddr, AddressLoad>);
+
+impl AddressRanking {
+    pub fn add(&mut self, address: IpAddr, mut load: AddressLoad) {
+        let sums = self.0.entry(address).or_default().fields().into_iter();
+        sums.zip(load.fields()).for_each(|((_, sum), (_, value))| *sum = sum.saturating_add(*value));
+    }
+
+    /// Turns the counts of so many `seconds` into rates.
+    pub fn divide_rates(&mut self, seconds: f64) {
+        for AddressLoad { opened_per_second, requests_per_second, bytes_per_second, .. } in
+            self.0.values_mut()
+        {
+            for count in [opened_per_second, requests_per_second, bytes_per_second] {
+                *count = per_second(*count, seconds);
+            }
+        }
+    }
+
+    /// The first `limit` rows, and whether further rows were left out. Bytes decide a tie.
+    pub fn finish(self, order: SessionOrder, limit: usize) -> (Vec<(IpAddr, AddressLoad)>, bool) {
+        let mut rows = Vec::from_iter(self.0);
+        rows.sort_unstable_by_key(|(address, load)| {
+            let column = match order {
+                SessionOrder::Rate => Some(load.requests_per_second),
+                SessionOrder::Bytes => Some(load.bytes_per_second),
+                SessionOrder::Opened => Some(load.opened_per_second),
+                SessionOrder::Watches => Some(load.watches),
+                SessionOrder::Ephemerals => Some(load.ephemerals),
+                SessionOrder::Address | SessionOrder::Identities | SessionOrder::Session => None,
+            };
+            (Reverse(column.map(|value| (value, load.bytes_per_second))), *address)
+        });
+        let is_cut = rows.len() > limit;
+        rows.truncate(limit);
+        (rows, is_cut)
+    }
+}
+
+pub fn per_second(count: u64, seconds: f64) -> u64 {
+    (count as f64 / seconds).round() as u64
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -200,6 +353,7 @@ mod tests {
                 address: ([10, 0, 0, dice.u8(..20)], 1).into(),
                 identities: (0..dice.u8(..3)).map(|_| format!("sasl:{}", dice.u8(..9))).collect(),
                 requests_per_second: dice.u64(..5),
+                bytes_per_second: dice.u64(..5),
                 watches: dice.u64(..5),
             }),
         };
@@ -218,6 +372,39 @@ mod tests {
             let mut expected = all.clone();
             expected.sort_by(|one, other| order.compare(one, other));
             assert_eq!(rank(order, limit, sent), expected[..limit], "{order:?} {limit}");
+        }
+    }
+
+    /// Danger: an address that spreads its load over the members ranks below one that loads a single member.
+    #[test]
+    fn loads_of_an_address_are_summed_over_members() {
+        let mut ranking = AddressRanking::default();
+        for (host, opened_per_second, bytes_per_second) in
+            [(1, 3, 1), (2, 2, 1), (2, 2, 1), (3, 0, 1), (4, 0, 9)]
+        {
+            let load = AddressLoad { opened_per_second, bytes_per_second, ..AddressLoad::default() };
+            let (address, load) =
+                AddressLoad::from_json(&load.to_json([10, 0, 0, host].into())).expect("a row");
+            ranking.add(address, load);
+        }
+        let (rows, is_cut) = ranking.finish(SessionOrder::Opened, 3);
+        let rows = Vec::from_iter(
+            rows.iter().map(|(address, load)| format!("{address} {}", load.opened_per_second)),
+        );
+        assert_eq!((rows.join(", ").as_str(), is_cut), ("10.0.0.2 4, 10.0.0.1 3, 10.0.0.4 0", true));
+    }
+
+    #[test]
+    fn filter_takes_a_session_an_address_or_a_user() {
+        let (address, users) = ("10.0.0.12:400".parse().ok(), ["x509:CN=Ann".to_owned()]);
+        let selects = |text: &str| ClientFilter::new(text).selects(SessionId(0x1ab), address, &users);
+        for text in
+            ["", " 0x1AB ", "427", "1ab", "10.0.0.12", "/10.0.0.12:400", "::ffff:10.0.0.12", "10.0.", "ann"]
+        {
+            assert!(selects(text), "{text}");
+        }
+        for text in ["0x1ac", "10.0.0.1", "10.0.0.12:40", "bob"] {
+            assert!(!selects(text), "{text}");
         }
     }
 

@@ -40,18 +40,31 @@ pub struct SessionsArguments {
     pub(super) verb: SessionsVerb,
 }
 
+/// The rows that `zkfast sessions list` prints.
+#[derive(Clone, Debug, Args)]
+pub(super) struct ListSelection {
+    /// The column to sort by. Default: rate, or with --by-address opened.
+    #[arg(long, value_name = "COLUMN", value_enum)]
+    pub(super) sort: Option<SessionOrder>,
+    /// How many rows to print, at most 10000.
+    #[arg(long, value_name = "N", default_value_t = LIMIT_DEFAULT as u16)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=LIMIT_MAX as i64))]
+    pub(super) limit: u16,
+    /// Only the clients with this session id, address or user, or a part of one.
+    #[arg(long, value_name = "TEXT", allow_negative_numbers = true)]
+    pub(super) filter: Option<String>,
+    /// Print one row for each address. Its rates include sessions that have already ended.
+    #[arg(long)]
+    pub(super) by_address: bool,
+}
+
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum SessionsVerb {
-    /// Print the sessions of all members, with address, identities, request rate, watches and ephemerals. Exit code 3 if a member
-    /// does not answer.
+    /// Print the sessions of all members, with address, identities, requests, bytes, watches and ephemerals.
+    /// Exit code 3 if a member does not answer.
     List {
-        /// The column to sort by.
-        #[arg(long, value_name = "COLUMN", value_enum, default_value_t)]
-        sort: SessionOrder,
-        /// How many sessions to print, at most 10000.
-        #[arg(long, value_name = "N", default_value_t = LIMIT_DEFAULT as u16)]
-        #[arg(value_parser = clap::value_parser!(u16).range(1..=LIMIT_MAX as i64))]
-        limit: u16,
+        #[command(flatten)]
+        selection: ListSelection,
         #[command(flatten)]
         access: AdminAccess,
     },

@@ -1,7 +1,7 @@
 //! `zkfast sessions`: lists the sessions of an ensemble, and closes them, through the members' AdminServers.
 
 use super::{
-    arguments::{AdminAccess, SessionsArguments, SessionsVerb},
+    arguments::{AdminAccess, ListSelection, SessionsArguments, SessionsVerb},
     discovery,
     remote::{CommandFailure, NEEDS_ADMINISTRATOR, Remote},
 };
@@ -11,11 +11,14 @@ use crate::{
 };
 use hyper::StatusCode;
 use serde_json::{Value, json};
-use std::{collections::BTreeSet, process::ExitCode};
+use std::{collections::BTreeSet, net::IpAddr, process::ExitCode};
 use zkfast_host::{
     admin::{
         routes::{CLOSE_SESSION, SESSIONS},
-        session_list::{ListedConnection, ListedSession, SessionOrder, SessionRanking},
+        session_list::{
+            AddressLoad, AddressRanking, ClientFilter, LIMIT_MAX, ListedConnection, ListedSession,
+            SessionOrder, SessionRanking,
+        },
     },
     parallel::in_parallel,
     text::printable,
@@ -29,7 +32,7 @@ const INCOMPLETE: u8 = 3;
 /// No server has answered, or the options are unusable.
 pub(crate) fn run(arguments: &SessionsArguments) -> Result<ExitCode, ToolError> {
     match &arguments.verb {
-        SessionsVerb::List { sort, limit, access } => list(access, *sort, (*limit).into()),
+        SessionsVerb::List { selection, access } => list(access, selection),
         SessionsVerb::Close { ids, access } => close(access, ids),
     }
 }
@@ -59,7 +62,10 @@ fn explain((status, reason): CommandFailure) -> String {
 
 /// The replies of the members, merged.
 struct MergedListing {
-    ranking: SessionRanking,
+    filter: ClientFilter,
+    sessions: SessionRanking,
+    /// `None` without `--by-address`.
+    addresses: Option<AddressRanking>,
     is_cut: bool,
     answered: BTreeSet<i64>,
     members: BTreeSet<i64>,
@@ -79,14 +85,27 @@ impl MergedListing {
     }
 
     fn add(&mut self, reply: &Value) {
-        let (Some(server), Some(rows)) = (reply["server_id"].as_i64(), reply["sessions"].as_array()) else {
-            self.failures.insert("a server's answer lists no sessions: it is no AdminServer".to_owned());
+        let (name, cut_name) = if self.addresses.is_some() {
+            ("addresses", "are_addresses_cut")
+        } else {
+            ("sessions", "is_cut")
+        };
+        let (Some(server), Some(rows)) = (reply["server_id"].as_i64(), reply[name].as_array()) else {
+            self.failures
+                .insert(format!("a server's answer lists no {name}: it is no AdminServer of this release"));
             return;
         };
-        self.answered.insert(server);
+        let is_new = self.answered.insert(server);
         self.members.extend(reply["members"].as_array().into_iter().flatten().filter_map(Value::as_i64));
-        self.is_cut |= reply["is_cut"] == true;
-        rows.iter().filter_map(ListedSession::from_json).for_each(|row| self.ranking.add(row));
+        self.is_cut |= reply[cut_name] == true;
+        if let Some(addresses) = &mut self.addresses {
+            // A member that is named twice must not count twice.
+            let rows = rows.iter().filter(|_| is_new).filter_map(AddressLoad::from_json);
+            rows.for_each(|(address, load)| addresses.add(address, load));
+        } else {
+            let rows = rows.iter().filter_map(ListedSession::from_json);
+            rows.filter(|row| self.filter.selects_row(row)).for_each(|row| self.sessions.add(row));
+        }
     }
 
     fn missing(&self) -> Vec<i64> {
@@ -94,10 +113,21 @@ impl MergedListing {
     }
 }
 
-fn list(access: &AdminAccess, order: SessionOrder, limit: usize) -> Result<ExitCode, ToolError> {
-    let target = format!("{}?sort={}&limit={limit}", access.path_of(SESSIONS), order.name());
+fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, ToolError> {
+    let ListSelection { sort, limit, ref filter, by_address } = *selection;
+    let (limit, filter) = (usize::from(limit), filter.as_deref().unwrap_or_default());
+    let order = sort.unwrap_or(if by_address { SessionOrder::Opened } else { SessionOrder::Rate });
+    let order =
+        order.check(by_address).map_err(|words| ToolError::Usage(format!("{words}; see --by-address")))?;
+    // The sums over the members need all addresses of each.
+    let (key, asked) = if by_address { ("addresses", LIMIT_MAX) } else { ("sort", limit) };
+    let encoded = String::from_iter(filter.bytes().map(|byte| format!("%{byte:02X}")));
+    let target =
+        format!("{}?{key}={}&limit={asked}&filter={encoded}", access.path_of(SESSIONS), order.name());
     let mut listing = MergedListing {
-        ranking: SessionRanking::new(order, limit),
+        filter: ClientFilter::new(filter),
+        sessions: SessionRanking::new(order, limit),
+        addresses: by_address.then(AddressRanking::default),
         is_cut: false,
         answered: BTreeSet::new(),
         members: BTreeSet::new(),
@@ -116,31 +146,51 @@ fn list(access: &AdminAccess, order: SessionOrder, limit: usize) -> Result<ExitC
             failures.join("\n")
         )));
     }
-    let (rows, is_cut) = listing.ranking.finish();
+    let (name, text, rows, is_cut) = if let Some(addresses) = listing.addresses {
+        let (rows, is_cut) = addresses.finish(order, limit);
+        let values = Value::from_iter(rows.iter().map(|(address, load)| load.to_json(*address)));
+        ("addresses", address_table(&rows), values, is_cut)
+    } else {
+        let (rows, is_cut) = listing.sessions.finish();
+        ("sessions", session_table(&rows), rows.iter().map(ListedSession::to_json).collect(), is_cut)
+    };
     let is_cut = is_cut || listing.is_cut;
-    let sessions: Vec<Value> = rows.iter().map(ListedSession::to_json).collect();
     let mut printer = Printer::new(access.format);
-    let fields = json!({ "sessions": sessions, "is_cut": is_cut, "missing_servers": missing });
-    printer.result(table(&rows).trim_end(), &fields)?;
+    printer.result(text.trim_end(), &json!({ name: rows, "is_cut": is_cut, "missing_servers": missing }))?;
     if is_cut {
-        printer.note(format_args!(
-            "these are the first {limit} sessions by {}; --limit shows more",
-            order.name()
-        ));
+        printer
+            .note(format_args!("these are the first {limit} {name} by {}; --limit shows more", order.name()));
     }
     failures.iter().for_each(|failure| printer.note(format_args!("warning: {failure}")));
     for server in &missing {
         printer.note(format_args!(
-            "warning: server {server} has not listed its connections, so its sessions are shown without address, identities, rate \
-             and watches. If it runs zkfast on another host, set admin.serverAddress there, and name it in --server or \
+            "warning: server {server} has not listed its connections, so the addresses, identities, rates and watches of its \
+             clients are missing. If it runs zkfast on another host, set admin.serverAddress there, and name it in --server or \
              --admin-server"
         ));
     }
     Ok(if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(INCOMPLETE) })
 }
 
-fn table(rows: &[ListedSession]) -> String {
-    let head = ["SESSION", "SERVER", "ADDRESS", "REQUESTS/S", "WATCHES", "EPHEMERALS", "IDENTITIES"];
+fn address_table(rows: &[(IpAddr, AddressLoad)]) -> String {
+    let head = ["ADDRESS", "CONNECTIONS", "OPENED/S", "REQUESTS/S", "BYTES/S", "WATCHES", "EPHEMERALS"];
+    let line = |(address, load): &(IpAddr, AddressLoad)| {
+        [
+            address.to_string(),
+            load.connections.to_string(),
+            load.opened_per_second.to_string(),
+            load.requests_per_second.to_string(),
+            load.bytes_per_second.to_string(),
+            load.watches.to_string(),
+            load.ephemerals.to_string(),
+        ]
+    };
+    render("", &Vec::from_iter([head.map(str::to_owned)].into_iter().chain(rows.iter().map(line))))
+}
+
+fn session_table(rows: &[ListedSession]) -> String {
+    let head =
+        ["SESSION", "SERVER", "ADDRESS", "REQUESTS/S", "BYTES/S", "WATCHES", "EPHEMERALS", "IDENTITIES"];
     let line = |row: &ListedSession| {
         let cell = |text: fn(&ListedConnection) -> String| {
             row.connection
@@ -154,6 +204,7 @@ fn table(rows: &[ListedSession]) -> String {
             cell(|found| found.server.to_string()),
             cell(|found| found.address.to_string()),
             cell(|found| found.requests_per_second.to_string()),
+            cell(|found| found.bytes_per_second.to_string()),
             cell(|found| found.watches.to_string()),
             row.ephemerals.to_string(),
             cell(|found| printable(&found.identities.join(" "))),
