@@ -121,12 +121,19 @@ impl Body for Content {
     }
 }
 
-/// An answer in text.
-pub fn text(status: StatusCode, kind: &'static str, body: String) -> Answer {
-    let mut answer = Response::new(Content::Whole(Full::new(Bytes::from(body))));
+/// Every answer is made here. No cache may store one: it has users' data, or holds only for this caller at
+/// this moment. Browsers would otherwise keep a 410 for ever, whatever login the next request has.
+fn answer(status: StatusCode, kind: &'static str, content: Content) -> Answer {
+    let mut answer = Response::new(content);
     *answer.status_mut() = status;
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     answer
+}
+
+/// An answer in text.
+pub fn text(status: StatusCode, kind: &'static str, body: String) -> Answer {
+    answer(status, kind, Content::Whole(Full::new(Bytes::from(body))))
 }
 
 /// An answer in fields, as Apache writes them.
@@ -134,19 +141,14 @@ pub fn json(status: StatusCode, fields: &Fields) -> Answer {
     text(status, "application/json", serde_json::to_string_pretty(fields).unwrap_or_default() + "\n")
 }
 
-/// An answer with users' data, which no cache may store. It holds `permit` until it is sent.
+/// An answer with users' data. It holds `permit` until it is sent.
 pub(super) fn private_json<P: Send + 'static>(fields: &Fields, permit: P) -> Answer {
     let mut body = serde_json::to_vec_pretty(fields).unwrap_or_default();
     body.push(b'\n');
-    let mut answer = Response::new(whole_with(body, permit));
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    answer
+    answer(StatusCode::OK, "application/json", whole_with(body, permit))
 }
 
 /// The bytes of a file.
 pub fn stream(content: Content) -> Answer {
-    let mut answer = Response::new(content);
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-    answer
+    answer(StatusCode::OK, "application/octet-stream", content)
 }
