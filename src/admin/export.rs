@@ -10,10 +10,7 @@ use super::{
     tree::{Visitor, visitor},
 };
 use crate::runtime::memory;
-use hyper::{
-    StatusCode,
-    header::{CACHE_CONTROL, HeaderValue},
-};
+use hyper::StatusCode;
 use serde_json::Value;
 use std::sync::Arc;
 use zkfast_client::path;
@@ -28,11 +25,7 @@ const LINE_BYTES_MIN: usize = 64;
 /// `/console/export?path=/a`.
 pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
     match export_file(call).await {
-        Ok(file) => {
-            let mut answer = stream(file);
-            answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-            answer
-        }
+        Ok(file) => stream(file),
         Err((status, words)) => json(status, &refusal("export", words)),
     }
 }

@@ -50,7 +50,7 @@ pub(super) const PROOF_OF_ORIGIN: &str = "x-console";
 /// The individual permissions. A caller has ALL if it has each of them.
 const EACH: [Perms; 5] = [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN];
 
-pub(super) const NO_LOGIN: Denial = (StatusCode::UNAUTHORIZED, "Auth info is missing for the command");
+const NO_LOGIN: Denial = (StatusCode::UNAUTHORIZED, "Auth info is missing for the command");
 const WRONG_LOGIN: Denial = (StatusCode::UNAUTHORIZED, "Not authenticated");
 const NO_ADMINISTRATOR: Denial = (
     StatusCode::FORBIDDEN,

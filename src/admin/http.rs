@@ -235,7 +235,7 @@ async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Inc
             Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{reason}\n")),
         },
         Route::BackupFeed => feed::answer(call, path).await,
-        Route::Login => console::logins::answer(call),
+        Route::Login => console::logins::answer(call).await,
         Route::Tree => tree::answer(call).await,
         Route::Edit => edit::answer(call, body).await,
         Route::History => tree::history::answer(call).await,
