@@ -7,6 +7,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     sync::Mutex,
 };
+use zkfast_host::admin::local_login;
 use zkfast_wire::Id;
 
 const SERIES_MAX: usize = 32;
@@ -28,7 +29,7 @@ pub(crate) type LimitedSeries = (Limited, String);
 
 /// The identity that stands for a client: its certificate or SASL name, else its first password, else its address.
 pub(crate) fn client_of<'a, 'i>(identities: &'a [Id<'i>]) -> Option<&'a Id<'i>> {
-    ["x509", "sasl", "digest", "ip"]
+    ["x509", "sasl", "digest", local_login::SCHEME, "ip"]
         .iter()
         .find_map(|scheme| identities.iter().find(|id| id.scheme == *scheme))
 }
@@ -44,7 +45,8 @@ pub(crate) fn client_name(identities: &[Id<'_>]) -> String {
 /// The names of the client that made a change: its SASL login, its first password and its certificate, else its address. One name
 /// would not do: many users can share a certificate, and anybody can claim a digest user's name.
 pub(crate) fn author_names(identities: &[Id<'_>]) -> String {
-    let logins = ["sasl", "digest", "x509"].map(|scheme| identities.iter().find(|id| id.scheme == scheme));
+    let logins = ["sasl", "digest", local_login::SCHEME, "x509"]
+        .map(|scheme| identities.iter().find(|id| id.scheme == scheme));
     let names = Vec::from_iter(logins.into_iter().flatten().map(|id| client_name(std::slice::from_ref(id))));
     if names.is_empty() { client_name(identities) } else { names.join("+") }
 }
