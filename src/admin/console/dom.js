@@ -26,9 +26,12 @@ export function make(name, content = [], properties = {}) {
   return Object.assign(element, properties);
 }
 
+/** @param {string} text */
+export const numberCell = (text) => make("td", text, { className: "number" });
+
 /**
  * The terms and values of a description list.
- * @param {Record<string, string>} all
+ * @param {Record<string, string | (Node | string)[]>} all
  */
 export const pairs = (all) => Object.entries(all).flatMap(([name, value]) => [make("dt", name), make("dd", value)]);
 
@@ -87,6 +90,13 @@ export function patch(parent, children) {
     else old.replaceWith(child);
   });
 }
+
+/**
+ * Sets a text, and leaves the element alone if it has that text.
+ * @param {string} id
+ * @param {string} text
+ */
+export const setText = (id, text) => patch($(id), [new Text(text)]);
 
 /**
  * Saves the content as a file. Its type keeps the browser from displaying it or adding an extension.
@@ -176,3 +186,9 @@ export const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
  * @param {string} path
  */
 export const placeOf = (path) => `#/tree?path=${encodeURIComponent(path)}`;
+
+/**
+ * A link to the clients with this session id or address.
+ * @param {string} filter
+ */
+export const clientsLink = (filter) => make("a", filter, { href: `#/clients?${new URLSearchParams({ filter })}` });

@@ -1,4 +1,5 @@
-//! Tickets that carry a console's login across a reload, so that the browser stores no password.
+//! The check of a console's login, and the tickets that carry it across a reload, so that the browser stores
+//! no password.
 //!
 //! A ticket is a random name for an `Authorization` header. It exists only in this server's memory, and is
 //! valid only from the address and the certificate that logged in. It is not a cookie, because browsers send
@@ -8,7 +9,8 @@ use crate::{
     admin::{
         commands::{refusal, success_with},
         content::{Answer, json, private_json},
-        guard::{Denial, HttpCall, HttpCaller, NO_LOGIN, random_secret},
+        guard::{Denial, HttpCall, HttpCaller, random_secret},
+        tree::{ReadAccess, visitor},
     },
     metrics::mutex::locked,
 };
@@ -16,12 +18,16 @@ use hyper::{
     HeaderMap, StatusCode,
     header::{AUTHORIZATION, HeaderValue},
 };
+use serde_json::json as value;
 use std::{
     net::IpAddr,
+    ops::ControlFlow,
     sync::Mutex,
     time::{Duration, Instant},
 };
 use subtle::ConstantTimeEq;
+use zkfast_client::path;
+use zkfast_tree::NodeRef;
 
 const TICKET_HEADER: &str = "x-console-ticket";
 /// A page in a background tab can renew its ticket only once a minute.
@@ -30,6 +36,8 @@ const AGE_MAX: Duration = Duration::from_secs(12 * 3600);
 /// Any password makes a digest, so anybody can get tickets. A new ticket never displaces another.
 const TICKETS_MAX: usize = 256;
 const TICKETS_PER_ADDRESS_MAX: usize = 64;
+/// How long the tree is searched for an ACL that names a login, as long as for a name.
+const VERIFY_TIME: Duration = Duration::from_secs(2);
 
 const EXPIRED: Denial = (StatusCode::GONE, "The login has expired. Log in again.");
 
@@ -95,22 +103,69 @@ impl LoginTickets {
     }
 }
 
-/// `POST /console/login` issues a ticket, or renews the request's ticket. `?out=true` revokes that ticket.
-pub(in crate::admin) fn answer(call: HttpCall<'_>) -> Answer {
-    let has_login = call.headers.contains_key(AUTHORIZATION);
-    if let Err((status, words)) = if has_login { call.identities() } else { Err(NO_LOGIN) } {
-        return json(status, &refusal("login", words.to_owned()));
+/// `POST /console/login` issues a ticket, or renews the request's ticket, and reports whether the caller is
+/// an administrator. `?out=true` revokes that ticket. `?verify=PATH` only checks the password.
+pub(in crate::admin) async fn answer(call: HttpCall<'_>) -> Answer {
+    let reply = match (call.identities(), call.query.get("verify")) {
+        (Err((status, words)), _) => Err((status, words.to_owned())),
+        (Ok(_), Some(path)) => is_verified(call, path).await.map(|found| value!({ "is_verified": found })),
+        (Ok(_), None) => {
+            let is_administrator = call.administrator().await.is_ok();
+            Ok(value!({ "ticket": ticket_of(call), "is_administrator": is_administrator }))
+        }
+    };
+    match reply {
+        Ok(fields) => private_json(&success_with("login", fields), ()),
+        Err((status, words)) => json(status, &refusal("login", words)),
     }
+}
+
+fn ticket_of(call: HttpCall<'_>) -> Option<String> {
     let tickets = &call.service.tickets;
-    let ticket = match call.headers.get(TICKET_HEADER) {
+    match call.headers.get(TICKET_HEADER) {
         Some(name) if call.query.get("out") == Some("true") => {
             locked(&tickets.0).retain(|ticket| !ticket.is_named(name));
             None
         }
         Some(name) => name.to_str().ok().map(str::to_owned),
-        None => tickets.issue(call.headers[AUTHORIZATION].as_bytes(), call.caller, Instant::now()),
+        None => tickets.issue(call.headers.get(AUTHORIZATION)?.as_bytes(), call.caller, Instant::now()),
+    }
+}
+
+/// Whether the digest login is a super user's, or an ACL names it. The server has no list of users, and any
+/// password makes a digest, so this is the only evidence that a password is right.
+///
+/// Only the znode at `path` and those that the caller can list count. It could try the password on them
+/// through a client port too.
+async fn is_verified(call: HttpCall<'_>, path: &str) -> Result<bool, (StatusCode, String)> {
+    // The address and the certificate prove nothing about the password.
+    let login = call.headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"digest "));
+    let proved = login.and_then(|login| (call.service.sources.identify)("digest", Some(login), call.caller));
+    let Some(proved) = proved else { return Ok(false) };
+    if proved.iter().any(|id| id.scheme == "super") {
+        return Ok(true);
+    }
+    let (mut visitor, path) = (visitor(call).await?, path.to_owned());
+    let search = move || {
+        let is_named = |node: NodeRef<'_>| node.acl().iter().any(|entry| proved.contains(&entry.id));
+        visitor.proceed()?;
+        if visitor.reader.node(&path).is_some_and(is_named) {
+            return Ok(true);
+        }
+        let (until, mut hidden) = (Instant::now() + VERIFY_TIME, None::<String>);
+        let flow = visitor.walk("/", |node, access| {
+            if hidden.as_ref().is_none_or(|top| path::relative(top, node.path()).is_none()) {
+                if is_named(node) {
+                    return ControlFlow::Break(true);
+                }
+                hidden = (access == ReadAccess::Denied).then(|| node.path().to_owned());
+            }
+            if Instant::now() < until { ControlFlow::Continue(()) } else { ControlFlow::Break(false) }
+        })?;
+        Ok(flow.break_value() == Some(true))
     };
-    private_json(&success_with("login", serde_json::json!({ "ticket": ticket })), ())
+    let found: Result<bool, Denial> = tokio::task::spawn_blocking(search).await.unwrap_or(Ok(false));
+    found.map_err(|(status, words)| (status, words.to_owned()))
 }
 
 #[cfg(test)]

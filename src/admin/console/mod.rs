@@ -2,6 +2,7 @@
 //!
 //! The page has nothing from outside: its scripts, and the chart library uPlot, are in this program. `jsconfig.json` checks their types.
 
+mod connections;
 mod ensemble;
 mod history;
 pub(super) mod logins;
@@ -20,7 +21,7 @@ use ensemble::EnsembleView;
 pub use history::{Recording, SAMPLE_EVERY};
 use hyper::{
     StatusCode,
-    header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS},
+    header::{CONTENT_SECURITY_POLICY, HeaderValue, X_CONTENT_TYPE_OPTIONS},
 };
 pub(super) use probes::Probes;
 use serde_json::{Value, json as value};
@@ -37,6 +38,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("charts.js", JAVASCRIPT, include_str!("charts.js")),
     ("clients.js", JAVASCRIPT, include_str!("clients.js")),
     ("dom.js", JAVASCRIPT, include_str!("dom.js")),
+    ("login.js", JAVASCRIPT, include_str!("login.js")),
     ("overview.js", JAVASCRIPT, include_str!("overview.js")),
     ("requests.js", JAVASCRIPT, include_str!("requests.js")),
     ("script.js", JAVASCRIPT, include_str!("script.js")),
@@ -73,15 +75,21 @@ pub fn file(path: &str, commands: &str) -> Option<Answer> {
         }
     };
     let mut answer = text(StatusCode::OK, kind, body);
-    let headers: [(HeaderName, &'static str); 3] =
-        [(CONTENT_SECURITY_POLICY, POLICY), (X_CONTENT_TYPE_OPTIONS, "nosniff"), (CACHE_CONTROL, "no-cache")];
+    let headers = [(CONTENT_SECURITY_POLICY, POLICY), (X_CONTENT_TYPE_OPTIONS, "nosniff")];
     answer.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
     Some(answer)
 }
 
-/// `/console/busiest`. Not among the metrics: each new path would be a series for Prometheus to keep.
+/// `/console/busiest?connections=FILTER`. Not among the metrics: each new path would be a series for
+/// Prometheus to keep.
 pub(super) async fn busiest(call: HttpCall<'_>) -> Answer {
     let may_see_sessions = call.may_run(Word::Cons).await.is_ok();
+    let mut fields = success("busiest");
+    if let Some(filter) = call.query.get("connections").filter(|_| may_see_sessions) {
+        let listed = connections::list(call.service, filter, call.administrator().await.is_ok()).await;
+        // A server without a role has no connections, and `/console/status` reports cores that hang.
+        fields.extend(listed.unwrap_or_default());
+    }
     // The rates are shown also to a caller who may not see the tree, and while the tree cannot be read.
     let visitor = visitor(call).await.ok();
     let sampled = call.service.sources.board.sampled();
@@ -102,7 +110,6 @@ pub(super) async fn busiest(call: HttpCall<'_>) -> Answer {
         busiest.sessions.into_iter().filter(|_| may_see_sessions).map(|((session, peer), counted)| {
             rates(value!({ "session": session.to_string(), "address": peer.to_string() }), counted)
         });
-    let mut fields = success("busiest");
     fields.extend([("paths".to_owned(), paths.collect()), ("sessions".to_owned(), sessions.collect())]);
     fields.insert("subtrees".to_owned(), subtrees.collect());
     private_json(&fields, ())

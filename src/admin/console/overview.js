@@ -1,12 +1,14 @@
 // The overview: what is wrong, the members of the ensemble, recent events, and this server's numbers.
 
 import { showCharts } from "./charts.js";
-import { $, bytes, clock, date, duration, make, number, pairs, patch, update } from "./dom.js";
+import { $, bytes, clock, date, duration, make, number, numberCell, pairs, patch, update } from "./dom.js";
 import { ask } from "./requests.js";
 
 const IN_ENSEMBLE = ["leader", "follower", "observer"];
 /** A member that lags by fewer transactions is only busy. */
 const BEHIND_MIN = 1000;
+/** A healthy server may wait 4 s for a member that hangs (probes.rs). */
+const SILENCE_MS = 5000;
 
 /**
  * zkfast's own version without the commit, or Apache's.
@@ -110,7 +112,7 @@ function showTiles({ now, uptime_ms: uptime, last_zxid: zxid, version }) {
 function showReasons(id, reasons, format, everyMs) {
   const rows = reasons.map(({ reason, sum, age_ms: age }) => {
     const last = age < 1.5 * everyMs ? "now" : `${duration(age)} ago`;
-    return make("tr", [make("td", reason), ...[format(sum), last].map((text) => make("td", text, { className: "number" }))]);
+    return make("tr", [make("td", reason), ...[format(sum), last].map(numberCell)]);
   });
   patch($(id), rows.length > 0 ? rows : [make("tr", [make("td", "None", { colSpan: 3, className: "hint" })])]);
 }
@@ -132,15 +134,26 @@ function showVerdict(badge, severity, sentences) {
   document.title = `${severity === "ok" ? "" : "(!) "}${$("name").textContent}, ${badge}`;
 }
 
+/** @param {string} reason */
+function showSilence(reason) {
+  $("overview").className = "stale";
+  $("silent").hidden = false;
+  showVerdict("no answer", "critical", [`${reason} What is shown below is out of date.`]);
+}
+
 export async function showOverview() {
+  // A frozen server accepts the request, which then fails only after a long time.
+  const timer = setTimeout(() => showSilence("The server does not answer."), SILENCE_MS);
   /** @type {Status} */
   let status;
   try {
     status = await ask("/console/status");
   } catch (error) {
-    $("overview").className = "stale";
-    return showVerdict("no answer", "critical", [`${/** @type {Error} */ (error).message} What is shown below is out of date.`]);
+    return showSilence(/** @type {Error} */ (error).message);
+  } finally {
+    clearTimeout(timer);
   }
+  $("silent").hidden = true;
   const { problems, servers } = status;
   $("overview").className = "";
   $("name").textContent = servers ? `zkfast, server ${status.server_id}` : "zkfast";

@@ -55,6 +55,14 @@ interface ReasonSum {
 type Samples = Record<Column, (number | null)[]> & Record<"write_pause_ms" | "client_disconnects", ReasonSum[]> &
   { every_ms: number; age_ms: number[] };
 
+/** `POST /console/login`. */
+interface LoginReply {
+  ticket: string | null;
+  is_administrator: boolean;
+  /** Only in the reply to `verify`, which has no other field. */
+  is_verified?: boolean;
+}
+
 interface AclEntry {
   scheme: string;
   id: string;
@@ -168,12 +176,17 @@ type BusyPath = Rates & { path: string; is_below: boolean };
 interface Busiest {
   paths: BusyPath[];
   subtrees: BusyPath[];
+  /** This and the following fields are only for those who may list connections. */
   sessions: (Rates & { session: string; address: string })[];
+  /** The busiest of those that the filter selects. */
+  connections?: Connection[];
+  connection_count?: number;
 }
 
-/** A row of the command `connections`. */
-type Connection = Record<"remote_socket_address" | "session_id" | "last_operation", string> &
-  Record<"established" | "session_timeout" | "outstanding_requests" | "packets_received" | "packets_sent" | "avg_latency", number>;
+interface Connection extends Record<"outstanding" | "received" | "sent", number> {
+  address: string;
+  session: (Record<"id" | "last_operation", string> & Record<"established_ms" | "timeout_ms" | "mean_latency_ms", number>) | null;
+}
 
 /** A row of the command `sessions`. The fields of the connection are null unless the session is connected to this server. */
 interface Session {
@@ -181,12 +194,17 @@ interface Session {
   address: string | null;
   identities: string[] | null;
   requests_per_second: number | null;
+  bytes_per_second: number | null;
   watches: number | null;
   ephemerals: number;
 }
 
+type AddressLoad = { address: string } &
+  Record<"connections" | "opened_per_second" | "requests_per_second" | "bytes_per_second" | "watches" | "ephemerals", number>;
+
 interface SessionList {
   sessions: Session[];
+  addresses: AddressLoad[];
   /** The ids of the ensemble's servers. */
   members: number[];
   is_cut: boolean;

@@ -14,7 +14,7 @@ const STORAGE_KEY = "zkfast-login";
 
 /**
  * The password stays in this page's memory. After a reload, the server's ticket stands for it (logins.rs).
- * @typedef {{ user: string, digest?: string, ticket?: string | null }} Login
+ * @typedef {{ user: string, authorization?: string, ticket?: string | null }} Login
  * @type {Login | null}
  */
 let login = takeStoredLogin();
@@ -37,39 +37,90 @@ addEventListener("pagehide", () => {
   sessionStorage.setItem(STORAGE_KEY, JSON.stringify({ user, ticket, left: Date.now() }));
 });
 
-export const userName = () => login?.user;
+/**
+ * Undefined until the server has replied.
+ * @type {boolean | undefined}
+ */
+let isAdministrator;
+
+export const standing = () => ({ user: login?.user, isAdministrator });
+
+/** @param {Record<string, string>} identity */
+const postLogin = (identity, query = "") => exchange(`/console/login${query}`, "", identity);
 
 /**
- * Returns the new or the renewed ticket, or null if the server refuses.
- * @param {Record<string, string>} headers
- * @returns {Promise<string | null>}
+ * Changes the user, and fires the event `login`. Its detail is true if the last login has expired.
+ * @param {Login | null} next
  */
-const requestTicket = async (headers, query = "") =>
-  (await (await exchange(`/console/login${query}`, "", headers)).json()).ticket ?? null;
+function changeUser(next, isNextAdministrator = false, hasExpired = false) {
+  // A ticket that cannot be revoked expires.
+  if (login?.ticket && !hasExpired) postLogin({ "X-Console-Ticket": login.ticket }, "?out=true").catch(() => {});
+  [login, isAdministrator] = [next, isNextAdministrator];
+  dispatchEvent(new CustomEvent("login", { detail: hasExpired }));
+  // An address or a certificate may be an administrator's.
+  if (!next) renew();
+}
 
-/** @param {Login | null} own */
-async function renew(own) {
+export const logOut = () => changeUser(null);
+
+/**
+ * Logs out if `response` shows that the login has ended. Each start of a server has another local login.
+ * @param {Login | null} own
+ * @param {Response} response
+ */
+function noteExpiry(own, { status }) {
+  const hasExpired = status === EXPIRED || (status === 401 && own?.authorization?.startsWith("local "));
+  if (hasExpired && own && own === login) changeUser(null, false, true);
+}
+
+/** Renews the ticket, and fires the event `standing` when the server has replied. */
+export async function renew() {
+  const own = login;
   try {
-    const renewed = own?.ticket && await requestTicket({ "X-Console-Ticket": own.ticket });
-    if (!renewed && own?.digest) own.ticket = await requestTicket({ Authorization: own.digest });
+    let response = own?.ticket ? await postLogin({ "X-Console-Ticket": own.ticket }) : null;
+    if (!response?.ok && own?.authorization) response = await postLogin({ Authorization: own.authorization });
+    response ??= await postLogin({});
+    noteExpiry(own, response);
+    /** @type {LoginReply} */
+    const reply = await parse(response);
+    if (own !== login) return;
+    if (own) own.ticket = reply.ticket;
+    isAdministrator = reply.is_administrator;
+    dispatchEvent(new Event("standing"));
   } catch {
-    // The server does not answer. The next renewal tries again.
+    // The next renewal tries again.
   }
 }
-setInterval(() => renew(login), RENEW_MS);
+setInterval(renew, RENEW_MS);
 
 /**
- * Changes the user, and fires the event `login`. An empty name logs out.
- * @param {string} user
+ * A header carries bytes; clients send the password as UTF-8.
+ * @param {string} credentials
  */
-export async function logIn(user, password = "") {
-  // A ticket that cannot be revoked expires.
-  if (login?.ticket) requestTicket({ "X-Console-Ticket": login.ticket }, "?out=true").catch(() => {});
-  // A header carries bytes; clients send the password as UTF-8.
-  const digest = String.fromCharCode(...new TextEncoder().encode(`digest ${user}:${password}`));
-  login = user ? { user, digest } : null;
-  await renew(login);
-  dispatchEvent(new Event("login"));
+const asHeader = (credentials) => String.fromCharCode(...new TextEncoder().encode(credentials));
+
+/**
+ * Whether the server finds proof that the password is right. It looks at the znode at `path` first.
+ * @param {string} credentials
+ * @param {string} path
+ */
+export async function verify(credentials, path) {
+  const query = `?${new URLSearchParams({ verify: path })}`;
+  /** @type {LoginReply} */
+  const reply = await parse(await postLogin({ Authorization: asHeader(credentials) }, query));
+  return reply.is_verified;
+}
+
+/**
+ * If the server refuses, it throws, and the last login stays.
+ * @param {string} user the text to show
+ * @param {string} credentials `digest USER:PASSWORD` or `local PASSWORD`
+ */
+export async function logIn(user, credentials) {
+  const authorization = asHeader(credentials);
+  /** @type {LoginReply} */
+  const reply = await parse(await postLogin({ Authorization: authorization }));
+  changeUser({ user, authorization, ticket: reply.ticket }, reply.is_administrator);
 }
 
 /** The server has refused, with its words and the HTTP status. */
@@ -89,20 +140,27 @@ export class Refusal extends Error {
 export const isDenied = (error) => error instanceof Refusal && [401, 403, EXPIRED].includes(error.status);
 
 /**
+ * The error to show for something that only administrators may do.
+ * @param {unknown} error
+ * @param {string} subject
+ */
+export const explainDenial = (error, subject) => (!isDenied(error) ? error
+  : `${subject} needs an administrator. Run "zkfast status" on the server's host, and open the link that it prints. `
+    + "Or log in as a super user.");
+
+/**
  * A GET, or with a body a POST.
  * @param {string} path
  * @param {BodyInit} [body]
- * @param {string} [scheme] how a user who has not logged in authenticates
  */
-async function send(path, body, scheme) {
+async function send(path, body) {
   const own = login;
-  const authorization = own ? own.digest : scheme;
   /** @type {Record<string, string>} */
   const headers = {};
-  if (authorization) headers.Authorization = authorization;
+  if (own?.authorization) headers.Authorization = own.authorization;
   else if (own?.ticket) headers["X-Console-Ticket"] = own.ticket;
   const response = await exchange(path, body, headers);
-  if (response.status === EXPIRED && own && own === login) logIn("");
+  noteExpiry(own, response);
   return response;
 }
 
@@ -113,10 +171,12 @@ async function send(path, body, scheme) {
  */
 async function exchange(path, body, identity) {
   const headers = { ...identity, "X-Console": "1" };
+  const method = body === undefined ? "GET" : "POST";
   const abort = new AbortController();
   const timer = setTimeout(() => abort.abort(), TIMEOUT_MS);
   try {
-    return await fetch(path, { method: body === undefined ? "GET" : "POST", body, headers, signal: abort.signal });
+    // The cache may have a refusal from a release that allowed storing it.
+    return await fetch(path, { method, body, headers, cache: "no-store", signal: abort.signal });
   } catch {
     throw new Error("The server does not answer.");
   } finally {
@@ -126,8 +186,7 @@ async function exchange(path, body, identity) {
 
 /** @param {Response} response @returns {Promise<any>} */
 async function parse(response) {
-  // Session ids have 64 bits, which a number cannot hold.
-  const text = (await response.text()).replace(/^(\s*"session_id": )(-?\d+)/gm, '$1"$2"');
+  const text = await response.text();
   let reply;
   try { reply = JSON.parse(text); } catch { reply = { error: `The server answers with status ${response.status}.` }; }
   if (reply.error) throw new Refusal(reply, response.status);
@@ -150,16 +209,6 @@ export const readZnode = (query) => ask(`/console/tree?${new URLSearchParams(que
   if (!(error instanceof Refusal && error.status === 404)) throw error;
   return { ...error.reply, path: query.path, may_read: false, is_missing: true };
 });
-
-/**
- * The same for a command that needs all permissions on `/`. Without a login the browser's certificate counts, or else its address.
- * @param {string} path
- * @param {string} [body]
- */
-export async function askAsOperator(path, body) {
-  const certified = !login && location.protocol === "https:" ? await send(path, body, "x509") : null;
-  return parse(certified && certified.status !== 401 ? certified : await send(path, body, "ip"));
-}
 
 /**
  * Saves the reply as a file.

@@ -1,13 +1,13 @@
-// The console's page: which view is shown, the login, the keys, and the refresh.
+// The console's page: which view is shown, the keys, and the refresh.
 
-import { showClients } from "./clients.js";
-import { $, dialog, field } from "./dom.js";
+import { filterClients, pollClients, showClients } from "./clients.js";
+import { $ } from "./dom.js";
+import { takeLoginLink } from "./login.js";
 import { showOverview } from "./overview.js";
-import { logIn, userName } from "./requests.js";
 import { moveTo, pollTree, showTree, treeKey } from "./znodes/tree.js";
 
 const REFRESH_MS = 2000;
-const TREE_POLL_MS = 1000;
+const POLL_MS = 1000;
 
 /**
  * In the order of the keys 1, 2 and 3.
@@ -20,6 +20,7 @@ function go() {
   const [place, query] = location.hash.slice(2).split("?");
   view = VIEWS.has(place) ? place : "overview";
   if (view === "tree") moveTo(new URLSearchParams(query).get("path") || "/");
+  if (view === "clients") filterClients(new URLSearchParams(query).get("filter") ?? "");
   for (const name of VIEWS.keys()) $(name).hidden = name !== view;
   for (const link of $("views").querySelectorAll("a")) {
     if (link.dataset.view === view) link.setAttribute("aria-current", "page"); else link.removeAttribute("aria-current");
@@ -27,22 +28,11 @@ function go() {
   VIEWS.get(view)?.();
 }
 
-addEventListener("hashchange", go);
-$("login").addEventListener("click", () => {
-  dialog("dialog").returnValue = "";
-  dialog("dialog").showModal();
+addEventListener("hashchange", ({ oldURL }) => {
+  takeLoginLink(new URL(oldURL).hash);
+  go();
 });
-$("dialog").addEventListener("close", () => {
-  const choice = dialog("dialog").returnValue;
-  const user = choice === "in" ? field("user").value : "";
-  if (user || choice === "out") logIn(user, field("password").value);
-  field("password").value = "";
-});
-const showUser = () => $("login").replaceChildren(userName() ?? "Log in");
-addEventListener("login", () => {
-  showUser();
-  VIEWS.get(view)?.();
-});
+addEventListener("login", () => VIEWS.get(view)?.());
 
 addEventListener("keydown", (event) => {
   if (event.target instanceof HTMLSelectElement && event.key.startsWith("Arrow")) return;
@@ -53,9 +43,12 @@ addEventListener("keydown", (event) => {
   if (chosen || (view === "tree" && treeKey(event))) event.preventDefault();
 });
 
-showUser();
+takeLoginLink("");
 go();
-setInterval(() => view === "tree" && !document.hidden && pollTree(), TREE_POLL_MS);
+setInterval(() => {
+  if (!document.hidden && view === "tree") pollTree();
+  if (!document.hidden && view === "clients") pollClients();
+}, POLL_MS);
 if (view !== "overview") showOverview();
 // The next request waits for the last reply, so that a slow server is not asked twice at a time.
 for (;;) {

@@ -5,7 +5,8 @@
 //! has confirmed, so it also ends beside a client that keeps creating znodes.
 //!
 //! The requests share one session, so that the history shows one deletion with one undo command. If that
-//! session is lost, the reply's undo command names all sessions, which the page passes on.
+//! session is lost, the reply's undo command names all sessions, which the page passes on. The page also
+//! passes on those of an unfinished deletion of the same znodes: either command alone would restore a part.
 //!
 //! Each round finds a few znodes with a new reader, and drops the reader before it deletes them: a reader
 //! would keep the deleted znodes in memory.
@@ -88,8 +89,9 @@ enum Remains {
 }
 
 /// `POST /console/tree?path=/a&do=deleteall&through=0x1f`, where `through` is the `counted_at` of the sizes
-/// that the user has confirmed. A repeated request adds the `earlier` of the last reply. A refusal also
-/// reports what was deleted.
+/// that the user has confirmed. A repeated request adds the `earlier` of the last reply; several are joined
+/// by commas. If they deleted more than `path`, `undo_root` names their top. A refusal also reports what was
+/// deleted.
 pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
     let mut report = Report::default();
     let (status, mut fields, remains) = match delete(call, &mut report).await {
@@ -102,7 +104,7 @@ pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
     if let Some(whole) = report.whole {
         let undo = whole.command_on_server(&call.service.sources.dirs, client_address(call.service));
         let sessions = Vec::from_iter(whole.sessions.iter().map(ToString::to_string));
-        let earlier = format!("{},{}", whole.before, sessions.join(","));
+        let earlier = format!("{}:{}", whole.before, sessions.join(":"));
         fields.extend(fields_of(value!({ "undo": undo, "earlier": earlier })));
     }
     fields
@@ -111,11 +113,16 @@ pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
 }
 
 /// The zxid before the first request, and the sessions so far.
-fn earlier_requests(query: &Query) -> Option<(Zxid, Vec<SessionId>)> {
-    let mut words = query.get("earlier")?.split(',');
-    let before = parse_zxid(words.next()?).filter(|zxid| zxid.0 < i64::MAX)?;
-    let sessions = words.map(|word| Some(*session_range(word).ok()?.start()));
-    Some((before, sessions.collect::<Option<_>>()?))
+fn earlier_requests(query: &Query, now: Zxid) -> Option<(Zxid, Vec<SessionId>)> {
+    let (mut before, mut sessions) = (now, Vec::new());
+    for earlier in query.get("earlier")?.split(',') {
+        let mut words = earlier.split(':');
+        before = before.min(parse_zxid(words.next()?)?);
+        for word in words {
+            sessions.push(*session_range(word).ok()?.start());
+        }
+    }
+    Some((before, sessions))
 }
 
 /// The session of the previous request if it still works, or else a new one; and its [`settled_zxid`].
@@ -146,10 +153,13 @@ async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, Fail
     }
     let key = DeletionKey { identities, top: top.to_owned(), through };
     let (client, now) = session(call, &key).await?;
-    let (before, mut sessions) = earlier_requests(query).unwrap_or((now, Vec::new()));
+    let (before, mut sessions) = earlier_requests(query, now).unwrap_or((now, Vec::new()));
+    let root =
+        query.get("undo_root").filter(|root| root.starts_with('/') && path::relative(root, top).is_some());
+    let root = root.unwrap_or(top).to_owned();
     let own = client.granted().session;
     sessions.extend((!sessions.contains(&own)).then_some(own));
-    let whole = report.whole.insert(BulkDeletion { root: top.to_owned(), sessions, before, after: None });
+    let whole = report.whole.insert(BulkDeletion { root, sessions, before, after: None });
     let mut deletion = Deletion {
         client,
         top: top.to_owned(),

@@ -4,11 +4,18 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use std::{
     io::{BufRead, BufReader, Write},
+    net::SocketAddr,
     os::{fd::OwnedFd, unix::net::UnixStream},
 };
-use support::{DEADLINE, Process, await_ok, await_that, process};
+use support::{DEADLINE, Process, await_ok, await_that, http, process};
 
-/// A browser with one page. An error in a script of the page, or an alert, fails the test.
+/// The password of a server's local login.
+pub fn local_password(address: SocketAddr) -> String {
+    http::local_login(address).split_whitespace().last().expect("a password").to_owned()
+}
+
+/// A browser with one page, and with its cache on. An error in a script of the page, or an alert, fails the
+/// test.
 pub struct Browser {
     child: Process,
     pipe: BufReader<UnixStream>,
@@ -50,6 +57,20 @@ impl Browser {
         browser.call("Page.enable", json!({}));
         browser.call("Page.navigate", json!({ "url": url }));
         browser
+    }
+
+    /// Opens the link with the local login, and goes to `place`, such as `#/tree`.
+    pub fn open_as_administrator(address: SocketAddr, place: &str) -> Self {
+        let mut browser = Self::open(&format!("http://{address}/#login={}", local_password(address)));
+        browser.until("standing.innerText == 'administrator'");
+        browser.run(&format!("location.hash = {place:?}"));
+        browser
+    }
+
+    /// The addresses that the Back and Forward buttons lead to, and the present one.
+    pub fn history(&mut self) -> Vec<String> {
+        let entries = self.call("Page.getNavigationHistory", json!({}))["entries"].take();
+        entries.as_array().expect("entries").iter().map(|entry| entry["url"].to_string()).collect()
     }
 
     /// The result; null for an error, as while a page loads.
@@ -99,6 +120,12 @@ impl Browser {
     pub fn fill(&mut self, id: &str, text: &str) {
         self.run(&format!("((it) => (it.focus(), it.select()))(document.getElementById({id:?}))"));
         self.write(text);
+    }
+
+    /// Chooses an option of a list.
+    pub fn choose(&mut self, id: &str, value: &str) {
+        let list = format!("document.getElementById({id:?})");
+        self.run(&format!("{list}.value = {value:?}; {list}.dispatchEvent(new Event('change'))"));
     }
 
     /// Chooses a file for a file input.

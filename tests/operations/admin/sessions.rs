@@ -4,7 +4,7 @@
 use super::{LINES, ask, browser::Browser, fresh, get, start};
 use serde_json::{Value, json};
 use std::{
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     path::Path,
     process::Command,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -13,12 +13,15 @@ use std::{
 use support::{
     Client, DEADLINE, Kind, Ran, Refusal, Server, await_that, client,
     cluster::{Cluster, Shape},
-    script,
+    http, script,
 };
-use zkfast_wire::{Acl, Id, OpCode, Perms};
+use zkfast_wire::OpCode;
 
-const SUPER_DIGEST: &str = "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+pub(super) const SUPER_DIGEST: &str =
+    "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
 const AS_SUPER: &str = "digest super:test";
+/// Stands for the server's local login.
+const LOCAL: &str = "local";
 const EPHEMERAL: i32 = 1;
 const NO_NODE: i32 = -101;
 const TIMEOUT_MS: i32 = 120_000;
@@ -36,7 +39,11 @@ fn listed(server: SocketAddr, options: &str, expected_code: i32) -> Value {
 
 fn request(address: SocketAddr, line: &str, proof: &str, body: &str) -> (u16, Value) {
     let (method, command) = line.split_once(' ').expect("a method");
-    let proof = if proof.is_empty() { String::new() } else { format!("Authorization: {proof}\r\n") };
+    let proof = match proof {
+        "" => String::new(),
+        LOCAL => http::local_login(address),
+        _ => format!("Authorization: {proof}\r\n"),
+    };
     let head = format!("Host: test\r\nConnection: close\r\n{proof}Content-Length: {}", body.len());
     let (status, _, reply) =
         ask(address, &format!("{method} /commands/{command} HTTP/1.1\r\n{head}\r\n\r\n{body}"));
@@ -112,7 +119,7 @@ fn one_member_s_address_lists_and_closes_the_sessions_of_all() {
     let rows: Vec<Vec<&str>> = by_rate.out.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!((by_rate.code, rows.len(), rows[1][0]), (0, 4, &*busy_id), "{by_rate:?}");
     assert!(rows[1][3].parse::<u64>().expect("a rate") > 0 && !by_rate.out.contains('\x1b'), "{by_rate:?}");
-    assert_eq!(rows[3], [&*gone_id, "-", "-", "-", "-", "2", "-"]);
+    assert_eq!(rows[3], [&*gone_id, "-", "-", "-", "-", "-", "2", "-"]);
 
     let by_watches = listed(cluster.address(follower), "--sort watches --limit 1", 0);
     let row = json!({
@@ -121,6 +128,7 @@ fn one_member_s_address_lists_and_closes_the_sessions_of_all() {
         "address": watcher.stream().local_addr().expect("an address").to_string(),
         "identities": ["digest:ann\x1b[2J"],
         "requests_per_second": 0,
+        "bytes_per_second": 0,
         "watches": 5,
         "ephemerals": 0,
         "timeout_ms": TIMEOUT_MS,
@@ -206,7 +214,7 @@ fn local_session_is_closed_through_another_member() {
 
 /// Danger: a stranger acts, an act leaves no trace, or the server's own guards keep the operator out.
 #[test]
-fn acting_needs_all_permissions_on_the_root_and_is_audited() {
+fn acting_needs_an_administrator_and_is_audited() {
     let home = support::directory();
     let guards =
         "maxCnxns=1\nenforce.auth.enabled=true\nenforce.auth.schemes=digest\nmaxSessionTimeout=120000";
@@ -219,16 +227,10 @@ fn acting_needs_all_permissions_on_the_root_and_is_audited() {
     });
     let mut victim = victim.expect("awaited");
     assert_eq!(victim.auth("digest", b"ann:secret"), 0);
-    let almost = Acl { perms: Perms(Perms::ALL.0 & !Perms::ADMIN.0), id: Id::new("world", "anyone") };
-    victim.call(OpCode::SetAcl, &client::set_acl("/", &[almost], -1)).expect("an ACL");
     let (id, all) = (victim.session, r#"{"percentage":100}"#);
     for line in ["GET sessions", &format!("POST close_session?session={id}"), "POST shed_connections"] {
         assert_eq!(request(address, line, "", all).0, 401, "{line}");
         assert_eq!(request(address, line, "digest eve:guess", all).0, 403, "{line}");
-    }
-    for words in ["list", &format!("close {id}")] {
-        let Ran { code, out, err: errors } = sessions(address, "eve:guess", words);
-        assert!(code == 1 && out.is_empty() && errors.contains("all permissions on /"), "{errors}");
     }
     for (line, status) in [
         (&*format!("GET close_session?session={id}"), 405),
@@ -236,13 +238,16 @@ fn acting_needs_all_permissions_on_the_root_and_is_audited() {
         ("POST close_session?session=0", 400),
         ("POST close_session?session=0x7", 404),
         ("GET sessions?sort=size", 400),
+        ("GET sessions?sort=opened", 400),
+        ("GET sessions?addresses=session", 400),
         ("GET sessions?limit=10001", 400),
     ] {
         assert_eq!(request(address, line, AS_SUPER, "").0, status, "{line}");
     }
     sessions(address, "super:test", "close nonsense").fails(2, "write a session id such as");
+    sessions(address, "", "list --sort opened").fails(2, "--by-address");
     victim.ping();
-    assert_eq!(sessions(address, "super:test", &format!("close {id}")).code, 0);
+    assert_eq!(request(address, &format!("POST close_session?session={id}"), AS_SUPER, "").0, 200);
     assert!(victim.next().is_none());
     for (user, result) in [("eve", "failure"), ("super", "success")] {
         let fields =
@@ -252,14 +257,113 @@ fn acting_needs_all_permissions_on_the_root_and_is_audited() {
     await_audit_line(home.path(), "user=eve\tip=127.0.0.1\toperation=shed_connections\tresult=failure\n");
 }
 
-/// Danger: the operator has followed the warning about an open AdminServer, and strangers can still end sessions.
-#[test]
-fn acting_without_snapshots_needs_a_verified_caller() {
-    let (_server, address) = fresh(&[SUPER_DIGEST, "admin.snapshot.enabled=false"]);
-    for (line, allowed) in [("POST close_session?session=0x7", 404), ("POST shed", 200)] {
-        let statuses = ["ip", AS_SUPER].map(|proof| request(address, line, proof, r#"{"percentage":0}"#).0);
-        assert_eq!(statuses, [403, allowed], "{line}");
+/// A session from the address 127.0.0.`host`.
+fn client_from(host: u8, server: SocketAddr) -> Client {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+    socket.bind(&SocketAddr::from((Ipv4Addr::new(127, 0, 0, host), 0)).into()).expect("a source address");
+    socket.connect(&server.into()).expect("a connection");
+    let mut client = Client::over(socket.into());
+    client.timeout(DEADLINE);
+    client.submit_raw(&client::Handshake::new(TIMEOUT_MS).frame());
+    client.flush().expect("a handshake");
+    client.finish_handshake().expect("a session")
+}
+
+/// Calls `look` with the session of 127.0.0.3, which reads a large value. Meanwhile 127.0.0.2 sends many
+/// small requests, 127.0.0.4 opens a session for each request, and 127.0.0.5 is idle after much traffic.
+fn with_noisy_clients(servers: [SocketAddr; 2], look: impl FnOnce(&str)) {
+    struct Stop<'a>(&'a AtomicBool);
+    impl Drop for Stop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Relaxed);
+        }
     }
+    let mut idle = client_from(5, servers[0]);
+    idle.create("/large", &vec![0; 500_000], 0).expect("a node");
+    let (mut chatty, mut heavy) = (client_from(2, servers[0]), client_from(3, servers[0]));
+    let (heavy_id, is_over) = (heavy.session.to_string(), AtomicBool::new(false));
+    let rounds = || (0_usize..).take_while(|_| !is_over.load(Relaxed));
+    let small = (OpCode::Exists, client::path_watch("/", false));
+    std::thread::scope(|scope| {
+        let _stop = Stop(&is_over);
+        scope.spawn(|| rounds().for_each(|_| chatty.call_all(vec![small.clone(); 50])));
+        scope.spawn(|| rounds().for_each(|_| drop(heavy.get("/large", false).expect("the value"))));
+        scope.spawn(|| rounds().for_each(|round| client_from(4, servers[round % 2]).close()));
+        look(&heavy_id);
+    });
+}
+
+/// Danger: a client with few large replies, or with many short sessions, is not first in any list.
+#[test]
+fn noisy_clients_are_first_by_bytes_and_by_address() {
+    let cluster = ensemble(&[Kind::Zkfast; 3], &["forceSync=no"]);
+    with_noisy_clients([cluster.address(0), cluster.address(1)], |heavy| {
+        support::await_ok("each client is first in its column", || {
+            let list = |options| listed(cluster.address(2), options, 0);
+            let first = |options| list(options)["addresses"][0]["address"].take();
+            let addresses =
+                ["--by-address --sort rate", "--by-address --sort bytes", "--by-address --limit 1"]
+                    .map(first);
+            let found = json!([list("--sort bytes --limit 1")["sessions"][0]["session"], addresses]);
+            if found == json!([heavy, ["127.0.0.2", "127.0.0.3", "127.0.0.4"]]) { Ok(()) } else { Err(found) }
+        });
+        let out = sessions(cluster.address(2), "", "list --by-address --filter 127.0.0.5").ok();
+        let words =
+            "ADDRESS CONNECTIONS OPENED/S REQUESTS/S BYTES/S WATCHES EPHEMERALS 127.0.0.5 1 0 0 0 0 0";
+        assert_eq!(Vec::from_iter(out.split_whitespace()).join(" "), words);
+    });
+}
+
+/// Danger: an ended connection counts with no bytes or with those of its whole life, or a resumed session
+/// counts as new.
+#[test]
+fn ended_connections_count_with_their_load_during_the_listing() {
+    const VALUE_BYTES: u64 = 100_000;
+    let (server, address) = fresh(&["maxSessionTimeout=120000", "maxClientCnxns=0"]);
+    let mut holder = server.client(TIMEOUT_MS);
+    holder.create("/large", &vec![0; VALUE_BYTES as usize], 0).expect("a node");
+    let read = |mut client: Client| (client.get("/large", false).expect("the value"), client).1;
+    let mut old = Vec::from_iter((0..300).map(|_| read(client_from(2, server.address))));
+    let rows = std::thread::scope(|scope| {
+        let listing = scope.spawn(|| request(address, "GET sessions?addresses=address", LOCAL, "").1);
+        // Each step waits for the server, so the old connections end throughout the listing.
+        while !listing.is_finished() {
+            drop(old.pop());
+            read(client_from(3, server.address)).close();
+            holder = holder.again(server.address).expect("the session");
+        }
+        listing.join().expect("a listing")["addresses"].take()
+    });
+    let value = |host: u8, name: &str| {
+        let mut rows = rows.as_array().expect("rows").iter();
+        rows.find(|row| row["address"] == format!("127.0.0.{host}"))
+            .map_or(0, |row| row[name].as_u64().expect(name))
+    };
+    assert_eq!(
+        [value(1, "opened_per_second"), value(2, "opened_per_second"), value(2, "bytes_per_second")],
+        [0; 3]
+    );
+    let (opened, values) = (value(3, "opened_per_second"), value(3, "bytes_per_second") / VALUE_BYTES);
+    assert!(opened > 0 && opened.abs_diff(values) <= 2 + opened / 100, "{rows}");
+}
+
+/// Danger: the page ranks otherwise than the command, or its lists stand still.
+#[test]
+#[ignore = "needs chromium"]
+fn console_ranks_noisy_clients_and_follows_them() {
+    let (server, address) = fresh(&["maxSessionTimeout=120000", "forceSync=no"]);
+    let mut browser = Browser::open_as_administrator(address, "#/clients");
+    browser.see("Refreshes every few seconds");
+    with_noisy_clients([server.address; 2], |heavy| {
+        browser.until("addresses.innerText.startsWith('127.0.0.4')");
+        browser.choose("addresses-sort", "bytes");
+        browser.choose("sessions-sort", "bytes");
+        browser.until(&format!(
+            "addresses.innerText.startsWith('127.0.0.3') && sessions.innerText.startsWith('{heavy}')"
+        ));
+        browser.look("noisy");
+    });
+    browser.until("addresses.rows.length == 0 && connections.rows.length == 0");
 }
 
 /// Danger: the sessions after the first piece of the scan are missing.
@@ -270,9 +374,16 @@ fn listing_covers_more_sessions_than_one_piece() {
     let (server, address) = fresh(&lines);
     (1..COUNT).for_each(|_| drop(server.client(TIMEOUT_MS)));
     let last = lock_holder(&server, "/last").session;
-    let (_, list) = request(address, "GET sessions?sort=ephemerals&limit=10000", "ip", "");
+    let (_, list) = request(address, "GET sessions?sort=ephemerals&limit=10000", LOCAL, "");
     assert_eq!((list["sessions"].as_array().map(Vec::len), &list["is_cut"]), (Some(COUNT), &json!(false)));
     assert_eq!(list["sessions"][0]["session"], last.to_string());
+    for filter in [last.to_string(), last.0.to_string()] {
+        let list = listed(address, &format!("--sort session --limit 1 --filter {filter}"), 0);
+        assert_eq!(
+            (&list["sessions"][0]["session"], &list["is_cut"]),
+            (&json!(last.to_string()), &json!(false))
+        );
+    }
 }
 
 /// Danger: shedding ends sessions, reports another number than it closed, or differs from Apache's fields.
@@ -285,8 +396,12 @@ fn shedding_closes_a_share_of_the_connections_and_keeps_their_sessions() {
     let ticket = holder.ticket();
     let mut clients: Vec<Client> = (1..60).map(|_| server.client(TIMEOUT_MS)).chain([holder]).collect();
     for (percentage, expected) in [(0, 60..=60), (50, 5..=55), (100, 0..=0)] {
-        let (status, reply) =
-            request(address, "POST shed_connections", "ip", &json!({ "percentage": percentage }).to_string());
+        let (status, reply) = request(
+            address,
+            "POST shed_connections",
+            LOCAL,
+            &json!({ "percentage": percentage }).to_string(),
+        );
         let before = clients.len();
         clients.retain_mut(|client| client.try_create("/lock").is_some());
         let fields = json!({
@@ -302,7 +417,7 @@ fn shedding_closes_a_share_of_the_connections_and_keeps_their_sessions() {
         .expect("the session")
         .exists("/lock", false)
         .expect("its lock");
-    let (status, reply) = request(address, "POST shed", "ip", r#"{"percentage":101}"#);
+    let (status, reply) = request(address, "POST shed", LOCAL, r#"{"percentage":101}"#);
     assert_eq!((status, &reply["error"]), (400, &json!("Percentage must be between 0 and 100")));
     await_audit_line(home.path(), "operation=shed_connections\tresult=success\n");
 }
@@ -332,7 +447,7 @@ fn console_closes_a_session_after_a_confirmation() {
     let (server, address) = fresh(&["admin.console.writable=true", "maxSessionTimeout=120000"]);
     let mut victim = lock_holder(&server, "/lock");
     assert_eq!(victim.auth("digest", b"<b>ann</b>:secret"), 0);
-    let mut browser = Browser::open(&format!("http://{address}/#/clients"));
+    let mut browser = Browser::open_as_administrator(address, "#/clients");
     browser.see("digest:<b>ann</b>");
     browser.look("sessions");
     browser.click(&format!("close-{}", victim.session));

@@ -1,7 +1,7 @@
 // The history of the open znode. It is searched only on request, because a search reads the server's logs.
 
 import { $, date, field, make, number, saveFile, showError } from "../dom.js";
-import { Refusal, askAsOperator } from "../requests.js";
+import { ask, explainDenial } from "../requests.js";
 import { textDiff, valueDiff } from "./diff.js";
 import { decode, fromBase64 } from "./value.js";
 
@@ -147,13 +147,11 @@ async function search() {
   $("history-more").hidden = true;
   field("history-show").disabled = true;
   /** @type {ZnodeHistory | Error} */
-  const page = await askAsOperator(`/console/history?${query}`).catch((error) => error);
+  const page = await ask(`/console/history?${query}`).catch((error) => error);
   if (own !== pages) return;
   field("history-show").disabled = false;
   if (page instanceof Error) {
-    showError($("history-note"), page);
-    const isDenied = page instanceof Refusal && [401, 403].includes(page.status);
-    if (isDenied) $("history-note").textContent = "History needs all permissions on /, as a backup does.";
+    showError($("history-note"), explainDenial(page, "History"));
     $("history-more").hidden = !through;
     return;
   }

@@ -1,6 +1,6 @@
 // The dialog that counts a subtree, asks for a confirmation, and shows the progress of its deletion.
 
-import { $, bytes, dialog, field, number, showError } from "../dom.js";
+import { $, bytes, clock, dialog, field, number, showError } from "../dom.js";
 import { Refusal, ask, readZnode } from "../requests.js";
 import { subtreeSize, znodes } from "./children.js";
 
@@ -14,6 +14,45 @@ import { subtreeSize, znodes } from "./children.js";
  */
 /** @type {Deletion} */
 let deletion;
+
+/**
+ * A deletion that has left a part of its subtree. Undoing it alone fails once the parents are gone, and
+ * undoing the next deletion alone restores only the rest. So the next one's command covers both.
+ * @typedef {{ root: string, earlier: string, begunAt: number, endedAt: number }} Unfinished
+ */
+const UNFINISHED_KEY = "zkfast-unfinished";
+/** A deletion that follows later is a decision of its own. */
+const UNFINISHED_MS = 3600 * 1000;
+/** @type {Unfinished[]} */
+let unfinished = [];
+try {
+  unfinished = JSON.parse(sessionStorage.getItem(UNFINISHED_KEY) ?? "[]");
+} catch {
+  // The user has blocked storage.
+}
+addEventListener("pagehide", () => {
+  if (unfinished.length > 0) sessionStorage.setItem(UNFINISHED_KEY, JSON.stringify(unfinished));
+  else sessionStorage.removeItem(UNFINISHED_KEY);
+});
+
+/**
+ * Merges the unfinished deletions above and below `path` into one entry, which the new deletion continues.
+ * @param {string} path
+ * @returns {Unfinished}
+ */
+function continueUnfinished(path) {
+  const now = Date.now();
+  const recent = unfinished.filter(({ earlier, endedAt }) => earlier && now - endedAt < UNFINISHED_MS);
+  const related = recent.filter(({ root }) => `${root}/`.startsWith(`${path}/`) || path.startsWith(`${root}/`));
+  const merged = {
+    root: related.find(({ root }) => root.length < path.length)?.root ?? path,
+    earlier: related.map(({ earlier }) => earlier).join(","),
+    begunAt: Math.min(now, ...related.map(({ begunAt }) => begunAt)),
+    endedAt: now,
+  };
+  unfinished = [...recent.filter((one) => !related.includes(one)), merged];
+  return merged;
+}
 
 /** @param {string} path */
 export const isSystem = (path) => path === "/" || `${path}/`.startsWith("/zookeeper/");
@@ -72,16 +111,22 @@ function refuse(reason) {
  * @param {Deletion} own
  */
 async function run(own) {
-  const query = new URLSearchParams({ do: "deleteall", path: own.path, through: own.through });
+  const whole = continueUnfinished(own.path);
+  const { root, earlier, begunAt } = whole;
+  const query = new URLSearchParams({ do: "deleteall", path: own.path, through: own.through, earlier, undo_root: root });
+  $("subtree-earlier").textContent = earlier && ` and the unfinished one of ${clock(begunAt)} in ${root}`;
   const total = { znodes: 0, bytes: 0 };
   /** @param {Partial<SubtreeDeletion>} reply @param {boolean} isUnconfirmed more may have been deleted */
   const add = (reply, isUnconfirmed = false) => {
     total.znodes += reply.deleted_znodes ?? 0;
     total.bytes += reply.deleted_bytes ?? 0;
     if (reply.earlier) query.set("earlier", reply.earlier);
-    if (reply.undo && (total.znodes > 0 || isUnconfirmed) && own === deletion) {
-      $("subtree-command").textContent = reply.undo;
-      $("subtree-undo").hidden = false;
+    if (reply.undo && (total.znodes > 0 || isUnconfirmed || earlier)) {
+      Object.assign(whole, { earlier: reply.earlier, endedAt: Date.now() });
+      if (own === deletion) {
+        $("subtree-command").textContent = reply.undo;
+        $("subtree-undo").hidden = false;
+      }
     }
     return `${znodes(total.znodes)}, ${bytes(total.bytes)}`;
   };
@@ -91,6 +136,7 @@ async function run(own) {
       const reply = await ask(`/console/tree?${query}`, "");
       const deleted = add(reply);
       if (reply.remains === "nothing") {
+        if (root === own.path) unfinished = unfinished.filter((one) => one !== whole);
         own.done();
         return `Deleted ${deleted}.`;
       }

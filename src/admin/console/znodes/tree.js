@@ -1,7 +1,7 @@
 // The view of the tree: a node with its data, stat and ACL, a page of its children, a search below it.
 
 import {
-  $, date, duration, field, make, number, pairs, patch, placeOf, saveFile, showError,
+  $, clientsLink, date, duration, field, make, number, pairs, patch, placeOf, saveFile, showError,
 } from "../dom.js";
 import { download, isDenied, readZnode } from "../requests.js";
 import { aclRow } from "./acl.js";
@@ -39,7 +39,7 @@ function showCrumbs(path) {
 
 /** @param {ZnodeStat} stat */
 function lifetime({ kind, ttl_ms: ttl, ephemeral_owner: owner }) {
-  if (kind === "ephemeral") return `ephemeral: deleted when session ${owner} ends`;
+  if (kind === "ephemeral") return ["ephemeral: deleted when session ", clientsLink(owner), " ends"];
   if (kind === "container") return "container: deleted after its last child is deleted";
   if (ttl === null) return kind;
   return `TTL of ${number(ttl)} ms: deleted when it has no children and is unchanged for ${duration(ttl)}`;

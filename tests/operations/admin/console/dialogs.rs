@@ -56,11 +56,10 @@ fn editor_shows_the_outcome_of_a_slow_save_and_keeps_the_text() {
     browser.press("Escape");
     browser.see("Your text is not saved");
 
-    // Escape closes only the login dialog. Its late `close` event would clear the next password.
+    // Escape closes only the login dialog.
     browser.click("edit-login");
-    browser.run("dialog.addEventListener('close', () => window.isLoginClosed = true)");
     browser.press("Escape");
-    browser.until("editor.open && window.isLoginClosed");
+    browser.until("editor.open && !dialog.open");
     browser.log_in("ann", "secret");
     browser.save();
     assert_eq!(ann.get("/config", false).expect("the node").0, Some(b"mine".into()));
@@ -72,7 +71,7 @@ fn editor_shows_the_outcome_of_a_slow_save_and_keeps_the_text() {
 fn closing_a_session_cannot_be_cancelled_once_it_is_sent() {
     let (server, address) = fresh(&WRITABLE);
     let client = server.client(600_000);
-    let mut browser = Browser::open(&format!("http://{address}/#/clients"));
+    let mut browser = Browser::open_as_administrator(address, "#/clients");
     let button = format!("close-{}", client.session);
     browser.until(&format!("document.getElementById({button:?}) != null"));
     browser.click(&button);

@@ -10,7 +10,7 @@ use std::fs;
 use support::{
     Kind, await_that, client,
     cluster::{Cluster, Shape},
-    script,
+    http, script,
 };
 use zkfast_storage::DataDirs;
 use zkfast_wire::{Acl, OpCode};
@@ -32,12 +32,11 @@ fn history_on_a_follower_restores_a_value_and_a_deleted_subtree() {
     for path in ["/services", PATH].into_iter().chain(children.iter().map(String::as_str)) {
         ann.create(path, &config(64), 0).expect("a node");
     }
-    ann.call(OpCode::SetAcl, &client::set_acl("/", &own_acl(), -1)).expect("an ACL");
     ann.set(PATH, &config(4), -1).expect("a write");
     browser.see("1 of data");
     browser.click("history-show");
-    browser.see("History needs all permissions on /");
-    browser.log_in("ann", "secret");
+    browser.see("History needs an administrator. Run \"zkfast status\"");
+    browser.log_in_locally(&super::local_password(follower.admin_address()));
     browser.see_history("-   \"poolSize\": 64,\n+   \"poolSize\": 4,");
     browser.see_history("ann from 127.0.0.1");
     browser.see("This server has no older log");
@@ -49,7 +48,7 @@ fn history_on_a_follower_restores_a_value_and_a_deleted_subtree() {
     browser.see("has newer changes");
     await_that("the console's own edit has its user", || {
         browser.see_history("+   \"poolSize\": 64,");
-        browser.text("changes").matches("digest:ann from").count() == 3
+        browser.text("changes").contains("local:zkfast.login")
     });
 
     let mut other = cluster.server(cluster.leader()).client(600_000);
@@ -73,31 +72,25 @@ fn history_on_a_follower_restores_a_value_and_a_deleted_subtree() {
     run_printed(&undo);
     browser.see("Children: 4");
 
-    browser.log_in("eve", "guess");
+    browser.log_out();
     assert_eq!(browser.text("changes"), "", "the next user does not see the old values");
 }
 
 /// Danger: old values reach a caller who may not take a backup.
 #[test]
 fn history_needs_the_permission_of_a_backup() {
-    let logins = ["", "ip", "digest eve:guess", "digest ann:secret"];
-    for (lines, is_root_open, expected) in [
-        (&["audit.enable=true"][..], false, [401, 403, 403, 200]),
-        (&["admin.snapshot.enabled=false"], false, [401, 403, 403, 501]),
-        (&["enforce.auth.enabled=true", "enforce.auth.schemes=digest"], true, [401, 403, 200, 200]),
+    for (line, expected) in [
+        ("audit.enable=true", [401, 403, 403, 200]),
+        ("admin.trustRootAcl=true", [401, 403, 200, 200]),
+        ("admin.snapshot.enabled=false", [401, 403, 403, 501]),
     ] {
-        let (server, address) = fresh(lines);
-        if !is_root_open {
-            let request = client::set_acl("/", &own_acl(), -1);
-            server.client_as("ann:secret", 10_000).call(OpCode::SetAcl, &request).expect("an ACL");
-        }
+        let (server, address) = fresh(&[line]);
+        let request = client::set_acl("/", &own_acl(), -1);
+        server.client_as("ann:secret", 10_000).call(OpCode::SetAcl, &request).expect("an ACL");
+        let [eve, ann] = ["eve", "ann"].map(|user| format!("Authorization: digest {user}:secret\r\n"));
+        let logins = ["", &eve, &ann, &http::local_login(address)];
         for path in ["/console/history?path=/", "/backup/log?stored=true"] {
-            let status = |login: &str| {
-                let header =
-                    if login.is_empty() { String::new() } else { format!("Authorization: {login}\r\n") };
-                get_json(address, path, &header).0
-            };
-            assert_eq!(logins.map(status), expected, "{path} {lines:?}");
+            assert_eq!(logins.map(|login| get_json(address, path, login).0), expected, "{path} {line}");
         }
     }
 }
@@ -130,7 +123,10 @@ fn pages_are_bounded_and_list_each_change_once() {
     let last = history_pages(address, "/").pop().expect("a page");
     assert_eq!(last["base"]["data"], STANDARD.encode(value(59)), "a snapshot has the value before the logs");
     for query in ["path=bare", "path=/&through=7", "path=/&through=0x-1"] {
-        assert_eq!(get_json(address, &format!("/console/history?{query}"), "Authorization: ip\r\n").0, 400);
+        assert_eq!(
+            get_json(address, &format!("/console/history?{query}"), &http::local_login(address)).0,
+            400
+        );
     }
 }
 

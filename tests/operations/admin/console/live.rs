@@ -90,7 +90,7 @@ fn conflict_shows_both_values_and_keeps_the_typed_text() {
     assert_eq!(client.get("/limit", false).expect("the node").0, Some("rate=50".into()));
 }
 
-/// Danger: the browser stores a password, or a ticket outlives its login or takes a backup.
+/// Danger: the browser stores a password, or a ticket outlives its login.
 #[test]
 #[ignore = "needs chromium"]
 fn login_survives_a_reload_without_a_stored_password() {
@@ -113,10 +113,8 @@ fn login_survives_a_reload_without_a_stored_password() {
     let ticket = browser.run("JSON.parse(localStorage.seen).ticket");
     let header = format!("{CONSOLE}X-Console-Ticket: {}\r\n", ticket.as_str().expect("a ticket"));
     let status = |path| get_json(address, path, &header).0;
-    let paths = ["/console/history?path=/own", "/commands/snapshot", "/backup/snapshot"];
-    assert_eq!(paths.map(status), [200, 401, 401]);
-    browser.click("login");
-    browser.run("document.querySelector('[value=out]').click()");
+    assert_eq!(["/console/tree?path=/own", "/console/history?path=/own"].map(status), [200, 403]);
+    browser.log_out();
     browser.see("does not let you read");
     await_that("the ticket is revoked", || status("/console/tree?path=/own") == 410);
     let stale = format!("{{ user: 'ann', ticket: {ticket}, left: Date.now() }}");

@@ -1,16 +1,18 @@
 //! The console: what it is told, and the page in a real browser.
 
+mod clients;
 mod dialogs;
 mod history;
 mod live;
 mod load;
+mod logins;
 mod secrets;
 mod subtrees;
 mod values;
 
 use super::{
     LINES, ask,
-    browser::Browser,
+    browser::{Browser, local_password},
     details::{repeat, while_writes_pause},
     fresh, start,
 };
@@ -19,7 +21,7 @@ use std::net::SocketAddr;
 use support::{
     Client, Kind, await_that, client,
     cluster::{Cluster, Shape},
-    script,
+    http, script,
 };
 use zkfast_wire::{Acl, OpCode, Perms};
 
@@ -39,9 +41,12 @@ fn get_json(address: SocketAddr, path: &str, more: &str) -> (u16, Value) {
 
 /// The whole history of a znode, the newest page first.
 fn history_pages(address: SocketAddr, path: &str) -> Vec<Value> {
+    history_pages_as(&http::local_login(address), address, path)
+}
+
+fn history_pages_as(login: &str, address: SocketAddr, path: &str) -> Vec<Value> {
     let page = |more: &str| {
-        let (status, page) =
-            get_json(address, &format!("/console/history?path={path}{more}"), "Authorization: ip\r\n");
+        let (status, page) = get_json(address, &format!("/console/history?path={path}{more}"), login);
         assert_eq!(status, 200, "{page}");
         page
     };
@@ -79,12 +84,29 @@ impl Browser {
         self.until("!browser.inert");
     }
 
-    fn log_in(&mut self, user: &str, password: &str) {
+    fn submit_login(&mut self, user: &str, password: &str) {
         self.click("login");
         self.fill("user", user);
         self.fill("password", password);
         self.press("Enter");
-        self.until(&format!("login.innerText == {user:?}"));
+    }
+
+    fn log_in(&mut self, user: &str, password: &str) {
+        self.submit_login(user, password);
+        self.until(&format!("login.innerText == {user:?} && !dialog.open"));
+    }
+
+    fn log_out(&mut self) {
+        self.click("login");
+        self.click("login-out");
+    }
+
+    /// Pastes the local login into the dialog.
+    fn log_in_locally(&mut self, text: &str) {
+        self.click("login");
+        self.fill("local-login", text);
+        self.press("Enter");
+        self.until("standing.innerText == 'administrator' && !dialog.open");
     }
 
     fn save(&mut self) {
@@ -398,7 +420,7 @@ fn console_navigation_works_in_a_browser() {
     repeat(&mut client, OpCode::GetData, &client::path_watch(SCRIPT, false), 1000, || ());
     browser.press("3");
     browser.see(SCRIPT);
-    browser.see("Connections: ");
+    browser.see("The list of sessions needs an administrator");
     browser.look("clients");
     browser.press("2");
     browser.see("100,001 znodes");

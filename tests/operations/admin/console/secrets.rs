@@ -3,20 +3,27 @@
 
 use super::{
     super::{details::repeat, fresh, start},
-    CONSOLE, get_json, history_pages, own_acl, tree,
+    CONSOLE, get_json, history_pages_as, own_acl, tree,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::Value;
 use std::{fs, net::SocketAddr};
 use support::{Client, client, http};
 use zkfast_storage::DataDirs;
-use zkfast_wire::{Acl, OpCode, Perms};
+use zkfast_wire::{Acl, Id, OpCode, Perms};
 
 const SECRET: &str = "the-planted-value";
 const SECRET_NAME: &str = "the-planted-name";
 const LOGIN: &str = "ann:the-planted-password";
 const OWNER: &str = "Authorization: digest ann:the-planted-password\r\n";
 const STRANGER: &str = "Authorization: ip\r\n";
+const TRUSTS_ROOT: &str = "admin.trustRootAcl=true";
+
+/// Makes an administrator of every caller, under [`TRUSTS_ROOT`]. Unlike a super user, they obey ACLs.
+fn name_this_address(owner: &mut Client) {
+    let acl = [Acl::OPEN, Acl { perms: Perms::ALL, id: Id::new("ip", "127.0.0.1") }];
+    owner.call(OpCode::SetAcl, &client::set_acl("/", &acl, -1)).expect("an ACL");
+}
 
 /// The life of each znode, and what its history shows to a stranger: `+` for each visible change and `-` for
 /// each hidden one. Every step that is not named `scrub` or `refill` writes the secret, if it writes data.
@@ -68,8 +75,9 @@ fn signs(changes: &[Value]) -> String {
 /// Danger: a new ACL, a delete or the choice of a page uncovers an old value; or its owner cannot see it.
 #[test]
 fn old_values_need_the_acls_of_their_time_and_of_today() {
-    let (server, address) = fresh(&[]);
+    let (server, address) = fresh(&[TRUSTS_ROOT]);
     let mut owner = server.client_as(LOGIN, 30_000);
+    name_this_address(&mut owner);
     for (path, steps, expected) in STORIES {
         play(&mut owner, path, steps);
         let all = changes(address, &format!("path={path}"), OWNER);
@@ -104,8 +112,9 @@ fn old_value_is_hidden_if_its_acl_is_no_longer_known() {
         }
         server.stop();
     }
-    let (server, address) = start(home.path(), &[]);
+    let (server, address) = start(home.path(), &[TRUSTS_ROOT]);
     let mut owner = server.client_as(LOGIN, 30_000);
+    name_this_address(&mut owner);
     for (path, steps) in [("/gone", "set delete"), ("/opened", "scrub open"), ("/public", "scrub")] {
         play(&mut owner, path, steps);
     }
@@ -113,7 +122,7 @@ fn old_value_is_hidden_if_its_acl_is_no_longer_known() {
         let seen = changes(address, &format!("path={path}"), STRANGER);
         Vec::from_iter(seen.iter().map(|change| change["hidden"].as_str().unwrap_or("shown").to_owned()))
     };
-    let base = |path| history_pages(address, path).pop().expect("a page")["base"].take();
+    let base = |path| history_pages_as(STRANGER, address, path).pop().expect("a page")["base"].take();
     let dirs = DataDirs::new(&home.path().join("data"), None);
     let logs = dirs.logs().expect("logs");
     assert_eq!(logs.len(), 3);
@@ -140,13 +149,15 @@ fn visit(address: SocketAddr, method: &str, target: &str, login: &str) -> http::
     http::exchange(address, &format!("{method} {target} HTTP/1.0\r\n{lines}\r\n"), b"")
 }
 
-/// Danger: some route shows a value, a child's name or a password's hash to a visitor who may not read it.
+/// Danger: some route shows a value, a child's name or a password's hash to a visitor who may not read it,
+/// or lets a cache keep its answer for the next visitor.
 #[test]
 fn no_route_shows_a_secret_to_a_stranger() {
-    /// As on Apache, all permissions on `/` allow these, whatever the other ACLs are.
+    /// An administrator may have these, whatever the other ACLs are.
     const BACKUPS: [&str; 4] = ["/backup/log", "/backup/snapshot", "/commands/snap", "/commands/snapshot"];
-    let (server, address) = fresh(&["admin.console.writable=true", "maxSessionTimeout=600000"]);
+    let (server, address) = fresh(&["admin.console.writable=true", "maxSessionTimeout=600000", TRUSTS_ROOT]);
     let mut owner = server.client_as(LOGIN, 600_000);
+    name_this_address(&mut owner);
     for (path, steps, _) in STORIES {
         play(&mut owner, path, steps);
     }
@@ -190,16 +201,18 @@ fn no_route_shows_a_secret_to_a_stranger() {
     let issued: Value =
         serde_json::from_slice(&visit(address, "POST", "/console/login", eve).body).expect("JSON");
     let ticket = format!("X-Console-Ticket: {}\r\n", issued["ticket"].as_str().expect("a ticket"));
-    for is_root_open in [true, false] {
-        if !is_root_open {
+    for is_administrator in [true, false] {
+        if !is_administrator {
             play(&mut owner, "/", "share");
         }
         let is_backup =
             |target: &str| target.split_once('?').is_some_and(|(route, _)| BACKUPS.contains(&route));
-        for target in targets.iter().filter(|target| !(is_root_open && is_backup(target))) {
+        for target in targets.iter().filter(|target| !(is_administrator && is_backup(target))) {
             let method = if target.contains("&do=") { "POST" } else { "GET" };
             for login in ["", STRANGER, eve, ticket.as_str()] {
-                let text = String::from_utf8_lossy(&visit(address, method, target, login).body).into_owned();
+                let response = visit(address, method, target, login);
+                assert_eq!(response.header("cache-control"), Some("no-store"), "{method} {target}");
+                let text = String::from_utf8_lossy(&response.body).into_owned();
                 for secret in [SECRET, encoded.as_str(), SECRET_NAME, LOGIN, hash] {
                     assert!(
                         !text.contains(secret),

@@ -303,14 +303,23 @@ fn wide_and_deep_subtrees_are_deleted_from_a_full_tree() {
 
 impl Browser {
     fn sort_children_by(&mut self, order: &str, first_row: &str) {
-        let list = "document.getElementById('children-sort')";
-        self.run(&format!("{list}.value = {order:?}; {list}.dispatchEvent(new Event('change'))"));
+        self.choose("children-sort", order);
         self.until(&format!("children.innerText.startsWith({first_row:?})"));
     }
 
-    fn ask_to_delete(&mut self, size: &str) {
+    fn begin_deletion(&mut self, path: &str) {
+        self.go_to(path);
+        self.ask_to_delete_any_size();
+        self.tap("#subtree-do");
+    }
+
+    fn ask_to_delete_any_size(&mut self) {
         self.until("!browser.inert && document.getElementById('do-delete').innerText == 'Delete subtree'");
         self.tap("#do-delete");
+    }
+
+    fn ask_to_delete(&mut self, size: &str) {
+        self.ask_to_delete_any_size();
         self.see(&format!("everything below it: {size}."));
     }
 }
@@ -389,4 +398,46 @@ fn long_deletion_shows_progress_and_stops() {
     assert_eq!(report, format!("Stopped after deleting {gone} znodes 0 B. The rest remains."));
     let undo = browser.text("subtree-command").into();
     assert_eq!(children_after_undo(server, home.path(), &undo, "/many").len(), CHILDREN);
+}
+
+/// Danger: after Stop and a second deletion, the last undo command restores only the second part. Or it also
+/// restores an unrelated subtree, or a deletion that was complete.
+#[test]
+#[ignore = "needs chromium"]
+fn one_undo_command_covers_a_stopped_deletion_and_the_next() {
+    const CHILDREN: usize = 3000;
+    for (first, second, reloads) in
+        [("/a/many", "/a/many", false), ("/a/many", "/a", true), ("/a", "/a/many", false)]
+    {
+        // The limit makes the deletion take several requests.
+        let home = support::directory();
+        let (server, address) =
+            start(home.path(), &[&WRITABLE[..], &["maxClientRequestsPerSecond=10"]].concat());
+        let mut client = server.client(600_000);
+        plant(&mut client, &[("/a", 0), ("/a/many", 0), ("/a/done", 0), ("/a/done/child", 0)]);
+        create_many(&mut client, "/a/many", CHILDREN);
+        let mut browser = Browser::open(&format!("http://{address}/#/tree"));
+        browser.see("Children: 2");
+        browser.begin_deletion("/a/done");
+        browser.see("Deleted 2 znodes");
+        browser.click("subtree-cancel");
+        browser.begin_deletion(first);
+        browser.click("subtree-cancel");
+        browser.see("The rest remains.");
+        assert!(!browser.text("subtree-undo").contains("unfinished"));
+        browser.click("subtree-cancel");
+        if reloads {
+            browser.reload();
+            browser.see("Children: ");
+        }
+        browser.begin_deletion(second);
+        browser.see("Deleted ");
+        browser.see("this deletion and the unfinished one");
+        browser.look("second-deletion");
+        let undo = browser.text("subtree-command");
+        let root = if first == second { first } else { "/a" };
+        assert!(undo.starts_with(&format!("zkfast undo {root} ")), "{undo}");
+        assert_eq!(undo.split_once("--by ").expect("sessions").1.matches("0x").count(), 2, "{undo}");
+        assert_eq!(children_after_undo(server, home.path(), &undo.into(), "/a/many").len(), CHILDREN);
+    }
 }

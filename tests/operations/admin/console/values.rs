@@ -1,6 +1,6 @@
 //! Values and names as applications store them, in the console of a follower.
 
-use super::{Browser, CONSOLE, WRITABLE, edit_to, open_on_follower};
+use super::{Browser, CONSOLE, WRITABLE, edit_to, local_password, open_on_follower};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use std::{
     fs,
@@ -95,9 +95,11 @@ fn values_keep_their_bytes_and_their_format() {
     Client::connect(leader, ClientOptions::default()).expect("a session").multi(both).expect("a multi");
     browser.go_to("/mixed");
     browser.see(" unpacked");
+    browser.log_in_locally(&local_password(cluster.server(cluster.follower()).admin_address()));
     browser.see_history("The value is now gzip");
     browser.see("The same multi changed other znodes");
     let undo = browser.run("document.querySelector('.command').innerText.replace(' /mixed ', ' / ')");
+    browser.log_out();
     support::script::follow_advice(&format!("run: {}", undo.as_str().expect("a command"))).ok();
     await_that("the whole multi is reversed", || client.get("/null", false).expect("the node").0.is_none());
 
