@@ -1,7 +1,7 @@
 //! A mistyped protection never leaves the server open.
 //!
-//! A row's [`Guard`] says how its key protects. A setting is mistyped if its value is malformed, if its key
-//! is misspelt, or if it stands where Apache does not read it. [`settle`] decides by the first row that fits:
+//! A row's `Guard` says how its key protects. A setting is mistyped if its value is malformed, if its key
+//! is misspelt, or if it stands where Apache does not read it. `settle` decides by the first row that fits:
 //!
 //! | The mistyped setting | Result |
 //! |---|---|
@@ -79,7 +79,7 @@ impl GuardedKey {
     /// The value to use for a missed setting, if no client can be locked out by it.
     pub(crate) fn safe_value(self) -> Option<bool> {
         match self.guard {
-            Guard::Switch(closed) => Some(closed).filter(|_| self.row.spares_clients),
+            Guard::Switch(closed) => self.row.spares_clients.then_some(closed),
             // A guessed address could be wider than the default.
             Guard::Address | Guard::Limit | Guard::Permit => None,
         }
