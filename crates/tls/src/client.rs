@@ -4,9 +4,13 @@ use crate::{
     credentials::{own_keys, trust},
     provider::{provider, versions},
     suites,
-    verifier::Verifier,
+    verifier::{Verifier, handshake_signatures},
 };
-use rustls::ClientConfig;
+use rustls::{
+    ClientConfig, Error,
+    client::danger::{ServerCertVerified, ServerCertVerifier},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+};
 use std::sync::Arc;
 use zkfast_config::{ConfigError, tls::TlsKeys};
 
@@ -37,4 +41,31 @@ pub fn client_config(keys: &TlsKeys, verifies_host: bool) -> Result<Arc<ClientCo
         Some(own) => builder.with_client_cert_resolver(Arc::new(own)),
         None => builder.with_no_client_auth(),
     }))
+}
+
+/// A client that accepts any certificate. Only for a server on this host that the caller identifies in
+/// another way before it sends a secret or trusts a reply.
+pub fn unverified_client_config() -> Arc<ClientConfig> {
+    let builder =
+        ClientConfig::builder_with_provider(provider().into()).with_safe_default_protocol_versions();
+    let builder = builder.expect("the provider has suites for the default versions");
+    Arc::new(builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer)).with_no_client_auth())
+}
+
+#[derive(Debug)]
+struct AnyServer;
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _certificate: &CertificateDer<'_>,
+        _others: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    handshake_signatures!();
 }

@@ -33,7 +33,7 @@ mod trust;
 mod verifier;
 
 pub use ask::ask;
-pub use client::client_config;
+pub use client::{client_config, unverified_client_config};
 pub use credentials::Credentials;
 pub use handshakes::{Greeted, HandshakeError, Handshakes, Opening, Told};
 pub use provider::allow_groups;

@@ -34,6 +34,11 @@ fn manual_administers_all_members_from_another_host() {
     }
     site.ok(1, "await zkfast status --cluster zoo.cfg");
     site.ok(OPERATOR, administer).expect(0, &["Wrote", "leads now"]);
+
+    // Commands on a server's own host still need no option. Without its login file, nothing vouches for it.
+    site.ok(1, "await zkfast backup own; rm data/zkfast.login");
+    site.run(1, "ZKFAST_DIGEST=super:test zkfast backup other").expect(1, &["requires HTTPS", "--ca"]);
+    site.ok(2, "sed -i /^clientPort=/d zoo.cfg; zkfast restart zoo.cfg; await zkfast backup own");
 }
 
 /// Danger: the lines that a refusal prints do not create a super user.
@@ -48,13 +53,15 @@ fn refusal_prints_the_lines_that_create_a_super_user() {
         let ran = site.run(OPERATOR, &format!("zkfast {command} --server zoo1:2181"));
         refusal = ran.expect(1, &["Not authorized", "--digest-file super.login"]).err;
     }
+    let twice = site.run(OPERATOR, "zkfast backup taken --server zoo1:2181,zoo1:8080").err;
+    assert_eq!(twice.matches("openssl rand").count(), 1, "{twice}");
     let lines: Vec<&str> = refusal.lines().filter(|line| line.starts_with("  ")).collect();
     let key = site.ok(OPERATOR, &lines.join("\n")).out;
     site.ok(1, &format!("zkfast stop zoo.cfg; echo '{}' >> zoo.cfg; {START}", key.trim()));
     site.ok(OPERATOR, "zkfast backup taken --server zoo1:2181 --digest-file super.login");
 }
 
-/// Danger: with two servers on a host, a bare command uses the one that got port 8080, and sends it a password.
+/// Danger: of two servers on a host, a bare command uses the one that got port 8080, and sends it a password.
 #[test]
 #[ignore = "needs iproute2, namespaces, nftables"]
 fn bare_commands_use_the_server_of_the_shell() {
@@ -71,7 +78,12 @@ fn bare_commands_use_the_server_of_the_shell() {
         assert!(!names(directory).expect(0, &["/own"]).out.contains("/other"));
     }
     site.ok(1, "zkfast stop zoo.cfg");
-    site.run(1, "ZKFAST_DIGEST=super:test zkfast backup taken").expect(1, &["Connection refused"]);
+    // The stopped server's login file names the port that the other one has now.
+    site.ok(1, "sed -i s/9090/8080/ data/zkfast.login");
+    for command in ["backup taken", "sessions list", "handover"] {
+        site.run(1, &format!("ZKFAST_DIGEST=super:test zkfast {command}"))
+            .expect(1, &["port 2181", "--server"]);
+    }
     assert!(!site.ok(1, "cat other/data/*.out").out.contains("super"));
     // Without a server on the default port, the one of the installed zoo.cfg is meant.
     names("other").expect(0, &["/other"]);
@@ -196,8 +208,8 @@ fn other_hosts_get_no_more_than_the_client_port_gives() {
     }
 }
 
-/// Danger: with `admin.trustRootAcl`, `world:anyone` or a part of the permissions makes an administrator; or a
-/// page of another site uses the address of an administrator's browser.
+/// Danger: with `admin.trustRootAcl`, `world:anyone` or a part of the permissions makes an administrator; or
+/// a page of another site uses the address of an administrator's browser.
 #[test]
 #[ignore = "needs curl, iproute2, namespaces, nftables"]
 fn trusted_root_acl_names_administrators() {

@@ -40,7 +40,7 @@ const DEFAULT_CLIENT_PORT: u16 = 2181;
 const UNREACHABLE: &str = "check that the server runs, and the port. Other hosts reach an AdminServer only if admin.serverAddress is set";
 const NO_HANDSHAKE: &str =
     "check --ca, and that this port speaks TLS. --admin-server takes the URL of an AdminServer";
-const CLOSED_TLS: &str = "the server may require a certificate that it trusts: see --cert";
+const CLOSED_TLS: &str = "the server may require a certificate that it trusts: see --ca and --cert";
 const CLOSED_PLAIN: &str = "if the port speaks TLS, as with admin.forceHttps, use --ca and no http://";
 const NO_HTTP: &str = "If this is an Apache ZooKeeper server, it sends no backups, lists no sessions and cannot hand over; backup --from reads its files";
 
@@ -106,9 +106,23 @@ impl HttpLink {
     }
 }
 
-/// Connects to the AdminServer at `url`, or to the one that the client port at `url` reports. Also returns its
-/// local login, if this user can read it. Sends no credentials.
+/// Connects to the AdminServer at `url`, or to the one that the client port at `url` reports. Also returns
+/// its local login, if this user can read it. Sends no credentials.
+///
+/// Without `tls`, the certificate of an AdminServer on this host is not verified. Its login file vouches for
+/// its address instead.
 pub(super) async fn connect(
+    url: &AdminUrl,
+    tls: Option<&TlsConnector>,
+) -> io::Result<(HttpLink, Option<LocalLogin>)> {
+    let (link, login) = connect_and_find_login(url, tls).await?;
+    if link.is_secure && tls.is_none() && login.is_none() {
+        return Err(io::Error::other(needs_https(&url.host, link.peer.port())));
+    }
+    Ok((link, login))
+}
+
+async fn connect_and_find_login(
     url: &AdminUrl,
     tls: Option<&TlsConnector>,
 ) -> io::Result<(HttpLink, Option<LocalLogin>)> {
@@ -131,8 +145,9 @@ pub(super) async fn connect(
 
 async fn open_admin_server(url: &AdminUrl, tls: Option<&TlsConnector>) -> io::Result<HttpLink> {
     let (host, port) = (&*url.host, url.port.unwrap_or(DEFAULT_CLIENT_PORT));
+    let any_tls = || tls.cloned().unwrap_or_else(|| zkfast_tls::unverified_client_config().into());
     if let Some(is_secure) = url.is_secure {
-        return HttpLink::open(host, port, None, tls.filter(|_| is_secure)).await;
+        return HttpLink::open(host, port, None, is_secure.then(any_tls).as_ref()).await;
     }
     let probe = async |tls| {
         let mut link = HttpLink::open(host, port, None, tls).await?;
@@ -159,8 +174,12 @@ async fn open_admin_server(url: &AdminUrl, tls: Option<&TlsConnector>) -> io::Re
         io::Error::other("it runs no AdminServer: admin.enableServer is false, or its log has the reason")
     })?;
     let address = choose_address(&location, &link, host, tls.is_some()).map_err(io::Error::other)?;
-    let opened =
-        HttpLink::open(host, address.port(), Some(address), tls.filter(|_| location.https != Https::Off));
+    let tls = match location.https {
+        Https::Off => None,
+        Https::Offered => tls.cloned(),
+        Https::Forced => Some(any_tls()),
+    };
+    let opened = HttpLink::open(host, address.port(), Some(address), tls.as_ref());
     opened.await.map_err(|error| io::Error::other(format!("its AdminServer at {address}: {error}")))
 }
 
@@ -185,15 +204,20 @@ fn choose_address(
         ));
     }
     match (location.https, has_tls) {
-        (Https::Forced, false) => Err(format!(
-            "its AdminServer requires HTTPS (admin.forceHttps). Use --ca, with the secureClientPort or with --admin-server https://{host}:{port}"
-        )),
+        (Https::Forced, false) if !is_here => Err(needs_https(host, port)),
         (Https::Off, true) if !is_here => Err(format!(
             "its AdminServer does not speak TLS. Set admin.forceHttps=true, or allow plain text with --admin-server http://{host}:{port}"
         )),
         _ if bound.ip().is_unspecified() => Ok(SocketAddr::new(link.peer.ip(), port)),
         _ => Ok(bound),
     }
+}
+
+fn needs_https(host: &str, port: u16) -> String {
+    format!(
+        "its AdminServer requires HTTPS (admin.forceHttps). Use --ca, with the secureClientPort or with \
+         --admin-server https://{host}:{port}"
+    )
 }
 
 async fn speak_http(

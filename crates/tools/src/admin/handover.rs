@@ -3,7 +3,7 @@
 use super::{
     arguments::{AdminAccess, HandoverArguments},
     discovery,
-    remote::{NEEDS_ADMINISTRATOR, Remote},
+    remote::{Remote, with_advice},
 };
 use crate::{
     connection::ConnectionOptions, error::ToolError, files::output::Printer, status::cluster_status,
@@ -69,7 +69,7 @@ fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, Tool
         return hand_over(&AdminAccess { connection, ..arguments.clone() }, false);
     }
     if is_refused {
-        return Err(ToolError::Failed(format!("{}\n{NEEDS_ADMINISTRATOR}", reasons.join("\n"))));
+        return Err(ToolError::Failed(with_advice(&reasons, "\n")));
     }
     Err(ToolError::Failed(format!(
         "no leader has handed over. --server must include the leader, or be the client address of one running member.\n{}",

@@ -17,10 +17,9 @@ use hyper::{
 use std::io::{self, Read};
 use tokio::{runtime::Runtime, time::timeout};
 use tokio_rustls::TlsConnector;
-use zkfast_config::ZooCfg;
 use zkfast_host::{
     admin::{local_login::LocalLogin, routes},
-    installation::scripts,
+    installation::lines::Lines,
     launch::arguments::Arguments,
     text::escaped,
 };
@@ -53,12 +52,23 @@ pub(crate) type CommandFailure = (Option<StatusCode>, String);
 const REPLY_BYTES_MAX: usize = 4096;
 const LISTING_BYTES_MAX: usize = 64 << 20;
 
-/// What to do after a refusal. The shell's `set -C` keeps an existing file.
-pub(super) const NEEDS_ADMINISTRATOR: &str = r#"On the server's own host, run this command as the server's user or as root.
+/// The first words of a server's refusal of a caller who is no administrator.
+const REFUSALS: [&str; 2] = ["Not authorized", "Not authenticated"];
+
+/// The shell's `set -C` keeps an existing file.
+const NEEDS_ADMINISTRATOR: &str = r#"If you have given a login, it is wrong, or no administrator's.
+On the server's own host, run this command as the server's user or as root, who can read that file.
 From another host, log in as a super user with --digest-file. These lines create one:
   (umask 077; set -C; printf super:%s "$(openssl rand -hex 16)" > super.login)
   echo "DigestAuthenticationProvider.superDigest=super:$(openssl dgst -sha1 -binary super.login | base64)"
 Add the printed line to zoo.cfg on each server, restart them in turn, and use --digest-file super.login"#;
+
+/// Joins the failures of several servers. If one has refused the caller, adds what to do.
+pub(crate) fn with_advice(failures: &[String], separator: &str) -> String {
+    let text = failures.join(separator);
+    let is_refused = REFUSALS.iter().any(|words| text.contains(words));
+    if is_refused { format!("{text}.\n{NEEDS_ADMINISTRATOR}") } else { text }
+}
 
 /// A connection, and the values of the header `Authorization` on it.
 struct Login {
@@ -189,10 +199,9 @@ impl Remote {
             StatusCode::GONE => RemoteError::Gone(said),
             StatusCode::CONFLICT => RemoteError::OtherHistory(said),
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => RemoteError::NotReady(said),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                RemoteError::Refused(format!("{said}.\n{NEEDS_ADMINISTRATOR}"))
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_IMPLEMENTED => {
+                RemoteError::Refused(said)
             }
-            StatusCode::NOT_IMPLEMENTED => RemoteError::Refused(said),
             StatusCode::OK | StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => {
                 RemoteError::Refused(format!(
                     "{url} sends no backups. For an older zkfast, name its admin.serverPort with --admin-server. Apache's files can \
@@ -274,14 +283,9 @@ impl Remote {
     async fn log_in(&self, authorization: &str) -> io::Result<Login> {
         let tls = self.tls.as_ref();
         let (authorization, (link, local)) = match dial::connect(self.url(), tls).await {
-            // This host's server has another client address, or only a TLS port. Its file may be stale, and
-            // the port another program's, so the user's password is not sent.
-            Err(error)
-                if error.kind() == io::ErrorKind::ConnectionRefused
-                    && self.is_default
-                    && let Some(url) = installed_admin_server() =>
-            {
-                ("ip", dial::connect(&url, tls).await.map_err(|_| error)?)
+            // Nobody has named that port, so it gets no password but its own.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && self.is_default => {
+                ("ip", connect_to_installed_server(tls).await?)
             }
             connected => (authorization, connected?),
         };
@@ -291,11 +295,28 @@ impl Remote {
     }
 }
 
-/// The AdminServer of the `zoo.cfg` that `zkfast status` would use.
-fn installed_admin_server() -> Option<AdminUrl> {
-    let config = locate_config(&Arguments::default()).ok()?;
-    let cfg = ZooCfg::load(&config, &scripts::server_flags(&config), None).ok()?;
-    LocalLogin::read(&cfg.data_dir)?.url().parse().ok()
+/// Connects to the server of the `zoo.cfg` that `zkfast status` would use. It may have another client address
+/// than the default, or only a TLS port.
+async fn connect_to_installed_server(
+    tls: Option<&TlsConnector>,
+) -> io::Result<(HttpLink, Option<LocalLogin>)> {
+    let absent = || {
+        io::Error::other("no server listens on port 2181. Start it, or name its client address with --server")
+    };
+    let installed = || {
+        let config = locate_config(&Arguments::default()).ok()?;
+        LocalLogin::read(Lines::read(&config).ok()?.get("dataDir")?.as_ref())
+    };
+    let installed = installed().ok_or_else(absent)?;
+    let url = installed.url().parse().map_err(io::Error::other)?;
+    match dial::connect(&url, tls).await {
+        Ok((link, Some(found))) if found.password == installed.password => Ok((link, Some(found))),
+        Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => {
+            Err(io::Error::other(format!("its AdminServer at {url}: {error}")))
+        }
+        // The server has stopped, and another may have taken its port.
+        _ => Err(absent()),
+    }
 }
 
 impl Read for Download<'_> {

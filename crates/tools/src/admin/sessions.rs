@@ -3,7 +3,7 @@
 use super::{
     arguments::{AdminAccess, ListSelection, SessionsArguments, SessionsVerb},
     discovery,
-    remote::{CommandFailure, NEEDS_ADMINISTRATOR, Remote},
+    remote::{CommandFailure, Remote, with_advice},
 };
 use crate::{
     connection::ConnectionOptions, error::ToolError, files::output::Printer, status::cluster_status,
@@ -49,14 +49,10 @@ fn other_members(connection: &ConnectionOptions, known: &BTreeSet<i64>) -> Optio
 }
 
 fn explain((status, reason): CommandFailure) -> String {
-    match status {
-        Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
-            format!("{reason}.\n{NEEDS_ADMINISTRATOR}")
-        }
-        _ if status == Some(StatusCode::METHOD_NOT_ALLOWED) || reason.contains("Unknown command") => {
-            format!("{reason} (this server is Apache's or an older zkfast)")
-        }
-        _ => reason,
+    if status == Some(StatusCode::METHOD_NOT_ALLOWED) || reason.contains("Unknown command") {
+        format!("{reason} (this server is Apache's or an older zkfast)")
+    } else {
+        reason
     }
 }
 
@@ -143,7 +139,7 @@ fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, Too
     if listing.answered.is_empty() {
         return Err(ToolError::Failed(format!(
             "no server has listed its sessions.\n{}",
-            failures.join("\n")
+            with_advice(&failures, "\n")
         )));
     }
     let (name, text, rows, is_cut) = if let Some(addresses) = listing.addresses {
@@ -161,7 +157,9 @@ fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, Too
         printer
             .note(format_args!("these are the first {limit} {name} by {}; --limit shows more", order.name()));
     }
-    failures.iter().for_each(|failure| printer.note(format_args!("warning: {failure}")));
+    if !failures.is_empty() {
+        printer.note(format_args!("warning: {}", with_advice(&failures, "\n")));
+    }
     for server in &missing {
         printer.note(format_args!(
             "warning: server {server} has not listed its connections, so the addresses, identities, rates and watches of its \
@@ -234,7 +232,7 @@ fn close(access: &AdminAccess, ids: &[SessionId]) -> Result<ExitCode, ToolError>
         if is_closed {
             closed.push(id.to_string());
         } else {
-            printer.note(format_args!("session {id} was not closed.\n{}", failures.join("\n")));
+            printer.note(format_args!("session {id} was not closed.\n{}", with_advice(&failures, "\n")));
             failed.push(json!({ "session": id.to_string(), "errors": failures }));
         }
     }

@@ -71,7 +71,7 @@ pub(crate) fn first_snapshot(
 }
 
 fn listed(errors: &[RemoteError]) -> String {
-    errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    crate::admin::remote::with_advice(&Vec::from_iter(errors.iter().map(ToString::to_string)), "; ")
 }
 
 /// Appends a snapshot of the current server, which must be newer than `after`.
