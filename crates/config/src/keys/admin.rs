@@ -27,7 +27,8 @@ rows! {
     RESTORE_INTERVAL_MS: u32 = EITHER "admin.rateLimiterIntervalInMS", int(300_000, 0);
     FORWARDED_FOR: bool = EITHER "IPAuthenticationProvider.usexforwardedfor", boolean(false), protects_if false, spares_clients;
     HAS_PROMETHEUS: bool = FILE "metricsProvider.className", is_prometheus();
-    METRICS_HOST: String = FILE "metricsProvider.httpHost", text_or("0.0.0.0"), binds, spares_clients;
+    METRICS_HOST: String = FILE "metricsProvider.httpHost", text_or("0.0.0.0"), binds, spares_clients,
+        needs "metricsProvider.className";
     // The default applies only without the HTTPS port.
     METRICS_PORT: Checked<Option<u16>> = FILE "metricsProvider.httpPort", port(Some(7000));
     METRICS_TLS_PORT: Checked<Option<u16>> = FILE "metricsProvider.httpsPort", port(None);

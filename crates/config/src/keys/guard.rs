@@ -12,7 +12,7 @@
 //! A guess that locks out clients would stop applications that run today, so the operator has to decide.
 
 use super::{
-    member,
+    admin, member,
     parse::{meaning, without_comment},
     row::{Guard, KeyReader, KeyRow},
     server::is_any,
@@ -62,7 +62,20 @@ impl GuardedKey {
         let nearest = super::nearest(name).filter(|(edits, known)| is_near(*edits, known));
         // A wrong sign for `=` makes the value a part of the key.
         let joined = || Self::named(super::nearest(name.strip_suffix("true")?).filter(|it| it.0 == 0)?.1);
-        nearest.map_or_else(joined, |(_, known)| Self::named(known))
+        nearest
+            .map_or_else(|| joined().or_else(|| Self::with_words_of(name)), |(_, known)| Self::named(known))
+    }
+
+    /// The switch or address whose words `name` has, in any order, with one more or one less at most.
+    fn with_words_of(name: &str) -> Option<Self> {
+        let own = words(name.trim_start_matches("zookeeper."));
+        let keys = guarded_keys().filter(|key| matches!(key.guard, Guard::Switch(_) | Guard::Address));
+        let near = keys.filter(|key| {
+            let known = words(key.name);
+            let shared = known.iter().filter(|word| own.contains(word)).count();
+            shared >= 2 && own.len() + known.len() <= 2 * shared + 1
+        });
+        near.min_by_key(|key| strsim::osa_distance(name, key.name))
     }
 
     /// Whether a setting of `value` under another name, or in the wrong place, leaves this protection off.
@@ -70,7 +83,9 @@ impl GuardedKey {
         let is_wanted = match self.guard {
             // With a value of another kind, it is the key of another program.
             Guard::Switch(closed) => meaning(value) == Some(closed) || value.is_empty(),
-            Guard::Address | Guard::Limit => narrows(without_comment(value)),
+            Guard::Address | Guard::Limit => {
+                meaning(value).is_none() && value.parse::<u16>().is_err() && narrows(without_comment(value))
+            }
             Guard::Permit => false,
         };
         is_wanted && self.is_in_use(settings) && !self.is_on(settings)
@@ -90,6 +105,8 @@ impl GuardedKey {
             // Between servers, host names are verified strictly only if a key asks for it.
             Guard::Switch(true) if self.name.starts_with(tls::QUORUM_PREFIX) => settings.is_true(self.name),
             Guard::Switch(closed) => self.switch(settings) == closed,
+            // Without this key, the AdminServer listens on loopback.
+            Guard::Address if self.name == admin::HOST.name => settings.text(self.name).is_none_or(narrows),
             Guard::Address | Guard::Limit | Guard::Permit => settings.text(self.name).is_some_and(narrows),
         }
     }
@@ -107,6 +124,9 @@ impl GuardedKey {
             let lines =
                 settings.matching(member::SERVERS.name).filter(|it| matches!(it.origin, Origin::Line(_)));
             return lines.count() > 1 || settings.text(member::DYNAMIC_FILE.name).is_some();
+        }
+        if let Some(key) = self.row.needed_key {
+            return settings.non_empty(key).is_some();
         }
         match self.name.strip_suffix(self.row.guarded_ending) {
             None | Some("") => true,
@@ -215,6 +235,12 @@ fn without_prefix(flags: &JavaFlags) -> impl Iterator<Item = (GuardedKey, Settin
         let origin = Origin::Flag { name: name.to_owned(), place: place.to_owned() };
         Some((key, Setting { key: name.to_owned(), value: value.to_owned(), origin, treatment: None }))
     })
+}
+
+/// The words of a key, each cut to 4 letters, so that `addr` and `enabled` equal `address` and `enable`.
+fn words(name: &str) -> Vec<String> {
+    let stem = |word: &str| word.chars().take(4).collect();
+    heck::AsSnakeCase(name).to_string().split('_').map(stem).collect()
 }
 
 fn unquoted(text: &str) -> &str {

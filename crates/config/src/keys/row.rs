@@ -67,6 +67,7 @@ pub(crate) struct KeyRow {
     pub(super) guarded_ending: &'static str,
     pub(super) spares_clients: bool,
     pub(super) needs_peers: bool,
+    pub(super) needed_key: Option<&'static str>,
     pub(super) reloads: bool,
     pub(crate) is_listed: bool,
     pub(crate) default_text: Option<&'static str>,
@@ -82,6 +83,7 @@ impl KeyRow {
             guarded_ending: name,
             spares_clients: false,
             needs_peers: false,
+            needed_key: None,
             reloads: false,
             is_listed: false,
             default_text: None,
@@ -116,6 +118,11 @@ impl KeyRow {
     /// Its protection cannot lock out a client of the client ports.
     pub(super) const fn spares_clients(self) -> Self {
         Self { spares_clients: true, ..self }
+    }
+
+    /// Its port is closed unless this key is set.
+    pub(super) const fn needs(self, key: &'static str) -> Self {
+        Self { needed_key: Some(key), ..self }
     }
 
     /// It protects nothing on a standalone server.

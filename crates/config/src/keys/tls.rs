@@ -10,7 +10,7 @@ use zkfast_wire::ServerLines;
 
 rows! {
     SECURE_PORT: Option<u16> = FILE "secureClientPort", or_refuse(port, None);
-    SECURE_HOST: Option<String> = FILE "secureClientPortAddress", non_empty(), binds;
+    SECURE_HOST: Option<String> = FILE "secureClientPortAddress", non_empty(), binds, needs "secureClientPort";
     UNIFIED: bool = EITHER "client.portUnification", boolean(false), protects_if false;
     // An empty value must not match the certificates that have an empty subject.
     SUPER_USER: Option<String> = EITHER "X509AuthenticationProvider.superUser", non_empty();

@@ -34,6 +34,8 @@ fn mistyped_protection_is_obeyed_or_refused() {
             Guard::Switch(false) => {
                 ("false", &["no", "off", "0", "flase", "", "false # a", "\"false\"", "false;"])
             }
+            // Its default is loopback, so only a wildcard from elsewhere makes a mistyped key matter.
+            Guard::Address if name == "admin.serverAddress" => continue,
             Guard::Address => ("127.0.0.2", &["127.0.0.2 # a", "\"127.0.0.2\"", "127.0.0.2;"]),
             Guard::Limit => ("TLSv1.3", &["TLSv1.3 # a,TLSv1.2", "\"TLSv1.3\"", "TLSv1.3;"]),
             Guard::Permit => ("sasl", &["sasl # not,ip,dump,*", "sasl#,*"]),
@@ -101,10 +103,23 @@ fn other_slips_are_refused() {
         "sessionRequireClientSASLAuth\u{ff1d}true",
         "ssl.enabledProtocols=TLS1.3",
         "ssl.ocsp=yes",
+        "sessionRequireSASLAuth=true",
+        "requireClientSASLAuth=true",
+        "enforce.auth=true",
+        "clientPortAddr=127.0.0.1",
+        "clientPortBindAddress=127.0.0.1",
+        "clientAddress=127.0.0.1",
     ] {
         let error = read(&format!("{line}\n{MEMBER}"), "").expect_err(line);
         assert_eq!(error.line, Some(1), "{line}: {error}");
     }
+    for line in ["admin.enabled=false", "admin.enable=false", "admin.serverEnabled=false"] {
+        assert_eq!(read(&format!("{line}\n{MEMBER}"), "").unwrap().admin.server, None, "{line}");
+    }
+    let (wildcard, admin) = ("-Dzookeeper.admin.serverAddress=0.0.0.0", "admin.serverAddress=127.0.0.2 # a");
+    read(&format!("admin.serverAdress=127.0.0.1\n{MEMBER}"), wildcard).expect_err("a refusal");
+    let host = read(&format!("{admin}\n{MEMBER}"), "").unwrap().admin.server.unwrap().host;
+    assert_eq!(host.as_deref(), Some("127.0.0.2"));
     let cfg = read(&format!("skipACL=no # a\nssl.clientAuth=need # a\n{MEMBER}"), "").unwrap();
     assert!(!cfg.skip_acl && cfg.tls.keys.client_auth == tls::ClientAuth::Need);
 }
@@ -142,6 +157,12 @@ fn ordinary_settings_start_unchanged() {
         "",
         "-Dquorum.auth.enableSasl=true -Dzookeeper.sslQuorum=true -Dssl.enabled.protocols=TLSv1.2",
     );
+    check(
+        ALONE,
+        "admin.serverAdress=127.0.0.1\nsecureClientPortAddress=\nmetricsProvider.host=127.0.0.1",
+        "",
+    );
+    check(MEMBER, "admin.enabled=true\nssl.enabled=true\nsasl.enabled=true\nport.client=2181", "");
     check(&format!("{ALONE}clientPortAddress=127.0.0.1\n"), "clientportaddress=127.0.0.1", "");
 
     let cfg = read(&format!("{ALONE}admin.enableServer=no"), "").unwrap();
