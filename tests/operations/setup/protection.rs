@@ -44,6 +44,14 @@ fn rebuilt_local_member_needs_the_flags_of_the_others() {
         site.ok(OPERATOR, &format!("cd zkfast-ensemble/{id}/conf{REQUIRE_LOGIN}"));
     }
     rebuilt_server_requires_a_login(&site, "", (OPERATOR, "zkfast-ensemble/3"), "127.0.0.1:2193");
+
+    // A member with data has lost the file, or has got another one.
+    site.ok(OPERATOR, "zkfast ensemble stop; mv zkfast-ensemble/3/conf/java.env saved");
+    for flags in ["", "JVMFLAGS=-Xmx1g", "# JVMFLAGS=-Dzookeeper.sessionRequireClientSASLAuth=true"] {
+        site.ok(OPERATOR, &format!("[ -z '{flags}' ] || echo '{flags}' > zkfast-ensemble/3/conf/java.env"));
+        site.run(OPERATOR, "zkfast ensemble start").expect(1, &["without -Dzookeeper.sessionRequireClient"]);
+    }
+    site.ok(OPERATOR, "cat saved >> zkfast-ensemble/3/conf/java.env; zkfast ensemble start");
 }
 
 /// The same over ssh.

@@ -10,7 +10,7 @@ use super::{
     zoo_cfg,
 };
 use crate::installation::config_text::{self, ConfigText};
-use zkfast_config::{Member, zoo_cfg::is_any};
+use zkfast_config::{Member, keys::guard::protecting_switches, zoo_cfg::is_any};
 use zkfast_host::{status::cluster::State, text::shell_word};
 
 /// The files in `conf` that give a server its Java flags. These can require logins or TLS.
@@ -177,6 +177,7 @@ impl<'a> Planner<'a> {
         let config_step = self.config_step(host, &config)?;
         let program = self.program_to_copy(host)?;
         self.check_flag_files(host)?;
+        self.check_protections(host, &config)?;
         let is_config_private = self.hosts.iter().any(|other| other.found.is_config_private);
 
         let writes_id = id_step != FileStep::Keep;
@@ -216,6 +217,22 @@ impl<'a> Planner<'a> {
             self.command_on(other, &pack),
             self.command_on(host, &unpack)
         ))
+    }
+
+    /// Refuses to start a server without a protection that another server has from its Java flags.
+    fn check_protections(&self, host: &Host, config: &ConfigText) -> Result<(), String> {
+        let has_flag = |host: &Host, key: &str| host.found.true_flags.iter().any(|flag| flag == key);
+        let has_line = |key| config.get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let missing = protecting_switches()
+            .filter(|key| !host.is_running() && !has_flag(host, key) && !has_line(key))
+            .find_map(|key| Some((key, self.hosts.iter().find(|other| has_flag(other, key))?)));
+        missing.map_or(Ok(()), |(key, other)| {
+            Err(format!(
+                "it would start without -Dzookeeper.{key}=true, which protects {}. Add that server's flags to \
+                 {}/conf/java.env, and repeat this command",
+                other.server, host.found.dir
+            ))
+        })
     }
 
     /// A command line for the operator's shell that runs `script` on `host`.

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{installation::config_text::ConfigText, status::cluster_status::state_from_json};
 
-/// Seven lines, then zoo.cfg.
+/// Eight lines, then zoo.cfg.
 const INSTALLATION: &str = r#"
 uname -sm
 printf '%s\n' "$dir"
@@ -23,6 +23,9 @@ for file in "$dir"/conf/*; do
         *) if grep -qsF -e "/$name" "$dir/conf/java.env" "$dir/conf/zookeeper-env.sh"; then printf '%s ' "$name"; fi ;;
     esac
 done
+echo
+grep -hsv '^[[:space:]]*#' "$dir/conf/java.env" "$dir/conf/zookeeper-env.sh" |
+    grep -oiE -e '-Dzookeeper[.][a-z0-9.]+=true' | tr '\n' ' '
 echo
 ls -lL "$config" 2> /dev/null | cut -c 5 | grep . || echo none
 if [ -e "$config" ]; then echo yes; cat "$config"; else echo no; fi
@@ -70,6 +73,8 @@ pub(super) struct Installed {
     pub(super) is_config_private: bool,
     /// The names of `java.env` and `zookeeper-env.sh` in `conf`, and of the files there that those two name.
     pub(super) flag_files: Vec<String>,
+    /// The keys that those two files set to `true`.
+    pub(super) true_flags: Vec<String>,
 }
 
 /// The contents of a host's data directories.
@@ -97,7 +102,9 @@ fn split<const N: usize>(reply: &[u8]) -> Result<([String; N], &[u8]), Failure> 
 
 pub(super) fn installation(transport: &Transport, server: &Server) -> Result<Installed, Failure> {
     let reply = transport.run(server, ShellJob::new(INSTALLATION))?;
-    let ([system, dir, has_dir, checksum, flag_files, group_read, has_config], config) = split(&reply)?;
+    let ([system, dir, has_dir, checksum, flag_files, flags, group_read, has_config], config) =
+        split(&reply)?;
+    let key = |flag: &str| Some(flag.strip_prefix("-Dzookeeper.")?.split_once('=')?.0.to_owned());
     Ok(Installed {
         system,
         dir,
@@ -106,6 +113,7 @@ pub(super) fn installation(transport: &Transport, server: &Server) -> Result<Ins
         config: (has_config == "yes").then(|| ConfigText(config.to_vec())),
         is_config_private: group_read == "-",
         flag_files: flag_files.split_whitespace().map(str::to_owned).collect(),
+        true_flags: flags.split_whitespace().filter_map(key).collect(),
     })
 }
 
