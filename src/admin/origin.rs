@@ -29,8 +29,8 @@ impl AllowedHosts {
         Self { names: names.map(name_of).collect(), is_configured: !configured.is_empty() }
     }
 
-    /// Whether the request may come from a page whose name was rebound to this server. The peer's address tells
-    /// nothing: behind a container's published port, a browser on the same machine has another one.
+    /// Whether the request may come from a page whose name was rebound to this server. The peer's address
+    /// tells nothing: behind a container's published port, a browser on the same machine has another one.
     pub fn is_rebound(&self, headers: &HeaderMap) -> bool {
         // Browsers send it to HTTPS and to localhost alone. With another name a proxy has shown a certificate for that name.
         let is_vouched = headers.contains_key(SITE);

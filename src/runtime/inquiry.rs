@@ -23,7 +23,7 @@ pub struct LocalConnection {
     pub peer: SocketAddr,
     /// The subject of the client's certificate.
     pub subject: Option<String>,
-    /// Whether the connection acts with the local login. ACLs, connection limits and `enforce.auth.schemes` do
-    /// not apply then.
+    /// Whether the connection acts with the local login. ACLs, connection limits and `enforce.auth.schemes`
+    /// do not apply then.
     pub is_operator: bool,
 }

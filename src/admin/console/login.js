@@ -64,7 +64,7 @@ export function takeLoginLink(place) {
   const link = location.hash;
   if (!link.startsWith(LINK_PREFIX)) return;
   history.replaceState(null, "", place || "#/");
-  logInLocally(link).catch((error) => {
+  logInLocally(link).then(() => dialog("dialog").close(), (error) => {
     open();
     showError($("login-trouble"), error);
   });

@@ -107,7 +107,8 @@ pub(super) async fn busiest(call: HttpCall<'_>) -> Answer {
     let [paths, subtrees] = [busiest.paths, subtrees]
         .map(|rows| rows.into_iter().map(|(path, counted)| rates(path_row(&path), counted)));
     let sessions =
-        busiest.sessions.into_iter().filter(|_| may_see_sessions).map(|((session, peer), counted)| {
+        busiest.sessions.into_iter().filter(|_| may_see_sessions).map(|((session, mut peer), counted)| {
+            peer.set_ip(peer.ip().to_canonical());
             rates(value!({ "session": session.to_string(), "address": peer.to_string() }), counted)
         });
     fields.extend([("paths".to_owned(), paths.collect()), ("sessions".to_owned(), sessions.collect())]);
