@@ -11,13 +11,16 @@ use std::{
     path::Path,
 };
 
+/// The line of zoo.cfg for the super user `super:test`.
+pub const SUPER_USER: &str = "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+
 /// The lines of zoo.cfg for an AdminServer on this port of loopback.
 pub fn admin_lines(port: u16) -> String {
     format!("admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}")
 }
 
-/// The header with the local login of the AdminServer at `address`, with its line end. It is found as the tools
-/// find it.
+/// The header with the local login of the AdminServer at `address`, with its line end. It is found as the
+/// tools find it.
 pub fn local_login(address: SocketAddr) -> String {
     let response = get(address, "localhost", "/livez");
     let directory = response.header("zkfast-data-dir").expect("a server on this host names its dataDir");

@@ -276,7 +276,8 @@ pub fn hand_over(servers: &str, digest: &str) -> (i32, String) {
     (ran.code, ran.text())
 }
 
-/// Danger: a handover on request disconnects the leader's own clients, moves nothing, leaves no leader, or is open to a link.
+/// Danger: a handover on request disconnects the leader's own clients, moves nothing, leaves no leader, or is
+/// open to a link.
 #[test]
 fn a_handover_on_request_disconnects_nobody() {
     let lines = ["admin.enableServer=true", "admin.serverPort=0"];

@@ -13,7 +13,7 @@ use std::{
 use support::{
     Container, DEADLINE, Kind, Ran, Server, Settings, await_that, client,
     cluster::{Cluster, Shape},
-    http::admin_lines,
+    http::{SUPER_USER, admin_lines},
     script,
     server::{config_path, free_port},
 };
@@ -69,7 +69,12 @@ fn slow_backup_of_a_follower_is_cancelled() {
     let ports = [(); 3].map(|()| free_port());
     let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
     for (index, port) in ports.into_iter().enumerate() {
-        cluster.set_lines(vec![TIMEOUT_LINE.to_owned(), "memoryLimit=96m".to_owned(), admin_lines(port)]);
+        cluster.set_lines(vec![
+            TIMEOUT_LINE.to_owned(),
+            "memoryLimit=96m".to_owned(),
+            admin_lines(port),
+            SUPER_USER.to_owned(),
+        ]);
         cluster.launch(index);
     }
     cluster.await_all();
@@ -77,15 +82,20 @@ fn slow_backup_of_a_follower_is_cancelled() {
     let mut client = cluster.server(follower).client(TIMEOUT_MS);
     let count = fill_queue(&mut client, "/full", VALUE_BYTES);
 
-    // A proxy that passes the request on, and the answer only after the writes.
-    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let (home, words) =
-        (support::directory(), format!("backup all --server http://{}", proxy.local_addr().expect("bound")));
+    // A proxy that passes the request on, and the answer only after the writes. It gets no local login.
+    let (proxy, home) = (TcpListener::bind("127.0.0.1:0").expect("a port"), support::directory());
+    fs::write(home.path().join("login"), "super:test").expect("a file");
+    let words =
+        format!("backup all --digest-file login --server http://{}", proxy.local_addr().expect("bound"));
     std::thread::scope(|scope| {
         let backup = scope.spawn(|| zkfast(home.path(), &words));
         let (mut tool, mut request) = (proxy.accept().expect("the tool").0, [0; 4096]);
         let mut server = TcpStream::connect(("127.0.0.1", ports[follower])).expect("an AdminServer");
         server.set_read_timeout(Some(DEADLINE)).expect("a timeout");
+        let bytes = tool.read(&mut request).expect("a request");
+        assert!(request[..bytes].starts_with(b"GET /livez"));
+        tool.write_all(b"HTTP/1.1 200 OK\r\nzkfast-data-dir: Lw\r\nContent-Length: 0\r\n\r\n")
+            .expect("a reply");
         let bytes = tool.read(&mut request).expect("a request");
         server.write_all(&request[..bytes]).expect("an open connection");
         cluster.server(follower).await_log(&["Sending a snapshot"]);

@@ -79,6 +79,8 @@ pub fn check(page: &str, conventional: &str) {
         .iter()
         .flat_map(|expression| names(expression))
         // Prometheus adds the first. The second needs TLS, and `alerts` fires its rule on a server that has that.
+        // It does the same for the metrics that need a quota.
+        .filter(|name| !name.starts_with("quota_"))
         .filter(|name| !["up", "certificate_expiry_days"].contains(name) && !there.contains(name))
         .collect();
     assert!(missing.is_empty(), "nobody tells {missing:?}");

@@ -62,7 +62,8 @@ check_restored() {
 documented secure
 cp -R tls secrets/keys
 serve three.json 0 1 2
-documented setAcl
+documented 'zkfast status' > printed-status
+grep 'http://127.0.0.1:8080/#login=' printed-status
 client create /app kept
 refused 'failed to authenticate' anonymous get /app
 documented '> local.backup'

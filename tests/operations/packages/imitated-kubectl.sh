@@ -25,6 +25,7 @@ recreate() {
 # Runs `kubectl exec` with the arguments $@.
 execute() {
     local input=/dev/null pod
+    if [ "$1" = -it ]; then set -- "$2" -- script -qec "${*:4}" /dev/null; fi
     if [ "$1" = -i ]; then input=- && shift; fi
     pod=${1/job\/restore/$set-9}
     if [ "$2" = -c ]; then

@@ -47,7 +47,7 @@ const VALUE: &[u8] = &[b'v'; 4000];
 
 fn shape() -> Shape {
     let init_limit = format!("initLimit={UNREACHED_TICKS}");
-    let lines = [&init_limit, "admin.enableServer=true", "admin.serverPort=0"];
+    let lines = [&init_limit, "admin.enableServer=true", "admin.serverPort=0", support::http::SUPER_USER];
     Shape { sync_limit_ticks: Some(UNREACHED_TICKS), lists_client_ports: true, ..Shape::with(&lines) }
 }
 
@@ -118,7 +118,8 @@ fn begin_handover(cluster: &Cluster, leader: usize) -> Process {
     let server = cluster.server(leader);
     let admin = SocketAddr::new(server.address.ip(), server.admin_address().port());
     let elections = server.monitor("zk_looking_count");
-    let command = Process::spawn(&mut support::zkfast(&["handover", "--server", &admin.to_string()]));
+    let mut command = support::zkfast(&["handover", "--server", &admin.to_string()]);
+    let command = Process::spawn(command.env("ZKFAST_DIGEST", "super:test"));
     await_that("the leader has stepped down", || server.monitor("zk_looking_count") != elections);
     command
 }
