@@ -53,9 +53,9 @@ fn link_with_the_local_login_makes_an_administrator_and_leaves_no_trace() {
     browser.run("location.hash = '#login=stale'");
     browser.see("This is not the local login of this server.");
     browser.look("login");
-    browser.click("login-cancel");
     browser.run(&format!("location.hash = '#login={password}'"));
     browser.see("edited");
+    browser.until("!document.getElementById('dialog').open");
     let history = browser.history();
     assert!(history.iter().all(|url| !url.contains("login=")), "{history:?}");
 
