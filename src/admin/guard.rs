@@ -1,8 +1,8 @@
 //! Who may do what on the AdminServer (O102, O103). There are two rules:
 //!
 //! 1. An administrator is a super user or the holder of the local login. The ACL of `/` names others only
-//!    with `admin.trustRootAcl`, because anybody may rewrite the default ACL and name himself.
-//! 2. Everybody else gets no more than the client ports would give him.
+//!    with `admin.trustRootAcl`, because any client may add its own identity to the default ACL.
+//! 2. Other callers get no more than the client ports would give them.
 
 use super::{Service, commands::NOT_SERVING, query::Query};
 use crate::metrics::four_letter::Word;
