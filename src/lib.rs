@@ -61,7 +61,5 @@ pub mod runtime;
 #[doc(hidden)]
 pub mod startup;
 
-#[doc(hidden)]
-pub use compat::*;
 #[doc(inline)]
 pub use startup::embedded::{EmbeddedServer, Error};

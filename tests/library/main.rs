@@ -1,7 +1,6 @@
-//! The server as a Rust library: embedding, the adapters for released names, and the links between servers.
+//! The server as a Rust library: embedding, and the links between servers.
 //!
 //! These tests link the server's code. The programs of `tests/Cargo.toml` only start its binary.
 
-mod adapters;
 mod embedding;
 mod links;

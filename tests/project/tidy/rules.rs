@@ -10,7 +10,6 @@ pub type Finding = (usize, String);
 pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("crates/config/src/calendar.rs", "reads it"),
     ("crates/config/build.rs", "the date in the version"),
-    ("src/compat/mod.rs", "exports it under its released path"),
     ("src/runtime/clock.rs", "gives it to the cores"),
     ("src/pipeline/context.rs", "reads it once a turn"),
     ("src/pipeline/mod.rs", "starts the reaper"),
