@@ -4,6 +4,7 @@ use crate::setup::{
     connection::{STANDALONE, START, SUPER_USER},
     site::{OPERATOR, Site},
 };
+use std::collections::BTreeSet;
 
 /// Who gets an answer.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -111,6 +112,12 @@ impl Caller {
 fn targets(words: &str) -> Vec<String> {
     let target = |word: &str| if word.starts_with('/') { word.into() } else { format!("/commands/{word}") };
     words.split(' ').map(target).collect()
+}
+
+/// The path of each route and command, without a query.
+pub(super) fn routes() -> BTreeSet<String> {
+    let all = ROWS.iter().flat_map(|(_, _, words)| targets(words));
+    all.map(|target| target.split('?').next().unwrap_or_default().to_owned()).collect()
 }
 
 /// Starts a server on host 1 with a public znode, one of the tenant, and one that no caller owns.

@@ -1,4 +1,4 @@
-//! The product's surface is a reviewed list: `surface.txt` has every name that users can depend on.
+//! `surface.txt` is a reviewed list of the files and protocol messages that other releases depend on.
 //!
 //! `names` and `files` take the names from the code. No test rewrites the list.
 
@@ -18,7 +18,7 @@ fn differences(list: &str, in_code: &BTreeSet<String>) -> String {
     let removed = listed.iter().copied().filter(|line| !in_code.contains(*line));
     let unsorted = listed.windows(2).filter(|pair| pair[0] >= pair[1]).map(|pair| pair[1]);
     let sections: [(&str, Vec<&str>); 3] = [
-        ("The code has new names. If users may depend on them, add these lines:", added.collect()),
+        ("The code has new names. If other releases will see them, add these lines:", added.collect()),
         (
             "The code has lost these names. Restore them, or remove these lines and give the upgrade step in \
              the changelog:",
@@ -32,7 +32,7 @@ fn differences(list: &str, in_code: &BTreeSet<String>) -> String {
     sections.join("\n")
 }
 
-/// Danger: a name is released without a review, or a released name is removed or renamed.
+/// Danger: a file or message is added, removed or renamed without a thought for upgrades and rollbacks.
 #[test]
 fn surface_matches_the_reviewed_list() {
     let list = fs::read_to_string(support::repository().join(LIST)).expect(LIST);

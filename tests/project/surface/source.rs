@@ -48,7 +48,7 @@ impl Sources {
     }
 
     /// The indented lines below the one line that contains `head`.
-    pub fn block(&self, head: &str) -> Code {
+    fn block(&self, head: &str) -> Code {
         let file = self.file_with(head);
         let mut lines = file.text.lines().skip_while(|line| !line.contains(head));
         let indent = |line: &str| line.len() - line.trim_start().len();
@@ -73,14 +73,6 @@ impl Sources {
         definitions.flat_map(|rest| literals(before(rest, ";\n"))).map(str::to_owned).collect()
     }
 
-    /// The strings in a [`Self::block`], and those in the constants that it uses.
-    pub fn strings(&self, head: &str) -> Vec<String> {
-        let Code { path, text } = self.block(head);
-        let constants = text.split(|char| !is_in_path(char)).filter(|word| is_constant(word));
-        let own = literals(&text).into_iter().map(str::to_owned);
-        own.chain(constants.flat_map(|name| self.constant(&path, name))).collect()
-    }
-
     /// The variants of the enum that begins with `head`.
     pub fn variants(&self, head: &str) -> Vec<String> {
         let Code { text, .. } = self.block(head);
@@ -89,10 +81,9 @@ impl Sources {
     }
 }
 
-/// The aliases in `compat` add no names of the kinds that are listed here.
 fn is_product(path: &str) -> bool {
     let is_test = path.contains("/tests/") || path.ends_with("/tests.rs");
-    path.ends_with(".rs") && path.contains("src/") && !is_test && !path.contains("src/compat")
+    path.ends_with(".rs") && path.contains("src/") && !is_test
 }
 
 fn is_in_path(char: char) -> bool {
@@ -104,7 +95,7 @@ pub fn first_path(text: &str) -> &str {
     text.split(|char| !is_in_path(char)).next().unwrap_or_default()
 }
 
-/// Whether `path` ends with a name in capitals, as those of constants and environment variables are.
+/// Whether `path` ends with a name in capitals, as that of a constant is.
 pub fn is_constant(path: &str) -> bool {
     let name = path.rsplit("::").next().unwrap_or_default();
     let is_capital = |char: char| char.is_ascii_uppercase() || char.is_ascii_digit() || char == '_';

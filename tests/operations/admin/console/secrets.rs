@@ -1,8 +1,8 @@
-//! No HTTP route shows what an ACL hides, or has hidden. The routes come from `surface.txt`, so a new route
-//! is visited too.
+//! No HTTP route shows what an ACL hides, or has hidden. The routes come from the table of callers, so a
+//! new route is visited too.
 
 use super::{
-    super::{details::repeat, fresh, start},
+    super::{callers, details::repeat, fresh, start},
     CONSOLE, get_json, history_pages_as, own_acl, tree,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -185,14 +185,13 @@ fn no_route_shows_a_secret_to_a_stranger() {
     let paths = busiest["paths"].as_array().expect("paths");
     assert!(paths.iter().any(|row| row["path"] == "/own" && row["is_below"] == true), "{busiest}");
 
-    let surface = include_str!("../../../project/surface/surface.txt");
-    let names = |kind: &'static str| surface.lines().filter_map(move |line| line.strip_prefix(kind));
-    let mut targets =
-        Vec::from_iter(names("admin-command ").map(|name| format!("/commands/{name}?path=/own")));
+    let (commands, routes): (Vec<_>, Vec<_>) =
+        callers::routes().into_iter().partition(|route| route.starts_with("/commands/"));
+    let mut targets = Vec::from_iter(commands.iter().map(|command| format!("{command}?path=/own")));
     let paths = STORIES.iter().map(|(path, ..)| *path).chain(["/shared", "/multi"]);
     let mut queries = Vec::from_iter(paths.map(|path| format!("path={path}")));
     queries.extend(["path=/&find=planted&deep=true&after=0", "path=/own&do=set&version=9"].map(String::from));
-    for route in names("route ") {
+    for route in routes.iter().map(String::as_str).chain(["/console", "/console/"]) {
         targets.extend(queries.iter().map(|query| format!("{route}?{query}")));
     }
     assert!(targets.iter().any(|target| target == "/console/history?path=/own"), "{targets:?}");
