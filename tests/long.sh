@@ -29,7 +29,7 @@ part_seeds() {
     with ZKFAST_TURNS_SEEDS=1000 "ZKFAST_TURNS_FROM=$ZKFAST_SEED" ZKFAST_CRASH_IMAGES=20000 ZKFAST_MVCC_SEEDS=600 \
         ZKFAST_FUZZ_FRAMES=1000000 ZKFAST_TLS_FUZZ_SECONDS=120 ZKFAST_TLS_MATRIX=all ZKFAST_MEMBER_LINES=30000 \
         ZKFAST_STREAMS=40 ZKFAST_STREAM_OPERATIONS=400 ZKFAST_ENSEMBLE_STREAMS=16 ZKFAST_EXHAUSTIVE=long \
-        long_tests 3 simulators:: fuzz:: model:: against_naive:: quotas:: rules:: unit::zkfast_{tree,wire,zab}:: \
+        long_tests 3 simulators:: fuzz:: model:: tree::{against_naive,quotas,rules}:: unit::zkfast_{tree,wire,zab}:: \
         interop::{differential,tls::matrix,tls::records,drop_in::member_lines}:: || status=1
     with ZKFAST_TURNS_SEEDS=5000 "ZKFAST_TURNS_FROM=$ZKFAST_SEED" long_tests 1 guarantees_survive_an_operator || status=1
     with ZKFAST_CONTAINER_SEEDS=2000 long_tests 1 container::tests::mixtures || status=1

@@ -4,7 +4,7 @@
 //! The history is a formula: transaction z touches node (z - 1) % NODES, which goes through create, set, set, delete,
 //! over and over. So a reader can tell from its view alone what every node must look like. A version that is freed too
 //! early, a torn record, a sibling lost from the list: each shows as a wrong byte, or under Miri as an error.
-//! To run it there: `cargo +nightly miri test -p zkfast-tree --test readers`.
+//! To run it there: `cargo +nightly miri test -p zkfast-tree --test tree readers::`.
 
 use bytes::Bytes;
 use std::{

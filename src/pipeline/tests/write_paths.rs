@@ -1,5 +1,5 @@
 //! The fast and the general write path, from a submission to the log and the client core. The tree's own
-//! tests (`crates/tree/tests/write_paths/`) cover each kind of request and refusal.
+//! tests (`crates/tree/tests/against_naive/write_paths.rs`) cover each kind of request and refusal.
 
 use super::fixture::{Fixture, reply_address};
 use crate::{

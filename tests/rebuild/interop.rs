@@ -1,3 +1,0 @@
-//! Makes `cargo test --test interop` rebuild the zkfast binary. See the root's Cargo.toml.
-
-fn main() {}
