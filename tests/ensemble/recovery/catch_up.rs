@@ -1,7 +1,7 @@
 //! A follower that was away for long comes back while clients write: with the records it missed where they are cheaper
 //! than a snapshot, with a snapshot where they are not (rows Q49, Q51).
 //!
-//! By hand, with figures: `ZKFAST_CATCH_UP=1000000 cargo test --release --test ensemble catch_up -- --nocapture`.
+//! By hand, with figures: `ZKFAST_CATCH_UP=1000000 tests/run recovery::catch_up`.
 
 use crate::{LONG_SESSION_MS, harness::load::gap_line};
 use std::{

@@ -195,8 +195,8 @@ fn commands_that_cannot_be_run_are_found() {
     fails("cargo run --release -p simulators --example sim -- --sead 1", "has no --sead");
     passes("ZKFAST_KILLS=9 cargo test --release --test server kill9::");
     fails("ZKFAST_KILLED=9 cargo test --release --test server kill9::", "does not read it");
-    passes("cargo test --test ensemble catch_up -- --nocapture");
-    fails("cargo test --test ensemble catch_down", "has no test catch_down");
+    passes("cargo test --test server first_bytes -- --nocapture");
+    fails("cargo test --test server middle_bytes", "has no test middle_bytes");
     fails("cargo bench --bench lane_hops", "there is no benches/lane_hops");
     passes("versus --pairs 3 --seconds 1s");
     fails("versus --pears 3", "has no --pears");

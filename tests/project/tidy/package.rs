@@ -89,6 +89,7 @@ fn the_packages_can_be_packed() {
         "--exclude=runner",
         "--exclude=simulators",
         "--exclude=support",
+        "--exclude=server-tests",
         "--exclude=system-tests",
     ];
     run(

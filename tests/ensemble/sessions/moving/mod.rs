@@ -5,9 +5,9 @@
 //! nothing of the rest comes later; a lock has one holder and is free again; a counter counts each increment once.
 //!
 //! ```text
-//! cargo test --test ensemble moving::                                                    # some seconds
-//! ZKFAST_MOVING_SECONDS=600 cargo test --release --test ensemble moving:: -- --nocapture # round after round, each with a new seed
-//! ZKFAST_SEED=7 cargo test --test ensemble moving::                                      # the decisions of one seed again
+//! tests/run moving::                            # a short run
+//! ZKFAST_MOVING_SECONDS=120 tests/run moving::  # round after round, each with a new seed
+//! ZKFAST_SEED=7 tests/run moving::              # the decisions of one seed again
 //! ```
 //!
 //! The instants at which things meet are the machine's, so a seed may have to be played several times.

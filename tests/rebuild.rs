@@ -1,0 +1,3 @@
+//! Makes `cargo test --test server` rebuild the zkfast binary. See the root's Cargo.toml.
+
+fn main() {}
