@@ -11,7 +11,7 @@ use std::{
     sync::mpsc::{Receiver, channel},
     time::Duration,
 };
-use zkfast::peers::{SnapshotEnd, SnapshotReader, Waker};
+use zkfast::peers::{PeerLinks, SnapshotEnd, SnapshotReader, Waker};
 use zkfast_wire::{Packet, ServerId, Zxid, quorum::SNAPSHOT_SIGNATURE};
 use zkfast_zab::{Event, LinkId};
 
