@@ -59,7 +59,7 @@ impl<F: LogDisk> Pipeline<F> {
         counters: Arc<PipelineCounters>,
     ) -> Result<Self, QuorumError> {
         let cores = converted(cores);
-        Self::member_with_lines(options, member, &[], links, clock, tree, log, cores, doorbell, counters)
+        Self::member_with_lines(options, member, links, clock, tree, log, cores, doorbell, counters)
     }
 }
 

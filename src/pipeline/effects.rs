@@ -225,8 +225,9 @@ impl<F: LogDisk> Pipeline<F> {
             }
 
             (Effect::StoreMembers(stored), peers) => {
-                let dynamic = store.replication.node().membership().filter(|members| members.is_dynamic());
-                store.reconfig.store(&context.options.dirs.snapshots, &stored, dynamic);
+                let is_dynamic =
+                    store.replication.node().membership().is_some_and(|members| members.is_dynamic());
+                store.reconfig.store(&context.options.dirs.snapshots, &stored, is_dynamic);
                 if let Some(peers) = peers {
                     peers.publish_status(owners, role);
                 }

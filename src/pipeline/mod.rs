@@ -56,7 +56,6 @@ use peers::Peers;
 pub use peers::StartHealth;
 pub(crate) use peers::{logged_time, store_committed, store_health};
 pub use replication::reconfig::MembersListener;
-pub(crate) use replication::reconfig::MembershipListener;
 use replication::{Replication, admission::WriteAdmission, handover::Handover, reconfig::Reconfiguration};
 use roles::ServingRole;
 use sessions::{SessionTable, fanout::Fanout, local_sessions::LocalSessions, served_clients::ServedClients};
@@ -71,7 +70,7 @@ pub use turn::{Bell, SLEEP_MAX, Work};
 use zkfast_config::{MemoryBudget, ensemble::reconfig::ReconfigRules};
 use zkfast_storage::{LogDevice, TxnLog};
 use zkfast_tree::{Tree, TreeConfig};
-use zkfast_wire::{ServerLines, Zxid};
+use zkfast_wire::Zxid;
 use zkfast_zab::{Extensions, Node, quorum::QuorumError};
 
 /// The state of the pinned core.
@@ -117,7 +116,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// The pipeline of a member of an ensemble. `links` sleeps on `doorbell`'s end; the log's wake-up goes to
-    /// the same bell. `known` are the whole configurations of which `member.config` has views.
+    /// the same bell.
     ///
     /// # Errors
     /// An ensemble in which nothing could ever be decided.
@@ -125,7 +124,6 @@ impl<F: LogDisk> Pipeline<F> {
     pub(crate) fn member_with_lines(
         options: PipelineOptions,
         member: MemberOptions,
-        known: &[ServerLines],
         links: F::Links,
         clock: Clock,
         tree: Tree,
@@ -139,7 +137,7 @@ impl<F: LogDisk> Pipeline<F> {
         assert!(log.appended() == appended && log.durable() == appended);
         let mut effects = Vec::new();
         let (config, recovered) = (member.config.clone(), member.recovered.clone());
-        let mut node = Node::member_with_lines(config, known, recovered, clock.now_ms(), &mut effects)?;
+        let mut node = Node::member(config, recovered, clock.now_ms(), &mut effects)?;
         node.set_extensions(Extensions::ALL);
         let local = member.local_sessions.map(|upgrades| LocalSessions::new(upgrades, options.tick_ms));
         // A thread that busy-polls its lanes does not read the links.
@@ -188,12 +186,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Sets the rules for reconfigs and the listener for membership changes. Call it before the first turn.
     #[must_use]
-    pub fn with_reconfig(self, rules: ReconfigRules, mut listener: MembersListener) -> Self {
-        self.with_membership(rules, Box::new(move |stored, _| listener(stored)))
-    }
-
-    /// The same for a listener that needs the TLS ports.
-    pub(crate) fn with_membership(mut self, rules: ReconfigRules, listener: MembershipListener) -> Self {
+    pub fn with_reconfig(mut self, rules: ReconfigRules, listener: MembersListener) -> Self {
         self.owners.store.reconfig = Reconfiguration::new(rules, listener);
         self
     }

@@ -7,8 +7,7 @@ use zkfast_host::installation::known_members::{self, SettledMembers};
 use zkfast_storage::{DataDirs, member_lines};
 use zkfast_tls::quorum::security::LinkSecurity;
 use zkfast_tree::Tree;
-use zkfast_wire::{ServerLines, Zxid};
-use zkfast_zab::Config;
+use zkfast_wire::Zxid;
 
 /// Loads and logs the TLS and SASL settings between servers. A standalone server has none.
 pub(super) fn security(cfg: &ZooCfg) -> Result<Arc<LinkSecurity>, ConfigError> {
@@ -20,26 +19,16 @@ pub(super) fn security(cfg: &ZooCfg) -> Result<Arc<LinkSecurity>, ConfigError> {
     Ok(Arc::new(security))
 }
 
-/// The configurations with which a member starts.
-pub(super) struct StartLines {
-    pub(super) own: ServerLines,
-    /// The file `.dynamic.next`, if its configuration is still pending.
-    pub(super) next: Option<ServerLines>,
-    /// The last configuration in the log, if it is newer than `own`.
-    pub(super) logged: Option<ServerLines>,
-}
-
 /// Returns Zab's settings, with the membership from the configuration and the data directory.
 pub(super) fn config(
     cfg: &ZooCfg,
     settings: &EnsembleSettings,
     tree: &Tree,
     dirs: &DataDirs,
-) -> Result<(Config, StartLines), StartError> {
+) -> Result<SettledMembers, StartError> {
     known_members::finish_restore(cfg, &dirs.snapshots)?;
-    let in_tree = tree.server_lines();
-    let SettledMembers { config, next, is_log_newer } =
-        known_members::settle_with_log(cfg, settings, &dirs.snapshots, in_tree.as_ref())?;
+    let settled = known_members::settle_with_log(cfg, settings, &dirs.snapshots, tree.members().as_ref())?;
+    let config = &settled.config;
     if !config.is_reconfig_enabled
         && let Err(error) = member_lines::forget_start(&dirs.snapshots)
     {
@@ -48,20 +37,14 @@ pub(super) fn config(
             dirs.snapshots.display()
         );
     }
-    if config.ensemble.members != settings.ensemble.members {
+    if known_members::differs_from_files(cfg, &config.ensemble) {
         log::warn!(
             "the server lines in this server's configuration are older than the members in its data directory (version {:x}), which \
              count. No data is affected. Change members with 'zkfast members'; if the quorum is lost for good, run 'zkfast members recover'",
             config.ensemble.version
         );
     }
-    let announced = config.announced_members.as_ref().map(|view| view.version);
-    let lines = StartLines {
-        own: known_members::complete(cfg, &config.ensemble, in_tree.as_ref()),
-        next: next.filter(|next| Some(next.version) == announced),
-        logged: in_tree.filter(|_| is_log_newer),
-    };
-    Ok((config, lines))
+    Ok(settled)
 }
 
 /// The existing log files, oldest first: the zxid before each file's first record, and its size in bytes.

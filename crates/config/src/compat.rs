@@ -3,14 +3,8 @@
 use crate::{
     ConfigError, Environment, JavaFlags, LiveConfig, MemoryBudget, ZooCfg,
     effective::{self, EffectiveValue},
-    ensemble::{
-        self, Ensemble, HostPort,
-        files::MemberFiles,
-        reconfig::{ReconfigRefusal, ReconfigRules},
-    },
 };
-use std::{io, path::Path, time::Duration};
-use zkfast_wire::request::ReconfigRequest;
+use std::{path::Path, time::Duration};
 
 impl LiveConfig {
     /// Reads the file of `cfg` again, for released functions that get only a `ZooCfg`. `flags` are those that it was read with.
@@ -81,56 +75,5 @@ impl MemoryBudget {
             None => u64::MAX / 32,
         };
         if share > least { share } else { least }
-    }
-}
-
-#[doc(hidden)]
-#[allow(deprecated)]
-impl MemberFiles {
-    #[deprecated = "`ServerLines` has the TLS ports"]
-    pub fn with(&self, ports: &ensemble::SecurePorts) -> Self {
-        let mut files = self.clone();
-        files.ports = ports.clone();
-        files
-    }
-
-    #[deprecated = "use `read_next`"]
-    pub fn read_pending(&self) -> Option<Ensemble> {
-        self.read_next().map(|lines| lines.view().clone())
-    }
-
-    #[deprecated = "use `write_next`"]
-    pub fn write_pending(&self, pending: Option<&Ensemble>) -> io::Result<()> {
-        self.write_next(pending.map(|view| self.ports.joined_with(view)).as_ref())
-    }
-
-    #[deprecated = "use `write_dynamic`"]
-    pub fn write_committed(&self, committed: &Ensemble, old_client: Option<&HostPort>) -> io::Result<()> {
-        self.write_dynamic(&self.ports.joined_with(committed), old_client)
-    }
-}
-
-#[doc(hidden)]
-#[allow(deprecated)]
-impl ReconfigRules {
-    #[deprecated = "use `next_lines`"]
-    pub fn apply(
-        self,
-        current: &Ensemble,
-        request: &ReconfigRequest<'_>,
-    ) -> Result<Ensemble, ReconfigRefusal> {
-        self.apply_with_ports(current, &mut Default::default(), request)
-    }
-
-    #[deprecated = "use `next_lines`"]
-    pub fn apply_with_ports(
-        self,
-        current: &Ensemble,
-        ports: &mut ensemble::SecurePorts,
-        request: &ReconfigRequest<'_>,
-    ) -> Result<Ensemble, ReconfigRefusal> {
-        let next = self.next_lines(&ports.joined_with(current), request)?;
-        ports.clone_from(ensemble::SecurePorts::of_lines(&next));
-        Ok(next.view().clone())
     }
 }

@@ -51,7 +51,7 @@ pub fn values(live: &LiveConfig) -> Vec<EffectiveValue> {
         add(name, key, shown, source, false);
     }
     if let Some(dynamic) = live.get(member::DYNAMIC_FILE) {
-        for member in cfg.server_lines().lines() {
+        for member in &cfg.ensemble.members {
             let (key, value) = (format!("server.{}", member.id), member.to_string());
             values
                 .insert(key.clone(), EffectiveValue { key, value, source: dynamic.clone(), is_minor: false });

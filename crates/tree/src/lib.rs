@@ -80,7 +80,7 @@ use owned::{Owned, Owner};
 use quota::Quotas;
 use std::sync::{Arc, atomic};
 use watch::{Interest, InterestBooks};
-use zkfast_wire::{Ensemble, ServerLines, SessionId, Zxid};
+use zkfast_wire::{Ensemble, SessionId, Zxid};
 use znodes::Znodes;
 
 /// The configuration of the tree. Every server of an ensemble should have the same.
@@ -154,32 +154,27 @@ impl Tree {
     }
 
     /// The configuration in `/zookeeper/config`, unless there is none or a client has overwritten it.
-    #[doc(hidden)]
-    pub fn server_lines(&self) -> Option<ServerLines> {
+    pub fn members(&self) -> Option<Ensemble> {
         let node = self.node(path::CONFIG).filter(|node| node.persisted().version == -1)?;
-        ServerLines::parse(str::from_utf8(node.data()?).ok()?)
+        Ensemble::parse(str::from_utf8(node.data()?).ok()?)
             .ok()
             .filter(|ensemble| !ensemble.members.is_empty())
     }
 
-    /// That configuration without its TLS ports.
-    pub fn members(&self) -> Option<Ensemble> {
-        self.server_lines().map(|lines| lines.view().clone())
-    }
-
     /// As [`Self::shows_members`], and compares the TLS ports too.
     #[doc(hidden)]
-    pub fn shows_lines(&self, lines: &ServerLines) -> bool {
-        self.shows_members(lines)
-            && self.server_lines().is_none_or(|shown| shown.to_string() == lines.to_string())
+    pub fn shows_lines(&self, lines: &Ensemble) -> bool {
+        self.shows_members(lines) && self.members().is_none_or(|shown| shown.to_string() == lines.to_string())
     }
 
     /// Whether `/zookeeper/config` has this configuration, or what a client has written over it since.
+    /// TLS ports are ignored.
     pub fn shows_members(&self, ensemble: &Ensemble) -> bool {
         let stat = self.node(path::CONFIG).map(|node| node.persisted());
         let is_overwritten =
             stat.is_some_and(|stat| stat.version != -1 && stat.mzxid.0 > ensemble.version.max(0));
-        is_overwritten || self.members().is_some_and(|shown| shown.to_string() == ensemble.to_string())
+        let text = |members: &Ensemble| members.without_secure_ports().to_string();
+        is_overwritten || self.members().is_some_and(|shown| text(&shown) == text(ensemble))
     }
 
     /// A tree with a bare root.

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! server.1=10.0.0.1:2888:3888:participant;0.0.0.0:2181
-//! server.2=[fe80::1]:2888:3888:observer
+//! server.2=[fe80::1]:2888:3888:observer;0.0.0.0:2181;0.0.0.0:2281
 //! version=100000000
 //! ```
 //! Host names stay as written: the code that dials them resolves them, at each dial again (Q18). So a name that does not
@@ -16,9 +16,6 @@ use std::{
     fmt,
     net::{IpAddr, Ipv4Addr},
 };
-
-#[doc(hidden)]
-pub use crate::compat::secure_ports::SecurePorts;
 
 /// Begins each line of a configuration in a comment.
 const NEXT: &str = "#next ";
@@ -37,7 +34,6 @@ pub struct PeerAddress {
 impl PeerAddress {
     /// The host in one spelling, so that hosts can be compared without a lookup: lower case, an IP address in its shortest form,
     /// and `localhost` as 127.0.0.1, to which Java resolves it.
-    #[doc(hidden)]
     pub fn canonical_host(&self) -> String {
         match self.host.parse::<IpAddr>() {
             Ok(address) => address.to_canonical().to_string(),
@@ -67,9 +63,11 @@ pub struct Member {
     pub observer: bool,
     /// `clientHost:clientPort`, where the line has it. A client host that is not written is 0.0.0.0.
     pub client: Option<HostPort>,
+    /// Where it accepts TLS clients: the part after the second `;`, which Apache has since 3.10.
+    pub secure: Option<HostPort>,
 }
 
-/// An ensemble's members and how they count. It omits the TLS ports that server lines may name.
+/// An ensemble's members and how they count.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Ensemble {
     /// Members, by rising id.
@@ -93,7 +91,7 @@ pub struct EnsembleError {
 }
 
 impl Ensemble {
-    /// Reads a configuration text. Unknown keys are passed over, as Java's parser does.
+    /// Reads a configuration text. Unknown keys are ignored, as by Java's parser.
     ///
     /// # Errors
     /// A line without `=`, a number that is none, a server twice.
@@ -114,7 +112,8 @@ impl Ensemble {
         Ok(ensemble)
     }
 
-    /// Takes one `server.N`, `group.G` or `weight.N` line.
+    /// Takes one `server.N`, `group.G` or `weight.N` line. An invalid TLS port is ignored here, and
+    /// [`secure_port`] reports it.
     ///
     /// # Errors
     /// What is wrong with it, in words: another key, a number that is none, an address without its ports, a server
@@ -125,11 +124,10 @@ impl Ensemble {
         match kind {
             "server" => {
                 let member = Member::parse(id()?, split_secure_port(value).0)?;
-                let place = self.members.partition_point(|other| other.id < member.id);
-                if self.members.get(place).is_some_and(|other| other.id == member.id) {
+                if self.member(member.id).is_some() {
                     return Err("this server is listed twice".to_owned());
                 }
-                self.members.insert(place, member);
+                self.insert(Member { secure: secure_port(value).unwrap_or(None), ..member });
             }
             // Apache looks only at the start of these keys, so `groups.1` counts too.
             _ if kind.starts_with("group") => {
@@ -152,9 +150,11 @@ impl Ensemble {
         Ok(())
     }
 
-    /// Its text as comment lines. Servers of every kind pass over them, so a second configuration can travel with the first.
+    /// Its text as comment lines, without the TLS ports. All servers ignore comments, so one text can carry
+    /// a second configuration.
     pub fn to_comment(&self) -> String {
-        self.to_string().lines().map(|line| format!("{NEXT}{line}")).collect::<Vec<_>>().join("\n")
+        let text = self.without_secure_ports().to_string();
+        text.lines().map(|line| format!("{NEXT}{line}")).collect::<Vec<_>>().join("\n")
     }
 
     /// The configuration that [`to_comment`](Self::to_comment) has put into `text`, if there is a good one.
@@ -177,22 +177,82 @@ impl Ensemble {
     pub fn is_hierarchical(&self) -> bool {
         !self.groups.is_empty() || !self.weights.is_empty()
     }
+
+    /// Adds a member, or replaces the one with the same id.
+    pub fn insert(&mut self, member: Member) {
+        match self.members.binary_search_by_key(&member.id, |other| other.id) {
+            Ok(index) => self.members[index] = member,
+            Err(index) => self.members.insert(index, member),
+        }
+    }
+
+    /// Removes the members for which `keeps` is false. Their groups and weights stay.
+    pub fn retain(&mut self, keeps: impl Fn(ServerId) -> bool) {
+        self.members.retain(|member| keeps(member.id));
+    }
+
+    /// Makes these servers observers, or voters.
+    pub fn set_observers(&mut self, ids: &[ServerId], observer: bool) {
+        for member in self.members.iter_mut().filter(|member| ids.contains(&member.id)) {
+            member.observer = observer;
+        }
+    }
+
+    /// The same lines with another version.
+    #[must_use]
+    pub const fn with_version(mut self, version: i64) -> Self {
+        self.version = version;
+        self
+    }
+
+    /// Whether any line names a TLS port.
+    pub fn has_secure_ports(&self) -> bool {
+        self.members.iter().any(|member| member.secure.is_some())
+    }
+
+    /// A copy without the TLS ports, for the files in the data directory and for comparisons that ignore them.
+    #[must_use]
+    pub fn without_secure_ports(&self) -> Self {
+        let mut copy = self.clone();
+        copy.members.iter_mut().for_each(|member| member.secure = None);
+        copy
+    }
+
+    /// A copy in which each member has the TLS port of the nearest `known` configuration that lists it: one
+    /// of the same version, else the next newer one, else the next older one. Among equals the first counts.
+    #[must_use]
+    pub fn with_secure_ports_of<'a>(&self, known: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut known: Vec<&Self> = known.into_iter().collect();
+        known.sort_by_key(|other| (other.version < self.version, other.version.abs_diff(self.version)));
+        let mut copy = self.clone();
+        for member in &mut copy.members {
+            let nearest = known.iter().find_map(|other| other.member(member.id));
+            member.secure = nearest.and_then(|line| line.secure.clone());
+        }
+        copy
+    }
+}
+
+impl FromIterator<Member> for Ensemble {
+    /// A configuration without groups, weights and version.
+    fn from_iter<I: IntoIterator<Item = Member>>(members: I) -> Self {
+        let mut ensemble = Self::default();
+        members.into_iter().for_each(|member| ensemble.insert(member));
+        ensemble
+    }
 }
 
 impl Member {
-    /// The value of a `server.N` line: `host:quorum:election[:participant|:observer][;[clientHost:]clientPort]`, IPv6
-    /// hosts in brackets, several addresses joined with `|`.
+    /// Reads the value of a `server.N` line:
+    /// `host:quorum:election[:participant|:observer][;[host:]clientPort[;[host:]secureClientPort]]`. IPv6
+    /// hosts are in brackets, and several addresses are joined with `|`.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
-    pub fn parse(id: ServerId, text: &str) -> Result<Self, String> {
-        let mut parts = split(text, ';').into_iter();
-        let servers = parts.next().unwrap_or_default();
-        let client = match (parts.next().map(str::trim), parts.next()) {
-            (None | Some(""), None) => None,
-            (Some(client), None) => Some(client_address(client)?),
-            (_, Some(_)) => return Err("more than one ';'".to_owned()),
-        };
+    /// A description of the invalid part.
+    pub fn parse(id: ServerId, value: &str) -> Result<Self, String> {
+        let plain = split_secure_port(value).0;
+        let (servers, client) = plain.split_once(';').unwrap_or((plain, ""));
+        let client = Some(client.trim()).filter(|text| !text.is_empty()).map(client_address).transpose()?;
         let mut addresses = Vec::new();
         let mut observer = None;
         for server in split(servers, '|') {
@@ -224,22 +284,30 @@ impl Member {
         if addresses.is_empty() {
             return Err("host, quorum port and election port are needed".to_owned());
         }
-        Ok(Self { id, addresses, observer: observer.unwrap_or(false), client })
+        Ok(Self { id, addresses, observer: observer.unwrap_or(false), client, secure: secure_port(value)? })
+    }
+
+    /// Whether the line names a plain or a TLS port for clients.
+    pub const fn has_client_port(&self) -> bool {
+        self.client.is_some() || self.secure.is_some()
     }
 }
 
-/// Splits a server line before its third part, `;[host:]secureClientPort`, which Apache has since 3.10.
-#[doc(hidden)]
+/// Splits the value of a server line before its third part, `;[host:]secureClientPort`.
 pub fn split_secure_port(value: &str) -> (&str, Option<&str>) {
     let Some((at, _)) = value.match_indices(';').nth(1) else { return (value, None) };
     (&value[..at], Some(value[at..].trim_matches(';')).filter(|rest| !rest.is_empty()))
 }
 
-pub(crate) fn server_of(key: &str) -> Option<ServerId> {
-    parse_id(key.trim().strip_prefix("server.")?).ok()
+/// The TLS port in the value of a server line.
+///
+/// # Errors
+/// The third part is invalid.
+pub fn secure_port(value: &str) -> Result<Option<HostPort>, String> {
+    split_secure_port(value.trim()).1.map(|part| client_address(part.trim())).transpose()
 }
 
-pub(crate) fn client_address(text: &str) -> Result<HostPort, String> {
+fn client_address(text: &str) -> Result<HostPort, String> {
     match colon_parts(text)?.as_slice() {
         [port] => Ok(HostPort { host: "0.0.0.0".to_owned(), port: parse_port(port)? }),
         [host, port] => Ok(HostPort { host: host_or_loopback(host), port: parse_port(port)? }),
@@ -305,9 +373,11 @@ impl fmt::Display for Member {
             write!(f, "{bar}{}:{quorum}:{election}", Bracketed(&address.host))?;
         }
         f.write_str(if self.observer { ":observer" } else { ":participant" })?;
-        match &self.client {
-            Some(client) => write!(f, ";{client}"),
-            None => Ok(()),
+        match (&self.client, &self.secure) {
+            (None, None) => Ok(()),
+            (Some(client), None) => write!(f, ";{client}"),
+            (None, Some(secure)) => write!(f, ";;{secure}"),
+            (Some(client), Some(secure)) => write!(f, ";{client};{secure}"),
         }
     }
 }
@@ -318,13 +388,6 @@ impl fmt::Display for Ensemble {
         for member in &self.members {
             writeln!(f, "server.{}={member}", member.id)?;
         }
-        self.write_after_servers(f)
-    }
-}
-
-impl Ensemble {
-    /// Writes the groups, the weights and the version.
-    pub(crate) fn write_after_servers(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut groups = BTreeMap::<i64, Vec<String>>::new();
         for (id, group) in &self.groups {
             groups.entry(*group).or_default().push(id.to_string());
@@ -378,7 +441,8 @@ mod tests {
         check("zoo1:2888:2888", "must be different");
         check("zoo1:2888:3888:boss", "'boss'");
         check("zoo1:2888:3888;a:b:1", "client part");
-        check("zoo1:2888:3888;2181;2182", "more than one");
+        check("zoo1:2888:3888;2181;2182;2183", "'2182;2183' is not a port");
+        check("zoo1:2888:3888;2181;tls", "'tls' is not a port");
         check("[::1:2888:3888", "without ']'");
         check("a:1:2:observer|b:1:2:participant", "different roles");
     }
@@ -398,6 +462,49 @@ mod tests {
             let both = format!("version=7\n{}", ensemble.to_comment());
             assert_eq!(Ensemble::parse(&both).unwrap(), Ensemble { version: 7, ..Ensemble::default() });
             assert_eq!((Ensemble::from_comment(&both), Ensemble::from_comment(text)), (Some(ensemble), None));
+        }
+    }
+
+    fn lines(text: &str) -> Ensemble {
+        Ensemble::parse(&text.replace(' ', "\n")).unwrap()
+    }
+
+    #[test]
+    fn secure_ports_round_trip() {
+        let text = "server.1=a:1:2:participant;0.0.0.0:3;[::1]:4\nserver.2=b:1:2:observer;;0.0.0.0:4\n\
+                    server.3=c:1:2:participant;0.0.0.0:3\ngroup.1=1:3\nweight.1=2\nversion=7";
+        let parsed = Ensemble::parse(&format!("{text}\n#next server.3=c:1:2;3;4")).unwrap();
+        assert_eq!(parsed.to_string(), text);
+        let plain = text.replace(";[::1]:4", "").replace(";;0.0.0.0:4", "");
+        assert_eq!(parsed.without_secure_ports().to_string(), plain);
+        assert_eq!(parsed.to_comment().replace(NEXT, ""), plain);
+        assert_eq!(lines("server.1=a:1:2;3;tls"), lines("server.1=a:1:2;3"));
+    }
+
+    /// Danger: a server inherits the TLS port of an earlier line with its id.
+    #[test]
+    fn a_port_is_replaced_and_removed_with_its_line() {
+        let mut changed = lines("server.1=a:1:2;;4 server.2=b:1:2;;5 server.3=c:1:2;;6");
+        changed.insert(line("d:1:2;3").unwrap());
+        changed.retain(|id| id != ServerId(2));
+        changed.take("server.2", "e:1:2;3").unwrap();
+        changed.set_observers(&[ServerId(3)], true);
+        assert_eq!(changed, lines("server.1=d:1:2;3 server.2=e:1:2;3 server.3=c:1:2:observer;;6"));
+    }
+
+    #[test]
+    fn secure_ports_come_from_the_nearest_version() {
+        let known = [
+            lines("server.1=a:1:2;;10 server.2=b:1:2;;20 server.3=c:1:2;;30 version=2"),
+            lines("server.1=a:1:2;;11 server.2=b:1:2 version=6"),
+        ];
+        let ports = |version| {
+            let members = known[0].clone().with_version(version).with_secure_ports_of(&known).members;
+            members.into_iter().map(|member| member.secure.map(|secure| secure.port)).collect::<Vec<_>>()
+        };
+        assert_eq!(ports(2), [Some(10), Some(20), Some(30)]);
+        for version in [3, 6, 7] {
+            assert_eq!(ports(version), [Some(11), None, Some(30)], "version {version}");
         }
     }
 

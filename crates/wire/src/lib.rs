@@ -23,7 +23,6 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
-mod compat;
 pub mod ensemble;
 pub mod error;
 #[doc(hidden)]
@@ -44,8 +43,6 @@ pub mod reply;
 pub mod request;
 #[doc(hidden)]
 pub mod restoring;
-#[doc(hidden)]
-pub mod server_lines;
 pub mod snapshot;
 pub mod stat;
 pub mod txn;
@@ -53,8 +50,6 @@ pub mod vote;
 pub mod watch;
 
 pub use acl::{Acl, Id, Perms};
-#[doc(hidden)]
-pub use compat::*;
 pub use ensemble::Ensemble;
 pub use error::ErrorCode;
 pub use handshake::{ConnectRequest, ConnectResponse};
@@ -65,8 +60,6 @@ pub use op::OpCode;
 pub use quorum::Packet;
 pub use reply::{Reply, ReplyHeader};
 pub use request::{Request, RequestHeader};
-#[doc(hidden)]
-pub use server_lines::{MemberLine, ServerLines};
 pub use snapshot::SnapshotExtent;
 pub use stat::{Stat, StatPersisted};
 pub use txn::{Txn, TxnHeader};

@@ -8,24 +8,6 @@ pub mod config {
     pub type Recovered = crate::RecoveredHistory;
 }
 
-mod membership {
-    use zkfast_wire::{Ensemble, ensemble::SecurePorts};
-
-    #[doc(hidden)]
-    impl crate::Membership {
-        #[deprecated = "use `Membership::complete`"]
-        pub fn secure_ports(&self, of: &Ensemble) -> &SecurePorts {
-            let pending = self.pending_lines().filter(|pending| pending.version == of.version);
-            SecurePorts::of_lines(pending.unwrap_or(self.committed_lines()))
-        }
-
-        #[deprecated = "use `Membership::complete`"]
-        pub fn text_of(&self, ensemble: &Ensemble) -> String {
-            self.secure_ports(ensemble).added_to(ensemble)
-        }
-    }
-}
-
 pub mod node {
     #[deprecated = "use `zkfast_zab::Learners`"]
     pub type Learners = crate::Learners;

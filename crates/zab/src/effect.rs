@@ -185,7 +185,7 @@ impl MembersNotice {
     pub(crate) fn about(self, server: ServerId, lines: &Ensemble) -> Effect {
         Effect::MembersConflict {
             server,
-            lines: Box::new(ReportedLines { lines: lines.clone(), notice: self }),
+            lines: Box::new(ReportedLines { lines: lines.without_secure_ports(), notice: self }),
         }
     }
 }

@@ -19,7 +19,7 @@ use zkfast_host::status::{
     cluster::{self, MemberStatus, State, Target},
     obstacles::Obstacle,
 };
-use zkfast_wire::{ServerId, ServerLines, Zxid};
+use zkfast_wire::{Ensemble, ServerId, Zxid};
 
 /// How long a member may take to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -110,9 +110,9 @@ impl Prober {
         let cfg = &self.cfg;
         let status = self.registry.status(Word::Ruok);
         let led_by = status.quorum.as_ref().and_then(|quorum| quorum.led_by);
-        let committed = status.quorum.and_then(|quorum| ServerLines::parse(&quorum.membership).ok());
+        let committed = status.quorum.and_then(|quorum| Ensemble::parse(&quorum.membership).ok());
         let ensemble =
-            committed.filter(|found| !found.members.is_empty()).unwrap_or_else(|| cfg.server_lines());
+            committed.filter(|found| !found.members.is_empty()).unwrap_or_else(|| cfg.ensemble.clone());
         let mut targets = cluster::targets_of(cfg, &ensemble);
         // A member that was removed is forgotten, and one that has moved is asked again.
         skipped.retain(|other| targets.contains(&other.target));

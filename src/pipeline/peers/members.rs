@@ -1,13 +1,13 @@
 //! Log messages for conflicts between the members' configurations.
 
 use crate::pipeline::{options::MemberOptions, replication::reconfig::in_one_line};
-use zkfast_wire::{ServerId, ServerLines};
+use zkfast_wire::{Ensemble, ServerId};
 use zkfast_zab::{MembersNotice, ReportedLines};
 
 pub(super) fn compare_config(options: &MemberOptions, text: &[u8]) {
     // A difference in the TLS ports alone gets no warning.
-    let leaders = ServerLines::parse(&String::from_utf8_lossy(text)).ok();
-    let own = ServerLines::complete(&options.config.ensemble, &leaders);
+    let leaders = Ensemble::parse(&String::from_utf8_lossy(text)).ok();
+    let own = options.config.ensemble.with_secure_ports_of(&leaders);
     if leaders.is_some_and(|leaders| is_unlisted_observer(options.config.server, &own, &leaders)) {
         log::info!("the leader's server lines do not list this observer, and otherwise equal its own");
     } else if text != own.to_string().as_bytes() {
@@ -21,7 +21,7 @@ pub(super) fn compare_config(options: &MemberOptions, text: &[u8]) {
 
 /// Whether `own` is the leader's configuration plus the observer `server`. Such a server counts votes as the
 /// members do. The version is ignored, because lines that were copied into zoo.cfg have none.
-fn is_unlisted_observer(server: ServerId, own: &ServerLines, leaders: &ServerLines) -> bool {
+fn is_unlisted_observer(server: ServerId, own: &Ensemble, leaders: &Ensemble) -> bool {
     let mut others = own.clone().with_version(leaders.version);
     others.retain(|id| id != server);
     own.member(server).is_some_and(|member| member.observer) && others.to_string() == leaders.to_string()
@@ -34,7 +34,7 @@ pub(super) fn explain_abstention(options: &MemberOptions, known: &[u8]) {
              no part in elections, and follows the leader that the others elect. Restart it with reconfigEnabled=true, or with the \
              server lines of the others (they are in /zookeeper/config there). This server knows of:\n{}\nIts own configuration has:\n{}",
         String::from_utf8_lossy(known),
-        options.config.ensemble
+        options.config.ensemble.without_secure_ports()
     );
 }
 
@@ -89,7 +89,7 @@ mod tests {
     /// Danger: the trial of docs/migration.md logs a needless warning, or lines that really differ log none.
     #[test]
     fn only_an_observers_own_line_may_be_missing_at_the_leader() {
-        let parse = |text: &str| ServerLines::parse(&text.replace(' ', "\n")).expect(text);
+        let parse = |text: &str| Ensemble::parse(&text.replace(' ', "\n")).expect(text);
         let check = |own: &str, leaders: &str, expected: bool| {
             let found = is_unlisted_observer(ServerId(9), &parse(own), &parse(leaders));
             assert_eq!(found, expected, "{own} against {leaders}");

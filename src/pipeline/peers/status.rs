@@ -121,9 +121,7 @@ impl<L: PeerLinks> Peers<L> {
             quorum_ports: ports(|address| address.quorum_port),
             election_ports: ports(|address| address.election_port),
             observes,
-            membership: node
-                .membership()
-                .map_or_else(|| ensemble.to_string(), |all| all.committed_lines().to_string()),
+            membership: ensemble.to_string(),
             synced_observers: node.learners().synced_observers as u64,
             leader,
             led_by: match role {

@@ -10,20 +10,17 @@ use zkfast_zab::{Membership, Node, StoredMembers};
 /// Called on the pipeline's thread after the membership is stored, even if it is unchanged.
 pub type MembersListener = Box<dyn FnMut(&StoredMembers) + Send>;
 
-/// The same, with the membership that has the TLS ports.
-pub(crate) type MembershipListener = Box<dyn FnMut(&StoredMembers, &Membership) + Send>;
-
 /// Validates and stores membership changes.
 #[derive(Default)]
 pub(in crate::pipeline) struct Reconfiguration {
     rules: ReconfigRules,
-    listener: Option<MembershipListener>,
+    listener: Option<MembersListener>,
     /// The version of the last committed configuration that was logged.
     reported: Option<i64>,
 }
 
 impl Reconfiguration {
-    pub(in crate::pipeline) fn new(rules: ReconfigRules, listener: MembershipListener) -> Self {
+    pub(in crate::pipeline) fn new(rules: ReconfigRules, listener: MembersListener) -> Self {
         Self { rules, listener: Some(listener), reported: None }
     }
 
@@ -37,7 +34,7 @@ impl Reconfiguration {
         zxid: Zxid,
     ) -> Result<String, ErrorCode> {
         let refused = |code, reason: &str| Err(ReconfigRefusal { code, reason: reason.to_owned() });
-        let current = members.committed_lines();
+        let current = members.committed();
         let decided = if members.pending().is_some() {
             refused(WriteRefusal::ReconfigInProgress.code(), "the one before it is not committed yet")
         } else if request.config_id != -1 && request.config_id != current.version {
@@ -51,7 +48,7 @@ impl Reconfiguration {
                 &format!("the version in the dynamic file's name, {:x}, is above all zxids", current.version),
             )
         } else {
-            self.rules.next_lines(current, request).and_then(|next| match node.fixed_voter(&next) {
+            self.rules.apply(current, request).and_then(|next| match node.fixed_voter(&next) {
                 Some(id) => refused(
                     WriteRefusal::ReconfigDisabled.code(),
                     &format!("server {id} would stop voting: it lacks reconfigEnabled=true"),
@@ -72,17 +69,12 @@ impl Reconfiguration {
         })
     }
 
-    /// Stores the members in the data directory, and calls the listener. `dynamic` is `None` without `reconfigEnabled`.
-    pub(in crate::pipeline) fn store(
-        &mut self,
-        directory: &Path,
-        stored: &StoredMembers,
-        dynamic: Option<&Membership>,
-    ) {
+    /// Stores the members in the data directory, and calls the listener. `is_dynamic` is `reconfigEnabled`.
+    pub(in crate::pipeline) fn store(&mut self, directory: &Path, stored: &StoredMembers, is_dynamic: bool) {
         let announced = stored.pending.as_ref().filter(|_| !stored.is_logged);
         match member_lines::update(directory, &stored.committed, announced) {
             Ok(()) => {}
-            Err(error) if dynamic.is_some() => {
+            Err(error) if is_dynamic => {
                 end_process("the ensemble's members cannot be stored in the data directory", error)
             }
             Err(error) => log::warn!(
@@ -90,21 +82,17 @@ impl Reconfiguration {
                 directory.display()
             ),
         }
-        let Some(members) = dynamic else { return };
+        if !is_dynamic {
+            return;
+        }
         if self.reported.replace(stored.committed.version) != Some(stored.committed.version) {
-            log::info!(
-                "the members of the ensemble are: {}",
-                in_one_line(&members.complete(&stored.committed))
-            );
+            log::info!("the members of the ensemble are: {}", in_one_line(&stored.committed));
         }
         if let Some(pending) = stored.pending.as_ref().filter(|_| stored.is_logged) {
-            log::info!(
-                "these members are proposed, and not known to be committed: {}",
-                in_one_line(&members.complete(pending))
-            );
+            log::info!("these members are proposed, and not known to be committed: {}", in_one_line(pending));
         }
         if let Some(listener) = &mut self.listener {
-            listener(stored, members);
+            listener(stored);
         }
     }
 }

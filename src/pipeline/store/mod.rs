@@ -26,7 +26,7 @@ use bytes::Bytes;
 use state::{Proposal, StateMachine};
 use std::sync::atomic::Ordering::Relaxed;
 use zkfast_tree::{Ask, Draft};
-use zkfast_wire::{Ensemble, Id, OpCode, Request, ServerId, ServerLines, SessionId, TxnHeader, Zxid};
+use zkfast_wire::{Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Zxid};
 use zkfast_zab::Event;
 
 /// The owners that every proposal uses together.
@@ -187,9 +187,8 @@ impl ReplicatedStore {
     }
 
     /// The ensemble's configuration, if `/zookeeper/config` lacks it: no transaction in this history has made it.
-    pub(super) fn unshown_members(&self) -> Option<ServerLines> {
-        let members =
-            ServerLines::parse(str::from_utf8(&self.replication.node().members_text()).ok()?).ok()?;
+    pub(super) fn unshown_members(&self) -> Option<Ensemble> {
+        let members = Ensemble::parse(str::from_utf8(&self.replication.node().members_text()).ok()?).ok()?;
         (self.replication.node().membership().is_some() && !self.state.tree().shows_members(&members))
             .then_some(members)
     }

@@ -27,7 +27,7 @@ use zkfast_tree::{
     prefetch_next_write, quota::Exceeded,
 };
 use zkfast_wire::{
-    ErrorCode, Id, OpCode, Request, ServerLines, SessionId, TxnHeader, Xid, Zxid,
+    Ensemble, ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid,
     jute::leading_buffer,
     keeper::KeeperOperation,
     quorum::{Proposals, ProposalsBuilder},
@@ -463,7 +463,7 @@ impl StateMachine {
     }
 
     /// See [`Tree::set_config`].
-    pub(in crate::pipeline) fn show_members(&mut self, lines: &ServerLines, wall_ms: i64) {
+    pub(in crate::pipeline) fn show_members(&mut self, lines: &Ensemble, wall_ms: i64) {
         self.tree.set_config(&lines.to_string(), Zxid(lines.version), wall_ms);
     }
 

@@ -197,7 +197,6 @@ impl Fixture {
         let mut pipeline = Pipeline::member_with_lines(
             options,
             member,
-            &[],
             links,
             Clock::start(),
             tree,

@@ -13,7 +13,7 @@ use std::{
 use zkfast_config::{StartError, ZooCfg, ensemble::HostPort, zoo_cfg};
 use zkfast_host::launch::{address, options::ServeOptions};
 use zkfast_tls::Opening;
-use zkfast_wire::ServerLines;
+use zkfast_wire::Ensemble;
 
 /// Binds the ports that `options` name.
 pub(super) fn bind(options: &ServeOptions) -> Result<Vec<ClientPort>, StartError> {
@@ -88,14 +88,15 @@ impl PortMover {
         cfg: &ZooCfg,
         ports: Arc<MovablePorts>,
         registry: Arc<MetricsRegistry>,
-    ) -> io::Result<impl FnMut(&ServerLines) + Send + use<>> {
+    ) -> io::Result<impl FnMut(&Ensemble) + Send + use<>> {
         let (sender, receiver) = mpsc::channel();
         let mover = Self { cfg: cfg.clone(), ports, registry };
         let me = cfg.server_id;
-        let own_line =
-            move |ensemble: &ServerLines| ensemble.line(me?).map(|own| [own.member.client, own.secure]);
+        let own_line = move |ensemble: &Ensemble| {
+            ensemble.member(me?).map(|own| [own.client.clone(), own.secure.clone()])
+        };
         // `--client-port` stays in effect until the address in the server line changes.
-        let mut last = own_line(&cfg.server_lines()).unwrap_or_default();
+        let mut last = own_line(&cfg.ensemble).unwrap_or_default();
         thread::Builder::new().name("port-mover".to_owned()).spawn(move || {
             while let Ok(first) = receiver.recv() {
                 let line: [Option<HostPort>; 2] = receiver.try_iter().last().unwrap_or(first);
@@ -108,7 +109,7 @@ impl PortMover {
                 mover.registry.set_client_ports([false, true].map(bound));
             }
         })?;
-        Ok(move |committed: &ServerLines| {
+        Ok(move |committed: &Ensemble| {
             // A line without any port for clients, or no line at all, leaves the listeners where they are.
             if let Some(line) = own_line(committed).filter(|line| *line != [None, None]) {
                 let _ = sender.send(line);

@@ -37,7 +37,7 @@ use zkfast_storage::{
     snapshot::SnapshotOptions,
 };
 use zkfast_tree::{GrowthListener, Tree, TreeConfig};
-use zkfast_wire::{ServerLines, Zxid};
+use zkfast_wire::Zxid;
 use zkfast_zab::{Config, RecoveredHistory};
 
 /// The recovered state, and the log that continues it.
@@ -58,8 +58,6 @@ pub(super) struct OpenedData {
 /// The data that a member needs to vote, and to recover again after a truncation.
 pub(super) struct MemberData {
     pub(super) config: Config,
-    /// The whole configurations of which `config` has views.
-    pub(super) lines: Vec<ServerLines>,
     pub(super) history: RecoveredHistory,
     pub(super) health: StartHealth,
     pub(super) tree: TreeConfig,
@@ -117,17 +115,17 @@ pub(super) fn open(
 
     let member = match &options.ensemble {
         Some(settings) => {
-            let (config, member::StartLines { own, next, logged }) =
+            let known_members::SettledMembers { config, logged } =
                 member::config(cfg, settings, &recovered.tree, dirs)?;
             let rules = HealthRules::of(cfg, settings, &config.ensemble);
             let (history, health) = health::examine((&recovered, damage), dirs, rules)?;
-            if logged.is_none() && !recovered.tree.shows_lines(&own) {
+            let own = &config.ensemble;
+            if logged.is_none() && !recovered.tree.shows_lines(own) {
                 // The tree's membership is older than the server lines, and a snapshot would spread it.
                 recovered.tree.set_config(&own.to_string(), Zxid(own.version), calendar::wall_ms());
             }
             Some(MemberData {
                 config: Config { votes_empty: !(recovery.doubts_empty && recovered.is_empty()), ..config },
-                lines: [own].into_iter().chain(next).collect(),
                 history: RecoveredHistory {
                     members: logged.map(|lines| lines.to_string().into()),
                     ..history

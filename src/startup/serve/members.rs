@@ -1,11 +1,11 @@
 //! Updates the configuration files and the client port when the membership changes.
 
 use super::client_ports::PortMover;
-use crate::{clients::MovablePorts, metrics::MetricsRegistry, pipeline::MembershipListener};
+use crate::{clients::MovablePorts, metrics::MetricsRegistry, pipeline::MembersListener};
 use std::{io, sync::Arc};
 use zkfast_config::{ZooCfg, ensemble::files::MemberFiles};
 use zkfast_storage::{DataDirs, member_lines};
-use zkfast_wire::{Ensemble, ServerId, ServerLines};
+use zkfast_wire::{Ensemble, ServerId};
 
 /// Returns the callback for a member's pipeline, which calls it only with `reconfigEnabled`.
 pub(super) fn listener(
@@ -13,13 +13,13 @@ pub(super) fn listener(
     me: ServerId,
     ports: &Arc<MovablePorts>,
     registry: &Arc<MetricsRegistry>,
-) -> io::Result<MembershipListener> {
+) -> io::Result<MembersListener> {
     let mut files =
         cfg.file.as_deref().map(|file| FileKeeper::new(MemberFiles::new(file, me), &cfg.ensemble, me));
     let start_mover = || PortMover::start(cfg, Arc::clone(ports), Arc::clone(registry));
     let mut move_port = cfg.member.reconfig_enabled.then(start_mover).transpose()?;
     let mut start = Some((DataDirs::new(&cfg.data_dir, None).snapshots, cfg.ensemble.clone()));
-    Ok(Box::new(move |stored, members| {
+    Ok(Box::new(move |stored| {
         if let Some((directory, lines)) = start.take()
             && let Err(error) = member_lines::note_start(&directory, &lines)
         {
@@ -28,10 +28,8 @@ pub(super) fn listener(
                 directory.display()
             );
         }
-        let committed = members.complete(&stored.committed);
-        let pending = stored.pending.as_ref().map(|view| members.complete(view));
-        files.iter_mut().for_each(|files| files.follow(&committed, pending.as_ref()));
-        move_port.iter_mut().for_each(|move_port| move_port(&committed));
+        files.iter_mut().for_each(|files| files.follow(&stored.committed, stored.pending.as_ref()));
+        move_port.iter_mut().for_each(|move_port| move_port(&stored.committed));
     }))
 }
 
@@ -50,14 +48,14 @@ impl FileKeeper {
         Self { files, me, written: at_start.clone(), is_failing: false }
     }
 
-    fn follow(&mut self, committed: &ServerLines, pending: Option<&ServerLines>) {
+    fn follow(&mut self, committed: &Ensemble, pending: Option<&Ensemble>) {
         // A server that is about to join keeps its own lines, without which it could not start again.
         let is_joining = self.written.version == 0 && committed.member(self.me).is_none();
         let is_due = committed.version > self.written.version && !is_joining;
         let old_client = self.written.member(self.me).and_then(|own| own.client.as_ref());
         let written = if is_due { self.files.write_dynamic(committed, old_client) } else { Ok(()) };
         if is_due && written.is_ok() {
-            self.written = committed.view().clone();
+            self.written = committed.clone();
         }
         let outcome = written.and_then(|()| self.files.write_next(pending));
         if let Some(error) = outcome.as_ref().err().filter(|_| !self.is_failing) {

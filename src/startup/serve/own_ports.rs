@@ -7,7 +7,7 @@ use zkfast_config::{
     ensemble::{HostPort, Member, PeerAddress, ports::repeated_port},
 };
 use zkfast_host::launch::{address, options::ServeOptions};
-use zkfast_wire::{MemberLine, ServerId};
+use zkfast_wire::ServerId;
 
 /// Checks the addresses that the server would bind, whether its line, a key or a flag names them.
 pub(super) fn check(options: &ServeOptions) -> Result<(), StartError> {
@@ -15,8 +15,7 @@ pub(super) fn check(options: &ServeOptions) -> Result<(), StartError> {
         address.map(|address: SocketAddr| HostPort { host: address.ip().to_string(), port: address.port() })
     });
     let client_ports: Vec<u16> = client.iter().chain(&secure).map(|address| address.port).collect();
-    let member = Member { id: ServerId(0), addresses: Vec::new(), observer: false, client };
-    let mut line = MemberLine { member, secure };
+    let mut line = Member { id: ServerId(0), addresses: Vec::new(), observer: false, client, secure };
     if let Some(clash) = repeated_port(&line) {
         return Err(StartError::new(
             format!("this server {clash}"),
@@ -34,7 +33,7 @@ pub(super) fn check(options: &ServeOptions) -> Result<(), StartError> {
         } else {
             peer.host.clone()
         };
-        line.member.addresses.push(PeerAddress { host, ..*peer });
+        line.addresses.push(PeerAddress { host, ..*peer });
     }
     let Some(clash) = repeated_port(&line) else { return Ok(()) };
     Err(StartError::quorum_port(

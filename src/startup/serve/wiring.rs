@@ -152,16 +152,14 @@ impl Wiring<'_> {
         };
         let listener = members::listener(&self.options.cfg, settings.me, &self.ports, &self.registry)
             .map_err(StartError::thread)?;
-        let (lines, clock, bell) = (&data.lines, self.clock, self.bell.clone());
-        Ok(Pipeline::member_with_lines(
-            options, member, lines, links, clock, tree, log, lanes, bell, counters,
-        )
-        .map_err(refused)?
-        .with_memory_budget(budget)
-        .with_health(data.health)
-        .with_membership(rules, listener)
-        .with_extensions(settings.keys.extensions)
-        .with_observer_masters(settings.keys.observer_master_port.and(Some(masters))))
+        let (clock, bell) = (self.clock, self.bell.clone());
+        Ok(Pipeline::member_with_lines(options, member, links, clock, tree, log, lanes, bell, counters)
+            .map_err(refused)?
+            .with_memory_budget(budget)
+            .with_health(data.health)
+            .with_reconfig(rules, listener)
+            .with_extensions(settings.keys.extensions)
+            .with_observer_masters(settings.keys.observer_master_port.and(Some(masters))))
     }
 
     fn pipeline_options(&self, snapshots: SnapshotPolicy) -> PipelineOptions {

@@ -94,7 +94,9 @@ fn read_by_apache(home: &Path, configurations: &[String]) -> Vec<Result<Ensemble
     let output = script::java("MemberLines", home).stdin(fs::File::open(input).expect("the input")).output();
     let output = output.expect("java");
     let answer = |line: &str| match line.strip_prefix('+') {
-        Some(text) => Ensemble::parse(&text.replace(',', "\n")).map_err(|error| format!("+{error}")),
+        Some(text) => Ensemble::parse(&text.replace(',', "\n"))
+            .map(|read| read.without_secure_ports())
+            .map_err(|error| format!("+{error}")),
         None => Err(line.to_owned()),
     };
     let answers: Vec<_> = script::text(&output.stdout).lines().map(answer).collect();
@@ -109,7 +111,7 @@ fn started(home: &Path, lines: &str) -> Result<Ensemble, String> {
     let keys = "dataDir=/d\ninitLimit=10\nsyncLimit=5\nstandaloneEnabled=false\nmultiAddress.enabled=true";
     let text = format!("{keys}\ndynamicConfigFile={}", dynamic.display());
     let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None);
-    cfg.map(|cfg| cfg.ensemble).map_err(|error| error.to_string())
+    cfg.map(|cfg| cfg.ensemble.without_secure_ports()).map_err(|error| error.to_string())
 }
 
 /// The members that a leader commits, if `lines` are the full list of a reconfig.
@@ -121,8 +123,8 @@ fn committed(lines: &str) -> Option<Ensemble> {
         config_id: -1,
     };
     ReconfigRules { standalone_enabled: false, multi_address: true }
-        .next_lines(&Default::default(), &request)
-        .map(|lines| lines.view().clone())
+        .apply(&Default::default(), &request)
+        .map(|lines| lines.without_secure_ports())
         .ok()
 }
 

@@ -11,7 +11,7 @@
 //! Each file is written under a temporary name and renamed. If the files are older than the data at startup, the steps are
 //! repeated. Unlike Apache's, the rewritten `zoo.cfg` keeps its comments, its order and its permissions.
 
-use super::{HostPort, is_member_key};
+use super::{Ensemble, HostPort, Member, is_member_key};
 use crate::{ZooCfg, file_system, keys::row::KeyReader, sources::properties};
 use std::{
     fs,
@@ -19,15 +19,13 @@ use std::{
     os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
     path::{Path, PathBuf},
 };
-use zkfast_wire::{MemberLine, ServerId, ServerLines};
+use zkfast_wire::ServerId;
 
 /// The configuration files of one server.
 #[derive(Clone, Debug)]
 pub struct MemberFiles {
     zoo_cfg: PathBuf,
     me: ServerId,
-    /// Only the released methods in `compat` use this.
-    pub(crate) ports: super::SecurePorts,
 }
 
 /// As Apache sorts them, without a newline at the end.
@@ -42,18 +40,17 @@ impl MemberFiles {
     /// The files of the server `me`, which was started with `zoo_cfg`.
     pub fn new(zoo_cfg: &Path, me: ServerId) -> Self {
         let zoo_cfg = std::path::absolute(zoo_cfg).unwrap_or_else(|_| zoo_cfg.to_owned());
-        Self { zoo_cfg, me, ports: Default::default() }
+        Self { zoo_cfg, me }
     }
 
     /// The configuration in `.next`, if there is a good one.
-    #[doc(hidden)]
-    pub fn read_next(&self) -> Option<ServerLines> {
-        ServerLines::parse(&fs::read_to_string(self.zoo_cfg.with_added_extension("dynamic.next")).ok()?).ok()
+    pub fn read_next(&self) -> Option<Ensemble> {
+        Ensemble::parse(&fs::read_to_string(self.zoo_cfg.with_added_extension("dynamic.next")).ok()?).ok()
     }
 
     /// This server's line in the newest file that has one: `.next`, an earlier dynamic file, or the first
     /// `zoo.cfg`.
-    fn last_own_line(&self) -> Option<MemberLine> {
+    fn last_own_line(&self) -> Option<Member> {
         let prefix = format!("{}.dynamic.", self.zoo_cfg.file_name()?.to_str()?);
         let version =
             |path: &Path| u64::from_str_radix(path.file_name()?.to_str()?.strip_prefix(&prefix)?, 16).ok();
@@ -69,7 +66,7 @@ impl MemberFiles {
             .find_map(|path| {
                 let lines = properties::parse(&fs::read(path).ok()?).ok()?;
                 let value = &lines.iter().rfind(|line| line.key == key)?.value;
-                MemberLine::parse(self.me, value).ok()
+                Member::parse(self.me, value).ok()
             })
     }
 
@@ -77,8 +74,7 @@ impl MemberFiles {
     ///
     /// # Errors
     /// The I/O error, with the file name.
-    #[doc(hidden)]
-    pub fn write_next(&self, pending: Option<&ServerLines>) -> io::Result<()> {
+    pub fn write_next(&self, pending: Option<&Ensemble>) -> io::Result<()> {
         let path = self.zoo_cfg.with_added_extension("dynamic.next");
         match pending {
             Some(pending) => self.replace(&path, sorted_lines(&pending.to_string(), true).as_bytes()),
@@ -92,14 +88,13 @@ impl MemberFiles {
     ///
     /// # Errors
     /// The I/O error, with the file name. The files then still describe an older version.
-    #[doc(hidden)]
-    pub fn write_dynamic(&self, committed: &ServerLines, old_client: Option<&HostPort>) -> io::Result<()> {
+    pub fn write_dynamic(&self, committed: &Ensemble, old_client: Option<&HostPort>) -> io::Result<()> {
         let original = fs::read(&self.zoo_cfg).map_err(named(&self.zoo_cfg))?;
         let dynamic = self.zoo_cfg.with_added_extension(format!("dynamic.{:x}", committed.version));
         self.replace(&dynamic, sorted_lines(&committed.to_string(), false).as_bytes())?;
 
-        let own = committed.line(self.me);
-        let has_client_port = own.as_ref().is_some_and(|own| own.client.is_some());
+        let own = committed.member(self.me);
+        let has_client_port = own.is_some_and(|own| own.client.is_some());
         let moved = old_client.filter(|_| own.is_some_and(|own| !own.has_client_port()));
         let mut is_first = true;
         let mut rest = properties::without(&original, |key| {
@@ -168,10 +163,8 @@ pub(crate) fn keep_removed_server(cfg: &mut ZooCfg, set: &KeyReader, zoo_cfg: &P
         "a reconfig has removed this server, {me}. It starts with its last server line, and follows the leader without a vote. No \
          data is affected. Add it again with 'zkfast members add', or stop it."
     ));
-    let mut lines = cfg.server_lines().with_version(0);
-    lines.insert(own);
-    lines.set_observers(&[me], true);
-    cfg.set_server_lines(&lines);
+    cfg.ensemble.version = 0;
+    cfg.ensemble.insert(Member { observer: true, ..own });
 }
 
 fn named(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
@@ -187,8 +180,8 @@ mod tests {
     const LINES: &str =
         "server.10=c:1:2:observer\nserver.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:participant;;b:4";
 
-    fn version(version: i64) -> ServerLines {
-        ServerLines::parse(LINES).unwrap().with_version(version)
+    fn version(version: i64) -> Ensemble {
+        Ensemble::parse(LINES).unwrap().with_version(version)
     }
 
     /// Q66. Danger: a zoo.cfg as people save it cannot be read after the rewrite, loses a key, or becomes readable for all.
@@ -212,7 +205,7 @@ mod tests {
                 assert_eq!(fs::read_to_string(path(&format!(".dynamic.{number:x}"))).unwrap(), LINES);
                 let cfg = ZooCfg::read(&path(""), &JavaFlags::default(), None).unwrap();
                 assert_eq!(
-                    (cfg.server_lines(), cfg.client_port, cfg.client_listen_backlog),
+                    (cfg.ensemble, cfg.client_port, cfg.client_listen_backlog),
                     (version(number), None, 7)
                 );
                 assert_eq!(cfg.member.protocol.sync_limit_ticks, 2);
@@ -249,7 +242,7 @@ mod tests {
             let obstacle = home.path().join(format!("zoo.cfg{blocked}.tmp"));
             fs::create_dir(&obstacle).unwrap();
             let files = MemberFiles::new(&zoo_cfg, ServerId(1));
-            let found = || ZooCfg::read(&zoo_cfg, &JavaFlags::default(), None).unwrap().server_lines();
+            let found = || ZooCfg::read(&zoo_cfg, &JavaFlags::default(), None).unwrap().ensemble;
             assert!(files.write_dynamic(&version(0xb), None).unwrap_err().to_string().contains("zoo.cfg"));
             assert_eq!(found(), version(0));
             fs::remove_dir(&obstacle).unwrap();

@@ -8,10 +8,10 @@ use crate::{
     sources::settings::{Origin, Setting},
 };
 use std::{collections::BTreeMap, fs, path::Path};
-use zkfast_wire::{ServerLines, server_lines::secure_port};
+use zkfast_wire::{Ensemble, ensemble::secure_port};
 
 /// The members that this server starts with. What is odd but harmless becomes a warning.
-pub(crate) fn read(set: &KeyReader) -> Result<ServerLines, ConfigError> {
+pub(crate) fn read(set: &KeyReader) -> Result<Ensemble, ConfigError> {
     let (standalone_enabled, multi_address) =
         (set.get(member::STANDALONE), set.is_true(member::MULTI_ADDRESS.name));
     let as_line = |setting: &Setting| match setting.origin {
@@ -23,10 +23,10 @@ pub(crate) fn read(set: &KeyReader) -> Result<ServerLines, ConfigError> {
     let mut lines: Vec<Property> = set.all().filter_map(as_line).collect();
     lines.sort_by_key(|property| property.line);
     let dynamic = set.get(member::DYNAMIC_FILE);
-    let mut members = ServerLines::default();
+    let mut members = Ensemble::default();
     if let Some(dynamic) = &dynamic {
         let suffix = dynamic.rsplit_once('.').map_or("", |(_, suffix)| suffix);
-        members = members.with_version(i64::from_str_radix(suffix, 16).unwrap_or(0));
+        members.version = i64::from_str_radix(suffix, 16).unwrap_or(0);
         if let Some(Property { key, .. }) = lines.first() {
             let cure = "Remove the server, group and weight lines from zoo.cfg.";
             // A file with a version has members that the ensemble has agreed on. Otherwise either list may be the wrong one.
@@ -60,7 +60,7 @@ pub(crate) fn read(set: &KeyReader) -> Result<ServerLines, ConfigError> {
     }
     // They count for nothing here, but Apache's members could not read the lines that this server sends them.
     for id in weightless_outsiders(&members) {
-        members.groups_mut().remove(&id);
+        members.groups.remove(&id);
         set.warn(
             None,
             format!(

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-pub use zkfast_wire::ensemble::{Ensemble, HostPort, Member, PeerAddress, SecurePorts};
+pub use zkfast_wire::ensemble::{Ensemble, HostPort, Member, PeerAddress};
 
 pub mod files;
 pub(crate) mod lines;
@@ -14,7 +14,7 @@ pub use crate::keys::member::{MemberKeys, PeerType};
 pub use crate::keys::quorum_security::{QuorumSasl, QuorumTls, SaslStage};
 
 use crate::{error::ConfigError, keys::member};
-use zkfast_wire::{ServerId, ServerLines};
+use zkfast_wire::ServerId;
 
 const LINE_FORMS: &str = "Write server.<id>=<host>:<quorum port>:<election port>[:participant|:observer]\
                           [;[<client host>:]<client port>[;[<TLS host>:]<TLS port>]] with IPv6 addresses in brackets, group.<id>=<id>:<id>..., \
@@ -43,7 +43,7 @@ pub(crate) fn is_member_key(key: &str) -> bool {
 
 /// Takes one member line; a server replaces an earlier one with its id. `key` must satisfy [`is_member_key`].
 pub(crate) fn take(
-    ensemble: &mut ServerLines,
+    ensemble: &mut Ensemble,
     key: &str,
     value: &str,
     multi_address: bool,
@@ -64,7 +64,7 @@ pub(crate) fn take(
 }
 
 /// Checks the relations between lines, once all are read, and fills in the weights of voters in groups.
-pub(crate) fn settle(ensemble: &mut ServerLines, standalone_enabled: bool) -> Result<(), ConfigError> {
+pub(crate) fn settle(ensemble: &mut Ensemble, standalone_enabled: bool) -> Result<(), ConfigError> {
     let voters: Vec<ServerId> = ensemble.voters().map(|member| member.id).collect();
     let observers = ensemble.members.len() - voters.len();
     if voters.is_empty() && !standalone_enabled {
@@ -87,7 +87,7 @@ pub(crate) fn settle(ensemble: &mut ServerLines, standalone_enabled: bool) -> Re
             ));
         }
         for id in &voters {
-            ensemble.weights_mut().entry(*id).or_insert(1);
+            ensemble.weights.entry(*id).or_insert(1);
         }
         // Apache adds weights as signed 64-bit numbers.
         if ensemble.weights.values().map(|weight| u128::from(*weight)).sum::<u128>() > i64::MAX as u128 {
@@ -146,8 +146,8 @@ pub(crate) fn size_notice(ensemble: &Ensemble) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn ensemble(lines: &[(&str, &str)]) -> Result<ServerLines, ConfigError> {
-        let mut ensemble = ServerLines::default();
+    fn ensemble(lines: &[(&str, &str)]) -> Result<Ensemble, ConfigError> {
+        let mut ensemble = Ensemble::default();
         for (key, value) in lines {
             take(&mut ensemble, key, value, false)?;
         }
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn unhelpful_ensemble_size_gets_a_notice() {
         let notice = |count: u16| {
-            let mut ensemble = ServerLines::default();
+            let mut ensemble = Ensemble::default();
             for id in 1..=count {
                 take(&mut ensemble, &format!("server.{id}"), &format!("h{id}:1:2"), false).expect("a line");
             }

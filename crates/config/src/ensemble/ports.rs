@@ -1,9 +1,8 @@
 //! Finds a port that one server would have to bind twice. A leader, `zkfast members` and the start share this
 //! rule.
 
-use super::PeerAddress;
+use super::{Member, PeerAddress};
 use crate::zoo_cfg::is_any;
-use zkfast_wire::MemberLine;
 
 /// One listening socket of a server.
 struct PortUse {
@@ -34,7 +33,7 @@ impl PortUse {
 
 /// Describes two ports of `line` that have one number on one address. A wildcard includes every address.
 /// Names are not resolved, so different names count as different addresses.
-pub fn repeated_port(line: &MemberLine) -> Option<String> {
+pub fn repeated_port(line: &Member) -> Option<String> {
     let mut listeners = Vec::new();
     for address in &line.addresses {
         listeners.push(PortUse::new("quorum", &address.host, address.quorum_port));
@@ -81,7 +80,7 @@ mod tests {
             let expected = clash.map(|(port, first, second)| {
                 format!("uses port {port} twice, as its {first} port and its {second} port")
             });
-            assert_eq!(repeated_port(&MemberLine::parse(ServerId(1), line).unwrap()), expected, "{line}");
+            assert_eq!(repeated_port(&Member::parse(ServerId(1), line).unwrap()), expected, "{line}");
         }
     }
 }

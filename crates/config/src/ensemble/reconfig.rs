@@ -12,9 +12,7 @@ use crate::{
     zoo_cfg::{is_any, literal},
 };
 use std::collections::BTreeSet;
-use zkfast_wire::{
-    ErrorCode, MemberLine, ServerId, ServerLines, request::ReconfigRequest, server_lines::secure_port,
-};
+use zkfast_wire::{ErrorCode, ServerId, ensemble::secure_port, request::ReconfigRequest};
 use zkfast_zab::Quorum;
 
 /// Maximum bytes of the lists in a request, and of the resulting configuration text. Each vote carries two such texts and is
@@ -61,12 +59,11 @@ impl ReconfigRules {
     ///
     /// # Errors
     /// A list that cannot be read, or members that could not run.
-    #[doc(hidden)]
-    pub fn next_lines(
+    pub fn apply(
         self,
-        current: &ServerLines,
+        current: &Ensemble,
         request: &ReconfigRequest<'_>,
-    ) -> Result<ServerLines, ReconfigRefusal> {
+    ) -> Result<Ensemble, ReconfigRefusal> {
         let too_long = || bad(format!("a configuration has at most {TEXT_BYTES_MAX} bytes"));
         if [&request.joining, &request.leaving, &request.members]
             .into_iter()
@@ -90,9 +87,7 @@ impl ReconfigRules {
             !host.is_empty()
                 && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:%".contains(&byte))
         };
-        if let Some(odd) =
-            next.lines().flat_map(|line| addresses(&line)).find(|address| !is_host(&address.host))
-        {
+        if let Some(odd) = next.members.iter().flat_map(addresses).find(|address| !is_host(&address.host)) {
             return Err(bad(format!("'{}' is no host name or address", odd.host)));
         }
         if let Some(id) = unreachable_member(&next) {
@@ -126,19 +121,19 @@ impl ReconfigRules {
         Ok(next)
     }
 
-    fn take(self, next: &mut ServerLines, key: &str, value: &str) -> Result<(), ReconfigRefusal> {
+    fn take(self, next: &mut Ensemble, key: &str, value: &str) -> Result<(), ReconfigRefusal> {
         secure_port(value).map_err(bad)?;
         take(next, key, value, self.multi_address).map_err(|error| bad(error.what))
     }
 
     /// The full list: the lines of a dynamic file, with commas or newlines between them.
-    fn replace(self, members: &str) -> Result<ServerLines, ReconfigRefusal> {
+    fn replace(self, members: &str) -> Result<Ensemble, ReconfigRefusal> {
         let lines = properties::parse(members.replace(',', "\n").as_bytes())
             .map_err(|_| bad("\\u without four digits"))?;
         // If a key is repeated, the last value wins.
         let lines: std::collections::BTreeMap<_, _> =
             lines.into_iter().map(|line| (line.key, line.value)).collect();
-        let mut next = ServerLines::default();
+        let mut next = Ensemble::default();
         for (key, value) in lines.iter().filter(|(key, _)| *key != "version") {
             if let Some(id) = key.strip_prefix("server.") {
                 server_id(id)?;
@@ -149,11 +144,7 @@ impl ReconfigRules {
     }
 
     /// Servers leave, then others join. One that joins under an id that is there replaces that server.
-    fn amend(
-        self,
-        current: &ServerLines,
-        request: &ReconfigRequest<'_>,
-    ) -> Result<ServerLines, ReconfigRefusal> {
+    fn amend(self, current: &Ensemble, request: &ReconfigRequest<'_>) -> Result<Ensemble, ReconfigRefusal> {
         if current.is_hierarchical() {
             return Err(bad("an ensemble with groups can only be given a full list"));
         }
@@ -170,11 +161,12 @@ impl ReconfigRules {
             };
             let id = server_id(key.rsplit('.').next().unwrap_or(key))?;
             self.take(&mut next, &format!("server.{id}"), value)?;
-            let joined = next.line(id).expect("just taken");
+            let joined = next.member(id).expect("just taken");
             if !joined.has_client_port() {
                 return Err(bad(format!("'{joining}' has no client port")));
             }
-            if let Some(other) = next.lines().find(|other| other.id != id && share_an_address(&joined, other))
+            if let Some(other) =
+                next.members.iter().find(|other| other.id != id && share_an_address(joined, other))
             {
                 return Err(bad(format!("server.{id} has an address of server.{}", other.id)));
             }
@@ -183,7 +175,7 @@ impl ReconfigRules {
     }
 }
 
-fn addresses(member: &MemberLine) -> Vec<HostPort> {
+fn addresses(member: &Member) -> Vec<HostPort> {
     let ports = peer_ports(member).map(|(address, port)| HostPort { host: address.host.clone(), port });
     ports.chain(member.client.clone()).chain(member.secure.clone()).collect()
 }
@@ -196,9 +188,9 @@ fn repeats_an_address(member: &Member) -> bool {
 
 /// Describes a new or changed line with which its server could not start. Such a line that is already
 /// committed must not block other changes.
-pub fn changed_line_with_repeated_port(current: &ServerLines, next: &ServerLines) -> Option<String> {
-    let mut changed = next.lines().filter(|line| current.line(line.id).as_ref() != Some(line));
-    changed.find_map(|line| Some(format!("server {} {}", line.id, repeated_port(&line)?)))
+pub fn changed_line_with_repeated_port(current: &Ensemble, next: &Ensemble) -> Option<String> {
+    let mut changed = next.members.iter().filter(|line| current.member(line.id) != Some(line));
+    changed.find_map(|line| Some(format!("server {} {}", line.id, repeated_port(line)?)))
 }
 
 /// Whether the line has a wildcard for its host. In Docker each server's own line often has.
@@ -218,7 +210,7 @@ fn is_local(host: &str) -> bool {
     is_any(host) || host == "localhost" || literal(host).is_some_and(|ip| ip.is_loopback())
 }
 
-fn share_an_address(one: &MemberLine, other: &MemberLine) -> bool {
+fn share_an_address(one: &Member, other: &Member) -> bool {
     let theirs = addresses(other);
     addresses(one).iter().any(|own| !is_local(&own.host) && theirs.contains(own))
 }
@@ -238,9 +230,9 @@ mod tests {
             members: list(members),
             config_id: -1,
         };
-        match rules.next_lines(&ServerLines::parse(current).unwrap(), &request) {
+        match rules.apply(&Ensemble::parse(current).unwrap(), &request) {
             Ok(next) => {
-                assert_eq!(ServerLines::parse(&next.to_string()).as_ref(), Ok(&next));
+                assert_eq!(Ensemble::parse(&next.to_string()).as_ref(), Ok(&next));
                 next.members
                     .iter()
                     .map(|member| format!("{}{}", member.id, if member.observer { "o" } else { "p" }))

@@ -7,7 +7,7 @@ use super::quorum_security::{QuorumSasl, QuorumTls};
 use super::row::{ConfigKey, EITHER, FILE, FLAG, KeyReader, rows};
 use crate::{keys::keeper, limits};
 use std::fmt;
-use zkfast_wire::{ServerLines, ensemble::Member};
+use zkfast_wire::ensemble::Member;
 use zkfast_zab::{Extensions, LEADER_TIMEOUT_MS_MIN, ObserverMasters, ProtocolKeys};
 
 rows! {
@@ -128,12 +128,7 @@ pub struct MemberKeys {
 }
 
 impl MemberKeys {
-    pub(crate) fn read(
-        set: &KeyReader,
-        tick_ms: u32,
-        is_distributed: bool,
-        lines: &ServerLines,
-    ) -> Checked<Self> {
+    pub(crate) fn read(set: &KeyReader, tick_ms: u32, is_distributed: bool) -> Checked<Self> {
         let protocol = protocol(set, tick_ms, is_distributed);
         let mut extensions = Extensions::ALL;
         extensions.keeps_connections = set.get(KEEPS_CONNECTIONS);
@@ -170,7 +165,7 @@ impl MemberKeys {
             read_only_mode,
             leader_serves: set.get(LEADER_SERVES),
             snapshot_size_factor: set.get(SNAPSHOT_SIZE_FACTOR),
-            tls: QuorumTls::read(set, is_distributed, lines)?,
+            tls: QuorumTls::read(set, is_distributed)?,
             sasl: QuorumSasl::read(set)?,
             protocol,
         })

@@ -5,7 +5,6 @@ use super::row::{ConfigKey, FILE, KeyReader, rows};
 use super::sasl::FIPS_MODE;
 use super::tls::{self, ClientAuth, QUORUM_PREFIX, TlsKeys};
 use crate::ConfigError;
-use zkfast_wire::{ServerLines, ensemble};
 
 rows! {
     TLS: bool = FILE "sslQuorum", boolean(false), protects_if true, needs_peers;
@@ -35,9 +34,6 @@ pub struct QuorumTls {
     pub outgoing: TlsKeys,
     /// `ssl.*`, with the stores for connections to the members' client ports.
     pub as_client: TlsKeys,
-    /// The members' TLS ports for clients, where the server lines name them.
-    #[deprecated = "use `ZooCfg::server_lines`"]
-    pub secure_ports: ensemble::SecurePorts,
     /// Whether `secureClientPort` overrides the TLS port in this server's line.
     pub has_secure_port_key: bool,
     /// Whether a key requires hostname verification. Otherwise the server's own certificate decides.
@@ -46,7 +42,7 @@ pub struct QuorumTls {
 
 impl QuorumTls {
     /// A standalone server has no port that `sslQuorum` would protect.
-    pub(crate) fn read(set: &KeyReader, is_distributed: bool, lines: &ServerLines) -> Checked<Self> {
+    pub(crate) fn read(set: &KeyReader, is_distributed: bool) -> Checked<Self> {
         let (is_on, is_unified) = (set.get(TLS), set.get(UNIFIED));
         let keys = TlsKeys::read(set, QUORUM_PREFIX);
         let (incoming, outgoing) = (keys.clone().incoming(set), keys.clone().outgoing(set));
@@ -67,8 +63,6 @@ impl QuorumTls {
             incoming,
             outgoing,
             as_client,
-            #[allow(deprecated)]
-            secure_ports: ensemble::SecurePorts::of_lines(lines).clone(),
             has_secure_port_key: tls::has_secure_port_key(set),
             requires_host_checks,
         };

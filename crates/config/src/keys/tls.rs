@@ -6,7 +6,7 @@ use super::row::{ConfigKey, EITHER, FILE, FLAG, KeyReader, KeyScope, rows};
 use super::{Way, sasl::PROVIDERS};
 use crate::{ConfigError, sources::settings::Settings};
 use std::{fmt, path::PathBuf};
-use zkfast_wire::ServerLines;
+use zkfast_wire::Ensemble;
 
 rows! {
     SECURE_PORT: Option<u16> = FILE "secureClientPort", or_refuse(port, None);
@@ -178,7 +178,7 @@ impl ClientTls {
         self.port.is_some() || self.is_unified
     }
 
-    pub(crate) fn read(set: &KeyReader, lines: &ServerLines) -> Checked<Self> {
+    pub(crate) fn read(set: &KeyReader, lines: &Ensemble) -> Checked<Self> {
         // As with Apache, where 0 is no port.
         let port = set.get(SECURE_PORT).filter(|port| *port != 0);
         let (host, is_unified, is_in_lines) =
@@ -207,7 +207,7 @@ impl ClientTls {
 
 /// Whether the scheme `x509` exists (A2): if TLS is enabled, or `authProvider.<anything>` adds it. Another member of the ensemble
 /// may use TLS even if this one does not.
-pub(crate) fn has_x509(set: &KeyReader, lines: &ServerLines) -> bool {
+pub(crate) fn has_x509(set: &KeyReader, lines: &Ensemble) -> bool {
     let has_provider = set.get(PROVIDERS).iter().any(|class| class == X509_PROVIDER);
     has_secure_port_key(set) || lines.has_secure_ports() || set.get(UNIFIED) || has_provider
 }

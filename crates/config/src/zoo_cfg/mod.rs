@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use zkfast_wire::{ServerId, ServerLines};
+use zkfast_wire::ServerId;
 
 use crate::{
     AdminKeys, JavaFlags, KeeperKeys, LiveConfig, MemoryLimit, ReportKeys, Whitelist,
@@ -189,19 +189,6 @@ impl ZooCfg {
         Ok(LiveConfig::parse(file, bytes, flags, data_dir)?.cfg)
     }
 
-    /// The whole configuration of which `ensemble` is the view.
-    #[doc(hidden)]
-    #[allow(deprecated, reason = "the released fields hold the lines in two parts")]
-    pub fn server_lines(&self) -> ServerLines {
-        self.member.tls.secure_ports.joined_with(&self.ensemble)
-    }
-
-    #[allow(deprecated, reason = "the released fields hold the lines in two parts")]
-    pub(crate) fn set_server_lines(&mut self, lines: &ServerLines) {
-        self.ensemble = lines.view().clone();
-        self.member.tls.secure_ports = ensemble::SecurePorts::of_lines(lines).clone();
-    }
-
     /// Is this one server of several? Else it runs alone (row Q3).
     pub fn is_distributed(&self) -> bool {
         is_distributed(&self.ensemble, self.standalone_enabled)
@@ -250,11 +237,11 @@ impl ZooCfg {
             tick_ms,
             session_timeout_ms_min,
             session_timeout_ms_max,
-            ensemble: lines.view().clone(),
+            ensemble: lines.clone(),
             server_id: None,
             peer_type,
             standalone_enabled,
-            member: MemberKeys::read(set, tick_ms, is_distributed, &lines)?,
+            member: MemberKeys::read(set, tick_ms, is_distributed)?,
             frame_bytes_limit: set.get(server::FRAME_BYTES),
             whitelist: set.get(server::WHITELIST),
             ipv4_only: set.get(server::IPV4_ONLY),
@@ -364,7 +351,7 @@ impl ZooCfg {
             set.warn(member::PEER_TYPE.name, text);
         }
         self.peer_type = role;
-        if let Some(line) = self.server_lines().secure_port(id)
+        if let Some(line) = &line.secure
             && let Err(fix) = take_secure_port(&mut self.tls, line)
         {
             set.warn(None, format!("the TLS port {line} in this server's line has no effect. {fix}"));

@@ -1,11 +1,11 @@
-//! Where a verb finds the members when the configuration files are older than the last reconfiguration.
+//! Finds the members for a start or a command, also when the configuration files are older than the last reconfiguration.
 
 use crate::{
     status::cluster::Target,
     text::{absolute_word, printable, shell_word},
 };
 use rustls::ClientConfig;
-use std::{ops::Deref, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 use zkfast_client::{Client, ClientOptions, ConnectString, ServerAddress, SessionOptions};
 use zkfast_config::{EnsembleSettings, StartError, ZooCfg, ensemble::files::MemberFiles};
 use zkfast_storage::{
@@ -13,7 +13,7 @@ use zkfast_storage::{
     epochs::{self, EpochFile},
     member_lines, member_mark, proven,
 };
-use zkfast_wire::{Ensemble, Epoch, ServerLines, Zxid, ensemble::HostPort};
+use zkfast_wire::{Ensemble, Epoch, Zxid, ensemble::HostPort};
 use zkfast_zab::{Config, ConflictingMembers, MembersOnDisk, share_a_server};
 
 /// How long a server has to accept a session, and to reply.
@@ -21,36 +21,39 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 const IF_STANDALONE: &str = "If it is to be standalone, and no client of the ensemble can reach it, run:";
 
-/// The members that the server of `cfg` would start with, if its data has others than its configuration files. That is so when it could
-/// not write them, or they were restored.
+/// The members that the server of `cfg` would start with, if its data has others than its configuration
+/// files. That happens when it could not write the files, or they were restored. TLS ports are left out.
 pub fn stored_if_newer(cfg: &ZooCfg) -> Option<Ensemble> {
-    settle(cfg).ok()?.filter(|settled| settled.members != cfg.ensemble.members)
+    let settled = settle(cfg).ok()??;
+    differs_from_files(cfg, &settled).then(|| settled.without_secure_ports())
 }
 
-/// The lines that the server of `cfg` would start with. See [`complete`] for `logged`.
-pub fn at_start(cfg: &ZooCfg, logged: Option<&ServerLines>) -> ServerLines {
+/// Whether `settled` has other members than the configuration files, apart from TLS ports.
+pub fn differs_from_files(cfg: &ZooCfg, settled: &Ensemble) -> bool {
+    settled.without_secure_ports().members != cfg.ensemble.without_secure_ports().members
+}
+
+/// The members that the server of `cfg` would start with. See [`with_secure_ports`] for `logged`.
+pub fn at_start(cfg: &ZooCfg, logged: Option<&Ensemble>) -> Ensemble {
     let settled = settle(cfg).ok().flatten();
-    let lines = complete(cfg, settled.as_ref().unwrap_or(&cfg.ensemble), logged);
-    let in_files = cfg.server_lines();
-    if lines.lines().eq(in_files.lines()) { in_files } else { lines }
+    let settled = with_secure_ports(cfg, settled.as_ref().unwrap_or(&cfg.ensemble), logged);
+    if settled.members == cfg.ensemble.members { cfg.ensemble.clone() } else { settled }
 }
 
-/// Restores the TLS ports of `view`, which `memberLines` omits. They come from the configuration files, or
-/// from `logged`, the configuration in the tree, if that is a newer reconfig.
-pub fn complete(cfg: &ZooCfg, view: &Ensemble, logged: Option<&ServerLines>) -> ServerLines {
+/// Restores the TLS ports, which `memberLines` omits. They come from the configuration files, or from
+/// `logged`, the configuration in the tree, if that is a newer reconfig.
+pub fn with_secure_ports(cfg: &ZooCfg, stored: &Ensemble, logged: Option<&Ensemble>) -> Ensemble {
     let is_newer = |version| version > cfg.ensemble.version && Zxid(version).counter() != 0;
     let reconfig = logged.filter(|logged| cfg.member.reconfig_enabled && is_newer(logged.version));
-    ServerLines::complete(view, reconfig.into_iter().chain([&cfg.server_lines()]))
+    stored.with_secure_ports_of(reconfig.into_iter().chain([&cfg.ensemble]))
 }
 
 /// The members with which a server starts.
 pub struct SettledMembers {
     /// Zab's settings, with those members.
     pub config: Config,
-    /// The file `.dynamic.next`.
-    pub next: Option<ServerLines>,
-    /// Whether the last configuration in the log is newer than those members.
-    pub is_log_newer: bool,
+    /// The last configuration in the log, if it is newer than those members.
+    pub logged: Option<Ensemble>,
 }
 
 /// Chooses the members for a start. `logged` is the configuration in the recovered tree. Changes no file.
@@ -61,7 +64,7 @@ pub fn settle_with_log(
     cfg: &ZooCfg,
     settings: &EnsembleSettings,
     directory: &Path,
-    logged: Option<&ServerLines>,
+    logged: Option<&Ensemble>,
 ) -> Result<SettledMembers, StartError> {
     let mut config = Config {
         keys: settings.keys.protocol.clone(),
@@ -73,11 +76,17 @@ pub fn settle_with_log(
         start_lines: member_lines::read_start(directory),
         stored: restored_members(cfg, directory).or_else(|| member_lines::read(directory)),
         announced: member_lines::read_announced(directory),
-        next_file: next.as_deref().cloned(),
-        logged: logged.map(Deref::deref).cloned(),
+        next_file: next.clone(),
+        logged: logged.cloned(),
     });
-    let is_log_newer = newer.map_err(|found| conflict(cfg, &found))?.is_some();
-    Ok(SettledMembers { config, next, is_log_newer })
+    let newer = newer.map_err(|found| conflict(cfg, &found))?;
+    config.ensemble = with_secure_ports(cfg, &config.ensemble, logged);
+    if let Some(announced) = &mut config.announced_members {
+        let next = next.filter(|next| next.version == announced.version);
+        *announced =
+            announced.with_secure_ports_of([&config.ensemble].into_iter().chain(&next).chain(&newer));
+    }
+    Ok(SettledMembers { config, logged: newer })
 }
 
 /// Chooses the members as startup does, but without reading the log.
@@ -127,7 +136,7 @@ pub fn finish_restore(cfg: &ZooCfg, directory: &Path) -> Result<(), StartError> 
 }
 
 fn one_line(members: &Ensemble) -> String {
-    printable(&members.to_string().replace('\n', ", ")).to_string()
+    printable(&members.without_secure_ports().to_string().replace('\n', ", ")).to_string()
 }
 
 fn describe(members: &Ensemble) -> String {
@@ -193,7 +202,7 @@ fn check_apaches_member(cfg: &ZooCfg, directory: &Path) -> Result<(), StartError
 }
 
 /// The configuration that the server at `target` has applied, if an unauthenticated client may read it.
-pub fn committed_at(target: &Target, tls: Option<&Arc<ClientConfig>>) -> Option<ServerLines> {
+pub fn committed_at(target: &Target, tls: Option<&Arc<ClientConfig>>) -> Option<Ensemble> {
     let HostPort { host, port } = target.address.clone()?;
     let servers = ConnectString { servers: vec![ServerAddress { host, port }], chroot: "/".to_owned() };
     let session = SessionOptions {
@@ -206,5 +215,5 @@ pub fn committed_at(target: &Target, tls: Option<&Arc<ClientConfig>>) -> Option<
         Client::connect(servers, ClientOptions { session, tls, ..ClientOptions::default() }).ok()?;
     let reply = client.config(false);
     client.close();
-    ServerLines::parse(str::from_utf8(&reply.ok()?.0?).ok()?).ok().filter(|found| !found.members.is_empty())
+    Ensemble::parse(str::from_utf8(&reply.ok()?.0?).ok()?).ok().filter(|found| !found.members.is_empty())
 }

@@ -130,7 +130,7 @@ impl StartForecast {
         }
 
         let Some(settings) = ensemble else { return Ok(()) };
-        let logged = recovered.tree.server_lines();
+        let logged = recovered.tree.members();
         let members = known_members::settle_with_log(cfg, &settings, &dirs.snapshots, logged.as_ref())?;
         let mut rules = HealthRules::of(cfg, &settings, &members.config.ensemble);
         rules.has_digests &= self.unchecked.is_none();

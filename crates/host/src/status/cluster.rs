@@ -15,7 +15,7 @@ use std::{
 use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
 use zkfast_client::four_letter_command_over;
 use zkfast_wire::{
-    Ensemble, ServerId, ServerLines,
+    Ensemble, ServerId,
     ensemble::{HostPort, Member},
 };
 
@@ -135,7 +135,7 @@ impl MemberStatus {
 #[derive(Clone, Debug)]
 pub struct Cluster {
     /// The membership that was probed.
-    pub ensemble: ServerLines,
+    pub ensemble: Ensemble,
     pub members: Vec<MemberStatus>,
     /// Why members serve no clients, where they report that.
     pub reasons: BTreeMap<ServerId, String>,
@@ -273,7 +273,7 @@ pub fn failure_tolerance(ensemble: &Ensemble, is_up: impl Fn(ServerId) -> bool) 
 
 /// Where each member of `ensemble` takes clients, as far as `cfg` tells: the port after the `;` of its line, else the same
 /// `clientPort` or `secureClientPort` as in `cfg`. `ensemble` is that of `cfg`, or a newer one.
-pub fn targets_of(cfg: &ZooCfg, ensemble: &ServerLines) -> Vec<Target> {
+pub fn targets_of(cfg: &ZooCfg, ensemble: &Ensemble) -> Vec<Target> {
     let target = |member: &Member| {
         let (address, is_tls) = client_port(cfg, ensemble, member).unzip();
         let host = peer_host(member).to_owned();
@@ -283,7 +283,7 @@ pub fn targets_of(cfg: &ZooCfg, ensemble: &ServerLines) -> Vec<Target> {
 }
 
 /// The address, and whether it speaks TLS only.
-fn client_port(cfg: &ZooCfg, ensemble: &ServerLines, member: &Member) -> Option<(HostPort, bool)> {
+fn client_port(cfg: &ZooCfg, ensemble: &Ensemble, member: &Member) -> Option<(HostPort, bool)> {
     let is_own = cfg.server_id == Some(member.id);
     let peer = peer_host(member);
     let at = |host: &str, port: u16| {
@@ -312,7 +312,7 @@ fn client_port(cfg: &ZooCfg, ensemble: &ServerLines, member: &Member) -> Option<
     let plain = same_as_here(cfg.client_port, cfg.client_host.as_deref()).filter(|_| member.client.is_none());
     let by_preference = [
         (of_line(member.client.as_ref()), false),
-        (of_line(ensemble.secure_port(member.id)), true),
+        (of_line(member.secure.as_ref()), true),
         (plain, false),
         (same_as_here(cfg.tls.port, cfg.tls.host.as_deref()), true),
     ];
@@ -344,7 +344,7 @@ enum Progress {
 /// Asks all `targets` at once, one thread each, and returns within `timeout` whatever they or the resolver do. `tls` is for the
 /// ports that speak TLS only: `transport::client_config(keys, false)`.
 pub fn probe_members(
-    ensemble: &ServerLines,
+    ensemble: &Ensemble,
     targets: Vec<Target>,
     tls: Option<&Arc<ClientConfig>>,
     timeout: Duration,
@@ -354,7 +354,7 @@ pub fn probe_members(
 
 /// The same as [`probe_members`], and also returns the members' reports of why a member could not lead.
 pub fn survey_members(
-    ensemble: &ServerLines,
+    ensemble: &Ensemble,
     targets: Vec<Target>,
     tls: Option<&Arc<ClientConfig>>,
     timeout: Duration,

@@ -3,7 +3,7 @@
 //! With this file a server detects whether an operator has changed its lines, and it has the committed members where the
 //! configuration files are older or cannot be written. Every configuration up to the one in the `version` line is replaced by these
 //! lines. Comment lines hold a pending configuration that the log does not have. The file lies beside the epoch files; Apache's
-//! server ignores it.
+//! server ignores it. None of the files here stores TLS ports.
 
 use super::{small_file, watched};
 use std::{fs, io, path::Path};
@@ -35,6 +35,7 @@ pub fn read_announced(directory: &Path) -> Option<Ensemble> {
 /// # Errors
 /// As [`write()`].
 pub fn update(directory: &Path, lines: &Ensemble, announced: Option<&Ensemble>) -> io::Result<()> {
+    let lines = lines.without_secure_ports();
     let text = announced
         .map_or_else(|| format!("{lines}\n"), |announced| format!("{lines}\n{}\n", announced.to_comment()));
     if fs::read_to_string(directory.join(NAME)).is_ok_and(|stored| stored == text) {
@@ -61,6 +62,7 @@ pub fn read_start(directory: &Path) -> Option<Ensemble> {
 /// # Errors
 /// As [`write()`].
 pub fn note_start(directory: &Path, lines: &Ensemble) -> io::Result<()> {
+    let lines = lines.without_secure_ports();
     if read_start(directory).is_some_and(|noted| lines.version != 0 || noted.to_string() == lines.to_string())
     {
         return Ok(());
@@ -88,6 +90,7 @@ pub fn read_restored(directory: &Path) -> Option<Ensemble> {
 
 /// Writes that file; durable on return.
 pub(crate) fn write_restored(directory: &Path, lines: &Ensemble) -> io::Result<()> {
+    let lines = lines.without_secure_ports();
     small_file::replace(directory, RESTORED_NAME, &format!("{lines}\n")).map_err(|error| error.source)
 }
 

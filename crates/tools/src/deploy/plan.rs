@@ -1,6 +1,6 @@
 //! Decides what is written on each host, or why nothing may be. It touches no host.
 
-use zkfast_wire::ServerLines;
+use zkfast_wire::Ensemble;
 
 use super::{
     arguments::{Action, EnsembleArguments},
@@ -133,7 +133,7 @@ pub(super) struct Planner<'a> {
     programs: &'a [Program],
     hosts: &'a [Host],
     /// The members according to the host list and `--ports`.
-    listed: ServerLines,
+    listed: Ensemble,
 }
 
 impl<'a> Planner<'a> {
@@ -147,12 +147,12 @@ impl<'a> Planner<'a> {
     }
 
     /// The members: as an installed zoo.cfg has them, with its ports, roles and weights, if they are those of the list.
-    pub(super) fn members(&self) -> &ServerLines {
+    pub(super) fn members(&self) -> &Ensemble {
         let found = self.hosts.iter().map(|host| &host.data.members);
         config_text::newest(found.filter(|members| self.is_listed(members))).unwrap_or(&self.listed)
     }
 
-    fn is_listed(&self, members: &ServerLines) -> bool {
+    fn is_listed(&self, members: &Ensemble) -> bool {
         let is_same = |(found, listed): (&Member, &Member)| {
             let wanted = &listed.addresses[0];
             let has_address = found.addresses.iter().any(|address| {
@@ -271,7 +271,7 @@ impl<'a> Planner<'a> {
         }
         if found.config.is_some() && host.is_in_use() {
             let lines: Vec<_> =
-                installed.lines().map(|member| format!("server.{}={member}", member.id)).collect();
+                installed.members.iter().map(|member| format!("server.{}={member}", member.id)).collect();
             return Err(format!(
                 "{} has other members or ports than were asked for ({}), and the server is in use. List the \
                  hosts as they are there, or choose another --dir. This command does not change the members \
@@ -282,9 +282,8 @@ impl<'a> Planner<'a> {
         }
         let (mut wanted, in_file) = (self.members().clone(), config.members());
         // A host list cannot name TLS ports, so servers keep those that the file gives them.
-        for mut line in self.members().lines().filter(|line| line.secure.is_none()) {
-            line.secure = in_file.secure_port(line.id).cloned();
-            wanted.insert(line);
+        for line in wanted.members.iter_mut().filter(|line| line.secure.is_none()) {
+            line.secure = in_file.member(line.id).and_then(|line| line.secure.clone());
         }
         config.set_members(&wanted);
         Ok(config)

@@ -9,7 +9,7 @@ use zkfast_host::{
     parallel::in_parallel,
     status::cluster::{Cluster, MemberStatus, State, Target},
 };
-use zkfast_wire::{ServerId, ServerLines, ensemble::HostPort};
+use zkfast_wire::{Ensemble, ServerId, ensemble::HostPort};
 
 use super::{
     plan::{Host, HostPlan},
@@ -32,7 +32,7 @@ pub(super) struct Rollout<'a> {
     pub(super) hosts: &'a [Host],
     /// The unreachable servers, each with the reason.
     pub(super) skipped: &'a [(Server, Failure)],
-    pub(super) members: &'a ServerLines,
+    pub(super) members: &'a Ensemble,
     /// The zoo.cfg that each host will have, where it changes.
     pub(super) changes: &'a [HostPlan<'a>],
 }
@@ -74,7 +74,7 @@ impl Rollout<'_> {
             let port = line
                 .and_then(|line| Some(line.client.as_ref()?.port))
                 .or_else(|| key("clientPort"))
-                .or_else(|| Some(self.members.secure_port(id)?.port))
+                .or_else(|| Some(self.members.member(id)?.secure.as_ref()?.port))
                 .or_else(|| key("secureClientPort"));
             let (host, is_observer) = (server.host.clone(), line.is_some_and(|line| line.observer));
             let address = port.map(|port| HostPort { host: host.clone(), port });

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt, fs, io::Read, net::Ipv6Addr, path::Path};
 
-use zkfast_wire::{ServerId, ServerLines};
+use zkfast_wire::{Ensemble, ServerId};
 
 use super::arguments::{Action, EnsembleArguments};
 use crate::installation::config_text::{self, ConfigText};
@@ -92,7 +92,7 @@ fn on_this_machine(arguments: &EnsembleArguments) -> Result<Vec<Server>, StartEr
 }
 
 /// The members that the files of server `id` on this machine name.
-fn members_in(root: &str, id: u8, config: &ConfigText) -> ServerLines {
+fn members_in(root: &str, id: u8, config: &ConfigText) -> Ensemble {
     let Some(dynamic) = config.get("dynamicConfigFile") else { return config.members() };
     let bytes = fs::read(Path::new(root).join(id.to_string()).join(&dynamic));
     ConfigText(bytes.unwrap_or_default()).dynamic_members(&dynamic)

@@ -1,7 +1,7 @@
 //! Inspects a host without changing it: its architecture, files, data and server state.
 
 use zkfast_host::{status::cluster::State, text::printable};
-use zkfast_wire::ServerLines;
+use zkfast_wire::Ensemble;
 
 use super::{
     servers::Server,
@@ -89,7 +89,7 @@ pub(super) struct Data {
     /// Whether the server's directory has a `data` of its own that `dataDir` does not name, as after a move or a copy.
     pub(super) is_passed_over: bool,
     /// The members in its zoo.cfg or its dynamic configuration file.
-    pub(super) members: ServerLines,
+    pub(super) members: Ensemble,
 }
 
 /// The first `N` lines, and the rest.

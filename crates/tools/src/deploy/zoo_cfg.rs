@@ -1,7 +1,7 @@
 //! The `zoo.cfg`, the ports and the members of a new ensemble.
 
 use zkfast_config::{Member, PeerAddress};
-use zkfast_wire::{MemberLine, ServerLines, ensemble::HostPort};
+use zkfast_wire::{Ensemble, ensemble::HostPort};
 
 use super::{arguments::Ports, servers::Server};
 use crate::installation::config_text::ConfigText;
@@ -36,12 +36,12 @@ pub(super) fn ports_of(server: &Server, chosen: Option<Ports>) -> Ports {
 }
 
 /// The members of a new ensemble.
-pub(super) fn new_members(servers: &[Server], chosen: Option<Ports>) -> ServerLines {
+pub(super) fn new_members(servers: &[Server], chosen: Option<Ports>) -> Ensemble {
     let member = |server: &Server| {
         let (host, ports) = (server.host.clone(), ports_of(server, chosen));
         let client = server.ssh.is_none().then(|| HostPort { host: host.clone(), port: ports.client });
         let address = PeerAddress { host, quorum_port: ports.quorum, election_port: ports.election };
-        Member { id: server.id, addresses: vec![address], observer: server.is_observer, client }
+        Member { id: server.id, addresses: vec![address], observer: server.is_observer, client, secure: None }
     };
-    servers.iter().map(|server| MemberLine { member: member(server), secure: None }).collect()
+    servers.iter().map(member).collect()
 }

@@ -1,6 +1,6 @@
 //! A `zoo.cfg` as text, and changes to it that leave its other lines as they are.
 
-use zkfast_wire::ServerLines;
+use zkfast_wire::Ensemble;
 
 use crate::secure::property;
 use zkfast_config::{encoding, properties};
@@ -24,8 +24,8 @@ impl ConfigText {
     }
 
     /// Its `server`, `group` and `weight` lines. One that cannot be read is left out, for `zkfast check` to name.
-    pub(crate) fn members(&self) -> ServerLines {
-        let mut ensemble = ServerLines::default();
+    pub(crate) fn members(&self) -> Ensemble {
+        let mut ensemble = Ensemble::default();
         for line in self.lines() {
             let _ = ensemble.take(&line.key, &line.value);
         }
@@ -33,7 +33,7 @@ impl ConfigText {
     }
 
     /// The same for a dynamic file, whose name ends with their version.
-    pub(crate) fn dynamic_members(&self, path: &str) -> ServerLines {
+    pub(crate) fn dynamic_members(&self, path: &str) -> Ensemble {
         let suffix = path.rsplit_once('.').map_or("", |(_, suffix)| suffix);
         self.members().with_version(i64::from_str_radix(suffix, 16).unwrap_or(0))
     }
@@ -54,7 +54,7 @@ impl ConfigText {
     }
 
     /// Replaces the members.
-    pub(crate) fn set_members(&mut self, lines: &ServerLines) {
+    pub(crate) fn set_members(&mut self, lines: &Ensemble) {
         let text = lines.to_string();
         self.remove(|key| {
             ["server.", "group.", "weight.", "dynamicConfigFile"].iter().any(|start| key.starts_with(start))
@@ -97,7 +97,7 @@ impl ConfigText {
 }
 
 /// The newest of the configurations that several servers have; the first if there was no reconfiguration.
-pub(crate) fn newest<'a>(found: impl Iterator<Item = &'a ServerLines>) -> Option<&'a ServerLines> {
+pub(crate) fn newest<'a>(found: impl Iterator<Item = &'a Ensemble>) -> Option<&'a Ensemble> {
     found.filter(|found| !found.members.is_empty()).min_by_key(|found| std::cmp::Reverse(found.version))
 }
 

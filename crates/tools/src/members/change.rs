@@ -17,7 +17,7 @@ use zkfast_host::{
     status::cluster::{Cluster, MemberStatus, State},
     text::printable,
 };
-use zkfast_wire::{ErrorCode, ServerId, ServerLines};
+use zkfast_wire::{Ensemble, ErrorCode, ServerId};
 
 /// Why a request did not lead to its configuration.
 enum ChangeError {
@@ -28,7 +28,7 @@ enum ChangeError {
 }
 
 impl ChangeError {
-    fn explained(self, after: &ServerLines) -> ToolError {
+    fn explained(self, after: &Ensemble) -> ToolError {
         match self {
             Self::Refused(code) => unchanged(&plan::explain(code, after)),
             Self::Unknown(error) => error,
@@ -53,7 +53,8 @@ pub(super) fn run(request: MemberRequest<'_>, options: &ChangeOptions) -> Result
     let (outcome, ensemble) = carry_out(request, options)?;
     if options.format.is_json() {
         let members = ensemble
-            .lines()
+            .members
+            .iter()
             .map(|member| json!({"id": member.id.0, "voter": !member.observer, "line": member.to_string()}));
         print(&format!("{}\n", json!({"outcome": outcome, "members": members.collect::<Value>()})));
     }
@@ -64,7 +65,7 @@ pub(super) fn run(request: MemberRequest<'_>, options: &ChangeOptions) -> Result
 fn carry_out(
     request: MemberRequest<'_>,
     options: &ChangeOptions,
-) -> Result<(&'static str, ServerLines), ToolError> {
+) -> Result<(&'static str, Ensemble), ToolError> {
     let (session, before) =
         EnsembleSession::open(&options.access, options.access.connection.admin_digest()?)?;
     let wanted = request.applied_to(&before).map_err(|reason| unchanged(&reason))?;
@@ -115,20 +116,18 @@ impl MemberChange<'_> {
     }
 
     /// The current state of the members of `wanted`. A server whose ports will change is probed at its old ports.
-    fn probe_ahead(&self, wanted: &ServerLines) -> Cluster {
+    fn probe_ahead(&self, wanted: &Ensemble) -> Cluster {
         let mut asked = wanted.clone();
-        for mut line in wanted.lines() {
-            if let Some(old) = plan::same_server(&self.before.ensemble, &line) {
-                line.member.client = old.member.client;
-                line.secure = old.secure;
-                asked.insert(line);
+        for line in &mut asked.members {
+            if let Some(old) = plan::same_server(&self.before.ensemble, line) {
+                (line.client, line.secure) = (old.client.clone(), old.secure.clone());
             }
         }
         Cluster { ensemble: wanted.clone(), ..self.session.probe(&asked) }
     }
 
     /// Settles the roles, and makes sure that new voters have caught up. Returns the new members with their present states.
-    fn decide(&mut self, request: MemberRequest<'_>, mut wanted: ServerLines) -> Result<Cluster, ToolError> {
+    fn decide(&mut self, request: MemberRequest<'_>, mut wanted: Ensemble) -> Result<Cluster, ToolError> {
         let mut after = self.probe_ahead(&wanted);
         if self.options.force {
             return Ok(after);
@@ -174,7 +173,7 @@ impl MemberChange<'_> {
     }
 
     /// Waits until each of `voters` has what was committed a moment before it was asked.
-    fn await_catch_up(&mut self, wanted: &ServerLines, voters: &[ServerId]) -> Result<Cluster, ToolError> {
+    fn await_catch_up(&mut self, wanted: &Ensemble, voters: &[ServerId]) -> Result<Cluster, ToolError> {
         let (deadline, mut has_told) = (self.deadline(), false);
         loop {
             self.session.committed(deadline)?;
@@ -199,7 +198,7 @@ impl MemberChange<'_> {
         }
     }
 
-    fn commit(&mut self, after: &Cluster, deadline: Instant) -> Result<ServerLines, ToolError> {
+    fn commit(&mut self, after: &Cluster, deadline: Instant) -> Result<Ensemble, ToolError> {
         let (before, wanted) = (self.before.ensemble.clone(), &after.ensemble);
         let mut promoted = plan::new_voters(&before, wanted);
         promoted.retain(|id| after.member(*id).is_some_and(|member| member.role() == "observer"));
@@ -211,8 +210,8 @@ impl MemberChange<'_> {
                 // A server may observe without being a member. Only a member can be removed.
                 let mut observing = before.clone();
                 let strangers =
-                    wanted.lines().filter(|new| promoted.contains(&new.id) && !is_member(&new.id));
-                strangers.for_each(|line| observing.insert(line));
+                    wanted.members.iter().filter(|new| promoted.contains(&new.id) && !is_member(&new.id));
+                strangers.for_each(|line| observing.insert(line.clone()));
                 observing.set_observers(&promoted, true);
                 if !plan::has_same_members(&before, &observing) {
                     observing =
@@ -228,11 +227,11 @@ impl MemberChange<'_> {
     /// as a non-voting follower, which does acknowledge.
     fn promote_by_removal(
         &mut self,
-        before: &ServerLines,
-        wanted: &ServerLines,
+        before: &Ensemble,
+        wanted: &Ensemble,
         promoted: &[ServerId],
         deadline: Instant,
-    ) -> Result<ServerLines, ToolError> {
+    ) -> Result<Ensemble, ToolError> {
         report(
             self.options,
             "The new quorum needs a server that only observes. It is removed, so that it follows, and then added as a voter.\n",
@@ -261,10 +260,10 @@ impl MemberChange<'_> {
     /// Has `before` replaced by `after`. The request names the version, so it can be repeated when its reply is lost.
     fn send(
         &mut self,
-        before: &ServerLines,
-        after: &ServerLines,
+        before: &Ensemble,
+        after: &Ensemble,
         deadline: Instant,
-    ) -> Result<ServerLines, ChangeError> {
+    ) -> Result<Ensemble, ChangeError> {
         loop {
             let code = match self.session.reconfig(plan::request(before, after)) {
                 Ok(Some(committed)) => return Ok(committed),
@@ -361,7 +360,7 @@ impl MemberChange<'_> {
             }
         }
         let mut absent: Vec<_> =
-            wanted.lines().filter(|new| plan::same_server(before, new).is_none()).collect();
+            wanted.members.iter().filter(|new| plan::same_server(before, new).is_none()).collect();
         absent.retain(|new| !after.serves(new.id));
         if absent.is_empty() {
             return text;

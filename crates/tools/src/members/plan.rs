@@ -10,7 +10,7 @@ use zkfast_host::{
     status::cluster::{self, Cluster, MemberStatus, State},
     text::printable,
 };
-use zkfast_wire::{ErrorCode, MemberLine, ServerId, ServerLines, ensemble::Member, request::ReconfigRequest};
+use zkfast_wire::{Ensemble, ErrorCode, ServerId, ensemble::Member, request::ReconfigRequest};
 use zkfast_zab::counts_alike;
 
 pub(super) const STANDALONE: &str = "It is standalone. To grow from one server, restart it with its own server line, a myid, \
@@ -26,7 +26,7 @@ pub(super) enum MemberRequest<'a> {
 
 impl MemberRequest<'_> {
     /// The configuration that is asked for. A line without a role keeps that of its server; a new server votes.
-    pub(super) fn applied_to(self, before: &ServerLines) -> Result<ServerLines, String> {
+    pub(super) fn applied_to(self, before: &Ensemble) -> Result<Ensemble, String> {
         if before.is_hierarchical() {
             return Err("this ensemble has groups or weights, which only a whole new configuration can change. Write all server, \
                         group and weight lines into a file, and run zkfast cli reconfig -file FILE"
@@ -41,8 +41,8 @@ impl MemberRequest<'_> {
                         return Err(format!("server {} is named twice", member.id));
                     }
                     let was_observer = before.member(member.id).is_some_and(|old| old.observer);
-                    let mut line = MemberLine::parse(member.id, value)?;
-                    line.member.observer = if *names_role { member.observer } else { was_observer };
+                    let mut line = Member::parse(member.id, value)?;
+                    line.observer = if *names_role { member.observer } else { was_observer };
                     after.insert(line);
                 }
             }
@@ -80,8 +80,8 @@ impl MemberRequest<'_> {
 
 /// A port that a changed line shares with another line of the same host. The leader allows that for client
 /// ports, as Apache's does, but only one of the two servers would start.
-fn shared_port(before: &ServerLines, after: &ServerLines) -> Option<String> {
-    let ports = |line: &MemberLine| {
+fn shared_port(before: &Ensemble, after: &Ensemble) -> Option<String> {
+    let ports = |line: &Member| {
         let mut ports = Vec::new();
         for address in &line.addresses {
             let client_ports = line.client.iter().chain(&line.secure).map(|client| client.port);
@@ -90,9 +90,9 @@ fn shared_port(before: &ServerLines, after: &ServerLines) -> Option<String> {
         }
         ports
     };
-    let all: Vec<_> = after.lines().map(|line| (line.id, ports(&line))).collect();
+    let all: Vec<_> = after.members.iter().map(|line| (line.id, ports(line))).collect();
     for member in changed(before, after) {
-        for port in ports(&member) {
+        for port in ports(member) {
             let uses =
                 |(id, ports): &&(ServerId, Vec<(String, u16)>)| *id != member.id && ports.contains(&port);
             if let Some((other, _)) = all.iter().find(uses) {
@@ -112,51 +112,54 @@ fn canonical_host(host: &str) -> String {
     literal(host).map_or_else(|| host.to_ascii_lowercase(), |address| address.to_string())
 }
 
-fn canonical_line(mut line: MemberLine) -> String {
-    let clients = line.member.client.iter_mut().chain(&mut line.secure).map(|client| &mut client.host);
-    for host in line.member.addresses.iter_mut().map(|address| &mut address.host).chain(clients) {
+fn canonical_line(line: &Member) -> String {
+    let mut line = line.clone();
+    let clients = line.client.iter_mut().chain(&mut line.secure).map(|client| &mut client.host);
+    for host in line.addresses.iter_mut().map(|address| &mut address.host).chain(clients) {
         *host = canonical_host(host);
     }
     line.to_string()
 }
 
 /// The lines of `after` that `before` lacks.
-fn changed(before: &ServerLines, after: &ServerLines) -> impl Iterator<Item = MemberLine> {
-    after.lines().filter(|new| before.line(new.id).map(canonical_line) != Some(canonical_line(new.clone())))
+fn changed<'a>(before: &Ensemble, after: &'a Ensemble) -> impl Iterator<Item = &'a Member> {
+    after.members.iter().filter(|new| before.member(new.id).map(canonical_line) != Some(canonical_line(new)))
 }
 
 /// The servers of `before` that `after` lacks.
-pub(super) fn removed(before: &ServerLines, after: &ServerLines) -> impl Iterator<Item = MemberLine> {
-    before.lines().filter(|old| after.member(old.id).is_none())
+pub(super) fn removed<'a>(before: &'a Ensemble, after: &Ensemble) -> impl Iterator<Item = &'a Member> {
+    before.members.iter().filter(|old| after.member(old.id).is_none())
 }
 
-pub(super) fn has_same_members(one: &ServerLines, other: &ServerLines) -> bool {
+pub(super) fn has_same_members(one: &Ensemble, other: &Ensemble) -> bool {
     changed(one, other).chain(removed(one, other)).next().is_none()
 }
 
 /// The line that `new` had before, if it was on the same host: only then is it known to be the same process.
-pub(super) fn same_server(before: &ServerLines, new: &Member) -> Option<MemberLine> {
+pub(super) fn same_server<'a>(before: &'a Ensemble, new: &Member) -> Option<&'a Member> {
     let hosts = |member: &Member| -> BTreeSet<_> {
         member.addresses.iter().map(|address| canonical_host(&address.host)).collect()
     };
-    before.line(new.id).filter(|old| !hosts(old).is_disjoint(&hosts(new)))
+    before.member(new.id).filter(|old| !hosts(old).is_disjoint(&hosts(new)))
 }
 
 /// The servers that get a vote.
-pub(super) fn new_voters(before: &ServerLines, after: &ServerLines) -> Vec<ServerId> {
+pub(super) fn new_voters(before: &Ensemble, after: &Ensemble) -> Vec<ServerId> {
     let is_new = |new: &&Member| same_server(before, new).is_none_or(|old| old.observer);
     after.voters().filter(is_new).map(|member| member.id).collect()
 }
 
 /// The request that changes `before` into `after`, and fails if the configuration is no longer `before`.
-pub(super) fn request(before: &ServerLines, after: &ServerLines) -> ReconfigRequest<'static> {
+pub(super) fn request(before: &Ensemble, after: &Ensemble) -> ReconfigRequest<'static> {
     let list = |items: Vec<String>| (!items.is_empty()).then(|| items.join(",").into());
-    let line = |line: MemberLine| format!("server.{}={line}", line.id);
-    let needs_full_list =
-        |new: MemberLine| new.client.is_none() || new.secure.as_ref() != before.secure_port(new.id);
+    let line = |line: &Member| format!("server.{}={line}", line.id);
+    let needs_full_list = |new: &Member| {
+        new.client.is_none()
+            || new.secure.as_ref() != before.member(new.id).and_then(|old| old.secure.as_ref())
+    };
     // An unversioned configuration may differ on the leader. Also, only a full member list may have lines without a client port.
     if before.version == 0 || changed(before, after).any(needs_full_list) {
-        let members = list(after.lines().map(line).collect());
+        let members = list(after.members.iter().map(line).collect());
         return ReconfigRequest { joining: None, leaving: None, members, config_id: before.version };
     }
     ReconfigRequest {
@@ -168,7 +171,7 @@ pub(super) fn request(before: &ServerLines, after: &ServerLines) -> ReconfigRequ
 }
 
 /// Finds a line that the shell may have cut off at the `;`: it has no client port, although the other lines do.
-pub(super) fn lacks_client_port(before: &ServerLines, after: &ServerLines) -> Option<ServerId> {
+pub(super) fn lacks_client_port(before: &Ensemble, after: &Ensemble) -> Option<ServerId> {
     let all_have = before.members.iter().all(|member| member.client.is_some());
     let had = |id| before.member(id).map_or(all_have, |old| old.client.is_some());
     changed(before, after).find(|new| !new.has_client_port() && had(new.id)).map(|new| new.id)
@@ -219,19 +222,18 @@ pub(super) fn may_have_quorum(after: &Cluster) -> bool {
 /// What changes, and what failure tolerance remains.
 pub(super) fn describe(before: &Cluster, after: &Cluster) -> String {
     let (old, new) = (&before.ensemble, &after.ensemble);
-    let line = |sign: char, line: &MemberLine| {
-        format!("  {sign} server.{}={}\n", line.id, printable(&line.to_string()))
-    };
+    let line =
+        |sign: char, line: &Member| format!("  {sign} server.{}={}\n", line.id, printable(&line.to_string()));
     let mut text = format!("Change to configuration {:x}\n", old.version);
-    text.extend(removed(old, new).map(|member| line('-', &member)));
+    text.extend(removed(old, new).map(|member| line('-', member)));
     for member in changed(old, new) {
-        let replaced = old.line(member.id);
-        text.extend(replaced.iter().map(|old| line('-', old)));
-        text += &line('+', &member);
-        let gains_tls = |old: &MemberLine| old.secure.is_none() && member.secure.is_some();
+        let replaced = old.member(member.id);
+        text.extend(replaced.map(|old| line('-', old)));
+        text += &line('+', member);
+        let gains_tls = |old: &Member| old.secure.is_none() && member.secure.is_some();
         let gains_plain =
-            |old: &MemberLine| old.client.is_none() && old.secure.is_some() && member.client.is_some();
-        if replaced.is_some_and(|old| gains_tls(&old) || gains_plain(&old)) {
+            |old: &Member| old.client.is_none() && old.secure.is_some() && member.client.is_some();
+        if replaced.is_some_and(|old| gains_tls(old) || gains_plain(old)) {
             text += &format!(
                 "Restart server {} afterwards: zkfast opens a new kind of client port only at its start.\n",
                 member.id
@@ -271,7 +273,7 @@ pub(super) fn describe(before: &Cluster, after: &Cluster) -> String {
 }
 
 /// What a reply to the request for `after` means, and what to do.
-pub(super) fn explain(code: ErrorCode, after: &ServerLines) -> String {
+pub(super) fn explain(code: ErrorCode, after: &Ensemble) -> String {
     let text = match code {
         ErrorCode::RECONFIG_DISABLED => {
             "reconfiguration is off on some server. Upgrade all, put reconfigEnabled=true into zoo.cfg on each, and restart them one by one"
@@ -316,15 +318,15 @@ mod tests {
     const THREE: &str =
         "server.1=a:1:2;3\nserver.2=b:1:2;3\nserver.3=[0:0:0:0:0:0:0:1]:1:2:observer;3\nversion=1a";
 
-    fn added(lines: &[&str]) -> Result<ServerLines, String> {
+    fn added(lines: &[&str]) -> Result<Ensemble, String> {
         let lines: Vec<_> = lines.iter().map(|line| server_line(line)).collect::<Result<_, _>>()?;
-        MemberRequest::Add(&lines).applied_to(&ServerLines::parse(THREE).unwrap())
+        MemberRequest::Add(&lines).applied_to(&Ensemble::parse(THREE).unwrap())
     }
 
     /// Danger: a change of ports gives an observer a vote, or a request overwrites a change that came between.
     #[test]
     fn a_request_has_only_what_changes_and_the_version_that_was_read() {
-        let before = ServerLines::parse(THREE).unwrap();
+        let before = Ensemble::parse(THREE).unwrap();
         let check = |line: &str, joining: Option<&str>, voters: &[i64]| {
             let after = added(&[line]).unwrap();
             let request = request(&before, &after);
@@ -360,7 +362,7 @@ mod tests {
         check(&["4=a:7:8;9;3"], "server 1 already uses port 3");
         check(&["1=a:1:2;3;4", "4=a:7:8;9;4"], "server 4 already uses port 4");
         check(&["1=a:1:2:observer", "2=b:1:2:observer"], "no voter");
-        let before = ServerLines::parse(THREE).unwrap();
+        let before = Ensemble::parse(THREE).unwrap();
         assert_eq!(lacks_client_port(&before, &added(&["4=d:1:2"]).unwrap()), Some(ServerId(4)));
     }
 
@@ -393,7 +395,7 @@ mod tests {
     fn a_voter_of_another_build_is_found() {
         let (apache, own, leaders, old) =
             ("3.8.0-x", "3.9.5-zkfast-own", "3.9.5-zkfast-new", "3.9.5-zkfast-old");
-        let cluster = |ensemble: ServerLines, versions: [&str; 3]| {
+        let cluster = |ensemble: Ensemble, versions: [&str; 3]| {
             let status = |(member, version): (&Member, &str)| {
                 let mode = if member.id.0 == 1 { "leader" } else { "follower" }.to_owned();
                 let serving = Serving {
@@ -427,7 +429,7 @@ mod tests {
             (moved, [leaders, old, old], None),
         ] {
             let (before, after) = (
-                cluster(ServerLines::parse(THREE).unwrap(), versions),
+                cluster(Ensemble::parse(THREE).unwrap(), versions),
                 cluster(added(&[line]).unwrap(), versions),
             );
             assert_eq!(

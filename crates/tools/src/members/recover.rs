@@ -39,7 +39,7 @@ use zkfast_storage::{
     restore, snapshot,
 };
 use zkfast_tree::{Tree, TreeConfig};
-use zkfast_wire::{Epoch, ServerId, ServerLines, Zxid, ensemble::HostPort};
+use zkfast_wire::{Ensemble, Epoch, ServerId, Zxid, ensemble::HostPort};
 use zkfast_zab::new_history_epoch;
 
 /// How long a connection to another member's election port may take.
@@ -51,9 +51,9 @@ pub(super) const UNCHANGED: &str = "Nothing was changed.";
 struct Survivor {
     me: ServerId,
     /// Every server that any of its configurations names.
-    known: ServerLines,
+    known: Ensemble,
     /// The configuration that it would start with.
-    members: ServerLines,
+    members: Ensemble,
     last: Zxid,
     committed: Zxid,
     tree: Tree,
@@ -161,7 +161,7 @@ impl Survivor {
                 "Run this on a member that has, or restore a backup with zkfast restore.",
             ));
         }
-        let logged = recovered.tree.server_lines();
+        let logged = recovered.tree.members();
         let members = known_members::at_start(cfg, logged.as_ref());
         if members.member(me).is_none() {
             return Err(StartError::new(
@@ -171,12 +171,12 @@ impl Survivor {
         }
         let (mut known, mut epoch) = (members.clone(), recovered.last.epoch());
         let stored = member_lines::read(&dirs.snapshots);
-        let stored = stored.map(|view| known_members::complete(cfg, &view, logged.as_ref()));
+        let stored = stored.map(|stored| known_members::with_secure_ports(cfg, &stored, logged.as_ref()));
         for found in [Some(members.clone()), stored, logged].into_iter().flatten() {
             epoch = epoch.max(Zxid(found.version).epoch());
             // Include the members of a reconfig that may have been committed.
             if found.version > members.version && cfg.member.reconfig_enabled {
-                for line in found.lines() {
+                for line in found.members {
                     if known.member(line.id).is_none() {
                         known.insert(line);
                     }
@@ -253,14 +253,14 @@ impl Survivor {
     }
 
     /// The configuration in which it is the only member. A version at the very start of an epoch would not count as a change.
-    fn alone(&self) -> Result<ServerLines, StartError> {
+    fn alone(&self) -> Result<Ensemble, StartError> {
         let epoch = new_history_epoch(self.epoch).ok_or_else(|| {
             StartError::new(
                 format!("epoch {} leaves no epoch for a recovery", self.epoch.0),
                 "Copy the znodes to a new ensemble.",
             )
         })?;
-        let mut alone = ServerLines::from_iter(self.members.line(self.me));
+        let mut alone = Ensemble::from_iter(self.members.member(self.me).cloned());
         alone.set_observers(&[self.me], false);
         Ok(alone.with_version(Zxid::new(epoch, 1).0))
     }
@@ -309,7 +309,7 @@ fn write(
     file: &Path,
     dirs: &DataDirs,
     tree: &mut Tree,
-    alone: &ServerLines,
+    alone: &Ensemble,
 ) -> Result<(), StartError> {
     let failed = |error: io::Error| {
         StartError::new(

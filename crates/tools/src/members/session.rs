@@ -18,7 +18,7 @@ use zkfast_host::{
     },
     text::printable,
 };
-use zkfast_wire::{ServerId, ServerLines, Zxid, request::ReconfigRequest};
+use zkfast_wire::{Ensemble, ServerId, Zxid, request::ReconfigRequest};
 
 /// How long a server has to reply to a probe, and to accept a connection.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,10 +38,7 @@ pub(super) struct EnsembleSession {
 
 impl EnsembleSession {
     /// Connects, and reads the committed configuration.
-    pub(super) fn open(
-        access: &ClientAccess,
-        digest: Option<String>,
-    ) -> Result<(Self, ServerLines), ToolError> {
+    pub(super) fn open(access: &ClientAccess, digest: Option<String>) -> Result<(Self, Ensemble), ToolError> {
         let usage = |error: &dyn std::fmt::Display| ToolError::Usage(error.to_string());
         let mut settings = access.connection.client_settings(access.config.as_deref())?;
         settings.options.session.connect_timeout = REPLY_TIMEOUT;
@@ -66,23 +63,22 @@ impl EnsembleSession {
     }
 
     /// Before the first change each server shows its own file, whose own line may have a wildcard. The others' files have its host.
-    fn with_real_hosts(&self, mut ensemble: ServerLines) -> ServerLines {
-        let own = ensemble.lines().find(|line| has_wildcard_host(line)).filter(|_| ensemble.version == 0);
-        let Some(mut own) = own else { return ensemble };
-        let (id, targets) = (own.id, cluster::targets_of(&self.defaults, &ensemble));
+    fn with_real_hosts(&self, mut ensemble: Ensemble) -> Ensemble {
+        let own = ensemble.members.iter().position(has_wildcard_host).filter(|_| ensemble.version == 0);
+        let Some(own) = own else { return ensemble };
+        let (id, targets) = (ensemble.members[own].id, cluster::targets_of(&self.defaults, &ensemble));
         let real = targets.iter().filter(|target| target.id != id).find_map(|target| {
             let theirs = known_members::committed_at(target, self.settings.options.tls.as_ref())?;
             theirs.member(id).filter(|line| !has_wildcard_host(line)).cloned()
         });
         if let Some(real) = real {
-            own.member.addresses = real.addresses;
-            ensemble.insert(own);
+            ensemble.members[own].addresses = real.addresses;
         }
         ensemble
     }
 
     /// From now on the members of `ensemble` are tried too, when the connection is lost.
-    pub(super) fn learn(&mut self, ensemble: &ServerLines) {
+    pub(super) fn learn(&mut self, ensemble: &Ensemble) {
         let targets = cluster::targets_of(&self.defaults, ensemble).into_iter();
         let usable = targets.filter(|target| target.is_tls == self.settings.options.tls.is_some());
         for address in usable.filter_map(|target| target.address) {
@@ -123,7 +119,7 @@ impl EnsembleSession {
     }
 
     /// The committed configuration. Tries until `deadline`, for a change may be followed by an election.
-    pub(super) fn committed(&mut self, deadline: Instant) -> Result<ServerLines, ToolError> {
+    pub(super) fn committed(&mut self, deadline: Instant) -> Result<Ensemble, ToolError> {
         loop {
             match self.read() {
                 Ok(text) => return parse(&text),
@@ -144,21 +140,18 @@ impl EnsembleSession {
     }
 
     /// Sends one request.
-    pub(super) fn reconfig(
-        &mut self,
-        request: ReconfigRequest<'_>,
-    ) -> Result<Option<ServerLines>, ClientError> {
+    pub(super) fn reconfig(&mut self, request: ReconfigRequest<'_>) -> Result<Option<Ensemble>, ClientError> {
         let (text, _) = self.with_client(|client| client.reconfig(request))?;
         Ok(parse(&text.unwrap_or_default()).ok())
     }
 
     /// Queries the state of the members of `ensemble`.
-    pub(super) fn probe(&self, ensemble: &ServerLines) -> Cluster {
+    pub(super) fn probe(&self, ensemble: &Ensemble) -> Cluster {
         self.survey(ensemble).0
     }
 
     /// The same, with the reasons why members could not lead.
-    pub(super) fn survey(&self, ensemble: &ServerLines) -> (Cluster, Vec<Obstacle>) {
+    pub(super) fn survey(&self, ensemble: &Ensemble) -> (Cluster, Vec<Obstacle>) {
         let targets = cluster::targets_of(&self.defaults, ensemble);
         let (cluster, obstacles) =
             cluster::survey_members(ensemble, targets, self.settings.options.tls.as_ref(), REPLY_TIMEOUT);
@@ -171,7 +164,7 @@ impl EnsembleSession {
     }
 
     /// A leader among the servers that `member` has for its ensemble, if that leader is no voter of `ours`.
-    pub(super) fn other_leader(&self, member: &Target, ours: &ServerLines) -> Option<ServerId> {
+    pub(super) fn other_leader(&self, member: &Target, ours: &Ensemble) -> Option<ServerId> {
         let theirs = known_members::committed_at(member, self.settings.options.tls.as_ref())?;
         let is_ours = |id: &ServerId| ours.voters().any(|voter| voter.id == *id);
         if theirs.voters().all(|voter| is_ours(&voter.id)) {
@@ -193,8 +186,8 @@ impl Drop for EnsembleSession {
     }
 }
 
-fn parse(text: &[u8]) -> Result<ServerLines, ToolError> {
-    match ServerLines::parse(&String::from_utf8_lossy(text)) {
+fn parse(text: &[u8]) -> Result<Ensemble, ToolError> {
+    match Ensemble::parse(&String::from_utf8_lossy(text)) {
         Ok(ensemble) if !ensemble.members.is_empty() => Ok(ensemble),
         _ if text.is_empty() => Err(ToolError::Failed(format!("the server has no members. {}", super::plan::STANDALONE))),
         _ => Err(ToolError::Failed(

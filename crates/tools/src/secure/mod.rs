@@ -85,8 +85,7 @@ fn holders(cfg: &ZooCfg, more_names: &[String]) -> Vec<Holder> {
             cfg.client_port,
         )];
     }
-    let lines = cfg.server_lines();
-    let members = lines.lines().map(|member| {
+    let members = cfg.ensemble.members.iter().map(|member| {
         // In containers each server's own line says 0.0.0.0.
         let own =
             member.addresses.iter().map(|at| if is_any(&at.host) { this_host() } else { at.host.clone() });

@@ -9,7 +9,7 @@ use super::{
 use serde_json::json;
 use std::{borrow::Cow, fs};
 use zkfast_config::encoding;
-use zkfast_wire::{Ensemble, ServerLines, request::ReconfigRequest};
+use zkfast_wire::{Ensemble, request::ReconfigRequest};
 
 pub(super) fn config(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (data, stat) = shell.client().config(invocation.has("w")).at("/zookeeper/config")?;
@@ -63,7 +63,7 @@ pub(super) fn reconfig(shell: &mut Shell, invocation: &Invocation) -> CommandRes
 fn members_in(file: &str) -> Result<String, CommandError> {
     let wrong = |reason: String| CommandError::invalid(format!("Error processing {file}: {reason}"));
     let bytes = fs::read(file).map_err(|error| wrong(error.to_string()))?;
-    let ensemble = ServerLines::parse(&encoding::text(&bytes)).map_err(|error| wrong(error.to_string()))?;
+    let ensemble = Ensemble::parse(&encoding::text(&bytes)).map_err(|error| wrong(error.to_string()))?;
     if ensemble.members.is_empty() {
         return Err(wrong("it has no line server.N=...".to_owned()));
     }

@@ -5,7 +5,7 @@ use std::{path::Path, process::ExitCode, sync::Arc, time::Duration};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 pub(crate) use zkfast_storage::diverged::REASON as DIVERGED;
-use zkfast_wire::{Ensemble, ServerId, ServerLines};
+use zkfast_wire::{Ensemble, ServerId};
 
 use crate::{connection::ConnectionOptions, text::table};
 use zkfast_config::{JavaFlags, Member, PeerAddress, StartError, ZooCfg, sasl::JAAS_KEY, tls::TlsKeys};
@@ -77,7 +77,7 @@ pub(crate) struct Probed {
 }
 
 /// Asks the members of `ensemble`.
-pub(crate) fn probe(cfg: &ZooCfg, ensemble: &ServerLines, client: &JavaFlags) -> Result<Probed, StartError> {
+pub(crate) fn probe(cfg: &ZooCfg, ensemble: &Ensemble, client: &JavaFlags) -> Result<Probed, StartError> {
     let targets = cluster::targets_of(cfg, ensemble);
     let mut tls = None;
     if targets.iter().any(|target| target.is_tls) {
@@ -106,7 +106,7 @@ pub(crate) fn probe(cfg: &ZooCfg, ensemble: &ServerLines, client: &JavaFlags) ->
 /// A server on this host as an ensemble of one.
 fn standalone(id: ServerId) -> Ensemble {
     let addresses = vec![PeerAddress { host: "localhost".to_owned(), quorum_port: 0, election_port: 0 }];
-    Ensemble { members: vec![Member { id, addresses, observer: false, client: None }], ..Ensemble::default() }
+    Ensemble::from_iter([Member { id, addresses, observer: false, client: None, secure: None }])
 }
 
 /// Prints the table or JSON. Exit code 0 if every member serves and only one leads, else 1.
@@ -126,12 +126,12 @@ pub(crate) fn print(
 }
 
 /// The version of `ensemble`, and its `server` lines.
-pub(crate) fn configuration_text(ensemble: &ServerLines) -> String {
+pub(crate) fn configuration_text(ensemble: &Ensemble) -> String {
     format!("Configuration {:x}\n{}", ensemble.version, indented_lines(ensemble))
 }
 
 /// The `server` lines of `ensemble`, indented.
-pub(crate) fn indented_lines(ensemble: &ServerLines) -> String {
+pub(crate) fn indented_lines(ensemble: &Ensemble) -> String {
     let text = ensemble.to_string();
     let lines = text.lines().filter(|line| !line.starts_with("version="));
     lines.map(|line| format!("  {}\n", printable(line))).collect()
@@ -214,7 +214,7 @@ fn as_json(cluster: &Cluster, diverged: &[ServerId], obstacles: &[Obstacle]) -> 
         for (name, value) in state_json(&member.state).as_object().into_iter().flatten() {
             fields[name] = value.clone();
         }
-        fields["line"] = cluster.ensemble.line(member.target.id).map(|line| line.to_string()).into();
+        fields["line"] = cluster.ensemble.member(member.target.id).map(|line| line.to_string()).into();
         if diverged.contains(&member.target.id) {
             fields["error"] = DIVERGED.into();
         } else if let Some(reason) = cluster.reasons.get(&member.target.id) {

@@ -8,7 +8,7 @@ use zkfast_host::status::{
     cluster::{self, Cluster, Target},
     obstacles::Obstacle,
 };
-use zkfast_wire::{ServerId, ServerLines, ensemble::HostPort};
+use zkfast_wire::{Ensemble, ServerId, ensemble::HostPort};
 
 /// Prints the mode of each named server. Exit code 0 if all serve.
 pub(crate) fn run(connection: &ConnectionOptions, json: bool) -> Result<ExitCode, ToolError> {
@@ -46,7 +46,7 @@ fn probe(connection: &ConnectionOptions) -> Result<Cluster, ToolError> {
         is_tls: tls.is_some(),
     };
     let targets = connection.servers()?.servers.into_iter().zip(1..).map(target).collect();
-    Ok(cluster::probe_members(&ServerLines::default(), targets, tls.as_ref(), cluster_status::TIMEOUT))
+    Ok(cluster::probe_members(&Ensemble::default(), targets, tls.as_ref(), cluster_status::TIMEOUT))
 }
 
 fn print(named: &Cluster, json: bool) {

@@ -89,7 +89,7 @@ mod tests {
     fn the_epoch_is_above_all_that_a_quorum_accepted() {
         let text: String = (1..=5).map(|id| format!("server.{id}=h:1:2\n")).collect();
         let config = Config::new(ServerId(1), Ensemble::parse(&text).unwrap());
-        let members = Membership::new(&config, &[], None, Zxid::ZERO, &mut Vec::new()).unwrap();
+        let members = Membership::new(&config, None, Zxid::ZERO, &mut Vec::new()).unwrap();
         let mut discovery = Discovery::new(Epoch(0));
         let mut introduced =
             |id: Option<i64>, epoch| discovery.introduced(id.map(ServerId), Epoch(epoch), &members);

@@ -72,7 +72,7 @@ impl Fixture {
 
 fn members(server: i64, lines: &str) -> Membership {
     let config = Config::new(ServerId(server), Ensemble::parse(lines).unwrap());
-    Membership::new(&config, &[], None, Zxid::ZERO, &mut Vec::new()).unwrap()
+    Membership::new(&config, None, Zxid::ZERO, &mut Vec::new()).unwrap()
 }
 
 fn vote(leader: i64, zxid: i64, epoch: i64) -> Vote {

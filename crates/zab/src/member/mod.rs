@@ -24,7 +24,7 @@ use crate::{
 use bytes::Bytes;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
-    Epoch, Notification, ServerId, ServerLines, Zxid,
+    Epoch, Notification, ServerId, Zxid,
     extension::{DiskState, Remark},
     txn::new_members,
     vote::ServerState,
@@ -71,7 +71,6 @@ pub(crate) struct Replica {
 impl Replica {
     pub(crate) fn new(
         config: Config,
-        known: &[ServerLines],
         recovered: RecoveredHistory,
         effects: &mut Vec<Effect>,
     ) -> Result<Self, QuorumError> {
@@ -83,7 +82,7 @@ impl Replica {
         Ok(Self {
             extensions: Extensions::default(),
             deadlines: Deadlines::new(&config),
-            members: Membership::new(&config, known, recovered.members.as_ref(), proven, effects)?,
+            members: Membership::new(&config, recovered.members.as_ref(), proven, effects)?,
             epochs: Epochs::new(recovered.epochs()),
             trust,
             ballot: Ballot::Abstains,

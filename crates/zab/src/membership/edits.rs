@@ -10,7 +10,7 @@
 //! by hand. Such a server and one with the old lines *conflict*, and do not elect each other.
 
 use super::{
-    Configuration, Membership,
+    Configuration, Membership, as_peer,
     fixed::{counts_alike, quorums_meet},
     is_change, parse,
 };
@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Ensemble, Epoch, Notification, ServerId, ensemble::Member, vote::ServerState};
 
-/// The prefix of each former line in a notification. Apache's parser and earlier releases skip it as a comment.
+/// The prefix of each former line in a notification. Apache's parser skips it as a comment.
 const FORMER_PREFIX: &str = "#former ";
 
 /// The contents of another server's last notification.
@@ -78,7 +78,7 @@ impl HandEdits {
         let mut this = Self::default();
         if let Some(former) = previous
             .filter(|previous| votes(own, config.server) && needs_transition(previous, own))
-            .and_then(Configuration::for_counting)
+            .and_then(Configuration::of)
         {
             this.begin(config.server, former, effects);
         }
@@ -110,10 +110,10 @@ impl HandEdits {
         })
     }
 
-    /// The former lines as comments, to be appended to the text in notifications.
+    /// The former lines as comments without TLS ports, to be appended to the text in notifications.
     pub(super) fn comment(&self) -> String {
-        let text = self.former().map(|former| former.ensemble.view().to_string()).unwrap_or_default();
-        text.lines().flat_map(|line| ["\n", FORMER_PREFIX, line]).collect()
+        let text = self.former().map(|former| former.ensemble.without_secure_ports().to_string());
+        text.unwrap_or_default().lines().flat_map(|line| ["\n", FORMER_PREFIX, line]).collect()
     }
 }
 
@@ -220,7 +220,7 @@ impl Membership {
                 }
             } else if !self.is_in_transition() && self.votes(server) {
                 for voter in theirs.voters().filter(|voter| !self.votes(voter.id)) {
-                    added.insert(voter.id, (voter.clone(), peer.own.quorum.electable(voter.id)));
+                    added.insert(voter.id, (as_peer(voter), peer.own.quorum.electable(voter.id)));
                 }
             }
         }

@@ -15,13 +15,13 @@
 use crate::membership::quorum::Quorum;
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use zkfast_wire::{Ensemble, ServerId, ServerLines, Zxid};
+use zkfast_wire::{Ensemble, ServerId, Zxid};
 
 /// The configuration in this server's file, and the newest one that it has received.
 #[derive(Clone, Debug)]
 pub(super) struct FixedMembers {
     /// The configuration by which this server counts votes.
-    own: ServerLines,
+    own: Ensemble,
     /// The version of the configuration that `own` replaced.
     replaced: i64,
     /// The newest configuration known to be in force, as sent in NEWLEADER (Q60), and its version.
@@ -35,7 +35,7 @@ pub(super) struct FixedMembers {
 
 impl FixedMembers {
     /// `own` is the server's file.
-    pub(super) fn new(own: &ServerLines, replaced: i64) -> Self {
+    pub(super) fn new(own: &Ensemble, replaced: i64) -> Self {
         let (text, version) = (own.to_string().into(), own.version);
         Self { own: own.clone(), replaced, text, version, differs: false, ahead: BTreeSet::new() }
     }
@@ -84,7 +84,7 @@ impl FixedMembers {
         self.differs || !quorum.is_met_by(|voter| !self.ahead.contains(&voter))
     }
 
-    fn newer(&self, text: &Bytes) -> Option<ServerLines> {
+    fn newer(&self, text: &Bytes) -> Option<Ensemble> {
         if *text == self.text {
             return None;
         }
@@ -129,8 +129,8 @@ mod tests {
         format!("{lines}version={version:x}").into()
     }
 
-    fn ensemble(text: &Bytes) -> ServerLines {
-        ServerLines::parse(std::str::from_utf8(text).unwrap()).unwrap()
+    fn ensemble(text: &Bytes) -> Ensemble {
+        Ensemble::parse(std::str::from_utf8(text).unwrap()).unwrap()
     }
 
     /// Danger: servers with an older file elect a leader beside the one that there is; or one whose file is merely older
@@ -142,7 +142,7 @@ mod tests {
         let check = |members: &FixedMembers, version, is_uncertain| {
             assert_eq!((members.version(), members.are_uncertain(&quorum)), (version, is_uncertain));
         };
-        let started = |own: &ServerLines, replaced, seen: &Bytes| {
+        let started = |own: &Ensemble, replaced, seen: &Bytes| {
             let mut members = FixedMembers::new(own, replaced);
             members.take(seen);
             members

@@ -33,7 +33,7 @@ use fixed::FixedMembers;
 use second_ensemble::FirstContacts;
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Ensemble, Epoch, Notification, ServerId, ServerLines, Zxid, ensemble::Member};
+use zkfast_wire::{Ensemble, Epoch, Notification, ServerId, Zxid, ensemble::Member};
 
 /// The limit on remembered voters from other servers' pending configurations.
 const RUMOURED_MAX: usize = 256;
@@ -41,7 +41,7 @@ const RUMOURED_MAX: usize = 256;
 /// One version of the ensemble's configuration.
 #[derive(Clone, Debug)]
 struct Configuration {
-    ensemble: ServerLines,
+    ensemble: Ensemble,
     quorum: Quorum,
 }
 
@@ -51,13 +51,8 @@ impl Configuration {
         Self::of(parse(text)?)
     }
 
-    fn of(ensemble: ServerLines) -> Option<Self> {
+    fn of(ensemble: Ensemble) -> Option<Self> {
         Some(Self { quorum: Quorum::new(&ensemble).ok()?, ensemble })
-    }
-
-    /// A configuration by which votes are only counted. It never becomes the committed or the pending one.
-    fn for_counting(view: Ensemble) -> Option<Self> {
-        Self::of(ServerLines::complete(&view, []))
     }
 }
 
@@ -89,13 +84,18 @@ pub struct Membership {
     vote_text: Bytes,
 }
 
-fn parse(text: &[u8]) -> Option<ServerLines> {
-    ServerLines::parse(str::from_utf8(text).ok()?).ok()
+fn parse(text: &[u8]) -> Option<Ensemble> {
+    Ensemble::parse(str::from_utf8(text).ok()?).ok()
 }
 
 /// Whether a reconfig made this configuration. Other versions are 0, or the start of an epoch (Q70).
 fn is_change(ensemble: &Ensemble) -> bool {
     Zxid(ensemble.version).counter() != 0
+}
+
+/// A member for the links between servers. A change of its TLS port does not concern them.
+fn as_peer(member: &Member) -> Member {
+    Member { secure: None, ..member.clone() }
 }
 
 fn observes(ensemble: &Ensemble, server: ServerId) -> bool {
@@ -104,20 +104,16 @@ fn observes(ensemble: &Ensemble, server: ServerId) -> bool {
 
 impl Membership {
     /// `logged` is the newest configuration in the history, of which all through `proven` is committed.
-    /// The views in `config` get their TLS ports from `known` and `logged`.
     pub(crate) fn new(
         config: &Config,
-        known: &[ServerLines],
         logged: Option<&Bytes>,
         proven: Zxid,
         effects: &mut Vec<Effect>,
     ) -> Result<Self, QuorumError> {
-        let logged_lines = logged.and_then(|text| parse(text));
-        let complete = |view| ServerLines::complete(view, known.iter().chain(&logged_lines));
-        let ensemble = complete(&config.ensemble);
+        let ensemble = config.ensemble.clone();
         let fixed =
             (!config.is_reconfig_enabled).then(|| FixedMembers::new(&ensemble, config.replaced_members));
-        let announced = config.announced_members.as_ref().map(complete).and_then(Configuration::of);
+        let announced = config.announced_members.clone().and_then(Configuration::of);
         let mut this = Self {
             me: config.server,
             edits: HandEdits::new(config, effects),
@@ -147,23 +143,12 @@ impl Membership {
 
     /// The committed configuration. Without `reconfigEnabled` it is that of this server's file.
     pub const fn committed(&self) -> &Ensemble {
-        self.committed.ensemble.view()
-    }
-
-    /// The configuration that is proposed, and not known to be committed.
-    pub fn pending(&self) -> Option<&Ensemble> {
-        self.pending_lines().map(ServerLines::view)
-    }
-
-    /// The whole committed configuration.
-    #[doc(hidden)]
-    pub const fn committed_lines(&self) -> &ServerLines {
         &self.committed.ensemble
     }
 
-    /// The whole pending configuration.
+    /// The configuration that is proposed, and not known to be committed.
     #[inline]
-    pub(crate) fn pending_lines(&self) -> Option<&ServerLines> {
+    pub fn pending(&self) -> Option<&Ensemble> {
         self.pending.as_ref().map(|pending| &pending.configuration.ensemble)
     }
 
@@ -176,14 +161,8 @@ impl Membership {
     pub fn text(&self) -> Bytes {
         match self.fixed.as_ref().filter(|fixed| fixed.version() != self.committed().version) {
             Some(fixed) => fixed.text().clone(),
-            None => self.committed_lines().to_string().into(),
+            None => self.committed().to_string().into(),
         }
-    }
-
-    /// The whole configuration of which [`StoredMembers`] has this view.
-    #[doc(hidden)]
-    pub fn complete(&self, view: &Ensemble) -> ServerLines {
-        ServerLines::complete(view, self.pending_lines().into_iter().chain([self.committed_lines()]))
     }
 
     /// The highest version that this server knows.
@@ -355,8 +334,7 @@ impl Membership {
     /// 1. {1, 2, 3} becomes {1, 4, 5}. 2, 4 and 5 log that, and 4 has the longest history. 1 dies.
     /// 2. Only 4 can lead, and it needs 3. But 3 has never heard of 4, and would vote for itself for ever.
     fn note_rumours(&mut self, from: ServerId, text: &[u8], effects: &mut Vec<Effect>) {
-        let next =
-            str::from_utf8(text).ok().and_then(Ensemble::from_comment).and_then(Configuration::for_counting);
+        let next = str::from_utf8(text).ok().and_then(Ensemble::from_comment).and_then(Configuration::of);
         let Some(next) = next.filter(|next| next.ensemble.version > self.committed().version) else {
             return;
         };
@@ -434,7 +412,7 @@ impl Membership {
             && !has_wildcard
         {
             let mut first = self.committed.clone();
-            first.ensemble = first.ensemble.with_version(Zxid::new(epoch, 0).0);
+            first.ensemble.version = Zxid::new(epoch, 0).0;
             self.propose(first, false, effects);
         }
     }
@@ -477,7 +455,7 @@ impl Membership {
         self.edits = HandEdits::default();
         self.rumoured.clear();
         self.own_lines.clear();
-        std::mem::replace(&mut self.committed, configuration).ensemble.view().clone()
+        std::mem::replace(&mut self.committed, configuration).ensemble
     }
 
     fn take_fixed(&mut self, text: &Bytes, effects: &mut Vec<Effect>) {
@@ -498,7 +476,7 @@ impl Membership {
 
     fn update_vote_text(&mut self) {
         let text = match self.pending() {
-            Some(pending) => format!("{}\n{}", self.committed_lines(), pending.to_comment()).into(),
+            Some(pending) => format!("{}\n{}", self.committed(), pending.to_comment()).into(),
             None => self.fixed.as_ref().map_or_else(|| self.text(), FixedMembers::vote_text),
         };
         self.vote_text = [&text, self.edits.comment().as_bytes()].concat().into();
@@ -513,7 +491,7 @@ impl Membership {
             None => Some((own, self.pending().cloned())),
             // The former lines stay on disk. With `reconfigEnabled` the driver would also write them to the configuration files.
             Some(_) if self.is_dynamic() => None,
-            Some(former) => Some((Ensemble { version, ..former.ensemble.view().clone() }, Some(own))),
+            Some(former) => Some((Ensemble { version, ..former.ensemble.clone() }, Some(own))),
         };
         if let Some((committed, pending)) = stored {
             let is_logged = self.logged_zxid().is_some();
@@ -533,7 +511,7 @@ impl Membership {
             .chain(pending)
             .chain(self.own_lines.values())
             .chain(&self.committed().members);
-        let by_id: BTreeMap<_, _> = all.map(|member| (member.id, member.clone())).collect();
+        let by_id: BTreeMap<_, _> = all.map(|member| (member.id, as_peer(member))).collect();
         Effect::Connect { members: by_id.into_values().collect() }
     }
 }
@@ -545,9 +523,9 @@ mod tests {
     const TWO: &str = "server.1=a:1:2:participant;;a:3\nserver.2=b:1:2:participant;;b:3\nversion=100000001";
 
     fn started(is_reconfig_enabled: bool, logged: Option<&Bytes>) -> Membership {
-        let own = ServerLines::parse(TWO).unwrap();
-        let config = Config { is_reconfig_enabled, ..Config::new(ServerId(1), own.view().clone()) };
-        Membership::new(&config, &[own], logged, Zxid::ZERO, &mut Vec::new()).unwrap()
+        let own = Ensemble::parse(TWO).unwrap();
+        let config = Config { is_reconfig_enabled, ..Config::new(ServerId(1), own) };
+        Membership::new(&config, logged, Zxid::ZERO, &mut Vec::new()).unwrap()
     }
 
     /// Danger: a server with an older version adopts the lines of a vote, and closes its TLS port.
@@ -563,7 +541,7 @@ mod tests {
     fn uncommitted_reconfig_leaves_the_committed_tls_ports() {
         let logged = Bytes::from("server.1=a:1:2:participant;;a:4\nversion=100000002");
         let mut members = started(true, Some(&logged));
-        assert_eq!(members.complete(members.pending().unwrap()).to_string(), logged);
+        assert_eq!(members.pending().unwrap().to_string(), logged);
         members.truncate(Zxid(0x1_0000_0001), &mut Vec::new());
         assert_eq!(members.text(), TWO);
     }

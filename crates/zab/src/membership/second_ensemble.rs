@@ -10,7 +10,7 @@
 use super::{Membership, edits::allow_two_majorities, is_change, parse};
 use crate::effect::{Effect, MembersNotice};
 use std::collections::{BTreeMap, BTreeSet};
-use zkfast_wire::{ServerId, ServerLines};
+use zkfast_wire::{Ensemble, ServerId};
 
 /// The wait for a silent voter, as a multiple of initLimit. It ends because a connection can outlive its peer's machine.
 const SILENCE_INIT_LIMITS: u64 = 10;
@@ -25,7 +25,7 @@ pub(super) struct FirstContacts {
     has_reported_silence: bool,
     has_reported_absence: bool,
     /// The other servers that lead: since when that is known, and their lines until they are reported.
-    other_leaders: BTreeMap<ServerId, (u64, Option<ServerLines>)>,
+    other_leaders: BTreeMap<ServerId, (u64, Option<Ensemble>)>,
 }
 
 impl Membership {

@@ -44,8 +44,10 @@ impl MembersOnDisk {
     }
 }
 
+/// Ignores the versions and the TLS ports.
 pub(super) fn are_same_lines(one: &Ensemble, other: &Ensemble) -> bool {
-    Ensemble { version: other.version, ..one.clone() }.to_string() == other.to_string()
+    let text = |ensemble: &Ensemble| ensemble.without_secure_ports().with_version(0).to_string();
+    text(one) == text(other)
 }
 
 /// Whether both have some server at the same address.
@@ -69,7 +71,8 @@ fn with_addresses_of(file: &Ensemble, mut stored: Ensemble) -> Ensemble {
 
 impl Config {
     /// Decides the members to start with. `ensemble` must be the lines of the configuration files, and `is_reconfig_enabled` set.
-    /// Returns what belongs into [`RecoveredHistory::members`](crate::RecoveredHistory::members).
+    /// Returns what belongs into [`RecoveredHistory::members`](crate::RecoveredHistory::members). The data
+    /// directory stores no TLS ports, so the caller must restore them in the chosen members.
     ///
     /// # Errors
     /// Either choice could do harm: an operator must say which is meant.

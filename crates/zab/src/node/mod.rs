@@ -25,8 +25,7 @@ use crate::{
 };
 use bytes::Bytes;
 use zkfast_wire::{
-    Ensemble, Epoch, Notification, Packet, ServerId, ServerLines, Zxid, quorum::LearnerInfo,
-    vote::ServerState,
+    Ensemble, Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState,
 };
 
 mod alone;
@@ -126,23 +125,11 @@ impl Node {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Result<Self, QuorumError> {
-        Self::member_with_lines(config, &[], recovered, now_ms, effects)
-    }
-
-    /// As [`Self::member`]. `known` are the whole configurations of which `config` has views.
-    #[doc(hidden)]
-    pub fn member_with_lines(
-        config: Config,
-        known: &[ServerLines],
-        recovered: RecoveredHistory,
-        now_ms: u64,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Self, QuorumError> {
         #[cfg(feature = "mutations")]
         if config.mutation.is_some() {
             zkfast_mutation::Mutation::choose(config.mutation);
         }
-        let mut member = Box::new(Replica::new(config, known, recovered, effects)?);
+        let mut member = Box::new(Replica::new(config, recovered, effects)?);
         let looking = look(&mut member, Trouble::Started, &mut Step { now_ms, effects });
         Ok(Self { state: State::Member(member, looking) })
     }

@@ -148,7 +148,7 @@ impl Synchroniser<'_> {
         if member.history.tail().after(after).is_some_and(|first| first <= before) {
             step.effects.push(Effect::SendHistory { link, after, through: before, committed });
         }
-        let inherited = member.members.pending_lines().filter(|_| !self.has_proposed_change);
+        let inherited = member.members.pending().filter(|_| !self.has_proposed_change);
         let config =
             Some(inherited.map_or_else(|| member.members.text(), |pending| pending.to_string().into()));
         step.effects.push(Effect::Send { link, packet: Packet::NewLeader { epoch: self.epoch, config } });

@@ -318,7 +318,7 @@ impl<L: PeerLinks> Peers<L> {
             };
             assert!(!role.is_established(), "clients must not see their state replaced");
             self.install(owners, &transfer, stored, contents, kept);
-            if let Some(members) = owners.store.state.tree().server_lines() {
+            if let Some(members) = owners.store.state.tree().members() {
                 owners.store.replication.queue_first(Event::Members { text: members.to_string().into() });
             }
             owners.store.replication.queue_first(Event::Installed { zxid });

@@ -19,7 +19,7 @@ fn addresses(lines: &str, own: i64) -> String {
         Some(address) => format!("{address}{}", if target.is_tls { "/tls" } else { "" }),
         None => "?".to_owned(),
     };
-    targets_of(&cfg, &cfg.server_lines()).into_iter().map(shown).collect::<Vec<_>>().join(" ")
+    targets_of(&cfg, &cfg.ensemble).into_iter().map(shown).collect::<Vec<_>>().join(" ")
 }
 
 /// Danger: this server is asked in place of another one, and a dead member is shown as healthy.
@@ -82,9 +82,9 @@ fn replies_are_read() {
     assert!(matches!(parse(""), State::Unknown(_)) && matches!(parse(&APACHE[..120]), State::Unknown(_)));
 }
 
-fn lines(count: usize, more: &str) -> ServerLines {
+fn lines(count: usize, more: &str) -> Ensemble {
     let servers: String = (1..=count).map(|id| format!("server.{id}=h{id}:1:2\n")).collect();
-    ServerLines::parse(&(servers + &more.replace(' ', "\n"))).expect("an ensemble")
+    Ensemble::parse(&(servers + &more.replace(' ', "\n"))).expect("an ensemble")
 }
 
 /// Danger: a rolling restart takes the quorum away, because servers were counted and not weighed.
