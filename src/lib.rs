@@ -48,7 +48,6 @@
 pub mod admin;
 #[doc(hidden)]
 pub mod clients;
-mod compat;
 mod memory;
 #[doc(hidden)]
 pub mod metrics;

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     metrics::four_letter::Word,
     runtime::{
-        messages::ConnectionId,
+        reply_address::ConnectionId,
         session_scan::{EndedConnections, OperatorTask, ScanPiece, ScannedConnection, ScannedSession},
     },
 };

@@ -23,12 +23,11 @@ use super::{
 };
 use crate::{
     memory::facts::Charge,
-    metrics::CoreCounters,
     runtime::{
         delivery::Delivery,
         lanes::{LaneReceiver, LaneSender},
-        messages::{ConnectionId, Touched},
-        submission::Submission,
+        reply_address::ConnectionId,
+        submission::{Submission, Touched},
     },
 };
 use std::{io::IoSlice, net::SocketAddr, sync::Arc};
@@ -57,19 +56,29 @@ pub struct Core {
     pub(super) measured: Charge,
 }
 
+/// The parts from which a [`Core`] is built.
+pub struct CoreSetup {
+    /// The core's index, from 0.
+    pub index: u16,
+    /// The core's own copy of the configuration.
+    pub config: EdgeConfig,
+    /// The state that all client cores share.
+    pub shared: Arc<EdgeShared>,
+    /// The core's view of the tree.
+    pub reader: Reader,
+    /// The lane for requests to the pipeline.
+    pub submissions: LaneSender<Submission>,
+    /// The lane for session touches to the pipeline.
+    pub touches: LaneSender<Vec<Touched>>,
+    /// The lane from the pipeline.
+    pub deliveries: LaneReceiver<Delivery>,
+}
+
 impl Core {
-    /// The state of client core `index`.
-    #[allow(clippy::too_many_arguments, reason = "the caller makes each part")]
-    pub(crate) fn with_lanes(
-        index: u16,
-        config: EdgeConfig,
-        shared: Arc<EdgeShared>,
-        counters: Arc<CoreCounters>,
-        mut reader: Reader,
-        submissions: LaneSender<Submission>,
-        touches: LaneSender<Vec<Touched>>,
-        deliveries: LaneReceiver<Delivery>,
-    ) -> Self {
+    /// Creates a core without connections.
+    pub fn new(setup: CoreSetup) -> Self {
+        let CoreSetup { index, config, shared, mut reader, submissions, touches, deliveries } = setup;
+        let counters = shared.board.core(index.into());
         assert!(reader.rouse(), "no core is evicted before the first turn");
         assert!(usize::from(index) < limits::CLIENT_CORES_MAX, "watch masks have a bit for each core");
         counters.disconnects.set_names(Disconnect::NAMES);

@@ -22,21 +22,17 @@ mod session;
 mod tests;
 pub mod watches;
 
-pub use crate::compat::lanes::ClientCoreParts;
 pub use connection::Phase;
-#[doc(hidden)]
 pub use connection::framing as keeper_framing;
 pub use context::admission;
 pub use context::config::{
     AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, EdgeConfig, RequestReporting,
 };
-#[doc(hidden)]
 pub use context::reporting::log_throttle::LogThrottle;
 pub use context::shared::{EdgeShared, Refused};
 pub(crate) use net::accept::ports::MovablePorts;
 pub use net::accept::{AcceptThread, ClientPort};
 pub use net::turn::ClientCore;
-pub(crate) use net::turn::ClientCoreSetup;
 pub use net::{inbox::ClientInbox, listener::ClientAcceptor};
 pub use session::auth::digest_identity;
 pub(crate) use {context::reporting::session_log::SessionLog, session::auth::reveals_secret};

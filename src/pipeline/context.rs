@@ -27,35 +27,47 @@ pub(super) struct TurnContext {
     pub(super) now_ms: u64,
     /// The wall clock at the start of this turn, milliseconds since 1970.
     pub(super) wall_ms: i64,
-    /// Where a member shows whether it serves clients; `None` on a standalone server.
-    registry: Option<Arc<MetricsRegistry>>,
+    pub(super) registry: Arc<MetricsRegistry>,
+    is_member: bool,
     leader_serves: bool,
 }
 
 impl TurnContext {
     /// Creates the context of a standalone server.
-    pub(super) fn new(options: PipelineOptions, clock: Clock, counters: Arc<PipelineCounters>) -> Self {
-        let (now_ms, wall_ms) = (clock.now_ms(), clock.wall_ms());
+    pub(super) fn new(
+        options: PipelineOptions,
+        budget: MemoryBudget,
+        clock: Clock,
+        registry: Arc<MetricsRegistry>,
+        departures: Arc<Departures>,
+    ) -> Self {
+        let sync_limit_ticks = match options.standalone_sync_limit_ticks {
+            0 => STANDALONE_SYNC_LIMIT_TICKS,
+            ticks => ticks,
+        };
         Self {
-            sync_limit_ms: STANDALONE_SYNC_LIMIT_TICKS * u64::from(options.tick_ms),
+            sync_limit_ms: sync_limit_ticks * u64::from(options.tick_ms),
             options,
-            budget: MemoryBudget::UNLIMITED,
+            budget,
             clock,
-            memory: Arc::clone(&counters.memory_facts),
-            departures: Arc::default(),
-            counters,
-            now_ms,
-            wall_ms,
-            registry: None,
+            counters: registry.pipeline(),
+            memory: Arc::clone(registry.memory_facts()),
+            departures,
+            now_ms: clock.now_ms(),
+            wall_ms: clock.wall_ms(),
+            registry,
+            is_member: false,
             leader_serves: true,
         }
     }
 
     /// Converts the context for a member of an ensemble.
-    pub(super) fn of_member(self, member: &MemberOptions) -> Self {
-        let (registry, keys) = (Some(Arc::clone(&member.board)), &member.config.keys);
-        let sync_limit_ms = keys.tick_ms * keys.sync_limit_ticks;
-        Self { registry, leader_serves: member.leader_serves, sync_limit_ms, ..self }
+    pub(super) const fn set_member(&mut self, member: &MemberOptions) {
+        self.is_member = true;
+        self.leader_serves = member.leader_serves;
+        self.sync_limit_ms = member.config.keys.tick_ms * member.config.keys.sync_limit_ticks;
+        // A thread that busy-polls its lanes does not read the links.
+        self.options.looks_out = false;
     }
 
     pub(super) fn read_clocks(&mut self) {
@@ -71,7 +83,7 @@ impl TurnContext {
     }
 
     pub(super) const fn is_member(&self) -> bool {
-        self.registry.is_some()
+        self.is_member
     }
 
     /// `leaderServes`.
@@ -80,15 +92,15 @@ impl TurnContext {
     }
 
     pub(super) fn set_serving(&self, is_serving: bool) {
-        if let Some(registry) = &self.registry {
-            registry.set_serving(is_serving);
+        if self.is_member {
+            self.registry.set_serving(is_serving);
         }
     }
 
     /// Tells the client cores whether the leader of the new role takes ClickHouse Keeper's writes.
     pub(super) fn offer_keeper_writes(&self, has_writes: bool) {
-        if let Some(registry) = &self.registry {
-            registry.keeper().set_writes(has_writes);
+        if self.is_member {
+            self.registry.keeper().set_writes(has_writes);
         }
     }
 

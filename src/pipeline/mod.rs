@@ -29,49 +29,37 @@ mod readiness;
 mod replication;
 mod roles;
 mod sessions;
+mod setup;
 mod standby;
 mod store;
 #[cfg(test)]
 mod tests;
 mod turn;
 
-pub use crate::compat::lanes::CoreLanes;
-use crate::{
-    metrics::{MetricsRegistry, PipelineCounters},
-    runtime::{
-        clock::Clock, departures::Departures, handover::HandoverRequests, lanes::Doorbell, reloads::Reloads,
-    },
-};
-use context::TurnContext;
-use disk::log_writer::LogWriter;
+use crate::runtime::reloads::Reloads;
 pub(crate) use disk::needed_log::store_needed_log;
 pub use disk::snapshots::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS};
 pub(crate) use memory::compaction::compact_during_replays;
-use memory::memory_guard::MemoryGuard;
-pub(crate) use options::PipelineLanes;
-pub use options::{LogDisk, MemberOptions, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag};
+pub use options::{
+    LogDisk, MemberOptions, PipelineLanes, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag,
+};
 use owners::Owners;
-use pause::Pause;
 use peers::Peers;
 pub use peers::StartHealth;
 pub(crate) use peers::{logged_time, store_committed, store_health};
+use replication::handover::Handover;
 pub use replication::reconfig::MembersListener;
-use replication::{Replication, admission::WriteAdmission, handover::Handover, reconfig::Reconfiguration};
 use roles::ServingRole;
-use sessions::{SessionTable, fanout::Fanout, local_sessions::LocalSessions, served_clients::ServedClients};
+pub use setup::{IntegrityOptions, MemberSetup, PipelineSetup};
 pub use standby::PipelineThread;
-use std::{collections::VecDeque, sync::Arc};
-use store::{
-    ReplicatedStore, extremes::Extremes, file_watch::FileWatch, integrity::Integrity, reaper::Reaper,
-    state::StateMachine,
-};
+use std::sync::Arc;
+use store::{extremes::Extremes, file_watch::FileWatch, integrity::Integrity, reaper::Reaper};
 use turn::Schedule;
 pub use turn::{Bell, SLEEP_MAX, Work};
-use zkfast_config::{MemoryBudget, ensemble::reconfig::ReconfigRules};
-use zkfast_storage::{LogDevice, TxnLog};
-use zkfast_tree::{Tree, TreeConfig};
+use zkfast_config::MemoryBudget;
+use zkfast_storage::LogDevice;
+use zkfast_tree::Tree;
 use zkfast_wire::Zxid;
-use zkfast_zab::{Extensions, Node, quorum::QuorumError};
 
 /// The state of the pinned core.
 pub struct Pipeline<F: LogDisk = LogDevice> {
@@ -100,163 +88,6 @@ pub struct Backlog {
 }
 
 impl<F: LogDisk> Pipeline<F> {
-    /// The pipeline of a standalone server, over a recovered tree and a log that goes on after it.
-    pub(crate) fn standalone(
-        options: PipelineOptions,
-        clock: Clock,
-        tree: Tree,
-        log: TxnLog<F>,
-        cores: Vec<PipelineLanes>,
-        counters: Arc<PipelineCounters>,
-    ) -> Self {
-        let replication = Replication::new(Node::alone(tree.last_applied()), Vec::new());
-        let mut this = Self::idle(TurnContext::new(options, clock, counters), tree, log, cores, replication);
-        this.owners.clients.sessions.track_all(this.owners.store.state.tree(), clock.now_ms());
-        Self { role: ServingRole::standalone(), ..this }
-    }
-
-    /// The pipeline of a member of an ensemble. `links` sleeps on `doorbell`'s end; the log's wake-up goes to
-    /// the same bell.
-    ///
-    /// # Errors
-    /// An ensemble in which nothing could ever be decided.
-    #[allow(clippy::too_many_arguments, reason = "each is a part that the caller has built")]
-    pub(crate) fn member_with_lines(
-        options: PipelineOptions,
-        member: MemberOptions,
-        links: F::Links,
-        clock: Clock,
-        tree: Tree,
-        log: TxnLog<F>,
-        cores: Vec<PipelineLanes>,
-        doorbell: Doorbell,
-        counters: Arc<PipelineCounters>,
-    ) -> Result<Self, QuorumError> {
-        let appended = member.recovered.tail.appended();
-        assert!(tree.last_applied() == appended, "recovery applies the whole log (P31)");
-        assert!(log.appended() == appended && log.durable() == appended);
-        let mut effects = Vec::new();
-        let (config, recovered) = (member.config.clone(), member.recovered.clone());
-        let mut node = Node::member(config, recovered, clock.now_ms(), &mut effects)?;
-        node.set_extensions(Extensions::ALL);
-        let local = member.local_sessions.map(|upgrades| LocalSessions::new(upgrades, options.tick_ms));
-        // A thread that busy-polls its lanes does not read the links.
-        let context = TurnContext::new(PipelineOptions { looks_out: false, ..options }, clock, counters)
-            .of_member(&member);
-        let mut this = Self::idle(context, tree, log, cores, Replication::new(node, effects));
-        this.owners.clients.local = local;
-        Ok(Self { peers: Some(Box::new(Peers::new(member, links, doorbell, clock))), ..this })
-    }
-
-    /// A member that has found this in its files. Call it before the first turn.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_health(mut self, start: StartHealth) -> Self {
-        let Owners { context, store, log, .. } = &mut self.owners;
-        let last = start.last_time_ms.map(|time_ms| (log.appended(), time_ms));
-        store.replication.call(context, |node, now_ms, effects| {
-            if start.is_declared_new {
-                node.declare_new();
-            }
-            node.set_idle_since(start.idle_since_ms);
-            if let Some(zxid) = start.flushed_everywhere {
-                node.limit_proven(zxid);
-            }
-            node.set_health(start.health, last.map(|(zxid, _)| zxid), now_ms, effects);
-        });
-        self.peers.iter_mut().for_each(|peers| peers.history.set_recovered(last));
-        self
-    }
-
-    /// A member that has only these extensions of the protocol, in place of all.
-    pub(crate) fn with_extensions(mut self, extensions: Extensions) -> Self {
-        self.owners.store.replication.configure().set_extensions(extensions);
-        self
-    }
-
-    /// A member that serves observers as a follower, and learns from a follower as an observer, if there are such settings.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_observer_masters(mut self, settings: Option<zkfast_zab::ObserverMasters>) -> Self {
-        if let Some(settings) = settings {
-            self.owners.store.replication.configure().set_observer_masters(settings);
-        }
-        self
-    }
-
-    /// Sets the rules for reconfigs and the listener for membership changes. Call it before the first turn.
-    #[must_use]
-    pub fn with_reconfig(mut self, rules: ReconfigRules, listener: MembersListener) -> Self {
-        self.owners.store.reconfig = Reconfiguration::new(rules, listener);
-        self
-    }
-
-    fn idle(
-        context: TurnContext,
-        tree: Tree,
-        log: TxnLog<F>,
-        cores: Vec<PipelineLanes>,
-        replication: Replication,
-    ) -> Self {
-        let options = &context.options;
-        context.counters.write_pauses.set_names(Pause::NAMES);
-        Self {
-            role: ServingRole::Idle,
-            peers: None,
-            handover: Handover::default(),
-            readiness: Default::default(),
-            integrity: None,
-            reaper: Reaper::new(options.reaping, context.wall_ms),
-            files: FileWatch::new(&context, replication.node().is_only_voter()),
-            extremes: Extremes::default(),
-            reloads: Reloads::default(),
-            idleness: idle::Idleness::default(),
-            schedule: Schedule::new(context.now_ms + u64::from(options.tick_ms)),
-            owners: Owners {
-                log: LogWriter::new(
-                    log,
-                    options.dirs.clone(),
-                    options.flush_warning_ms,
-                    Arc::clone(&context.counters),
-                ),
-                clients: ServedClients {
-                    fanout: Fanout::new(cores, tree.last_applied()),
-                    sessions: SessionTable::new(options, context.clock.start_ms()),
-                    local: None,
-                    held: VecDeque::new(),
-                },
-                store: ReplicatedStore {
-                    state: StateMachine::new(tree, &context),
-                    replication,
-                    admission: WriteAdmission::new(context.budget),
-                    memory: MemoryGuard::new(
-                        options.server_id,
-                        context.budget,
-                        Arc::clone(&context.counters),
-                    ),
-                    reconfig: Reconfiguration::default(),
-                },
-                context,
-            },
-        }
-    }
-
-    /// Sets a memory limit; the default is none. Call it before the first turn.
-    #[must_use]
-    pub fn with_memory_budget(mut self, budget: MemoryBudget) -> Self {
-        self.set_budget(budget);
-        self
-    }
-
-    /// Sets a standalone server's `syncLimit`. With 0 it keeps the default.
-    pub(crate) fn with_sync_limit(mut self, ticks: u64) -> Self {
-        let context = &mut self.owners.context;
-        if ticks > 0 {
-            context.sync_limit_ms = ticks * u64::from(context.options.tick_ms);
-        }
-        self
-    }
-
     fn set_budget(&mut self, budget: MemoryBudget) {
         let owners = &mut self.owners;
         owners.context.budget = budget;
@@ -264,15 +95,6 @@ impl<F: LogDisk> Pipeline<F> {
         owners.store.memory.set_budget(budget);
         owners.store.state.measure_memory_soon();
         owners.clients.fanout.keep_at_most(budget.old_version_bytes() as u64);
-    }
-
-    pub(crate) fn with_reloads(self, reloads: Reloads) -> Self {
-        Self { reloads, ..self }
-    }
-
-    pub(crate) fn with_departures(mut self, departures: Arc<Departures>) -> Self {
-        self.owners.context.departures = departures;
-        self
     }
 
     #[cold]
@@ -300,7 +122,6 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Answers a request for a read handle as if a client core had submitted it: for the simulator.
-    #[doc(hidden)]
     pub fn lend(&mut self, request: Arc<crate::runtime::read_handle::ReadHandleRequest>) {
         self.submit(0, crate::runtime::submission::Submission::Lend(request));
     }
@@ -314,7 +135,6 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Asserts each owner's invariants, for the simulator. The cost grows with the number of requests in flight.
-    #[doc(hidden)]
     pub fn check(&self) {
         let Owners { log, store, clients, .. } = &self.owners;
         log.check();
@@ -322,27 +142,5 @@ impl<F: LogDisk> Pipeline<F> {
         store.replication.check();
         clients.fanout.check();
         clients.sessions.check();
-    }
-
-    /// A member that takes requests for a handover from there.
-    pub(crate) fn with_handover_requests(mut self, requests: Arc<HandoverRequests>) -> Self {
-        self.handover = Handover::new(requests);
-        self
-    }
-
-    /// A pipeline that checks its data, and repairs it if `is_enabled`. Call it before the first turn.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_integrity(
-        mut self,
-        is_enabled: bool,
-        tree: TreeConfig,
-        registry: Arc<MetricsRegistry>,
-    ) -> Self {
-        if is_enabled {
-            self.owners.store.replication.configure().enable_repairs();
-        }
-        self.integrity = Some(Box::new(Integrity::new(is_enabled, tree, registry)));
-        self
     }
 }

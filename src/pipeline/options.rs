@@ -1,4 +1,4 @@
-//! The settings and parts from which a pipeline is built.
+//! The pipeline's settings, its lanes, and the interface to its disk.
 
 use crate::{
     metrics::MetricsRegistry,
@@ -8,9 +8,8 @@ use crate::{
         delivery::Delivery,
         lanes::{LaneReceiver, LaneSender},
         lease::Lease,
-        messages::Touched,
         stage_times::StageTimes,
-        submission::Submission,
+        submission::{Submission, Touched},
     },
 };
 use std::{
@@ -31,14 +30,14 @@ use zkfast_zab::{Config, RecoveredHistory};
 
 /// The lanes of one client core, seen from the pipeline.
 #[derive(Debug)]
-pub(crate) struct PipelineLanes {
+pub struct PipelineLanes {
     /// Session touches. They do not wait behind requests: while the disk hangs no request is taken, and no session may
     /// expire for that.
-    pub(crate) touches: LaneReceiver<Vec<Touched>>,
+    pub touches: LaneReceiver<Vec<Touched>>,
     /// Requests from the core.
-    pub(crate) submissions: LaneReceiver<Submission>,
+    pub submissions: LaneReceiver<Submission>,
     /// Messages to the core.
-    pub(crate) deliveries: LaneSender<Delivery>,
+    pub deliveries: LaneSender<Delivery>,
 }
 
 /// The pipeline's settings.
@@ -48,6 +47,8 @@ pub struct PipelineOptions {
     pub server_id: ServerId,
     /// Length of a tick, milliseconds: expiry works in whole ticks (S4).
     pub tick_ms: u32,
+    /// `syncLimit` of a standalone server, in ticks; 0 selects the default.
+    pub standalone_sync_limit_ticks: u64,
     /// `fsync.warningthresholdms`: a slower flush is logged and counted.
     pub flush_warning_ms: u32,
     /// Whether the thread may busy-poll for a moment before it sleeps: it has a CPU of its own.
@@ -120,7 +121,6 @@ pub trait LogDisk: Flusher + Sized {
     type Links: PeerLinks;
 
     /// The first transaction of each log file on this disk, in rising order. Called on helper threads, too.
-    #[doc(hidden)]
     fn list_logs(_dirs: &DataDirs) -> io::Result<Vec<Zxid>> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -1,16 +1,19 @@
-//! What the pipeline sends to a client core. The enums are private, so that they can change.
+//! The messages from the pipeline to a client core.
+//!
+//! A core handles its deliveries in the order in which they were sent. That keeps a session's replies in
+//! order, and puts a watch event before any reply that shows its change.
 
 use super::{
     gather::Gather,
-    messages::{CommitBatch, ConnectionId, ReplyAddress},
+    reply_address::{ConnectionId, ReplyAddress},
 };
 use std::sync::Arc;
-use zkfast_tree::Reader;
+use zkfast_tree::{Answer, Changes, MultiAnswer, Reader};
 use zkfast_wire::{ErrorCode, SessionId, Zxid};
 
 /// From the pipeline to a client core.
 #[derive(Debug)]
-pub(crate) enum Delivery {
+pub enum Delivery {
     /// Transactions that have been committed and applied, in zxid order. Every core gets the same allocation.
     Batch(Arc<CommitBatch>),
     /// A local session is created, without a transaction (S15).
@@ -108,7 +111,7 @@ pub(crate) enum Delivery {
 
 /// Why the pipeline wants a connection closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum CloseReason {
+pub enum CloseReason {
     /// The same session came in on another connection (C12). Answered by `Submission::Closed`.
     SessionMoved,
     /// The session cannot be made, because the log's disk is full.
@@ -122,4 +125,49 @@ pub(crate) enum CloseReason {
     /// The leader has not ordered the connection's request and never will: the session moved to another
     /// server (C28), or the leader skipped the request. Earlier replies are still sent.
     PassedOver,
+}
+
+/// Whether a write was refused because its session moved to another server; Apache's leader refuses a multi part by part.
+pub fn is_session_moved(answer: &Answer) -> bool {
+    const MOVED: ErrorCode = ErrorCode::SESSION_MOVED;
+    match answer {
+        Answer::Error(code) => *code == MOVED,
+        Answer::Multi(parts) => {
+            parts.iter().any(|part| matches!(part, MultiAnswer::Error(code) if *code == MOVED))
+        }
+        _ => false,
+    }
+}
+
+/// Transactions committed together.
+#[derive(Debug)]
+pub struct CommitBatch {
+    /// In zxid order, never empty.
+    pub steps: Vec<Step>,
+}
+
+impl CommitBatch {
+    /// The view that a core has when it has walked the whole batch.
+    ///
+    /// # Panics
+    /// If the batch is empty, which the pipeline never sends.
+    pub fn through(&self) -> Zxid {
+        self.steps.last().expect("a commit batch is never empty").zxid
+    }
+}
+
+/// One transaction, in the order in which a client core must process it: the events of `changes`, then `answer`, then the reads
+/// that waited for it, at view `zxid`.
+#[derive(Debug)]
+pub struct Step {
+    /// Place in the order.
+    pub zxid: Zxid,
+    /// The changes, for the watches.
+    pub changes: Changes,
+    /// The answer for the connection that asked, if it came from a client of this server.
+    pub answer: Option<(ReplyAddress, Answer)>,
+    /// The session that this transaction made, if any.
+    pub opened_session: Option<SessionId>,
+    /// The session that this transaction ended, if any: its connection closes after the answer.
+    pub closed_session: Option<SessionId>,
 }

@@ -7,7 +7,7 @@
 //! A core takes the lock when such a connection ends, and the pipeline when a session ends. Requests never
 //! do.
 
-use super::messages::ConnectionId;
+use super::reply_address::ConnectionId;
 use crate::metrics::mutex::locked;
 use hashbrown::HashMap;
 use std::{mem, net::SocketAddr, sync::Mutex};
@@ -43,7 +43,7 @@ enum Entry {
 
 /// The last connection of each session that has none now. If there are too many, the oldest are forgotten.
 #[derive(Debug, Default)]
-pub(crate) struct Departures(Mutex<Generations>);
+pub struct Departures(Mutex<Generations>);
 
 #[derive(Debug, Default)]
 struct Generations {

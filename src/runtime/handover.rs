@@ -29,7 +29,7 @@ const REQUESTS_MAX: usize = 64;
 
 /// The requests that the pipeline has not taken yet.
 #[derive(Default)]
-pub(crate) struct HandoverRequests(Mutex<Vec<HandoverReply>>);
+pub struct HandoverRequests(Mutex<Vec<HandoverReply>>);
 
 impl HandoverRequests {
     /// Beyond the bound `reply` is dropped without a call.

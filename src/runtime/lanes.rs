@@ -37,7 +37,6 @@ use rustix::{
     io::Errno,
 };
 use std::{
-    fmt::Debug,
     io,
     os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd},
     sync::Arc,
@@ -155,11 +154,6 @@ impl AsFd for BellEnd {
 }
 
 impl BellEnd {
-    /// Another sleeping side of `doorbell`. Only one of them may be in use at a time.
-    pub(crate) fn of(doorbell: Doorbell) -> Self {
-        Self { doorbell }
-    }
-
     /// The ringing side of this bell.
     pub fn doorbell(&self) -> Doorbell {
         self.doorbell.clone()
@@ -240,82 +234,10 @@ pub fn timespec(duration: Duration) -> Timespec {
 const OWED: u8 = 1;
 const AWAITED: u8 = 2;
 
-/// The values of a lane, as one of its ends sees them.
-#[derive(Debug)]
-enum Queue<T> {
-    Own(Arc<ArrayQueue<T>>),
-    /// The lane was created for another type. The server has no such lane; `compat` does.
-    Converted(Arc<dyn QueueOf<T> + Send + Sync>),
-}
-
-/// A queue that takes and returns `T`, whatever it stores.
-trait QueueOf<T>: Debug {
-    fn push_as(&self, value: T) -> Result<(), T>;
-    fn pop_as(&self) -> Option<T>;
-    /// Its length and its capacity.
-    fn sizes(&self) -> (usize, usize);
-}
-
-impl<S: From<T> + Debug, T: From<S>> QueueOf<T> for Queue<S> {
-    fn push_as(&self, value: T) -> Result<(), T> {
-        self.push(value.into()).map_err(T::from)
-    }
-
-    fn pop_as(&self) -> Option<T> {
-        self.pop().map(T::from)
-    }
-
-    fn sizes(&self) -> (usize, usize) {
-        (self.len(), self.capacity())
-    }
-}
-
-impl<T> Queue<T> {
-    #[inline]
-    fn push(&self, value: T) -> Result<(), T> {
-        match self {
-            Self::Own(queue) => queue.push(value),
-            Self::Converted(queue) => queue.push_as(value),
-        }
-    }
-
-    #[inline]
-    fn pop(&self) -> Option<T> {
-        match self {
-            Self::Own(queue) => queue.pop(),
-            Self::Converted(queue) => queue.pop_as(),
-        }
-    }
-
-    #[inline]
-    fn is_empty(&self) -> bool {
-        match self {
-            Self::Own(queue) => queue.is_empty(),
-            Self::Converted(queue) => queue.sizes().0 == 0,
-        }
-    }
-
-    #[inline]
-    fn len(&self) -> usize {
-        match self {
-            Self::Own(queue) => queue.len(),
-            Self::Converted(queue) => queue.sizes().0,
-        }
-    }
-
-    #[inline]
-    fn capacity(&self) -> usize {
-        match self {
-            Self::Own(queue) => queue.capacity(),
-            Self::Converted(queue) => queue.sizes().1,
-        }
-    }
-}
-
 /// The producing end of a lane.
 #[derive(Debug)]
 pub struct LaneSender<T> {
-    queue: Queue<T>,
+    queue: Arc<ArrayQueue<T>>,
     debt: Arc<CachePadded<AtomicU8>>,
     doorbell: Doorbell,
 }
@@ -323,7 +245,7 @@ pub struct LaneSender<T> {
 /// The consuming end of a lane.
 #[derive(Debug)]
 pub struct LaneReceiver<T> {
-    queue: Queue<T>,
+    queue: Arc<ArrayQueue<T>>,
     debt: Arc<CachePadded<AtomicU8>>,
 }
 
@@ -331,8 +253,8 @@ pub struct LaneReceiver<T> {
 pub fn lane<T>(slots: usize, doorbell: Doorbell) -> (LaneSender<T>, LaneReceiver<T>) {
     let (queue, debt) = (Arc::new(ArrayQueue::new(slots)), Arc::default());
     (
-        LaneSender { queue: Queue::Own(Arc::clone(&queue)), debt: Arc::clone(&debt), doorbell },
-        LaneReceiver { queue: Queue::Own(queue), debt },
+        LaneSender { queue: Arc::clone(&queue), debt: Arc::clone(&debt), doorbell },
+        LaneReceiver { queue, debt },
     )
 }
 
@@ -390,10 +312,7 @@ impl<T> LaneSender<T> {
     where
         T: Send + 'static,
     {
-        let queue = match &self.queue {
-            Queue::Own(queue) => Queue::Own(Arc::clone(queue)),
-            Queue::Converted(queue) => Queue::Converted(Arc::clone(queue)),
-        };
+        let queue = Arc::clone(&self.queue);
         move || queue.len()
     }
 
@@ -405,26 +324,6 @@ impl<T> LaneSender<T> {
     /// Whether at least a quarter of the lane is taken: then the consumer should be woken whatever it sleeps for.
     pub fn is_quarter_full(&self) -> bool {
         self.queue.len() * 4 >= self.queue.capacity()
-    }
-}
-
-impl<S: Debug + Send + 'static> LaneSender<S> {
-    /// The same end, for values that are converted on their way.
-    pub(crate) fn converted<T: From<S>>(self) -> LaneSender<T>
-    where
-        S: From<T>,
-    {
-        LaneSender { queue: Queue::Converted(Arc::new(self.queue)), debt: self.debt, doorbell: self.doorbell }
-    }
-}
-
-impl<S: Debug + Send + 'static> LaneReceiver<S> {
-    /// As [`LaneSender::converted`].
-    pub(crate) fn converted<T: From<S>>(self) -> LaneReceiver<T>
-    where
-        S: From<T>,
-    {
-        LaneReceiver { queue: Queue::Converted(Arc::new(self.queue)), debt: self.debt }
     }
 }
 

@@ -3,7 +3,7 @@
 pub mod audit;
 pub mod background;
 pub mod clock;
-pub(crate) mod delivery;
+pub mod delivery;
 pub(crate) mod departures;
 pub mod expectation;
 pub mod gather;
@@ -13,12 +13,11 @@ pub mod lanes;
 pub mod lease;
 #[allow(unsafe_code)]
 pub mod memory;
-pub mod messages;
 pub mod placement;
 pub mod read_handle;
 pub(crate) mod reloads;
 pub mod reply_address;
 pub(crate) mod session_scan;
 pub mod stage_times;
-pub(crate) mod submission;
+pub mod submission;
 pub(crate) mod worker;

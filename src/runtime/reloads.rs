@@ -12,7 +12,7 @@ use zkfast_config::LiveConfig;
 
 /// One thread's handle. Clones share the configuration, and each sees every change once.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reloads {
+pub struct Reloads {
     newest: Arc<NewestConfig>,
     seen: u64,
 }

@@ -1,16 +1,18 @@
-//! What a client core sends to the pipeline. The enum is private, so that it can change.
+//! The messages from a client core to the pipeline. The pipeline answers with [deliveries](super::delivery).
 
 use super::{
     gather::Gather,
-    messages::{ConnectionId, ReplyAddress, Touched, Write},
     read_handle::ReadHandleRequest,
+    reply_address::{ConnectionId, ReplyAddress},
 };
+use bytes::Bytes;
 use std::sync::Arc;
-use zkfast_wire::SessionId;
+use zkfast_tree::Draft;
+use zkfast_wire::{Id, OpCode, SessionId};
 
 /// From a client core to the pipeline.
 #[derive(Debug)]
-pub(crate) enum Submission {
+pub enum Submission {
     /// A client without a session: make one (C8). Answered by a step whose answer is
     /// `Answer::SessionCreated`; the header's session (in the step's `opened_session`) is the new id.
     OpenSession {
@@ -25,7 +27,7 @@ pub(crate) enum Submission {
         connection: ConnectionId,
         /// The session that it claims.
         session: SessionId,
-        /// The password that it shows; the edge refuses any other length than 16 itself.
+        /// The password that it shows; the client core refuses any length other than 16.
         password: [u8; 16],
         /// Re-negotiated timeout, milliseconds.
         timeout_ms: i32,
@@ -85,4 +87,37 @@ pub(crate) enum Submission {
     Quiet,
     /// Like `Quiet`, from a core that was evicted (`Delivery::StartOver`): it needs another reader.
     StartedOver,
+}
+
+/// A request that becomes a transaction.
+#[derive(Clone, Debug)]
+pub struct Write {
+    /// The reply address.
+    pub asker: ReplyAddress,
+    /// On behalf of which session.
+    pub session: SessionId,
+    /// Kind of request; `OpCode::is_write` holds.
+    pub op: OpCode,
+    /// The request's body, without its header, still encoded.
+    pub body: Bytes,
+    /// Identities of the connection when the request was read (G16).
+    pub identities: Arc<[Id<'static>]>,
+    /// The client core's draft of the request. Without one the pipeline does that itself.
+    pub draft: Option<Draft>,
+}
+
+/// A session from which a packet was received.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Touched {
+    /// The connection that received the packet. A connection that the session has left no longer determines its timeout.
+    pub connection: ConnectionId,
+    /// The session.
+    pub session: SessionId,
+    /// Timeout of that connection, milliseconds.
+    pub timeout_ms: i32,
+    /// When its last packet came, milliseconds of the server's monotonic clock.
+    pub at_ms: u64,
+    /// Whether this is a copy of the touch in `Submission::Gone`. The copy counts only if it arrives first:
+    /// afterwards the session may have had other connections.
+    pub is_copy: bool,
 }

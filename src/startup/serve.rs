@@ -339,19 +339,26 @@ impl Cores {
         edge_config.reporting.sessions = Some(session_log.recorder.clone());
         edge_config.reporting.audit = audit.clone();
         edge_config.reporting.stage_times = stage_times.clone();
-        let wiring =
-            Wiring { options, dirs, registry, ports, clock, lease, stage_times, audit, bell, purged };
-        let mut clients = wiring.client_cores(&edge_config, &shared, &mut data.tree, &mut bell_end)?;
+        let handovers = Arc::default();
+        let wiring = Wiring {
+            options,
+            dirs,
+            registry,
+            shared,
+            handovers,
+            ports,
+            clock,
+            lease,
+            stage_times,
+            audit,
+            bell,
+            purged,
+        };
+        let mut clients = wiring.client_cores(&edge_config, &mut data.tree, &mut bell_end)?;
         let (on_listening, listening) = mpsc::channel();
-        let tree_config = data.tree_config.clone();
-        let handover = Arc::new(HandoverRequests::default());
-        let pipeline = wiring
-            .pipeline(data, clients.lanes, authentication.between_servers, bell_end.as_ref(), on_listening)?
-            .with_handover_requests(Arc::clone(&handover))
-            .with_reloads(shared.reloads.clone())
-            .with_departures(Arc::clone(&shared.departures))
-            .with_integrity(cfg.auto_repair, tree_config, Arc::clone(&wiring.registry));
-        let Wiring { registry, ports, bell, .. } = wiring;
+        let security = authentication.between_servers;
+        let pipeline = wiring.pipeline(data, clients.lanes, security, bell_end.as_ref(), on_listening)?;
+        let Wiring { registry, shared, handovers: handover, ports, bell, .. } = wiring;
         if let Some(signals) = signals {
             signals.show(StatePage {
                 registry: Arc::clone(&registry),

@@ -18,7 +18,7 @@ use crate::{
     },
     runtime::{
         gather::{Gather, Inquirer, Rows},
-        messages::ConnectionId,
+        reply_address::ConnectionId,
         session_scan::OperatorTask,
         submission::Submission,
     },

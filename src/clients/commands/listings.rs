@@ -7,7 +7,7 @@
 use crate::{
     metrics::watch_list::WatchListing,
     runtime::{
-        background::BackgroundTasks, gather::Gather, lanes::Doorbell, memory, messages::ConnectionId,
+        background::BackgroundTasks, gather::Gather, lanes::Doorbell, memory, reply_address::ConnectionId,
         session_scan::EndedConnections,
     },
 };

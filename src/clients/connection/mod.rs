@@ -13,7 +13,7 @@ pub(super) mod withheld;
 
 use crate::{
     clients::flow::{hold::Hold, schedule::SchedulePlace},
-    runtime::messages::{ConnectionId, Touched},
+    runtime::{reply_address::ConnectionId, submission::Touched},
 };
 use activity::ConnectionActivity;
 use framing::Translator;

@@ -17,7 +17,6 @@ use zkfast_wire::{Acl, Id, Perms};
 
 /// The configuration of a client core. Each core has its own copy.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct EdgeConfig {
     /// Number of client cores.
     pub client_cores: usize,
@@ -63,7 +62,6 @@ pub(in crate::clients) const REQUEST_BYTES: usize = 1 << 10;
 
 /// Memory of one client core for requests and replies.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct BufferLimits {
     /// Bytes of writes that wait for the pipeline. This bounds how long the next write waits.
     pub request_bytes: usize,
@@ -88,7 +86,6 @@ impl BufferLimits {
 
 /// Timeouts of sessions and connections.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct ClientTimeouts {
     /// Shortest session timeout, milliseconds (C5).
     pub session_ms_min: i32,
@@ -102,7 +99,6 @@ pub struct ClientTimeouts {
 
 /// How many connections are accepted.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct ConnectionLimits {
     /// `maxClientCnxns`: connections of one address, 0 for any number (R3).
     pub per_host: u32,
@@ -114,7 +110,6 @@ pub struct ConnectionLimits {
 
 /// How clients authenticate, and which of them bypass ACLs.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct AccessRules {
     /// `skipACL=yes` (A17).
     pub skip_acl: bool,
@@ -130,7 +125,6 @@ pub struct AccessRules {
 
 /// Which requests are logged.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct RequestReporting {
     /// The audit log, if there is one.
     pub audit: Option<AuditSender>,

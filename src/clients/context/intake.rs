@@ -7,7 +7,7 @@ use crate::{
         connection::{Connection, Connections, close::Disconnect, outstanding::Waiting},
         flow::{bounds, load::Load, scheduler::Scheduler, wait::Wait},
     },
-    runtime::messages::ConnectionId,
+    runtime::reply_address::ConnectionId,
 };
 use zkfast_config::limits;
 use zkfast_wire::{RequestHeader, frame};

@@ -4,7 +4,7 @@
 //! A client core therefore has a window of writes in flight. While it is full, connections that have [`OWN_REQUESTS`] in
 //! flight wait in their sockets and take turns, and the others overtake them. A client that writes alone has no window.
 
-use crate::runtime::messages::{ConnectionId, Step};
+use crate::runtime::{delivery::Step, reply_address::ConnectionId};
 use zkfast_mutation::client_core::Limit;
 
 /// Requests that a connection may have in flight however full the window is. A write waits for this many of each busy connection.

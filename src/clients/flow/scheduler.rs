@@ -9,7 +9,7 @@ use super::{
     hold::{Hold, WaitSeries},
     wait::Wait,
 };
-use crate::{metrics::CoreCounters, runtime::messages::ConnectionId};
+use crate::{metrics::CoreCounters, runtime::reply_address::ConnectionId};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,

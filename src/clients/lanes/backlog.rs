@@ -2,7 +2,7 @@
 //!
 //! `requests/catch_up.rs` fills and empties the backlog, and has the rules.
 
-use crate::runtime::{delivery::Delivery, messages::CommitBatch};
+use crate::runtime::delivery::{CommitBatch, Delivery};
 use std::{collections::VecDeque, sync::Arc};
 use zkfast_tree::Change;
 use zkfast_wire::Zxid;

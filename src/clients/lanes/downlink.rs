@@ -1,7 +1,10 @@
 //! A client core's lane from the pipeline. Detects when the core lags behind the other cores.
 
 use super::backlog::EventBacklog;
-use crate::runtime::{delivery::Delivery, lanes::LaneReceiver, messages::CommitBatch};
+use crate::runtime::{
+    delivery::{CommitBatch, Delivery},
+    lanes::LaneReceiver,
+};
 use std::sync::Arc;
 use zkfast_mutation::Mutation;
 

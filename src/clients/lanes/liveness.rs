@@ -2,10 +2,7 @@
 
 use crate::{
     clients::connection::{Connection, Connections},
-    runtime::{
-        lanes::LaneSender,
-        messages::{ConnectionId, Touched},
-    },
+    runtime::{lanes::LaneSender, reply_address::ConnectionId, submission::Touched},
 };
 use zkfast_config::limits;
 use zkfast_wire::SessionId;

@@ -12,7 +12,7 @@ use crate::{
         core::Core,
     },
     memory::facts::Charge,
-    runtime::messages::ConnectionId,
+    runtime::reply_address::ConnectionId,
 };
 
 /// The table space of this many watches is worth waiting for: only a later review frees it.

@@ -11,7 +11,7 @@ use crate::{
         connection::{Connections, Phase},
         flow::load::Load,
     },
-    runtime::messages::ConnectionId,
+    runtime::reply_address::ConnectionId,
 };
 use std::collections::VecDeque;
 

@@ -3,7 +3,7 @@
 use super::{kernel_buffers, receive_budget::ReceiveBudget};
 use crate::{
     clients::{connection::output::PIECE_BYTES, memory::ledger::SocketMemory},
-    runtime::messages::ConnectionId,
+    runtime::reply_address::ConnectionId,
 };
 use socket2::SockRef;
 use std::{io::IoSlice, net::IpAddr, time::Duration};

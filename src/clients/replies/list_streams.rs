@@ -12,7 +12,7 @@ use crate::{
         },
         flow::bounds,
     },
-    runtime::messages::ConnectionId,
+    runtime::reply_address::ConnectionId,
 };
 use bytes::BufMut;
 use std::collections::VecDeque;

@@ -18,7 +18,7 @@ use crate::{
         memory::account::MemoryAccount,
     },
     metrics::CoreCounters,
-    runtime::messages::ConnectionId,
+    runtime::reply_address::ConnectionId,
 };
 use bytes::BufMut;
 use list_streams::ListStreams;

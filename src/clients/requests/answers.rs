@@ -8,7 +8,7 @@ use crate::{
         },
         replies::ReplyWriter,
     },
-    runtime::messages::Step,
+    runtime::delivery::Step,
 };
 use std::sync::Arc;
 use zkfast_tree::{Answer, MultiAnswer, Reader};

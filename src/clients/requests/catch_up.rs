@@ -19,8 +19,8 @@ use crate::{
         watches::audience::{EventAudience, Recipients},
     },
     runtime::{
-        delivery::{CloseReason, Delivery},
-        messages::{CommitBatch, ConnectionId},
+        delivery::{CloseReason, CommitBatch, Delivery},
+        reply_address::ConnectionId,
     },
 };
 use std::sync::Arc;

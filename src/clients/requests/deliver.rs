@@ -32,8 +32,8 @@ use crate::{
         watches::{audience::Recipients, events::EventFanout},
     },
     runtime::{
-        delivery::{CloseReason, Delivery},
-        messages::{ConnectionId, ReplyAddress, Step, says_moved},
+        delivery::{CloseReason, Delivery, Step, is_session_moved},
+        reply_address::{ConnectionId, ReplyAddress},
         submission::Submission,
     },
 };
@@ -493,7 +493,7 @@ impl Core {
         answer: &Answer,
         step: Option<&Step>,
     ) {
-        if says_moved(answer) {
+        if is_session_moved(answer) {
             // A client that received SessionMoved would keep sending requests to this server (C28, E26,
             // ZOOKEEPER-710).
             let reason = Disconnect::SessionMoved { how: "has moved to another server" };

@@ -20,8 +20,8 @@ use crate::{
         session::{auth, kerberos::VerifiedToken},
     },
     runtime::{
-        messages::{ReplyAddress, Write},
-        submission::Submission,
+        reply_address::ReplyAddress,
+        submission::{Submission, Write},
     },
 };
 use bytes::Bytes;

@@ -23,7 +23,7 @@ use crate::{
             wait::Wait,
         },
     },
-    runtime::{messages::ReplyAddress, submission::Submission},
+    runtime::{reply_address::ReplyAddress, submission::Submission},
 };
 use std::borrow::Cow;
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, Xid, Zxid};

@@ -21,7 +21,7 @@ use crate::{
         flow::{bounds, wait::Wait},
         session::sweep::has_lease,
     },
-    runtime::{messages::ConnectionId, submission::Submission},
+    runtime::{reply_address::ConnectionId, submission::Submission},
 };
 use zkfast_wire::{Decoder, ErrorCode, OpCode, RequestHeader, SessionId, Xid, Zxid, frame};
 

@@ -8,7 +8,7 @@ use crate::{
         replies::ReplyWriter,
     },
     metrics::mutex::locked,
-    runtime::{messages::ConnectionId, submission::Submission},
+    runtime::{reply_address::ConnectionId, submission::Submission},
 };
 use zkfast_config::admin_location;
 use zkfast_tree::{Reader, session};

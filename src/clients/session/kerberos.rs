@@ -1,7 +1,7 @@
 //! The thread that verifies a client core's Kerberos tokens. The library reads the keytab and writes its replay cache for
 //! each ticket, and a client core must not block on files.
 
-use crate::runtime::{lanes::Doorbell, messages::ConnectionId};
+use crate::runtime::{lanes::Doorbell, reply_address::ConnectionId};
 use std::{
     io,
     sync::mpsc::{Receiver, SyncSender, sync_channel},

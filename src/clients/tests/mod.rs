@@ -5,10 +5,10 @@ use crate::{
     metrics::MetricsRegistry,
     runtime::{
         clock::Clock,
-        delivery::{CloseReason, Delivery},
+        delivery::{CloseReason, CommitBatch, Delivery, Step},
         lanes::{self, LaneReceiver, LaneSender},
-        messages::{CommitBatch, ConnectionId, ReplyAddress, Step, Touched, Write},
-        submission::Submission,
+        reply_address::{ConnectionId, ReplyAddress},
+        submission::{Submission, Touched, Write},
     },
 };
 use bytes::Bytes;

@@ -2,7 +2,10 @@
 
 use super::*;
 use crate::{
-    clients::memory::{account::MemoryAccount, ledger::SocketMemory},
+    clients::{
+        core::CoreSetup,
+        memory::{account::MemoryAccount, ledger::SocketMemory},
+    },
     memory::facts::Charge,
     metrics::four_letter::Word,
     runtime::clock::ManualTime,
@@ -84,17 +87,15 @@ impl Story {
         let (touched, touches) = lanes::lane(64, bell);
         let (deliveries, down) = lanes::lane(64, to_core);
         let mut tree = Tree::new(TreeConfig::default());
-        let counters = registry.core(0);
-        let core = Core::with_lanes(
-            0,
+        let core = Core::new(CoreSetup {
+            index: 0,
             config,
-            Arc::new(EdgeShared::new(registry, throttle, Arc::default())),
-            counters,
-            tree.reader(),
-            up,
-            touched,
-            down,
-        );
+            shared: Arc::new(EdgeShared::new(registry, throttle, Arc::default())),
+            reader: tree.reader(),
+            submissions: up,
+            touches: touched,
+            deliveries: down,
+        });
         Self {
             core,
             tree,

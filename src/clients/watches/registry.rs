@@ -15,7 +15,7 @@ use crate::{
         limited::Limited,
         watch_list::{WatchCounts, WatchPiece},
     },
-    runtime::messages::ConnectionId,
+    runtime::reply_address::ConnectionId,
 };
 use std::{collections::VecDeque, num::NonZeroU32, ops::Range, sync::Arc};
 use zkfast_tree::{Change, Reader};

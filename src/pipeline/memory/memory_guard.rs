@@ -65,6 +65,7 @@ impl MemoryGuard {
     pub(in crate::pipeline) fn new(
         me: ServerId,
         budget: MemoryBudget,
+        facts: Arc<SharedFacts>,
         counters: Arc<PipelineCounters>,
     ) -> Self {
         let (own, voters, limits) = Default::default();
@@ -79,7 +80,7 @@ impl MemoryGuard {
             is_reported_full: false,
             are_locks_reported: false,
             next_warning_ms: 0,
-            facts: Arc::clone(&counters.memory_facts),
+            facts,
             counters,
         };
         this.set_budget(budget);

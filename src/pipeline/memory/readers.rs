@@ -9,7 +9,7 @@ use crate::{
         brake::{Brake, Moment, ReaderVerdict},
         gauge::{Measurement, TreeMemory},
     },
-    runtime::messages::Step,
+    runtime::delivery::Step,
 };
 use zkfast_tree::{Answer, Applied, Change, Pin, Tree};
 use zkfast_wire::{OpCode, Zxid};

@@ -13,8 +13,7 @@ use zkfast_zab::{ElectionWait, Health};
 const CHECK_MS: u64 = 500;
 
 /// What a member has found in its files at the start.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct StartHealth {
     pub health: Health,
     /// The time of the last transaction, if the log has its record.

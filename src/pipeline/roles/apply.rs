@@ -9,7 +9,7 @@ use crate::{
         owners::Owners,
         store::state::StateMachine,
     },
-    runtime::{messages::ReplyAddress, stage_times::Milestone},
+    runtime::{reply_address::ReplyAddress, stage_times::Milestone},
 };
 use zkfast_config::limits;
 use zkfast_wire::{OpCode, Zxid};

@@ -9,7 +9,7 @@ use crate::{
         sessions::{SessionTable, served_clients::ServedClients},
         store::state::{Proposal, StateMachine},
     },
-    runtime::{delivery::CloseReason, messages::Touched},
+    runtime::{delivery::CloseReason, submission::Touched},
 };
 use zkfast_wire::{Request, SessionId};
 

@@ -5,7 +5,7 @@ use crate::{
         replication::admission::ENTRY_BYTES,
         sessions::requests::{LaterAnswer, PendingRequest, Queued},
     },
-    runtime::messages::ConnectionId,
+    runtime::reply_address::ConnectionId,
 };
 use std::collections::{BTreeMap, VecDeque};
 use zkfast_config::limits;
@@ -342,7 +342,7 @@ impl Forwarded {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::messages::{ReplyAddress, Write};
+    use crate::runtime::{reply_address::ReplyAddress, submission::Write};
     use zkfast_wire::{OpCode, Xid, Zxid};
 
     fn reply_address(slot: u32, xid: i32) -> ReplyAddress {

@@ -40,7 +40,7 @@ use crate::{
             state::{Proposal, StateMachine},
         },
     },
-    runtime::messages::ReplyAddress,
+    runtime::reply_address::ReplyAddress,
 };
 use std::collections::VecDeque;
 use zkfast_mutation::Mutation;

@@ -21,8 +21,9 @@ use crate::{
         store::ReplicatedStore,
     },
     runtime::{
-        delivery::CloseReason,
-        messages::{ConnectionId, ReplyAddress, Touched, Write, says_moved},
+        delivery::{CloseReason, is_session_moved},
+        reply_address::{ConnectionId, ReplyAddress},
+        submission::{Touched, Write},
     },
 };
 use zkfast_tree::Applied;
@@ -249,7 +250,7 @@ impl Forwarder<'_> {
     #[inline]
     pub(super) fn claim(&mut self, applied: &Applied, has_leader: bool) -> Option<ReplyAddress> {
         let header = &applied.header;
-        if says_moved(&applied.answer) {
+        if is_session_moved(&applied.answer) {
             return self.claim_refused(header, has_leader);
         }
         if self.clients.sessions.has_moved(header.session) && self.close_if_ambiguous(header) {

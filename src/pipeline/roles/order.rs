@@ -12,7 +12,8 @@ use crate::{
     },
     runtime::{
         delivery::CloseReason,
-        messages::{ConnectionId, ReplyAddress, Write},
+        reply_address::{ConnectionId, ReplyAddress},
+        submission::Write,
     },
 };
 use zkfast_wire::{Request, SessionId, Xid, Zxid};

@@ -24,9 +24,9 @@ use crate::{
     runtime::{
         delivery::{CloseReason, Delivery},
         gather::Gather,
-        messages::{ConnectionId, Touched, Write},
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
-        submission::Submission,
+        reply_address::ConnectionId,
+        submission::{Submission, Touched, Write},
     },
 };
 use std::sync::Arc;

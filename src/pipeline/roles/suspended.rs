@@ -26,8 +26,8 @@ use crate::{
         store::state::StateMachine,
     },
     runtime::{
-        delivery::{CloseReason, Delivery},
-        messages::{ConnectionId, Step, says_moved},
+        delivery::{CloseReason, Delivery, Step, is_session_moved},
+        reply_address::ConnectionId,
     },
 };
 use zkfast_config::{MemoryBudget, limits};
@@ -98,7 +98,7 @@ impl Suspension {
         }
         let Owners { context, clients, .. } = owners;
         // A leader that records no moves may have led meanwhile. Then only a write through another server shows one.
-        let is_write = applied.header.kind != OpCode::CreateSession && !says_moved(&applied.answer);
+        let is_write = applied.header.kind != OpCode::CreateSession && !is_session_moved(&applied.answer);
         if reply_to.is_none() && is_write && is_claimed {
             clients.sessions.note_elsewhere(applied.header.session, context.now_ms);
         }

@@ -3,7 +3,7 @@
 //! Opening or closing a local session needs no transaction. It cannot own ephemerals: creating one upgrades it to a
 //! global session, if upgrades are enabled.
 
-use crate::runtime::messages::Touched;
+use crate::runtime::submission::Touched;
 use std::collections::HashMap;
 use zkfast_tree::session::ExpiryQueue;
 use zkfast_wire::{Decoder, OpCode, Request, SessionId, keeper::KeeperRequest, not_a_write, system_write};
@@ -113,7 +113,7 @@ fn is_ephemeral(request: &Request<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::messages::ConnectionId;
+    use crate::runtime::reply_address::ConnectionId;
 
     fn touched(session: i64) -> Touched {
         let connection = ConnectionId { core: 0, slot: 0, generation: 0 };

@@ -8,10 +8,7 @@ pub(super) mod requests;
 pub(super) mod served_clients;
 
 use super::options::PipelineOptions;
-use crate::runtime::{
-    messages::{ConnectionId, Touched},
-    session_scan::SessionReservation,
-};
+use crate::runtime::{reply_address::ConnectionId, session_scan::SessionReservation, submission::Touched};
 use hashbrown::{HashMap, HashSet};
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -4,8 +4,9 @@
 //! [`PendingRequest`] holds a request so that it can be resubmitted after a leader change.
 
 use crate::runtime::{
-    messages::{ConnectionId, ReplyAddress, Write},
     read_handle::ReadHandleRequest,
+    reply_address::{ConnectionId, ReplyAddress},
+    submission::Write,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;

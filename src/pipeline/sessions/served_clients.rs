@@ -10,10 +10,10 @@ use crate::{
     pipeline::{context::TurnContext, store::state::StateMachine},
     runtime::{
         audit::{AuditEvent, AuditResult, Audited},
-        delivery::{CloseReason, Delivery},
+        delivery::{CloseReason, Delivery, Step},
         gather::Gather,
-        messages::{ConnectionId, ReplyAddress, Step},
         read_handle::ReadHandle,
+        reply_address::{ConnectionId, ReplyAddress},
         session_scan::{OperatorTask, ScannedSession},
     },
 };

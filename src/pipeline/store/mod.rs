@@ -21,7 +21,7 @@ use super::{
         reconfig::Reconfiguration,
     },
 };
-use crate::runtime::messages::ReplyAddress;
+use crate::runtime::reply_address::ReplyAddress;
 use bytes::Bytes;
 use state::{Proposal, StateMachine};
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,6 +1,6 @@
 //! The transactions that are in the log, or on their way there, and are not applied yet.
 
-use crate::runtime::messages::ReplyAddress;
+use crate::runtime::reply_address::ReplyAddress;
 use std::collections::VecDeque;
 use zkfast_wire::{Zxid, quorum::Proposals};
 

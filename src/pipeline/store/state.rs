@@ -17,7 +17,7 @@ use crate::{
         },
         pause::Pause,
     },
-    runtime::messages::ReplyAddress,
+    runtime::reply_address::ReplyAddress,
 };
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;

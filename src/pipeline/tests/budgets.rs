@@ -3,7 +3,7 @@
 use super::fixture::{Fixture, reply_address};
 use crate::{
     pipeline::StopFlag,
-    runtime::{messages::Write, submission::Submission},
+    runtime::submission::{Submission, Write},
 };
 use zkfast_config::limits;
 use zkfast_wire::{OpCode, SessionId};

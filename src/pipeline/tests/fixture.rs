@@ -5,16 +5,16 @@ use crate::{
     metrics::MetricsRegistry,
     peers::{LinkOptions, Links, PeerAddresses, PeerLinks},
     pipeline::{
-        MemberOptions, Pipeline, PipelineLanes, PipelineOptions, ReapPolicy, SnapshotPolicy,
-        context::TurnContext, disk::log_writer::LogWriter, peers::Peers, replication::Replication,
-        roles::ServingRole,
+        MemberOptions, MemberSetup, Pipeline, PipelineLanes, PipelineOptions, PipelineSetup, ReapPolicy,
+        SnapshotPolicy, context::TurnContext, disk::log_writer::LogWriter, peers::Peers,
+        replication::Replication, roles::ServingRole,
     },
     runtime::{
         clock::{Clock, ManualTime},
         delivery::Delivery,
         lanes::{BellEnd, LaneReceiver, LaneSender, doorbell, lane},
-        messages::{ConnectionId, ReplyAddress, Touched},
-        submission::Submission,
+        reply_address::{ConnectionId, ReplyAddress},
+        submission::{Submission, Touched},
     },
 };
 use bytes::Bytes;
@@ -28,7 +28,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use zkfast_config::{JavaFlags, ZooCfg, ensemble::PeerAddress};
+use zkfast_config::{JavaFlags, MemoryBudget, ZooCfg, ensemble::PeerAddress};
 use zkfast_storage::{
     DataDirs, LogConfig, LogDevice, TxnLog,
     disk::{Durability, LogDirectory, SegmentFile},
@@ -42,7 +42,7 @@ use zkfast_wire::{
     Acl, Ensemble, Epoch, OpCode, Packet, Request, ServerId, SessionId, Xid, Zxid, jute,
     quorum::SNAPSHOT_SIGNATURE, request::CreateRequest,
 };
-use zkfast_zab::{Config, Effect, Event, LinkId, Node, ProtocolKeys, RecoveredHistory, Tail};
+use zkfast_zab::{Config, Effect, Event, Extensions, LinkId, Node, ProtocolKeys, RecoveredHistory, Tail};
 
 /// Nothing that a test waits for takes so long.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -182,6 +182,7 @@ impl Fixture {
         let options = PipelineOptions {
             server_id: ServerId(1),
             tick_ms: TICK_MS,
+            standalone_sync_limit_ticks: 0,
             flush_warning_ms: 1000,
             looks_out: false,
             reaping: ReapPolicy { interval_ms: 60_000, per_minute_max: 100, never_used_ms: 0 },
@@ -192,19 +193,29 @@ impl Fixture {
             trail: None,
         };
         let (touched, touches) = lane(4, bell.clone());
-        let lanes = vec![PipelineLanes { touches, submissions, deliveries: to_core }];
-        let (tree, counters) = (recovered.tree, registry.pipeline());
-        let mut pipeline = Pipeline::member_with_lines(
+        let mut pipeline = Pipeline::new(PipelineSetup {
             options,
-            member,
-            links,
-            Clock::start(),
-            tree,
+            budget: MemoryBudget::UNLIMITED,
+            clock: Clock::start(),
+            registry,
+            tree: recovered.tree,
             log,
-            lanes,
-            bell,
-            counters,
-        )
+            cores: vec![PipelineLanes { touches, submissions, deliveries: to_core }],
+            reloads: Default::default(),
+            departures: Arc::default(),
+            handovers: Arc::default(),
+            integrity: None,
+            member: Some(MemberSetup {
+                options: member,
+                links,
+                doorbell: bell,
+                health: Default::default(),
+                extensions: Extensions::ALL,
+                observer_masters: None,
+                reconfig_rules: Default::default(),
+                members_listener: Box::new(|_| ()),
+            }),
+        })
         .expect("three servers");
         // Its first votes go nowhere.
         pipeline.owners.store.replication.take_effects();
@@ -228,9 +239,10 @@ impl Fixture {
     pub(in crate::pipeline) fn alone(&mut self) -> &mut Pipeline {
         self.pipeline.peers = None;
         let owners = &mut self.pipeline.owners;
-        let context = &owners.context;
+        let TurnContext { options, clock, registry, .. } = &owners.context;
+        let budget = MemoryBudget::UNLIMITED;
         owners.context =
-            TurnContext::new(context.options.clone(), context.clock, Arc::clone(&context.counters));
+            TurnContext::new(options.clone(), budget, *clock, Arc::clone(registry), Arc::default());
         owners.store.replication =
             Replication::new(Node::alone(owners.store.state.last_applied()), Vec::new());
         self.lead();

@@ -63,7 +63,7 @@ fn random_write(random: &mut Rng, may_nest: bool) -> Request<'static> {
 }
 
 fn guard(budget: MemoryBudget) -> MemoryGuard {
-    MemoryGuard::new(ServerId(0), budget, Arc::default())
+    MemoryGuard::new(ServerId(0), budget, Arc::default(), Arc::default())
 }
 
 /// A tree with the same content and no history.
@@ -327,9 +327,10 @@ fn small_ephemerals_and_containers_fit_into_a_full_tree() {
 /// for 0.
 #[test]
 fn report_survives_its_encoding() {
-    let counters = Arc::<crate::metrics::PipelineCounters>::default();
-    counters.memory_facts.pipeline.is_full.store(true, std::sync::atomic::Ordering::Relaxed);
-    let (mut follower, mut data) = (MemoryGuard::new(ServerId(0), BUDGET, counters), BytesMut::new());
+    let facts = Arc::<crate::memory::facts::SharedFacts>::default();
+    facts.pipeline.is_full.store(true, std::sync::atomic::Ordering::Relaxed);
+    let (mut follower, mut data) =
+        (MemoryGuard::new(ServerId(0), BUDGET, facts, Arc::default()), BytesMut::new());
     follower.note_own(0, Some(1), WriteSums::default(), 0);
     follower.report().put(&mut data);
     put_touch(SessionId(7), 4000, &mut data);

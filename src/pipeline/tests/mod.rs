@@ -10,8 +10,7 @@ mod write_paths;
 use super::{StopFlag, disk::log_writer::RESERVE_TIMEOUT_MS, pause::Pause, sessions::fanout::KEPT_BYTES};
 use crate::runtime::{
     delivery::{CloseReason, Delivery},
-    messages::{Touched, Write},
-    submission::Submission,
+    submission::{Submission, Touched, Write},
 };
 use bytes::Bytes;
 use fixture::{Fixture, reply_address, zxid};
@@ -191,7 +190,7 @@ fn after_a_pause_of_the_process_no_session_expires_in_the_first_tick() {
 fn late_touch_of_abandoned_connection_is_ignored() {
     let mut fixture = Fixture::new(1);
     let (session, old) = (SessionId(5), reply_address(1).connection);
-    let new = crate::runtime::messages::ConnectionId { slot: 8, ..old };
+    let new = crate::runtime::reply_address::ConnectionId { slot: 8, ..old };
     let sessions = &mut fixture.pipeline.owners.clients.sessions;
     let touch = |connection| Touched { connection, session, timeout_ms: 100_000, at_ms: 1, is_copy: false };
     sessions.connect_only(session, old);

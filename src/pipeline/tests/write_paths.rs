@@ -4,7 +4,10 @@
 use super::fixture::{Fixture, reply_address};
 use crate::{
     pipeline::StopFlag,
-    runtime::{delivery::Delivery, messages::Write, submission::Submission},
+    runtime::{
+        delivery::Delivery,
+        submission::{Submission, Write},
+    },
 };
 use bytes::Bytes;
 use fastrand::Rng;

@@ -1,14 +1,21 @@
 //! Builds the client cores and the pipeline, and the lanes between them. No thread starts here.
 
-use super::{data::OpenedData, members};
+use super::{
+    data::{MemberData, OpenedData},
+    members,
+};
 use crate::{
-    clients::{ClientCore, ClientCoreSetup, ClientInbox, EdgeConfig, EdgeShared, MovablePorts},
+    clients::{ClientCore, ClientInbox, EdgeConfig, EdgeShared, MovablePorts, core::CoreSetup},
     metrics::MetricsRegistry,
     peers::{Ipv6First, LinkOptions, Links},
-    pipeline::{MemberOptions, Pipeline, PipelineLanes, PipelineOptions, ReapPolicy, SnapshotPolicy},
+    pipeline::{
+        IntegrityOptions, MemberOptions, MemberSetup, Pipeline, PipelineLanes, PipelineOptions,
+        PipelineSetup, ReapPolicy, SnapshotPolicy,
+    },
     runtime::{
         audit::AuditSender,
         clock::Clock,
+        handover::HandoverRequests,
         lanes::{BellEnd, Doorbell, doorbell, lane},
         lease::Lease,
         stage_times::StageTimes,
@@ -18,7 +25,7 @@ use crate::{
 use std::sync::Arc;
 use zkfast_config::{StartError, ensemble::reconfig::ReconfigRules, limits};
 use zkfast_host::launch::{directories::refused, options::ServeOptions};
-use zkfast_storage::{DataDirs, purge::PurgeMark};
+use zkfast_storage::{DataDirs, LogConfig, purge::PurgeMark};
 use zkfast_tls::quorum::security::LinkSecurity;
 use zkfast_tree::Tree;
 use zkfast_wire::ServerId;
@@ -28,6 +35,8 @@ pub(super) struct Wiring<'a> {
     pub(super) options: &'a ServeOptions,
     pub(super) dirs: &'a DataDirs,
     pub(super) registry: Arc<MetricsRegistry>,
+    pub(super) shared: Arc<EdgeShared>,
+    pub(super) handovers: Arc<HandoverRequests>,
     pub(super) ports: Arc<MovablePorts>,
     pub(super) clock: Clock,
     pub(super) lease: Arc<Lease>,
@@ -63,7 +72,6 @@ impl Wiring<'_> {
     pub(super) fn client_cores(
         &self,
         config: &EdgeConfig,
-        shared: &Arc<EdgeShared>,
         tree: &mut Tree,
         bell_end: &mut Option<BellEnd>,
     ) -> Result<ClientCores, StartError> {
@@ -82,19 +90,16 @@ impl Wiring<'_> {
             built.lane_lengths.push([Box::new(submit.watch()), Box::new(deliver.watch())]);
             built.lanes.push(PipelineLanes { touches, submissions, deliveries: deliver });
             let core = u16::try_from(index).expect("at most 63 client cores");
-            let parts = ClientCoreSetup {
+            let setup = CoreSetup {
                 index: core,
                 config: config.clone(),
-                inbox,
+                shared: Arc::clone(&self.shared),
                 reader: tree.reader_of(core),
                 submissions: submit,
                 touches: touched,
                 deliveries,
-                bell: core_end,
-                counters: self.registry.core(index),
-                shared: Arc::clone(shared),
             };
-            built.cores.push(ClientCore::set_up(parts).map_err(StartError::descriptors)?);
+            built.cores.push(ClientCore::new(setup, inbox, core_end).map_err(StartError::descriptors)?);
         }
         Ok(built)
     }
@@ -109,17 +114,42 @@ impl Wiring<'_> {
         bell_end: Option<&BellEnd>,
         listening: std::sync::mpsc::Sender<()>,
     ) -> Result<Pipeline, StartError> {
-        let OpenedData { tree, log, log_config, snapshots, member, .. } = data;
-        let options = self.pipeline_options(snapshots);
-        let counters = self.registry.pipeline();
+        let OpenedData { tree, tree_config, log, log_config, snapshots, member, .. } = data;
+        let member = if let (Some(data), Some(bell_end)) = (member, bell_end) {
+            Some(self.member(data, log_config, security, bell_end, listening)?)
+        } else {
+            let _ = listening.send(());
+            None
+        };
+        let cfg = &self.options.cfg;
+        Pipeline::new(PipelineSetup {
+            options: self.pipeline_options(snapshots),
+            budget: cfg.memory_limit.budget(),
+            clock: self.clock,
+            registry: Arc::clone(&self.registry),
+            tree,
+            log,
+            cores: lanes,
+            reloads: self.shared.reloads.clone(),
+            departures: Arc::clone(&self.shared.departures),
+            handovers: Arc::clone(&self.handovers),
+            integrity: Some(IntegrityOptions { auto_repair: cfg.auto_repair, tree: tree_config }),
+            member,
+        })
+        .map_err(refused)
+    }
+
+    fn member(
+        &self,
+        data: MemberData,
+        log_config: LogConfig,
+        security: Arc<LinkSecurity>,
+        bell_end: &BellEnd,
+        listening: std::sync::mpsc::Sender<()>,
+    ) -> Result<MemberSetup<Links>, StartError> {
+        let settings = self.options.ensemble.as_ref().expect("only a member has a member's data");
         let (budget, frame_bytes) =
             (self.options.cfg.memory_limit.budget(), self.options.cfg.frame_bytes_limit);
-        let (Some(settings), Some(data), Some(bell_end)) = (&self.options.ensemble, member, bell_end) else {
-            let _ = listening.send(());
-            return Ok(Pipeline::standalone(options, self.clock, tree, log, lanes, counters)
-                .with_memory_budget(budget)
-                .with_sync_limit(self.options.cfg.member.protocol.sync_limit_ticks));
-        };
         let mut link_options =
             LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
         if self.options.cfg.prefers_ipv6 && !self.options.cfg.ipv4_only {
@@ -132,7 +162,7 @@ impl Wiring<'_> {
         links.tell_when_listening(listening);
         let mut masters = settings.keys.observer_masters;
         masters.seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), settings.me);
-        let member = MemberOptions {
+        let options = MemberOptions {
             config: data.config,
             recovered: data.history,
             log: log_config,
@@ -146,20 +176,20 @@ impl Wiring<'_> {
             purged: Arc::clone(&self.purged),
             board: Arc::clone(&self.registry),
         };
-        let rules = ReconfigRules {
-            standalone_enabled: self.options.cfg.standalone_enabled,
-            multi_address: settings.keys.multi_address,
-        };
-        let listener = members::listener(&self.options.cfg, settings.me, &self.ports, &self.registry)
-            .map_err(StartError::thread)?;
-        let (clock, bell) = (self.clock, self.bell.clone());
-        Ok(Pipeline::member_with_lines(options, member, links, clock, tree, log, lanes, bell, counters)
-            .map_err(refused)?
-            .with_memory_budget(budget)
-            .with_health(data.health)
-            .with_reconfig(rules, listener)
-            .with_extensions(settings.keys.extensions)
-            .with_observer_masters(settings.keys.observer_master_port.and(Some(masters))))
+        Ok(MemberSetup {
+            options,
+            links,
+            doorbell: self.bell.clone(),
+            health: data.health,
+            extensions: settings.keys.extensions,
+            observer_masters: settings.keys.observer_master_port.and(Some(masters)),
+            reconfig_rules: ReconfigRules {
+                standalone_enabled: self.options.cfg.standalone_enabled,
+                multi_address: settings.keys.multi_address,
+            },
+            members_listener: members::listener(&self.options.cfg, settings.me, &self.ports, &self.registry)
+                .map_err(StartError::thread)?,
+        })
     }
 
     fn pipeline_options(&self, snapshots: SnapshotPolicy) -> PipelineOptions {
@@ -167,6 +197,7 @@ impl Wiring<'_> {
         PipelineOptions {
             server_id: cfg.server_id.unwrap_or(ServerId(1)),
             tick_ms: cfg.tick_ms,
+            standalone_sync_limit_ticks: cfg.member.protocol.sync_limit_ticks,
             flush_warning_ms: cfg.flush_warning_ms,
             looks_out: busy_polls(self.options),
             reaping: ReapPolicy {

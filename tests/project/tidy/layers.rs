@@ -34,7 +34,7 @@ const PARTS: &[(&str, &str)] = &[
     (
         "pipeline",
         "fatal options pause context disk memory replication store sessions owners roles peers readiness \
-         Pipeline effects idle turn standby",
+         Pipeline effects idle turn standby setup",
     ),
 ];
 

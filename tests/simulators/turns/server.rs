@@ -15,30 +15,33 @@ use std::{
     time::Duration,
 };
 use zkfast::{
-    clients::{ClientCoreParts, ClientInbox, EdgeConfig, EdgeShared, Phase, core::Core},
+    clients::{
+        EdgeConfig, EdgeShared, Phase,
+        core::{Core, CoreSetup},
+    },
     metrics::{
         MetricsRegistry,
         four_letter::{self, Word},
         snapshot::Mode,
     },
     pipeline::{
-        Backlog, CoreLanes, MemberOptions, Pipeline, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag,
-        Work,
+        Backlog, IntegrityOptions, MemberOptions, MemberSetup, Pipeline, PipelineLanes, PipelineOptions,
+        PipelineSetup, ReapPolicy, SnapshotPolicy, StopFlag, Work,
     },
     runtime::{
         clock::{Clock, ManualTime},
         lanes::{self, BellEnd},
         lease::Lease,
-        messages::ConnectionId,
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
+        reply_address::ConnectionId,
     },
     startup::health::{self, HealthRules},
 };
-use zkfast_config::{JavaFlags, Whitelist, ZooCfg, ensemble::reconfig::ReconfigRules};
+use zkfast_config::{JavaFlags, MemoryBudget, Whitelist, ZooCfg, ensemble::reconfig::ReconfigRules};
 use zkfast_storage::{DataDirs, LogConfig, member_lines, proven, purge::PurgeMark, recovery::recover};
 use zkfast_tree::Tree;
 use zkfast_wire::{Ensemble, Zxid};
-use zkfast_zab::{Condition, Config, MembersOnDisk, ObserverMasters, ProtocolKeys};
+use zkfast_zab::{Condition, Config, Extensions, MembersOnDisk, ObserverMasters, ProtocolKeys};
 
 /// tickTime of most runs.
 pub const TICK_MS: u32 = 1000;
@@ -85,7 +88,7 @@ pub struct HostConfig {
 
 /// Takes a server's client cores, to run their real turns over sockets.
 #[derive(Default)]
-pub struct SocketCores(pub Vec<ClientCoreParts>);
+pub struct SocketCores(pub Vec<(CoreSetup, BellEnd)>);
 
 /// A process's time. Its background work ends with it.
 struct ProcessTime(&'static ManualTime);
@@ -181,31 +184,27 @@ impl Server {
             let (up, submissions) = lanes::lane(shape.lane_slots, bell.clone());
             let (deliveries, down) = lanes::lane(shape.lane_slots, core_bell);
             let (touched, touches) = lanes::lane(4, bell.clone());
-            core_lanes.push(CoreLanes { touches, submissions, deliveries });
-            let reader = tree.reader_of(index as u16);
-            let (config, shared) = (config.clone(), Arc::clone(&shared));
-            let counters = registry.core(index);
-            let Some(SocketCores(parts)) = &mut socket_cores else {
-                bells.push(core_end);
-                cores.push(Core::new(index as u16, config, shared, counters, reader, up, touched, down));
-                continue;
-            };
-            parts.push(ClientCoreParts {
+            core_lanes.push(PipelineLanes { touches, submissions, deliveries });
+            let setup = CoreSetup {
                 index: index as u16,
-                config,
-                inbox: ClientInbox::default(),
-                reader,
+                config: config.clone(),
+                shared: Arc::clone(&shared),
+                reader: tree.reader_of(index as u16),
                 submissions: up,
                 touches: touched,
                 deliveries: down,
-                bell: core_end,
-                counters,
-                shared,
-            });
+            };
+            if let Some(SocketCores(setups)) = &mut socket_cores {
+                setups.push((setup, core_end));
+            } else {
+                bells.push(core_end);
+                cores.push(Core::new(setup));
+            }
         }
         let options = PipelineOptions {
             server_id: id_of(index),
             tick_ms: shape.tick_ms,
+            standalone_sync_limit_ticks: 0,
             flush_warning_ms: u32::MAX,
             looks_out: false,
             reaping: ReapPolicy { interval_ms: 60_000, per_minute_max: 100, never_used_ms: 0 },
@@ -219,10 +218,7 @@ impl Server {
             audit: None,
             trail: None,
         };
-        let counters = registry.pipeline();
-        let pipeline = if is_alone {
-            Pipeline::new(options, clock, tree, log, core_lanes, counters)
-        } else {
+        let member = (!is_alone).then(|| {
             let first = shape.first_members.unwrap_or(shape.servers);
             let known = (0..first).chain((index >= first).then_some(index));
             let role =
@@ -255,7 +251,7 @@ impl Server {
                 start_lines: config.is_reconfig_enabled.then(|| config.ensemble.clone()),
             });
             history.members = logged.expect("its own files").map(|members| members.to_string().into());
-            let member = MemberOptions {
+            let options = MemberOptions {
                 config,
                 recovered: history,
                 log: LogConfig::new(dirs.logs.clone()),
@@ -273,16 +269,36 @@ impl Server {
             let lay_down = move || store::lay_down(&logs, &store::mount(&logs).disk.contents());
             let links = SimulatedLinks::new(index, Rc::clone(network), Box::new(lay_down));
             network.borrow_mut().start(index);
-            let mut pipeline =
-                Pipeline::member(options, member, links, clock, tree, log, core_lanes, bell, counters)
-                    .expect("servers that can agree")
-                    .with_health(start)
-                    .with_integrity(true, store::tree_config(), Arc::clone(&registry))
-                    .with_observer_masters((shape.observers > 0).then_some(masters))
-                    .with_reconfig(ReconfigRules::default(), configurations.listener());
+            MemberSetup {
+                options,
+                links,
+                doorbell: bell,
+                health: start,
+                extensions: Extensions::ALL,
+                observer_masters: (shape.observers > 0).then_some(masters),
+                reconfig_rules: ReconfigRules::default(),
+                members_listener: configurations.listener(),
+            }
+        });
+        let mut pipeline = Pipeline::new(PipelineSetup {
+            options,
+            budget: MemoryBudget::UNLIMITED,
+            clock,
+            registry: Arc::clone(&registry),
+            tree,
+            log,
+            cores: core_lanes,
+            reloads: Default::default(),
+            departures: Arc::default(),
+            handovers: Arc::default(),
+            integrity: (!is_alone)
+                .then(|| IntegrityOptions { auto_repair: true, tree: store::tree_config() }),
+            member,
+        })
+        .expect("servers that can agree");
+        if !is_alone {
             pipeline.begin();
-            pipeline
-        };
+        }
         let sweeps_ms = vec![0; shape.cores];
         Self {
             time: ProcessTime(time),

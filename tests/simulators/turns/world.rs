@@ -16,8 +16,8 @@ use std::{cell::RefCell, ops::Range, rc::Rc, time::Duration};
 use zkfast::{
     pipeline::Backlog,
     runtime::{
-        messages::ConnectionId,
         read_handle::{ReadHandle, ReadHandleKind},
+        reply_address::ConnectionId,
     },
 };
 use zkfast_mutation::Mutation;

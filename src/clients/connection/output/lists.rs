@@ -7,7 +7,7 @@ use super::{
     blocks::{BlockId, BlockSegment, Blocks},
     cache::{BlockCache, CacheKey},
 };
-use crate::{clients::flow::bounds, runtime::messages::ConnectionId};
+use crate::{clients::flow::bounds, runtime::reply_address::ConnectionId};
 use std::collections::VecDeque;
 use zkfast_config::limits;
 use zkfast_tree::{NodeRef, Reader};

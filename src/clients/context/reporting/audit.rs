@@ -7,7 +7,8 @@ use crate::{
     clients::connection::Connection,
     runtime::{
         audit::{AuditEvent, AuditResult, AuditSender, Audited, AuditedClient},
-        messages::{ConnectionId, ReplyAddress, Step},
+        delivery::Step,
+        reply_address::{ConnectionId, ReplyAddress},
     },
 };
 use hashbrown::HashMap;

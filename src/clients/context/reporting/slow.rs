@@ -7,7 +7,7 @@ use crate::{
     clients::{connection::Connection, context::CoreContext, flow::wait::Wait},
     metrics::counters::STAGES,
     runtime::{
-        messages::Step,
+        delivery::Step,
         stage_times::{Milestone, StageTimes},
     },
 };

@@ -1,7 +1,7 @@
 //! Counts successful reads and writes per namespace (`metrics/namespaces`). Failed requests are skipped, so that nonexistent
 //! paths do not use up the limited number of namespaces.
 
-use crate::{metrics::CoreCounters, runtime::messages::Step};
+use crate::{metrics::CoreCounters, runtime::delivery::Step};
 use zkfast_wire::{OpCode, ReplyHeader, jute};
 
 /// The length of an error reply, which has no body.

@@ -20,25 +20,23 @@ use super::{
 };
 use crate::{
     clients::{
-        EdgeConfig, EdgeShared,
         commands::listings::Listings,
         connection::{
             Phase,
             close::{self, Disconnect, Line},
         },
         context::{cached_clock::TimeSlice, intake},
-        core::Core,
+        core::{Core, CoreSetup},
         session::{auth::certified, kerberos::KerberosWorker},
     },
-    metrics::{CoreCounters, activity::TurnMeter},
+    metrics::activity::TurnMeter,
     runtime::{
         background::BackgroundTasks,
-        delivery::Delivery,
         inquiry::{Inquiry, LocalConnection},
-        lanes::{BellEnd, LaneReceiver, LaneSender},
+        lanes::BellEnd,
         memory,
-        messages::{ConnectionId, Touched},
         reloads::Reloads,
+        reply_address::ConnectionId,
         submission::Submission,
     },
 };
@@ -55,7 +53,6 @@ use zkfast_config::limits;
 use zkfast_host::admin::local_login;
 use zkfast_mutation::client_core;
 use zkfast_tls::{Received, Sent, Stream, WATCHED};
-use zkfast_tree::Reader;
 
 /// Full read buffers taken from one socket before the others have their turn.
 const READS_PER_TURN: usize = 2;
@@ -72,30 +69,6 @@ const SLICES_PER_SEND: usize = 2 * limits::SEND_BYTES_PER_TURN / limits::LARGE_M
 /// Epoll tokens that are not connection ids.
 const BELL: u64 = u64::MAX;
 const LISTENER: u64 = u64::MAX - 1;
-
-/// Everything that a client core is made of.
-pub(crate) struct ClientCoreSetup {
-    /// Its index, from 0.
-    pub(crate) index: u16,
-    /// Its configuration.
-    pub(crate) config: EdgeConfig,
-    /// Where it finds its new connections.
-    pub(crate) inbox: ClientInbox,
-    /// Its view of the tree.
-    pub(crate) reader: Reader,
-    /// To the pipeline.
-    pub(crate) submissions: LaneSender<Submission>,
-    /// To the pipeline: the sessions that have sent a packet.
-    pub(crate) touches: LaneSender<Vec<Touched>>,
-    /// From the pipeline.
-    pub(crate) deliveries: LaneReceiver<Delivery>,
-    /// Wakes this core from its sleep.
-    pub(crate) bell: BellEnd,
-    /// Its metrics.
-    pub(crate) counters: Arc<CoreCounters>,
-    /// The state shared by all client cores.
-    pub(crate) shared: Arc<EdgeShared>,
-}
 
 /// A client core with its sockets. Lives on one thread.
 pub struct ClientCore {
@@ -127,34 +100,22 @@ pub struct ClientCore {
 }
 
 impl ClientCore {
-    /// Sets a client core up. No connection is accepted before the first turn.
+    /// Creates a core that sleeps on `bell`, and finds its new connections in `inbox`.
     ///
     /// # Errors
     /// If the process has no file descriptors or threads left.
-    pub(crate) fn set_up(setup: ClientCoreSetup) -> io::Result<Self> {
-        let ClientCoreSetup {
-            index,
-            config,
-            inbox,
-            reader,
-            submissions,
-            touches,
-            deliveries,
-            bell,
-            counters,
-            shared,
-        } = setup;
+    pub fn new(setup: CoreSetup, inbox: ClientInbox, bell: BellEnd) -> io::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         bell.watch_in(&epoll, BELL)?;
-        let mut core =
-            Core::with_lanes(index, config, shared, counters, reader, submissions, touches, deliveries);
+        let mut core = Core::new(setup);
         core.context.memory.set_bell(bell.doorbell());
         let next_sweep_ms = core.context.config.clock.now_ms() + core.sweep_interval_ms();
         let has_kerberos =
             core.context.config.access.logins.as_ref().is_some_and(|logins| logins.acceptor.is_kerberos());
         let tasks = BackgroundTasks::new(core.context.config.clock);
         // These threads start before this one is pinned.
-        core.kerberos = has_kerberos.then(|| KerberosWorker::start(index, bell.doorbell())).transpose()?;
+        core.kerberos =
+            has_kerberos.then(|| KerberosWorker::start(core.index(), bell.doorbell())).transpose()?;
         core.listings = Listings::with_threads(tasks, bell.doorbell());
         Ok(Self {
             reloads: core.context.shared.reloads.clone(),

@@ -15,8 +15,8 @@ use crate::{
     },
     runtime::{
         delivery::Delivery,
-        messages::{ConnectionId, ReplyAddress, Touched, Write},
-        submission::Submission,
+        reply_address::{ConnectionId, ReplyAddress},
+        submission::{Submission, Touched, Write},
     },
 };
 use zkfast_tree::session;

@@ -10,10 +10,10 @@ mod tests;
 use crate::{
     pipeline::{memory::readers::CHECKS_PER_BUDGET, options::PipelineLanes, pause::Pause},
     runtime::{
-        delivery::{CloseReason, Delivery},
+        delivery::{CloseReason, CommitBatch, Delivery, Step},
         gather::{Gather, Inquirer, Rows},
-        messages::{CommitBatch, ConnectionId, ReplyAddress, Step, Touched},
-        submission::Submission,
+        reply_address::{ConnectionId, ReplyAddress},
+        submission::{Submission, Touched},
     },
 };
 use port::CorePort;

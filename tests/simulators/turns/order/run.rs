@@ -107,10 +107,10 @@ impl World {
         };
         let all = Vec::from_iter(dirs.iter().enumerate().map(start));
         all.iter().for_each(|server| server.set_reading_ns(100));
-        let cores = parts.0.into_iter().map(|mut parts| {
-            plan.configure(&mut parts.config);
-            let inbox = parts.inbox.clone();
-            (ClientCore::new(parts).expect("free descriptors"), inbox)
+        let cores = parts.0.into_iter().map(|(mut setup, bell)| {
+            plan.configure(&mut setup.config);
+            let inbox = ClientInbox::default();
+            (ClientCore::new(setup, inbox.clone(), bell).expect("free descriptors"), inbox)
         });
         let (disk_turns, own_random) = (plan.disk_turns, Random::new(random.next()));
         let servers =
