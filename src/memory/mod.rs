@@ -29,8 +29,6 @@ pub(crate) mod facts;
 pub(crate) mod gauge;
 pub(crate) mod grant;
 
-use zkfast_config::MemoryBudget;
-
 /// The percentages of the limit at which the server acts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mark {
@@ -50,11 +48,3 @@ impl Mark {
         limit_bytes / 100 * self as u64
     }
 }
-
-// `MemoryBudget` has released views of three marks.
-const _: () = {
-    let budget = MemoryBudget::of(100);
-    assert!(budget.resident_high_bytes() == Mark::Return.of(100));
-    assert!(budget.resident_full_bytes() == Mark::Borrow.of(100));
-    assert!(budget.resident_critical_bytes() == Mark::Full.of(100));
-};

@@ -269,9 +269,6 @@ pub struct PipelineCounters {
     pub(crate) write_pauses: ReasonCounters,
     /// How close the server is to its memory limit.
     pub(crate) memory: MemoryCounters,
-    /// No counters, but the state on which the threads decide. The released constructors pass only this
-    /// struct to all of them.
-    pub(crate) memory_facts: std::sync::Arc<crate::memory::facts::SharedFacts>,
     /// The largest data, list of children and sequence counter.
     pub(crate) extremes: [Gauge; 3],
     /// `jute.maxbuffer`, set at the start.

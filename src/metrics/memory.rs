@@ -1,20 +1,7 @@
 //! The metrics of the memory limit. Sizes are bytes; a limit of 0 is none.
 
 use super::counters::PipelineCounters;
-use crate::memory::Mark;
-
-impl PipelineCounters {
-    pub(crate) fn memory_status(&self) -> MemoryStatus {
-        let facts = &self.memory_facts.pipeline;
-        MemoryStatus {
-            limit_bytes: facts.limit.get(),
-            used_bytes: facts.process.get(),
-            tree_limit_bytes: self.memory.tree_limit_bytes.get(),
-            tree_bytes: facts.tree.get(),
-            is_low: self.memory.low.get() != 0,
-        }
-    }
-}
+use crate::memory::{Mark, facts::SharedFacts};
 
 /// How close the server is to its memory limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -33,6 +20,16 @@ pub struct MemoryStatus {
 }
 
 impl MemoryStatus {
+    pub(super) fn read(facts: &SharedFacts, counters: &PipelineCounters) -> Self {
+        Self {
+            limit_bytes: facts.pipeline.limit.get(),
+            used_bytes: facts.pipeline.process.get(),
+            tree_limit_bytes: counters.memory.tree_limit_bytes.get(),
+            tree_bytes: facts.pipeline.tree.get(),
+            is_low: counters.memory.low.get() != 0,
+        }
+    }
+
     /// Whether the tree has reached four fifths of its limit, or the process three quarters of its own.
     pub const fn is_near_limit(&self) -> bool {
         self.tree_limit_bytes > 0 && self.tree_bytes > self.tree_limit_bytes / 5 * 4

@@ -12,7 +12,6 @@ use std::time::Instant;
 
 use zkfast_wire::{ServerId, Zxid};
 
-use super::counters::{BackupCounters, CoreCounters, PipelineCounters};
 use super::environment;
 use super::events::EnsembleEvents;
 use super::four_letter::Word;
@@ -25,6 +24,10 @@ use super::snapshot::{
     ConfStatus, CoreStatus, DiskSpace, Mode, QuorumStatus, StartStatus, StatusSnapshot, Totals, server_state,
 };
 use super::{DiskFault, MemoryShortage};
+use super::{
+    counters::{BackupCounters, CoreCounters, PipelineCounters},
+    memory::MemoryStatus,
+};
 use crate::memory::facts::SharedFacts;
 use zkfast_config::{ZooCfg, admin::Https};
 
@@ -37,6 +40,7 @@ pub struct MetricsRegistry {
     /// The counters of the client cores, followed by those of the thread that accepts connections.
     cores: Vec<Arc<CoreCounters>>,
     pipeline: Arc<PipelineCounters>,
+    memory_facts: Arc<SharedFacts>,
     backup: BackupCounters,
     core_cpu_ms: Mutex<BTreeMap<String, u64>>,
     /// By kind of port, then by certificate.
@@ -74,12 +78,12 @@ impl MetricsRegistry {
         let core = |_| Arc::new(CoreCounters { namespaces: namespaces.sibling(), ..CoreCounters::default() });
         let client_port = if client_port == 0 { -1 } else { client_port.into() };
         let secure_port = cfg.tls.port.map_or(-1, i32::from);
-        let memory_facts = Arc::new(SharedFacts::new(client_cores));
-        let pipeline = Arc::new(PipelineCounters { memory_facts, ..PipelineCounters::default() });
+        let pipeline = Arc::new(PipelineCounters::default());
         pipeline.frame_bytes_limit.set(cfg.frame_bytes_limit.into());
         Self {
             cores: (0..=client_cores).map(core).collect(),
             pipeline,
+            memory_facts: Arc::new(SharedFacts::new(client_cores)),
             backup: BackupCounters::default(),
             core_cpu_ms: Mutex::default(),
             certificate_days: Mutex::default(),
@@ -136,7 +140,7 @@ impl MetricsRegistry {
 
     /// The facts about the server's memory.
     pub(crate) fn memory_facts(&self) -> &Arc<SharedFacts> {
-        &self.pipeline.memory_facts
+        &self.memory_facts
     }
 
     /// The counters of the AdminServer's thread, for that thread to write.
@@ -358,7 +362,7 @@ impl MetricsRegistry {
                 _ => (0, 0),
             },
             resident_bytes: if word == Word::Mntr { environment::resident_bytes() } else { 0 },
-            memory: self.pipeline.memory_status(),
+            memory: MemoryStatus::read(&self.memory_facts, &self.pipeline),
             cores: cores.collect(),
             core_cpu_ms,
             certificate_days: certificate_days.into_values().flatten().collect(),
@@ -380,7 +384,7 @@ impl MetricsRegistry {
 
     /// The totals since startup, unaffected by `srst`.
     pub fn totals(&self) -> Totals {
-        Totals::read(self.cores.iter().map(AsRef::as_ref), &self.pipeline, &self.backup)
+        Totals::read(self.cores.iter().map(AsRef::as_ref), &self.pipeline, &self.backup, &self.memory_facts)
     }
 
     /// `srst`: counts from here on (row O78).

@@ -4,6 +4,7 @@
 //! them; whoever answers a command that needs lists asks those cores and puts the answers here
 //! ([`super::four_letter::Needs`]).
 
+use crate::memory::facts::SharedFacts;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -467,10 +468,11 @@ impl Totals {
     };
 
     /// Adds up what all cores counted since the process started.
-    pub fn read<'a>(
+    pub(crate) fn read<'a>(
         cores: impl Iterator<Item = &'a CoreCounters>,
         pipeline: &PipelineCounters,
         backup: &BackupCounters,
+        memory: &SharedFacts,
     ) -> Self {
         let mut totals = Self {
             flush_latency: pipeline.flush_latency.read(),
@@ -480,7 +482,7 @@ impl Totals {
             quota_refusals: pipeline.quota_refusals.read(),
             ttl_changes: pipeline.ttl_changes.each_ref().map(|gauge| gauge.get()),
             extremes: pipeline.extremes.each_ref().map(|gauge| gauge.get()),
-            stored_bytes: pipeline.memory_facts.pipeline.tree.get() + pipeline.memory.pinned_bytes.get(),
+            stored_bytes: memory.pipeline.tree.get() + pipeline.memory.pinned_bytes.get(),
             turn_max_ms: [pipeline.turn_max_ms.load(Relaxed), 0],
             frame_bytes_limit: pipeline.frame_bytes_limit.get(),
             last_backup_seconds: pipeline.last_backup_seconds.get(),

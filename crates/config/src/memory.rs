@@ -260,25 +260,6 @@ impl MemoryBudget {
         }
     }
 
-    /// The memory of the process from which freed memory goes back to the system at once, and operators are warned.
-    #[inline]
-    pub const fn resident_high_bytes(self) -> u64 {
-        self.limit / 100 * 75
-    }
-
-    /// The memory of the process up to which old versions and clients' buffers may borrow what is free.
-    #[inline]
-    pub const fn resident_full_bytes(self) -> u64 {
-        self.limit / 100 * 85
-    }
-
-    /// The memory of the process from which writes that add data are refused.
-    #[doc(hidden)]
-    #[inline]
-    pub const fn resident_critical_bytes(self) -> u64 {
-        self.limit / 100 * 90
-    }
-
     /// Asserts how the parts relate.
     #[inline]
     const fn check(self) {

@@ -45,7 +45,12 @@ fn status() -> StatusSnapshot {
         last_zxid: Zxid(4),
         znodes: 8,
         connections_open: 2,
-        totals: Totals::read([&core].into_iter(), &PipelineCounters::default(), &Default::default()),
+        totals: Totals::read(
+            [&core].into_iter(),
+            &PipelineCounters::default(),
+            &Default::default(),
+            &Default::default(),
+        ),
         settings: ConfStatus {
             client_port: 23_181,
             secure_port: -1,

@@ -16,7 +16,8 @@ const TURN_MS: u64 = 10;
 fn run(fixture: &mut Fixture, time: &ManualTime, duration_ms: u64) -> Vec<(&'static str, u64)> {
     let (pipeline, stop) = (&mut fixture.pipeline, StopFlag::default());
     let counters = pipeline.owners.context.counters.clone();
-    let read = || Totals::read(std::iter::empty(), &counters, &BackupCounters::default());
+    let read =
+        || Totals::read(std::iter::empty(), &counters, &BackupCounters::default(), &Default::default());
     pipeline.work(&stop).expect("a disk");
     let before = read();
     for _ in 0..duration_ms / TURN_MS {

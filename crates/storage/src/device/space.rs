@@ -7,7 +7,7 @@
 
 use crate::DataDirs;
 use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path, sync::OnceLock};
-use zkfast_config::{ContainerMemory, MemoryBudget};
+use zkfast_config::ContainerMemory;
 
 /// The directories of the server that owns this process, and with it the container's memory.
 static OWN_DIRS: OnceLock<DataDirs> = OnceLock::new();
@@ -15,6 +15,9 @@ static OWN_DIRS: OnceLock<DataDirs> = OnceLock::new();
 /// The server may have so many bytes of files, whatever other programs take: the logs and snapshots of a
 /// small tree.
 const FILE_BYTES_MIN: u64 = 32 << 20;
+
+/// The size of a tmpfs counts as this part of the container's memory limit.
+const TMPFS_PERCENT: u64 = 85;
 
 /// Writes cannot go on without a reservation of up to so many bytes. A larger one only saves time.
 pub(crate) const NEEDED_BYTES_MAX: u64 = 8 << 20;
@@ -86,7 +89,7 @@ impl Space {
     /// `None` unless the directory is on a tmpfs, and the process in a container.
     fn of_container(directory: &Path, free_bytes: fn(ContainerMemory, u64) -> u64) -> Option<Self> {
         let container = is_in_memory(directory).then(ContainerMemory::read)??;
-        let total_bytes = MemoryBudget::of(container.limit_bytes).resident_full_bytes();
+        let total_bytes = container.limit_bytes / 100 * TMPFS_PERCENT;
         Some(Self { free_bytes: free_bytes(container, total_bytes), total_bytes })
     }
 }
