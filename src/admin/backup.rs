@@ -240,7 +240,7 @@ pub(super) async fn snapshot(call: HttpCall<'_>) -> Answer {
 
 async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
     sync(service).await?;
-    let ReadHandle::Image(snapshot) = service.handle(ReadHandleKind::Image).await? else {
+    let ReadHandle::Snapshot(snapshot) = service.handle(ReadHandleKind::Snapshot).await? else {
         unreachable!("a snapshot was asked for")
     };
     snapshot.make_optional();

@@ -152,8 +152,8 @@ async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> An
     if let Err(error) = sync(service).await {
         return decline(StatusCode::SERVICE_UNAVAILABLE, error);
     }
-    let snapshot = match service.handle(ReadHandleKind::CommittedImage).await {
-        Ok(ReadHandle::Image(snapshot)) => snapshot,
+    let snapshot = match service.handle(ReadHandleKind::CommittedSnapshot).await {
+        Ok(ReadHandle::Snapshot(snapshot)) => snapshot,
         Ok(_) => unreachable!("a snapshot was asked for"),
         Err(error) => return decline(StatusCode::SERVICE_UNAVAILABLE, error),
     };

@@ -6,7 +6,7 @@
 //! The view changes only in [`Core::drain`], so all reads between two drains see the same tree.
 
 use super::{
-    EdgeConfig, EdgeShared,
+    CoreConfig, SharedCoreState,
     commands::{four_letter::CommandRunner, listings::Listings, operator},
     connection::{Connection, Connections, LoginStage, Phase, close::Disconnect},
     context::{
@@ -61,9 +61,9 @@ pub struct CoreSetup {
     /// The core's index, from 0.
     pub index: u16,
     /// The core's own copy of the configuration.
-    pub config: EdgeConfig,
+    pub config: CoreConfig,
     /// The state that all client cores share.
-    pub shared: Arc<EdgeShared>,
+    pub shared: Arc<SharedCoreState>,
     /// The core's view of the tree.
     pub reader: Reader,
     /// The lane for requests to the pipeline.
@@ -78,7 +78,7 @@ impl Core {
     /// Creates a core without connections.
     pub fn new(setup: CoreSetup) -> Self {
         let CoreSetup { index, config, shared, mut reader, submissions, touches, deliveries } = setup;
-        let counters = shared.board.core(index.into());
+        let counters = shared.registry.core(index.into());
         assert!(reader.rouse(), "no core is evicted before the first turn");
         assert!(usize::from(index) < limits::CLIENT_CORES_MAX, "watch masks have a bit for each core");
         counters.disconnects.set_names(Disconnect::NAMES);

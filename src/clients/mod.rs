@@ -3,7 +3,7 @@
 //! [`core::Core`] is the state of one client core. It has no sockets, so tests drive it with bytes. Its
 //! methods are in `core` (the interface), `requests`, `flow::retry` and `memory::eviction`. The other modules
 //! hold its parts. [`ClientCore`] is the epoll loop that moves bytes between a core and its sockets. Cores
-//! share only the lanes, the counters and [`EdgeShared`].
+//! share only the lanes, the counters and [`SharedCoreState`].
 //!
 //! By design there are no locks on the request path, no timers per connection, and no dependency on how writes are ordered.
 
@@ -26,10 +26,10 @@ pub use connection::Phase;
 pub use connection::framing as keeper_framing;
 pub use context::admission;
 pub use context::config::{
-    AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, EdgeConfig, RequestReporting,
+    AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, CoreConfig, RequestReporting,
 };
 pub use context::reporting::log_throttle::LogThrottle;
-pub use context::shared::{EdgeShared, Refused};
+pub use context::shared::{Refused, SharedCoreState};
 pub(crate) use net::accept::ports::MovablePorts;
 pub use net::accept::{AcceptThread, ClientPort};
 pub use net::turn::ClientCore;

@@ -67,7 +67,7 @@ impl TurnContext {
         self.leader_serves = member.leader_serves;
         self.sync_limit_ms = member.config.keys.tick_ms * member.config.keys.sync_limit_ticks;
         // A thread that busy-polls its lanes does not read the links.
-        self.options.looks_out = false;
+        self.options.busy_polls = false;
     }
 
     pub(super) fn read_clocks(&mut self) {
@@ -106,7 +106,7 @@ impl TurnContext {
 
     /// For the log of slow requests: all transactions through this one have reached the milestone.
     pub(super) fn note_milestone(&self, milestone: Milestone, through: Zxid) {
-        if let Some(stage_times) = &self.options.trail {
+        if let Some(stage_times) = &self.options.stage_times {
             stage_times.note(milestone, through, self.clock.now_ms());
         }
     }

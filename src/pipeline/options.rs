@@ -52,7 +52,7 @@ pub struct PipelineOptions {
     /// `fsync.warningthresholdms`: a slower flush is logged and counted.
     pub flush_warning_ms: u32,
     /// Whether the thread may busy-poll for a moment before it sleeps: it has a CPU of its own.
-    pub looks_out: bool,
+    pub busy_polls: bool,
     /// When containers and TTL nodes go.
     pub reaping: ReapPolicy,
     /// When to take snapshots.
@@ -60,11 +60,11 @@ pub struct PipelineOptions {
     /// Where snapshots go.
     pub dirs: DataDirs,
     /// The lease under which the client cores answer clients.
-    pub pulse: Arc<Lease>,
+    pub lease: Arc<Lease>,
     /// The audit log for deleted ephemerals, if it is enabled.
     pub audit: Option<AuditSender>,
     /// Stage timestamps for the slow request log, if it is enabled.
-    pub trail: Option<Arc<StageTimes>>,
+    pub stage_times: Option<Arc<StageTimes>>,
 }
 
 /// Additional settings for a member of an ensemble.
@@ -93,7 +93,7 @@ pub struct MemberOptions {
     /// How far the log was purged.
     pub purged: Arc<PurgeMark>,
     /// Where the role is shown.
-    pub board: Arc<MetricsRegistry>,
+    pub registry: Arc<MetricsRegistry>,
 }
 
 /// The shutdown flag. It is raised to stop the pipeline, or by a pipeline that has failed.

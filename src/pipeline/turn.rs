@@ -653,7 +653,7 @@ impl<F: LogDisk> Pipeline<F> {
     pub(super) fn wait(&mut self, bell: &Bell, stop: &StopFlag) {
         let context = &self.owners.context;
         context.counters.activity.go_on(Doing::Asleep);
-        if !context.options.looks_out {
+        if !context.options.busy_polls {
             return self.sleep(bell, stop);
         }
         let clock = context.clock;

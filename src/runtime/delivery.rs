@@ -52,19 +52,19 @@ pub enum Delivery {
     /// `sync` is answered.
     Synced {
         /// The reply address.
-        asker: ReplyAddress,
+        reply_to: ReplyAddress,
     },
     /// `getEphemerals` is answered.
     Ephemerals {
         /// The reply address.
-        asker: ReplyAddress,
+        reply_to: ReplyAddress,
         /// The paths.
         paths: Arc<[Box<str>]>,
     },
     /// A write that could not become a transaction (the log's disk is full): answer it with this code.
     Failed {
         /// The reply address.
-        asker: ReplyAddress,
+        reply_to: ReplyAddress,
         /// The reply's code.
         code: ErrorCode,
     },
@@ -87,7 +87,7 @@ pub enum Delivery {
     /// A local session has ended, as its client asked (S15).
     LocalClosed {
         /// The reply address.
-        asker: ReplyAddress,
+        reply_to: ReplyAddress,
         /// The session.
         session: SessionId,
     },

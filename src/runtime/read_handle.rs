@@ -14,9 +14,9 @@ pub enum ReadHandleKind {
     /// Reads individual nodes at the newest state.
     Reader,
     /// Reads all nodes in snapshot format.
-    Image,
+    Snapshot,
     /// The same, but only of a committed state: a member that serves reads without a leader has none.
-    CommittedImage,
+    CommittedSnapshot,
     /// Which part of the log is committed.
     CommittedLog,
     /// A `sync`: answered once this server has applied every write that any server has acknowledged so far.
@@ -28,7 +28,7 @@ pub enum ReadHandle {
     /// Reads individual nodes.
     Reader(Reader),
     /// Reads all nodes in snapshot format.
-    Image(SnapshotWriter),
+    Snapshot(SnapshotWriter),
     /// The part of the log that is committed and durable.
     CommittedLog {
         /// The log of a member is known to be its history only after this zxid.
@@ -81,6 +81,6 @@ impl Eq for ReadHandleRequest {}
 
 impl fmt::Debug for ReadHandleRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Loan").field("wanted", &self.wanted).finish_non_exhaustive()
+        f.debug_struct("ReadHandleRequest").field("wanted", &self.wanted).finish_non_exhaustive()
     }
 }

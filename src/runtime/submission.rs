@@ -47,14 +47,14 @@ pub enum Submission {
     /// `sync`: answered by `Delivery::Synced` behind everything proposed before it (S23).
     Sync {
         /// The reply address.
-        asker: ReplyAddress,
+        reply_to: ReplyAddress,
         /// On behalf of which session.
         session: SessionId,
     },
     /// `getEphemerals` (OP25): answered by `Delivery::Ephemerals`.
     GetEphemerals {
         /// The reply address.
-        asker: ReplyAddress,
+        reply_to: ReplyAddress,
         /// The session that owns the nodes.
         session: SessionId,
         /// Plain string prefix; empty for all.
@@ -93,7 +93,7 @@ pub enum Submission {
 #[derive(Clone, Debug)]
 pub struct Write {
     /// The reply address.
-    pub asker: ReplyAddress,
+    pub reply_to: ReplyAddress,
     /// On behalf of which session.
     pub session: SessionId,
     /// Kind of request; `OpCode::is_write` holds.

@@ -50,7 +50,7 @@ impl Container {
         }
         let budget = reloader.current.cfg.memory_limit.budget();
         let counted = limit_bytes.map_or(0, |bytes| counted_bytes(file_bytes, bytes, budget));
-        let facts = &reloader.clients.board.memory_facts().container;
+        let facts = &reloader.clients.registry.memory_facts().container;
         facts.limit.set(limit_bytes.unwrap_or(0));
         facts.files.set(counted);
     }

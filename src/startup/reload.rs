@@ -4,7 +4,7 @@
 use super::logger;
 use crate::{
     admin::purge::{self, Purging},
-    clients::EdgeShared,
+    clients::SharedCoreState,
     metrics::mutex::locked,
     runtime::memory,
 };
@@ -40,7 +40,7 @@ pub(super) struct Reloader {
     /// Verifies the SASL logins of clients, if they can log in.
     pub(super) acceptor: Option<Acceptor>,
     pub(super) dirs: DataDirs,
-    pub(super) clients: Arc<EdgeShared>,
+    pub(super) clients: Arc<SharedCoreState>,
     pub(super) purged: Arc<PurgeMark>,
     pub(super) purging: Option<Purging>,
 }
@@ -98,7 +98,7 @@ impl Reloader {
         self.current = next;
         logger::set_level(self.current.log_level);
         memory::fit_into(limit.bytes());
-        self.clients.board.set_connections_per_host_limit(self.current.cfg.connections_per_host_limit);
+        self.clients.registry.set_connections_per_host_limit(self.current.cfg.connections_per_host_limit);
         self.clients.reloads.publish(self.current.clone());
         self.clients.reloads.await_pipeline(PIPELINE_TIMEOUT);
         if changes.iter().any(|change| purging::depends_on(&change.key)) {

@@ -21,8 +21,8 @@ use super::{
 use crate::{
     admin::{Admin, BackupOptions, audit::AuditLog, purge},
     clients::{
-        AcceptThread, ClientAcceptor, ClientInbox, ClientPort, EdgeConfig, EdgeShared, MovablePorts,
-        SessionLog, reveals_secret,
+        AcceptThread, ClientAcceptor, ClientInbox, ClientPort, CoreConfig, MovablePorts, SessionLog,
+        SharedCoreState, reveals_secret,
     },
     metrics::{MetricsRegistry, mutex::locked},
     pipeline::StopFlag,
@@ -281,7 +281,7 @@ struct Cores {
     ports: Arc<MovablePorts>,
     inboxes: Vec<(ClientInbox, Doorbell)>,
     registry: Arc<MetricsRegistry>,
-    shared: Arc<EdgeShared>,
+    shared: Arc<SharedCoreState>,
     session_log: Option<SessionLog>,
     handover: Arc<HandoverRequests>,
     stop: Arc<StopFlag>,
@@ -327,18 +327,18 @@ impl Cores {
         let lease = Arc::new(Lease::new(cfg.session_timeout_ms_min));
         let stage_times = (cfg.reports.slow_request_ms > 0).then(Arc::default);
         let throttle = cfg.protection.connection_throttle.clone();
-        let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
-        let mut edge_config = EdgeConfig::new(cfg, count, wiring::busy_polls(options), clock);
-        edge_config.multi_read = live.multi_read;
-        edge_config.answers_oversized = live.get(ANSWERS_OVERSIZED);
-        edge_config.expires_ahead = live.get(EXPIRES_AHEAD);
-        edge_config.access.logins = authentication.logins;
+        let shared = Arc::new(SharedCoreState::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
+        let mut core_config = CoreConfig::new(cfg, count, wiring::busy_polls(options), clock);
+        core_config.multi_read = live.multi_read;
+        core_config.answers_oversized = live.get(ANSWERS_OVERSIZED);
+        core_config.expires_ahead = live.get(EXPIRES_AHEAD);
+        core_config.access.logins = authentication.logins;
         let algorithm = cfg.protection.digest_algorithm;
         let session_log = SessionLog::start(&cfg.data_dir, move |id| reveals_secret(id, algorithm))
             .map_err(StartError::thread)?;
-        edge_config.reporting.sessions = Some(session_log.recorder.clone());
-        edge_config.reporting.audit = audit.clone();
-        edge_config.reporting.stage_times = stage_times.clone();
+        core_config.reporting.sessions = Some(session_log.recorder.clone());
+        core_config.reporting.audit = audit.clone();
+        core_config.reporting.stage_times = stage_times.clone();
         let handovers = Arc::default();
         let wiring = Wiring {
             options,
@@ -354,7 +354,7 @@ impl Cores {
             bell,
             purged,
         };
-        let mut clients = wiring.client_cores(&edge_config, &mut data.tree, &mut bell_end)?;
+        let mut clients = wiring.client_cores(&core_config, &mut data.tree, &mut bell_end)?;
         let (on_listening, listening) = mpsc::channel();
         let security = authentication.between_servers;
         let pipeline = wiring.pipeline(data, clients.lanes, security, bell_end.as_ref(), on_listening)?;
@@ -370,7 +370,7 @@ impl Cores {
         }
 
         let inboxes = clients.inboxes;
-        let client_acceptor = ClientAcceptor::new(edge_config, Arc::clone(&shared), registry.reception());
+        let client_acceptor = ClientAcceptor::new(core_config, Arc::clone(&shared), registry.reception());
         // Only the accept thread can follow a port that moves.
         let may_move = options.ensemble.is_some() && cfg.member.reconfig_enabled;
         // Before any thread is pinned, so that the acceptor may run on any CPU.

@@ -17,7 +17,7 @@ use zkfast_wire::{Acl, Id, Perms};
 
 /// The configuration of a client core. Each core has its own copy.
 #[derive(Clone, Debug)]
-pub struct EdgeConfig {
+pub struct CoreConfig {
     /// Number of client cores.
     pub client_cores: usize,
     /// Whether clients are served from the start. A member of an ensemble waits until it has a role.
@@ -135,7 +135,7 @@ pub struct RequestReporting {
     pub(crate) sessions: Option<SessionRecorder>,
 }
 
-impl EdgeConfig {
+impl CoreConfig {
     /// From `zoo.cfg`, without SASL, multiRead limits, audit log and stage timestamps: the caller adds those.
     pub fn new(cfg: &ZooCfg, client_cores: usize, busy_polls: bool, clock: Clock) -> Self {
         let ms = |value: u32| i32::try_from(value).unwrap_or(i32::MAX);

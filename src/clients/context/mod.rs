@@ -11,7 +11,7 @@ pub(super) mod shared;
 
 use crate::{
     clients::{
-        EdgeConfig, EdgeShared,
+        CoreConfig, SharedCoreState,
         connection::{
             Connection,
             close::{Closing, Disconnect},
@@ -27,8 +27,8 @@ use zkfast_wire::{OpCode, Xid, Zxid};
 
 /// Passed by shared reference. Only the core itself refreshes the clock.
 pub(crate) struct CoreContext {
-    pub(crate) config: EdgeConfig,
-    pub(crate) shared: Arc<EdgeShared>,
+    pub(crate) config: CoreConfig,
+    pub(crate) shared: Arc<SharedCoreState>,
     pub(crate) counters: Arc<CoreCounters>,
     pub(crate) clock: CachedClock,
     pub(crate) memory: MemoryAccount,
@@ -37,12 +37,12 @@ pub(crate) struct CoreContext {
 impl CoreContext {
     /// The metrics of all cores.
     pub(crate) fn registry(&self) -> &MetricsRegistry {
-        &self.shared.board
+        &self.shared.registry
     }
 
     /// The lease under which this server answers clients.
     pub(crate) fn lease(&self) -> &Lease {
-        &self.shared.pulse
+        &self.shared.lease
     }
 
     /// Closes a connection without sending its output.

@@ -29,13 +29,13 @@ const SPARE_PER_HOST: u32 = 4;
 
 /// The state shared by the client cores. Ordinary requests do not access it.
 #[derive(Debug)]
-pub struct EdgeShared {
+pub struct SharedCoreState {
     /// Metrics of all cores, for four-letter commands.
-    pub board: Arc<MetricsRegistry>,
+    pub registry: Arc<MetricsRegistry>,
     /// Which connections may become sessions now (R7).
     pub admission: Admission,
     /// The lease under which this server answers clients.
-    pub pulse: Arc<Lease>,
+    pub lease: Arc<Lease>,
     /// For `maxClientRequestsPerSecond`.
     pub(crate) schedules: Schedules,
     /// Bytes of large requests in the server (R2); untouched while there are none.
@@ -86,15 +86,15 @@ impl Refused {
     }
 }
 
-impl EdgeShared {
+impl SharedCoreState {
     /// Before the first connection.
     pub fn new(registry: Arc<MetricsRegistry>, throttle: ConnectionThrottle, lease: Arc<Lease>) -> Self {
         let admission = Admission::new(throttle, u64::from(std::process::id()));
         Self {
             ledger: Arc::new(Ledger::new(Arc::clone(registry.memory_facts()))),
-            board: registry,
+            registry,
             admission,
-            pulse: lease,
+            lease,
             reloads: Reloads::default(),
             departures: Arc::default(),
             schedules: Schedules::default(),

@@ -5,7 +5,7 @@
 use super::kernel_buffers;
 use crate::{
     clients::{
-        EdgeConfig, EdgeShared,
+        CoreConfig, SharedCoreState,
         connection::close::{self, Disconnect, Line},
         context::reporting::log_throttle::LogThrottle,
     },
@@ -47,8 +47,8 @@ pub(crate) enum AcceptOutcome {
 /// Accepts connections. A server has one, for its counters have one writer.
 #[derive(Debug)]
 pub struct ClientAcceptor {
-    pub(crate) config: EdgeConfig,
-    pub(crate) shared: Arc<EdgeShared>,
+    pub(crate) config: CoreConfig,
+    pub(crate) shared: Arc<SharedCoreState>,
     pub(crate) counters: Arc<CoreCounters>,
     /// By the name of the reason, so that one limit does not hide another.
     refusals: BTreeMap<&'static str, LogThrottle>,
@@ -60,7 +60,11 @@ pub struct ClientAcceptor {
 
 impl ClientAcceptor {
     /// `counters` are written by no other thread.
-    pub fn new(config: impl Into<EdgeConfig>, shared: Arc<EdgeShared>, counters: Arc<CoreCounters>) -> Self {
+    pub fn new(
+        config: impl Into<CoreConfig>,
+        shared: Arc<SharedCoreState>,
+        counters: Arc<CoreCounters>,
+    ) -> Self {
         counters.disconnects.set_names(Disconnect::NAMES);
         Self {
             config: config.into(),

@@ -116,10 +116,10 @@ impl Core {
     #[cold]
     pub(super) fn defers(&mut self, delivery: &Delivery) -> bool {
         match delivery {
-            Delivery::Synced { asker: reply_to }
-            | Delivery::Ephemerals { asker: reply_to, .. }
-            | Delivery::Failed { asker: reply_to, .. }
-            | Delivery::LocalClosed { asker: reply_to, .. } => self.defers_for(reply_to.connection),
+            Delivery::Synced { reply_to }
+            | Delivery::Ephemerals { reply_to, .. }
+            | Delivery::Failed { reply_to, .. }
+            | Delivery::LocalClosed { reply_to, .. } => self.defers_for(reply_to.connection),
             // The earlier replies are sent first. The other reasons discard the output.
             Delivery::Close { connection, reason } => {
                 *reason == CloseReason::PassedOver && self.defers_for(*connection)

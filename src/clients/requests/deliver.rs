@@ -100,12 +100,8 @@ impl Core {
     fn audit_delivery(&mut self, delivery: &Delivery) {
         let Some(audit) = self.request_log.audit() else { return };
         match delivery {
-            Delivery::Failed { asker: reply_to, code } => {
-                audit.answered(*reply_to, &Answer::Error(*code), None)
-            }
-            Delivery::LocalClosed { asker: reply_to, .. } => {
-                audit.answered(*reply_to, &Answer::SessionClosed, None)
-            }
+            Delivery::Failed { reply_to, code } => audit.answered(*reply_to, &Answer::Error(*code), None),
+            Delivery::LocalClosed { reply_to, .. } => audit.answered(*reply_to, &Answer::SessionClosed, None),
             _ => {}
         }
     }
@@ -136,18 +132,18 @@ impl Core {
                 self.resumed(connection, session, timeout_ms);
             }
             Delivery::Refused { connection } => self.session_opener().refuse_resume(connection),
-            Delivery::Synced { asker: reply_to } => self.complete(reply_to, view, Completion::Synced),
-            Delivery::Ephemerals { asker: reply_to, paths } => {
+            Delivery::Synced { reply_to } => self.complete(reply_to, view, Completion::Synced),
+            Delivery::Ephemerals { reply_to, paths } => {
                 self.complete(reply_to, view, Completion::Ephemerals(paths));
             }
-            Delivery::Failed { asker: reply_to, code } => {
+            Delivery::Failed { reply_to, code } => {
                 self.complete(reply_to, view, Completion::Write(&Answer::Error(code), None));
             }
             Delivery::Close { connection, reason } => self.close_for_pipeline(connection, reason),
             Delivery::Serve(reader) => self.begin_serving(*reader, ServingMode::ReadWrite),
             Delivery::ServeReadOnly(reader) => self.begin_serving(*reader, ServingMode::ReadOnly),
             Delivery::NotReadOnly { connection } => self.session_opener().refuse_read_only(connection),
-            Delivery::LocalClosed { asker: reply_to, session } => {
+            Delivery::LocalClosed { reply_to, session } => {
                 self.complete(reply_to, view, Completion::Write(&Answer::SessionClosed, None));
                 // A learner closes a local session without its leader, so an earlier sync may still be
                 // unanswered. The stored reply then ends the connection in its turn.

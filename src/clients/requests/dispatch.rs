@@ -219,7 +219,7 @@ impl Core {
             audit.note(connection, xid, op, &body);
         }
         self.uplink.send(Submission::Write(Write {
-            asker: ReplyAddress { connection: connection.id, xid },
+            reply_to: ReplyAddress { connection: connection.id, xid },
             session: connection.session,
             op,
             draft: self.reader.draft(op, &body, &connection.identities),
@@ -234,7 +234,7 @@ impl Core {
         }
         self.enqueue(connection, xid, body.len(), body.len(), WaitsFor::Sync(body));
         let reply_to = ReplyAddress { connection: connection.id, xid };
-        self.uplink.send(Submission::Sync { asker: reply_to, session: connection.session });
+        self.uplink.send(Submission::Sync { reply_to, session: connection.session });
         Ok(())
     }
 

@@ -167,7 +167,7 @@ impl Core {
             Some(_) => prefix.map(Cow::into_owned).unwrap_or_default().into_boxed_str(),
         };
         self.uplink.send(Submission::GetEphemerals {
-            asker: ReplyAddress { connection: connection.id, xid },
+            reply_to: ReplyAddress { connection: connection.id, xid },
             session: connection.session,
             prefix,
         });

@@ -146,7 +146,7 @@ fn get_ephemerals_requests_run_one_at_a_time() {
     for _ in 0..3 {
         assert_eq!(std::iter::from_fn(|| story.submissions.pop()).count(), 1);
         let reply_to = ReplyAddress { connection: id, xid: Xid(1) };
-        story.deliver(Delivery::Ephemerals { asker: reply_to, paths: Arc::clone(&paths) });
+        story.deliver(Delivery::Ephemerals { reply_to, paths: Arc::clone(&paths) });
         story.core.drain();
         story.core.end_turn();
         assert!(story.submissions.is_empty(), "the last list is not read yet");

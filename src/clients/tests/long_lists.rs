@@ -22,7 +22,7 @@ fn with_long_list() -> (Story, ConnectionId, Vec<String>) {
 }
 
 fn set_used_mib(story: &Story, mib: u64) {
-    let memory = &story.core.context.shared.board.memory_facts().pipeline;
+    let memory = &story.core.context.shared.registry.memory_facts().pipeline;
     memory.server.set(mib << 20);
     memory.process.set(mib << 20);
     story.core.context.memory.report();

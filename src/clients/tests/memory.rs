@@ -30,7 +30,7 @@ fn full_server() -> Story {
 }
 
 fn facts(story: &Story) -> &SharedFacts {
-    story.core.context.shared.board.memory_facts()
+    story.core.context.shared.registry.memory_facts()
 }
 
 fn paths(id: ConnectionId, mib: usize) -> impl Iterator<Item = String> {

@@ -1,6 +1,6 @@
 //! Tests of request ordering. They drive a client core with bytes, a real tree and a scripted pipeline.
 
-use super::{EdgeConfig, EdgeShared, connection::Phase, core::Core};
+use super::{CoreConfig, SharedCoreState, connection::Phase, core::Core};
 use crate::{
     metrics::MetricsRegistry,
     runtime::{

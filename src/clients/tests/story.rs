@@ -68,14 +68,14 @@ impl Story {
         Self::with(|_| {})
     }
 
-    pub(super) fn with(change: impl FnOnce(&mut EdgeConfig)) -> Self {
+    pub(super) fn with(change: impl FnOnce(&mut CoreConfig)) -> Self {
         Self::with_lane(64, change)
     }
 
     /// With a lane for so many submissions.
-    pub(super) fn with_lane(slots: usize, change: impl FnOnce(&mut EdgeConfig)) -> Self {
+    pub(super) fn with_lane(slots: usize, change: impl FnOnce(&mut CoreConfig)) -> Self {
         let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).unwrap();
-        let mut config = EdgeConfig::new(&cfg, 1, false, Clock::manual(ManualTime::begin()));
+        let mut config = CoreConfig::new(&cfg, 1, false, Clock::manual(ManualTime::begin()));
         change(&mut config);
         let throttle = cfg.protection.connection_throttle.clone();
         let registry = Arc::new(MetricsRegistry::new(2, &cfg, 0));
@@ -90,7 +90,7 @@ impl Story {
         let core = Core::new(CoreSetup {
             index: 0,
             config,
-            shared: Arc::new(EdgeShared::new(registry, throttle, Arc::default())),
+            shared: Arc::new(SharedCoreState::new(registry, throttle, Arc::default())),
             reader: tree.reader(),
             submissions: up,
             touches: touched,
@@ -166,13 +166,13 @@ impl Story {
                     step.opened_session = Some(session);
                     steps.push(step);
                 }
-                Submission::Write(Write { asker: reply_to, session, op, body, identities, .. }) => {
+                Submission::Write(Write { reply_to, session, op, body, identities, .. }) => {
                     let request = Request::decode(op, &mut Decoder::new(&body)).unwrap();
                     let mut step = self.step(reply_to, session, op, &request, &identities);
                     step.closed_session = (op == OpCode::CloseSession).then_some(session);
                     steps.push(step);
                 }
-                Submission::Sync { asker: reply_to, .. } => later.push(Delivery::Synced { asker: reply_to }),
+                Submission::Sync { reply_to, .. } => later.push(Delivery::Synced { reply_to }),
                 Submission::ResumeSession { connection, session, password, timeout_ms } => {
                     later.push(if password == session::password(session) {
                         Delivery::Resumed { connection, session, timeout_ms }
@@ -181,8 +181,8 @@ impl Story {
                     });
                 }
                 Submission::CheckStranded { connection, .. } => later.push(Delivery::Refused { connection }),
-                Submission::GetEphemerals { asker: reply_to, .. } => {
-                    later.push(Delivery::Ephemerals { asker: reply_to, paths: Arc::from([Box::from("/e")]) });
+                Submission::GetEphemerals { reply_to, .. } => {
+                    later.push(Delivery::Ephemerals { reply_to, paths: Arc::from([Box::from("/e")]) });
                 }
                 Submission::Gather(gather) => later.push(Delivery::Gather(gather)),
                 Submission::Gathered(gather) => later.push(Delivery::Gathered(gather)),

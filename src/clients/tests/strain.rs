@@ -178,7 +178,7 @@ fn drain_submissions(story: &mut Story) {
                 let (zxid, mut record) = (story.last, Vec::new());
                 story.tree.prepare_error(
                     write.session,
-                    write.asker.xid.0,
+                    write.reply_to.xid.0,
                     zxid,
                     1,
                     ErrorCode::MARSHALLING_ERROR,
@@ -189,16 +189,16 @@ fn drain_submissions(story: &mut Story) {
                 steps.push(Step {
                     zxid,
                     changes: applied.changes,
-                    answer: Some((write.asker, applied.answer)),
+                    answer: Some((write.reply_to, applied.answer)),
                     opened_session: None,
                     closed_session: None,
                 });
             }
-            Submission::Sync { asker: reply_to, .. } => {
-                story.deliver(Delivery::Synced { asker: reply_to });
+            Submission::Sync { reply_to, .. } => {
+                story.deliver(Delivery::Synced { reply_to });
             }
-            Submission::GetEphemerals { asker: reply_to, .. } => {
-                story.deliver(Delivery::Ephemerals { asker: reply_to, paths: Arc::from([]) });
+            Submission::GetEphemerals { reply_to, .. } => {
+                story.deliver(Delivery::Ephemerals { reply_to, paths: Arc::from([]) });
             }
             _ => {}
         }
@@ -222,7 +222,7 @@ fn sweep_for_a_while(story: &mut Story) {
 }
 
 /// Timeouts of a few milliseconds for connections that have no session.
-fn hurry(config: &mut EdgeConfig) {
+fn hurry(config: &mut CoreConfig) {
     config.timeouts.sessionless_ms = 5;
 }
 

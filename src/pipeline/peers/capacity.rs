@@ -200,7 +200,7 @@ impl<L: PeerLinks> Peers<L> {
 
     pub(super) fn set_shortage(&mut self, shortage: Option<MemoryShortage>) {
         self.capacity.shortage = shortage;
-        self.options.board.set_memory_shortage(shortage);
+        self.options.registry.set_memory_shortage(shortage);
     }
 
     pub(in crate::pipeline) const fn has_left(&self) -> bool {

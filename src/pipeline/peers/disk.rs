@@ -137,7 +137,7 @@ impl<L: PeerLinks> Peers<L> {
             store.replication.queue(Event::Disk(state));
         }
         if std::mem::replace(&mut watch.fault, fault) != fault {
-            self.options.board.set_disk_fault(fault);
+            self.options.registry.set_disk_fault(fault);
             log_fault(context, fault);
         }
         log.set_quorum_full(store.replication.node().lacks_quorum_with_space());

@@ -37,7 +37,7 @@ impl<L: PeerLinks> Peers<L> {
         let has_ended = |shortage: &mut SpaceShortage| {
             let enough_bytes = shortage.free_bytes + shortage.free_bytes / 8 + FREED_BYTES_MIN;
             context.now_ms >= shortage.measured_ms
-                && self.options.board.data_free_bytes() >= Some(enough_bytes)
+                && self.options.registry.data_free_bytes() >= Some(enough_bytes)
         };
         if self.shortage.take_if(has_ended).is_some() {
             log::info!(

@@ -44,7 +44,7 @@ impl Heartbeats {
     /// quarter of its interval, which saves both ends a wake-up.
     pub(in crate::pipeline) fn is_due(&self, context: &TurnContext, role: &ServingRole) -> bool {
         if role.is_leader() && Mutation::LeaseWithoutQuorum.is_on() {
-            context.options.pulse.renew(Some(context.now_ms));
+            context.options.lease.renew(Some(context.now_ms));
         }
         context.now_ms + self.next_ms.saturating_sub(self.last_ms) / 4 >= self.next_ms
     }
@@ -65,7 +65,7 @@ impl Heartbeats {
     /// The next heartbeat is due after `retry_ms`, or else after the lease's interval.
     pub(in crate::pipeline) fn schedule(&mut self, context: &TurnContext, retry_ms: Option<u64>) {
         let interval_ms = match Mutation::HeartbeatsByTick.is_on() {
-            false => context.options.pulse.heartbeat_interval_ms(context.options.tick_ms),
+            false => context.options.lease.heartbeat_interval_ms(context.options.tick_ms),
             true => u64::from(context.options.tick_ms / 2),
         };
         self.last_ms = context.now_ms;
@@ -77,7 +77,7 @@ impl Heartbeats {
 pub(in crate::pipeline) fn publish_lease<F: LogDisk>(owners: &Owners<F>, role: &ServingRole) {
     let assumed = if role.is_leader() { Mutation::LeaseWithoutQuorum } else { Mutation::LeaseWithoutReceipt };
     if role.is_established() && !assumed.is_on() {
-        owners.context.options.pulse.renew(owners.store.replication.node().lease_ms());
+        owners.context.options.lease.renew(owners.store.replication.node().lease_ms());
     }
 }
 
@@ -105,7 +105,7 @@ impl<L: PeerLinks> Peers<L> {
         touched: impl Iterator<Item = (SessionId, i32)>,
     ) {
         if Mutation::LeaseWithoutReceipt.is_on() {
-            context.options.pulse.renew(Some(context.clock.now_ms()));
+            context.options.lease.renew(Some(context.clock.now_ms()));
         }
         let mut touched = touched.peekable();
         loop {

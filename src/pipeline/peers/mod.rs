@@ -389,7 +389,7 @@ impl<L: PeerLinks> Peers<L> {
         if because == Trouble::HandedOver {
             self.note_handover(self.options.config.server);
         } else if because == Trouble::Deposed {
-            self.options.board.events().note_deposition();
+            self.options.registry.events().note_deposition();
             log::warn!(
                 "replacing the leader: a quorum had no contact with it for leaderTimeout ({} ms). No acknowledged write is lost. \
                  Check the last leader's host and network; if it was only slow, raise leaderTimeout",
@@ -409,7 +409,7 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     fn note_handover(&self, server: ServerId) {
-        self.options.board.events().note_handover(std::time::Instant::now(), server);
+        self.options.registry.events().note_handover(std::time::Instant::now(), server);
     }
 
     pub(super) const fn count_revalidation(&mut self) {
@@ -565,7 +565,7 @@ impl<L: PeerLinks> Peers<L> {
         self.watch_shortage(&owners.context, &mut owners.store.replication);
         // A recovering condition stays on disk until currentEpoch is stored.
         if !self.epochs.is_busy() {
-            self.health.check(&owners.context, &mut owners.store.replication, &self.options.board);
+            self.health.check(&owners.context, &mut owners.store.replication, &self.options.registry);
         }
     }
 

@@ -148,7 +148,7 @@ impl<L: PeerLinks> Peers<L> {
             images_at_a_time: images_at_a_time.read(),
             learners,
         };
-        self.options.board.set_quorum(mode, status);
+        self.options.registry.set_quorum(mode, status);
     }
 }
 

@@ -118,7 +118,7 @@ impl Replication {
 
     /// Records stage timestamps for the transactions that this turn ordered or received.
     pub(super) fn trace_ordered(&mut self, context: &TurnContext, is_leader: bool) {
-        let Some(stage_times) = &context.options.trail else { return };
+        let Some(stage_times) = &context.options.stage_times else { return };
         let through = self.node.appended();
         if std::mem::replace(&mut self.traced, through) == through {
             return;

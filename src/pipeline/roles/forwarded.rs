@@ -210,7 +210,7 @@ impl Forwarded {
         for entry in &mut self.requests {
             let is_gone = |pending: &mut PendingRequest| match pending {
                 PendingRequest::Write(write) if write.op != OpCode::CloseSession => {
-                    current(write.session) != Some(write.asker.connection)
+                    current(write.session) != Some(write.reply_to.connection)
                 }
                 _ => false,
             };
@@ -355,7 +355,7 @@ mod tests {
 
     fn write(session: i64, xid: i32, bytes: usize) -> PendingRequest {
         PendingRequest::Write(Write {
-            asker: reply_address(session as u32, xid),
+            reply_to: reply_address(session as u32, xid),
             session: SessionId(session),
             op: OpCode::Create,
             body: bytes::Bytes::from(vec![0; bytes]),

@@ -97,7 +97,7 @@ impl Forwarder<'_> {
                 self.note_write(write.session);
                 self.forward(PendingRequest::Write(write));
             }
-            Some(code) => self.answer_in_turn(LaterAnswer::Failed { reply_to: write.asker, code }),
+            Some(code) => self.answer_in_turn(LaterAnswer::Failed { reply_to: write.reply_to, code }),
         }
     }
 

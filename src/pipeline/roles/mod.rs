@@ -174,7 +174,7 @@ impl ServingRole {
         assert!(!self.is_established(), "a role ends before the next one begins");
         assert!(shown <= committed, "clients would see {shown}, and {committed} is committed");
         assert!(clients.fanout.step_count() == 0);
-        context.options.pulse.enter_epoch(epoch);
+        context.options.lease.enter_epoch(epoch);
         let leads = service == Service::Leading;
         let serves_clients = !leads || context.leader_serves();
         if !serves_clients {
@@ -318,7 +318,7 @@ impl ServingRole {
         assert!(!self.is_established(), "a server that looks for a leader has no role");
         self.end_suspension(context, clients, "no leader was elected in time");
         *self = Self::ReadOnly;
-        context.options.pulse.stand_alone();
+        context.options.lease.stand_alone();
         store.show_members(context);
         send_readers(&mut store.state, &mut clients.fanout, Delivery::ServeReadOnly);
         context.set_serving(true);

@@ -27,7 +27,7 @@ impl LeaderRole {
         owners: &mut Owners<F>,
         write: &mut Write,
     ) -> Option<Zxid> {
-        let Write { asker: reply_to, session, op, ref body, ref identities, ref mut draft } = *write;
+        let Write { reply_to, session, op, ref body, ref identities, ref mut draft } = *write;
         let draft = draft.take_if(|draft| {
             owners.store.accepts(draft)
                 && self.with(owners).check_write(session, Some(Owner::Here), op, body.len()).is_ok()
@@ -43,7 +43,7 @@ impl LeaderRole {
     }
 
     pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &Write) {
-        let Write { asker: reply_to, session, op, ref body, ref identities, .. } = *write;
+        let Write { reply_to, session, op, ref body, ref identities, .. } = *write;
         match self.with(owners).check_write(session, Some(Owner::Here), op, body.len()) {
             // Unlike Apache, log no error transaction. If the client restarted its numbering on its new server, that
             // server would match the error to another request.

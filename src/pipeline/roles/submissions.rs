@@ -40,8 +40,8 @@ use zkfast_zab::LinkId;
 fn is_abandoned(sessions: &SessionTable, submission: &Submission) -> bool {
     match submission {
         _ if Mutation::LeftConnectionObeyed.is_on() => false,
-        Submission::Write(write) => sessions.has_left(write.asker.connection),
-        Submission::Sync { asker: reply_to, .. } | Submission::GetEphemerals { asker: reply_to, .. } => {
+        Submission::Write(write) => sessions.has_left(write.reply_to.connection),
+        Submission::Sync { reply_to, .. } | Submission::GetEphemerals { reply_to, .. } => {
             sessions.has_left(reply_to.connection)
         }
         _ => false,
@@ -128,7 +128,7 @@ impl ServingRole {
                 Self::Learner(learner) => learner.with(owners).forward_write(write),
                 Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
                     let answer =
-                        LaterAnswer::Failed { reply_to: write.asker, code: WriteRefusal::ReadOnly.code() };
+                        LaterAnswer::Failed { reply_to: write.reply_to, code: WriteRefusal::ReadOnly.code() };
                     self.answer_in_turn(owners, answer);
                 }
             },
@@ -146,10 +146,10 @@ impl ServingRole {
                 self.refuse_stranded(owners, connection, session)
             }
             Submission::Sync { .. } if !self.is_established() => {}
-            Submission::Sync { asker: reply_to, session } => {
+            Submission::Sync { reply_to, session } => {
                 self.answer_in_turn(owners, LaterAnswer::Synced { reply_to, session })
             }
-            Submission::GetEphemerals { asker: reply_to, session, prefix } => {
+            Submission::GetEphemerals { reply_to, session, prefix } => {
                 if self.is_leader() {
                     owners.store.admission.admit(admission::list_bytes(owners.store.state.tree(), session));
                 }
@@ -182,7 +182,7 @@ impl ServingRole {
         });
         if changes_local_session
             || clients.fanout.awaits_quiet(core)
-            || clients.sessions.has_left(write.asker.connection)
+            || clients.sessions.has_left(write.reply_to.connection)
         {
             return false;
         }
@@ -208,7 +208,7 @@ impl ServingRole {
         let Some(pending) = owners.clients.held.pop_front() else { return false };
         match pending {
             PendingRequest::Write(write) => {
-                self.submit(owners, write.asker.connection.core.into(), Submission::Write(write))
+                self.submit(owners, write.reply_to.connection.core.into(), Submission::Write(write))
             }
             PendingRequest::Open { session, connection, timeout_ms } => {
                 // The session gets a new id; no client has seen this one.
@@ -345,12 +345,14 @@ impl ServingRole {
         let Owners { log, store: ReplicatedStore { state, replication, .. }, .. } = owners;
         let may_be_uncommitted = matches!(
             handle_request.wanted(),
-            ReadHandleKind::Reader | ReadHandleKind::Image | ReadHandleKind::Synced
+            ReadHandleKind::Reader | ReadHandleKind::Snapshot | ReadHandleKind::Synced
         );
         let may_lend = self.is_established() || may_be_uncommitted && matches!(self, Self::ReadOnly);
         handle_request.lend(may_lend.then(|| match handle_request.wanted() {
             ReadHandleKind::Reader => ReadHandle::Reader(state.reader()),
-            ReadHandleKind::Image | ReadHandleKind::CommittedImage => ReadHandle::Image(state.snapshot()),
+            ReadHandleKind::Snapshot | ReadHandleKind::CommittedSnapshot => {
+                ReadHandle::Snapshot(state.snapshot())
+            }
             ReadHandleKind::CommittedLog => {
                 let through = state.last_applied().min(log.durable());
                 ReadHandle::CommittedLog { floor: replication.node().history_floor(), through }
@@ -561,7 +563,7 @@ impl ServingRole {
                 owners.clients.sessions.connect_only(session, connection);
                 self.confirm_resumed(owners, connection, session, timeout_ms);
             }
-            Submission::Write(Write { asker: reply_to, session, op: OpCode::CloseSession, .. })
+            Submission::Write(Write { reply_to, session, op: OpCode::CloseSession, .. })
                 if local.contains(session) =>
             {
                 local.remove(session);
@@ -578,7 +580,7 @@ impl ServingRole {
                 if local.upgrades() {
                     return self.upgrade_for(owners, write).map(Submission::Write);
                 }
-                let (reply_to, code) = (write.asker, WriteRefusal::LocalSession.code());
+                let (reply_to, code) = (write.reply_to, WriteRefusal::LocalSession.code());
                 self.answer_in_turn(owners, LaterAnswer::Failed { reply_to, code });
             }
 

@@ -72,7 +72,7 @@ impl Suspension {
     pub(super) fn is_overdue(&mut self, context: &TurnContext, leader_timeout_ms: u64) -> bool {
         let (now_ms, options) = (context.clock.now_ms(), &context.options);
         let is_cut_off = leader_timeout_ms > 0
-            && options.pulse.is_stale(now_ms, options.tick_ms, leader_timeout_ms + OUTAGE_MS);
+            && options.lease.is_stale(now_ms, options.tick_ms, leader_timeout_ms + OUTAGE_MS);
         let limit_ms = if is_cut_off { SUSPENSION_MS_MAX / 4 } else { SUSPENSION_MS_MAX };
         self.waited_ms += (now_ms - std::mem::replace(&mut self.checked_ms, now_ms)).min(CHECK_GAP_MS_MAX);
         self.waited_ms >= limit_ms

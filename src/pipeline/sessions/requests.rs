@@ -22,7 +22,7 @@ const NO_CLIENT: ReplyAddress =
 
 /// A write as the leader receives it.
 pub(in crate::pipeline) fn request_of(write: &Write) -> BorrowedRequest<'_> {
-    let Write { asker: reply_to, session, op, body, identities, .. } = write;
+    let Write { reply_to, session, op, body, identities, .. } = write;
     BorrowedRequest { session: *session, cxid: reply_to.xid.0, op: op.to_i32(), body, identities }
 }
 
@@ -55,7 +55,7 @@ impl PendingRequest {
     /// The reply address, if a client waits for the request.
     pub(in crate::pipeline) fn reply_to(&self) -> Option<ReplyAddress> {
         match self {
-            Self::Write(write) => Some(write.asker),
+            Self::Write(write) => Some(write.reply_to),
             Self::Open { connection, .. } | Self::Resume { connection, .. } => {
                 Some(ReplyAddress { connection: *connection, xid: Xid(0) })
             }
@@ -67,7 +67,7 @@ impl PendingRequest {
     /// On behalf of which session, and its number there, if a transaction comes of it.
     fn of_session(&self) -> Option<(SessionId, i32)> {
         match self {
-            Self::Write(write) => Some((write.session, write.asker.xid.0)),
+            Self::Write(write) => Some((write.session, write.reply_to.xid.0)),
             Self::Open { session, .. } | Self::Upgrade { session, .. } => Some((*session, 0)),
             Self::Resume { .. } | Self::Later(_) => None,
         }

@@ -168,7 +168,7 @@ impl ServedClients {
         answer: LaterAnswer,
     ) -> Option<Delivery> {
         Some(match answer {
-            LaterAnswer::Synced { reply_to, .. } => Delivery::Synced { asker: reply_to },
+            LaterAnswer::Synced { reply_to, .. } => Delivery::Synced { reply_to },
             // Its end was ordered ahead of this.
             LaterAnswer::Resumed { connection, session, .. } if !self.is_known(state, session) => {
                 Delivery::Refused { connection }
@@ -188,12 +188,10 @@ impl ServedClients {
                 // An empty box has a dangling pointer, with which glibc's `memcmp` takes 100 ns.
                 let matches = |path: &&str| prefix.is_empty() || path.starts_with(&*prefix);
                 let paths = state.tree().ephemerals_of(session).filter(matches);
-                Delivery::Ephemerals { asker: reply_to, paths: paths.map(Box::from).collect() }
+                Delivery::Ephemerals { reply_to, paths: paths.map(Box::from).collect() }
             }
-            LaterAnswer::LocalClosed { reply_to, session } => {
-                Delivery::LocalClosed { asker: reply_to, session }
-            }
-            LaterAnswer::Failed { reply_to, code } => Delivery::Failed { asker: reply_to, code },
+            LaterAnswer::LocalClosed { reply_to, session } => Delivery::LocalClosed { reply_to, session },
+            LaterAnswer::Failed { reply_to, code } => Delivery::Failed { reply_to, code },
             LaterAnswer::Doubt { .. } => return None,
             LaterAnswer::BackupSynced(request) => {
                 request.lend(Some(ReadHandle::Synced(state.last_applied())));

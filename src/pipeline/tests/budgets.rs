@@ -14,7 +14,7 @@ fn taken_in_a_turn(op: OpCode, body_bytes: usize) -> i64 {
     for xid in 0..60 {
         let body = vec![0x7f; body_bytes].into();
         let write = Write {
-            asker: reply_address(xid),
+            reply_to: reply_address(xid),
             session: SessionId(9),
             op,
             body,

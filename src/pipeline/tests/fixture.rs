@@ -177,20 +177,20 @@ impl Fixture {
             snapshot_size_factor: 0.33,
             log_files: Vec::new(),
             purged: Arc::new(PurgeMark::default()),
-            board: Arc::clone(&registry),
+            registry: Arc::clone(&registry),
         };
         let options = PipelineOptions {
             server_id: ServerId(1),
             tick_ms: TICK_MS,
             standalone_sync_limit_ticks: 0,
             flush_warning_ms: 1000,
-            looks_out: false,
+            busy_polls: false,
             reaping: ReapPolicy { interval_ms: 60_000, per_minute_max: 100, never_used_ms: 0 },
             snapshots: SnapshotPolicy { transactions: 100_000, ..SnapshotPolicy::default() },
             dirs: dirs.clone(),
-            pulse: Arc::default(),
+            lease: Arc::default(),
             audit: None,
-            trail: None,
+            stage_times: None,
         };
         let (touched, touches) = lane(4, bell.clone());
         let mut pipeline = Pipeline::new(PipelineSetup {

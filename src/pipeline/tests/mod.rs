@@ -19,7 +19,7 @@ use zkfast_wire::{OpCode, SessionId, Zxid};
 
 fn write(op: OpCode) -> Submission {
     Submission::Write(Write {
-        asker: reply_address(1),
+        reply_to: reply_address(1),
         session: SessionId(1),
         op,
         body: Bytes::new(),

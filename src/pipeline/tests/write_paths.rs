@@ -57,7 +57,7 @@ fn drafted(fixture: &Fixture, xid: i32, request: &Request<'_>) -> Write {
     request.encode(&mut body);
     let (op, body) = (request.op(), Bytes::from(body));
     let draft = fixture.pipeline.state().draft(op, &body, &[]);
-    Write { asker: reply_address(xid), session: SessionId(9), op, body, identities: [].into(), draft }
+    Write { reply_to: reply_address(xid), session: SessionId(9), op, body, identities: [].into(), draft }
 }
 
 /// Flushes and commits all pending transactions. Their requests must have been numbered from 0.

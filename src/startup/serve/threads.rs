@@ -26,16 +26,16 @@ pub(super) fn start_cores(
     options: &ServeOptions,
     placement: &Placement,
     pipeline: Pipeline,
-    mut edges: Vec<ClientCore>,
+    mut clients: Vec<ClientCore>,
     bell: Option<BellEnd>,
     stop: &Arc<StopFlag>,
 ) -> Result<Vec<JoinHandle<()>>, StartError> {
     let mut cores = Vec::new();
     let stop = Arc::clone(stop);
     let Some(bell) = bell else {
-        let edge = edges.pop().expect("there is one client core at least");
+        let client = clients.pop().expect("there is one client core at least");
         cores.push(start_core("zkfast".to_owned(), placement.cpu(0), move || {
-            run_on_one_thread(pipeline, edge, &stop)
+            run_on_one_thread(pipeline, client, &stop)
         })?);
         return Ok(cores);
     };
@@ -49,9 +49,9 @@ pub(super) fn start_cores(
     {
         cores.push(start_core(name.to_owned(), pinned_to, move || thread.run())?);
     }
-    for (index, edge) in edges.into_iter().enumerate() {
+    for (index, client) in clients.into_iter().enumerate() {
         cores.push(start_core(format!("{CLIENT_CORE}{index}"), placement.cpu(index), move || {
-            edge.run();
+            client.run();
             Ok(())
         })?);
     }
@@ -79,22 +79,22 @@ fn start_core(
 /// Alternates between the pipeline and the only client core.
 fn run_on_one_thread(
     mut pipeline: Pipeline,
-    mut edge: ClientCore,
+    mut client: ClientCore,
     stop: &StopFlag,
 ) -> Result<(), LogFailure> {
     loop {
         match pipeline.work(stop)? {
-            Work::Done => edge.turn(Duration::ZERO, || false),
+            Work::Done => client.turn(Duration::ZERO, || false),
             Work::None => {
-                edge.turn(pipeline.sleep_limit().max(pipeline::SLEEP_MAX), || pipeline.may_sleep(stop))
+                client.turn(pipeline.sleep_limit().max(pipeline::SLEEP_MAX), || pipeline.may_sleep(stop))
             }
             Work::Over => break,
         }
     }
-    while !pipeline.tell_to_stop() || !edge.is_stopping() {
-        edge.turn(Duration::ZERO, || false);
+    while !pipeline.tell_to_stop() || !client.is_stopping() {
+        client.turn(Duration::ZERO, || false);
     }
-    edge.close_all();
+    client.close_all();
     pipeline.finish()
 }
 

@@ -5,7 +5,7 @@ use super::{
     members,
 };
 use crate::{
-    clients::{ClientCore, ClientInbox, EdgeConfig, EdgeShared, MovablePorts, core::CoreSetup},
+    clients::{ClientCore, ClientInbox, CoreConfig, MovablePorts, SharedCoreState, core::CoreSetup},
     metrics::MetricsRegistry,
     peers::{Ipv6First, LinkOptions, Links},
     pipeline::{
@@ -35,7 +35,7 @@ pub(super) struct Wiring<'a> {
     pub(super) options: &'a ServeOptions,
     pub(super) dirs: &'a DataDirs,
     pub(super) registry: Arc<MetricsRegistry>,
-    pub(super) shared: Arc<EdgeShared>,
+    pub(super) shared: Arc<SharedCoreState>,
     pub(super) handovers: Arc<HandoverRequests>,
     pub(super) ports: Arc<MovablePorts>,
     pub(super) clock: Clock,
@@ -71,7 +71,7 @@ impl Wiring<'_> {
     /// A client core that shares the pipeline's thread takes `bell_end`.
     pub(super) fn client_cores(
         &self,
-        config: &EdgeConfig,
+        config: &CoreConfig,
         tree: &mut Tree,
         bell_end: &mut Option<BellEnd>,
     ) -> Result<ClientCores, StartError> {
@@ -174,7 +174,7 @@ impl Wiring<'_> {
             snapshot_size_factor: settings.keys.snapshot_size_factor,
             log_files: member::log_files(self.dirs).map_err(refused)?,
             purged: Arc::clone(&self.purged),
-            board: Arc::clone(&self.registry),
+            registry: Arc::clone(&self.registry),
         };
         Ok(MemberSetup {
             options,
@@ -199,7 +199,7 @@ impl Wiring<'_> {
             tick_ms: cfg.tick_ms,
             standalone_sync_limit_ticks: cfg.member.protocol.sync_limit_ticks,
             flush_warning_ms: cfg.flush_warning_ms,
-            looks_out: busy_polls(self.options),
+            busy_polls: busy_polls(self.options),
             reaping: ReapPolicy {
                 interval_ms: cfg.container_check_interval_ms.into(),
                 per_minute_max: cfg.container_deletes_per_minute_max.into(),
@@ -207,9 +207,9 @@ impl Wiring<'_> {
             },
             snapshots,
             dirs: self.dirs.clone(),
-            pulse: Arc::clone(&self.lease),
+            lease: Arc::clone(&self.lease),
             audit: self.audit.clone(),
-            trail: self.stage_times.clone(),
+            stage_times: self.stage_times.clone(),
         }
     }
 }

@@ -28,7 +28,7 @@ const TOOL_USERS: [&str; 3] = ["src/main.rs", "src/startup/command.rs", "src/com
 const PARTS: &[(&str, &str)] = &[
     (
         "clients",
-        "flow connection memory AccessRules ConnectionLimits EdgeConfig EdgeShared context lanes replies watches \
+        "flow connection memory AccessRules ConnectionLimits CoreConfig SharedCoreState context lanes replies watches \
          session commands core flow/rate_limit flow/retry memory/eviction requests ClientCore ClientPort net",
     ),
     (

@@ -31,7 +31,8 @@ impl Backups {
     pub fn take_turn(&mut self, world: &mut World) {
         if !world.recovers && self.downloads.len() < DOWNLOADS_MAX && world.chance(16) {
             let server = world.random.below(world.plan.shape.servers as u64) as usize;
-            if let Some(ReadHandle::Image(source)) = world.lend(server, ReadHandleKind::CommittedImage) {
+            if let Some(ReadHandle::Snapshot(source)) = world.lend(server, ReadHandleKind::CommittedSnapshot)
+            {
                 let rounds = [2, 16, 128][world.random.below(3) as usize];
                 self.downloads.push(Download { server, source, bytes: Vec::new(), rounds });
             }

@@ -25,8 +25,8 @@ pub fn go_on(world: &mut World, writers: &mut [Writer], rounds: usize) {
 /// Whether the last copy is there in the end, to its last write.
 pub fn survives(seed: u64, left_out: Option<Mutation>) -> bool {
     let plan = Plan::from_seed(seed);
-    let shape = Shape { servers: 3, tick_ms: TICK_MS, sends_images: seed % 2 == 1, ..plan.shape };
-    let shape = if shape.sends_images { Shape { snapshot_every: 60, ..shape } } else { shape };
+    let shape = Shape { servers: 3, tick_ms: TICK_MS, sends_snapshots: seed % 2 == 1, ..plan.shape };
+    let shape = if shape.sends_snapshots { Shape { snapshot_every: 60, ..shape } } else { shape };
     let mut world =
         World::new(Plan { left_out, shape, lasting: None, timeout_ms: 4000, is_calm: false, ..plan });
     world.heal();

@@ -176,7 +176,7 @@ impl Plan {
             lane_slots: [4, 64][random.below(2) as usize],
             snapshot_every: [60, 300, u64::MAX / 8][random.below(3) as usize],
             log_buffer_kib: [24, 32, 40, 40][random.below(4) as usize],
-            sends_images: false,
+            sends_snapshots: false,
             first_members: None,
             observers: 0,
         };
@@ -301,14 +301,14 @@ impl Plan {
     /// Five hosts for the steps of an operator. Every third ensemble has `reconfigEnabled`.
     pub fn with_operator(self) -> Self {
         let first_members = self.seed.is_multiple_of(3).then_some(5);
-        let (sends_images, snapshot_every) = (self.seed % 5 == 1, self.shape.snapshot_every / 10);
+        let (sends_snapshots, snapshot_every) = (self.seed % 5 == 1, self.shape.snapshot_every / 10);
         Self {
             shape: Shape {
                 servers: 5,
                 cores: 1,
                 tick_ms: SHIPPED_TICK_MS,
                 first_members,
-                sends_images,
+                sends_snapshots,
                 snapshot_every,
                 ..self.shape
             },

@@ -16,7 +16,7 @@ use std::{
 };
 use zkfast::{
     clients::{
-        EdgeConfig, EdgeShared, Phase,
+        CoreConfig, Phase, SharedCoreState,
         core::{Core, CoreSetup},
     },
     metrics::{
@@ -69,7 +69,7 @@ pub struct Shape {
     /// The size of each write buffer of the log.
     pub log_buffer_kib: usize,
     /// `forceSnapshotSync`, and a log that reaches back only to the snapshot from which the server started.
-    pub sends_images: bool,
+    pub sends_snapshots: bool,
     /// With `reconfigEnabled`: how many of the servers are members at first.
     pub first_members: Option<usize>,
     /// The last so many servers begin as observers. With any, `observerMasterPort` is set.
@@ -144,13 +144,13 @@ impl Server {
         let is_alone = shape.servers == 1 || host.is_standalone;
         let registry = Arc::new(MetricsRegistry::new(shape.cores, &cfg, 0));
         registry.set_serving(is_alone);
-        let mut config = EdgeConfig::new(&cfg, shape.cores, false, clock);
+        let mut config = CoreConfig::new(&cfg, shape.cores, false, clock);
         config.tick_ms = shape.tick_ms;
         config.timeouts.session_ms_min = TIMEOUT_MS_MIN as i32;
         config.serves_from_start = is_alone;
         let (throttle, lease) =
             (cfg.protection.connection_throttle.clone(), Arc::new(Lease::new(TIMEOUT_MS_MIN)));
-        let shared = Arc::new(EdgeShared::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
+        let shared = Arc::new(SharedCoreState::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
 
         let outcome = recover(&dirs, &store::tree_config(), &store::recovery());
         let (recovered, damage) = health::or_empty(outcome, &store::tree_config()).expect("files of ours");
@@ -168,7 +168,7 @@ impl Server {
         if host.is_standalone {
             proven::write(&dirs.snapshots, proven::ALL).expect("room");
         }
-        if let Some(snapshot) = recovered.snapshot.as_ref().filter(|_| shape.sends_images) {
+        if let Some(snapshot) = recovered.snapshot.as_ref().filter(|_| shape.sends_snapshots) {
             history.tail.purge(snapshot.zxid);
         }
         let mut tree = recovered.tree;
@@ -206,7 +206,7 @@ impl Server {
             tick_ms: shape.tick_ms,
             standalone_sync_limit_ticks: 0,
             flush_warning_ms: u32::MAX,
-            looks_out: false,
+            busy_polls: false,
             reaping: ReapPolicy { interval_ms: 60_000, per_minute_max: 100, never_used_ms: 0 },
             snapshots: SnapshotPolicy {
                 transactions: shape.snapshot_every,
@@ -214,9 +214,9 @@ impl Server {
                 ..SnapshotPolicy::default()
             },
             dirs: dirs.clone(),
-            pulse: lease,
+            lease,
             audit: None,
-            trail: None,
+            stage_times: None,
         };
         let member = (!is_alone).then(|| {
             let first = shape.first_members.unwrap_or(shape.servers);
@@ -235,13 +235,14 @@ impl Server {
                     init_limit_ticks: (10_000 / u64::from(shape.tick_ms)).max(3),
                     connect_limit_ticks: (10_000 / u64::from(shape.tick_ms)).max(3),
                     sync_limit_ticks: (5000 / u64::from(shape.tick_ms)).max(2),
-                    force_snapshot: shape.sends_images,
+                    force_snapshot: shape.sends_snapshots,
                     ..ProtocolKeys::default()
                 },
                 ..Config::new(id_of(index), lines)
             };
             if shape.tick_ms == SHIPPED_TICK_MS {
-                config.keys = ProtocolKeys { force_snapshot: shape.sends_images, ..ProtocolKeys::default() };
+                config.keys =
+                    ProtocolKeys { force_snapshot: shape.sends_snapshots, ..ProtocolKeys::default() };
             }
             let logged = config.settle_members(MembersOnDisk {
                 stored: member_lines::read(&dirs.snapshots),
@@ -263,7 +264,7 @@ impl Server {
                 snapshot_size_factor: 0.33,
                 log_files: Vec::new(),
                 purged: Arc::new(PurgeMark::default()),
-                board: Arc::clone(&registry),
+                registry: Arc::clone(&registry),
             };
             let logs = dirs.logs.clone();
             let lay_down = move || store::lay_down(&logs, &store::mount(&logs).disk.contents());
@@ -429,7 +430,7 @@ impl Server {
     }
 
     /// A client core begins a turn.
-    pub fn rouse(&mut self, index: usize) {
+    pub fn activate(&mut self, index: usize) {
         self.cores_wake_ms[index] = 0;
         self.cores[index].activate();
     }
@@ -505,11 +506,11 @@ impl Server {
     }
 
     /// One turn of a client core. `send` is offered what leaves for a connection, and whether it is closed behind that, and says how
-    /// much the socket takes. The core `rests` then, as one does that finds nothing more to do.
+    /// much the socket takes. With `may_idle`, the core becomes idle if it has no work left.
     pub fn take_core_turn(
         &mut self,
         index: usize,
-        rests: bool,
+        may_idle: bool,
         mut send: impl FnMut(ConnectionId, &[u8], bool) -> usize,
     ) {
         let (core, now_ms) = (&mut self.cores[index], self.clock.now_ms());
@@ -523,7 +524,7 @@ impl Server {
         // Each connection is asked whether it wants input.
         core.take_rearmed(&mut self.ids);
         self.ids.clear();
-        let mut goes_on = core.take_dirty(&mut self.ids) || !rests;
+        let mut goes_on = core.take_dirty(&mut self.ids) || !may_idle;
         for id in self.ids.drain(..) {
             let Some((unsent, phase)) = core.output(id) else { continue };
             let unsent = if phase == Phase::Dead { &[] } else { unsent };

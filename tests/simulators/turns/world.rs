@@ -568,7 +568,7 @@ impl World {
                 let core = 1 + self.random.below(self.plan.shape.cores as u64) as usize;
                 // In its sleep, or in the middle of a turn.
                 if self.runs(index, core) && self.chance(2) {
-                    self.machines[index].server.iter_mut().for_each(|server| server.rouse(core - 1));
+                    self.machines[index].server.iter_mut().for_each(|server| server.activate(core - 1));
                 }
                 self.machines[index].stalled_until_ms[core] = until_ms;
             }

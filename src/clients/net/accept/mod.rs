@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     clients::{
-        ClientCore, EdgeConfig,
+        ClientCore, CoreConfig,
         connection::close::{self, Disconnect, Line},
         context::reporting::log_throttle::LogThrottle,
         session::auth::certified,
@@ -93,7 +93,7 @@ struct PendingHandshakes {
 }
 
 impl PendingHandshakes {
-    fn open(credentials: Credentials, config: &EdgeConfig) -> io::Result<Self> {
+    fn open(credentials: Credentials, config: &CoreConfig) -> io::Result<Self> {
         let over = Arc::new(FinishedHandshakes::new());
         let bell = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
         let on_finished: Told<(SocketAddr, IpAddr)> = {
@@ -315,7 +315,7 @@ impl AcceptThread {
 mod tests {
     use super::*;
     use crate::{
-        clients::EdgeShared,
+        clients::SharedCoreState,
         metrics::MetricsRegistry,
         runtime::lanes::{BellEnd, doorbell},
     };
@@ -333,10 +333,10 @@ mod tests {
     impl Fixture {
         fn new(cores: usize) -> Self {
             let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
-            let config = EdgeConfig::new(&cfg, cores, false, Clock::start());
+            let config = CoreConfig::new(&cfg, cores, false, Clock::start());
             let registry = Arc::new(MetricsRegistry::new(cores, &cfg, 0));
             let throttle = cfg.protection.connection_throttle;
-            let shared = EdgeShared::new(Arc::clone(&registry), throttle, Arc::default());
+            let shared = SharedCoreState::new(Arc::clone(&registry), throttle, Arc::default());
             let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
             let address = listener.local_addr().expect("its number");
             let inboxes: Vec<ClientInbox> = (0..cores).map(|_| ClientInbox::default()).collect();

@@ -40,7 +40,7 @@ fn sync_is_answered_after_earlier_transactions() {
     fixture.pipeline.carry_out(Effect::SyncDone);
     let deliveries = fixture.take_deliveries();
     assert!(
-        matches!(&deliveries[..], [Delivery::Batch(_), Delivery::Synced { asker: answered }] if *answered == reply_address(1)),
+        matches!(&deliveries[..], [Delivery::Batch(_), Delivery::Synced { reply_to: answered }] if *answered == reply_address(1)),
         "{deliveries:?}"
     );
 }
@@ -111,7 +111,7 @@ fn two_clients() -> (Fixture, [(SessionId, ReplyAddress); 2]) {
     for (session, reply_to) in clients {
         fixture.pipeline.owners.clients.sessions.connect_only(session, reply_to.connection);
         let (op, body) = (OpCode::Delete, bytes::Bytes::new());
-        let write = Write { asker: reply_to, session, op, body, identities: [].into(), draft: None };
+        let write = Write { reply_to, session, op, body, identities: [].into(), draft: None };
         forwarded(&mut fixture.pipeline.role).forward(PendingRequest::Write(write));
     }
     (fixture, clients)
@@ -453,7 +453,7 @@ fn revalidation_waits_only_for_a_write_that_no_sync_has_followed() {
     let write = || {
         // The path "/", no data, any version.
         let (op, body) = (OpCode::SetData, b"\0\0\0\x01/\0\0\0\0\xff\xff\xff\xff"[..].into());
-        Submission::Write(Write { asker: reply_to, session, op, body, identities: [].into(), draft: None })
+        Submission::Write(Write { reply_to, session, op, body, identities: [].into(), draft: None })
     };
     let resume = || {
         let (connection, password) = (reply_to.connection, session::password(session));

@@ -87,13 +87,13 @@ fn submissions_are_dispatched_by_role() {
     const SET: &[u8] = b"\0\0\0\x01/\0\0\0\0\xff\xff\xff\xff";
     let write = |body| {
         let (op, body) = (OpCode::SetData, bytes::Bytes::from_static(body));
-        Submission::Write(Write { asker: reply_to, session, op, body, identities: [].into(), draft: None })
+        Submission::Write(Write { reply_to, session, op, body, identities: [].into(), draft: None })
     };
     let resume = || {
         let password = session::password(session);
         Submission::ResumeSession { connection, session, password, timeout_ms }
     };
-    let ephemerals = || Submission::GetEphemerals { asker: reply_to, session, prefix: Box::default() };
+    let ephemerals = || Submission::GetEphemerals { reply_to, session, prefix: Box::default() };
     let gone = || Submission::Gone { connection, session, heard: Some(touched()) };
     let rows: [(&dyn Fn() -> Submission, [&str; 4]); 8] = [
         // What a core sends, and what comes of it: leader, learner, read-only, idle.
@@ -105,7 +105,7 @@ fn submissions_are_dispatched_by_role() {
             ["ordered, lives on", "to the leader", "NotReadOnly", ""],
         ),
         (&resume, ["in turn, lives on, Revalidated", "the leader is asked", "Close", ""]),
-        (&|| Submission::Sync { asker: reply_to, session }, ["in turn", "to the leader", "", ""]),
+        (&|| Submission::Sync { reply_to, session }, ["in turn", "to the leader", "", ""]),
         (&ephemerals, ["in turn", "Ephemerals", "Ephemerals", ""]),
         (&|| Submission::Touch(vec![touched()]), ["lives on", "the leader is told", "", ""]),
         (&gone, ["lives on, forgotten", "the leader is told, forgotten", "forgotten", ""]),
@@ -151,7 +151,7 @@ fn pending_requests_are_dropped_when_role_ends() {
     pipeline.submit(
         0,
         Submission::Write(Write {
-            asker: reply_address(1),
+            reply_to: reply_address(1),
             session: SESSION,
             op,
             body,
@@ -159,7 +159,7 @@ fn pending_requests_are_dropped_when_role_ends() {
             draft: None,
         }),
     );
-    pipeline.submit(0, Submission::Sync { asker: reply_address(2), session: SESSION });
+    pipeline.submit(0, Submission::Sync { reply_to: reply_address(2), session: SESSION });
     let connection = reply_address(3).connection;
     pipeline.owners.clients.held.push_back(PendingRequest::Open {
         session: SessionId(7),
@@ -216,7 +216,7 @@ fn requests_on_abandoned_connection_are_dropped() {
     let write = |reply_to| {
         let body = bytes::Bytes::new();
         Submission::Write(Write {
-            asker: reply_to,
+            reply_to,
             session,
             op: OpCode::SetData,
             body,
@@ -233,7 +233,7 @@ fn requests_on_abandoned_connection_are_dropped() {
     assert_eq!(pipeline.owners.store.state.pending_count(), 1);
     let new = ConnectionId { slot: 8, ..old.connection };
     pipeline.submit(0, resume(new));
-    for submission in [write(old), Submission::Sync { asker: old, session }] {
+    for submission in [write(old), Submission::Sync { reply_to: old, session }] {
         pipeline.submit(0, submission);
     }
     assert_eq!(pipeline.owners.store.state.pending_count(), 1, "it is too late for these");
@@ -295,7 +295,7 @@ fn an_upgrade_may_take_the_last_zxid_of_an_epoch() {
     // Without length, xid and type.
     let body = bytes::Bytes::from(body.split_off(12));
     let write = Write {
-        asker: reply_address(1),
+        reply_to: reply_address(1),
         session: SessionId(5),
         op: OpCode::Create,
         body,

@@ -194,16 +194,16 @@ impl CorePort {
     /// Evicts core `index`; returns the deliveries that it will never see.
     #[cold]
     pub(super) fn evict(&mut self, index: u16, tree: &Tree, applied_bytes: u64) -> VecDeque<Delivery> {
-        let rests = tree.forsake(index);
+        let is_idle = tree.forsake(index);
         let mut undelivered = std::mem::take(&mut self.overflow);
-        if rests {
+        if is_idle {
             // Take back the unread deliveries. A core in the middle of a turn may still read them, and gets the
             // eviction notice afterwards.
             undelivered.extend(std::iter::from_fn(|| self.lanes.deliveries.take_back()));
         }
         self.awaits_quiet = true;
         self.eviction =
-            Some(Eviction { is_notified: false, keeps_since_bytes: (!rests).then_some(applied_bytes) });
+            Some(Eviction { is_notified: false, keeps_since_bytes: (!is_idle).then_some(applied_bytes) });
         self.publish_debt();
         log::error!(
             "client core {index} has not run for {} ms, and {} MiB are kept for it: going on without it. Its clients have to \
@@ -231,11 +231,11 @@ impl CorePort {
         if applied_bytes - eviction.keeps_since_bytes? < kept_bytes_max {
             return None;
         }
-        let rests = tree.forsake(index);
-        if rests {
+        let is_idle = tree.forsake(index);
+        if is_idle {
             *eviction = Eviction { is_notified: false, keeps_since_bytes: None };
         }
-        Some(!rests)
+        Some(!is_idle)
     }
 
     /// Reinstates a core that runs again and has closed its connections. Returns false if it is not evicted,

@@ -3,7 +3,7 @@
 use super::script::Pattern;
 use crate::{simulated::disk::Random, turns::server::Shape};
 use std::{num::NonZeroU32, ops::Range};
-use zkfast::clients::EdgeConfig;
+use zkfast::clients::CoreConfig;
 use zkfast_mutation::client_core::Limit;
 
 /// The tiny values of each limit. The clients' values have up to 6 kB, and a reading of the clock takes 100
@@ -125,7 +125,7 @@ impl Plan {
             lane_slots: [4, 16, 1024][within(random, 0..3)],
             snapshot_every: u64::MAX / 2,
             log_buffer_kib: 64,
-            sends_images: false,
+            sends_snapshots: false,
             first_members: None,
             observers,
         };
@@ -216,7 +216,7 @@ impl Plan {
     }
 
     /// Sets the limits that an operator can configure.
-    pub fn configure(&self, config: &mut EdgeConfig) {
+    pub fn configure(&self, config: &mut CoreConfig) {
         config.outstanding_limit = self.core_requests.unwrap_or(config.outstanding_limit);
         config.buffers.request_bytes = self.core_write_bytes.unwrap_or(config.buffers.request_bytes);
         config.protection.client_limits.requests_per_second = self.requests_per_second;
