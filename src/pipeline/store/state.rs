@@ -489,8 +489,7 @@ impl StateMachine {
 
     /// Waits for the snapshot that is being written, if there is one.
     pub(in crate::pipeline) fn await_snapshot(&mut self) {
-        self.snapshots.await_space_check();
-        self.snapshots.join();
+        self.snapshots.await_threads();
     }
 
     // Memory
