@@ -41,7 +41,7 @@ impl<F: FnMut(&mut Vec<u8>) -> io::Result<()> + Send + 'static> BodyReader<F> {
             buffer.clear();
             let read = move || {
                 // A long body keeps the blocking threads alive, with the memory of their earlier tasks.
-                crate::runtime::memory::give_back_if_asked();
+                crate::runtime::memory::give_back_if_requested();
                 source(&mut buffer).map(|()| (source, buffer))
             };
             match spawn_blocking(read).await {

@@ -270,7 +270,7 @@ async fn record(service: Arc<Service>) {
         leader = now;
         service.tickets.expire(Instant::now());
         registry.look_at_cpu();
-        memory::give_back_if_asked();
+        memory::give_back_if_requested();
         service.history.note(Instant::now(), registry.totals(), &registry.status(Word::Ruok));
     }
 }

@@ -223,8 +223,7 @@ impl Core {
         }
     }
 
-    /// The connection's socket is closed: forget it. If the core has not asked for that, the client has
-    /// closed it.
+    /// Removes a connection whose socket is closed. Unless the core has closed it, the client has.
     pub fn closed(&mut self, id: ConnectionId) {
         self.close_if_open(id, Disconnect::ClientClosed);
         let Some(mut connection) = self.connections.remove(id) else { return };

@@ -97,7 +97,7 @@ impl TurnContext {
         }
     }
 
-    /// Tells the client cores whether the leader of the new role takes ClickHouse Keeper's writes.
+    /// Publishes whether the leader of the new role accepts ClickHouse Keeper's writes.
     pub(super) fn offer_keeper_writes(&self, has_writes: bool) {
         if self.is_member {
             self.registry.keeper().set_writes(has_writes);

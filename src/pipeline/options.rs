@@ -31,8 +31,8 @@ use zkfast_zab::{Config, RecoveredHistory};
 /// The lanes of one client core, seen from the pipeline.
 #[derive(Debug)]
 pub struct PipelineLanes {
-    /// Session touches. They do not wait behind requests: while the disk hangs no request is taken, and no session may
-    /// expire for that.
+    /// Session touches. They have their own lane, because no request is taken while the disk hangs, and that
+    /// must not expire a session.
     pub touches: LaneReceiver<Vec<Touched>>,
     /// Requests from the core.
     pub submissions: LaneReceiver<Submission>,

@@ -103,7 +103,7 @@ impl<T> Handoff<T> {
         let mut written = checked;
         loop {
             // This thread may have allocated buffers and large values.
-            memory::give_back_if_asked();
+            memory::give_back_if_requested();
             let mut place = self.place();
             let last = std::mem::replace(&mut checked, Instant::now());
             let gap_ms = (checked - last).as_millis() as u64;

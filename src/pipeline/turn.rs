@@ -35,7 +35,7 @@ use crate::{
     metrics::{Doing, activity::TurnMeter},
     peers::PeerLinks,
     runtime::{
-        expectation::{Expectation, LOOK_NS_MAX},
+        expectation::{Expectation, POLL_NS_MAX},
         lanes::{BellEnd, Sleeper},
         stage_times::Milestone,
         submission::Submission,
@@ -160,7 +160,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// One turn, and the tick that is due before it. A thread that also runs a client core (`--cores 1`) takes turns itself,
-    /// then calls [`Self::tell_to_stop`] and [`Self::finish`].
+    /// then calls [`Self::send_stop`] and [`Self::finish`].
     ///
     /// # Errors
     /// If the log failed: the process must end, because nothing may be acknowledged any more.
@@ -377,7 +377,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     // Requests
 
-    /// Why no request may be taken now. This server's own trouble comes first, because it also fills the
+    /// Why no request may be taken now. This server's own faults come first, because they also fill the
     /// role's queues.
     #[inline]
     pub(super) fn pause(&self) -> Option<Pause> {
@@ -669,8 +669,8 @@ impl<F: LogDisk> Pipeline<F> {
     /// Busy-polls for a moment; whether there is work.
     fn polls_for_work(&mut self, begun_ns: u64, stop: &StopFlag) -> bool {
         while self.may_sleep(stop) {
-            if self.owners.context.clock.now_ns() - begun_ns >= LOOK_NS_MAX {
-                self.schedule.expectation.looked_in_vain();
+            if self.owners.context.clock.now_ns() - begun_ns >= POLL_NS_MAX {
+                self.schedule.expectation.poll_failed();
                 return false;
             }
             // Another thread that wants this CPU, a client on a small machine perhaps, has it now.
@@ -724,7 +724,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Sends the client cores a stop message. Returns whether it has reached every lane.
-    pub fn tell_to_stop(&mut self) -> bool {
+    pub fn send_stop(&mut self) -> bool {
         self.owners.clients.fanout.stop_cores()
     }
 
@@ -733,7 +733,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.role.end_suspension(&self.owners.context, &mut self.owners.clients, "the server stops");
         self.owners.clients.fanout.push_batch(self.owners.store.state.tree());
         let begun = Instant::now();
-        while !self.tell_to_stop() && begun.elapsed() < STOP_CORES_TIMEOUT {
+        while !self.send_stop() && begun.elapsed() < STOP_CORES_TIMEOUT {
             // A core whose lane is full is working it off.
             std::thread::yield_now();
         }

@@ -3,9 +3,10 @@
 //! A core sends a compact event; one thread formats each as a line (`admin/audit`). Where `audit.enable` is not set, there is
 //! no [`AuditSender`], and a core gets `None`.
 //!
-//! An ordinary log line may be dropped, an audited one not: whoever finds the queue full waits for room. But not for ever.
-//! 1. The disk of the audit log hangs, and the queue fills. 2. A core waits for `TIMEOUT`, and its line is counted as lost.
-//! 3. Until the writer moves again nobody else waits. 4. The log then says how many lines are missing where.
+//! An ordinary log line may be dropped, but an audit line is not: a thread that finds the queue full waits
+//! for room. If the disk of the audit log hangs, one core waits for `TIMEOUT`, and its line is counted as
+//! lost. No other thread waits until the writer makes progress. The log then reports how many lines are
+//! missing, and where.
 
 use crossbeam::channel::{Receiver, Sender, TrySendError, bounded};
 use std::{
@@ -83,7 +84,7 @@ pub enum AuditResult {
     Success,
     /// It was refused.
     Failure,
-    /// It was asked for.
+    /// It was requested.
     Invoked,
 }
 
@@ -178,7 +179,7 @@ impl AuditSender {
 }
 
 impl AuditReceiver {
-    /// How many lines were lost since this was last asked.
+    /// How many lines were lost since the last call.
     pub fn take_lost(&self) -> u64 {
         self.lost.swap(0, Relaxed)
     }

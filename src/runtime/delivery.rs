@@ -18,7 +18,7 @@ pub enum Delivery {
     Batch(Arc<CommitBatch>),
     /// A local session is created, without a transaction (S15).
     LocalOpened {
-        /// Asking connection.
+        /// The requesting connection.
         connection: ConnectionId,
         /// The session.
         session: SessionId,
@@ -28,7 +28,7 @@ pub enum Delivery {
     /// The leader has found the session alive, so its client may get the handshake. Its requests wait for the
     /// `Resumed` that follows.
     Revalidated {
-        /// Asking connection.
+        /// The requesting connection.
         connection: ConnectionId,
         /// The session.
         session: SessionId,
@@ -37,7 +37,7 @@ pub enum Delivery {
     },
     /// The session is alive and the password right. `Revalidated` may precede it.
     Resumed {
-        /// Asking connection.
+        /// The requesting connection.
         connection: ConnectionId,
         /// The session.
         session: SessionId,
@@ -46,7 +46,7 @@ pub enum Delivery {
     },
     /// The session cannot be resumed (C10).
     Refused {
-        /// Asking connection.
+        /// The requesting connection.
         connection: ConnectionId,
     },
     /// `sync` is answered.
@@ -81,10 +81,10 @@ pub enum Delivery {
     ServeReadOnly(Box<Reader>),
     /// This server is read-only and creates no sessions: reply with error -119 instead (S16).
     NotReadOnly {
-        /// Asking connection.
+        /// The requesting connection.
         connection: ConnectionId,
     },
-    /// A local session has ended, as its client asked (S15).
+    /// A local session has ended, at its client's request (S15).
     LocalClosed {
         /// The reply address.
         reply_to: ReplyAddress,
@@ -114,7 +114,7 @@ pub enum Delivery {
 pub enum CloseReason {
     /// The same session came in on another connection (C12). Answered by `Submission::Closed`.
     SessionMoved,
-    /// The session cannot be made, because the log's disk is full.
+    /// The session cannot be created, because the log's disk is full.
     NoSpace,
     /// A session of the whole ensemble, and this server is read-only (S16).
     ReadOnly,
@@ -164,9 +164,9 @@ pub struct Step {
     pub zxid: Zxid,
     /// The changes, for the watches.
     pub changes: Changes,
-    /// The answer for the connection that asked, if it came from a client of this server.
+    /// The answer for the requester, if the request came from a client of this server.
     pub answer: Option<(ReplyAddress, Answer)>,
-    /// The session that this transaction made, if any.
+    /// The session that this transaction created, if any.
     pub opened_session: Option<SessionId>,
     /// The session that this transaction ended, if any: its connection closes after the answer.
     pub closed_session: Option<SessionId>,

@@ -6,7 +6,7 @@
 //! the caller supplies the wait durations.
 
 /// The longest poll, in nanoseconds: the time from a reply to the next request for a client on the same machine or switch.
-pub const LOOK_NS_MAX: u64 = 60_000;
+pub const POLL_NS_MAX: u64 = 60_000;
 
 /// Polling would have paid off for a wait of up to this many nanoseconds, which includes the wake-up latency.
 const SHORT_WAIT_NS_MAX: u64 = 100_000;
@@ -31,8 +31,8 @@ impl Expectation {
         self.short_waits = if ns <= SHORT_WAIT_NS_MAX { (self.short_waits + 1).min(SHORT_WAITS) } else { 0 };
     }
 
-    /// A poll of [`LOOK_NS_MAX`] found nothing.
-    pub fn looked_in_vain(&mut self) {
+    /// A poll of [`POLL_NS_MAX`] found nothing.
+    pub fn poll_failed(&mut self) {
         self.short_waits = 0;
     }
 }
@@ -53,7 +53,7 @@ mod tests {
         assert!(expectation.is_soon());
         expectation.slept(5);
         assert!(expectation.is_soon());
-        expectation.looked_in_vain();
+        expectation.poll_failed();
         assert!(!expectation.is_soon());
         expectation.slept(1);
         assert!(!expectation.is_soon(), "one short wait is no row");

@@ -70,11 +70,11 @@ impl Gather {
     ///
     /// # Panics
     /// If there are no cores: nobody could ever send it back.
-    pub fn new(word: Word, inquirer: impl Into<Inquirer>, cores: usize) -> Self {
+    pub fn new(word: Word, inquirer: Inquirer, cores: usize) -> Self {
         assert!(cores > 0, "somebody must add the last rows");
         Self {
             word,
-            inquirer: inquirer.into(),
+            inquirer,
             task: None,
             missing: AtomicUsize::new(cores),
             omitted_ephemerals: AtomicUsize::new(0),
@@ -169,7 +169,7 @@ impl Gather {
         rows.connections.len() + sessions.chain(ephemerals).sum::<usize>() + watches
     }
 
-    /// Whether the thread that asked has stopped waiting, and `this` is the last reference.
+    /// Whether the requesting thread has stopped waiting, and `this` is the last reference.
     pub(crate) fn is_abandoned(this: &Arc<Self>) -> bool {
         matches!(this.inquirer, Inquirer::Thread(_)) && Arc::strong_count(this) == 1
     }

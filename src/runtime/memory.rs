@@ -1,4 +1,4 @@
-//! Memory for znodes, made ready before it is needed, and memory that is needed no more.
+//! Prefaults the tree's memory, and returns free memory to the kernel.
 //!
 //! The first touch of fresh memory is a page fault, and the kernel clears a huge page in it: 0.1 ms on bare metal, 5 to 7
 //! ms on a virtual machine whose host has to find the memory first. The pipeline would stall on it, every few thousand
@@ -38,19 +38,15 @@ pub(crate) fn is_left_to_host() -> bool {
     IS_EMBEDDED.load(Ordering::Relaxed)
 }
 
-/// Does nothing.
-#[deprecated(note = "mimalloc keeps freed memory for a while by itself")]
-pub fn keep_freed() {}
-
-/// Starts the thread; the tree is to be told of the listener. The thread sleeps until the tree grows.
-/// It ends at once if huge pages are disabled.
+/// Starts the thread that prefaults memory, and returns the listener for the tree. The thread sleeps until
+/// the tree grows. It ends at once if huge pages are disabled.
 ///
 /// # Errors
-/// If the system has no thread to give.
-pub fn ready_ahead() -> io::Result<GrowthListener> {
+/// If the thread cannot be created.
+pub fn start_prefault_thread() -> io::Result<GrowthListener> {
     let newest = Arc::new(AtomicUsize::new(0));
-    let heard = Arc::clone(&newest);
-    let thread = Everywhere::like_this_thread().spawn("memory", move || work(&heard))?.thread().clone();
+    let shared = Arc::clone(&newest);
+    let thread = Everywhere::like_this_thread().spawn("memory", move || work(&shared))?.thread().clone();
     Ok(GrowthListener::new(move |stretch| {
         newest.store(stretch, Ordering::Relaxed);
         thread.unpark();
@@ -71,8 +67,8 @@ fn work(newest: &AtomicUsize) {
     }
 }
 
-/// Has the kernel find memory for a stretch; whether it did. It does not where nothing is mapped, where writing is not
-/// allowed, and before Linux 5.14.
+/// Prefaults a stretch, and returns whether that worked. It fails for unmapped or read-only addresses, and
+/// before Linux 5.14.
 fn touch(stretch: usize) -> bool {
     let start: *mut c_void = std::ptr::without_provenance_mut(stretch * GrowthListener::STRETCH_BYTES);
     // SAFETY: this advice changes no byte and no mapping: it does what a write would do that leaves everything as it is,
@@ -100,26 +96,28 @@ pub fn stay_small() {
     };
 }
 
-/// Gives the kernel back what this thread has freed. The allocator does so by itself only when the thread goes on
-/// allocating; told to do so always, it costs sets a quarter of their rate (docs/internals/design-decisions.md, "Memory").
+/// Returns the memory that this thread has freed to the kernel. The allocator does that by itself only while
+/// the thread keeps allocating. Returning memory at every free would lower the rate of sets by 25 %
+/// (docs/internals/design-decisions.md, "Memory").
 pub fn give_back() {
     // SAFETY: it takes no pointer and works on the calling thread's own heap, which no other thread touches: pages without
     // a block that is given out go back to the kernel, and no block that is given out moves or ends.
     unsafe { libmimalloc_sys::mi_collect(true) }
 }
 
-/// How often all threads were asked to give memory back. Like the allocator, it belongs to the process.
+/// Counts the calls of [`give_back_everywhere`]. Like the allocator, it belongs to the process.
 static GIVE_BACK_ROUND: AtomicUsize = AtomicUsize::new(0);
 
-/// Gives back what this thread has freed, and asks the others to. Memory that one thread allocated and another freed is neither
-/// used again nor given back until the first one does something about it.
+/// Returns this thread's free memory, and requests the same from the other threads. Only the thread that
+/// allocated a block can reuse or return it, even if another thread freed it.
 pub(crate) fn give_back_everywhere() {
     GIVE_BACK_ROUND.fetch_add(1, Ordering::Relaxed);
-    give_back_if_asked();
+    give_back_if_requested();
 }
 
-/// For each thread that lives long and allocates much, now and then.
-pub(crate) fn give_back_if_asked() {
+/// Serves the requests of [`give_back_everywhere`]. Each long-lived thread that allocates much calls this
+/// periodically.
+pub(crate) fn give_back_if_requested() {
     thread_local!(static DONE: Cell<usize> = const { Cell::new(0) });
     let round = GIVE_BACK_ROUND.load(Ordering::Relaxed);
     if DONE.replace(round) != round {
@@ -134,7 +132,7 @@ pub(crate) fn reuse_freed() {
     unsafe { libmimalloc_sys::mi_collect(false) }
 }
 
-/// For a helper thread that has made a buffer of so many bytes, which another thread will free.
+/// Counts a buffer that this helper thread has allocated, and that another thread will free.
 pub(crate) fn note_handed_over(bytes: usize) {
     thread_local!(static BYTES: Cell<usize> = const { Cell::new(0) });
     BYTES.set(BYTES.get() + bytes);
@@ -247,7 +245,7 @@ mod tests {
 
     #[test]
     fn prefault_listener_leaves_the_tree_unchanged() {
-        let listener = ready_ahead().unwrap();
+        let listener = start_prefault_thread().unwrap();
         let config = zkfast_tree::TreeConfig { growth: Some(listener), ..Default::default() };
         let tree = zkfast_tree::Tree::new(config);
         assert_eq!(tree.node_count(), 5, "as without a listener");

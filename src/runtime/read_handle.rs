@@ -8,7 +8,7 @@ use std::{fmt, sync::Mutex};
 use zkfast_tree::{Reader, SnapshotWriter};
 use zkfast_wire::Zxid;
 
-/// Which kind of handle is asked for.
+/// The kind of handle that is requested.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadHandleKind {
     /// Reads individual nodes at the newest state.

@@ -13,17 +13,17 @@ use zkfast_wire::{Id, OpCode, SessionId};
 /// From a client core to the pipeline.
 #[derive(Debug)]
 pub enum Submission {
-    /// A client without a session: make one (C8). Answered by a step whose answer is
+    /// A client without a session: create one (C8). Answered by a step whose answer is
     /// `Answer::SessionCreated`; the header's session (in the step's `opened_session`) is the new id.
     OpenSession {
-        /// Asking connection.
+        /// The requesting connection.
         connection: ConnectionId,
         /// Negotiated timeout, milliseconds.
         timeout_ms: i32,
     },
     /// A client that names its session (C9). Answered by `Delivery::Resumed` or `Delivery::Refused`.
     ResumeSession {
-        /// Asking connection.
+        /// The requesting connection.
         connection: ConnectionId,
         /// The session that it claims.
         session: SessionId,
@@ -35,7 +35,7 @@ pub enum Submission {
     /// A client has seen a history that is gone. If its session has ended, the answer is `Delivery::Refused`.
     /// Otherwise the connection is closed, and the session is neither moved nor touched.
     CheckStranded {
-        /// Asking connection.
+        /// The requesting connection.
         connection: ConnectionId,
         /// The session that it claims.
         session: SessionId,
@@ -44,7 +44,7 @@ pub enum Submission {
     },
     /// A request that becomes a transaction. Answered by a step, whatever its outcome.
     Write(Write),
-    /// `sync`: answered by `Delivery::Synced` behind everything proposed before it (S23).
+    /// `sync`: answered by `Delivery::Synced` after everything proposed before it (S23).
     Sync {
         /// The reply address.
         reply_to: ReplyAddress,
@@ -71,7 +71,7 @@ pub enum Submission {
         /// The connection's last packet, if it arrived after this core's last touch.
         heard: Option<Touched>,
     },
-    /// The connection is closed, as `CloseReason::SessionMoved` asked: nothing more comes over it.
+    /// The connection is closed, in response to `CloseReason::SessionMoved`. It sends nothing more.
     Closed {
         /// The closed connection.
         connection: ConnectionId,

@@ -35,7 +35,7 @@ pub(crate) const TLS_CONNECTION_BYTES: usize = 12 << 10;
 pub enum Phase {
     /// No complete packet has arrived yet.
     Fresh,
-    /// The pipeline has been asked for a session; what the client sends meanwhile waits (C13).
+    /// A session has been requested from the pipeline. Further input waits for it (C13).
     Opening {
         /// `readOnly` of the request; the response has it only if the request had (C3).
         read_only: Option<bool>,
@@ -61,7 +61,7 @@ pub enum LoginStage {
     Verifying,
 }
 
-/// The state of a connection that has asked to resume a session.
+/// The state of a connection that is resuming a session.
 #[derive(Debug)]
 pub(crate) struct Resumed {
     /// The newest zxid that its client had seen before.
@@ -84,7 +84,7 @@ pub struct ConnectionStats {
     pub last_cxid: i32,
     /// zxid of the last reply.
     pub last_zxid: Zxid,
-    /// When the last reply was made, nanoseconds of the server's clock.
+    /// When the last reply was encoded, nanoseconds of the server's clock.
     pub last_response_ns: u64,
     /// Latency of the last reply, nanoseconds.
     pub last_latency_ns: u64,

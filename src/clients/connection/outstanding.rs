@@ -218,7 +218,7 @@ impl Outstanding {
         self.queue.is_empty()
     }
 
-    /// Whether the client has asked for the end of its session, and for nothing after it.
+    /// Whether the client's last request is a closeSession.
     pub fn ends_session(&self) -> bool {
         self.queue
             .back()
@@ -332,7 +332,7 @@ impl Outstanding {
         false
     }
 
-    /// The request at `position` has its answer, made of what it waited for; it is kept until its turn.
+    /// Stores the answer of the request at `position`, until that request reaches the head of the queue.
     pub fn keep(&mut self, position: usize, outcome: impl FnOnce(WaitsFor) -> Outcome) {
         let waiting = &mut self.queue[position];
         let waits_for = std::mem::replace(&mut waiting.waits_for, WaitsFor::Refusal);

@@ -33,8 +33,8 @@ impl Admission {
         Self { rules, bucket: Mutex::new(bucket) }
     }
 
-    /// Whether a session may be asked for now, milliseconds of the server's clock. A client that is turned away is
-    /// closed without a reply and tries again, there or on another server.
+    /// Whether a new session may be requested at this time of the server's clock. A refused client is closed
+    /// without a reply, and retries here or on another server.
     pub fn admits(&self, is_new: bool, now_ms: u64) -> bool {
         let rules = &self.rules;
         if rules.tokens == 0 {

@@ -20,7 +20,7 @@ impl Core {
         }
     }
 
-    /// A resuming connection reads on behind a request that waits.
+    /// A resuming connection keeps reading after a request that waits.
     fn confirm_wait(&mut self, connection: &mut Connection, wait: Wait) -> Result<(), Wait> {
         if connection.outstanding.is_resuming() { self.pass_pings(connection, wait) } else { Err(wait) }
     }

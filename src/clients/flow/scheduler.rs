@@ -1,7 +1,7 @@
 //! Keeps the waiting connections of a client core, and shares the core's time among them (rows R5, R9).
 //!
 //! At the end of each turn the connections are retried, starting with the one that was served least recently.
-//! A retry asks the gate again, so nothing needs to report the end of a wait. Only a rate limit has a timer.
+//! A retry runs the gate again, so nothing needs to report the end of a wait. Only a rate limit has a timer.
 
 use super::{
     bounds,

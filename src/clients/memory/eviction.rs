@@ -65,7 +65,7 @@ impl Core {
     }
 
     /// Measures all connections, and disconnects as many as the ledger requires. Returns those; the caller
-    /// closes their sockets. `is_sweep` is also set if another core has asked for this review.
+    /// closes their sockets. `is_sweep` is also set if another core has requested this review.
     #[cold]
     pub(crate) fn review_memory(
         &mut self,

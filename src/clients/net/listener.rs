@@ -40,7 +40,7 @@ pub(crate) enum AcceptOutcome {
     /// A client that has gone again, or was refused; there may be others.
     Gone,
     Empty,
-    /// The kernel hands out no connection now; it is asked again after [`ACCEPT_PAUSE_MS`].
+    /// Accepting fails for now, and is retried after [`ACCEPT_PAUSE_MS`].
     Failed,
 }
 

@@ -313,12 +313,12 @@ impl ReplyWriter {
         self.count_reply(connection, frame::LENGTH_BYTES + other_bytes + names.len());
     }
 
-    /// The view that the core's reader must hold, while a list is being made or sent in pieces.
+    /// The view that the core's reader must hold, while a list is being built or sent in pieces.
     pub(crate) fn list_view(&self) -> Option<Zxid> {
         self.lists.needed_view().into_iter().chain(self.streams.needed_view()).min()
     }
 
-    /// Whether a shared list or a count is being made. A stream waits for its client, so nobody waits for it.
+    /// Whether a shared list or a count is being built. A stream waits for its client, so nobody waits for it.
     pub(crate) fn is_building_list(&self) -> bool {
         self.lists.needed_view().is_some()
     }

@@ -162,7 +162,7 @@ impl Core {
         Ok(())
     }
 
-    /// Asks the gate whether the request with which `bytes` begin may start.
+    /// Whether the gate admits the request at the start of `bytes`.
     #[inline(always)]
     fn may_take(&mut self, connection: &Connection, own_requests: usize, bytes: &[u8]) -> Result<(), Wait> {
         let may_delay = self.downlink.may_delay();
@@ -185,7 +185,7 @@ impl Core {
         gate::may_take(&next, &self.load)
     }
 
-    /// Asks again without the placeholder of a resumption, so that a busy core does not hold up a login.
+    /// Checks again without the placeholder of a resumption, so that a busy core does not hold up a login.
     #[inline(never)]
     fn may_take_resuming(&mut self, connection: &Connection, wait: Wait, bytes: &[u8]) -> Result<(), Wait> {
         if !connection.outstanding.is_resuming() {
@@ -199,7 +199,7 @@ impl Core {
         UnreadReplies { bytes: connection.output.reply_bytes(), bytes_max: self.context.memory.pause_bytes() }
     }
 
-    /// Estimates the connection's unanswered reads, and asks the gate whether a write may pass them.
+    /// Estimates the connection's unanswered reads, and checks whether a write may pass them.
     #[inline(never)]
     fn may_submit(&mut self, connection: &mut Connection) -> Result<(), Wait> {
         let Connection { outstanding, identities, output, .. } = connection;

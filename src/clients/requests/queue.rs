@@ -62,7 +62,7 @@ impl Core {
         Ok(())
     }
 
-    /// Asks the gate whether the head of the queue may be answered. The connection's time slice ends at
+    /// Checks whether the head of the queue may be answered. The connection's time slice ends at
     /// `until_ns`.
     fn may_answer(&mut self, connection: &Connection, head: &WaitsFor, until_ns: u64) -> Result<(), Wait> {
         let oldest = OldestRequest {
@@ -74,7 +74,7 @@ impl Core {
         head.read().map_or(Ok(()), |(op, body)| self.may_run(connection, op, body))
     }
 
-    /// Asks the gate whether a read may run, if it is long.
+    /// Checks whether a read may run, if it is long.
     #[inline(always)]
     pub(super) fn may_run(&self, connection: &Connection, op: OpCode, body: &[u8]) -> Result<(), Wait> {
         let turn = self.scheduler.long_read_turn(&connection.hold, self.replies.is_building_list());

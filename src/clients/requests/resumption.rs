@@ -110,8 +110,9 @@ impl Core {
         true
     }
 
-    /// The next request of a resuming connection must wait. If that may last until the confirmation, answers
-    /// the pings behind it, and lets the socket be read on while the input is short.
+    /// Handles a resuming connection whose next request must wait. If the wait may last until the
+    /// confirmation, this answers the pings after that request, and keeps reading the socket while the input
+    /// is short.
     #[cold]
     pub(in crate::clients) fn pass_pings(
         &mut self,

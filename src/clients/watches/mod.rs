@@ -62,8 +62,8 @@ struct State {
 }
 
 impl State {
-    /// The bit of `modes` that stands for: it is in `by_pair`. One that is not has been alone on its path since it was
-    /// made, so it is the first of the path's chain.
+    /// The bit of `modes` that marks a watch as listed in `by_pair`. A watch without it has been alone on its
+    /// path since it was created, so it is the first of the path's chain.
     const INDEXED: u8 = 1 << 7;
     const NEW: Self = Self { modes: Modes(0) };
 

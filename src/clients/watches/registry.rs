@@ -277,7 +277,8 @@ impl WatchRegistry {
         }
     }
 
-    /// A quick test for one transaction: false if it surely triggers no watch. It gives up beyond the work of this turn.
+    /// A quick test for one transaction: false if it surely triggers no watch. Returns true if the test would
+    /// exceed this turn's budget of work.
     #[inline(always)]
     pub(crate) fn may_fire(&mut self, reader: &Reader, changes: &[Change]) -> bool {
         let work = self.work + changes.len();

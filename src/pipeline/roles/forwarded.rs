@@ -372,7 +372,7 @@ mod tests {
         requests.iter().filter_map(PendingRequest::reply_to).collect()
     }
 
-    /// Danger: a client is told of somebody else's transaction, or never of its own (Q45).
+    /// Danger: a client gets the reply to another client's transaction, or none to its own (Q45).
     #[test]
     fn claim_matches_only_oldest_request() {
         let mut forwarded = Forwarded::default();
@@ -393,7 +393,7 @@ mod tests {
         assert_eq!(forwarded.take_ready(), Some(later(2, 8)));
     }
 
-    /// Danger: the leader drops a request, and whoever asked anything behind it waits for ever.
+    /// Danger: the leader drops a request, and all later requests wait forever.
     #[test]
     fn request_skipped_by_leader_fails() {
         let mut forwarded = Forwarded::default();
@@ -442,7 +442,7 @@ mod tests {
         assert!(forwarded.claim(&made).is_some());
     }
 
-    /// Danger (S25): at the end of an epoch a request is asked a second time, left out, or overtaken by a later one.
+    /// Danger (S25): at the end of an epoch a request is sent twice, omitted, or overtaken by a later one.
     #[test]
     fn unanswered_requests_are_resent_in_order() {
         let mut forwarded = Forwarded::default();
@@ -503,7 +503,7 @@ mod tests {
         assert_eq!(forwarded.synced_before(&header(1, 11)), None);
     }
 
-    /// S3, S11. Danger: a client comes back with a short timeout, and what was heard of it before gives it the long one again.
+    /// S3, S11. Danger: a client reconnects with a short timeout, and an earlier touch restores the long one.
     #[test]
     fn revalidation_drops_earlier_touches() {
         let mut forwarded = Forwarded::default();

@@ -117,8 +117,8 @@ impl LeaderRole {
         self.waiting.front().is_some_and(|waiting| waiting.after < zxid)
     }
 
-    /// Queues an answer behind all transactions that are ordered so far. For a sync, it also asks the quorum
-    /// to confirm this leader.
+    /// Queues an answer after all transactions that are ordered so far. For a sync, it also requests that the
+    /// quorum confirms this leader.
     pub(super) fn answer_in_turn<F: LogDisk>(&mut self, owners: &mut Owners<F>, answer: LaterAnswer) {
         let Owners { context, store, .. } = owners;
         let is_sync = matches!(answer, LaterAnswer::Synced { .. } | LaterAnswer::BackupSynced(_));

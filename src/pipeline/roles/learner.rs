@@ -321,11 +321,12 @@ impl Forwarder<'_> {
     /// name the server that forwarded it, and a client may restart its numbering on each connection, as kazoo does.
     /// Matching by number alone fails like this:
     ///
-    /// - A client asks something through F, as request 7, comes here and asks something else, as request 7 again. The first one
-    ///   comes to the leader, and is refused. That is taken for the answer here: the client loses its connection.
-    /// - A client asks something here, as request 3, leaves its connection open and goes to F. It asks something else there, as
-    ///   request 3 again, which is done. That is taken for the answer here, and what others asked here before it for dropped: they
-    ///   lose their connections.
+    /// - A client sends request 7 through F, moves here, and sends another request 7. The leader refuses the
+    ///   first one. This server takes that refusal for the answer to the second, and the client loses its
+    ///   connection.
+    /// - A client sends request 3 here, leaves its connection open, and moves to F. There it sends another
+    ///   request 3, which succeeds. This server takes that transaction for the answer to the first. Earlier
+    ///   requests of other clients then count as dropped, and those clients lose their connections.
     fn resolve_doubt(&mut self, header: &TxnHeader, has_leader: bool) {
         if self.forwarded.doubt(header) && has_leader {
             let request = self.forwarded.sync(LaterAnswer::Doubt { session: header.session });

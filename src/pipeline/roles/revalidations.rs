@@ -1,4 +1,4 @@
-//! Keeps a session's revalidation behind its earlier writes on the way through an Apache server (S12).
+//! Orders a session's revalidation after its earlier writes on the way through an Apache server (S12).
 //!
 //! Apache queues a learner's requests, but handles its revalidations at once (`LearnerHandler.run`). It checks
 //! a session's owner only when a request leaves that queue. So:

@@ -66,8 +66,8 @@ impl ServingRole {
     /// |---|---|---|---|---|
     /// | a write | is ordered | goes to the leader | is refused (S16) | is dropped |
     /// | a new session | is ordered | goes to the leader | is refused | is dropped |
-    /// | a client that is back | has its session, if that is alive | the leader is asked | is closed | is dropped |
-    /// | `sync` | in its turn | the leader is asked | (its core refuses) | is dropped |
+    /// | a client that is back | has its session, if that is alive | goes to the leader | is closed | is dropped |
+    /// | `sync` | in its turn | goes to the leader | (its core refuses) | is dropped |
     /// | getEphemerals | in its turn | in its turn | now | is dropped |
     /// | a touch | moves the deadline | goes to the leader | no session expires | is dropped |
     /// | a closed connection | the same; it is forgotten | the same | the same | is dropped |

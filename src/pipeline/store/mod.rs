@@ -186,7 +186,7 @@ impl ReplicatedStore {
         }
     }
 
-    /// The ensemble's configuration, if `/zookeeper/config` lacks it: no transaction in this history has made it.
+    /// The ensemble's configuration, if `/zookeeper/config` lacks it: no transaction in this history has set it.
     pub(super) fn unshown_members(&self) -> Option<Ensemble> {
         let members = Ensemble::parse(str::from_utf8(&self.replication.node().members_text()).ok()?).ok()?;
         (self.replication.node().membership().is_some() && !self.state.tree().shows_members(&members))

@@ -192,7 +192,7 @@ fn start_prefaulting() -> Option<GrowthListener> {
     if memory::is_left_to_host() {
         return None;
     }
-    memory::ready_ahead()
+    memory::start_prefault_thread()
         .inspect_err(|error| {
             log::warn!("cannot spawn the thread that pre-faults memory: {error}. Creates may be slower")
         })

@@ -91,7 +91,7 @@ fn run_on_one_thread(
             Work::Over => break,
         }
     }
-    while !pipeline.tell_to_stop() || !client.is_stopping() {
+    while !pipeline.send_stop() || !client.is_stopping() {
         client.turn(Duration::ZERO, || false);
     }
     client.close_all();

@@ -91,7 +91,8 @@ impl Blocks {
         BlockSegment { block: id, start: 0, end }
     }
 
-    /// A block for a list of about `bytes` that is not made yet. Its segment is a placeholder, and must follow a pending header.
+    /// A block for a list of about `bytes` that is not built yet. Its segment is a placeholder, and must
+    /// follow a pending header.
     pub(crate) fn reserve_list(&mut self, bytes: usize) -> BlockSegment {
         BlockSegment { end: bytes as u32, ..self.insert_as(bytes, Vec::new()) }
     }

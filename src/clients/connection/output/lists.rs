@@ -43,7 +43,7 @@ pub(crate) fn short_count(node: &NodeRef<'_>) -> Option<i32> {
     count.filter(|count| *count <= most).map(|count| count as i32)
 }
 
-/// A list or a count that is being made in pieces.
+/// A list or a count that is being built in pieces.
 #[derive(Debug)]
 struct Build {
     path: Box<str>,
@@ -180,12 +180,12 @@ impl Lists {
         placeholder
     }
 
-    /// The connections that wait for these names, if they are still being made.
+    /// The connections that wait for these names, if they are still being built.
     pub(crate) fn waiters(&mut self, names: BlockSegment) -> Option<&mut Vec<Waiter>> {
         self.builds.iter_mut().find(|build| build.block == names.block()).map(|build| &mut build.waiters)
     }
 
-    /// The view that the core's reader must hold: that of the oldest list that is being made.
+    /// The view that the core's reader must hold: that of the oldest list that is being built.
     pub(crate) fn needed_view(&self) -> Option<Zxid> {
         self.builds.front().map(|build| build.view)
     }
@@ -259,7 +259,7 @@ mod tests {
             let node = self.tree.node(path).expect("a node");
             let mut expected = Vec::new();
             reply::put_names(&mut expected, node.children());
-            // Once to be made, and once to be found.
+            // The first call builds the list, and the second finds it.
             for time in 0..2 {
                 let names = lists
                     .find(&node)

@@ -106,7 +106,7 @@ impl OutBuffer {
         self.push(segment, blocks);
     }
 
-    /// A list is made: it replaces the placeholder that follows the pending block `header`.
+    /// Puts a finished list in place of the placeholder that follows the pending block `header`.
     pub(crate) fn complete_list(&mut self, header: BlockId, names: BlockSegment, blocks: &mut Blocks) {
         let segments = self.sealed.iter_mut().flat_map(|sealed| &mut sealed.segments);
         if let Some(placeholder) = segments.skip_while(|segment| segment.block() != header).nth(1) {

@@ -137,7 +137,7 @@ impl AuditNotes {
 fn emit_all(noted: PendingWrite, answer: &Answer, changes: &[Change], mut emit: impl FnMut(AuditEvent)) {
     let done = |mut event: AuditEvent, path: Option<&str>| {
         event.result = AuditResult::Success;
-        // A sequential node has another name than was asked for.
+        // A sequential node has a different name than the request's.
         if let Some(path) = path.filter(|path| event.znode.as_deref() != Some(path)) {
             event.znode = Some(path.to_owned());
         }

@@ -217,7 +217,7 @@ impl ClientCore {
             // The pipeline frees the requests.
             false => memory::reuse_freed(),
         }
-        memory::give_back_if_asked();
+        memory::give_back_if_requested();
     }
 
     /// Queues the sockets whose early input may have stopped for lack of memory.

@@ -4,7 +4,7 @@ use super::{BELL, ClientCore, LISTENER, socket};
 use crate::{
     clients::net::listener::OwnListener,
     metrics::Doing,
-    runtime::{expectation::LOOK_NS_MAX, lanes::timespec},
+    runtime::{expectation::POLL_NS_MAX, lanes::timespec},
 };
 use rustix::{
     event::epoll::{self, Event},
@@ -45,15 +45,15 @@ impl ClientCore {
         self.poller.has_single_client && self.core.load.requests() == 1
     }
 
-    /// Busy-polls until [`LOOK_NS_MAX`] after `begun_ns`. Returns whether there is work.
+    /// Busy-polls until [`POLL_NS_MAX`] after `begun_ns`. Returns whether there is work.
     fn busy_poll(&mut self, begun_ns: u64) -> bool {
         // Poll at least once, so that a busy lane cannot starve the sockets.
         if self.poll_once() {
             return true;
         }
         while !self.core.has_deliveries() {
-            if self.core.context.config.clock.now_ns() >= begun_ns + LOOK_NS_MAX {
-                self.poller.expectation(self.core.load.requests()).looked_in_vain();
+            if self.core.context.config.clock.now_ns() >= begun_ns + POLL_NS_MAX {
+                self.poller.expectation(self.core.load.requests()).poll_failed();
                 return false;
             }
             // The client may be waiting for this CPU.

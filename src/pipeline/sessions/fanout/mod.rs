@@ -41,7 +41,7 @@ const CHECK_MS_MAX: u64 = CHECK_MS + 50;
 #[derive(Default)]
 pub(in crate::pipeline) struct Fanout {
     cores: Vec<CorePort>,
-    /// Steps of the batch that is being made.
+    /// Steps of the batch that is being built.
     steps: Vec<Step>,
     /// Batches that were sent, oldest first: their memory is used again when the cores are through with them.
     sent: VecDeque<Arc<CommitBatch>>,
@@ -170,7 +170,7 @@ impl Fanout {
         }
     }
 
-    /// Asks every core for its rows of a four-letter command.
+    /// Requests every core's rows of a four-letter command.
     pub(in crate::pipeline) fn gather(&mut self, gather: Arc<Gather>) {
         for core in &mut self.cores {
             // A stalled core is left out. The last rows to be added complete the answer.
@@ -193,7 +193,7 @@ impl Fanout {
 
     // Batches
 
-    /// Adds an applied transaction to the batch that is being made.
+    /// Adds an applied transaction to the batch that is being built.
     #[inline]
     pub(in crate::pipeline) fn add_step(&mut self, step: Step) {
         if let Some((reply_to, _)) = &step.answer {
@@ -233,7 +233,7 @@ impl Fanout {
         self.steps.len()
     }
 
-    /// Pushes the steps made so far to every core as one batch, and notes which cores it concerns.
+    /// Pushes the steps collected so far to every core as one batch, and notes which cores it concerns.
     pub(in crate::pipeline) fn push_batch(&mut self, tree: &Tree) {
         if self.steps.is_empty() {
             return;

@@ -32,7 +32,8 @@ pub(super) struct CorePort {
     pushed: u64,
     /// How many of them had been taken at the last check.
     taken: u64,
-    /// Places in its lane that it has not reached, oldest first: a count of deliveries, and the applied bytes when they were made.
+    /// The positions in the lane that the core has not reached, oldest first. Each is a count of deliveries,
+    /// and the applied bytes at that time.
     marks: VecDeque<(u64, u64)>,
     /// The applied bytes at the last mark that it has passed.
     passed_bytes: u64,
