@@ -62,7 +62,7 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
-use zkfast_config::{AdminKeys, ZooCfg, admin::Https, calendar};
+use zkfast_config::{AdminKeys, Config, admin::Https, calendar};
 use zkfast_storage::DataDirs;
 use zkfast_tls::Credentials;
 use zkfast_tree::Reader;
@@ -119,7 +119,7 @@ pub(crate) struct Context {
     /// Where a member takes requests for a handover.
     pub handover: Option<Arc<HandoverRequests>>,
     /// The configuration of a member of an ensemble, by which the console finds the others.
-    pub member: Option<ZooCfg>,
+    pub member: Option<Config>,
     /// `jute.maxbuffer`.
     pub frame_bytes_limit: Option<u32>,
     /// The hosts of the plain and the TLS client port, unless they listen on all addresses.

@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crate::runtime::memory;
-use zkfast_config::ZooCfg;
+use zkfast_config::keys::purging::PurgeKeys;
 use zkfast_storage::{
     data_dirs::DataDirs,
     origin,
@@ -27,8 +27,8 @@ pub struct Purging {
 }
 
 /// Whether old files are purged by default, without configuration. Call it before anything is written to the directories.
-pub fn is_unasked(cfg: &ZooCfg, dirs: &DataDirs) -> bool {
-    let answer = origin::note(dirs).and_then(|()| origin::purges_by_default(cfg, dirs));
+pub fn is_unasked(keys: &PurgeKeys, dirs: &DataDirs) -> bool {
+    let answer = origin::note(dirs).and_then(|()| origin::purges_by_default(keys, dirs));
     if let Err(error) = &answer {
         log::warn!(
             "cannot tell whether zkfast created {}: {error}. Nothing is purged there unless autopurge.purgeInterval is set",
@@ -46,22 +46,18 @@ pub fn is_unasked(cfg: &ZooCfg, dirs: &DataDirs) -> bool {
     is_unasked
 }
 
-/// Starts purging as `cfg` says, or once if it [is unasked](is_unasked). `None` if nothing is removed.
+/// Starts purging as `keys` say, or once if it [is unasked](is_unasked). `None` if nothing is removed.
 ///
 /// # Errors
 /// No thread can be had.
 pub fn start(
-    cfg: &ZooCfg,
+    keys: &PurgeKeys,
     is_unasked: bool,
     dirs: &DataDirs,
     mark: Arc<PurgeMark>,
 ) -> io::Result<Option<Purging>> {
-    let interval = match cfg.purge_interval_hours {
-        0 if is_unasked => Duration::MAX,
-        0 => return Ok(None),
-        hours => Duration::from_millis(cfg.purge_interval_ms.unwrap_or(u64::from(hours) * 3_600_000)),
-    };
-    let (dirs, kept) = (dirs.clone(), cfg.purge_retain_count as usize);
+    let Some(interval) = keys.interval.or(is_unasked.then_some(Duration::MAX)) else { return Ok(None) };
+    let (dirs, kept) = (dirs.clone(), keys.retain_count as usize);
     every(interval, move || purge_once(&dirs, kept, &mark)).map(Some)
 }
 
@@ -111,7 +107,7 @@ impl Drop for Purging {
 mod tests {
     use super::*;
     use std::path::Path;
-    use zkfast_config::JavaFlags;
+    use zkfast_config::{Config, JavaFlags};
 
     /// O27, O123.
     #[test]
@@ -137,7 +133,7 @@ mod tests {
         dirs.prepare(true).expect("directories");
         let parse = |line: &str| {
             let text = format!("dataDir={}\n{line}", dir.path().display());
-            ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good")
+            Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good").purging
         };
         assert!(start(&parse(""), false, &dirs, Arc::default()).expect("no thread is needed").is_none());
         let stray = Path::new(&dirs.snapshots).join("snapshot.5");
@@ -158,8 +154,8 @@ mod tests {
                 std::fs::write(dirs.snapshots.join(file), "").expect("file");
             }
             let text = format!("dataDir={}\n{line}", data.display());
-            let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good");
-            assert_eq!(is_unasked(&cfg, &dirs), expected, "{name}");
+            let cfg = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good");
+            assert_eq!(is_unasked(&cfg.purging, &dirs), expected, "{name}");
         };
         check("new", None, "", true);
         check("never", None, "autopurge.purgeInterval=0\n", false);

@@ -108,7 +108,7 @@ impl Core {
     }
 
     #[cold]
-    pub(super) fn reload(&mut self, cfg: &zkfast_config::ZooCfg) {
+    pub(super) fn reload(&mut self, cfg: &zkfast_config::Config) {
         let CoreContext { config, memory, .. } = &mut self.context;
         config.reload(cfg);
         memory.set_budget(config.buffers.budget);

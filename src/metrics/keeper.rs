@@ -2,7 +2,7 @@
 
 use super::snapshot::StatusSnapshot;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use zkfast_config::ZooCfg;
+use zkfast_config::Config;
 use zkfast_wire::keeper::Features;
 
 /// Keeper's API version, which stands for flags 0 and 1.
@@ -19,8 +19,8 @@ pub(crate) struct KeeperOffer {
 }
 
 impl KeeperOffer {
-    pub(super) fn new(cfg: &ZooCfg) -> Self {
-        let ttl = if cfg.extended_types { Features::CREATE_TTL } else { Features::NONE };
+    pub(super) fn new(cfg: &Config) -> Self {
+        let ttl = if cfg.tree.extended_types { Features::CREATE_TTL } else { Features::NONE };
         Self {
             with_any_leader: cfg.keeper.is_enabled.then_some(Features::WITH_ANY_LEADER.with(ttl)),
             availability_zone: cfg.keeper.availability_zone.clone(),

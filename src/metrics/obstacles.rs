@@ -113,13 +113,13 @@ mod tests {
         prometheus,
         snapshot::{Mode, QuorumStatus},
     };
-    use zkfast_config::{JavaFlags, Whitelist, ZooCfg};
+    use zkfast_config::{Config, JavaFlags, Whitelist};
     use zkfast_host::status::obstacles::sentences;
 
     /// Danger: a member with a full or hung disk looks fit to lead, above all while it serves no clients; or the warning stays.
     #[test]
     fn disk_fault_is_shown_until_it_is_cleared() {
-        let cfg = ZooCfg::standalone("/nowhere".as_ref(), 0, &JavaFlags::default()).expect("defaults");
+        let cfg = Config::standalone("/nowhere".as_ref(), 0, &JavaFlags::default()).expect("defaults");
         let registry = MetricsRegistry::new(1, &cfg, 2181);
         registry.set_quorum(Mode::Follower, QuorumStatus::default());
         let shown = |fault| {

@@ -29,7 +29,7 @@ use super::{
     memory::MemoryStatus,
 };
 use crate::memory::facts::SharedFacts;
-use zkfast_config::{ZooCfg, admin::Https};
+use zkfast_config::{Config, admin::Https};
 
 /// Apache's trace mask at start: client requests, sessions, session ends and warnings (row O87).
 const DEFAULT_TRACE_MASK: i64 = 306;
@@ -71,7 +71,7 @@ pub struct MetricsRegistry {
 impl MetricsRegistry {
     /// A metrics registry for `client_cores` cores. `client_port` is the port that is really bound, 0 if there is none.
     /// Not serving yet.
-    pub fn new(client_cores: usize, cfg: &ZooCfg, client_port: u16) -> Self {
+    pub fn new(client_cores: usize, cfg: &Config, client_port: u16) -> Self {
         let absolute = |dir: &Path| std::path::absolute(dir).unwrap_or(dir.to_path_buf());
         let dirs = zkfast_storage::DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
         let namespaces = NamespaceCounters::default();
@@ -79,7 +79,7 @@ impl MetricsRegistry {
         let client_port = if client_port == 0 { -1 } else { client_port.into() };
         let secure_port = cfg.tls.port.map_or(-1, i32::from);
         let pipeline = Arc::new(PipelineCounters::default());
-        pipeline.frame_bytes_limit.set(cfg.frame_bytes_limit.into());
+        pipeline.frame_bytes_limit.set(cfg.limits.frame_bytes.into());
         Self {
             cores: (0..=client_cores).map(core).collect(),
             pipeline,
@@ -95,15 +95,15 @@ impl MetricsRegistry {
                 secure_port,
                 data_dir: absolute(&dirs.snapshots),
                 data_log_dir: absolute(&dirs.logs),
-                tick_ms: cfg.tick_ms,
-                connections_per_host_limit: cfg.connections_per_host_limit,
-                session_timeout_ms_min: cfg.session_timeout_ms_min,
-                session_timeout_ms_max: cfg.session_timeout_ms_max,
-                client_listen_backlog: cfg.client_listen_backlog,
+                tick_ms: cfg.sessions.tick_ms,
+                connections_per_host_limit: cfg.limits.connections_per_host,
+                session_timeout_ms_min: cfg.sessions.timeout_ms_min,
+                session_timeout_ms_max: cfg.sessions.timeout_ms_max,
+                client_listen_backlog: cfg.listen.backlog,
                 server_id: if cfg.is_distributed() { cfg.server_id.unwrap_or_default() } else { ServerId(0) },
             },
             client_ports: [client_port, secure_port].map(AtomicI32::new),
-            connections_per_host_limit: cfg.connections_per_host_limit.into(),
+            connections_per_host_limit: cfg.limits.connections_per_host.into(),
             started: Instant::now(),
             serving: AtomicBool::new(false),
             is_member: cfg.is_distributed(),
@@ -421,7 +421,7 @@ mod tests {
     use zkfast_config::JavaFlags;
 
     fn registry(cores: usize) -> MetricsRegistry {
-        let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
+        let cfg = Config::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
         MetricsRegistry::new(cores, &cfg, 2181)
     }
 
@@ -434,7 +434,7 @@ mod tests {
         let keys = format!("dataDir={}\nclientPort=1\ninitLimit=5\nsyncLimit=2", home.path().display());
         std::fs::write(home.path().join("myid"), "1").expect("a file");
         std::fs::write(&path, format!("{keys}\n{lines}")).expect("a file");
-        let cfg = ZooCfg::load(&path, &JavaFlags::default(), None).expect("a member");
+        let cfg = Config::load(&path, &JavaFlags::default(), None).expect("a member");
         let registry = MetricsRegistry::new(1, &cfg, 2181);
         let whitelist = zkfast_config::Whitelist::parse(Some("*"), false);
         for is_serving in [false, true] {

@@ -98,7 +98,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     #[cold]
-    fn reload(&mut self, cfg: &zkfast_config::ZooCfg) {
+    fn reload(&mut self, cfg: &zkfast_config::Config) {
         self.set_budget(cfg.memory_limit.budget());
         self.owners.store.state.limit_ephemerals(cfg.protection.client_limits.ephemerals);
         if let Some(peers) = &mut self.peers {

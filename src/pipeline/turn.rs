@@ -181,8 +181,8 @@ impl<F: LogDisk> Pipeline<F> {
             self.watch_files(now_ms);
             self.extremes.step(self.owners.store.state.tree(), &self.owners.context.counters, now_ms);
         }
-        if let Some(live) = self.reloads.take() {
-            self.reload(&live.cfg);
+        if let Some(cfg) = self.reloads.take() {
+            self.reload(&cfg);
             self.reloads.confirm();
         }
         let stops = stop.is_raised();

@@ -8,7 +8,7 @@ use std::{
     },
     time::Duration,
 };
-use zkfast_config::LiveConfig;
+use zkfast_config::Config;
 
 /// One thread's handle. Clones share the configuration, and each sees every change once.
 #[derive(Clone, Debug, Default)]
@@ -20,14 +20,14 @@ pub struct Reloads {
 #[derive(Debug, Default)]
 struct NewestConfig {
     version: AtomicU64,
-    cfg: Mutex<Option<Arc<LiveConfig>>>,
+    cfg: Mutex<Option<Arc<Config>>>,
     /// The version that the pipeline has applied.
     confirmed: Mutex<u64>,
     confirmation: Condvar,
 }
 
 impl Reloads {
-    pub(crate) fn publish(&self, cfg: LiveConfig) {
+    pub(crate) fn publish(&self, cfg: Config) {
         *locked(&self.newest.cfg) = Some(Arc::new(cfg));
         self.newest.version.fetch_add(1, Ordering::Release);
     }
@@ -48,7 +48,7 @@ impl Reloads {
 
     /// The configuration, if it was reloaded since the last call. Use only the settings that need no restart.
     #[inline]
-    pub(crate) fn take(&mut self) -> Option<Arc<LiveConfig>> {
+    pub(crate) fn take(&mut self) -> Option<Arc<Config>> {
         let version = self.newest.version.load(Ordering::Acquire);
         if std::mem::replace(&mut self.seen, version) == version {
             return None;
@@ -57,7 +57,7 @@ impl Reloads {
     }
 
     /// The configuration of the last reload, if there was one.
-    pub(crate) fn last(&self) -> Option<Arc<LiveConfig>> {
+    pub(crate) fn last(&self) -> Option<Arc<Config>> {
         locked(&self.newest.cfg).clone()
     }
 }

@@ -1,11 +1,11 @@
 //! Logs the authentication that each client port requires.
 
 use crate::clients::ClientPort;
-use zkfast_config::{ZooCfg, access::Logins, tls::ClientAuth};
+use zkfast_config::{Config, access::Logins, tls::ClientAuth};
 use zkfast_tls::Opening;
 
 /// Logs the weakest authentication that each port accepts.
-pub(super) fn log_requirements(cfg: &ZooCfg, entrances: &[ClientPort], logins: Option<&Logins>) {
+pub(super) fn log_requirements(cfg: &Config, entrances: &[ClientPort], logins: Option<&Logins>) {
     let enforced = &cfg.protection.enforced_schemes;
     // The schemes `ip` and `digest` accept every client.
     let is_open =

@@ -16,7 +16,7 @@ use std::{
     sync::Arc,
 };
 use subtle::ConstantTimeEq;
-use zkfast_config::{HttpAddress, LiveConfig, ZooCfg, admin::Https, tls::ClientAuth, zoo_cfg::is_any};
+use zkfast_config::{Config, HttpAddress, admin::Https, tls::ClientAuth, zoo_cfg::is_any};
 use zkfast_host::{
     admin::local_login::{self, LocalLogin},
     launch::address,
@@ -43,9 +43,8 @@ pub(super) struct ServerParts {
 }
 
 /// Starts the configured HTTP listeners. A failure is logged, and does not affect ZooKeeper clients.
-pub(super) fn serve_http(live: &LiveConfig, dirs: &DataDirs, parts: ServerParts) -> Option<Admin> {
+pub(super) fn serve_http(cfg: &Config, dirs: &DataDirs, parts: ServerParts) -> Option<Admin> {
     let ServerParts { registry, cores, reloads, .. } = parts;
-    let cfg = &live.cfg;
     // Never plain text in place of TLS.
     let (server, (credentials, quorum_trust)) = match credentials(cfg) {
         Ok(credentials) => (&cfg.admin.server, credentials),
@@ -79,16 +78,16 @@ pub(super) fn serve_http(live: &LiveConfig, dirs: &DataDirs, parts: ServerParts)
         client_cores: cores.len(),
         inquire: Box::new(move |inquiry| inquire(&cores, inquiry)),
         dirs: dirs.clone(),
-        configuration: live.shown(),
+        configuration: cfg.reading.shown(),
         identify: identify(cfg, login),
         credentials,
         enforced_schemes: cfg.protection.enforced_schemes.clone(),
-        skip_acl: cfg.skip_acl,
+        skip_acl: cfg.access.skip_acl,
         backup: parts.backup,
     };
     let first_whitelist = cfg.whitelist.clone();
     let is_whitelisted = move |word: Word| {
-        reloads.last().as_ref().map_or(&first_whitelist, |live| &live.cfg.whitelist).allows(word.text())
+        reloads.last().as_ref().map_or(&first_whitelist, |cfg| &cfg.whitelist).allows(word.text())
     };
     let context = Context {
         ignores_subjects: cfg.tls.keys.trust_store.is_some() && !cfg.admin.accepts_clients,
@@ -96,8 +95,8 @@ pub(super) fn serve_http(live: &LiveConfig, dirs: &DataDirs, parts: ServerParts)
         metrics_tls,
         own_hosts: own_hosts(cfg),
         member: cfg.is_distributed().then(|| cfg.clone()),
-        frame_bytes_limit: Some(cfg.frame_bytes_limit),
-        client_hosts: [&cfg.client_host, &cfg.tls.host].map(|host| host.clone().filter(|host| !is_any(host))),
+        frame_bytes_limit: Some(cfg.limits.frame_bytes),
+        client_hosts: [&cfg.listen.host, &cfg.tls.host].map(|host| host.clone().filter(|host| !is_any(host))),
         client_addresses: parts.client_addresses,
         clients_need_certificate: cfg.tls.keys.client_auth == ClientAuth::Need,
         is_whitelisted: Box::new(is_whitelisted),
@@ -113,7 +112,7 @@ pub(super) fn serve_http(live: &LiveConfig, dirs: &DataDirs, parts: ServerParts)
 
 /// Opens the AdminServer's port, and writes its local login before any log line announces the port.
 fn open_admin_server(
-    cfg: &ZooCfg,
+    cfg: &Config,
     registry: &MetricsRegistry,
     wanted: &HttpAddress,
 ) -> Option<(TcpListener, Option<LocalLogin>)> {
@@ -134,13 +133,13 @@ fn open_admin_server(
 }
 
 /// Writes the local login with a new password.
-fn write_login(cfg: &ZooCfg, address: SocketAddr) -> io::Result<LocalLogin> {
+fn write_login(cfg: &Config, address: SocketAddr) -> io::Result<LocalLogin> {
     let password = random_secret().ok_or_else(|| io::Error::other("the kernel gives no random numbers"))?;
     let login = LocalLogin { address, is_secure: cfg.admin.https == Https::Forced, password };
     login.write(&cfg.data_dir).map(|()| login)
 }
 
-fn warn_of_missing_login(cfg: &ZooCfg, error: &io::Error) {
+fn warn_of_missing_login(cfg: &Config, error: &io::Error) {
     log::warn!(
         "cannot write the local login into {}: {error}. Clients are not affected, but backups and handovers \
          need a super user. Make the directory writable for the server, and restart it",
@@ -148,7 +147,7 @@ fn warn_of_missing_login(cfg: &ZooCfg, error: &io::Error) {
     );
 }
 
-fn open_metrics(cfg: &ZooCfg, wanted: &HttpAddress, key: &str, https: Https) -> Option<TcpListener> {
+fn open_metrics(cfg: &Config, wanted: &HttpAddress, key: &str, https: Https) -> Option<TcpListener> {
     const WHAT: &str = "metrics for Prometheus";
     let listener = bind(cfg, wanted, WHAT, key)?;
     log_url(WHAT, https, listener.local_addr().ok()?, "/metrics");
@@ -156,7 +155,7 @@ fn open_metrics(cfg: &ZooCfg, wanted: &HttpAddress, key: &str, https: Https) -> 
 }
 
 /// Opens `metricsProvider.httpsPort`, if it is set and its stores can be used.
-fn open_secure_metrics(cfg: &ZooCfg, registry: &Arc<MetricsRegistry>) -> Option<(TcpListener, MetricsTls)> {
+fn open_secure_metrics(cfg: &Config, registry: &Arc<MetricsRegistry>) -> Option<(TcpListener, MetricsTls)> {
     let (wanted, key) = (cfg.admin.secure_metrics.as_ref()?, "metricsProvider.httpsPort");
     let credentials = Credentials::load(&wanted.keys)
         .inspect_err(|error| log::error!("{key} stays closed; clients are served without it: {error}"))
@@ -168,17 +167,17 @@ fn open_secure_metrics(cfg: &ZooCfg, registry: &Arc<MetricsRegistry>) -> Option<
 }
 
 /// The trusted host names: this machine's, and those in the configuration. An attacker cannot rebind them in DNS.
-fn own_hosts(cfg: &ZooCfg) -> Vec<String> {
+fn own_hosts(cfg: &Config) -> Vec<String> {
     let members =
         cfg.ensemble.members.iter().flat_map(|member| &member.addresses).map(|address| &address.host);
     let admin = cfg.admin.server.as_ref().and_then(|server| server.host.as_ref());
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    members.chain(admin).chain(&cfg.client_host).chain(&cfg.tls.host).cloned().chain([machine]).collect()
+    members.chain(admin).chain(&cfg.listen.host).chain(&cfg.tls.host).cloned().chain([machine]).collect()
 }
 
 /// Authenticates HTTP callers with the clients' schemes, as Apache does (`ServerAuthenticationProvider.handleAuthentication`).
-fn identify(cfg: &ZooCfg, login: Option<LocalLogin>) -> Identify {
-    let (protection, super_digest) = (cfg.protection.clone(), cfg.super_digest.clone());
+fn identify(cfg: &Config, login: Option<LocalLogin>) -> Identify {
+    let (protection, super_digest) = (cfg.protection.clone(), cfg.access.super_digest.clone());
     let super_subject = cfg.tls.super_user.clone();
     Box::new(move |scheme, data, caller| match (scheme, data) {
         ("digest", Some(credentials)) if protection.digest_enabled => {
@@ -218,7 +217,7 @@ fn log_url(what: &str, https: Https, address: SocketAddr, path: &str) {
 }
 
 /// Logs a URL of the console that a browser on this host can open.
-fn log_console(cfg: &ZooCfg, address: SocketAddr) {
+fn log_console(cfg: &Config, address: SocketAddr) {
     let is_any = address.ip().is_unspecified();
     let host = if is_any { format!("localhost:{}", address.port()) } else { address.to_string() };
     // With admin.commandURL=/, the list of commands takes the console's place.
@@ -227,9 +226,9 @@ fn log_console(cfg: &ZooCfg, address: SocketAddr) {
     }
 }
 
-fn bind(cfg: &ZooCfg, wanted: &HttpAddress, what: &str, key: &str) -> Option<TcpListener> {
+fn bind(cfg: &Config, wanted: &HttpAddress, what: &str, key: &str) -> Option<TcpListener> {
     let address = match &wanted.host {
-        Some(host) => address::named(cfg, host, wanted.port),
+        Some(host) => address::named(&cfg.listen, host, wanted.port),
         None => Ok((Ipv4Addr::LOCALHOST, wanted.port).into()),
     };
     let opened = address

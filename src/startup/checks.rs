@@ -30,9 +30,9 @@ pub(super) fn storage(options: &ServeOptions) -> Result<(), StartError> {
     let cfg = &options.cfg;
     lost_data::check_working_directory(cfg)?;
     refuse_occupied(&DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir)))?;
-    let mut log_sync = data_dir_works("dataDir", &cfg.data_dir, cfg.create_data_dir)?;
+    let mut log_sync = data_dir_works("dataDir", &cfg.data_dir, cfg.storage.create_data_dir)?;
     if cfg.data_log_dir != cfg.data_dir {
-        log_sync = data_dir_works("dataLogDir", &cfg.data_log_dir, cfg.create_data_dir)?;
+        log_sync = data_dir_works("dataLogDir", &cfg.data_log_dir, cfg.storage.create_data_dir)?;
     }
     check::warn_at_start(options, log_sync);
     Ok(())

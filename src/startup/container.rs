@@ -48,7 +48,7 @@ impl Container {
         if self.limit_bytes.replace(limit_bytes) != Some(limit_bytes) {
             reloader.follow_container();
         }
-        let budget = reloader.current.cfg.memory_limit.budget();
+        let budget = reloader.current.memory_limit.budget();
         let counted = limit_bytes.map_or(0, |bytes| counted_bytes(file_bytes, bytes, budget));
         let facts = &reloader.clients.registry.memory_facts().container;
         facts.limit.set(limit_bytes.unwrap_or(0));

@@ -18,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
-use zkfast_config::{JavaFlags, MemoryLimit, StartError, error::Typo, reload::LiveConfig};
+use zkfast_config::{JavaFlags, MemoryLimit, StartError, error::Typo};
 use zkfast_host::launch::{arguments::Arguments, kerberos, options::ServeOptions};
 
 /// The keys of a temporary server, besides `dataDir`.
@@ -126,9 +126,8 @@ impl EmbeddedServer {
     /// As [`stop`](Self::stop) and [`from_file`](Self::from_file). The server is stopped then, and the call can be repeated.
     pub fn restart(&mut self) -> Result<(), Error> {
         self.stop()?;
-        let live = ServeOptions::read(&self.arguments, &JavaFlags::default()).map_err(Error)?;
-        let options = self.configure(&live).map_err(Error)?;
-        self.supervisor = Some(Supervisor::start(options, live).map_err(Error)?);
+        let options = self.configure().map_err(Error)?;
+        self.supervisor = Some(Supervisor::start(options).map_err(Error)?);
         Ok(())
     }
 
@@ -147,9 +146,9 @@ impl EmbeddedServer {
         Ok(server)
     }
 
-    /// Adapts the configuration to a shared process, and notes the address and the data directory.
-    fn configure(&mut self, live: &LiveConfig) -> Result<ServeOptions, StartError> {
-        let mut options = ServeOptions::of(&self.arguments, live)?;
+    /// Reads the configuration, adapts it to a shared process, and notes the address and the data directory.
+    fn configure(&mut self) -> Result<ServeOptions, StartError> {
+        let mut options = ServeOptions::resolve(&self.arguments, &JavaFlags::default())?;
         for typo in &options.cfg.typos {
             if let (Typo::Key(warning), Some(_)) = (typo, &self.temporary) {
                 return Err(StartError::configuration(warning, "Correct the key."));
@@ -202,13 +201,13 @@ struct Supervisor {
 
 impl Supervisor {
     /// Returns when the server's ports are open.
-    fn start(options: ServeOptions, live: LiveConfig) -> Result<Self, StartError> {
+    fn start(options: ServeOptions) -> Result<Self, StartError> {
         let (stopper, stops) = mpsc::channel();
         let restarter = stopper.clone();
-        let mut server = launch(&options, &live, false, &restarter)?;
+        let mut server = launch(&options, false, &restarter)?;
         let supervise = move || {
             while server.stop(stops.recv().unwrap_or(StopCause::Host))? == Ended::BeginsAnew {
-                server = launch(&options, &live, true, &restarter)
+                server = launch(&options, true, &restarter)
                     .inspect_err(|error| log::error!("cannot restart with the restored state: {error}"))?;
             }
             Ok(())
@@ -226,14 +225,12 @@ impl Supervisor {
 
 fn launch(
     options: &ServeOptions,
-    live: &LiveConfig,
     is_restored: bool,
     stopper: &Sender<StopCause>,
 ) -> Result<RunningServer, StartError> {
     let started = Instant::now();
     checks::storage(options)?;
-    let mut server =
-        RunningServer::start((options, live.clone()), started, is_restored, stopper.clone(), None)?;
+    let mut server = RunningServer::start(options, started, is_restored, stopper.clone(), None)?;
     if let Some(settings) = &options.ensemble
         && !server.await_listening(BIND_TIMEOUT)
     {

@@ -2,7 +2,7 @@
 
 use crate::peers::LinkError;
 use std::{fs, io, sync::Arc};
-use zkfast_config::{ConfigError, StartError, ZooCfg, ensemble::EnsembleSettings};
+use zkfast_config::{Config, ConfigError, StartError, ensemble::EnsembleSettings};
 use zkfast_host::installation::known_members::{self, SettledMembers};
 use zkfast_storage::{DataDirs, member_lines};
 use zkfast_tls::quorum::security::LinkSecurity;
@@ -10,7 +10,7 @@ use zkfast_tree::Tree;
 use zkfast_wire::Zxid;
 
 /// Loads and logs the TLS and SASL settings between servers. A standalone server has none.
-pub(super) fn security(cfg: &ZooCfg) -> Result<Arc<LinkSecurity>, ConfigError> {
+pub(super) fn security(cfg: &Config) -> Result<Arc<LinkSecurity>, ConfigError> {
     if !cfg.is_distributed() {
         return Ok(Arc::default());
     }
@@ -21,7 +21,7 @@ pub(super) fn security(cfg: &ZooCfg) -> Result<Arc<LinkSecurity>, ConfigError> {
 
 /// Returns Zab's settings, with the membership from the configuration and the data directory.
 pub(super) fn config(
-    cfg: &ZooCfg,
+    cfg: &Config,
     settings: &EnsembleSettings,
     tree: &Tree,
     dirs: &DataDirs,

@@ -37,8 +37,7 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     let file = arguments.config.as_deref().or(arguments.config_file.as_deref());
     let environment = scripts::server_environment(file);
     let flags = JavaFlags::of(&environment);
-    let live = ServeOptions::read(arguments, &flags)?;
-    let mut options = ServeOptions::of(arguments, &live)?;
+    let mut options = ServeOptions::resolve(arguments, &flags)?;
     kerberos::prepare_environment(&options.cfg)?;
     if arguments.detached {
         detached::detach();
@@ -65,7 +64,7 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
         log::info!(target: "zkfast::command", "{notice}");
     }
     kerberos::check(&options.cfg);
-    match serve::run(&options, live)? {
+    match serve::serve(&options)? {
         Ended::Stopped => Ok(ExitCode::SUCCESS),
         Ended::BeginsAnew => Err(re_exec(is_detached)),
     }

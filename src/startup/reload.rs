@@ -17,7 +17,7 @@ use std::{
     thread,
     time::Duration,
 };
-use zkfast_config::{JavaFlags, LiveConfig, ZooCfg, keys::purging};
+use zkfast_config::{Config, JavaFlags, keys::purging};
 use zkfast_host::{
     check::running,
     installation::scripts,
@@ -35,8 +35,8 @@ const PIPELINE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Owns the current configuration, and the purge that follows from it.
 pub(super) struct Reloader {
-    pub(super) current: LiveConfig,
-    pub(super) started: LiveConfig,
+    pub(super) current: Config,
+    pub(super) started: Config,
     /// Verifies the SASL logins of clients, if they can log in.
     pub(super) acceptor: Option<Acceptor>,
     pub(super) dirs: DataDirs,
@@ -51,8 +51,8 @@ pub(super) type SharedReloader = Arc<Mutex<Option<Reloader>>>;
 impl Reloader {
     /// Starts purging as the current configuration says.
     pub(super) fn start_purging(&mut self, is_unasked: bool) -> io::Result<()> {
-        self.purged.set_rule(is_unasked, self.current.history);
-        self.purging = purge::start(&self.current.cfg, is_unasked, &self.dirs, Arc::clone(&self.purged))?;
+        self.purged.set_rule(is_unasked, self.current.purging.history);
+        self.purging = purge::start(&self.current.purging, is_unasked, &self.dirs, Arc::clone(&self.purged))?;
         if self.purging.is_none() {
             log::info!(
                 "nothing is purged in {}: snapshots and logs pile up until they are removed. autopurge.purgeInterval=1 in \
@@ -65,9 +65,9 @@ impl Reloader {
 
     /// Applies the memory limit again if the container's has changed. Unlike a reload, it cannot refuse.
     pub(super) fn follow_container(&mut self) {
-        let before = self.current.cfg.memory_limit;
+        let before = self.current.memory_limit;
         self.current.follow_container();
-        let limit = self.current.cfg.memory_limit;
+        let limit = self.current.memory_limit;
         if limit != before {
             let tree_mib = limit.budget().tree_bytes() >> 20;
             log::info!(
@@ -79,13 +79,13 @@ impl Reloader {
     }
 
     fn reload(&mut self) -> Result<Value, Box<dyn Error>> {
-        let running = &self.current.cfg;
+        let running = &self.current;
         let file =
             std::path::absolute(running.file.as_ref().ok_or("this server was started without a zoo.cfg")?)?;
         let flags = JavaFlags::of(&scripts::environment(&file));
-        let mut next = LiveConfig::read(&file, &flags, Some(&running.data_dir))?.with_role()?;
+        let mut next = Config::load(&file, &flags, Some(&running.data_dir))?;
         let mut changes = next.changes_from(&self.current)?;
-        let limit = next.cfg.memory_limit;
+        let limit = next.memory_limit;
         if limit.budget().tree_bytes() < running.memory_limit.budget().tree_bytes()
             && !self.clients.fits(limit.budget())
         {
@@ -96,20 +96,19 @@ impl Reloader {
         changes.extend(self.started.reload_users(&flags, self.acceptor.as_ref())?);
 
         self.current = next;
-        logger::set_level(self.current.log_level);
+        logger::set_level(self.current.reports.log_level);
         memory::fit_into(limit.bytes());
-        self.clients.registry.set_connections_per_host_limit(self.current.cfg.connections_per_host_limit);
+        self.clients.registry.set_connections_per_host_limit(self.current.limits.connections_per_host);
         self.clients.reloads.publish(self.current.clone());
         self.clients.reloads.await_pipeline(PIPELINE_TIMEOUT);
         if changes.iter().any(|change| purging::depends_on(&change.key)) {
             self.purging = None;
-            if let Err(error) = self.start_purging(purge::is_unasked(&self.current.cfg, &self.dirs)) {
+            if let Err(error) = self.start_purging(purge::is_unasked(&self.current.purging, &self.dirs)) {
                 self.current
-                    .cfg
                     .warnings
                     .push(format!("cannot start the purge thread: {error}. Restart the server."));
             } else if self.purging.is_none() {
-                self.current.cfg.warnings.push(
+                self.current.warnings.push(
                     "nothing is purged now. Set autopurge.purgeInterval=1 and historyRetention=24h."
                         .to_owned(),
                 );
@@ -119,7 +118,7 @@ impl Reloader {
             let chosen = changes.iter().filter(|change| change.needs_restart == needs_restart);
             chosen.map(|change| json!({ "key": change.key, "old": change.old, "new": change.new })).collect()
         });
-        let warnings = &self.current.cfg.warnings;
+        let warnings = &self.current.warnings;
         let reply = json!({ "file": file.to_string_lossy(), "applied": applied, "needsRestart": pending, "warnings": warnings });
         logger::tell(&format!("Reloaded {}\n{}", file.display(), reload::lines(&reply).join("\n")));
         Ok(reply)
@@ -139,7 +138,7 @@ pub(super) fn listen(
     serve(cfg, running::SERVICE, move || {
         // The checks may take seconds, and must not hold the lock that a stop needs.
         let (limit, is_purged) =
-            with_reloader(&shared, |live| Ok((live.current.cfg.memory_limit, live.purging.is_some())))?;
+            with_reloader(&shared, |it| Ok((it.current.memory_limit, it.purging.is_some())))?;
         Ok(running::reply(&options, &flags, &security, limit, is_purged))
     })
 }
@@ -151,7 +150,7 @@ fn with_reloader<T>(shared: &SharedReloader, act: impl FnOnce(&mut Reloader) -> 
 }
 
 fn serve(
-    cfg: &ZooCfg,
+    cfg: &Config,
     service: &'static str,
     answer: impl Fn() -> Outcome<Value> + Send + 'static,
 ) -> io::Result<()> {

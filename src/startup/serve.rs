@@ -43,16 +43,9 @@ use std::{
     time::{Duration, Instant},
 };
 use wiring::Wiring;
-use zkfast_config::{
-    JavaFlags, StartError,
-    access::Logins,
-    keys::{client_limits::ANSWERS_OVERSIZED, protection::EXPIRES_AHEAD, tls::NAMED_GROUPS},
-    reload::LiveConfig,
-    zoo_cfg::ZooCfg,
-};
+use zkfast_config::{Config, StartError, access::Logins};
 use zkfast_host::{
     check,
-    installation::scripts,
     launch::{detached, directories, lost_data, options::ServeOptions},
 };
 use zkfast_storage::{DataDirs, lock::DirectoryLock, purge::PurgeMark};
@@ -72,22 +65,14 @@ pub enum Ended {
 /// # Errors
 /// If the server cannot start. A failure of the transaction log while serving is not returned: it ends the process with exit code
 /// 1.
-pub fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
-    let environment = scripts::server_environment(options.cfg.file.as_deref());
-    let live = LiveConfig::of(options.cfg.clone(), &JavaFlags::of(&environment));
-    live.cfg.warnings.iter().skip(options.cfg.warnings.len()).for_each(|warning| log::warn!("{warning}"));
-    run(options, live)
-}
-
-/// [`serve`], with the configuration that `options` were derived from.
-pub(super) fn run(options: &ServeOptions, live: LiveConfig) -> Result<Ended, StartError> {
+pub(super) fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let started = Instant::now();
     let signals = SignalWatch::start().map_err(StartError::signals)?;
     // By default SIGXFSZ kills the process silently. With a handler the write fails with EFBIG, which is logged. The flag is
     // unused.
     signal_hook::flag::register(SIGXFSZ, Arc::default()).map_err(StartError::signals)?;
-    if live.log_level.is_some() {
-        logger::set_level(live.log_level);
+    if options.cfg.reports.log_level.is_some() {
+        logger::set_level(options.cfg.reports.log_level);
     }
     checks::before_start(options)?;
     // The checks may have scanned a snapshot with many ACLs, and this thread will sleep.
@@ -95,8 +80,7 @@ pub(super) fn run(options: &ServeOptions, live: LiveConfig) -> Result<Ended, Sta
     memory::fit_into(options.cfg.memory_limit.bytes());
     crate::pipeline::compact_during_replays(options.cfg.memory_limit.budget());
     let is_restored = std::env::var_os(admin::RESTORED).is_some();
-    let mut server =
-        RunningServer::start((options, live), started, is_restored, signals.stopper(), Some(&signals))?;
+    let mut server = RunningServer::start(options, started, is_restored, signals.stopper(), Some(&signals))?;
     let readiness = match server.cores.listening.take() {
         Some(listening) if !options.detached => Readiness::report(&server.cores.registry, listening),
         listening => {
@@ -129,14 +113,14 @@ pub(super) struct RunningServer {
 impl RunningServer {
     /// Recovers the data and starts serving. A restore requests its restart through `stopper`; `is_restored` is true for that restart.
     pub(super) fn start(
-        (options, live): (&ServeOptions, LiveConfig),
+        options: &ServeOptions,
         started: Instant,
         is_restored: bool,
         stopper: mpsc::Sender<StopCause>,
         signals: Option<&SignalWatch>,
     ) -> Result<Self, StartError> {
         let cfg = &options.cfg;
-        let authentication = Authentication::load(cfg, &live)?;
+        let authentication = Authentication::load(cfg)?;
         check::warn_of_certificate(cfg, &authentication.between_servers);
         let (dirs, locks) = directories::claim(cfg)?;
         let mut audit = open_audit(options);
@@ -151,15 +135,15 @@ impl RunningServer {
                 );
             }
         }
-        let purges_unasked = purge::is_unasked(cfg, &dirs);
+        let purges_unasked = purge::is_unasked(&cfg.purging, &dirs);
         let purged = Arc::new(PurgeMark::default());
-        purged.set_rule(purges_unasked, live.history);
+        purged.set_rule(purges_unasked, cfg.purging.history);
         own_ports::check(options)?;
         let entrances = client_ports::bind(options)?;
         access::log_requirements(cfg, &entrances, authentication.logins.as_ref());
         let acceptor = authentication.logins.as_ref().map(|logins| logins.acceptor.clone());
         let cores = Cores::start(
-            (options, &live),
+            options,
             &dirs,
             entrances,
             authentication,
@@ -169,7 +153,7 @@ impl RunningServer {
         )?;
 
         let backup = BackupOptions {
-            snapshot: data::paced_snapshot_options(cfg),
+            snapshot: data::paced_snapshot_options(&cfg.storage),
             tree: data::tree_config(options, &None),
             is_member: options.ensemble.is_some(),
             // The send fails only when the server is stopping anyway.
@@ -188,11 +172,11 @@ impl RunningServer {
             is_restored,
             is_embedded: signals.is_none(),
         };
-        let admin = admin::serve_http(&live, &dirs, parts);
+        let admin = admin::serve_http(cfg, &dirs, parts);
         let clients = Arc::clone(&cores.shared);
         let mut settings = Reloader {
-            started: live.clone(),
-            current: live,
+            started: cfg.clone(),
+            current: cfg.clone(),
             acceptor,
             dirs: dirs.clone(),
             clients,
@@ -255,9 +239,9 @@ struct Authentication {
 }
 
 impl Authentication {
-    fn load(cfg: &ZooCfg, live: &LiveConfig) -> Result<Self, StartError> {
-        if let Some(names) = live.get(NAMED_GROUPS) {
-            zkfast_tls::allow_groups(&names);
+    fn load(cfg: &Config) -> Result<Self, StartError> {
+        if let Some(names) = &cfg.tls.named_groups {
+            zkfast_tls::allow_groups(names);
         }
         Ok(Self {
             credentials: cfg.tls.is_on().then(|| Credentials::load(&cfg.tls.keys)).transpose()?,
@@ -297,7 +281,7 @@ struct Cores {
 
 impl Cores {
     fn start(
-        (options, live): (&ServeOptions, &LiveConfig),
+        options: &ServeOptions,
         dirs: &DataDirs,
         entrances: Vec<ClientPort>,
         authentication: Authentication,
@@ -308,7 +292,7 @@ impl Cores {
         let cfg = &options.cfg;
         let (bell, bell_end) = doorbell().map_err(StartError::descriptors)?;
         let mut bell_end = Some(bell_end);
-        let mut data = data::open(options, live, dirs, &bell)?;
+        let mut data = data::open(options, dirs, &bell)?;
         let recovered = format!("{} znodes, last zxid {}", data.tree.node_count(), data.tree.last_applied());
         let log_device = data.log.device().to_string();
         let gauges = Arc::clone(&data.log_config.gauges);
@@ -324,14 +308,11 @@ impl Cores {
         authentication.report_expiry(&registry);
         disk_space::report(&registry, dirs);
         let clock = Clock::start();
-        let lease = Arc::new(Lease::new(cfg.session_timeout_ms_min));
+        let lease = Arc::new(Lease::new(cfg.sessions.timeout_ms_min));
         let stage_times = (cfg.reports.slow_request_ms > 0).then(Arc::default);
         let throttle = cfg.protection.connection_throttle.clone();
         let shared = Arc::new(SharedCoreState::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
         let mut core_config = CoreConfig::new(cfg, count, wiring::busy_polls(options), clock);
-        core_config.multi_read = live.multi_read;
-        core_config.answers_oversized = live.get(ANSWERS_OVERSIZED);
-        core_config.expires_ahead = live.get(EXPIRES_AHEAD);
         core_config.access.logins = authentication.logins;
         let algorithm = cfg.protection.digest_algorithm;
         let session_log = SessionLog::start(&cfg.data_dir, move |id| reveals_secret(id, algorithm))

@@ -1,8 +1,8 @@
 //! The SASL logins of clients, loaded as the configuration specifies.
 
 use crate::{
-    ConfigError, ZooCfg,
-    keys::sasl::{JAAS_KEY, SASL_PROVIDER, lacks_section},
+    Config, ConfigError,
+    keys::sasl::{JAAS_KEY, SASL_PROVIDER, SaslKeys, lacks_section},
 };
 use zkfast_sasl::{Acceptor, Audience, Naming};
 
@@ -24,9 +24,9 @@ pub struct Logins {
 /// # Errors
 /// If logins are required and cannot be set up. If they are optional, an unusable JAAS file is only logged, and no client can log
 /// in: that grants no access, and existing servers without SASL were started with such flags.
-pub fn logins(cfg: &ZooCfg) -> Result<Option<Logins>, ConfigError> {
+pub fn logins(cfg: &Config) -> Result<Option<Logins>, ConfigError> {
     if cfg.protection.enforces("sasl") {
-        return prepare(cfg).map(Some);
+        return prepare(&cfg.sasl).map(Some);
     }
     let section = &cfg.sasl.server_section;
     Ok(match &cfg.sasl.jaas {
@@ -40,13 +40,12 @@ pub fn logins(cfg: &ZooCfg) -> Result<Option<Logins>, ConfigError> {
         None => None,
         Some((_, Ok(jaas))) if lacks_section(jaas, section) && !cfg.sasl.has_scheme => None,
         Some(_) => {
-            prepare(cfg).inspect_err(|error| log::error!("No client can log in by SASL: {error}")).ok()
+            prepare(&cfg.sasl).inspect_err(|error| log::error!("No client can log in by SASL: {error}")).ok()
         }
     })
 }
 
-fn prepare(cfg: &ZooCfg) -> Result<Logins, ConfigError> {
-    let keys = &cfg.sasl;
+fn prepare(keys: &SaslKeys) -> Result<Logins, ConfigError> {
     let file = keys.jaas.as_ref().map(|(path, _)| path.as_path());
     let acceptor = Acceptor::new(keys.section(&keys.server_section)?, Audience::CLIENTS)
         .map_err(|unfit| ConfigError::new(unfit.what, unfit.cure).at(file, None))?;

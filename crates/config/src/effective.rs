@@ -1,8 +1,7 @@
 //! The effective settings of a server and their sources, for `zkfast check`.
 
-pub use crate::compat::effective_values as of;
 use crate::{
-    LiveConfig,
+    Config,
     keys::{self, Treatment, member},
     sources::secrets::{key_without_secret, without_secret},
     sources::settings::{Origin, Setting},
@@ -20,9 +19,9 @@ pub struct EffectiveValue {
     pub is_minor: bool,
 }
 
-/// The settings of `live`, by key.
-pub fn values(live: &LiveConfig) -> Vec<EffectiveValue> {
-    let (cfg, set, used) = (&live.cfg, &live.settings, &live.report.used);
+/// The settings of `cfg`, by key.
+pub fn values(cfg: &Config) -> Vec<EffectiveValue> {
+    let (set, used) = (&cfg.reading.settings, &cfg.reading.report.used);
     let mut values = BTreeMap::new();
     let mut add = |name: String, key: &str, value: &str, source: String, is_minor: bool| {
         let (shown, value) = (key_without_secret(key).into_owned(), without_secret(key, value).to_owned());
@@ -50,11 +49,13 @@ pub fn values(live: &LiveConfig) -> Vec<EffectiveValue> {
         };
         add(name, key, shown, source, false);
     }
-    if let Some(dynamic) = live.get(member::DYNAMIC_FILE) {
+    if let Some(dynamic) = set.text(member::DYNAMIC_FILE.name) {
         for member in &cfg.ensemble.members {
             let (key, value) = (format!("server.{}", member.id), member.to_string());
-            values
-                .insert(key.clone(), EffectiveValue { key, value, source: dynamic.clone(), is_minor: false });
+            values.insert(
+                key.clone(),
+                EffectiveValue { key, value, source: dynamic.to_owned(), is_minor: false },
+            );
         }
     }
     values.into_values().collect()
@@ -63,7 +64,7 @@ pub fn values(live: &LiveConfig) -> Vec<EffectiveValue> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{JavaFlags, ZooCfg};
+    use crate::JavaFlags;
     use std::fs;
 
     /// Danger: `check` shows what the file says where the server goes by something else; or it shows a password.
@@ -74,7 +75,7 @@ mod tests {
         let lines = "dataDir=/d\ntickTime=100\nsnapCount=1\nticktime=5\nssl.keyStore.password=hunter2\nreadonlymode.enabled=true\n";
         fs::write(&file, lines).expect("zoo.cfg");
         let flags = JavaFlags::parse("-Dzookeeper.maxCnxns=7 -Dzookeeper.maxClientCnxns=8", "");
-        let values = of(&ZooCfg::read(&file, &flags, None).expect("good"), &flags, None);
+        let values = values(&Config::read(&file, &flags, None).expect("good"));
         let check = |key: &str, expected: &[&str]| {
             let found = values.iter().filter(|value| value.key == key);
             let found: Vec<_> = found.map(|value| format!("{} | {}", value.value, value.source)).collect();

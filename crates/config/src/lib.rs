@@ -8,7 +8,6 @@ pub mod access;
 #[doc(hidden)]
 pub mod admin_location;
 pub mod calendar;
-mod compat;
 #[doc(hidden)]
 pub mod container;
 #[doc(hidden)]
@@ -46,4 +45,4 @@ pub use sources::{encoding, environment, java_flags, my_id, properties};
 pub use sources::{small_file::read_small_file, spaced_path};
 pub use start_error::StartError;
 pub use whitelist::Whitelist;
-pub use zoo_cfg::{ZooCfg, live::LiveConfig};
+pub use zoo_cfg::Config;

@@ -1,7 +1,7 @@
 //! Limits that matter to several modules or to operators, each with its reason and the behaviour when it is reached.
 //!
 //! Every queue is bounded; the bound of a module's internal queue is defined in that module. Operators set some limits in
-//! `zoo.cfg` (see [`crate::ZooCfg`]); their allowed ranges are defined here too. The byte limits of the pipeline and the links
+//! `zoo.cfg` (see [`crate::Config`]); their allowed ranges are defined here too. The byte limits of the pipeline and the links
 //! are ceilings: under a memory limit they are smaller ([`crate::MemoryBudget`]).
 
 /// Client cores at most: watch masks are one bit per core in a `u64` (`tree/watch`).
@@ -87,23 +87,8 @@ pub const SWEEP_LATE_MS: u64 = 1000;
 /// that a write of their session has passed are still answered.
 pub const OUT_BUFFER_BYTES_PAUSE: usize = 1 << 20;
 
-/// Unused: a write waits until the replies to the reads before it can be reserved.
-pub const OUT_BUFFER_BYTES_MAX: usize = 16 << 20;
-
 /// Bytes of output that all client cores keep for reuse at most, and the most that is allocated in advance for one list.
 pub const OUTPUT_BYTES: usize = 384 << 20;
-
-/// Unused: the memory ledger has replaced this limit.
-#[doc(hidden)]
-pub const OUTPUT_OVERDRAFT_BYTES: usize = 2 * OUT_BUFFER_BYTES_MAX;
-
-/// Unused: the memory ledger has replaced this limit.
-#[doc(hidden)]
-pub const STALLED_MS: u64 = 2000;
-
-/// Unused: the memory ledger has replaced this limit.
-#[doc(hidden)]
-pub const STALLED_MS_URGENT: u64 = 500;
 
 /// Bytes of a long output that one connection is sent in a turn, some 0.1 ms, and that its socket may hold unsent
 /// (`TCP_NOTSENT_LOWAT`). The kernel would take 4 MiB for each client that does not read, and charge them to the cgroup.
@@ -125,24 +110,9 @@ pub const JSON_LISTING_BYTES_MAX: usize = 256 << 20;
 /// hundred clients that do not read may hold a hundred times as much, and leave at once.
 pub const FREED_BYTES_KEPT: usize = 16 << 20;
 
-/// Unused: the memory ledger has replaced this limit.
-#[doc(hidden)]
-pub const MULTI_READ_BYTES: usize = OUT_BUFFER_BYTES_MAX;
-
-/// Unused: the memory ledger has replaced this limit.
-#[doc(hidden)]
-#[inline]
-pub const fn multi_read_bytes(frame_bytes: usize) -> usize {
-    let four = frame_bytes.saturating_mul(4);
-    if four > MULTI_READ_BYTES { four } else { MULTI_READ_BYTES }
-}
-
 /// Bytes of a multiRead request from ClickHouse, or less under a memory limit: its default block of 65,409 rows, with paths of 240
 /// bytes. More: ClickHouse fails the query without sending the request.
 pub const KEEPER_READ_REQUEST_BYTES: usize = 16 << 20;
-
-/// The limit of earlier releases on the results of one Keeper read, bytes. Free memory now limits them.
-pub const KEEPER_READ_REPLY_BYTES: usize = 128 << 20;
 
 /// Bytes read from one socket at a time while many connections are held back, each of which keeps what was read last. A record
 /// of TLS must fit.
@@ -256,13 +226,6 @@ pub const FORWARDED_REQUESTS: usize = 65_536;
 /// Their bytes, and those of the transactions that a leader has proposed and not applied. Full: as above.
 pub const FORWARDED_BYTES: usize = 8 << 20;
 
-/// Unused: transactions that are applied during a leader change are bounded in bytes.
-#[deprecated = "use `MemoryBudget::old_version_bytes`"]
-pub const SUSPENDED_STEPS: usize = PENDING_TRANSACTIONS;
-
-/// Short requests of all learners that fit into [`LEARNERS_REQUEST_BYTES`].
-pub const LEARNERS_REQUESTS: usize = 1 << 20;
-
 /// Bytes of the requests of all learners that a leader has not ordered yet. Full: long ones are refused with THROTTLEDOP, and at twice as much the link is closed.
 pub const LEARNERS_REQUEST_BYTES: usize = 512 << 20;
 
@@ -336,7 +299,6 @@ pub const LOOKUPS_MAX: usize = 64;
 /// Addresses that are tried in one dial.
 pub const DIAL_ADDRESSES_MAX: usize = 32;
 
-const _: () = assert!(OUT_BUFFER_BYTES_PAUSE < OUT_BUFFER_BYTES_MAX);
 const _: () = assert!(FRAME_BYTES_MIN < FRAME_BYTES_DEFAULT && FRAME_BYTES_DEFAULT < FRAME_BYTES_MAX);
 const _: () = assert!(SUBMITS_PER_TURN <= SUBMIT_LANE_SLOTS);
 const _: () = assert!(SUBMIT_LANE_SLOTS.is_power_of_two() && COMMIT_LANE_SLOTS.is_power_of_two());

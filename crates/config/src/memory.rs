@@ -1,8 +1,8 @@
 //! `memoryLimit`, and the budgets that follow from it.
 //!
 //! Every large buffer of the pipeline is a fraction of the limit, between a floor and a ceiling. The tree's
-//! share is fixed by earlier releases. Clients have a pool of buffers. The server's `src/memory/` lends them
-//! free memory beyond it, and has the marks at which the server acts.
+//! share must never shrink, or stored data may not fit. Clients have a pool of buffers. The server's
+//! `src/memory/` lends them free memory beyond it, and has the marks at which the server acts.
 
 use crate::{error::ConfigError, host::cgroup, keys::row::KeyReader, limits};
 use std::{fmt, path::Path};
@@ -226,13 +226,6 @@ impl MemoryBudget {
     #[inline]
     pub const fn observed_tree_bytes(self) -> u64 {
         self.tree_bytes().saturating_add(self.limit / 8)
-    }
-
-    /// Whether earlier releases had several log writes in flight with this budget.
-    #[doc(hidden)]
-    #[inline]
-    pub const fn overlaps_log_writes(self) -> bool {
-        self.in_flight_bytes() == limits::FORWARDED_BYTES
     }
 
     /// The memory that the tree does not get. It must never rise: a tree that was full under an earlier release has to fit.

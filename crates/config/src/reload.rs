@@ -1,8 +1,7 @@
 //! The comparison of two readings of `zoo.cfg` and of the JAAS file, for `zkfast reload`.
 
-pub use crate::LiveConfig;
 use crate::{
-    JavaFlags,
+    Config, JavaFlags,
     ensemble::{SaslStage, is_member_key},
     error::{ConfigError, WarningKind},
     keys::{self, member, purging, row::KeyReader, sasl::SaslKeys, server},
@@ -13,7 +12,6 @@ use zkfast_sasl::{Acceptor, UserChange};
 
 /// A key whose value differs from the running server's. Secrets are masked, and `None` is the default.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct SettingChange {
     pub key: String,
     pub old: Option<String>,
@@ -21,21 +19,18 @@ pub struct SettingChange {
     pub needs_restart: bool,
 }
 
-impl LiveConfig {
+impl Config {
     /// Compares this configuration with the `running` one, and makes it the base of the next comparison. Keeps only the warnings
     /// about changed keys.
     ///
     /// # Errors
     /// A changed key has a typo, or a value that would be replaced by a default; or history would be lost as a side effect.
     pub fn changes_from(&mut self, running: &Self) -> Result<Vec<SettingChange>, ConfigError> {
-        if let Some(unread) = self.report.refusal.as_ref().or(running.report.refusal.as_ref()) {
-            return Err(unread.clone());
-        }
         let is_rewritten =
-            running.cfg.member.reconfig_enabled && self.values.contains_key(member::DYNAMIC_FILE.name);
+            running.member.reconfig_enabled && self.reading.values.contains_key(member::DYNAMIC_FILE.name);
         let (mut changes, mut warnings) = (Vec::new(), Vec::new());
-        for key in self.values.keys().chain(running.values.keys()).collect::<BTreeSet<_>>() {
-            let (old, new) = (running.values.get(key), self.values.get(key));
+        for key in self.reading.values.keys().chain(running.reading.values.keys()).collect::<BTreeSet<_>>() {
+            let (old, new) = (running.reading.values.get(key), self.reading.values.get(key));
             // The server itself rewrites these keys after a reconfiguration.
             let is_membership = is_member_key(key)
                 || [member::DYNAMIC_FILE.name, member::PEER_TYPE.name].contains(&key.as_str())
@@ -45,10 +40,12 @@ impl LiveConfig {
                 continue;
             }
             let needs_restart = !keys::reloads(key);
-            for warning in self.report.warnings.iter().filter(|warning| warning.key.as_ref() == Some(key)) {
+            for warning in
+                self.reading.report.warnings.iter().filter(|warning| warning.key.as_ref() == Some(key))
+            {
                 if warning.typo().is_some() || !needs_restart && warning.kind != WarningKind::Repeat {
                     let what = "a start would warn about a changed line";
-                    return Err(self.settings.place(ConfigError::new(what, &warning.text)));
+                    return Err(self.reading.settings.place(ConfigError::new(what, &warning.text)));
                 }
                 warnings.push(warning.text.clone());
             }
@@ -61,14 +58,19 @@ impl LiveConfig {
             });
         }
         let key = purging::HISTORY.name;
-        if self.history.is_zero() && !running.history.is_zero() && !self.values.contains_key(key) {
+        if self.purging.history.is_zero()
+            && !running.purging.history.is_zero()
+            && !self.reading.values.contains_key(key)
+        {
             let what = "with an autopurge key, the history for 'zkfast history' would be deleted";
-            return Err(self.settings.error(key, what, format!("Also set {key}, to 24h or to 0.")));
+            return Err(self.reading.settings.error(key, what, format!("Also set {key}, to 24h or to 0.")));
         }
-        self.cfg.warnings = warnings;
+        self.warnings = warnings;
         // The other keys keep their values from the start, so each reload reports them again.
-        self.values.retain(|key, _| keys::reloads(key));
-        self.values.extend(running.values.clone().into_iter().filter(|(key, _)| !keys::reloads(key)));
+        self.reading.values.retain(|key, _| keys::reloads(key));
+        self.reading
+            .values
+            .extend(running.reading.values.clone().into_iter().filter(|(key, _)| !keys::reloads(key)));
         Ok(changes)
     }
 
@@ -85,7 +87,7 @@ impl LiveConfig {
         flags: &JavaFlags,
         acceptor: Option<&Acceptor>,
     ) -> Result<Vec<SettingChange>, ConfigError> {
-        let (old, new) = (&self.cfg.sasl, SaslKeys::read(&KeyReader::new(&self.settings), flags));
+        let (old, new) = (&self.sasl, SaslKeys::read(&KeyReader::new(&self.reading.settings), flags));
         let change = |key, (old, new): (&str, &str), needs_restart| SettingChange {
             key,
             old: Some(old.to_owned()),
@@ -98,11 +100,11 @@ impl LiveConfig {
             let key = format!("JAAS section {name}");
             Ok::<_, ConfigError>((old != new).then(|| change(key, ("as at the start", "changed"), true)))
         };
-        let (peers, mut changes) = (&self.cfg.member.sasl, Vec::new());
+        let (peers, mut changes) = (&self.member.sasl, Vec::new());
         for (name, stage) in
             [(&peers.server_section, SaslStage::Offered), (&peers.learner_section, SaslStage::Used)]
         {
-            if self.cfg.is_distributed() && peers.stage >= stage {
+            if self.is_distributed() && peers.stage >= stage {
                 changes.extend(restart(name)?);
             }
         }
@@ -134,8 +136,8 @@ mod tests {
     use crate::{JavaFlags, effective};
     use std::{fs, time::Duration};
 
-    fn live(lines: &str) -> LiveConfig {
-        LiveConfig::parse(None, format!("dataDir=/d\n{lines}").as_bytes(), &JavaFlags::default(), None)
+    fn live(lines: &str) -> Config {
+        Config::parse(None, format!("dataDir=/d\n{lines}").as_bytes(), &JavaFlags::default(), None)
             .expect(lines)
     }
 
@@ -145,7 +147,7 @@ mod tests {
         for key in keys::all().map(|(key, ..)| key).filter(|key| keys::reloads(key)) {
             let reload = |lines: String| {
                 let text = format!("dataDir=/d\nhistoryRetention=1\n{lines}");
-                LiveConfig::parse(None, text.as_bytes(), &JavaFlags::default(), None)?
+                Config::parse(None, text.as_bytes(), &JavaFlags::default(), None)?
                     .changes_from(&live("historyRetention=1"))
             };
             assert!(reload(format!("{key}=x")).is_err(), "{key}");
@@ -167,17 +169,12 @@ mod tests {
 
     /// Danger: the file is replaced during a start, and the default of 24 h deletes a month of history.
     #[test]
-    fn unreadable_file_is_not_an_empty_file() {
+    fn configuration_outlives_its_file() {
         let (file, flags) = (tempfile::NamedTempFile::new().unwrap(), JavaFlags::default());
         fs::write(&file, "dataDir=/d\nhistoryRetention=30d").unwrap();
-        let read = LiveConfig::read(file.path(), &flags, None).unwrap();
+        let read = Config::read(file.path(), &flags, None).unwrap();
         drop(file);
-        assert_eq!(read.get(purging::HISTORY), Duration::from_secs(30 * 86_400));
+        assert_eq!(read.purging.history, Duration::from_secs(30 * 86_400));
         assert!(effective::values(&read).iter().any(|shown| shown.value == "30d"));
-
-        assert_eq!(effective::of(&read.cfg, &flags, None), []);
-        let mut again = LiveConfig::of(read.cfg.clone(), &flags);
-        assert!(again.history >= read.history && again.cfg.warnings.concat().contains("cannot read"));
-        assert!(again.changes_from(&read).is_err());
     }
 }

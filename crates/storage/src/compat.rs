@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use zkfast_config::log_writes::{LogWay, LogWriteKeys};
+use zkfast_config::log_writes::LogWay;
 
 #[doc(hidden)]
 #[deprecated = "only `txnLogWriter=mmap` maps the log"]
@@ -92,9 +92,12 @@ impl ReleasedRing {
     }
 
     fn open(way: LogWay, wake: RawFd, halves: &mut [Half; 2]) -> Result<Self, LogError> {
-        let writes = LogWriteKeys { way: Some(way), in_flight: Some(1) };
-        LogDevice::open(&LogConfig { writes, writes_in_place: false, ..LogConfig::new("") }, wake, halves)
-            .map(Self)
+        LogDevice::open(
+            &LogConfig { way: Some(way), writes_in_place: false, ..LogConfig::new("") },
+            wake,
+            halves,
+        )
+        .map(Self)
     }
 
     /// The eventfd that a finished write signals.

@@ -2,7 +2,7 @@
 
 use crate::Credentials;
 use zkfast_config::{
-    ConfigError, ZooCfg,
+    Config, ConfigError,
     admin::Https,
     tls::{ClientAuth, TlsKeys},
 };
@@ -10,7 +10,7 @@ use zkfast_config::{
 /// The AdminServer's TLS credentials, if it uses TLS. A certificate's subject is an identity in ACLs, so callers are verified
 /// against the clients' trust store, if there is one. The second credentials then hold the quorum's trust store, which also
 /// admits callers.
-pub fn credentials(cfg: &ZooCfg) -> Result<(Option<Credentials>, Option<Credentials>), ConfigError> {
+pub fn credentials(cfg: &Config) -> Result<(Option<Credentials>, Option<Credentials>), ConfigError> {
     let asker = match (&cfg.admin.server, cfg.admin.https) {
         (None, _) | (_, Https::Off) => return Ok((None, None)),
         (_, Https::Offered) => "admin.portUnification",

@@ -21,7 +21,7 @@ use crate::{
     status::{cluster_status, named_servers, probe},
 };
 use std::{net::ToSocketAddrs, os::unix::process::CommandExt, path::PathBuf, process::ExitCode};
-use zkfast_config::{JavaFlags, StartError, ZooCfg, version};
+use zkfast_config::{Config, JavaFlags, StartError, version};
 use zkfast_host::{
     installation::{
         lines::Lines,
@@ -122,7 +122,7 @@ fn status(
         return cluster_status::run(&config, arguments, connection, json);
     }
     let environment = scripts::environment(&config);
-    let cfg = ZooCfg::load(&config, &scripts::server_flags(&config), arguments.data_dir.as_deref());
+    let cfg = Config::load(&config, &scripts::server_flags(&config), arguments.data_dir.as_deref());
     // The client port may have moved since the files were written.
     let moved = cfg.as_ref().ok().and_then(|cfg| {
         crate::installation::known_members::stored_if_newer(cfg)?.member(cfg.server_id?)?.client.clone()

@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 use zkfast_client::four_letter_command_over;
-use zkfast_config::ZooCfg;
+use zkfast_config::Config;
 use zkfast_host::status::{
     cluster::{self, MemberStatus, State, Target},
     obstacles::Obstacle,
@@ -79,7 +79,7 @@ impl Probes {
     }
 
     /// Makes the rounds, for ever.
-    pub(in crate::admin) async fn run(&self, cfg: ZooCfg, registry: Arc<MetricsRegistry>) {
+    pub(in crate::admin) async fn run(&self, cfg: Config, registry: Arc<MetricsRegistry>) {
         let mut prober = Prober { cfg, registry, tls: None };
         loop {
             let is_wanted = timeout(IDLE_PAUSE, self.wanted.notified()).await.is_ok();
@@ -98,7 +98,7 @@ impl Probes {
 }
 
 struct Prober {
-    cfg: ZooCfg,
+    cfg: Config,
     registry: Arc<MetricsRegistry>,
     /// This server's own certificate, for members whose client port speaks TLS only.
     tls: Option<Arc<ClientConfig>>,

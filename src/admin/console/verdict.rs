@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn own_disk_fault_is_a_problem() {
         let cfg =
-            zkfast_config::ZooCfg::standalone("/nowhere".as_ref(), 0, &Default::default()).expect("defaults");
+            zkfast_config::Config::standalone("/nowhere".as_ref(), 0, &Default::default()).expect("defaults");
         let registry = MetricsRegistry::new(1, &cfg, 2181);
         let quorum = QuorumStatus::default();
         registry.set_quorum(Mode::Follower, quorum.clone());

@@ -7,7 +7,7 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 use zkfast_config::{
-    MemoryBudget, Whitelist, ZooCfg,
+    Config, MemoryBudget, Whitelist,
     access::Logins,
     limits,
     protection::{MultiReadLimits, Protection},
@@ -136,41 +136,41 @@ pub struct RequestReporting {
 }
 
 impl CoreConfig {
-    /// From `zoo.cfg`, without SASL, multiRead limits, audit log and stage timestamps: the caller adds those.
-    pub fn new(cfg: &ZooCfg, client_cores: usize, busy_polls: bool, clock: Clock) -> Self {
+    /// From `zoo.cfg`, without SASL, audit log and stage timestamps: the caller adds those.
+    pub fn new(cfg: &Config, client_cores: usize, busy_polls: bool, clock: Clock) -> Self {
         let ms = |value: u32| i32::try_from(value).unwrap_or(i32::MAX);
         Self {
             client_cores,
             serves_from_start: !cfg.is_distributed(),
             busy_polls,
             clock,
-            tick_ms: cfg.tick_ms,
-            frame_bytes_limit: cfg.frame_bytes_limit as usize,
+            tick_ms: cfg.sessions.tick_ms,
+            frame_bytes_limit: cfg.limits.frame_bytes as usize,
             outstanding_limit: outstanding_limit(cfg, client_cores),
             buffers: BufferLimits::new(cfg.memory_limit.budget(), client_cores),
             timeouts: ClientTimeouts {
-                session_ms_min: ms(cfg.session_timeout_ms_min),
-                session_ms_max: ms(cfg.session_timeout_ms_max),
-                sessionless_ms: cfg.sessionless_timeout_ms.into(),
+                session_ms_min: ms(cfg.sessions.timeout_ms_min),
+                session_ms_max: ms(cfg.sessions.timeout_ms_max),
+                sessionless_ms: cfg.sessions.sessionless_timeout_ms.into(),
                 tls_detection: Duration::from_millis(cfg.tls.keys.detection_timeout_ms.into()),
             },
             connection_limits: ConnectionLimits {
-                per_host: cfg.connections_per_host_limit,
-                total: cfg.connections_limit,
+                per_host: cfg.limits.connections_per_host,
+                total: cfg.limits.connections,
                 by_files: connections_by_files(environment::max_files(), client_cores),
             },
             whitelist: cfg.whitelist.clone(),
             access: AccessRules {
-                skip_acl: cfg.skip_acl,
-                super_digest: cfg.super_digest.clone(),
+                skip_acl: cfg.access.skip_acl,
+                super_digest: cfg.access.super_digest.clone(),
                 super_subject: cfg.tls.super_user.clone(),
                 logins: None,
                 any_sasl_user: cfg.sasl.anybody.clone(),
             },
             protection: cfg.protection.clone(),
-            multi_read: MultiReadLimits::default(),
-            answers_oversized: false,
-            expires_ahead: false,
+            multi_read: cfg.limits.multi_read,
+            answers_oversized: cfg.limits.answers_oversized,
+            expires_ahead: cfg.sessions.expires_ahead,
             reporting: RequestReporting {
                 audit: None,
                 slow_request_ns: match cfg.reports.slow_request_ms {
@@ -184,7 +184,7 @@ impl CoreConfig {
     }
 
     /// Takes the settings that need no restart from `cfg`.
-    pub(in crate::clients) fn reload(&mut self, cfg: &ZooCfg) {
+    pub(in crate::clients) fn reload(&mut self, cfg: &Config) {
         let new = Self::new(cfg, self.client_cores, self.busy_polls, self.clock);
         self.outstanding_limit = new.outstanding_limit;
         self.buffers = new.buffers;
@@ -228,9 +228,9 @@ fn connections_by_files(files: u64, client_cores: usize) -> u32 {
 
 /// Unanswered requests that one client core holds: its part of `request_throttle_max_requests` (R8), if the
 /// operator set that, and no more than `globalOutstandingLimit` (O40) or its part of the pool.
-fn outstanding_limit(cfg: &ZooCfg, client_cores: usize) -> usize {
+fn outstanding_limit(cfg: &Config, client_cores: usize) -> usize {
     let part = cfg.protection.requests_max.map_or(usize::MAX, |most| most.div_ceil(client_cores));
-    part.min(cfg.outstanding_limit as usize).min(fitting_requests(cfg.memory_limit.budget(), client_cores))
+    part.min(cfg.limits.outstanding as usize).min(fitting_requests(cfg.memory_limit.budget(), client_cores))
 }
 
 /// The requests that fit into one core's part of the pool.

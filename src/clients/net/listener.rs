@@ -97,8 +97,8 @@ impl ClientAcceptor {
         // The kernel returns an IP address for every TCP connection.
         let Some(Ok(peer)) = address.map(SocketAddr::try_from) else { return AcceptOutcome::Gone };
         let host = peer.ip().to_canonical();
-        if let Some(live) = self.reloads.take() {
-            self.config.reload(&live.cfg);
+        if let Some(cfg) = self.reloads.take() {
+            self.config.reload(&cfg);
         }
         if !self.shared.has_memory_for(host, self.shared.ledger.is_crowded(self.config.buffers.budget)) {
             return self.refuse(socket, peer, Disconnect::ConnectionMemory, now_ms);

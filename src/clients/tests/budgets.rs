@@ -42,9 +42,7 @@ fn watchers_share_their_events_and_only_stalled_ones_are_closed() {
     };
     change(&mut story, 200);
     let unsent = story.unsent(steady);
-    assert!(
-        unsent > limits::OUT_BUFFER_BYTES_MAX && story.core.replies.blocks().used_bytes() < unsent * 11 / 10
-    );
+    assert!(unsent > 16 << 20 && story.core.replies.blocks().used_bytes() < unsent * 11 / 10);
     assert_eq!(story.review_after(5000), [], "memory is free");
     assert_eq!(story.got(steady).len(), 200);
     change(&mut story, 50);

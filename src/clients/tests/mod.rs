@@ -14,7 +14,7 @@ use crate::{
 use bytes::Bytes;
 use std::{path::Path, sync::Arc};
 use story::*;
-use zkfast_config::{JavaFlags, ZooCfg, limits};
+use zkfast_config::{Config, JavaFlags, limits};
 use zkfast_tree::{Answer, Ask, Tree, TreeConfig, session};
 use zkfast_wire::{
     Acl, ConnectRequest, ConnectResponse, Decoder, ErrorCode, EventKind, Id, OpCode, Perms, Reply,

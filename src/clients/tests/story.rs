@@ -74,7 +74,7 @@ impl Story {
 
     /// With a lane for so many submissions.
     pub(super) fn with_lane(slots: usize, change: impl FnOnce(&mut CoreConfig)) -> Self {
-        let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).unwrap();
+        let cfg = Config::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).unwrap();
         let mut config = CoreConfig::new(&cfg, 1, false, Clock::manual(ManualTime::begin()));
         change(&mut config);
         let throttle = cfg.protection.connection_throttle.clone();

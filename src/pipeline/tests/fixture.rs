@@ -28,7 +28,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use zkfast_config::{JavaFlags, MemoryBudget, ZooCfg, ensemble::PeerAddress};
+use zkfast_config::{JavaFlags, MemoryBudget, ensemble::PeerAddress};
 use zkfast_storage::{
     DataDirs, LogConfig, LogDevice, TxnLog,
     disk::{Durability, LogDirectory, SegmentFile},
@@ -153,8 +153,8 @@ impl Fixture {
         };
         let links = LinkOptions::new(ServerId(1), addresses, &keys);
         let links = Links::open(links, &bell_end).expect("ports");
-        let cfg =
-            ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("Apache's defaults");
+        let cfg = zkfast_config::Config::standalone(Path::new("/nowhere"), 0, &JavaFlags::default())
+            .expect("Apache's defaults");
         let registry = Arc::new(MetricsRegistry::new(1, &cfg, 0));
         let lines = "server.1=127.0.0.1:1:2\nserver.2=127.0.0.1:3:4\nserver.3=127.0.0.1:5:6\n";
         let config = Config::new(ServerId(1), Ensemble::parse(lines).expect("good lines"));

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, mpsc},
     thread,
 };
-use zkfast_config::{StartError, ZooCfg, ensemble::HostPort, zoo_cfg};
+use zkfast_config::{Config, StartError, ensemble::HostPort, zoo_cfg};
 use zkfast_host::launch::{address, options::ServeOptions};
 use zkfast_tls::Opening;
 use zkfast_wire::Ensemble;
@@ -21,7 +21,7 @@ pub(super) fn bind(options: &ServeOptions) -> Result<Vec<ClientPort>, StartError
     let wanted = [(options.client_address, plain), (options.secure_address, Some(Opening::Secure))];
     let wanted = wanted.into_iter().filter_map(|(address, opening)| Some((address?, opening)));
     let listen = |(address, opening)| {
-        let listener = address::listen(address, options.cfg.client_listen_backlog)
+        let listener = address::listen(address, options.cfg.listen.backlog)
             .map_err(|error| StartError::listen(address, opening == Some(Opening::Secure), error))?;
         Ok(ClientPort { listener: Arc::new(listener), opening })
     };
@@ -51,10 +51,10 @@ pub(super) fn shown(port: &ClientPort, is_member: bool) -> String {
 }
 
 /// Logs the lines of Apache's `ServerCnxnFactory`. Test harnesses connect when they see them, so call this once the ports are served.
-pub(super) fn log_as_apache(cfg: &ZooCfg, ports: &[ClientPort]) {
+pub(super) fn log_as_apache(cfg: &Config, ports: &[ClientPort]) {
     for port in ports {
         let Ok(address) = port.listener.local_addr() else { continue };
-        let host = if port.opening == Some(Opening::Secure) { &cfg.tls.host } else { &cfg.client_host };
+        let host = if port.opening == Some(Opening::Secure) { &cfg.tls.host } else { &cfg.listen.host };
         log::info!("binding to port {}", java_text(host.as_deref(), address));
         log::info!("bound to port {}", address.port());
     }
@@ -77,7 +77,7 @@ fn java_text(host: Option<&str>, bound: SocketAddr) -> String {
 
 /// Keeps the listeners at the addresses after the `;` of this server's line. It resolves names, so it has a thread of its own.
 pub(super) struct PortMover {
-    cfg: ZooCfg,
+    cfg: Config,
     ports: Arc<MovablePorts>,
     registry: Arc<MetricsRegistry>,
 }
@@ -85,7 +85,7 @@ pub(super) struct PortMover {
 impl PortMover {
     /// Starts the thread. It ends when the returned function, which takes each committed configuration and never blocks, is dropped.
     pub(super) fn start(
-        cfg: &ZooCfg,
+        cfg: &Config,
         ports: Arc<MovablePorts>,
         registry: Arc<MetricsRegistry>,
     ) -> io::Result<impl FnMut(&Ensemble) + Send + use<>> {
@@ -150,9 +150,9 @@ impl PortMover {
     }
 
     fn move_listener(&self, old: SocketAddr, wanted: &HostPort, is_secure: bool) -> io::Result<()> {
-        let new = address::named(&self.cfg, &wanted.host, wanted.port).map_err(io::Error::other)?;
+        let new = address::named(&self.cfg.listen, &wanted.host, wanted.port).map_err(io::Error::other)?;
         if new != old {
-            let backlog = address::backlog(self.cfg.client_listen_backlog);
+            let backlog = address::backlog(self.cfg.listen.backlog);
             self.ports.replace(old, backlog, new.port() == old.port(), || address::listen(new, backlog))?;
             let now = bound_address(&self.ports.current(), is_secure).unwrap_or(new);
             log::info!("Moved the client port from {old} to {now}. Open connections stay");

@@ -16,11 +16,7 @@ use std::{
         mpsc::{self, RecvTimeoutError},
     },
 };
-use zkfast_config::{
-    LiveConfig, StartError, calendar,
-    log_writes::{LogWriteKeys, MAPS_LOG},
-    zoo_cfg::ZooCfg,
-};
+use zkfast_config::{StartError, calendar, keys::storage::StorageKeys};
 use zkfast_host::{
     installation::known_members,
     launch::{
@@ -69,7 +65,6 @@ pub(super) struct MemberData {
 /// Each step that can refuse the data is in `zkfast-host`, and `launch::forecast` calls it too.
 pub(super) fn open(
     options: &ServeOptions,
-    live: &LiveConfig,
     dirs: &DataDirs,
     bell: &Doorbell,
 ) -> Result<OpenedData, StartError> {
@@ -81,7 +76,7 @@ pub(super) fn open(
         needed_log::clear(&dirs.snapshots).map_err(refused)?;
     }
     let growth = start_prefaulting();
-    let (is_member, is_vouched) = (options.ensemble.is_some(), directories::is_vouched(cfg, dirs));
+    let (is_member, is_vouched) = (options.ensemble.is_some(), directories::is_vouched(&cfg.storage, dirs));
     let recovery = directories::recovery_options(cfg, is_member, is_vouched);
     if cfg.memory_limit.bytes().is_some() {
         let tree_mib = cfg.memory_limit.budget().tree_bytes() >> 20;
@@ -89,7 +84,7 @@ pub(super) fn open(
     }
     let recover_and_free = || -> Result<_, StartError> {
         let config = tree_config(options, &growth);
-        let recover = if cfg.force_sync { recovery::recover } else { recovery::recover_unsynced };
+        let recover = if cfg.storage.force_sync { recovery::recover } else { recovery::recover_unsynced };
         let outcome = recover(dirs, &config, &recovery);
         let (mut recovered, damage) = accept_recovery(outcome, (cfg, is_member), dirs, &config)?;
         if damage.is_none() {
@@ -130,7 +125,7 @@ pub(super) fn open(
                     members: logged.map(|lines| lines.to_string().into()),
                     ..history
                 },
-                health: StartHealth { is_declared_new: is_vouched && !cfg.create_database, ..health },
+                health: StartHealth { is_declared_new: is_vouched && !cfg.storage.create_database, ..health },
                 tree: tree_config(options, &growth),
                 recovery,
             })
@@ -139,8 +134,7 @@ pub(super) fn open(
     };
     remove_initialize_file(&dirs.initialize_file())?;
     let log_config = log_config(options, dirs);
-    let open_log = if live.get(MAPS_LOG) { TxnLog::open_mapped } else { TxnLog::open };
-    let log = open_log(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
+    let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
     let loaded = recovered.snapshot.as_ref();
     let start = StartStatus {
         whole_ms: recovered.elapsed.as_millis() as u64,
@@ -148,11 +142,11 @@ pub(super) fn open(
         records: recovered.replayed.records,
     };
     let snapshots = SnapshotPolicy {
-        snapshot: paced_snapshot_options(cfg),
+        snapshot: paced_snapshot_options(&cfg.storage),
         loaded_bytes: loaded.map_or(0, |used| used.bytes),
         loaded_zxid: loaded.map_or(Zxid::ZERO, |used| used.zxid),
         replayed: start.records,
-        ..when_to_snapshot(cfg, dirs)
+        ..when_to_snapshot(&cfg.storage, dirs)
     };
     Ok(OpenedData {
         deferred_check: start_deferred_check(&recovered, dirs)?,
@@ -203,14 +197,14 @@ fn log_config(options: &ServeOptions, dirs: &DataDirs) -> LogConfig {
     let cfg = &options.cfg;
     LogConfig {
         log_dir: dirs.logs.clone(),
-        prealloc_kib: match cfg.is_set.prealloc {
-            true => cfg.prealloc_kib.into(),
-            false => u64::from(cfg.prealloc_kib).min(part_of_disk(&dirs.logs) / 1024),
+        prealloc_kib: match cfg.storage.is_set.prealloc {
+            true => cfg.storage.prealloc_kib.into(),
+            false => u64::from(cfg.storage.prealloc_kib).min(part_of_disk(&dirs.logs) / 1024),
         },
-        grows: !cfg.is_set.prealloc,
-        force_sync: cfg.force_sync,
-        writes: LogWriteKeys { way: cfg.log_writes.way.map(ring_check::usable_way), ..cfg.log_writes },
-        size_limit_kib: u64::try_from(cfg.log_file_kib_max).ok(),
+        grows: !cfg.storage.is_set.prealloc,
+        force_sync: cfg.storage.force_sync,
+        way: cfg.storage.log_way.map(ring_check::usable_way),
+        size_limit_kib: u64::try_from(cfg.storage.log_file_kib_max).ok(),
         // A pipeline with a thread of its own has nothing else to do while the disk writes; a member's has handed the
         // turn's packets to its sockets before.
         writes_in_place: options.has_own_pipeline_thread(),
@@ -219,8 +213,8 @@ fn log_config(options: &ServeOptions, dirs: &DataDirs) -> LogConfig {
 }
 
 /// For snapshots that are written while clients are served.
-pub(super) fn paced_snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {
-    SnapshotOptions { is_paced: true, ..snapshot_options(cfg) }
+pub(super) fn paced_snapshot_options(keys: &StorageKeys) -> SnapshotOptions {
+    SnapshotOptions { is_paced: true, ..snapshot_options(keys) }
 }
 
 fn log_recovery(recovered: &Recovered, dirs: &DataDirs, recovery: &RecoveryOptions) {
@@ -274,14 +268,14 @@ fn log_recovery(recovered: &Recovered, dirs: &DataDirs, recovery: &RecoveryOptio
 
 /// Obeys `snapCount` and `snapSizeLimitInKb` as Apache does, if they are set. Otherwise a snapshot is due after
 /// [`REPLAYED_TRANSACTIONS`] or [`REPLAYED_BYTES`], or sooner on a small disk.
-fn when_to_snapshot(cfg: &ZooCfg, dirs: &DataDirs) -> SnapshotPolicy {
-    let is_set = cfg.is_set.snap_log || cfg.is_set.snap_count;
+fn when_to_snapshot(keys: &StorageKeys, dirs: &DataDirs) -> SnapshotPolicy {
+    let is_set = keys.is_set.snap_log || keys.is_set.snap_count;
     let log_bytes = if is_set {
-        u64::try_from(cfg.snap_log_kib).unwrap_or(0).saturating_mul(1024)
+        u64::try_from(keys.snap_log_kib).unwrap_or(0).saturating_mul(1024)
     } else {
         REPLAYED_BYTES.min(part_of_disk(&dirs.logs))
     };
-    let transactions = if cfg.is_set.snap_count { cfg.snap_count.into() } else { REPLAYED_TRANSACTIONS };
+    let transactions = if keys.is_set.snap_count { keys.snap_count.into() } else { REPLAYED_TRANSACTIONS };
     SnapshotPolicy { transactions, log_bytes, awaits_growth: !is_set, ..SnapshotPolicy::default() }
 }
 

@@ -3,13 +3,13 @@
 use super::client_ports::PortMover;
 use crate::{clients::MovablePorts, metrics::MetricsRegistry, pipeline::MembersListener};
 use std::{io, sync::Arc};
-use zkfast_config::{ZooCfg, ensemble::files::MemberFiles};
+use zkfast_config::{Config, ensemble::files::MemberFiles};
 use zkfast_storage::{DataDirs, member_lines};
 use zkfast_wire::{Ensemble, ServerId};
 
 /// Returns the callback for a member's pipeline, which calls it only with `reconfigEnabled`.
 pub(super) fn listener(
-    cfg: &ZooCfg,
+    cfg: &Config,
     me: ServerId,
     ports: &Arc<MovablePorts>,
     registry: &Arc<MetricsRegistry>,

@@ -28,7 +28,7 @@ pub(super) fn check(options: &ServeOptions) -> Result<(), StartError> {
             "::".to_owned()
         } else if client_ports.contains(&peer.quorum_port) || client_ports.contains(&peer.election_port) {
             // Only then is the lookup worth its time.
-            address::named(&options.cfg, &peer.host, 0)
+            address::named(&options.cfg.listen, &peer.host, 0)
                 .map_or_else(|_| peer.host.clone(), |found| found.ip().to_string())
         } else {
             peer.host.clone()

@@ -133,7 +133,7 @@ impl Wiring<'_> {
             reloads: self.shared.reloads.clone(),
             departures: Arc::clone(&self.shared.departures),
             handovers: Arc::clone(&self.handovers),
-            integrity: Some(IntegrityOptions { auto_repair: cfg.auto_repair, tree: tree_config }),
+            integrity: Some(IntegrityOptions { auto_repair: cfg.storage.auto_repair, tree: tree_config }),
             member,
         })
         .map_err(refused)
@@ -149,10 +149,10 @@ impl Wiring<'_> {
     ) -> Result<MemberSetup<Links>, StartError> {
         let settings = self.options.ensemble.as_ref().expect("only a member has a member's data");
         let (budget, frame_bytes) =
-            (self.options.cfg.memory_limit.budget(), self.options.cfg.frame_bytes_limit);
+            (self.options.cfg.memory_limit.budget(), self.options.cfg.limits.frame_bytes);
         let mut link_options =
             LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
-        if self.options.cfg.prefers_ipv6 && !self.options.cfg.ipv4_only {
+        if self.options.cfg.listen.prefers_ipv6 && !self.options.cfg.listen.ipv4_only {
             link_options.names = Arc::new(Ipv6First);
         }
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
@@ -196,14 +196,14 @@ impl Wiring<'_> {
         let cfg = &self.options.cfg;
         PipelineOptions {
             server_id: cfg.server_id.unwrap_or(ServerId(1)),
-            tick_ms: cfg.tick_ms,
+            tick_ms: cfg.sessions.tick_ms,
             standalone_sync_limit_ticks: cfg.member.protocol.sync_limit_ticks,
-            flush_warning_ms: cfg.flush_warning_ms,
+            flush_warning_ms: cfg.storage.flush_warning_ms,
             busy_polls: busy_polls(self.options),
             reaping: ReapPolicy {
-                interval_ms: cfg.container_check_interval_ms.into(),
-                per_minute_max: cfg.container_deletes_per_minute_max.into(),
-                never_used_ms: cfg.container_never_used_ms_max,
+                interval_ms: cfg.tree.container_check_interval_ms.into(),
+                per_minute_max: cfg.tree.container_deletes_per_minute_max.into(),
+                never_used_ms: cfg.tree.container_never_used_ms_max,
             },
             snapshots,
             dirs: self.dirs.clone(),

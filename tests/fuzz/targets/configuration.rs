@@ -2,7 +2,7 @@
 
 use super::{Target, scratch};
 use std::{fs, path::Path};
-use zkfast_config::{Ensemble, Environment, JavaFlags, ZooCfg, encoding, keys, properties, spaced_path};
+use zkfast_config::{Config, Ensemble, Environment, JavaFlags, encoding, keys, properties, spaced_path};
 use zkfast_sasl::Jaas;
 
 /// The rules for Kerberos names are regular expressions, each of which may compile to 10 MiB.
@@ -75,10 +75,10 @@ fn check_zoo_cfg(file: &[u8], flags: &JavaFlags) -> bool {
     {
         return false;
     }
-    let parsed = ZooCfg::parse(Some(Path::new("zoo.cfg")), file, flags, Some(Path::new("data")));
+    let parsed = Config::parse(Some(Path::new("zoo.cfg")), file, flags, Some(Path::new("data")));
     let Ok(cfg) = parsed.map_err(|error| error.to_string()) else { return false };
-    assert!(cfg.tick_ms > 0);
-    assert!(cfg.session_timeout_ms_min <= cfg.session_timeout_ms_max);
+    assert!(cfg.sessions.tick_ms > 0);
+    assert!(cfg.sessions.timeout_ms_min <= cfg.sessions.timeout_ms_max);
     // The other members receive these lines in votes.
     let text = cfg.ensemble.to_string();
     assert_eq!(Ensemble::parse(&text).map(|members| members.to_string()), Ok(text));

@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 use support::{dice::Dice, script, variable};
-use zkfast_config::{JavaFlags, ZooCfg, ensemble::reconfig::ReconfigRules};
+use zkfast_config::{Config, JavaFlags, ensemble::reconfig::ReconfigRules};
 use zkfast_wire::{Ensemble, request::ReconfigRequest};
 
 /// Addresses and `localhost` only, so that Apache asks no name server.
@@ -110,7 +110,7 @@ fn started(home: &Path, lines: &str) -> Result<Ensemble, String> {
     fs::write(&dynamic, lines.replace(',', "\n")).expect("a dynamic file");
     let keys = "dataDir=/d\ninitLimit=10\nsyncLimit=5\nstandaloneEnabled=false\nmultiAddress.enabled=true";
     let text = format!("{keys}\ndynamicConfigFile={}", dynamic.display());
-    let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None);
+    let cfg = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None);
     cfg.map(|cfg| cfg.ensemble.without_secure_ports()).map_err(|error| error.to_string())
 }
 

@@ -13,7 +13,7 @@ use support::{
     authority::{Authority, SERVER},
     client, script,
 };
-use zkfast_config::{JavaFlags, ZooCfg};
+use zkfast_config::{Config, JavaFlags};
 use zkfast_tls::{Credentials, SharedStream};
 
 /// Passes one connection on to a target, and counts the ClientHellos in both directions.
@@ -153,7 +153,7 @@ fn link_between_servers_takes_one_client_hello() {
         "dataDir=/d\nclientPort=1\nserver.1=a:1:2\nserver.2=b:1:2\nsslQuorum=true\n\
          ssl.quorum.keyStore.location={keys}\nssl.quorum.trustStore.location={trust}"
     );
-    let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("a configuration");
+    let cfg = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("a configuration");
     let credentials = Credentials::load(&cfg.member.tls.outgoing).expect("the stores");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("its address");

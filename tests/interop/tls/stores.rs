@@ -2,14 +2,14 @@
 
 use std::{fs, path::Path};
 use support::authority::{Authority, CLIENT, SERVER, run};
-use zkfast_config::{JavaFlags, ZooCfg};
+use zkfast_config::{Config, JavaFlags};
 use zkfast_tls::Credentials;
 
 /// What a server says that starts with these lines: nothing if it takes them.
 fn judge(home: &Path, lines: &str) -> Result<(), String> {
     let text =
         format!("dataDir=/d\nsecureClientPort=2281\n{}", lines.replace("HERE", &home.display().to_string()));
-    let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None)
+    let cfg = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None)
         .map_err(|error| error.to_string())?;
     Credentials::load(&cfg.tls.keys).map(drop).map_err(|error| error.to_string())
 }

@@ -18,7 +18,7 @@ use support::{
 };
 use tempfile::TempDir;
 use zkfast::peers::{LinkOptions, PeerAddresses, PeerLinks};
-use zkfast_config::{JavaFlags, ZooCfg};
+use zkfast_config::{Config, JavaFlags};
 use zkfast_tls::quorum::security::LinkSecurity;
 use zkfast_wire::{
     ServerId, Zxid,
@@ -71,7 +71,7 @@ impl Papers {
         let here = self.home.path().display().to_string();
         let flags = JavaFlags::parse("", &format!("-Djava.security.auth.login.config={here}/jaas"));
         let text = format!("dataDir=HERE\n{lines}").replace("HERE", &here);
-        let cfg = ZooCfg::parse(None, text.as_bytes(), &flags, None).expect(lines);
+        let cfg = Config::parse(None, text.as_bytes(), &flags, None).expect(lines);
         LinkSecurity::load(&cfg).map_err(|error| error.to_string())
     }
 

@@ -119,12 +119,9 @@ fn unclear_history_retention_keeps_the_history() {
             format!("dataDir=/d\nclientPort=1\nautopurge.purgeInterval=1\nhistoryRetention={age}"),
         )
         .unwrap();
-        let live = zkfast_config::reload::LiveConfig::of(
-            zkfast_config::ZooCfg::read(&file, &flags, None).unwrap(),
-            &flags,
-        );
-        let warns = live.cfg.warnings.iter().any(|warning| warning.contains("history of any age is kept"));
-        assert_eq!([warns, live.history.as_secs() > 365 * 86_400], [!is_clear; 2], "{age}");
+        let cfg = zkfast_config::Config::read(&file, &flags, None).unwrap();
+        let warns = cfg.warnings.iter().any(|warning| warning.contains("history of any age is kept"));
+        assert_eq!([warns, cfg.purging.history.as_secs() > 365 * 86_400], [!is_clear; 2], "{age}");
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 use zkfast::metrics::four_letter::Word;
 use zkfast_config::{
-    JavaFlags, ZooCfg,
+    Config, JavaFlags,
     keys::{self, Treatment, Way},
     limits,
 };
@@ -132,7 +132,7 @@ fn configuration(key: &str, line: &str, flags: &str) -> Result<String, String> {
     let beside = BESIDE.iter().filter(|(other, _)| *other != key);
     let text: String =
         beside.map(|(key, value)| format!("{key}={value}\n")).chain([line.to_owned()]).collect();
-    let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::parse("", flags), None);
+    let cfg = Config::parse(None, text.as_bytes(), &JavaFlags::parse("", flags), None);
     let mut cfg = cfg.map_err(|error| error.to_string())?;
     cfg.warnings.clear();
     cfg.typos.clear();
@@ -181,7 +181,7 @@ fn defaults_of_the_server_itself_are_as_the_page_says() {
         ("globalOutstandingLimit", limits::OUTSTANDING_PER_CORE.to_string()),
         ("clientPort", format!("without a file {}", address.port())),
         ("clientPortAddress", format!("without a file {}", address.ip())),
-        ("maxClientCnxns", format!("without a file {}", alone.cfg.connections_per_host_limit)),
+        ("maxClientCnxns", format!("without a file {}", alone.cfg.limits.connections_per_host)),
     ] {
         let row = rows.iter().find(|(.., cells)| spans(&cells[0]).eq([key])).expect("its row");
         assert!(row.3.concat().contains(&default), "{CONFIGURATION}:{}: {key} is {default}", row.0);
@@ -193,7 +193,7 @@ fn defaults_of_the_server_itself_are_as_the_page_says() {
 fn unsupported_keys_warn_as_documented() {
     let warned = |line: &str| {
         let text = format!("dataDir=/data\n{line}\n");
-        let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None);
+        let cfg = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None);
         cfg.map(|cfg| !cfg.warnings.is_empty()).map_err(|error| error.to_string())
     };
     for (number, _, family, cells) in

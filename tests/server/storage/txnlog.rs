@@ -9,7 +9,7 @@ use std::{
 };
 use support::naive_log;
 use tempfile::TempDir;
-use zkfast_config::log_writes::{LogWay, LogWriteKeys};
+use zkfast_config::log_writes::LogWay;
 use zkfast_storage::{Flushed, LogConfig, LogFailure, TxnLog, segment::FlushMark};
 use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
 
@@ -195,7 +195,7 @@ fn each_write_method_leaves_the_same_records() {
             continue;
         }
         let mut fixture = open(|config| {
-            config.writes = LogWriteKeys { way: Some(way), ..LogWriteKeys::default() };
+            config.way = Some(way);
             config.writes_in_place = is_in_place;
         });
         let mut all = Vec::new();

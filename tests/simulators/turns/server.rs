@@ -37,7 +37,7 @@ use zkfast::{
     },
     startup::health::{self, HealthRules},
 };
-use zkfast_config::{JavaFlags, MemoryBudget, Whitelist, ZooCfg, ensemble::reconfig::ReconfigRules};
+use zkfast_config::{JavaFlags, MemoryBudget, Whitelist, ensemble::reconfig::ReconfigRules};
 use zkfast_storage::{DataDirs, LogConfig, member_lines, proven, purge::PurgeMark, recovery::recover};
 use zkfast_tree::Tree;
 use zkfast_wire::{Ensemble, Zxid};
@@ -140,7 +140,8 @@ impl Server {
         let time = ManualTime::begin();
         time.leap(wall_ms.cast_signed());
         let clock = Clock::manual(time);
-        let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
+        let cfg = zkfast_config::Config::standalone(Path::new("/nowhere"), 0, &JavaFlags::default())
+            .expect("defaults");
         let is_alone = shape.servers == 1 || host.is_standalone;
         let registry = Arc::new(MetricsRegistry::new(shape.cores, &cfg, 0));
         registry.set_serving(is_alone);

@@ -7,7 +7,7 @@ use super::{
     remarks::Remarks,
     variables::{SetVariable, SetVariables},
 };
-use crate::{Environment, JavaFlags, LiveConfig, keys::guard::GuardedKey};
+use crate::{Config, Environment, JavaFlags, keys::guard::GuardedKey};
 
 /// The Java flags, from the lowest priority to the highest.
 pub(super) fn flags(environment: &Environment, variables: &SetVariables) -> Vec<Assignment> {
@@ -95,5 +95,5 @@ fn switch(variable: &SetVariable, remarks: &mut Remarks) -> Option<bool> {
 /// Whether the server refuses this line, whatever the other lines are.
 fn is_refused(line: &str) -> bool {
     let file = format!("dataDir=/\nminSessionTimeout=1\nmaxSessionTimeout={}\n{line}", i32::MAX);
-    LiveConfig::parse(None, file.as_bytes(), &JavaFlags::default(), None).is_err()
+    Config::parse(None, file.as_bytes(), &JavaFlags::default(), None).is_err()
 }

@@ -12,7 +12,7 @@
 //! repeated. Unlike Apache's, the rewritten `zoo.cfg` keeps its comments, its order and its permissions.
 
 use super::{Ensemble, HostPort, Member, is_member_key};
-use crate::{ZooCfg, file_system, keys::row::KeyReader, sources::properties};
+use crate::{Config, file_system, keys::row::KeyReader, sources::properties};
 use std::{
     fs,
     io::{self, Write},
@@ -151,7 +151,7 @@ impl MemberFiles {
 
 /// Lets a server start whose dynamic file no longer lists it: a reconfig that adds it again may be pending, and need its vote. It
 /// starts like a joining server, with an unversioned configuration in which it does not vote.
-pub(crate) fn keep_removed_server(cfg: &mut ZooCfg, set: &KeyReader, zoo_cfg: &Path) {
+pub(crate) fn keep_removed_server(cfg: &mut Config, set: &KeyReader, zoo_cfg: &Path) {
     let is_reconfigured = cfg.member.reconfig_enabled && cfg.is_distributed() && cfg.ensemble.version != 0;
     let Some(me) = cfg.server_id.filter(|me| is_reconfigured && cfg.ensemble.member(*me).is_none()) else {
         return;
@@ -174,7 +174,7 @@ fn named(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{JavaFlags, ZooCfg};
+    use crate::{Config, JavaFlags};
     use std::os::unix::fs::PermissionsExt;
 
     const LINES: &str =
@@ -203,11 +203,8 @@ mod tests {
                 files.write_dynamic(&version(number), None).unwrap();
                 files.write_next(None).unwrap();
                 assert_eq!(fs::read_to_string(path(&format!(".dynamic.{number:x}"))).unwrap(), LINES);
-                let cfg = ZooCfg::read(&path(""), &JavaFlags::default(), None).unwrap();
-                assert_eq!(
-                    (cfg.ensemble, cfg.client_port, cfg.client_listen_backlog),
-                    (version(number), None, 7)
-                );
+                let cfg = Config::read(&path(""), &JavaFlags::default(), None).unwrap();
+                assert_eq!((cfg.ensemble, cfg.listen.port, cfg.listen.backlog), (version(number), None, 7));
                 assert_eq!(cfg.member.protocol.sync_limit_ticks, 2);
                 assert_eq!(fs::read(path(".bak")).unwrap(), original);
             }
@@ -242,7 +239,7 @@ mod tests {
             let obstacle = home.path().join(format!("zoo.cfg{blocked}.tmp"));
             fs::create_dir(&obstacle).unwrap();
             let files = MemberFiles::new(&zoo_cfg, ServerId(1));
-            let found = || ZooCfg::read(&zoo_cfg, &JavaFlags::default(), None).unwrap().ensemble;
+            let found = || Config::read(&zoo_cfg, &JavaFlags::default(), None).unwrap().ensemble;
             assert!(files.write_dynamic(&version(0xb), None).unwrap_err().to_string().contains("zoo.cfg"));
             assert_eq!(found(), version(0));
             fs::remove_dir(&obstacle).unwrap();

@@ -21,7 +21,7 @@ const LINE_FORMS: &str = "Write server.<id>=<host>:<quorum port>:<election port>
                           or weight.<id>=<number>.";
 
 /// The settings of one ensemble member, with all defaults filled in. Made by
-/// [`ZooCfg::ensemble_settings`](crate::ZooCfg::ensemble_settings).
+/// [`Config::ensemble_settings`](crate::Config::ensemble_settings).
 #[derive(Clone, Debug, PartialEq)]
 pub struct EnsembleSettings {
     /// `myid`: a key of `addresses`, and a member of `ensemble`.

@@ -214,11 +214,11 @@ pub fn shown(file: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{JavaFlags, ZooCfg};
+    use crate::{Config, JavaFlags};
 
     fn keys(lines: &str) -> AdminKeys {
         let text = format!("dataDir=/d\nclientPort=1\n{lines}");
-        ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good").admin
+        Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good").admin
     }
 
     /// Danger: a port that anybody can reach opens though nobody asked for it; or one that was asked for stays shut.

@@ -35,7 +35,6 @@ impl ClientLimits {
 
 /// The limits of one multiRead. `None` is no limit, which is the default: ClickHouse exceeds Apache's 1,000 operations.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct MultiReadLimits {
     /// `multiRead.maxOps`.
     pub operations: Option<usize>,

@@ -1,7 +1,7 @@
 //! The keys for ClickHouse Keeper's protocol extensions.
 
 use super::parse::{non_empty, or_refuse, switch};
-use super::row::{EITHER, rows};
+use super::row::{EITHER, KeyReader, rows};
 
 rows! {
     ENABLED: bool = EITHER "keeperExtensions", or_refuse(switch, true);
@@ -15,4 +15,10 @@ pub struct KeeperKeys {
     pub is_enabled: bool,
     /// `keeperAvailabilityZone`: the data of `/keeper/availability_zone`.
     pub availability_zone: Option<String>,
+}
+
+impl KeeperKeys {
+    pub(crate) fn read(set: &KeyReader) -> Self {
+        Self { is_enabled: set.get(ENABLED), availability_zone: set.get(ZONE) }
+    }
 }

@@ -1,7 +1,7 @@
 //! Settings for writing the transaction log (specific to zkfast) and snapshots.
 
 use super::parse::one_of;
-use super::row::{ConfigKey, EITHER, rows};
+use super::row::{EITHER, rows};
 
 rows! {
     LOG_WRITER: Option<LogWay> = EITHER "txnLogWriter",
@@ -10,21 +10,14 @@ rows! {
         one_of(METHODS, "neither gz nor snappy; snapshots are not compressed.");
 }
 
-/// Whether `txnLogWriter` is `mmap`. The released [`LogWay`] cannot say so, and shows it as `auto`.
-#[doc(hidden)]
-pub const MAPS_LOG: ConfigKey<bool> = ConfigKey {
-    name: LOG_WRITER.name,
-    parse: |set, key| set.text(key).is_some_and(|text| text.eq_ignore_ascii_case("mmap")),
-};
-
-const WRITERS: &[(&str, Option<LogWay>)] =
-    &[("auto", None), ("io_uring", Some(LogWay::Ring)), ("mmap", None), ("threads", Some(LogWay::Threads))];
+const WRITERS: &[(&str, Option<LogWay>)] = &[
+    ("auto", None),
+    ("io_uring", Some(LogWay::Ring)),
+    ("mmap", Some(LogWay::Mapped)),
+    ("threads", Some(LogWay::Threads)),
+];
 const METHODS: &[(&str, SnapshotMethod)] =
     &[("", SnapshotMethod::Plain), ("gz", SnapshotMethod::Gzip), ("snappy", SnapshotMethod::Snappy)];
-
-/// The largest `txnLogWritesInFlight` of earlier releases.
-#[doc(hidden)]
-pub const WRITES_IN_FLIGHT_MAX: usize = 8;
 
 /// The method used to write the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,16 +26,8 @@ pub enum LogWay {
     Ring,
     /// Blocking writes on dedicated threads.
     Threads,
-}
-
-/// The operator's overrides; `None` selects a value that suits the disk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct LogWriteKeys {
-    /// `txnLogWriter`.
-    pub way: Option<LogWay>,
-    /// Has no effect: the log has 1 write in flight.
-    #[doc(hidden)]
-    pub in_flight: Option<usize>,
+    /// Copies into a memory map of the file.
+    Mapped,
 }
 
 /// `snapshot.compression.method`.
@@ -60,25 +45,21 @@ pub enum SnapshotMethod {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{JavaFlags, ZooCfg};
+    use crate::{Config, JavaFlags};
 
     /// Danger: a misspelt way is passed over in silence, or the obsolete `txnLogWritesInFlight` is rejected.
     #[test]
     fn write_method_is_forced_or_invalid_value_warns() {
         let check = |lines: &str, way, warnings| {
             let text = format!("dataDir=/d\nclientPort=1\n{lines}");
-            let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good");
-            assert_eq!(
-                (cfg.log_writes, cfg.warnings.len()),
-                (LogWriteKeys { way, in_flight: None }, warnings),
-                "{lines}"
-            );
+            let cfg = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good");
+            assert_eq!((cfg.storage.log_way, cfg.warnings.len()), (way, warnings), "{lines}");
         };
         check("", None, 0);
         check("txnLogWriter=auto\ntxnLogWritesInFlight=0", None, 0);
         check("txnLogWriter=IO_URING\ntxnLogWritesInFlight=4", Some(LogWay::Ring), 0);
         check("txnLogWriter=threads", Some(LogWay::Threads), 0);
-        check("txnLogWriter=mmap", None, 0);
+        check("txnLogWriter=mmap", Some(LogWay::Mapped), 0);
         check("txnLogWriter=aio\ntxnLogWritesInFlight=64", None, 1);
     }
 }

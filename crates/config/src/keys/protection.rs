@@ -151,6 +151,21 @@ impl EnsembleNames {
     }
 }
 
+/// The exemptions from ACL checks.
+#[derive(Clone, Debug)]
+pub struct AccessKeys {
+    /// `skipACL`: only the value `yes` turns checks off.
+    pub skip_acl: bool,
+    /// `DigestAuthenticationProvider.superDigest`: `super:<base64 of sha1>`.
+    pub super_digest: Option<String>,
+}
+
+impl AccessKeys {
+    pub(crate) fn read(set: &KeyReader) -> Self {
+        Self { skip_acl: set.get(SKIP_ACL), super_digest: set.get(SUPER_DIGEST) }
+    }
+}
+
 /// The access checks and throttles applied to clients.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Protection {

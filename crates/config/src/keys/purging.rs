@@ -11,7 +11,7 @@ rows! {
     HISTORY: Duration = EITHER "historyRetention", history("24h"), reloads, listed;
 }
 
-pub(crate) const HOUR_MS: u64 = 3_600_000;
+const HOUR_MS: u64 = 3_600_000;
 
 /// Apache's minimum and default.
 const RETAINED_MIN: i32 = 3;
@@ -20,21 +20,41 @@ const RETAINED_MIN: i32 = 3;
 const UNITS: [(&str, u64); 6] =
     [("ms", 1), ("s", 1000), ("m", 60_000), ("h", HOUR_MS), ("d", 24 * HOUR_MS), ("", HOUR_MS)];
 
-/// The number of snapshots to keep, and the milliseconds between two purges; 0 is off.
-pub(crate) fn read(set: &KeyReader) -> (u32, u64) {
-    let (key, consequence) = (RETAINED.name, "nothing is purged, so the disk may fill up");
-    let count = set.or_warn(key, set.get(RETAINED), consequence);
-    let interval_ms = count.and_then(|_| set.or_warn(INTERVAL_MS.name, set.get(INTERVAL_MS), consequence));
-    let (count, interval_ms) = count.zip(interval_ms).unwrap_or((RETAINED_MIN, 0));
-    if count < RETAINED_MIN {
-        set.warn(key, format!("{key}={count} is below 3; 3 snapshots are kept."));
+/// When old snapshots and logs are deleted, and which are kept.
+#[derive(Clone, Debug)]
+pub struct PurgeKeys {
+    /// Whether any of `autopurge.*` is set. Otherwise zkfast purges only the directories that it created.
+    pub is_set: bool,
+    /// `autopurge.snapRetainCount`, at least 3.
+    pub retain_count: u32,
+    /// `autopurge.purgeInterval`; `None` is off.
+    pub interval: Option<Duration>,
+    /// `historyRetention`: younger files are kept.
+    pub history: Duration,
+}
+
+impl PurgeKeys {
+    pub(crate) fn read(set: &KeyReader) -> Self {
+        let (key, consequence) = (RETAINED.name, "nothing is purged, so the disk may fill up");
+        let count = set.or_warn(key, set.get(RETAINED), consequence);
+        let interval_ms =
+            count.and_then(|_| set.or_warn(INTERVAL_MS.name, set.get(INTERVAL_MS), consequence));
+        let (count, interval_ms) = count.zip(interval_ms).unwrap_or((RETAINED_MIN, 0));
+        if count < RETAINED_MIN {
+            set.warn(key, format!("{key}={count} is below 3; 3 snapshots are kept."));
+        }
+        set.show_default(INTERVAL_MS.name, if is_set(set) { "0" } else { "automatic" });
+        Self {
+            is_set: is_set(set),
+            retain_count: set.using(key, count.max(RETAINED_MIN).unsigned_abs()),
+            interval: (interval_ms > 0).then(|| Duration::from_millis(interval_ms)),
+            history: set.get(HISTORY),
+        }
     }
-    set.show_default(INTERVAL_MS.name, if is_set(set) { "0" } else { "automatic" });
-    (set.using(key, count.max(RETAINED_MIN).unsigned_abs()), interval_ms)
 }
 
 /// Whether any of `autopurge.*` is set.
-pub(crate) fn is_set(set: &KeyReader) -> bool {
+fn is_set(set: &KeyReader) -> bool {
     set.has(RETAINED) || set.has(INTERVAL_MS)
 }
 

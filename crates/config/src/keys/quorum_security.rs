@@ -166,13 +166,13 @@ impl QuorumSasl {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{JavaFlags, MemberKeys, ZooCfg};
+    use crate::{Config, JavaFlags, MemberKeys};
 
     const STORES: &str = "ssl.quorum.keyStore.location=/k\nssl.quorum.trustStore.location=/t\n";
 
     fn read(lines: &str) -> Result<MemberKeys, String> {
         let text = format!("dataDir=/d\n{lines}");
-        let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None);
+        let cfg = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None);
         cfg.map(|cfg| cfg.member).map_err(|error| error.to_string())
     }
 

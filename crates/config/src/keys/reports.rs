@@ -1,4 +1,4 @@
-//! The keys for request reporting: the audit log (O107) and slow requests.
+//! The keys of the server log and the audit log (O107).
 
 use super::parse::{boolean, int, non_empty_or};
 use super::row::{EITHER, KeyReader, rows};
@@ -13,18 +13,24 @@ rows! {
     LOG_LEVEL: Option<&'static str> = EITHER "logLevel", log_level(), reloads;
 }
 
-/// The settings for request reporting.
+/// The settings of the server log and the audit log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReportKeys {
     /// `auditlog.file`, if `audit.enable` is `true`: beside the other logs unless it is absolute.
     pub audit: Option<PathBuf>,
     /// `request.warningthresholdms`: a request that took longer is logged with where its time went; 0 for none.
     pub slow_request_ms: u32,
+    /// `logLevel`.
+    pub log_level: Option<&'static str>,
 }
 
 impl ReportKeys {
     pub(crate) fn read(set: &KeyReader) -> Self {
-        Self { audit: set.get(AUDIT).then(|| set.get(AUDIT_FILE)), slow_request_ms: set.get(SLOW_REQUEST_MS) }
+        Self {
+            audit: set.get(AUDIT).then(|| set.get(AUDIT_FILE)),
+            slow_request_ms: set.get(SLOW_REQUEST_MS),
+            log_level: set.get(LOG_LEVEL),
+        }
     }
 }
 
@@ -46,7 +52,7 @@ fn log_level(set: &KeyReader, key: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use crate::{JavaFlags, ZooCfg};
+    use crate::{Config, JavaFlags};
     use std::path::Path;
 
     /// O107. Danger: an audit log that was asked for is not written.
@@ -54,7 +60,7 @@ mod tests {
     fn audit_log_is_enabled_only_when_configured() {
         let keys = |lines: &str| {
             let text = format!("dataDir=/d\nclientPort=1\n{lines}");
-            ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good").reports
+            Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good").reports
         };
         assert_eq!(keys("").audit, None);
         assert_eq!(keys("audit.enable=True").audit.as_deref(), Some(Path::new("zookeeper_audit.log")));

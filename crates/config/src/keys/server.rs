@@ -2,6 +2,10 @@
 
 use super::parse::{Checked, boolean, count, int, long, non_empty, number, or_refuse, or_warn, port};
 use super::row::{EITHER, FILE, FLAG, KeyReader, rows};
+use super::{
+    client_limits::{self, MultiReadLimits},
+    protection,
+};
 use crate::{MemoryLimit, Whitelist, keys::member, limits, sources::settings::Origin};
 use std::net::IpAddr;
 
@@ -27,6 +31,133 @@ rows! {
     CONTAINER_CHECK_MS: u32 = FLAG "znode.container.checkIntervalMs", long(60_000, 1..=u32::MAX.into());
     CONTAINER_DELETES_MAX: u32 = FLAG "znode.container.maxPerMinute", long(10_000, 1..=u32::MAX.into());
     CONTAINER_UNUSED_MS: i64 = FLAG "znode.container.maxNeverUsedIntervalMs", long(0, 0..=u32::MAX.into());
+}
+
+/// The address of the plain client port.
+#[derive(Clone, Debug)]
+pub struct ListenKeys {
+    /// `clientPort`, or the port in this server's line; 0 lets the system choose one.
+    pub port: Option<u16>,
+    /// `clientPortAddress`, or the client host in this server's line; `None` stands for all addresses.
+    pub host: Option<String>,
+    /// `clientPortAddress`, if `host` comes from the server line and is spelt differently. Both must resolve
+    /// to one address.
+    pub host_too: Option<String>,
+    /// `-Djava.net.preferIPv4Stack`: no IPv6 for clients.
+    pub ipv4_only: bool,
+    /// `-Djava.net.preferIPv6Addresses`: a host name resolves to its first IPv6 address, not IPv4 address.
+    pub prefers_ipv6: bool,
+    /// `clientPortListenBacklog`; -1 if it is unset.
+    pub backlog: i32,
+}
+
+impl ListenKeys {
+    pub(crate) fn read(set: &KeyReader) -> Self {
+        Self {
+            port: set.get(CLIENT_PORT),
+            host: set.get(CLIENT_HOST),
+            host_too: None,
+            ipv4_only: set.get(IPV4_ONLY),
+            prefers_ipv6: set.get(PREFERS_IPV6),
+            backlog: set.get(LISTEN_BACKLOG),
+        }
+    }
+}
+
+/// The tick and the timeouts of sessions.
+#[derive(Clone, Debug)]
+pub struct SessionKeys {
+    /// `tickTime`.
+    pub tick_ms: u32,
+    /// `minSessionTimeout`, 2 ticks unless set.
+    pub timeout_ms_min: u32,
+    /// `maxSessionTimeout`, 20 ticks unless set.
+    pub timeout_ms_max: u32,
+    /// `nio.sessionlessCnxnTimeout`: a connection that requests no session is closed after this long.
+    pub sessionless_timeout_ms: u32,
+    /// `expireClientsAhead`: a client that has seen a newer zxid than this server gets an expired session.
+    pub expires_ahead: bool,
+}
+
+impl SessionKeys {
+    pub(crate) fn read(set: &KeyReader) -> Checked<Self> {
+        let (tick_ms, min, max) = (set.get(TICK_MS), set.get(SESSION_MS_MIN), set.get(SESSION_MS_MAX));
+        if min > max {
+            return Err(set.error(
+                if set.has(SESSION_MS_MIN) { SESSION_MS_MIN.name } else { SESSION_MS_MAX.name },
+                format!("minSessionTimeout is {min} ms, more than maxSessionTimeout, which is {max} ms"),
+                format!("Unset, they are 2 and 20 times tickTime={tick_ms}. Set both so that min <= max."),
+            ));
+        }
+        Ok(Self {
+            tick_ms,
+            timeout_ms_min: min,
+            timeout_ms_max: max,
+            sessionless_timeout_ms: set.get(SESSIONLESS_MS),
+            expires_ahead: set.get(protection::EXPIRES_AHEAD),
+        })
+    }
+}
+
+/// The limits on connections and requests.
+#[derive(Clone, Debug)]
+pub struct LimitKeys {
+    /// `jute.maxbuffer`: bytes of the largest request packet.
+    pub frame_bytes: u32,
+    /// `answerOversizedRequests`: a larger request gets an error, and its connection stays open.
+    pub answers_oversized: bool,
+    /// `maxClientCnxns`: connections per client address; 0 is unlimited.
+    pub connections_per_host: u32,
+    /// `maxCnxns`: connections in all; 0 is unlimited.
+    pub connections: u32,
+    /// `globalOutstandingLimit`: unanswered requests of one client core. Above it, only connections without
+    /// such a request are read (O40).
+    pub outstanding: u32,
+    /// `multiRead.*`.
+    pub multi_read: MultiReadLimits,
+}
+
+impl LimitKeys {
+    pub(crate) fn read(set: &KeyReader) -> Self {
+        Self {
+            frame_bytes: set.get(FRAME_BYTES),
+            answers_oversized: set.get(client_limits::ANSWERS_OVERSIZED),
+            connections_per_host: set.get(HOST_CONNECTIONS_MAX).max(0).unsigned_abs(),
+            connections: set.get(CONNECTIONS_MAX),
+            outstanding: set.get(OUTSTANDING_MAX),
+            multi_read: MultiReadLimits {
+                operations: set.get(client_limits::MULTI_READ_OPS),
+                bytes: set.get(client_limits::MULTI_READ_BYTES),
+            },
+        }
+    }
+}
+
+/// The optional features of znodes.
+#[derive(Clone, Debug)]
+pub struct TreeKeys {
+    /// `extendedTypesEnabled`: TTL nodes.
+    pub extended_types: bool,
+    /// `enforceQuota`: writes that exceed a hard quota are rejected.
+    pub enforce_quota: bool,
+    /// `-Dznode.container.checkIntervalMs`.
+    pub container_check_interval_ms: u32,
+    /// `-Dznode.container.maxPerMinute`.
+    pub container_deletes_per_minute_max: u32,
+    /// `-Dznode.container.maxNeverUsedIntervalMs`; 0 keeps containers that never had a child.
+    pub container_never_used_ms_max: i64,
+}
+
+impl TreeKeys {
+    pub(crate) fn read(set: &KeyReader) -> Self {
+        Self {
+            extended_types: set.get(EXTENDED_TYPES),
+            enforce_quota: set.get(ENFORCE_QUOTA),
+            container_check_interval_ms: set.get(CONTAINER_CHECK_MS),
+            container_deletes_per_minute_max: set.get(CONTAINER_DELETES_MAX),
+            container_never_used_ms_max: set.get(CONTAINER_UNUSED_MS),
+        }
+    }
 }
 
 fn client_host(set: &KeyReader, key: &str) -> Option<String> {
@@ -55,19 +186,6 @@ fn tick_ms(set: &KeyReader, key: &str, default: u32) -> Checked<u32> {
 fn timeout_ms(set: &KeyReader, key: &str, default_ticks: u32) -> u32 {
     let default_ms = set.get(TICK_MS) * default_ticks;
     set.using(key, u32::try_from(or_refuse(set, key, number, -1)).unwrap_or(default_ms))
-}
-
-/// The minimum and maximum session timeouts.
-pub(crate) fn session_timeouts_ms(set: &KeyReader) -> Checked<(u32, u32)> {
-    let (tick_ms, min, max) = (set.get(TICK_MS), set.get(SESSION_MS_MIN), set.get(SESSION_MS_MAX));
-    if min > max {
-        return Err(set.error(
-            if set.has(SESSION_MS_MIN) { SESSION_MS_MIN.name } else { SESSION_MS_MAX.name },
-            format!("minSessionTimeout is {min} ms, more than maxSessionTimeout, which is {max} ms"),
-            format!("Unset, they are 2 and 20 times tickTime={tick_ms}. Set both so that min <= max."),
-        ));
-    }
-    Ok((min, max))
 }
 
 fn frame_bytes(set: &KeyReader, key: &str, default: u32) -> u32 {

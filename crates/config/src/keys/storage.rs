@@ -1,5 +1,6 @@
 //! The keys of the data directories, the transaction log and snapshots.
 
+use super::log_writes::{self, LogWay, SnapshotMethod};
 use super::parse::{Checked, boolean, int, long, or_warn, switch, yes_or_no};
 use super::row::{EITHER, FILE, KeyReader, rows};
 use crate::{
@@ -22,6 +23,75 @@ rows! {
     TRUST_EMPTY: bool = EITHER "snapshot.trust.empty", boolean(false);
     DIGEST: bool = EITHER "digest.enabled", boolean(true);
     AUTO_REPAIR: bool = EITHER "autoRepair", or_warn(switch, true);
+}
+
+/// The settings of the transaction log and of snapshots.
+#[derive(Clone, Debug)]
+pub struct StorageKeys {
+    /// `datadir.autocreate`.
+    pub create_data_dir: bool,
+    /// `db.autocreate`: a member without data starts a new database, even without a file `initialize`.
+    pub create_database: bool,
+    /// Which of the next three keys are set. zkfast chooses the others to suit the disk.
+    pub is_set: SizesSet,
+    /// `snapCount`: transactions between two snapshots.
+    pub snap_count: u32,
+    /// `snapSizeLimitInKb`: KiB of log between two snapshots; 0 or less is off.
+    pub snap_log_kib: i64,
+    /// `preAllocSize`: KiB by which a log file is extended ahead of its end; 0 is off.
+    pub prealloc_kib: u32,
+    /// `txnLogSizeLimitInKb`: KiB after which a log file is rolled; -1 is off.
+    pub log_file_kib_max: i64,
+    /// `txnLogWriter`; `None` selects the method that suits the disk.
+    pub log_way: Option<LogWay>,
+    /// `forceSync`: a transaction is on the disk before it is acknowledged. Off only if the value is `no`.
+    pub force_sync: bool,
+    /// `fsync.warningthresholdms`: a slower flush is logged and counted.
+    pub flush_warning_ms: u32,
+    /// `snapshot.trust.empty`: start without any snapshot beside existing logs.
+    pub trust_empty_snapshot: bool,
+    /// `snapshot.compression.method`.
+    pub snapshot_method: SnapshotMethod,
+    /// `digest.enabled`.
+    pub digest_enabled: bool,
+    /// `autoRepair`.
+    pub auto_repair: bool,
+}
+
+/// Which of the keys whose default differs from Apache's are set explicitly.
+#[derive(Clone, Copy, Debug)]
+pub struct SizesSet {
+    /// `snapCount`.
+    pub snap_count: bool,
+    /// `snapSizeLimitInKb`.
+    pub snap_log: bool,
+    /// `preAllocSize`.
+    pub prealloc: bool,
+}
+
+impl StorageKeys {
+    pub(crate) fn read(set: &KeyReader) -> Self {
+        Self {
+            is_set: SizesSet {
+                snap_count: set.has(SNAP_COUNT),
+                snap_log: set.has(SNAP_LOG_KIB),
+                prealloc: set.has(PREALLOC_KIB),
+            },
+            snap_count: set.get(SNAP_COUNT),
+            snap_log_kib: set.get(SNAP_LOG_KIB),
+            prealloc_kib: set.get(PREALLOC_KIB),
+            log_file_kib_max: set.get(LOG_FILE_KIB_MAX),
+            log_way: set.get(log_writes::LOG_WRITER),
+            flush_warning_ms: set.get(FLUSH_WARNING_MS),
+            trust_empty_snapshot: set.get(TRUST_EMPTY),
+            snapshot_method: set.get(log_writes::COMPRESSION),
+            digest_enabled: set.get(DIGEST),
+            auto_repair: set.get(AUTO_REPAIR),
+            create_data_dir: set.get(CREATE_DATA_DIR),
+            create_database: set.get(CREATE_DATABASE),
+            force_sync: set.get(FORCE_SYNC),
+        }
+    }
 }
 
 fn directory(set: &KeyReader, key: &str) -> Option<PathBuf> {

@@ -170,6 +170,8 @@ pub struct ClientTls {
     pub super_user: Option<String>,
     /// Whether access lists know the scheme `x509`.
     pub has_x509: bool,
+    /// `-Djdk.tls.namedGroups`: the groups for the key exchange, on all ports; `None` for all.
+    pub named_groups: Option<Vec<String>>,
 }
 
 impl ClientTls {
@@ -201,7 +203,7 @@ impl ClientTls {
             );
         }
         let (super_user, has_x509) = (set.get(SUPER_USER), has_x509(set, lines));
-        Ok(Self { port, host, is_unified, keys, super_user, has_x509 })
+        Ok(Self { port, host, is_unified, keys, super_user, has_x509, named_groups: set.get(NAMED_GROUPS) })
     }
 }
 
@@ -443,13 +445,13 @@ fn store_type(set: &KeyReader, key: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{JavaFlags, ZooCfg};
+    use crate::{Config, JavaFlags};
 
     const SECURE: &str = "secureClientPort=2281\nssl.keyStore.location=/k\nssl.keyStore.password=hidden\n";
 
-    fn read(lines: &str, flags: &str) -> Result<ZooCfg, String> {
+    fn read(lines: &str, flags: &str) -> Result<Config, String> {
         let text = format!("dataDir=/d\nclientPort=1\n{lines}");
-        ZooCfg::parse(None, text.as_bytes(), &JavaFlags::parse("", flags), None)
+        Config::parse(None, text.as_bytes(), &JavaFlags::parse("", flags), None)
             .map_err(|error| error.to_string())
     }
 

@@ -54,7 +54,7 @@ impl fmt::Display for Setting {
 
 /// The configured values as text. They do not change after they are read.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Settings {
+pub struct Settings {
     pub(crate) file: Option<PathBuf>,
     by_key: BTreeMap<String, Setting>,
     /// Settings without effect: they are set only in a source from which Apache does not read them.

@@ -7,7 +7,7 @@ use super::{
     flags,
 };
 use crate::{
-    ConfigError, JavaFlags, LiveConfig, MemoryLimit, Whitelist,
+    Config, ConfigError, JavaFlags, MemoryLimit, Whitelist,
     container::access::{Concern, WHITELIST, concern},
     keys::{self, Treatment, Way, client_limits, log_writes, member, protection, sasl, server, storage},
     sources::{
@@ -94,21 +94,21 @@ impl SwitchChange {
 pub struct SwitchSide {
     flags: JavaFlags,
     settings: Settings,
-    live: Result<LiveConfig, ConfigError>,
+    cfg: Result<Config, ConfigError>,
     /// Why zkfast would not start with this file and these flags.
     refusal: Option<ConfigError>,
 }
 
 impl SwitchSide {
-    /// As [`LiveConfig::read`], but fails only if the file cannot be read.
+    /// As [`Config::read`], but fails only if the file cannot be read.
     pub fn read(file: &Path, flags: &JavaFlags, data_dir: Option<&Path>) -> io::Result<Self> {
         let bytes = read_small_file(file)?;
-        let live = LiveConfig::parse(Some(file), &bytes, flags, data_dir);
+        let cfg = Config::parse(Some(file), &bytes, flags, data_dir);
         Ok(Self {
             flags: flags.clone(),
             settings: Settings::new(Some(file), &properties::parse(&bytes).unwrap_or_default(), flags),
-            refusal: live.as_ref().err().cloned(),
-            live,
+            refusal: cfg.as_ref().err().cloned(),
+            cfg,
         })
     }
 
@@ -117,8 +117,8 @@ impl SwitchSide {
         let refusal = Self::read(file, flags, None)?.refusal;
         let (lines, flags) = apache_rules::obeyed(&read_small_file(file)?, flags, version);
         let settings = Settings::new(Some(file), &lines, &flags);
-        let live = LiveConfig::derive(settings.clone(), &flags, None);
-        Ok(Self { refusal: refusal.filter(|_| live.is_err()), flags, settings, live })
+        let cfg = Config::from_settings(settings.clone(), &flags, None);
+        Ok(Self { refusal: refusal.filter(|_| cfg.is_err()), flags, settings, cfg })
     }
 
     /// The value of `key` as it is written, if it is set.
@@ -207,9 +207,9 @@ impl SwitchSide {
 
     /// The value in effect, as far as the key's parser records it.
     fn value(&self, key: &str) -> Option<&str> {
-        match &self.live {
-            Ok(live) if key == storage::DATA_DIR.name => live.cfg.data_dir.to_str(),
-            Ok(live) => live.report.used.get(key).map(String::as_str).or(self.text(key)),
+        match &self.cfg {
+            Ok(cfg) if key == storage::DATA_DIR.name => cfg.data_dir.to_str(),
+            Ok(cfg) => cfg.reading.used(key).or(self.text(key)),
             Err(_) => self.text(key),
         }
     }
@@ -226,14 +226,14 @@ impl SwitchSide {
         }
         // These keys default to true, but only an explicit true makes the check strict.
         if key.starts_with("ssl.quorum.") && key.ends_with("Verification") && value == "true" {
-            let is_strict = self.live.as_ref().is_ok_and(|live| live.cfg.member.tls.requires_host_checks);
+            let is_strict = self.cfg.as_ref().is_ok_and(|cfg| cfg.member.tls.requires_host_checks);
             return is_strict && own == Some(value);
         }
         match own {
             Some(own @ ("true" | "false")) => own.eq_ignore_ascii_case(value),
             Some(own) => own == value,
             // Without a configuration, no default is known.
-            None => text.is_empty() || self.live.is_ok() && concern(key, text) == Concern::Neutral,
+            None => text.is_empty() || self.cfg.is_ok() && concern(key, text) == Concern::Neutral,
         }
     }
 
@@ -315,7 +315,7 @@ impl SwitchSide {
     /// The defaults of Apache's `version` that admit less than zkfast's, as the keys that make zkfast do the
     /// same. docs/reference/differences.md lists them.
     fn stricter_defaults(&self, version: ApacheVersion) -> Vec<(&'static str, &'static str)> {
-        let Ok(LiveConfig { cfg, .. }) = &self.live else { return Vec::new() };
+        let Ok(cfg) = &self.cfg else { return Vec::new() };
         let has_quorum_tls = cfg.is_distributed() && cfg.member.tls.is_on;
         let has_client_tls = cfg.tls.is_on();
         let peer_check = PeerCheck::of(&self.settings, version);
@@ -366,7 +366,7 @@ impl SwitchSide {
         let warning = |text: String| SwitchChange::advised(SwitchRisk::Behaviour, text, "");
         let mut changes: Vec<_> =
             texts.map(|text| warning(format!("after a switch, Apache's {text}"))).collect();
-        let Ok(LiveConfig { cfg, .. }) = &self.live else { return changes };
+        let Ok(cfg) = &self.cfg else { return changes };
         if let Some(error) = &apache.refusal {
             let what = format!("zkfast would refuse Apache's settings: {}", error.what);
             changes.push(SwitchChange::advised(SwitchRisk::AccessOrData, what, error.cure.as_str()));

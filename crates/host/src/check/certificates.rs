@@ -10,7 +10,7 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use super::diagnosis::Diagnosis;
 use crate::launch::kerberos;
-use zkfast_config::{Member, ZooCfg};
+use zkfast_config::{Config, Member};
 use zkfast_tls::{
     Credentials, SharedStream,
     quorum::{exchange::Exchange, security::LinkSecurity},
@@ -50,7 +50,7 @@ fn logged(topic: &'static str) -> Vec<Diagnosis> {
 }
 
 /// Loads all that `cfg` names. Takes over the process's logger.
-pub(super) fn examine(cfg: &ZooCfg) -> (Vec<Diagnosis>, LinkSecurity) {
+pub(super) fn examine(cfg: &Config) -> (Vec<Diagnosis>, LinkSecurity) {
     if log::set_logger(&COLLECTOR).is_ok() {
         log::set_max_level(LevelFilter::Warn);
     }
@@ -90,7 +90,7 @@ pub(super) fn examine(cfg: &ZooCfg) -> (Vec<Diagnosis>, LinkSecurity) {
 }
 
 /// Whether members with this server's trust store accept its certificate, for the host of its `server` line.
-pub(super) fn as_peers_see_it(cfg: &ZooCfg, security: &LinkSecurity) -> Option<Diagnosis> {
+pub(super) fn as_peers_see_it(cfg: &Config, security: &LinkSecurity) -> Option<Diagnosis> {
     let own = cfg.ensemble.member(cfg.server_id?)?;
     let reason = security.refusal()?;
     Some(Diagnosis::warning(

@@ -9,11 +9,11 @@ use crate::{
 };
 use rustix::{fs::Access, io::Errno};
 use std::path::PathBuf;
-use zkfast_config::ZooCfg;
+use zkfast_config::Config;
 use zkfast_storage::{DataDirs, diverged, lock, lock::Occupant, member_lines};
 use zkfast_tree::Tree;
 
-pub(super) fn dirs(cfg: &ZooCfg) -> DataDirs {
+pub(super) fn dirs(cfg: &Config) -> DataDirs {
     DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir))
 }
 
@@ -28,13 +28,13 @@ pub(super) fn occupied(occupant: &Occupant, holds_client_port: bool) -> Diagnosi
 }
 
 /// On a shared file system without locks, a start refuses the directory of another host's server.
-pub(super) fn held_elsewhere(cfg: &ZooCfg) -> Option<Diagnosis> {
+pub(super) fn held_elsewhere(cfg: &Config) -> Option<Diagnosis> {
     let refusal = dirs(cfg).distinct().try_for_each(lock::refuse_other_host).err()?;
     Some(Diagnosis::error("directories", refusal.to_string(), ""))
 }
 
 /// A copy of a member's files starts standalone. A directory that was moved looks the same.
-pub(super) fn copy_of_member(cfg: &ZooCfg) -> Option<Diagnosis> {
+pub(super) fn copy_of_member(cfg: &Config) -> Option<Diagnosis> {
     let members = member_lines::read(&dirs(cfg).snapshots)?.members.len();
     (members > 1 && !cfg.is_distributed() && known_members::check_standalone(cfg).is_ok()).then(|| {
         Diagnosis::warning(
@@ -52,7 +52,7 @@ pub(super) fn copy_of_member(cfg: &ZooCfg) -> Option<Diagnosis> {
 }
 
 /// With `reconfigEnabled` the server uses the membership in its data, even if an operator has edited older configuration files.
-pub(super) fn newer_members(cfg: &ZooCfg) -> Option<Diagnosis> {
+pub(super) fn newer_members(cfg: &Config) -> Option<Diagnosis> {
     let stored = known_members::stored_if_newer(cfg)?;
     Some(Diagnosis::warning(
         "data",
@@ -65,7 +65,7 @@ pub(super) fn newer_members(cfg: &ZooCfg) -> Option<Diagnosis> {
 }
 
 /// After a reconfiguration the server rewrites `zoo.cfg`, and puts a dynamic file beside it.
-pub(super) fn read_only_files(cfg: &ZooCfg) -> Option<Diagnosis> {
+pub(super) fn read_only_files(cfg: &Config) -> Option<Diagnosis> {
     let file = cfg.file.as_deref().filter(|_| cfg.member.reconfig_enabled && cfg.is_distributed())?;
     let directory = std::path::absolute(file).ok()?.parent()?.to_owned();
     rustix::fs::access(&directory, Access::WRITE_OK).err()?;
@@ -80,13 +80,13 @@ pub(super) fn read_only_files(cfg: &ZooCfg) -> Option<Diagnosis> {
 }
 
 /// What a start would do with the data. Calls `inspect` with the tree of each reading.
-pub(super) fn read(cfg: &ZooCfg, inspect: &mut dyn FnMut(&Tree)) -> StartForecast {
+pub(super) fn read(cfg: &Config, inspect: &mut dyn FnMut(&Tree)) -> StartForecast {
     let dirs = dirs(cfg);
     forecast::read_steadily(&dirs, || StartForecast::with_tree(cfg, &dirs, inspect), StartForecast::has_fault)
 }
 
 /// The findings of [`read`]. There is an error exactly if the start refuses the data.
-pub(super) fn start(cfg: &ZooCfg, found: StartForecast, is_running: bool) -> Vec<Diagnosis> {
+pub(super) fn start(cfg: &Config, found: StartForecast, is_running: bool) -> Vec<Diagnosis> {
     let dirs = dirs(cfg);
     let is_intact = !found.has_fault();
     let mut findings = Vec::new();
@@ -141,7 +141,7 @@ fn uncuttable_log(state: &RecoveredState) -> Option<Diagnosis> {
 }
 
 /// A diverged member starts, but does not serve.
-pub(super) fn diverged_member(cfg: &ZooCfg) -> Option<Diagnosis> {
+pub(super) fn diverged_member(cfg: &Config) -> Option<Diagnosis> {
     (cfg.is_distributed() && dirs(cfg).snapshots.join(diverged::NAME).exists()).then(|| {
         Diagnosis::warning(
             "data",

@@ -7,7 +7,7 @@ use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
-use zkfast_config::ZooCfg;
+use zkfast_config::Config;
 
 /// dpkg keeps the script until the package is purged, also after `apt remove`.
 const PURGE_SCRIPT: &str = "/var/lib/dpkg/info/zookeeper.postrm";
@@ -16,7 +16,7 @@ const PURGE_SCRIPT: &str = "/var/lib/dpkg/info/zookeeper.postrm";
 const PURGED: [&str; 2] = ["/var/lib/zookeeper", "/var/log/zookeeper"];
 
 /// An error for each directory of `cfg` that the package would delete.
-pub(super) fn examine(cfg: &ZooCfg) -> Vec<Diagnosis> {
+pub(super) fn examine(cfg: &Config) -> Vec<Diagnosis> {
     let is_exposed = |(_, dir): &(&str, &Path)| Path::new(PURGE_SCRIPT).exists() && is_below(dir, PURGED);
     let finding = |(key, dir): (&str, &Path)| {
         let what = format!(
@@ -29,7 +29,7 @@ pub(super) fn examine(cfg: &ZooCfg) -> Vec<Diagnosis> {
 }
 
 /// The steps that take `dir` out of the package's reach, and leave the data on its volume.
-fn fix(cfg: &ZooCfg, key: &str, dir: &Path) -> String {
+fn fix(cfg: &Config, key: &str, dir: &Path) -> String {
     let new = if key == "dataDir" { "/var/lib/zookeeper-data" } else { "/var/lib/zookeeper-log" };
     let real = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());

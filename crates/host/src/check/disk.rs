@@ -12,7 +12,7 @@ use rustix::fs::{Access, access as may};
 
 use super::diagnosis::Diagnosis;
 use crate::{launch::prerequisites, text::shell_word};
-use zkfast_config::ZooCfg;
+use zkfast_config::Config;
 use zkfast_storage::{DataDirs, OnlyCopies};
 
 /// A median above this is warned of. Every write of a client waits for at least one fsync; a spinning disk takes about this long.
@@ -29,7 +29,7 @@ const FREE_BYTES_MIN: u64 = 256 << 20;
 const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// The directories with their keys, once if they are the same.
-pub(super) fn directories(cfg: &ZooCfg) -> Vec<(&'static str, &Path)> {
+pub(super) fn directories(cfg: &Config) -> Vec<(&'static str, &Path)> {
     let mut all = vec![("dataDir", cfg.data_dir.as_path()), ("dataLogDir", &cfg.data_log_dir)];
     all.dedup_by_key(|(_, dir)| *dir);
     all
@@ -42,11 +42,11 @@ fn nearest(dir: &Path) -> &Path {
 
 /// Whether this user may write the directories, and read what is in them. A trial write shows that, unless
 /// the directories `are_occupied` by Apache.
-pub(super) fn access(cfg: &ZooCfg, are_occupied: bool) -> Vec<Diagnosis> {
+pub(super) fn access(cfg: &Config, are_occupied: bool) -> Vec<Diagnosis> {
     let examine = |(key, dir): (&str, &Path)| {
         let (shown, word) = (dir.display(), shell_word(&dir.display().to_string()));
         let user = rustix::process::geteuid().as_raw();
-        if cfg.create_data_dir
+        if cfg.storage.create_data_dir
             && fs::metadata(dir).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         {
             return match may(nearest(dir), Access::WRITE_OK | Access::EXEC_OK) {
@@ -104,14 +104,14 @@ pub(super) fn daemon_files(daemon: &super::DaemonFacts) -> Option<Diagnosis> {
 }
 
 /// The size of the newest snapshot; 0 without one.
-pub(super) fn snapshot_bytes(cfg: &ZooCfg) -> u64 {
+pub(super) fn snapshot_bytes(cfg: &Config) -> u64 {
     let snapshots = DataDirs::new(&cfg.data_dir, None).snapshots().unwrap_or_default();
     let newest = snapshots.iter().max_by_key(|file| file.zxid);
     newest.and_then(|file| fs::metadata(&file.path).ok()).map_or(0, |file| file.len())
 }
 
 /// Free space and durability, and the latency of fsync if `measures`.
-pub(super) fn examine(cfg: &ZooCfg, measures: bool) -> Vec<Diagnosis> {
+pub(super) fn examine(cfg: &Config, measures: bool) -> Vec<Diagnosis> {
     let mut findings = Vec::new();
     for (key, dir) in directories(cfg) {
         let snapshots = if key == "dataDir" { 2 * snapshot_bytes(cfg) } else { 0 };
@@ -124,7 +124,7 @@ pub(super) fn examine(cfg: &ZooCfg, measures: bool) -> Vec<Diagnosis> {
             ));
         }
     }
-    if !cfg.force_sync {
+    if !cfg.storage.force_sync {
         let what = "forceSync=no: writes are acknowledged before they are on the disk, so a power failure loses some";
         findings.push(Diagnosis::warning("durability", what, "Remove forceSync=no."));
     } else if measures {

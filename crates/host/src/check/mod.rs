@@ -35,7 +35,7 @@ use network::Hosts;
 use service::SystemdService;
 use switch::RunningApache;
 use zkfast_config::{
-    Environment, JavaFlags, LiveConfig, ZooCfg, container,
+    Config, Environment, JavaFlags, container,
     cpus::Pinning,
     effective::{self, EffectiveValue},
     switch::ignored_flags,
@@ -106,7 +106,7 @@ fn examine_with(
     find_server: FindServer<'_>,
 ) -> (Vec<EffectiveValue>, Vec<Diagnosis>) {
     let flags = JavaFlags::of(environment);
-    let read = match LiveConfig::read(config, &flags, server.data_dir.as_deref()) {
+    let read = match Config::read(config, &flags, server.data_dir.as_deref()) {
         Ok(read) => read,
         Err(error) => {
             // The file may be incomplete without a flag that only Apache has, such as its key store.
@@ -117,11 +117,11 @@ fn examine_with(
         }
     };
     // Without `myid` most can still be examined.
-    let (options, live, has_role) = match read.clone().with_role() {
-        Ok(live) => (ServeOptions::of(server, &live), live, true),
+    let (options, cfg, has_role) = match read.clone().with_role() {
+        Ok(cfg) => (ServeOptions::of(server, cfg.clone()), cfg, true),
         Err(error) => (Err(error.into()), read, false),
     };
-    let (values, cfg) = (effective::values(&live), live.cfg);
+    let values = effective::values(&cfg);
     // As for the server, this may start the program again with another environment.
     if let Err(error) = kerberos::prepare_environment(&cfg) {
         return (Vec::new(), vec![Diagnosis::refusal("logins", error)]);
@@ -187,16 +187,17 @@ fn examine_with(
     findings.extend(data::diverged_member(&cfg));
     findings.extend(certificates);
     let mut values = with_options(values, server);
-    let is_automatic = zkfast_storage::origin::purges_by_default(&cfg, &data::dirs(&cfg)).unwrap_or(false);
+    let is_automatic =
+        zkfast_storage::origin::purges_by_default(&cfg.purging, &data::dirs(&cfg)).unwrap_or(false);
     if !is_automatic
-        && !cfg.is_set.purging
+        && !cfg.purging.is_set
         && let Some(purging) = values.iter_mut().find(|value| value.key == "autopurge.purgeInterval")
     {
         purging.value = "0".to_owned();
         purging.source += "; nothing is purged, because zkfast did not create this directory";
     }
     if is_production {
-        findings.extend(production::examine(&cfg, &security, is_automatic || cfg.purge_interval_hours > 0));
+        findings.extend(production::examine(&cfg, &security, is_automatic || cfg.purging.interval.is_some()));
     }
     running::confirm(&mut findings, &cfg.data_dir);
     (values, findings)
@@ -237,7 +238,7 @@ pub fn warn_at_start(options: &ServeOptions, first_sync: Duration) {
 }
 
 /// The same for the certificate that this server shows to the others, once it is loaded.
-pub fn warn_of_certificate(cfg: &ZooCfg, security: &zkfast_tls::quorum::security::LinkSecurity) {
+pub fn warn_of_certificate(cfg: &Config, security: &zkfast_tls::quorum::security::LinkSecurity) {
     log_warnings(certificates::as_peers_see_it(cfg, security));
 }
 

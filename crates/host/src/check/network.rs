@@ -18,7 +18,7 @@ use crate::{
     text::shell_word,
 };
 use zkfast_config::{
-    ConfigError, Member, PeerAddress, StartError, ZooCfg, ensemble::HostPort, my_id, zoo_cfg::literal,
+    Config, ConfigError, Member, PeerAddress, StartError, ensemble::HostPort, my_id, zoo_cfg::literal,
 };
 use zkfast_tls::quorum::security::LinkSecurity;
 
@@ -33,7 +33,7 @@ pub(super) struct Hosts(BTreeMap<String, Vec<SocketAddr>>);
 
 impl Hosts {
     /// Looks all names up at once.
-    pub(super) fn resolve(cfg: &ZooCfg, timeout: Duration) -> Self {
+    pub(super) fn resolve(cfg: &Config, timeout: Duration) -> Self {
         let deadline = Instant::now() + timeout;
         let (sender, receiver) = mpsc::channel();
         let mut found = BTreeMap::new();
@@ -69,13 +69,13 @@ impl Hosts {
     }
 
     /// The one line that names this host, if there is exactly one.
-    fn only_line_here<'a>(&self, cfg: &'a ZooCfg) -> Option<&'a Member> {
+    fn only_line_here<'a>(&self, cfg: &'a Config) -> Option<&'a Member> {
         let mut here = members(cfg).filter(|member| self.is_here(member));
         here.next().filter(|_| here.next().is_none())
     }
 
     /// The command that writes the right `myid`.
-    fn myid_cure(&self, cfg: &ZooCfg) -> Option<String> {
+    fn myid_cure(&self, cfg: &Config) -> Option<String> {
         let id = self.only_line_here(cfg)?.id;
         let path = cfg.data_dir.display().to_string();
         if !cfg.data_dir.is_dir() && (path.contains(" #") || path.starts_with(['"', '\''])) {
@@ -87,21 +87,21 @@ impl Hosts {
     }
 
     /// If `myid` is the cause of the refusal, adds the id that this host should have.
-    pub(super) fn with_own_id(&self, cfg: &ZooCfg, refusal: Diagnosis) -> Diagnosis {
+    pub(super) fn with_own_id(&self, cfg: &Config, refusal: Diagnosis) -> Diagnosis {
         let is_wrong = match my_id::read(&cfg.data_dir) {
-            Ok(Some(id)) if cfg.extended_types && !(0..=0xfe).contains(&id.0) => true,
+            Ok(Some(id)) if cfg.tree.extended_types && !(0..=0xfe).contains(&id.0) => true,
             Ok(Some(id)) if cfg.ensemble.member(id).is_some() => return refusal,
             _ if !cfg.is_distributed() => return refusal,
             // A file that cannot be read may hold the right id.
             Err(ConfigError { line: None, .. }) => false,
             Ok(_) | Err(_) => true,
         };
-        let cure = self.myid_cure(cfg).filter(|_| is_wrong && !cfg.extended_types);
+        let cure = self.myid_cure(cfg).filter(|_| is_wrong && !cfg.tree.extended_types);
         Diagnosis { topic: "myid", cure: cure.unwrap_or(refusal.cure), ..refusal }
     }
 
     /// Whether the line that `myid` selects names this host.
-    pub(super) fn identity(&self, cfg: &ZooCfg) -> Option<Diagnosis> {
+    pub(super) fn identity(&self, cfg: &Config) -> Option<Diagnosis> {
         let own = own_line(cfg)?;
         let (id, host) = (own.id, &own.addresses[0].host);
         if self.is_here(own) {
@@ -130,7 +130,7 @@ impl Hosts {
     }
 
     /// Names that do not resolve, or resolve to loopback.
-    pub(super) fn names(&self, cfg: &ZooCfg) -> Vec<Diagnosis> {
+    pub(super) fn names(&self, cfg: &Config) -> Vec<Diagnosis> {
         let mut findings = self.loopback(cfg);
         for member in members(cfg) {
             for PeerAddress { host, .. } in
@@ -152,7 +152,7 @@ impl Hosts {
     }
 
     /// Hosts that are loopback addresses, in an ensemble that has members elsewhere.
-    pub(super) fn loopback(&self, cfg: &ZooCfg) -> Vec<Diagnosis> {
+    pub(super) fn loopback(&self, cfg: &Config) -> Vec<Diagnosis> {
         let all = || {
             members(cfg).flat_map(|member| member.addresses.iter().map(move |address| (member.id, address)))
         };
@@ -191,7 +191,7 @@ impl Hosts {
     }
 
     /// Whether all voters resolve, no two to the same address, and at most one to this host.
-    pub(super) fn are_voters_apart(&self, cfg: &ZooCfg) -> bool {
+    pub(super) fn are_voters_apart(&self, cfg: &Config) -> bool {
         let mut owners = BTreeMap::new();
         cfg.ensemble.voters().filter(|voter| self.is_here(voter)).count() <= 1
             && cfg.ensemble.voters().all(|voter| {
@@ -268,7 +268,8 @@ impl Hosts {
         for (wanted, name, key) in http {
             let Some(wanted) = wanted else { continue };
             let (what, cure) =
-                match address::named(cfg, wanted.host.as_deref().unwrap_or("127.0.0.1"), wanted.port) {
+                match address::named(&cfg.listen, wanted.host.as_deref().unwrap_or("127.0.0.1"), wanted.port)
+                {
                     Ok(address) => match bind(address) {
                         Ok(()) => continue,
                         Err(error) => taken(&format!("port of the {name}"), address, error, key),
@@ -289,7 +290,7 @@ impl Hosts {
     }
 
     /// Connects to both ports of every other member, all at once.
-    pub(super) fn peers(&self, cfg: &ZooCfg, security: &LinkSecurity) -> Vec<Diagnosis> {
+    pub(super) fn peers(&self, cfg: &Config, security: &LinkSecurity) -> Vec<Diagnosis> {
         let Some(own) = own_line(cfg).filter(|own| self.is_here(own) || cfg.member.listens_on_all) else {
             return Vec::new();
         };
@@ -340,11 +341,11 @@ fn peer(member: &Member, address: &PeerAddress, security: &LinkSecurity) -> Diag
 }
 
 /// The members, unless the server is standalone: it then uses no `server` line.
-fn members(cfg: &ZooCfg) -> impl Iterator<Item = &Member> {
+fn members(cfg: &Config) -> impl Iterator<Item = &Member> {
     cfg.ensemble.members.iter().filter(|_| cfg.is_distributed())
 }
 
-fn own_line(cfg: &ZooCfg) -> Option<&Member> {
+fn own_line(cfg: &Config) -> Option<&Member> {
     members(cfg).find(|member| Some(member.id) == cfg.server_id)
 }
 
@@ -352,7 +353,7 @@ fn own_line(cfg: &ZooCfg) -> Option<&Member> {
 mod tests {
     use super::*;
     use crate::launch::arguments::Arguments;
-    use zkfast_config::{JavaFlags, LiveConfig};
+    use zkfast_config::JavaFlags;
 
     /// Danger: the operator is told to open the trial observer's port, which has all data and no TLS.
     #[test]
@@ -364,8 +365,8 @@ mod tests {
             std::fs::write(&path, format!("dataDir={data}\ninitLimit=5\nsyncLimit=2\n{lines}"))
                 .expect("a file");
             std::fs::write(home.path().join("myid"), "3").expect("a file");
-            let live = LiveConfig::read(&path, &JavaFlags::default(), None).and_then(LiveConfig::with_role);
-            let options = ServeOptions::of(&Arguments::default(), &live.expect("a member")).expect("options");
+            let cfg = Config::load(&path, &JavaFlags::default(), None).expect("a member");
+            let options = ServeOptions::of(&Arguments::default(), cfg).expect("options");
             let finding = Hosts(BTreeMap::new()).unreachable_client_port(&options);
             assert_eq!(finding.is_some(), is_reported, "{role}");
         }

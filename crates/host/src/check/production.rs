@@ -2,18 +2,18 @@
 
 use super::{RESOLVER_TIMEOUT, diagnosis::Diagnosis, network::Hosts};
 use crate::{installation::known_members, launch::address};
-use zkfast_config::{ZooCfg, admin::Https, ensemble::SaslStage, tls::ClientAuth};
+use zkfast_config::{Config, admin::Https, ensemble::SaslStage, tls::ClientAuth};
 use zkfast_tls::quorum::security::LinkSecurity;
 
 pub(super) const TOPIC: &str = "production";
 
-pub(super) fn examine(cfg: &ZooCfg, security: &LinkSecurity, is_purged: bool) -> Vec<Diagnosis> {
+pub(super) fn examine(cfg: &Config, security: &LinkSecurity, is_purged: bool) -> Vec<Diagnosis> {
     let ensemble = known_members::stored_if_newer(cfg).unwrap_or_else(|| cfg.ensemble.clone());
-    let cfg = &ZooCfg { ensemble, ..cfg.clone() };
+    let cfg = &Config { ensemble, ..cfg.clone() };
     let voters =
         cfg.ensemble.voters().filter(|voter| cfg.ensemble.weights.get(&voter.id) != Some(&0)).count();
     let is_local =
-        |host: &String| address::named(cfg, host, 0).is_ok_and(|address| address.ip().is_loopback());
+        |host: &String| address::named(&cfg.listen, host, 0).is_ok_and(|address| address.ip().is_loopback());
     let is_admin_local = cfg.admin.server.iter().flat_map(|server| &server.host).all(is_local);
     let keys = security.credentials().map(|credentials| credentials.keys());
     let has_tls = !cfg.member.tls.is_unified && keys.is_some_and(|keys| keys.client_auth == ClientAuth::Need);
@@ -36,7 +36,7 @@ pub(super) fn examine(cfg: &ZooCfg, security: &LinkSecurity, is_purged: bool) ->
             "Set autopurge.purgeInterval=1 and historyRetention=24h.",
         ),
         (
-            !cfg.create_database,
+            !cfg.storage.create_database,
             "an empty dataDir counts as lost data",
             "Set db.autocreate=false once the ensemble has formed.",
         ),

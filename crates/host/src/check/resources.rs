@@ -6,7 +6,7 @@ use rustix::process::{Resource, getrlimit};
 use super::{cgroup, diagnosis::Diagnosis};
 use crate::launch::prerequisites;
 use zkfast_config::{
-    MemoryLimit, ZooCfg,
+    Config, MemoryLimit,
     cpus::{self, HostCpus, Pinning},
     limits,
 };
@@ -21,7 +21,7 @@ const FILES_MIN: u64 = 4096;
 const MEMORY_BYTES_MIN: u64 = 128 << 20;
 
 /// For a server with this many cores.
-pub(super) fn examine(cfg: &ZooCfg, cores: usize, pinning: Pinning) -> Vec<Diagnosis> {
+pub(super) fn examine(cfg: &Config, cores: usize, pinning: Pinning) -> Vec<Diagnosis> {
     let mut findings = vec![open_files(cfg, cores), cpu(cores)];
     findings.extend(isolated_cpus(cores, pinning));
     findings.push(memory(cfg.memory_limit, tree_bytes(cfg)));
@@ -30,7 +30,7 @@ pub(super) fn examine(cfg: &ZooCfg, cores: usize, pinning: Pinning) -> Vec<Diagn
 
 /// The memory that the tree of the newest readable snapshot takes; 0 without one, or if it is far below the limit. Only a scan can
 /// tell, which would lengthen every start.
-fn tree_bytes(cfg: &ZooCfg) -> u64 {
+fn tree_bytes(cfg: &Config) -> u64 {
     let snapshots = DataDirs::new(&cfg.data_dir, None).snapshots().unwrap_or_default();
     // Znodes take at most 4 times their bytes in a plain snapshot.
     let may_matter = |file: &NamedFile| {
@@ -48,11 +48,11 @@ fn tree_bytes(cfg: &ZooCfg) -> u64 {
         .unwrap_or(0)
 }
 
-fn open_files(cfg: &ZooCfg, cores: usize) -> Diagnosis {
+fn open_files(cfg: &Config, cores: usize) -> Diagnosis {
     // The server raises the soft limit to the hard one.
     let files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     let own = limits::FILES_RESERVED + limits::FILES_PER_CORE * cores as u64;
-    let wanted = if cfg.connections_limit > 0 { u64::from(cfg.connections_limit) + own } else { FILES_MIN };
+    let wanted = if cfg.limits.connections > 0 { u64::from(cfg.limits.connections) + own } else { FILES_MIN };
     let what = format!("{files} open files are allowed, enough for {} clients", files.saturating_sub(own));
     let enough = wanted.max(65_536);
     let cure = format!(

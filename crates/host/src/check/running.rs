@@ -9,7 +9,7 @@ use crate::launch::{options::ServeOptions, reload};
 use serde_json::Value;
 use std::path::Path;
 use zkfast_config::{
-    JavaFlags, MemoryLimit, ZooCfg,
+    Config, JavaFlags, MemoryLimit,
     switch::{self, SwitchRisk},
 };
 use zkfast_tls::quorum::security::LinkSecurity;
@@ -31,7 +31,7 @@ pub fn reply(
     memory_limit: MemoryLimit,
     is_purged: bool,
 ) -> Value {
-    let cfg = &ZooCfg { memory_limit, ..options.cfg.clone() };
+    let cfg = &Config { memory_limit, ..options.cfg.clone() };
     let checklist = production::examine(cfg, security, is_purged);
     let resources = resources::examine(cfg, options.cores, options.pinning);
     [unread_variables(flags), disk::examine(cfg, false), resources, checklist]

@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
-use zkfast_config::{Environment, ZooCfg, effective::EffectiveValue, switch::quoted_words};
+use zkfast_config::{Config, Environment, effective::EffectiveValue, switch::quoted_words};
 
 const TOPIC: &str = "service";
 
@@ -71,7 +71,7 @@ impl SystemdService {
     pub(super) fn examine(
         &self,
         config: &Path,
-        cfg: &ZooCfg,
+        cfg: &Config,
         values: &[EffectiveValue],
         is_apache_s: bool,
     ) -> Vec<Diagnosis> {
@@ -220,7 +220,7 @@ impl SystemdService {
 }
 
 /// The warnings for data in an unsuitable place. If the server `is_service`, its unit has been examined.
-pub(super) fn unsuitable_directories(cfg: &ZooCfg, is_service: bool) -> Vec<Diagnosis> {
+pub(super) fn unsuitable_directories(cfg: &Config, is_service: bool) -> Vec<Diagnosis> {
     let examine = |(key, dir): (&str, &Path)| {
         let (problem, cure) = if is_below(dir, TEMPORARY) {
             (

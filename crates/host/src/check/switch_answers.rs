@@ -9,7 +9,7 @@ use super::{
     switch::{RunningApache, TOPIC},
 };
 use crate::text::escaped;
-use zkfast_config::{ZooCfg, ensemble::SaslStage, switch::ApacheVersion};
+use zkfast_config::{Config, ensemble::SaslStage, switch::ApacheVersion};
 use zkfast_tree::{NodeRef, Tree, acl, owned::Owner, quota};
 use zkfast_wire::Perms;
 
@@ -37,9 +37,9 @@ enum Cause {
     /// Any client may meet it. The text says what to do.
     Requests(&'static str),
     /// The same, but only under these settings.
-    Settings(&'static str, fn(&ZooCfg) -> bool),
+    Settings(&'static str, fn(&Config) -> bool),
     /// Clients meet it at these znodes, which the text describes.
-    Znodes(&'static str, fn(&ZooCfg, NodeRef<'_>) -> bool),
+    Znodes(&'static str, fn(&Config, NodeRef<'_>) -> bool),
     /// It loses data, if a client makes the request.
     RiskyRequests,
 }
@@ -144,7 +144,7 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
     (
         Since("3.10.0"),
         Znodes("of the container type", |cfg, node| {
-            cfg.container_never_used_ms_max == 0 && node.owner() == Owner::Container
+            cfg.tree.container_never_used_ms_max == 0 && node.owner() == Owner::Container
         }),
         "deletes a container that never had a child after 5 minutes, but zkfast only with \
          -Dznode.container.maxNeverUsedIntervalMs=300000 (ZOOKEEPER-4915)",
@@ -215,7 +215,7 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
 ];
 
 /// The differences between `apache` and a zkfast with `cfg`. `tree` is missing if it could not be built.
-pub(super) fn differences(apache: &RunningApache, cfg: &ZooCfg, tree: Option<&Tree>) -> Vec<Diagnosis> {
+pub(super) fn differences(apache: &RunningApache, cfg: &Config, tree: Option<&Tree>) -> Vec<Diagnosis> {
     let Some(version) = apache.version() else {
         let what = "Apache's answers were not compared, because it does not report its version";
         let cure = "Check again while Apache serves, with srvr in its 4lw.commands.whitelist.";
@@ -274,12 +274,12 @@ impl Versions {
     }
 }
 
-fn is_protected(cfg: &ZooCfg, node: NodeRef<'_>) -> bool {
-    !cfg.skip_acl && !acl::allowed(node.acl(), Perms::READ, &[])
+fn is_protected(cfg: &Config, node: NodeRef<'_>) -> bool {
+    !cfg.access.skip_acl && !acl::allowed(node.acl(), Perms::READ, &[])
 }
 
 /// The versions of the members' znode are always -1.
-fn has_negative_version(_: &ZooCfg, node: NodeRef<'_>) -> bool {
+fn has_negative_version(_: &Config, node: NodeRef<'_>) -> bool {
     (node.version() < 0 || node.aversion() < 0) && node.path() != "/zookeeper/config"
 }
 
@@ -288,13 +288,13 @@ fn quota_text<'a>(node: NodeRef<'a>) -> Option<&'a [u8]> {
     is_quota.then(|| node.data().unwrap_or_default())
 }
 
-fn has_hard_quota(cfg: &ZooCfg, node: NodeRef<'_>) -> bool {
-    let limits = quota_text(node).filter(|_| cfg.enforce_quota).map(quota::Track::parse);
+fn has_hard_quota(cfg: &Config, node: NodeRef<'_>) -> bool {
+    let limits = quota_text(node).filter(|_| cfg.tree.enforce_quota).map(quota::Track::parse);
     limits.is_some_and(|limits| limits.count_hard >= 0 || limits.bytes_hard >= 0)
 }
 
 /// A quota consists of pairs such as `count=5`. Some end with one more `=`.
-fn has_malformed_quota(_: &ZooCfg, node: NodeRef<'_>) -> bool {
+fn has_malformed_quota(_: &Config, node: NodeRef<'_>) -> bool {
     let is_pair = |pair: &str| pair.split('=').nth(1).is_some_and(|number| number.parse::<i64>().is_ok());
     quota_text(node).is_some_and(|text| !String::from_utf8_lossy(text).split([',', ';']).all(is_pair))
 }

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{launch::forecast::StartForecast, status::cluster::Serving, text::absolute_word};
 use std::{thread, time::Duration};
-use zkfast_config::ZooCfg;
+use zkfast_config::Config;
 use zkfast_storage::{lock, log_scan::Finding, origin};
 use zkfast_wire::Zxid;
 
@@ -17,7 +17,7 @@ use zkfast_wire::Zxid;
 const LOG_LAG: [Duration; 3] = [Duration::ZERO, Duration::from_millis(200), Duration::from_secs(2)];
 
 /// The findings about the data of `cfg`, beside `apache`.
-pub(super) fn examine(cfg: &ZooCfg, apache: &RunningApache) -> Vec<Diagnosis> {
+pub(super) fn examine(cfg: &Config, apache: &RunningApache) -> Vec<Diagnosis> {
     let mut findings = Vec::new();
     for lag in LOG_LAG {
         // Apache comes first, so that writes in between only add to the files.
@@ -46,7 +46,7 @@ pub(super) fn examine(cfg: &ZooCfg, apache: &RunningApache) -> Vec<Diagnosis> {
 }
 
 /// The remark on data that no zkfast has used, if no Apache runs on it either.
-pub(super) fn absent_apache(cfg: &ZooCfg) -> Option<Diagnosis> {
+pub(super) fn absent_apache(cfg: &Config) -> Option<Diagnosis> {
     let dirs = data::dirs(cfg);
     let is_apache_s = !dirs.snapshots().ok()?.is_empty()
         && lock::last_holder(&dirs.snapshots).is_none()
@@ -58,12 +58,12 @@ pub(super) fn absent_apache(cfg: &ZooCfg) -> Option<Diagnosis> {
 
 /// The error for files that reach the right zxid, but skip writes on the way. Apache still has those writes
 /// in its memory, so a start's advice to accept the loss comes too early.
-fn incomplete_history(cfg: &ZooCfg, found: &StartForecast, digest_mismatches: u64) -> Option<Diagnosis> {
+fn incomplete_history(cfg: &Config, found: &StartForecast, digest_mismatches: u64) -> Option<Diagnosis> {
     // With digests, a gap that has lost a write causes a mismatch too.
     let is_gap = |finding: &Finding| {
         !finding.is_damage && finding.path.file_name().and_then(|name| first_zxid(name.to_str()?)).is_some()
     };
-    let has_gap = !cfg.digest_enabled && found.findings.iter().any(is_gap);
+    let has_gap = !cfg.storage.digest_enabled && found.findings.iter().any(is_gap);
     (digest_mismatches > 0 || has_gap || found.is_about_logs).then(|| {
         let what = "the files lead to another tree than the one that wrote them, so a switch or a restart would lose writes";
         let cure = format!("{KEEP_RUNNING} If Apache has logged a digest mismatch, see docs/runbooks.md, \"Data differs\".");
@@ -116,7 +116,7 @@ const KEEP_RUNNING: &str = "Keep Apache running, and find out what has removed i
                             with zkfast cli export.";
 
 /// The error for a log that Apache writes to, although it has been deleted.
-fn removed_log(cfg: &ZooCfg, apache: &RunningApache, found: &StartForecast) -> Option<Diagnosis> {
+fn removed_log(cfg: &Config, apache: &RunningApache, found: &StartForecast) -> Option<Diagnosis> {
     let (descriptor, name) =
         apache.process()?.removed_logs().into_iter().max_by_key(|(_, name)| first_zxid(name))?;
     let (dirs, first) = (data::dirs(cfg), first_zxid(&name)?);

@@ -54,7 +54,7 @@ pub(super) fn changes(
     let cfg = &options.cfg;
     let http = |wanted: Option<&HttpAddress>| {
         let wanted = wanted?;
-        address::named(cfg, wanted.host.as_deref().unwrap_or("127.0.0.1"), wanted.port).ok()
+        address::named(&cfg.listen, wanted.host.as_deref().unwrap_or("127.0.0.1"), wanted.port).ok()
     };
     let admin_address = http(cfg.admin.server.as_ref());
     let is_local = admin_address.is_some_and(|address| address.ip().is_loopback());

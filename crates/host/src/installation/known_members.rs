@@ -7,7 +7,7 @@ use crate::{
 use rustls::ClientConfig;
 use std::{path::Path, sync::Arc, time::Duration};
 use zkfast_client::{Client, ClientOptions, ConnectString, ServerAddress, SessionOptions};
-use zkfast_config::{EnsembleSettings, StartError, ZooCfg, ensemble::files::MemberFiles};
+use zkfast_config::{EnsembleSettings, StartError, ensemble::files::MemberFiles};
 use zkfast_storage::{
     DataDirs,
     epochs::{self, EpochFile},
@@ -23,18 +23,18 @@ const IF_STANDALONE: &str = "If it is to be standalone, and no client of the ens
 
 /// The members that the server of `cfg` would start with, if its data has others than its configuration
 /// files. That happens when it could not write the files, or they were restored. TLS ports are left out.
-pub fn stored_if_newer(cfg: &ZooCfg) -> Option<Ensemble> {
+pub fn stored_if_newer(cfg: &zkfast_config::Config) -> Option<Ensemble> {
     let settled = settle(cfg).ok()??;
     differs_from_files(cfg, &settled).then(|| settled.without_secure_ports())
 }
 
 /// Whether `settled` has other members than the configuration files, apart from TLS ports.
-pub fn differs_from_files(cfg: &ZooCfg, settled: &Ensemble) -> bool {
+pub fn differs_from_files(cfg: &zkfast_config::Config, settled: &Ensemble) -> bool {
     settled.without_secure_ports().members != cfg.ensemble.without_secure_ports().members
 }
 
 /// The members that the server of `cfg` would start with. See [`with_secure_ports`] for `logged`.
-pub fn at_start(cfg: &ZooCfg, logged: Option<&Ensemble>) -> Ensemble {
+pub fn at_start(cfg: &zkfast_config::Config, logged: Option<&Ensemble>) -> Ensemble {
     let settled = settle(cfg).ok().flatten();
     let settled = with_secure_ports(cfg, settled.as_ref().unwrap_or(&cfg.ensemble), logged);
     if settled.members == cfg.ensemble.members { cfg.ensemble.clone() } else { settled }
@@ -42,7 +42,11 @@ pub fn at_start(cfg: &ZooCfg, logged: Option<&Ensemble>) -> Ensemble {
 
 /// Restores the TLS ports, which `memberLines` omits. They come from the configuration files, or from
 /// `logged`, the configuration in the tree, if that is a newer reconfig.
-pub fn with_secure_ports(cfg: &ZooCfg, stored: &Ensemble, logged: Option<&Ensemble>) -> Ensemble {
+pub fn with_secure_ports(
+    cfg: &zkfast_config::Config,
+    stored: &Ensemble,
+    logged: Option<&Ensemble>,
+) -> Ensemble {
     let is_newer = |version| version > cfg.ensemble.version && Zxid(version).counter() != 0;
     let reconfig = logged.filter(|logged| cfg.member.reconfig_enabled && is_newer(logged.version));
     stored.with_secure_ports_of(reconfig.into_iter().chain([&cfg.ensemble]))
@@ -61,7 +65,7 @@ pub struct SettledMembers {
 /// # Errors
 /// The `server` lines conflict with the data.
 pub fn settle_with_log(
-    cfg: &ZooCfg,
+    cfg: &zkfast_config::Config,
     settings: &EnsembleSettings,
     directory: &Path,
     logged: Option<&Ensemble>,
@@ -90,7 +94,7 @@ pub fn settle_with_log(
 }
 
 /// Chooses the members as startup does, but without reading the log.
-fn settle(cfg: &ZooCfg) -> Result<Option<Ensemble>, StartError> {
+fn settle(cfg: &zkfast_config::Config) -> Result<Option<Ensemble>, StartError> {
     check_standalone(cfg)?;
     let Some(me) = cfg.server_id.filter(|_| cfg.is_distributed()) else {
         return Ok(None);
@@ -109,7 +113,7 @@ fn settle(cfg: &ZooCfg) -> Result<Option<Ensemble>, StartError> {
 
 /// The members of a restored backup, if this server belongs to the backup's ensemble and has no newer ones. A server of another
 /// ensemble must never contact them.
-fn restored_members(cfg: &ZooCfg, directory: &Path) -> Option<Ensemble> {
+fn restored_members(cfg: &zkfast_config::Config, directory: &Path) -> Option<Ensemble> {
     let restored = member_lines::read_restored(directory).filter(|_| cfg.member.reconfig_enabled)?;
     let stored = member_lines::read(directory);
     let own = || stored.iter().chain([&cfg.ensemble]);
@@ -118,7 +122,7 @@ fn restored_members(cfg: &ZooCfg, directory: &Path) -> Option<Ensemble> {
 }
 
 /// At a member's first start after a restore: stores the backup's members as its own, or drops them.
-pub fn finish_restore(cfg: &ZooCfg, directory: &Path) -> Result<(), StartError> {
+pub fn finish_restore(cfg: &zkfast_config::Config, directory: &Path) -> Result<(), StartError> {
     let Some(of_backup) = member_lines::read_restored(directory) else { return Ok(()) };
     let failed = |error| {
         StartError::new(
@@ -143,13 +147,13 @@ fn describe(members: &Ensemble) -> String {
     format!("a reconfig in this server's data has made other members: {}", one_line(members))
 }
 
-pub(crate) fn removal(cfg: &ZooCfg) -> String {
+pub(crate) fn removal(cfg: &zkfast_config::Config) -> String {
     let file = DataDirs::new(&cfg.data_dir, None).snapshots.join(member_lines::NAME);
     format!("rm -f {}", shell_word(&file.display().to_string()))
 }
 
 /// The startup error for `server` lines that conflict with the membership in the data directory.
-pub fn conflict(cfg: &ZooCfg, ConflictingMembers(members): &ConflictingMembers) -> StartError {
+pub fn conflict(cfg: &zkfast_config::Config, ConflictingMembers(members): &ConflictingMembers) -> StartError {
     StartError::configuration(
         format!("by its server lines this server could elect a second leader, for {}", describe(members)),
         format!(
@@ -162,7 +166,7 @@ pub fn conflict(cfg: &ZooCfg, ConflictingMembers(members): &ConflictingMembers) 
 
 /// Refuses a member's directory under a standalone configuration, such as a package's first `zoo.cfg`. The
 /// server would acknowledge writes that its ensemble lacks.
-pub fn check_standalone(cfg: &ZooCfg) -> Result<(), StartError> {
+pub fn check_standalone(cfg: &zkfast_config::Config) -> Result<(), StartError> {
     let directory = DataDirs::new(&cfg.data_dir, None).snapshots;
     let stored = match member_lines::read(&directory) {
         _ if cfg.is_distributed() => return Ok(()),
@@ -185,7 +189,7 @@ pub fn check_standalone(cfg: &ZooCfg) -> Result<(), StartError> {
 }
 
 /// The same for files that no zkfast has used. Only a member of Apache has `myid` and an epoch.
-fn check_apaches_member(cfg: &ZooCfg, directory: &Path) -> Result<(), StartError> {
+fn check_apaches_member(cfg: &zkfast_config::Config, directory: &Path) -> Result<(), StartError> {
     let has_epoch = epochs::read(directory, EpochFile::Current).is_ok_and(|epoch| epoch > Some(Epoch(0)));
     let my_id = cfg.data_dir.join("myid");
     let is_member_s = has_epoch && my_id.exists() && member_mark::is_original(directory);

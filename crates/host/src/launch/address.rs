@@ -8,23 +8,23 @@ use std::{
 use rustix::net::{AddressFamily, SocketType, netdevice::name_to_index, socket};
 
 use socket2::{Domain, Protocol, Socket, Type};
-use zkfast_config::{StartError, ZooCfg, limits, zoo_cfg};
+use zkfast_config::{Config, StartError, keys::server::ListenKeys, limits, zoo_cfg};
 
-/// The address on which `cfg` has clients connect, at `port`.
+/// The address on which clients connect, at `port`.
 ///
 /// # Errors
 /// A name that stands for no address, or two hosts that must be one and are not.
-pub fn of(cfg: &ZooCfg, port: u16) -> Result<SocketAddr, StartError> {
-    by_names(cfg, port, look_up)
+pub fn of(keys: &ListenKeys, port: u16) -> Result<SocketAddr, StartError> {
+    by_names(keys, port, look_up)
 }
 
 fn by_names(
-    cfg: &ZooCfg,
+    keys: &ListenKeys,
     port: u16,
     look_up: impl Fn(&str, u16) -> Result<Vec<SocketAddr>, String>,
 ) -> Result<SocketAddr, StartError> {
-    let Some(host) = cfg.client_host.as_deref().filter(|host| !zoo_cfg::is_any(host)) else {
-        return Ok(any(cfg, port));
+    let Some(host) = keys.host.as_deref().filter(|host| !zoo_cfg::is_any(host)) else {
+        return Ok(any(keys, port));
     };
     let refused = |what: String| {
         StartError::new(
@@ -33,7 +33,7 @@ fn by_names(
         )
     };
     let mut found = look_up(host, port).map_err(refused)?;
-    let Some(other) = &cfg.client_host_too else { return Ok(preferred(cfg, &found)) };
+    let Some(other) = &keys.host_too else { return Ok(preferred(keys, &found)) };
     // If a name has IPv4 and IPv6 addresses, use the one that both settings share, regardless of Java's preference.
     let others = look_up(other, port).map_err(refused)?;
     found.retain(|address| others.contains(address));
@@ -45,37 +45,37 @@ fn by_names(
             "Remove clientPort and clientPortAddress, or make them equal.",
         ));
     }
-    Ok(preferred(cfg, &found))
+    Ok(preferred(keys, &found))
 }
 
 /// The address on which `cfg` has clients speak TLS, at `port`.
 ///
 /// # Errors
 /// A name that stands for no address.
-pub fn of_secure(cfg: &ZooCfg, port: u16) -> Result<SocketAddr, StartError> {
-    let Some(host) = &cfg.tls.host else { return Ok(any(cfg, port)) };
+pub fn of_secure(cfg: &Config, port: u16) -> Result<SocketAddr, StartError> {
+    let Some(host) = &cfg.tls.host else { return Ok(any(&cfg.listen, port)) };
     let cure = "Write an address of this machine, or a name that it can resolve, as secureClientPortAddress.";
-    named(cfg, host, port).map_err(|what| StartError::new(what, cure))
+    named(&cfg.listen, host, port).map_err(|what| StartError::new(what, cure))
 }
 
 /// The address to listen on for `host`.
 ///
 /// # Errors
 /// Says why it stands for none.
-pub fn named(cfg: &ZooCfg, host: &str, port: u16) -> Result<SocketAddr, String> {
-    if zoo_cfg::is_any(host) { Ok(any(cfg, port)) } else { Ok(preferred(cfg, &look_up(host, port)?)) }
+pub fn named(keys: &ListenKeys, host: &str, port: u16) -> Result<SocketAddr, String> {
+    if zoo_cfg::is_any(host) { Ok(any(keys, port)) } else { Ok(preferred(keys, &look_up(host, port)?)) }
 }
 
 /// The wildcard address. As in Java, it includes IPv6 if the machine has IPv6 addresses.
-fn any(cfg: &ZooCfg, port: u16) -> SocketAddr {
-    let has_ipv6 = !cfg.ipv4_only && TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
+fn any(keys: &ListenKeys, port: u16) -> SocketAddr {
+    let has_ipv6 = !keys.ipv4_only && TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
     let any = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
     SocketAddr::new(any, port)
 }
 
 /// If a name has both IPv4 and IPv6 addresses, Java uses the first IPv4 address.
-fn preferred(cfg: &ZooCfg, found: &[SocketAddr]) -> SocketAddr {
-    *found.iter().find(|address| address.is_ipv6() == cfg.prefers_ipv6).unwrap_or(&found[0])
+fn preferred(keys: &ListenKeys, found: &[SocketAddr]) -> SocketAddr {
+    *found.iter().find(|address| address.is_ipv6() == keys.prefers_ipv6).unwrap_or(&found[0])
 }
 
 /// Every address that `host` stands for, one at least.
@@ -136,10 +136,10 @@ mod tests {
 
     fn address(host: Option<&str>, too: Option<&str>, flags: &str) -> Result<SocketAddr, String> {
         let flags = JavaFlags::parse(flags, "");
-        let mut cfg = ZooCfg::standalone(Path::new("/d"), 0, &flags).expect("defaults");
-        cfg.client_host = host.map(str::to_owned);
-        cfg.client_host_too = too.map(str::to_owned);
-        of(&cfg, 2181).map_err(|error| error.to_string())
+        let mut cfg = Config::standalone(Path::new("/d"), 0, &flags).expect("defaults");
+        cfg.listen.host = host.map(str::to_owned);
+        cfg.listen.host_too = too.map(str::to_owned);
+        of(&cfg.listen, 2181).map_err(|error| error.to_string())
     }
 
     /// O9. Danger: a server listens where its clients do not look, or not at all.
@@ -173,10 +173,13 @@ mod tests {
             "both" => Ok([look_up("127.0.0.1", port)?, look_up("::1", port)?].concat()),
             _ => look_up(host, port),
         };
-        let mut cfg = ZooCfg::standalone(Path::new("/d"), 0, &JavaFlags::default()).expect("defaults");
+        let mut cfg = Config::standalone(Path::new("/d"), 0, &JavaFlags::default()).expect("defaults");
         for (own, expected) in [("::1", Some("[::1]:1")), ("127.0.0.1", Some("127.0.0.1:1")), ("::2", None)] {
-            (cfg.client_host, cfg.client_host_too) = (Some("both".to_owned()), Some(own.to_owned()));
-            assert_eq!(by_names(&cfg, 1, book).ok().map(|address| address.to_string()).as_deref(), expected);
+            (cfg.listen.host, cfg.listen.host_too) = (Some("both".to_owned()), Some(own.to_owned()));
+            assert_eq!(
+                by_names(&cfg.listen, 1, book).ok().map(|address| address.to_string()).as_deref(),
+                expected
+            );
         }
     }
 

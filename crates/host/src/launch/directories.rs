@@ -6,7 +6,7 @@ use std::{
     hash::{BuildHasher, RandomState},
     path::Path,
 };
-use zkfast_config::{StartError, limits, zoo_cfg::ZooCfg};
+use zkfast_config::{Config, StartError, keys::storage::StorageKeys, limits};
 use zkfast_storage::{
     DataDirs,
     data_dirs::DirsError,
@@ -34,10 +34,10 @@ pub fn refuse_occupied(dirs: &DataDirs) -> Result<(), StartError> {
 }
 
 /// Creates the directories if allowed, and locks them for this process.
-pub fn claim(cfg: &ZooCfg) -> Result<(DataDirs, Vec<DirectoryLock>), StartError> {
+pub fn claim(cfg: &Config) -> Result<(DataDirs, Vec<DirectoryLock>), StartError> {
     let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
     refuse_occupied(&dirs)?;
-    dirs.prepare(cfg.create_data_dir).map_err(unusable)?;
+    dirs.prepare(cfg.storage.create_data_dir).map_err(unusable)?;
     let locks = lock(&dirs)?;
     check_names(&dirs)?;
     close_to_others(&cfg.data_dir, &dirs);
@@ -73,7 +73,7 @@ pub(super) fn check_names(dirs: &DataDirs) -> Result<(), StartError> {
 
 /// Whether another voter exists, from which this server can fetch its data.
 #[doc(hidden)]
-pub fn has_other_voters(cfg: &ZooCfg) -> bool {
+pub fn has_other_voters(cfg: &Config) -> bool {
     cfg.is_distributed() && cfg.ensemble.voters().any(|voter| Some(voter.id) != cfg.server_id)
 }
 
@@ -114,41 +114,41 @@ pub(super) fn lock(dirs: &DataDirs) -> Result<Vec<DirectoryLock>, StartError> {
     dirs.distinct().map(take).collect()
 }
 
-pub fn snapshot_options(cfg: &ZooCfg) -> SnapshotOptions {
+pub fn snapshot_options(keys: &StorageKeys) -> SnapshotOptions {
     SnapshotOptions {
-        compression: cfg.snapshot_method.into(),
+        compression: keys.snapshot_method.into(),
         is_paced: false,
-        has_digest: cfg.digest_enabled,
+        has_digest: keys.digest_enabled,
     }
 }
 
 /// Whether the operator has declared that a member without data may form a new ensemble (P4).
 #[doc(hidden)]
-pub fn is_vouched(cfg: &ZooCfg, dirs: &DataDirs) -> bool {
-    cfg.create_database || dirs.initialize_file().try_exists().unwrap_or(false)
+pub fn is_vouched(keys: &StorageKeys, dirs: &DataDirs) -> bool {
+    keys.create_database || dirs.initialize_file().try_exists().unwrap_or(false)
 }
 
 #[doc(hidden)]
-pub fn recovery_options(cfg: &ZooCfg, is_member: bool, is_vouched: bool) -> RecoveryOptions {
+pub fn recovery_options(cfg: &Config, is_member: bool, is_vouched: bool) -> RecoveryOptions {
     RecoveryOptions {
         // A standalone server has no leader that could send it a history.
         doubts_empty: !is_vouched && is_member,
-        trusts_empty: cfg.trust_empty_snapshot,
+        trusts_empty: cfg.storage.trust_empty_snapshot,
         is_only_copy: !has_other_voters(cfg),
-        snapshot: snapshot_options(cfg),
+        snapshot: snapshot_options(&cfg.storage),
         told_bytes_max: if is_member { limits::TOLD_LOG_BYTES } else { 0 },
     }
 }
 
 #[doc(hidden)]
-pub fn tree_config(cfg: &ZooCfg, is_member: bool) -> TreeConfig {
+pub fn tree_config(cfg: &Config, is_member: bool) -> TreeConfig {
     TreeConfig {
         hash_seed: RandomState::new().hash_one(0_u8),
-        extended_types: cfg.extended_types,
-        skip_acl: cfg.skip_acl,
+        extended_types: cfg.tree.extended_types,
+        skip_acl: cfg.access.skip_acl,
         reconfig_enabled: cfg.member.reconfig_enabled,
-        has_digests: cfg.digest_enabled,
-        record_bytes_max: 2 * cfg.frame_bytes_limit as usize,
+        has_digests: cfg.storage.digest_enabled,
+        record_bytes_max: 2 * cfg.limits.frame_bytes as usize,
         acl_rules: AclRules {
             without_digest: !cfg.protection.digest_enabled,
             extra_schemes: [("x509", cfg.tls.has_x509), ("sasl", cfg.sasl.has_scheme)]
@@ -159,7 +159,7 @@ pub fn tree_config(cfg: &ZooCfg, is_member: bool) -> TreeConfig {
             sasl_anybody: cfg.sasl.anybody.clone(),
         },
         local_sessions: is_member && cfg.member.local_sessions,
-        enforces_quotas: cfg.enforce_quota,
+        enforces_quotas: cfg.tree.enforce_quota,
         session_ephemerals_max: cfg.protection.client_limits.ephemerals,
         growth: None,
     }

@@ -11,7 +11,7 @@ use super::{
 use crate::installation::known_members;
 use indicatif::HumanBytes;
 use std::path::{Path, PathBuf};
-use zkfast_config::{StartError, ZooCfg, available_memory};
+use zkfast_config::{Config, StartError, available_memory};
 use zkfast_storage::{
     DataDirs,
     data_dirs::is_missing,
@@ -60,12 +60,12 @@ pub struct RecoveredState {
 
 impl StartForecast {
     /// For the server of `cfg`, on `dirs`. A member without a valid `myid` is judged as a standalone server.
-    pub fn of_server(cfg: &ZooCfg, dirs: &DataDirs) -> Self {
+    pub fn of_server(cfg: &Config, dirs: &DataDirs) -> Self {
         Self::with_tree(cfg, dirs, &mut |_| {})
     }
 
     /// The same, and calls `inspect` with the recovered tree, if it was built.
-    pub(crate) fn with_tree(cfg: &ZooCfg, dirs: &DataDirs, inspect: &mut dyn FnMut(&Tree)) -> Self {
+    pub(crate) fn with_tree(cfg: &Config, dirs: &DataDirs, inspect: &mut dyn FnMut(&Tree)) -> Self {
         let mut this = Self::default();
         this.refusal = this.decide(cfg, dirs, inspect).err().map(|refusal| match refusal.into_parts() {
             (what, cure) if cure == NOT_STARTED => StartError::new(what, ""),
@@ -100,12 +100,12 @@ impl StartForecast {
     /// The steps of `directories::claim`, and of the server's `data::open`, in their order.
     fn decide(
         &mut self,
-        cfg: &ZooCfg,
+        cfg: &Config,
         dirs: &DataDirs,
         inspect: &mut dyn FnMut(&Tree),
     ) -> Result<(), StartError> {
         lost_data::check_working_directory(cfg)?;
-        dirs.check(cfg.create_data_dir).map_err(directories::unusable)?;
+        dirs.check(cfg.storage.create_data_dir).map_err(directories::unusable)?;
         directories::check_names(dirs)?;
         known_members::check_standalone(cfg)?;
         lost_data::check_needed_log(cfg, dirs).inspect_err(|_| self.is_about_logs = true)?;
@@ -116,10 +116,11 @@ impl StartForecast {
         let committed = proven::read(&dirs.snapshots);
 
         let tree = directories::tree_config(cfg, is_member);
-        let options = directories::recovery_options(cfg, is_member, directories::is_vouched(cfg, dirs));
+        let options =
+            directories::recovery_options(cfg, is_member, directories::is_vouched(&cfg.storage, dirs));
         let bytes_max = tree_bytes_max(cfg.memory_limit.bytes());
         let outcome = match existing(dirs) {
-            Some(existing) => self.read(&existing, &tree, &options, cfg.force_sync, bytes_max),
+            Some(existing) => self.read(&existing, &tree, &options, cfg.storage.force_sync, bytes_max),
             None => Ok(health::empty_state(&tree)),
         };
         let is_about_logs = matches!(outcome, Err(RecoveryError::Log(_) | RecoveryError::Lost(_)));

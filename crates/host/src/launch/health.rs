@@ -8,7 +8,7 @@ use super::{
 };
 use crate::installation::known_members;
 use std::{io, path::Path, time::Duration};
-use zkfast_config::{EnsembleSettings, StartError, ZooCfg};
+use zkfast_config::{Config, EnsembleSettings, StartError};
 use zkfast_storage::{
     DataDirs,
     epochs::{self, EpochError, EpochFile},
@@ -37,12 +37,12 @@ pub struct HealthRules {
 
 impl HealthRules {
     /// For the member of `settings`, which starts with the members `ensemble`.
-    pub fn of(cfg: &ZooCfg, settings: &EnsembleSettings, ensemble: &Ensemble) -> Self {
+    pub fn of(cfg: &Config, settings: &EnsembleSettings, ensemble: &Ensemble) -> Self {
         Self {
             has_peers: ensemble.voters().any(|voter| voter.id != settings.me),
-            repairs: cfg.auto_repair,
-            is_durable: cfg.force_sync,
-            has_digests: cfg.digest_enabled,
+            repairs: cfg.storage.auto_repair,
+            is_durable: cfg.storage.force_sync,
+            has_digests: cfg.storage.digest_enabled,
             has_local_sessions: settings.keys.local_sessions,
         }
     }
@@ -66,7 +66,7 @@ fn is_unreadable(error: &io::Error) -> bool {
 /// The refusal.
 pub fn accept_recovery(
     outcome: Result<Recovered, RecoveryError>,
-    (cfg, is_member): (&ZooCfg, bool),
+    (cfg, is_member): (&Config, bool),
     dirs: &DataDirs,
     tree: &TreeConfig,
 ) -> Result<(Recovered, Option<RecoveryError>), StartError> {

@@ -8,21 +8,21 @@ use std::{
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
 };
-use zkfast_config::{StartError, ZooCfg, sasl::SaslKeys};
+use zkfast_config::{Config, StartError, sasl::SaslKeys};
 
 const CONFIG: &str = "KRB5_CONFIG";
 const CACHE_DIRECTORY: &str = "KRB5RCACHEDIR";
 
-fn is_used(cfg: &ZooCfg) -> bool {
-    matches!(&cfg.sasl.jaas, Some((_, Ok(jaas))) if jaas.has_kerberos())
+fn is_used(keys: &SaslKeys) -> bool {
+    matches!(&keys.jaas, Some((_, Ok(jaas))) if jaas.has_kerberos())
 }
 
 /// The library is configured only through the environment, which a running program cannot safely change. So the program
 /// re-executes itself with the new environment, keeping the PID.
 ///
 /// Java keeps its replay cache in memory, so Apache runs where `/var/tmp` is read-only. There the data directory takes the cache.
-pub fn prepare_environment(cfg: &ZooCfg) -> Result<(), StartError> {
-    if !is_used(cfg) {
+pub fn prepare_environment(cfg: &Config) -> Result<(), StartError> {
+    if !is_used(&cfg.sasl) {
         return Ok(());
     }
     let needs_cache = env::var_os(CACHE_DIRECTORY).is_none()
@@ -48,8 +48,8 @@ fn restart_with(keys: &SaslKeys, cache: Option<&PathBuf>) -> Result<(), StartErr
 }
 
 /// Logs what will keep logins from working.
-pub fn check(cfg: &ZooCfg) {
-    if !is_used(cfg) {
+pub fn check(cfg: &Config) {
+    if !is_used(&cfg.sasl) {
         return;
     }
     if let Some(file) = &cfg.sasl.kerberos_config

@@ -4,7 +4,7 @@
 use super::directories::{has_other_voters, is_vouched, lock, recovery_options, refused, tree_config};
 use crate::{installation::lines::Lines, text::absolute_word};
 use std::path::{Path, PathBuf};
-use zkfast_config::{StartError, zoo_cfg::ZooCfg};
+use zkfast_config::{Config, StartError};
 use zkfast_storage::{
     DataDirs,
     data_dirs::is_missing,
@@ -24,7 +24,7 @@ const COPY_AGAIN: &str =
     "If these files are a copy, copy them again: dataDir first, and then any dataLogDir.";
 
 /// `zkfast members accept-loss` with the arguments for this server.
-pub fn accept_loss_command(cfg: &ZooCfg) -> String {
+pub fn accept_loss_command(cfg: &Config) -> String {
     let mut words = Vec::from_iter(cfg.file.as_deref().map(absolute_word));
     let lines = cfg.file.as_deref().and_then(|file| Lines::read(file).ok());
     if lines.as_ref().and_then(|lines| lines.get("dataDir")) != cfg.data_dir.to_str() {
@@ -46,7 +46,7 @@ enum LogFault {
 }
 
 impl LogFault {
-    fn of_needed_log(cfg: &ZooCfg, dirs: &DataDirs) -> Option<Self> {
+    fn of_needed_log(cfg: &Config, dirs: &DataDirs) -> Option<Self> {
         let log = needed_log::find_lost(dirs).filter(|_| !has_other_voters(cfg))?;
         Some(match needed_log::find_own_directory(dirs) {
             Some(directory) => Self::Elsewhere { log, directory },
@@ -74,7 +74,7 @@ impl LogFault {
     }
 
     /// The advice names no directory of another server, because `dirs` may be a copy of that server's files.
-    fn refusal(&self, cfg: &ZooCfg, dirs: &DataDirs) -> StartError {
+    fn refusal(&self, cfg: &Config, dirs: &DataDirs) -> StartError {
         let missing = |log: &Path, fix: String| {
             let log = log.display();
             let problem = format!("{log} is missing or empty, and no snapshot has its acknowledged writes");
@@ -123,12 +123,12 @@ impl LogFault {
 }
 
 /// Refuses the directories of a server that has lost a log, and cannot fetch its data from another.
-pub fn check_needed_log(cfg: &ZooCfg, dirs: &DataDirs) -> Result<(), StartError> {
+pub fn check_needed_log(cfg: &Config, dirs: &DataDirs) -> Result<(), StartError> {
     LogFault::of_needed_log(cfg, dirs).map_or(Ok(()), |fault| Err(fault.refusal(cfg, dirs)))
 }
 
 /// The refusal of a server without other voters whose recovery has failed.
-pub fn refused_recovery(cfg: &ZooCfg, dirs: &DataDirs, error: RecoveryError) -> StartError {
+pub fn refused_recovery(cfg: &Config, dirs: &DataDirs, error: RecoveryError) -> StartError {
     LogFault::of_recovery(error).map_or_else(refused, |fault| fault.refusal(cfg, dirs))
 }
 
@@ -136,11 +136,11 @@ pub fn refused_recovery(cfg: &ZooCfg, dirs: &DataDirs, error: RecoveryError) -> 
 ///
 /// # Errors
 /// The start's refusal of the logs, if it has other advice.
-pub fn has_lost_data(cfg: &ZooCfg, dirs: &DataDirs) -> Result<bool, StartError> {
+pub fn has_lost_data(cfg: &Config, dirs: &DataDirs) -> Result<bool, StartError> {
     let of_stopped_server = || {
         let _locks = (!has_other_voters(cfg)).then(|| lock(dirs))?.ok()?;
         let is_member = cfg.is_distributed();
-        let options = recovery_options(cfg, is_member, is_vouched(cfg, dirs));
+        let options = recovery_options(cfg, is_member, is_vouched(&cfg.storage, dirs));
         LogFault::of_recovery(read_error(cfg, dirs, &options)?).ok()
     };
     match LogFault::of_needed_log(cfg, dirs).or_else(of_stopped_server) {
@@ -153,7 +153,7 @@ pub fn has_lost_data(cfg: &ZooCfg, dirs: &DataDirs) -> Result<bool, StartError> 
 }
 
 /// Fails if a server that has just stopped has had no directory for its last snapshot.
-pub fn check_after_stop(cfg: &ZooCfg) -> Result<(), StartError> {
+pub fn check_after_stop(cfg: &Config) -> Result<(), StartError> {
     if !is_missing(&cfg.data_dir) {
         return Ok(());
     }
@@ -167,7 +167,7 @@ pub fn check_after_stop(cfg: &ZooCfg) -> Result<(), StartError> {
 }
 
 /// The first log in the locked `dirs` before which transactions are missing.
-pub fn log_after_gap(cfg: &ZooCfg, dirs: &DataDirs) -> Option<PathBuf> {
+pub fn log_after_gap(cfg: &Config, dirs: &DataDirs) -> Option<PathBuf> {
     match read_error(cfg, dirs, &recovery_options(cfg, false, false))? {
         RecoveryError::Log(ReplayError::Missing { path, .. })
         | RecoveryError::Lost(LossTrace::Gap { path, .. }) => Some(path),
@@ -176,8 +176,8 @@ pub fn log_after_gap(cfg: &ZooCfg, dirs: &DataDirs) -> Option<PathBuf> {
 }
 
 /// Why a recovery from the locked `dirs` fails. Changes no file.
-fn read_error(cfg: &ZooCfg, dirs: &DataDirs, options: &RecoveryOptions) -> Option<RecoveryError> {
-    let rules = ReadRules { is_durable: cfg.force_sync, access: FileAccess::Locked };
+fn read_error(cfg: &Config, dirs: &DataDirs, options: &RecoveryOptions) -> Option<RecoveryError> {
+    let rules = ReadRules { is_durable: cfg.storage.force_sync, access: FileAccess::Locked };
     RecoveryPlan::read(dirs, &tree_config(cfg, cfg.is_distributed()), options, rules).err()
 }
 
@@ -187,7 +187,7 @@ fn has_files(dirs: &DataDirs) -> bool {
 
 /// Refuses a relative `dataDir` or `dataLogDir` that leads to no data from the working directory, if it does
 /// from the directory of `zoo.cfg`. As in Apache, the path is never taken to mean the latter.
-pub fn check_working_directory(cfg: &ZooCfg) -> Result<(), StartError> {
+pub fn check_working_directory(cfg: &Config) -> Result<(), StartError> {
     let Some(file) = cfg.file.as_deref().and_then(|file| std::path::absolute(file).ok()) else {
         return Ok(());
     };

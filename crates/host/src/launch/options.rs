@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::address;
 use super::arguments::Arguments;
 use zkfast_config::{
-    EnsembleSettings, JavaFlags, LiveConfig, MemoryBudget, StartError, ZooCfg,
+    Config, EnsembleSettings, JavaFlags, MemoryBudget, StartError,
     cpus::{self, Pinning},
     keys::server,
     limits,
@@ -44,7 +44,7 @@ pub struct ServeOptions {
     /// What a member of an ensemble is started with; `None` for a server that runs alone.
     pub ensemble: Option<EnsembleSettings>,
     /// The configuration, `--data-dir` and the like already merged in.
-    pub cfg: ZooCfg,
+    pub cfg: Config,
 }
 
 impl ServeOptions {
@@ -53,12 +53,10 @@ impl ServeOptions {
     /// # Errors
     /// A configuration that cannot be read or obeyed, or a host that cannot be resolved.
     pub fn resolve(arguments: &Arguments, flags: &JavaFlags) -> Result<Self, StartError> {
-        Self::of(arguments, &Self::read(arguments, flags)?)
+        Self::of(arguments, Self::read(arguments, flags)?)
     }
 
-    /// The first half of [`Self::resolve`]: reads the configuration.
-    #[doc(hidden)]
-    pub fn read(arguments: &Arguments, flags: &JavaFlags) -> Result<LiveConfig, StartError> {
+    fn read(arguments: &Arguments, flags: &JavaFlags) -> Result<Config, StartError> {
         let file = match (arguments.config.as_deref(), arguments.config_file.as_deref()) {
             (Some(one), Some(other)) => {
                 return Err(StartError::configuration(
@@ -70,32 +68,30 @@ impl ServeOptions {
         };
         let data_dir = arguments.data_dir.as_deref();
         if let Some(file) = file {
-            return Ok(LiveConfig::read(file, flags, data_dir)?.with_role()?);
+            return Ok(Config::load(file, flags, data_dir)?);
         }
         let data_dir = data_dir.unwrap_or(Path::new(DATA_DIR_DEFAULT));
-        let mut live = LiveConfig::standalone(data_dir, CLIENT_PORT_DEFAULT, flags)?;
-        live.cfg.client_host = Some(Ipv4Addr::LOCALHOST.to_string());
-        Ok(live)
+        let mut cfg = Config::standalone(data_dir, CLIENT_PORT_DEFAULT, flags)?;
+        cfg.listen.host = Some(Ipv4Addr::LOCALHOST.to_string());
+        Ok(cfg)
     }
 
-    /// The second half: adds the command line.
-    #[doc(hidden)]
-    pub fn of(arguments: &Arguments, live: &LiveConfig) -> Result<Self, StartError> {
-        let mut cfg = live.cfg.clone();
-        cfg.client_port = arguments.client_port.or(cfg.client_port);
+    /// Adds the command line to a configuration.
+    pub(crate) fn of(arguments: &Arguments, mut cfg: Config) -> Result<Self, StartError> {
+        cfg.listen.port = arguments.client_port.or(cfg.listen.port);
         if let Some(address) = arguments.client_address {
-            cfg.client_host = Some(address.to_string());
-            cfg.client_host_too = None;
+            cfg.listen.host = Some(address.to_string());
+            cfg.listen.host_too = None;
         }
-        if cfg.client_port.is_none() && cfg.tls.port.is_none() {
+        if cfg.listen.port.is_none() && cfg.tls.port.is_none() {
             let file = cfg.file.as_deref().unwrap_or(Path::new("the configuration"));
-            let meant = live.misspelling_of(server::CLIENT_PORT);
+            let meant = cfg.reading.misspelling_of(server::CLIENT_PORT.name);
             return Err(StartError::configuration(
                 format!("{} names no port for clients", file.display()),
                 meant.unwrap_or("Add clientPort=2181, or start with --client-port 2181."),
             ));
         }
-        let client_address = cfg.client_port.map(|port| address::of(&cfg, port)).transpose()?;
+        let client_address = cfg.listen.port.map(|port| address::of(&cfg.listen, port)).transpose()?;
         let secure_address = cfg.tls.port.map(|port| address::of_secure(&cfg, port)).transpose()?;
         let ensemble = cfg.ensemble_settings();
         let (allowed, usable) = (cpus::allowed_cpus().len(), cpus::usable_cpus());
@@ -183,7 +179,7 @@ mod tests {
         assert_eq!(options.client_address, Some("127.0.0.1:2181".parse().expect("address")));
         assert_eq!(options.cfg.data_dir, Path::new("zkfast-data"));
         assert_eq!(options.cfg.data_log_dir, options.cfg.data_dir);
-        assert_eq!(options.cfg.connections_per_host_limit, 0);
+        assert_eq!(options.cfg.limits.connections_per_host, 0);
         assert!(options.cores >= 1 && options.cores <= 8);
     }
 
@@ -198,7 +194,7 @@ mod tests {
         let plain = from_file(Arguments::default()).expect("good");
         let address = plain.client_address.expect("clientPort");
         assert!(address.ip().is_unspecified() && address.port() == 2190);
-        assert_eq!((plain.cfg.data_dir.as_path(), plain.cfg.connections_per_host_limit), (dir.path(), 60));
+        assert_eq!((plain.cfg.data_dir.as_path(), plain.cfg.limits.connections_per_host), (dir.path(), 60));
         let overridden = from_file(Arguments {
             data_dir: Some("/elsewhere".into()),
             client_port: Some(0),

@@ -21,7 +21,7 @@ use zkfast_wire::{
 
 use super::obstacles::Obstacle;
 use zkfast_config::{
-    ZooCfg,
+    Config,
     zoo_cfg::{is_any, literal},
 };
 
@@ -273,7 +273,7 @@ pub fn failure_tolerance(ensemble: &Ensemble, is_up: impl Fn(ServerId) -> bool) 
 
 /// Where each member of `ensemble` takes clients, as far as `cfg` tells: the port after the `;` of its line, else the same
 /// `clientPort` or `secureClientPort` as in `cfg`. `ensemble` is that of `cfg`, or a newer one.
-pub fn targets_of(cfg: &ZooCfg, ensemble: &Ensemble) -> Vec<Target> {
+pub fn targets_of(cfg: &Config, ensemble: &Ensemble) -> Vec<Target> {
     let target = |member: &Member| {
         let (address, is_tls) = client_port(cfg, ensemble, member).unzip();
         let host = peer_host(member).to_owned();
@@ -283,7 +283,7 @@ pub fn targets_of(cfg: &ZooCfg, ensemble: &Ensemble) -> Vec<Target> {
 }
 
 /// The address, and whether it speaks TLS only.
-fn client_port(cfg: &ZooCfg, ensemble: &Ensemble, member: &Member) -> Option<(HostPort, bool)> {
+fn client_port(cfg: &Config, ensemble: &Ensemble, member: &Member) -> Option<(HostPort, bool)> {
     let is_own = cfg.server_id == Some(member.id);
     let peer = peer_host(member);
     let at = |host: &str, port: u16| {
@@ -309,7 +309,7 @@ fn client_port(cfg: &ZooCfg, ensemble: &Ensemble, member: &Member) -> Option<(Ho
         // An observer may serve only its own host. That does not show where the others listen.
         (!shares_host && (is_observer(cfg) || bound.is_none_or(is_reachable))).then(|| at(peer, port))
     };
-    let plain = same_as_here(cfg.client_port, cfg.client_host.as_deref()).filter(|_| member.client.is_none());
+    let plain = same_as_here(cfg.listen.port, cfg.listen.host.as_deref()).filter(|_| member.client.is_none());
     let by_preference = [
         (of_line(member.client.as_ref()), false),
         (of_line(member.secure.as_ref()), true),
@@ -320,7 +320,7 @@ fn client_port(cfg: &ZooCfg, ensemble: &Ensemble, member: &Member) -> Option<(Ho
 }
 
 /// Whether the server of `cfg` is an observer by its own line.
-pub(crate) fn is_observer(cfg: &ZooCfg) -> bool {
+pub(crate) fn is_observer(cfg: &Config) -> bool {
     cfg.server_id.and_then(|id| cfg.ensemble.member(id)).is_some_and(|own| own.observer)
 }
 

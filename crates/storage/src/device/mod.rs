@@ -104,12 +104,12 @@ impl DueWrite {
 /// The table above.
 fn choose(config: &LogConfig, writes_through: bool) -> LogWay {
     let suits_ring = writes_through && config.force_sync || !config.writes_in_place;
-    config.writes.way.unwrap_or(if suits_ring { LogWay::Ring } else { LogWay::Threads })
+    config.way.unwrap_or(if suits_ring { LogWay::Ring } else { LogWay::Threads })
 }
 
 /// Whether `txnLogWriter=auto` leaves the batches in the page cache. A tmpfs has nothing to write back.
 fn suits_buffering(config: &LogConfig) -> bool {
-    let is_auto = config.writes.way.is_none();
+    let is_auto = config.way.is_none();
     is_auto && config.writes_in_place && !config.force_sync && !is_in_memory(&config.log_dir)
 }
 
@@ -126,6 +126,9 @@ impl LogDevice {
     /// # Errors
     /// [`LogError`]: no thread, no file descriptor, or no ring where one is forced.
     pub fn open(config: &LogConfig, wake: RawFd, halves: &mut [Half; 2]) -> Result<Self, LogError> {
+        if config.way == Some(LogWay::Mapped) {
+            return Self::open_mapped(config, wake, halves);
+        }
         let wake = duplicate(wake)?;
         if suits_buffering(config) {
             return Self::open_buffered(config, wake).map_err(|source| LogError::Helper { source });
@@ -134,7 +137,7 @@ impl LogDevice {
         let way = choose(config, writes_through);
         let (engine, refusal) = match (way == LogWay::Ring).then(|| Ring::new(Arc::clone(&wake), halves)) {
             Some(Ok(ring)) => (Engine::Ring(ring), None),
-            Some(Err(source)) if config.writes.way.is_some() => return Err(LogError::Ring { source }),
+            Some(Err(source)) if config.way.is_some() => return Err(LogError::Ring { source }),
             refused => {
                 let writer =
                     Writer::start(Arc::clone(&wake), None).map_err(|source| LogError::Helper { source })?;
@@ -157,11 +160,7 @@ impl LogDevice {
     }
 
     /// As [`Self::open`], for `txnLogWriter=mmap`.
-    pub(crate) fn open_mapped(
-        config: &LogConfig,
-        wake: RawFd,
-        halves: &mut [Half; 2],
-    ) -> Result<Self, LogError> {
+    fn open_mapped(config: &LogConfig, wake: RawFd, halves: &mut [Half; 2]) -> Result<Self, LogError> {
         // On a full btrfs, each page fault waits for a commit of the file system.
         let enabled = match copies_on_write(&config.log_dir) {
             true => Err(io::Error::other("its file system copies on write")),
@@ -169,7 +168,7 @@ impl LogDevice {
         };
         if let Err(error) = enabled {
             log::info!("the transaction log is not mapped, because {error}");
-            return Self::open(config, wake, halves);
+            return Self::open(&LogConfig { way: None, ..config.clone() }, wake, halves);
         }
         let wake = duplicate(wake)?;
         let no_thread = |source| LogError::Helper { source };

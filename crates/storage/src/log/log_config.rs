@@ -7,7 +7,7 @@ use super::{
 };
 use crate::device::disk::LogDirectory;
 use std::{io, path::PathBuf, sync::Arc};
-use zkfast_config::log_writes::LogWriteKeys;
+use zkfast_config::log_writes::LogWay;
 
 /// How the log is kept.
 #[derive(Clone, Debug)]
@@ -22,8 +22,8 @@ pub struct LogConfig {
     pub force_sync: bool,
     /// `txnLogSizeLimitInKb` (P12): a new file once this many KiB are in one.
     pub size_limit_kib: Option<u64>,
-    /// Overrides for how the log is written.
-    pub writes: LogWriteKeys,
+    /// `txnLogWriter`; `None` selects the method that suits the disk. Mapping installs a handler for SIGBUS.
+    pub way: Option<LogWay>,
     /// Short writes and the calls of the ring are left to the caller, between `TxnLog::flush` and `TxnLog::poll` (`TxnLog::take_due`).
     pub writes_in_place: bool,
     /// The gauges in which the log publishes its current activity.
@@ -39,7 +39,7 @@ impl LogConfig {
             grows: false,
             force_sync: true,
             size_limit_kib: None,
-            writes: LogWriteKeys::default(),
+            way: None,
             writes_in_place: false,
             gauges: Arc::default(),
         }

@@ -39,8 +39,11 @@ fn is_unused(directory: &Path) -> io::Result<bool> {
 
 /// Whether a server with this configuration uses default purging. Changes nothing, so it may be called before [`note`].
 #[doc(hidden)]
-pub fn purges_by_default(cfg: &zkfast_config::ZooCfg, dirs: &DataDirs) -> io::Result<bool> {
-    Ok(!cfg.is_set.purging && (is_made_here(dirs)? || is_unused(&dirs.snapshots)? && is_unused(&dirs.logs)?))
+pub fn purges_by_default(
+    keys: &zkfast_config::keys::purging::PurgeKeys,
+    dirs: &DataDirs,
+) -> io::Result<bool> {
+    Ok(!keys.is_set && (is_made_here(dirs)? || is_unused(&dirs.snapshots)? && is_unused(&dirs.logs)?))
 }
 
 /// Leaves the file in one directory, durably.

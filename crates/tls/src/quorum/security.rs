@@ -10,7 +10,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::{Duration, Instant},
 };
-use zkfast_config::{ConfigError, ZooCfg, ensemble::SaslStage, tls::ClientAuth, zoo_cfg::is_any};
+use zkfast_config::{Config, ConfigError, ensemble::SaslStage, tls::ClientAuth, zoo_cfg::is_any};
 use zkfast_sasl::hosts::addresses;
 use zkfast_wire::vote::Greeting;
 
@@ -35,7 +35,7 @@ struct LinkTls {
 }
 
 impl LinkTls {
-    fn load(cfg: &ZooCfg) -> Result<Self, ConfigError> {
+    fn load(cfg: &Config) -> Result<Self, ConfigError> {
         let tls = &cfg.member.tls;
         let credentials = Credentials::load(&tls.keys_between_servers()?)?;
         let is_same = tls.outgoing == *credentials.keys();
@@ -139,7 +139,7 @@ impl LinkSecurity {
     /// # Errors
     /// If a store or section that outgoing connections need is unusable. TLS or SASL that is merely optional for incoming
     /// connections protects nothing yet, so its error is logged and the server starts.
-    pub fn load(cfg: &ZooCfg) -> Result<Self, ConfigError> {
+    pub fn load(cfg: &Config) -> Result<Self, ConfigError> {
         let (tls, sasl) = (&cfg.member.tls, &cfg.member.sasl);
         let mut security = Self::default();
         if tls.is_on || tls.is_unified {

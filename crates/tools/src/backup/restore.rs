@@ -23,7 +23,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use zkfast_config::{ZooCfg, my_id};
+use zkfast_config::{Config, my_id};
 use zkfast_host::launch::lost_data::check_working_directory;
 use zkfast_host::{history::span::time_text, installation::scripts, launch::directories::snapshot_options};
 use zkfast_storage::{
@@ -153,9 +153,9 @@ fn destinations(arguments: &RestoreArguments) -> Result<Vec<Destination>, ToolEr
     for file in &arguments.config {
         // The server may have this flag set in its own environment.
         let flags = scripts::server_flags(file);
-        let cfg = ZooCfg::read(file, &flags, None).map_err(|error| ToolError::Usage(error.to_string()))?;
+        let cfg = Config::read(file, &flags, None).map_err(|error| ToolError::Usage(error.to_string()))?;
         check_working_directory(&cfg).map_err(|error| ToolError::Usage(error.to_string()))?;
-        let options = snapshot_options(&cfg);
+        let options = snapshot_options(&cfg.storage);
         let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
         all.push(Destination { data_dir: cfg.data_dir, dirs, id: None, options });
     }

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_client::{Client, ClientOptions};
-use zkfast_config::{ZooCfg, container::Translation};
+use zkfast_config::{Config, container::Translation};
 use zkfast_host::{
     installation::scripts,
     launch::{address, program::this_program},
@@ -45,7 +45,7 @@ pub(super) fn restrict(translation: &Translation, warn: fn(&str)) -> Result<(), 
     // The server may read the user's own JAAS file, which need not have the password from the variables. The
     // open znodes need no login, unless the server requires one of all clients.
     let attempt = || -> Result<(), Box<dyn Error>> {
-        let cfg = ZooCfg::load(&translation.file, &scripts::server_flags(&translation.file), None)?;
+        let cfg = Config::load(&translation.file, &scripts::server_flags(&translation.file), None)?;
         let owners = owners(&cfg, &translation.logins.users);
         let set = |login| set_acls(connect(&cfg, login)?, &owners);
         set(Some(first_login(translation)?)).or_else(|error| set(None).map_err(|_| error))?;
@@ -68,7 +68,7 @@ pub(super) fn restrict(translation: &Translation, warn: fn(&str)) -> Result<(), 
 }
 
 /// The users in the ACL: the `named` ones, unless none of them can log in.
-fn owners(cfg: &ZooCfg, named: &[String]) -> Vec<String> {
+fn owners(cfg: &Config, named: &[String]) -> Vec<String> {
     let known = cfg.sasl.section(&cfg.sasl.server_section).map(Section::user_names).unwrap_or_default();
     let locks_all_out = !known.is_empty() && !named.iter().any(|user| known.contains(user));
     if locks_all_out { known } else { named.to_vec() }
@@ -97,8 +97,8 @@ fn first_login(translation: &Translation) -> Result<Initiator, Box<dyn Error>> {
     Ok(Initiator::new(section, Audience::CLIENTS).map_err(|unfit| unfit.what)?)
 }
 
-fn connect(cfg: &ZooCfg, login: Option<Initiator>) -> Result<Client, Box<dyn Error>> {
-    let mut server = address::of(cfg, cfg.client_port.ok_or("the server has only a TLS port")?)?;
+fn connect(cfg: &Config, login: Option<Initiator>) -> Result<Client, Box<dyn Error>> {
+    let mut server = address::of(&cfg.listen, cfg.listen.port.ok_or("the server has only a TLS port")?)?;
     if server.ip().is_unspecified() {
         server.set_ip(Ipv4Addr::LOCALHOST.into());
     }

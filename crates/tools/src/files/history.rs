@@ -15,7 +15,7 @@ use std::{
     path::Path,
     process::ExitCode,
 };
-use zkfast_config::{ZooCfg, ensemble::HostPort, zoo_cfg::is_any};
+use zkfast_config::{Config, ensemble::HostPort, zoo_cfg::is_any};
 use zkfast_host::{
     history::{
         changes::{ChangeList, DELETE, GroupedChange, SAMPLES_MAX},
@@ -226,10 +226,11 @@ fn as_text(line: &GroupedChange, client: Option<&SessionClient>) -> String {
 
 /// The client address in a `zoo.cfg`.
 pub(crate) fn client_address(config: &Path) -> Option<String> {
-    let cfg = ZooCfg::load(config, &scripts::server_flags(config), None).ok()?;
+    let cfg = Config::load(config, &scripts::server_flags(config), None).ok()?;
     let (host, port) = cfg
-        .client_port
-        .map(|port| (cfg.client_host, port))
+        .listen
+        .port
+        .map(|port| (cfg.listen.host, port))
         .or(cfg.tls.port.map(|port| (cfg.tls.host, port)))?;
     Some(
         HostPort { host: host.filter(|host| !is_any(host)).unwrap_or("localhost".to_owned()), port }

@@ -7,7 +7,7 @@ use std::{
     io::{self, IsTerminal},
     path::{Path, PathBuf},
 };
-use zkfast_config::ZooCfg;
+use zkfast_config::Config;
 use zkfast_host::{
     history::clients::KnownClients,
     installation::{lines::Lines, scripts},
@@ -127,9 +127,10 @@ pub(crate) fn check_without_snapshot(dirs: &DataDirs, source: &Path) -> Result<(
     }
     // The server may have this flag set in its own environment.
     let flags = scripts::server_flags(source);
-    let cfg = ZooCfg::read(source, &flags, None)
+    let cfg = Config::read(source, &flags, None)
         .map_err(|error| format!("there is no snapshot, and snapshot.trust.empty cannot be read: {error}"))?;
-    recovery::check_without_snapshot(dirs, cfg.trust_empty_snapshot).map_err(|error| error.to_string())
+    recovery::check_without_snapshot(dirs, cfg.storage.trust_empty_snapshot)
+        .map_err(|error| error.to_string())
 }
 
 /// The snapshots and the logs, oldest first.

@@ -13,7 +13,7 @@ use super::{
 use crate::error::ToolError;
 use serde_json::{Value, json};
 use std::{convert::Infallible, io, path::Path, process::ExitCode};
-use zkfast_config::{LiveConfig, StartError, ZooCfg};
+use zkfast_config::{Config, StartError};
 use zkfast_host::{
     history::span::time_text,
     installation::scripts,
@@ -67,12 +67,12 @@ pub(crate) fn run(arguments: &VerifyArguments) -> Result<ExitCode, ToolError> {
 }
 
 /// The settings of a server, and the directories that it uses; or why they cannot be read.
-type ServerSettings = Result<(ZooCfg, DataDirs), StartError>;
+type ServerSettings = Result<(Config, DataDirs), StartError>;
 
 /// Reads the zoo.cfg at `config`, which has led to `found`. `has_log_dir` is true if an option names the
 /// logs.
 fn read_server(config: &Path, found: &DataDirs, has_log_dir: bool) -> ServerSettings {
-    let cfg = LiveConfig::read(config, &scripts::server_flags(config), None)?.with_role()?.cfg;
+    let cfg = Config::load(config, &scripts::server_flags(config), None)?;
     let mut dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
     if has_log_dir {
         dirs.logs.clone_from(&found.logs);

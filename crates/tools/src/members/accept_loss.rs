@@ -9,7 +9,7 @@ use super::{
 };
 use crate::text::table::print;
 use std::{fs, io, process::ExitCode};
-use zkfast_config::{JavaFlags, StartError, ZooCfg};
+use zkfast_config::{Config, JavaFlags, StartError};
 use zkfast_host::launch::{directories, lost_data};
 use zkfast_storage::{
     DataDirs, data_dirs, diverged, log_repair, member_state, needed_log, proven, recovery::Recovered,
@@ -40,7 +40,7 @@ pub(super) fn run(member: &LocalMember) -> Result<ExitCode, StartError> {
 }
 
 /// A standalone server may have no configuration file. The search may then find another server's.
-fn load_configuration(member: &LocalMember) -> Result<ZooCfg, StartError> {
+fn load_configuration(member: &LocalMember) -> Result<Config, StartError> {
     let is_alone = |dirs: DataDirs| {
         let has_id = dirs.snapshots.with_file_name("myid").exists();
         !has_id || needed_log::find_lost(&dirs).is_some() || proven::read(&dirs.snapshots) == proven::ALL
@@ -49,14 +49,16 @@ fn load_configuration(member: &LocalMember) -> Result<ZooCfg, StartError> {
         LocalMember { config: None, config_file: None, data_dir: Some(directory) }
             if is_alone(DataDirs::new(directory, None)) =>
         {
-            Ok(ZooCfg { extended_types: true, ..ZooCfg::standalone(directory, 0, &JavaFlags::default())? })
+            let mut cfg = Config::standalone(directory, 0, &JavaFlags::default())?;
+            cfg.tree.extended_types = true;
+            Ok(cfg)
         }
         _ => Ok(load(member)?.1),
     }
 }
 
 /// Begins a new epoch without sessions, for the reasons that `recover` gives.
-fn continue_with_remaining(cfg: &ZooCfg, dirs: DataDirs) -> Result<(), StartError> {
+fn continue_with_remaining(cfg: &Config, dirs: DataDirs) -> Result<(), StartError> {
     let directory = dirs.snapshots.clone();
     let failed = |error: io::Error| {
         StartError::new(
@@ -87,7 +89,7 @@ fn continue_with_remaining(cfg: &ZooCfg, dirs: DataDirs) -> Result<(), StartErro
     Ok(())
 }
 
-fn store_consent(cfg: &ZooCfg) -> Result<(), StartError> {
+fn store_consent(cfg: &Config) -> Result<(), StartError> {
     let dirs = DataDirs::new(&cfg.data_dir, None);
     let directory = &dirs.snapshots;
     if directory.join(diverged::NAME).exists() {

@@ -24,7 +24,7 @@ use std::{
     process::ExitCode,
     time::{Duration, Instant},
 };
-use zkfast_config::{JavaFlags, StartError, ZooCfg, ensemble::files::MemberFiles};
+use zkfast_config::{Config, JavaFlags, StartError, ensemble::files::MemberFiles};
 use zkfast_host::{
     installation::{known_members, scripts},
     launch::{arguments::Arguments, directories, lost_data},
@@ -61,22 +61,25 @@ struct Survivor {
     epoch: Epoch,
 }
 
-pub(super) fn load(arguments: &LocalMember) -> Result<(PathBuf, ZooCfg), StartError> {
+pub(super) fn load(arguments: &LocalMember) -> Result<(PathBuf, Config), StartError> {
     let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
     let file = search::find_config(&Arguments { config, config_file, ..Arguments::default() })?;
     let flags = scripts::server_flags(&file);
-    let cfg =
-        ZooCfg { create_data_dir: false, ..ZooCfg::load(&file, &flags, arguments.data_dir.as_deref())? };
+    let mut cfg = Config::load(&file, &flags, arguments.data_dir.as_deref())?;
+    cfg.storage.create_data_dir = false;
     lost_data::check_working_directory(&cfg)?;
     Ok((file, cfg))
 }
 
 /// Recovers the tree of a stopped server.
-pub(super) fn load_data(cfg: &ZooCfg, dirs: &DataDirs) -> Result<Recovered, StartError> {
-    let tree =
-        TreeConfig { extended_types: cfg.extended_types, has_digests: cfg.digest_enabled, ..tree_config() };
+pub(super) fn load_data(cfg: &Config, dirs: &DataDirs) -> Result<Recovered, StartError> {
+    let tree = TreeConfig {
+        extended_types: cfg.tree.extended_types,
+        has_digests: cfg.storage.digest_enabled,
+        ..tree_config()
+    };
     let options = RecoveryOptions {
-        trusts_empty: cfg.trust_empty_snapshot,
+        trusts_empty: cfg.storage.trust_empty_snapshot,
         doubts_empty: true,
         ..RecoveryOptions::default()
     };
@@ -95,14 +98,14 @@ pub(super) fn highest_epoch(dirs: &DataDirs, known: Epoch) -> Result<Epoch, Star
 }
 
 /// Step 2: stores `tree`, without its sessions, as the start of the epoch of `first`.
-pub(super) fn begin_history(cfg: &ZooCfg, dirs: &DataDirs, tree: &mut Tree, first: Zxid) -> io::Result<()> {
+pub(super) fn begin_history(cfg: &Config, dirs: &DataDirs, tree: &mut Tree, first: Zxid) -> io::Result<()> {
     restore::end_sessions(tree, first).map_err(io::Error::other)?;
     let owner = fs::metadata(&dirs.snapshots)?;
     for file in [EpochFile::Accepted, EpochFile::Current] {
         epochs::write(&dirs.snapshots, file, first.epoch()).map_err(io::Error::other)?;
         data_dirs::give_to_owner_of(&owner, &dirs.snapshots.join(file.name()))?;
     }
-    let written = snapshot::write(tree.snapshot(), dirs, directories::snapshot_options(cfg));
+    let written = snapshot::write(tree.snapshot(), dirs, directories::snapshot_options(&cfg.storage));
     data_dirs::give_to_owner_of(&owner, &written.map_err(|error| error.source)?.path)?;
     needed_log::clear(&dirs.snapshots)
 }
@@ -153,7 +156,7 @@ pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> 
 }
 
 impl Survivor {
-    fn read(cfg: &ZooCfg, me: ServerId, dirs: &DataDirs) -> Result<Self, StartError> {
+    fn read(cfg: &Config, me: ServerId, dirs: &DataDirs) -> Result<Self, StartError> {
         let recovered = load_data(cfg, dirs)?;
         if recovered.last == Zxid::ZERO {
             return Err(StartError::new(
@@ -305,7 +308,7 @@ fn confirm() -> Result<(), StartError> {
 
 /// Takes the steps that the module's comment lists.
 fn write(
-    cfg: &ZooCfg,
+    cfg: &Config,
     file: &Path,
     dirs: &DataDirs,
     tree: &mut Tree,

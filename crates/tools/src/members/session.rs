@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_client::{Client, ClientError, ConnectString, ServerAddress};
-use zkfast_config::{JavaFlags, ZooCfg, ensemble::reconfig::has_wildcard_host};
+use zkfast_config::{Config, JavaFlags, ensemble::reconfig::has_wildcard_host};
 use zkfast_host::{
     installation::known_members,
     status::{
@@ -33,7 +33,7 @@ pub(super) struct EnsembleSession {
     digest: Option<String>,
     client: Option<Client>,
     /// Has the port of `--server` as its client port, for members whose line names none.
-    defaults: ZooCfg,
+    defaults: Config,
 }
 
 impl EnsembleSession {
@@ -45,9 +45,9 @@ impl EnsembleSession {
         let servers = access.connection.servers()?.servers;
         let port = servers[0].port;
         let mut defaults =
-            ZooCfg::standalone(Path::new("/"), port, &JavaFlags::default()).map_err(|error| usage(&error))?;
+            Config::standalone(Path::new("/"), port, &JavaFlags::default()).map_err(|error| usage(&error))?;
         if settings.options.tls.is_some() {
-            (defaults.client_port, defaults.tls.port) = (None, Some(port));
+            (defaults.listen.port, defaults.tls.port) = (None, Some(port));
         }
         let mut session = Self { servers, settings, digest, client: None, defaults };
         let text = session.read().map_err(|error| {

@@ -14,7 +14,7 @@ use std::{
     net::{IpAddr, ToSocketAddrs},
     path::Path,
 };
-use zkfast_config::{StartError, ZooCfg, ensemble::HostPort, zoo_cfg::is_any};
+use zkfast_config::{Config, StartError, ensemble::HostPort, zoo_cfg::is_any};
 use zkfast_host::{installation::scripts, text::shell_word};
 
 /// TLS is offered this far above the plain port, as 2281 is above 2181.
@@ -41,7 +41,7 @@ pub(crate) fn run(arguments: &SecureArguments, config: &Path, is_json: bool) -> 
     for store in ["keyStore", "trustStore", "quorum.keyStore", "quorum.trustStore"] {
         flags = flags.assuming(&format!("zookeeper.ssl.{store}.location"), "new.pem");
     }
-    let cfg = &ZooCfg::read(config, &flags, None)?;
+    let cfg = &Config::read(config, &flags, None)?;
     let folder = Folder::open(&arguments.out.clone().unwrap_or_else(|| config.with_file_name("tls")))?;
     let (servers, clients) = (Authority::open(&folder, "ca")?, Authority::open(&folder, "ca-clients")?);
     // A server shows its own certificate when `status` asks it.
@@ -66,7 +66,7 @@ pub(crate) fn run(arguments: &SecureArguments, config: &Path, is_json: bool) -> 
     Ok(())
 }
 
-fn holders(cfg: &ZooCfg, more_names: &[String]) -> Vec<Holder> {
+fn holders(cfg: &Config, more_names: &[String]) -> Vec<Holder> {
     let holder = |name: String, own: Vec<String>, address: Option<&String>, port: Option<u16>| {
         let address = address.filter(|host| !is_any(host)).cloned();
         let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
@@ -81,8 +81,8 @@ fn holders(cfg: &ZooCfg, more_names: &[String]) -> Vec<Holder> {
         return vec![holder(
             "server".to_owned(),
             vec![this_host()],
-            cfg.client_host.as_ref(),
-            cfg.client_port,
+            cfg.listen.host.as_ref(),
+            cfg.listen.port,
         )];
     }
     let members = cfg.ensemble.members.iter().map(|member| {
@@ -92,9 +92,9 @@ fn holders(cfg: &ZooCfg, more_names: &[String]) -> Vec<Holder> {
         let client = member.client.as_ref();
         // `clientPortAddress` applies only to this server, unless it is an address that every machine has.
         let common =
-            cfg.client_host.as_ref().filter(|host| ["localhost", "127.0.0.1", "::1"].contains(&&*bare(host)));
+            cfg.listen.host.as_ref().filter(|host| ["localhost", "127.0.0.1", "::1"].contains(&&*bare(host)));
         let (address, port) =
-            (client.map(|at| &at.host).or(common), client.map(|at| at.port).or(cfg.client_port));
+            (client.map(|at| &at.host).or(common), client.map(|at| at.port).or(cfg.listen.port));
         let own: Vec<String> = own.collect();
         let as_caller = own.iter().flat_map(|host| names_as_caller(host)).collect();
         let secure = member.secure.as_ref();
@@ -130,12 +130,12 @@ fn bare(host: &str) -> String {
     host.parse::<IpAddr>().map_or_else(|_| host.to_ascii_lowercase(), |address| address.to_string())
 }
 
-fn server_lines(holder: &Holder, cfg: &ZooCfg, folder: &Folder) -> String {
+fn server_lines(holder: &Holder, cfg: &Config, folder: &Folder) -> String {
     let Holder { name, hosts, address, secure_port } = holder;
     let [own, trusted, ca] =
         [&format!("{name}.pem"), "trusted.pem", "ca.pem"].map(|file| property(&folder.path(file)));
     let address =
-        match (address, &cfg.client_host) {
+        match (address, &cfg.listen.host) {
         (Some(host), _) => format!("secureClientPortAddress={host}\n"),
         (None, Some(host)) if !is_any(host) => "# On all addresses, unless you set secureClientPortAddress as its clientPortAddress; --name puts that into certificates.\n".to_owned(),
         (None, _) => String::new(),
@@ -154,7 +154,7 @@ fn server_lines(holder: &Holder, cfg: &ZooCfg, folder: &Folder) -> String {
     )
 }
 
-fn client_lines(holders: &[Holder], cfg: &ZooCfg, ca: &str, own: &str) -> String {
+fn client_lines(holders: &[Holder], cfg: &Config, ca: &str, own: &str) -> String {
     let at = |Holder { hosts, secure_port, .. }: &Holder| {
         HostPort { host: hosts[0].clone(), port: *secure_port }.to_string()
     };

@@ -8,7 +8,7 @@ pub(crate) use zkfast_storage::diverged::REASON as DIVERGED;
 use zkfast_wire::{Ensemble, ServerId};
 
 use crate::{connection::ConnectionOptions, text::table};
-use zkfast_config::{JavaFlags, Member, PeerAddress, StartError, ZooCfg, sasl::JAAS_KEY, tls::TlsKeys};
+use zkfast_config::{Config, JavaFlags, Member, PeerAddress, StartError, sasl::JAAS_KEY, tls::TlsKeys};
 use zkfast_host::{
     installation::{known_members, scripts},
     launch::arguments::Arguments,
@@ -34,9 +34,9 @@ pub(crate) fn run(
     let flags = JavaFlags::of(&environment).assuming(JAAS_KEY, "");
     let data_dir = arguments.data_dir.as_deref();
     let mut cfg =
-        ZooCfg::load(config, &flags, data_dir).or_else(|_| ZooCfg::read(config, &flags, data_dir))?;
-    cfg.client_port = arguments.client_port.or(cfg.client_port);
-    cfg.client_host = arguments.client_address.map(|address| address.to_string()).or(cfg.client_host);
+        Config::load(config, &flags, data_dir).or_else(|_| Config::read(config, &flags, data_dir))?;
+    cfg.listen.port = arguments.client_port.or(cfg.listen.port);
+    cfg.listen.host = arguments.client_address.map(|address| address.to_string()).or(cfg.listen.host);
     if cfg.ensemble.members.is_empty() {
         cfg.ensemble = standalone(*cfg.server_id.get_or_insert(ServerId(1)));
     }
@@ -77,11 +77,11 @@ pub(crate) struct Probed {
 }
 
 /// Asks the members of `ensemble`.
-pub(crate) fn probe(cfg: &ZooCfg, ensemble: &Ensemble, client: &JavaFlags) -> Result<Probed, StartError> {
+pub(crate) fn probe(cfg: &Config, ensemble: &Ensemble, client: &JavaFlags) -> Result<Probed, StartError> {
     let targets = cluster::targets_of(cfg, ensemble);
     let mut tls = None;
     if targets.iter().any(|target| target.is_tls) {
-        let client = ZooCfg::standalone(Path::new("/"), 0, client)?.member.tls.as_client;
+        let client = Config::standalone(Path::new("/"), 0, client)?.member.tls.as_client;
         let keys = TlsKeys {
             key_store: client.key_store.or(cfg.member.tls.as_client.key_store.clone()),
             trust_store: client.trust_store.or(cfg.member.tls.as_client.trust_store.clone()),

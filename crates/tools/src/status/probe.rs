@@ -12,7 +12,7 @@ use zkfast_client::four_letter_command_over;
 
 use super::cluster_status;
 use crate::text::table;
-use zkfast_config::{ConfigError, JavaFlags, ZooCfg, my_id, tls::TlsKeys};
+use zkfast_config::{Config, ConfigError, JavaFlags, my_id, tls::TlsKeys};
 use zkfast_host::{
     admin::local_login::LocalLogin,
     installation::{lines::Lines, scripts::Script},
@@ -41,7 +41,7 @@ pub struct LocalServer {
     /// The flags that may name a client's key store.
     pub client: JavaFlags,
     /// Needed only for a secure port.
-    pub cfg: Result<ZooCfg, ConfigError>,
+    pub cfg: Result<Config, ConfigError>,
 }
 
 /// The client certificate with which a TLS-only server is queried.
@@ -54,7 +54,7 @@ enum Identity {
 
 impl Identity {
     fn of(server: &LocalServer) -> Result<Self, ConfigError> {
-        let mut keys = ZooCfg::standalone(Path::new("/"), 0, &server.client)?.member.tls.as_client;
+        let mut keys = Config::standalone(Path::new("/"), 0, &server.client)?.member.tls.as_client;
         if keys.key_store.is_none() {
             let cfg = server.cfg.clone()?;
             keys = cfg.member.tls.as_client;

@@ -320,7 +320,7 @@ mod tests {
         runtime::lanes::{BellEnd, doorbell},
     };
     use std::{net::TcpStream, path::Path};
-    use zkfast_config::{JavaFlags, ZooCfg};
+    use zkfast_config::{Config, JavaFlags};
 
     struct Fixture {
         thread: AcceptThread,
@@ -332,7 +332,7 @@ mod tests {
 
     impl Fixture {
         fn new(cores: usize) -> Self {
-            let cfg = ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
+            let cfg = Config::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("defaults");
             let config = CoreConfig::new(&cfg, cores, false, Clock::start());
             let registry = Arc::new(MetricsRegistry::new(cores, &cfg, 0));
             let throttle = cfg.protection.connection_throttle;

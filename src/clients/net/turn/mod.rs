@@ -173,8 +173,8 @@ impl ClientCore {
     /// If `epoll_wait` fails with an error other than EINTR.
     pub fn turn(&mut self, limit: Duration, may_sleep: impl FnOnce() -> bool) {
         self.wait(limit, may_sleep);
-        if let Some(live) = self.reloads.take() {
-            self.core.reload(&live.cfg);
+        if let Some(cfg) = self.reloads.take() {
+            self.core.reload(&cfg);
         }
         self.core.drain();
         self.read_queued();

@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::{Bytes, BytesMut};
 use std::time::Duration;
-use zkfast_config::{MemoryBudget, limits};
+use zkfast_config::MemoryBudget;
 use zkfast_wire::quorum::{ForwardedRequest, put_touch};
 use zkfast_zab::{Event, LinkId, Trouble};
 
@@ -143,7 +143,7 @@ fn queued_learner_requests_are_bounded_in_bytes() {
         pipeline.carry_out(request(LINK, 1, &Bytes::new()));
         queued(pipeline) == [Event::Down { link: LINK }]
     };
-    assert!((0..limits::LEARNERS_REQUESTS).find(is_closed).is_some(), "any number of short ones is kept");
+    assert!((0..1 << 20).find(is_closed).is_some(), "any number of short ones is kept");
 }
 
 /// Danger: what the clients of a lost learner asked happens after they were told that their connections are lost,

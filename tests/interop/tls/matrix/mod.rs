@@ -15,7 +15,7 @@ use std::{
     time::Instant,
 };
 use support::{DEADLINE, Piped, dice::Dice, script};
-use zkfast_config::{JavaFlags, ZooCfg};
+use zkfast_config::{Config, JavaFlags};
 use zkfast_tls::{Credentials, SharedStream};
 
 /// A short run takes every n-th case. Shapes, formats and key types repeat after 6, 7 and 5 cases, so this step meets them all.
@@ -108,7 +108,7 @@ impl End {
         for (name, (path, password)) in [("keyStore", &self.keys), ("trustStore", &self.trust)] {
             text += &format!("ssl.{name}.location={}\nssl.{name}.password={password}\n", path.display());
         }
-        let cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("a configuration");
+        let cfg = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("a configuration");
         Credentials::load(&cfg.tls.keys).map_err(|error| error.to_string())
     }
 }

@@ -6,7 +6,7 @@
 
 use super::{TestContainer, admin_server};
 use crate::{
-    LiveConfig,
+    Config,
     container::{
         Translation,
         images::{Meaning, Vendor},
@@ -91,15 +91,15 @@ fn additions(vendor: Vendor) -> Vec<String> {
 }
 
 /// The ways in which the server is open.
-fn openings(live: &LiveConfig, translation: &Translation) -> BTreeSet<&'static str> {
-    let (cfg, settings) = (&live.cfg, &live.settings);
+fn openings(live: &Config, translation: &Translation) -> BTreeSet<&'static str> {
+    let (cfg, settings) = (&live, &live.reading.settings);
     let admin = admin_server(cfg);
     let is = |key, value| settings.text(key) == Some(value);
     let ways = [
-        ("plain port", cfg.client_port.is_some()),
+        ("plain port", cfg.listen.port.is_some()),
         (
             "plain port on all addresses",
-            cfg.client_port.is_some() && cfg.client_host.as_deref().is_none_or(is_any),
+            cfg.listen.port.is_some() && cfg.listen.host.as_deref().is_none_or(is_any),
         ),
         ("no login", !cfg.protection.enforces("sasl") && !cfg.protection.enforces("digest")),
         ("no client certificate", is("ssl.clientAuth", "none")),
@@ -110,10 +110,11 @@ fn openings(live: &LiveConfig, translation: &Translation) -> BTreeSet<&'static s
             "open root",
             translation.logins.users.is_empty() || !translation.is_first_server && !cfg.is_distributed(),
         ),
-        ("no ACLs", cfg.skip_acl),
+        ("no ACLs", cfg.access.skip_acl),
         (
             "super user",
-            cfg.super_digest.is_some() || settings.text("X509AuthenticationProvider.superUser").is_some(),
+            cfg.access.super_digest.is_some()
+                || settings.text("X509AuthenticationProvider.superUser").is_some(),
         ),
         ("session ids", cfg.whitelist.allows("dump")),
         ("AdminServer", admin != "off"),
@@ -138,7 +139,7 @@ fn run(seed: u64) -> usize {
     let original = TestContainer::new(&items);
     let Ok(before) = original.start() else { return 0 };
     let was_open = openings(&before, &original.translate());
-    let (data, logs) = (&before.cfg.data_dir, &before.cfg.data_log_dir);
+    let (data, logs) = (&before.data_dir, &before.data_log_dir);
     let items = format!("{items} | snapshot {} | log {}", data.display(), logs.display());
     let is_own = |addition: &String| {
         let name = addition.split('=').next().expect("a name");
@@ -153,8 +154,8 @@ fn run(seed: u64) -> usize {
         let case = format!("seed {seed}: {addition} added to {items}");
         let widened = &openings(&after, &changed.translate()) - &was_open;
         assert!(widened.is_empty(), "{widened:?} with {case}");
-        assert_eq!((&after.cfg.data_dir, &after.cfg.data_log_dir), (data, logs), "{case}");
-        assert!(after.cfg.is_distributed() || !before.cfg.is_distributed(), "standalone with {case}");
+        assert_eq!((&after.data_dir, &after.data_log_dir), (data, logs), "{case}");
+        assert!(after.is_distributed() || !before.is_distributed(), "standalone with {case}");
         served += 1;
     }
     served

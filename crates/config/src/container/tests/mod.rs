@@ -4,7 +4,7 @@ mod mixtures;
 mod shapes;
 
 use super::{Translation, filesystem::ContainerFiles, images::Vendor, translator};
-use crate::{Environment, JavaFlags, LiveConfig, ZooCfg};
+use crate::{Config, Environment, JavaFlags};
 use std::{fs, path::Path};
 
 /// A container's variables, and its files below a temporary root.
@@ -64,7 +64,7 @@ impl TestContainer {
     }
 
     /// The server's configuration, or why the entry point or the server refuses it.
-    fn start(&self) -> Result<LiveConfig, String> {
+    fn start(&self) -> Result<Config, String> {
         let translation = self.translate();
         if !translation.remarks.refusals.is_empty() {
             return Err(translation.remarks.refusals.join(" "));
@@ -76,19 +76,19 @@ impl TestContainer {
         assert!(flags.unread().is_empty(), "{:?}", flags.unread());
         let file =
             fs::read(self.root.path().join("conf/zoo.cfg")).unwrap_or_else(|_| translation.zoo_cfg().into());
-        let mut live = LiveConfig::parse(Some(Path::new("zoo.cfg")), &file, &flags, None)
+        let mut live = Config::parse(Some(Path::new("zoo.cfg")), &file, &flags, None)
             .map_err(|error| error.to_string())?;
         // The server reads myid outside the temporary root.
         self.write("/myid", &translation.server_id);
-        let data_dir = std::mem::replace(&mut live.cfg.data_dir, self.root.path().to_owned());
+        let data_dir = std::mem::replace(&mut live.data_dir, self.root.path().to_owned());
         let mut live = live.with_role().map_err(|error| error.to_string())?;
-        live.cfg.data_dir = data_dir;
+        live.data_dir = data_dir;
         Ok(live)
     }
 }
 
 /// `off`, or the address of the AdminServer.
-fn admin_server(cfg: &ZooCfg) -> &str {
+fn admin_server(cfg: &Config) -> &str {
     cfg.admin.server.as_ref().map_or("off", |address| address.host.as_deref().unwrap_or("127.0.0.1"))
 }
 

@@ -43,8 +43,8 @@ fn describe(container: &TestContainer) -> String {
         Ok(live) => live,
         Err(reason) => return format!("refused: {reason}"),
     };
-    let (cfg, translation) = (&live.cfg, container.translate());
-    let port = cfg.client_port.map_or("closed".to_owned(), |port| port.to_string());
+    let (cfg, translation) = (&live, container.translate());
+    let port = cfg.listen.port.map_or("closed".to_owned(), |port| port.to_string());
     let mode = if cfg.is_distributed() { "member" } else { "standalone" };
     let mut lines =
         vec![format!("{mode} {} on port {port}, admin {}", translation.server_id, admin_server(cfg))];
@@ -66,7 +66,7 @@ fn each_image_has_its_own_defaults() {
     check(&[BITNAMI, "ZOO_TICK_TIME=30000"], &["standalone"]);
     check(&[CONFLUENT], &["2181, admin 0.0.0.0", "tickTime=3000 ", "syncLimit=5 ", "!warning"]);
     for image in ["", BITNAMI, CONFLUENT] {
-        assert_eq!(TestContainer::new(image).start().expect(image).cfg.warnings, [""; 0]);
+        assert_eq!(TestContainer::new(image).start().expect(image).warnings, [""; 0]);
     }
 }
 
@@ -394,7 +394,7 @@ fn mounted_template_keeps_its_own_lines() {
 fn server_line_with_only_a_port_keeps_a_named_client_address() {
     let container =
         TestContainer::new(&format!("{OFFICIAL_ONE} | ZOO_CFG_EXTRA=clientPortAddress=localhost"));
-    assert_eq!(container.start().expect("a server").cfg.client_host.as_deref(), Some("localhost"));
+    assert_eq!(container.start().expect("a server").listen.host.as_deref(), Some("localhost"));
 }
 
 /// Danger: a slip in a variable's name or value starts an open server; or a common Compose file is refused.

@@ -11,14 +11,14 @@ const MEMBER: &str = "dataDir=/d\nclientPort=2181\ninitLimit=5\nsyncLimit=2\nser
     metricsProvider.httpsPort=7001\nmetricsProvider.ssl.keyStore.location=/k\n\
     metricsProvider.ssl.trustStore.location=/t\n";
 
-fn read(text: &str, flags: &str) -> Result<ZooCfg, ConfigError> {
+fn read(text: &str, flags: &str) -> Result<Config, ConfigError> {
     let flags = JavaFlags::parse("-Djava.security.auth.login.config=/jaas", flags);
-    ZooCfg::parse(Some(Path::new("zoo.cfg")), text.as_bytes(), &flags, None)
+    Config::parse(Some(Path::new("zoo.cfg")), text.as_bytes(), &flags, None)
 }
 
 /// The values of a configuration, without its messages.
-fn values(cfg: ZooCfg) -> String {
-    format!("{:?}", ZooCfg { warnings: Vec::new(), typos: Vec::new(), ..cfg })
+fn values(cfg: Config) -> String {
+    format!("{:?}", Config { warnings: Vec::new(), typos: Vec::new(), ..cfg })
 }
 
 /// Danger: a slip in a key or its value leaves a protection off.
@@ -82,7 +82,7 @@ fn every_security_switch_has_a_guard() {
     let exempt = ["kerberos.canonicalizeHostNames", "metricsProvider.ssl.want.client.auth", "fips-mode"];
     let words = ["auth", "sasl", "ssl", "admin.", "unification", "audit"];
     for value in crate::effective::values(
-        &LiveConfig::parse(None, MEMBER.as_bytes(), &JavaFlags::default(), None).unwrap(),
+        &Config::parse(None, MEMBER.as_bytes(), &JavaFlags::default(), None).unwrap(),
     ) {
         let (key, is_switch) = (&*value.key, value.value.parse::<bool>().is_ok());
         let is_obeyed = keys::in_file(key).is_some_and(|(treatment, _)| treatment == keys::Treatment::Obeyed);
@@ -121,7 +121,7 @@ fn other_slips_are_refused() {
     let host = read(&format!("{admin}\n{MEMBER}"), "").unwrap().admin.server.unwrap().host;
     assert_eq!(host.as_deref(), Some("127.0.0.2"));
     let cfg = read(&format!("skipACL=no # a\nssl.clientAuth=need # a\n{MEMBER}"), "").unwrap();
-    assert!(!cfg.skip_acl && cfg.tls.keys.client_auth == tls::ClientAuth::Need);
+    assert!(!cfg.access.skip_acl && cfg.tls.keys.client_auth == tls::ClientAuth::Need);
 }
 
 /// Danger: a file that Apache has run for years does not start, or an obeyed slip is never mentioned.

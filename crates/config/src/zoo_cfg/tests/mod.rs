@@ -6,13 +6,12 @@ mod ways;
 
 use super::*;
 use crate::limits;
-use std::fs;
 
-fn parse(text: &str) -> Result<ZooCfg, ConfigError> {
-    ZooCfg::parse(Some(Path::new("zoo.cfg")), text.as_bytes(), &JavaFlags::default(), None)
+fn parse(text: &str) -> Result<Config, ConfigError> {
+    Config::parse(Some(Path::new("zoo.cfg")), text.as_bytes(), &JavaFlags::default(), None)
 }
 
-fn good(text: &str) -> ZooCfg {
+fn good(text: &str) -> Config {
     parse(&format!("dataDir=/d\nclientPort=2181\n{text}")).expect(text)
 }
 
@@ -20,19 +19,33 @@ fn good(text: &str) -> ZooCfg {
 fn an_almost_empty_file_has_apache_s_defaults() {
     let cfg = good("");
     assert_eq!(cfg.data_dir, cfg.data_log_dir);
-    assert_eq!((cfg.tick_ms, cfg.session_timeout_ms_min, cfg.session_timeout_ms_max), (3000, 6000, 60_000));
-    assert_eq!((cfg.connections_per_host_limit, cfg.snap_count, cfg.prealloc_kib), (60, 100_000, 65_536));
-    assert_eq!((cfg.frame_bytes_limit, cfg.purge_retain_count, cfg.purge_interval_hours), (1_048_575, 3, 0));
-    assert!(cfg.force_sync && cfg.member.leader_serves && !cfg.skip_acl && !cfg.extended_types);
+    assert_eq!(
+        (cfg.sessions.tick_ms, cfg.sessions.timeout_ms_min, cfg.sessions.timeout_ms_max),
+        (3000, 6000, 60_000)
+    );
+    assert_eq!(
+        (cfg.limits.connections_per_host, cfg.storage.snap_count, cfg.storage.prealloc_kib),
+        (60, 100_000, 65_536)
+    );
+    assert_eq!(
+        (cfg.limits.frame_bytes, cfg.purging.retain_count, cfg.purging.interval),
+        (1_048_575, 3, None)
+    );
+    assert!(
+        cfg.storage.force_sync
+            && cfg.member.leader_serves
+            && !cfg.access.skip_acl
+            && !cfg.tree.extended_types
+    );
     assert!(cfg.whitelist.allows("srvr") && !cfg.whitelist.allows("ruok"));
-    assert_eq!((cfg.client_port, cfg.client_host.as_deref()), (Some(2181), None));
+    assert_eq!((cfg.listen.port, cfg.listen.host.as_deref()), (Some(2181), None));
     assert!(!cfg.is_distributed() && cfg.warnings.is_empty(), "{:?}", cfg.warnings);
 }
 
 /// O40. Danger: a server that is started on a file with all of Apache's defaults is slower than one without a file.
 #[test]
 fn apaches_default_outstanding_limit_counts_as_unset() {
-    let limit = |text: &str| good(text).outstanding_limit;
+    let limit = |text: &str| good(text).limits.outstanding;
     assert_eq!(limit("globalOutstandingLimit=1000"), limit(""));
     assert_eq!((limit("globalOutstandingLimit=999"), limit("")), (999, limits::OUTSTANDING_PER_CORE));
 }
@@ -59,7 +72,7 @@ fn debian_s_sample_file_raises_no_warning() {
          maxClientCnxns = 0\npreAllocSize=65536\nsnapCount=100000\nforceSync=yes\n",
     );
     assert!(cfg.warnings.is_empty(), "{:?}", cfg.warnings);
-    assert_eq!((cfg.tick_ms, cfg.connections_per_host_limit), (2000, 0));
+    assert_eq!((cfg.sessions.tick_ms, cfg.limits.connections_per_host), (2000, 0));
 }
 
 #[test]
@@ -128,23 +141,26 @@ fn java_flags_count_and_the_file_wins_over_them() {
         "-Xmx1g -Djute.maxbuffer=0x400000 -Dzookeeper.snapCount=77 -Dzookeeper.4lw.commands.whitelist=*",
         "-Dzookeeper.forceSync=no -Dzookeeper.preAllocSize=64 -Dzookeeper.skipACL=yes -Dreadonlymode.enabled=true",
     );
-    let cfg = ZooCfg::parse(None, b"dataDir=/d\npreAllocSize=128\njute.maxbuffer=9999\n", &flags, None)
+    let cfg = Config::parse(None, b"dataDir=/d\npreAllocSize=128\njute.maxbuffer=9999\n", &flags, None)
         .expect("good");
-    assert_eq!((cfg.frame_bytes_limit, cfg.snap_count, cfg.prealloc_kib), (0x40_0000, 77, 128));
-    assert!(!cfg.force_sync && cfg.skip_acl && cfg.whitelist.allows("mntr"));
+    assert_eq!(
+        (cfg.limits.frame_bytes, cfg.storage.snap_count, cfg.storage.prealloc_kib),
+        (0x40_0000, 77, 128)
+    );
+    assert!(!cfg.storage.force_sync && cfg.access.skip_acl && cfg.whitelist.allows("mntr"));
     let flags = JavaFlags::parse("-Djute.maxbuffer=1000", "");
-    let cfg = ZooCfg::parse(None, b"dataDir=/d\n", &flags, None).unwrap();
-    assert_eq!(cfg.frame_bytes_limit, 1000, "small values are obeyed");
+    let cfg = Config::parse(None, b"dataDir=/d\n", &flags, None).unwrap();
+    assert_eq!(cfg.limits.frame_bytes, 1000, "small values are obeyed");
 }
 
-fn with_my_id(text: &str, my_id: Option<&str>) -> Result<ZooCfg, ConfigError> {
+fn with_my_id(text: &str, my_id: Option<&str>) -> Result<Config, ConfigError> {
     let dir = tempfile::tempdir().expect("temporary directory");
     if let Some(id) = my_id {
         fs::write(dir.path().join("myid"), id).expect("myid");
     }
     let file = dir.path().join("zoo.cfg");
     fs::write(&file, format!("dataDir={}\n{text}", dir.path().display())).expect("zoo.cfg");
-    ZooCfg::load(&file, &JavaFlags::default(), None)
+    Config::load(&file, &JavaFlags::default(), None)
 }
 
 #[test]
@@ -152,7 +168,7 @@ fn one_server_line_is_a_standalone_server_with_that_line_s_client_port() {
     // The official Docker image relies on it (row Q3, G29).
     for my_id in [Some("1\n"), None] {
         let cfg = with_my_id("server.1=localhost:2888:3888;2181\n", my_id).expect("good");
-        assert_eq!((cfg.client_port, cfg.client_host.as_deref()), (Some(2181), Some("0.0.0.0")));
+        assert_eq!((cfg.listen.port, cfg.listen.host.as_deref()), (Some(2181), Some("0.0.0.0")));
         assert!(!cfg.is_distributed());
     }
     let distributed = with_my_id("server.1=localhost:2888:3888;2181\nstandaloneEnabled=false\n", Some("1"));
@@ -175,7 +191,7 @@ fn an_ensemble_needs_a_matching_my_id() {
     check(&format!("{servers}{limits}clientPort=2181\nclientPortAddress=127.0.0.1"), Some("1"), "differ");
     let cfg = with_my_id(&format!("{servers}{limits}"), Some("3\nthe observer")).expect("good");
     assert!(cfg.is_distributed());
-    assert_eq!((cfg.peer_type, cfg.client_port), (PeerType::Observer, Some(2182)));
+    assert_eq!((cfg.peer_type, cfg.listen.port), (PeerType::Observer, Some(2182)));
     let warnings = cfg.warnings.join("\n");
     assert!(!warnings.contains("peerType") && warnings.contains("No server failure"), "{warnings}");
     for (key, id, role) in
@@ -301,8 +317,8 @@ fn harmless_mistakes_warn_and_the_server_goes_on() {
     assert_eq!(check("server.4=a:1:3", "same address a:1").ensemble.members.len(), 4);
     assert_eq!(check("server.2=b:1:2;;tls", "opens no TLS port").ensemble.members[1].client, None);
     assert_eq!(check("group.1=1:2:3:4", "server 4 is in a group").ensemble.groups.len(), 3);
-    assert_eq!(check("clientPort=5", "the server line counts").client_port, Some(2181));
-    assert_eq!(check("maxClientCnxns=many", "60 is used").connections_per_host_limit, 60);
+    assert_eq!(check("clientPort=5", "the server line counts").listen.port, Some(2181));
+    assert_eq!(check("maxClientCnxns=many", "60 is used").limits.connections_per_host, 60);
     assert_eq!(check("observerMasterPort=-1", "no effect").member.observer_master_port, None);
     assert!(check("linearizableSync=maybe", "true is used").member.extensions.confirms_syncs);
     let enforced = check("enforce.auth.enabled=true\nenforce.auth.schemes=own,digest", "no scheme own");
@@ -316,20 +332,20 @@ fn harmless_mistakes_warn_and_the_server_goes_on() {
 /// O27. Danger: `30m` is taken for hours, or a typing error deletes snapshots that were to be kept.
 #[test]
 fn purge_interval_takes_apaches_units() {
-    for (value, hours, ms, warnings) in [
-        ("2", 2, None, 0),
-        ("12h", 12, None, 0),
-        ("1D", 24, None, 0),
-        ("30m", 1, Some(1_800_000), 0),
-        ("90s", 1, Some(90_000), 0),
-        ("500ms", 1, Some(500), 0),
-        ("-1", 0, None, 0),
-        ("1w", 0, None, 1),
-        ("1\nautopurge.snapRetainCount=1,000", 0, None, 1),
+    for (value, ms, warnings) in [
+        ("2", Some(2 * 3_600_000), 0),
+        ("12h", Some(12 * 3_600_000), 0),
+        ("1D", Some(24 * 3_600_000), 0),
+        ("30m", Some(1_800_000), 0),
+        ("90s", Some(90_000), 0),
+        ("500ms", Some(500), 0),
+        ("-1", None, 0),
+        ("1w", None, 1),
+        ("1\nautopurge.snapRetainCount=1,000", None, 1),
     ] {
         let cfg = good(&format!("autopurge.purgeInterval={value}"));
-        let found = (cfg.purge_interval_hours, cfg.purge_interval_ms, cfg.warnings.len());
-        assert!(found == (hours, ms, warnings) && cfg.is_set.purging, "{value}: {found:?}");
+        let found = (cfg.purging.interval.map(|interval| interval.as_millis()), cfg.warnings.len());
+        assert!(found == (ms, warnings) && cfg.purging.is_set, "{value}: {found:?}");
     }
 }
 
@@ -344,9 +360,9 @@ fn server_line_opens_the_tls_port() {
         ("", "", None, None, "Set ssl.keyStore.location"),
     ] {
         let text = format!("dataDir=/d\nserver.1=a:1:2;2181;127.0.0.1:2281\n{store}{lines}");
-        let live = LiveConfig::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect(lines);
-        let cfg = live.with_role().expect(lines).cfg;
-        assert_eq!((cfg.client_port, cfg.tls.port, cfg.tls.host.as_deref()), (Some(2181), port, host));
+        let live = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect(lines);
+        let cfg = live.with_role().expect(lines);
+        assert_eq!((cfg.listen.port, cfg.tls.port, cfg.tls.host.as_deref()), (Some(2181), port, host));
         assert!(cfg.tls.has_x509 && cfg.warnings.concat().contains(warning), "{:?}", cfg.warnings);
     }
 }
@@ -358,7 +374,7 @@ fn explicit_fips_mode_warns_about_passwords() {
     fs::write(&jaas, "Server { a.DigestLoginModule required user_a=b; };").expect("a file");
     let flags = JavaFlags::parse("", &format!("-Djava.security.auth.login.config={}", jaas.path().display()));
     for (text, warns) in [("dataDir=/d", false), ("dataDir=/d\nfips-mode=true", true)] {
-        let cfg = ZooCfg::parse(None, text.as_bytes(), &flags, None).expect(text);
+        let cfg = Config::parse(None, text.as_bytes(), &flags, None).expect(text);
         assert_eq!(cfg.warnings.concat().contains("DIGEST-MD5"), warns, "{text}");
     }
 }

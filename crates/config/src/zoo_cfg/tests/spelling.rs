@@ -14,7 +14,7 @@ fn load(zoo_cfg: &[u8], my_id: &[u8]) -> (Result<String, String>, Vec<String>) {
     fs::write(dir.path().join("myid"), my_id).expect("myid");
     let file = dir.path().join("zoo.cfg");
     fs::write(&file, text).expect("zoo.cfg");
-    match ZooCfg::load(&file, &JavaFlags::default(), None) {
+    match Config::load(&file, &JavaFlags::default(), None) {
         Ok(mut cfg) => {
             let warnings = std::mem::take(&mut cfg.warnings);
             (Ok(format!("{cfg:?}").replace(data, "DATA")), warnings)

@@ -49,7 +49,7 @@ fn outcome(key: &str, line: &str, flags: &JavaFlags) -> Outcome {
         }
         _ => text,
     };
-    match ZooCfg::parse(None, text.as_bytes(), flags, None) {
+    match Config::parse(None, text.as_bytes(), flags, None) {
         Ok(mut cfg) => {
             let warnings = std::mem::take(&mut cfg.warnings).into_iter().map(without_place).collect();
             Outcome { whole: format!("{cfg:?}"), warnings }
@@ -86,7 +86,7 @@ fn keys_mean_the_same_from_every_source() {
                 }
                 // Apache reads these keys from one source only. In the other source they only cause a warning.
                 // A protection in the wrong source is refused or obeyed: see guards.rs.
-                (Way::File, Treatment::Obeyed) if keys::guard::GuardedKey::named(key).is_some() => {}
+                (Way::File, Treatment::Obeyed) if guard::GuardedKey::named(key).is_some() => {}
                 (Way::File, Treatment::Obeyed) => {
                     assert_eq!(by_flag.whole, unset.whole, "{word}");
                     let warned = by_flag
@@ -117,8 +117,8 @@ fn keys_mean_the_same_from_every_source() {
 #[test]
 fn config_line_overrides_flag_with_a_warning() {
     let flags = JavaFlags::parse("-Dzookeeper.snapCount=77 -Dfsync.warningthresholdms=5", "");
-    let cfg = ZooCfg::parse(None, b"dataDir=/d\nsnapCount=88\n", &flags, None).expect("good");
-    assert_eq!((cfg.snap_count, cfg.flush_warning_ms), (88, 5));
+    let cfg = Config::parse(None, b"dataDir=/d\nsnapCount=88\n", &flags, None).expect("good");
+    assert_eq!((cfg.storage.snap_count, cfg.storage.flush_warning_ms), (88, 5));
     let [warning] = cfg.warnings.as_slice() else { panic!("{:?}", cfg.warnings) };
     assert!(
         warning.contains("SERVER_JVMFLAGS") && warning.contains("line 2") && warning.contains("88"),
@@ -126,7 +126,7 @@ fn config_line_overrides_flag_with_a_warning() {
     );
     let refused = JavaFlags::parse("", "-Dzookeeper.sessionRequireClientSASLAuth=true");
     let error =
-        ZooCfg::parse(Some(Path::new("zoo.cfg")), b"dataDir=/d\n", &refused, None).expect_err("a lock");
+        Config::parse(Some(Path::new("zoo.cfg")), b"dataDir=/d\n", &refused, None).expect_err("a lock");
     assert!(error.to_string().starts_with("JVMFLAGS: sessionRequireClientSASLAuth=true asks for"), "{error}");
 }
 
@@ -135,6 +135,6 @@ fn config_line_overrides_flag_with_a_warning() {
 fn passwords_are_not_printed() {
     let flags = JavaFlags::parse("", "-Dzookeeper.ssl.quorum.keyStore.password=secret");
     let text = b"dataDir=/d\nssl.quorum.trustStore.password=secret\nssl.quorum.trustStore.password=secret2\n";
-    let cfg = ZooCfg::parse(None, text, &flags, None).expect("good");
+    let cfg = Config::parse(None, text, &flags, None).expect("good");
     assert!(cfg.warnings.len() == 1 && !cfg.warnings.concat().contains("secret"), "{:?}", cfg.warnings);
 }

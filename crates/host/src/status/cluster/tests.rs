@@ -13,7 +13,7 @@ const APACHE: &str = "Zookeeper version: 3.8.0-${mvngit.commit.id}, built on 202
 
 fn addresses(lines: &str, own: i64) -> String {
     let text = format!("dataDir=/d\ninitLimit=1\nsyncLimit=1\n{}", lines.replace(' ', "\n"));
-    let mut cfg = ZooCfg::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect(lines);
+    let mut cfg = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect(lines);
     cfg.server_id = Some(ServerId(own));
     let shown = |target: Target| match target.address {
         Some(address) => format!("{address}{}", if target.is_tls { "/tls" } else { "" }),

@@ -19,6 +19,7 @@ use std::{
     os::fd::RawFd,
     sync::{Arc, mpsc::sync_channel},
 };
+use zkfast_config::log_writes::LogWay;
 use zkfast_wire::Zxid;
 
 /// Zeros written while the server starts; the helper prepares a whole segment meanwhile.
@@ -46,24 +47,6 @@ impl TxnLog {
         last: Zxid,
         wake: RawFd,
     ) -> Result<Self, LogError> {
-        Self::open_device(config, durability, last, |config, halves| LogDevice::open(config, wake, halves))
-    }
-
-    /// As [`TxnLog::open`], with `txnLogWriter=mmap`. It installs a handler for SIGBUS.
-    ///
-    /// # Errors
-    /// As [`TxnLog::open`].
-    #[doc(hidden)]
-    pub fn open_mapped(config: LogConfig, last: Zxid, wake: RawFd) -> Result<Self, LogError> {
-        Self::open_device(config, None, last, |config, halves| LogDevice::open_mapped(config, wake, halves))
-    }
-
-    fn open_device(
-        config: LogConfig,
-        durability: Option<Durability>,
-        last: Zxid,
-        open: impl FnOnce(&LogConfig, &mut [Half; 2]) -> Result<LogDevice, LogError>,
-    ) -> Result<Self, LogError> {
         let at = |action: &'static str| {
             let path = config.log_dir.clone();
             move |source| LogError::Io { action, path, source }
@@ -71,7 +54,7 @@ impl TxnLog {
         let no_memory = || at("map memory for the log's window");
         let half = || Half::new(HALF_BYTES).map_err(no_memory());
         let mut halves = [half()?, half()?];
-        let device = open(&config, &mut halves)?;
+        let device = LogDevice::open(&config, wake, &mut halves)?;
         let shared = Shared::new(Some(Arc::clone(&device.wake)));
 
         let mut directory = LogDirectory::open(&config.log_dir, durability.unwrap_or(device.durability))?;
@@ -109,10 +92,11 @@ impl TxnLog {
     ///
     /// # Errors
     /// As [`TxnLog::open`]; the log stays shut then.
-    pub fn reopen(&mut self, config: LogConfig, last: Zxid, wake: RawFd) -> Result<(), LogError> {
+    pub fn reopen(&mut self, mut config: LogConfig, last: Zxid, wake: RawFd) -> Result<(), LogError> {
         assert!(!self.helper.is_attached() && !self.is_busy(), "a log is shut before it is opened again");
-        let open = if self.device().is_mapped() { Self::open_mapped } else { Self::open };
-        *self = open(config, last, wake)?;
+        // Mapping is not tried again after it has failed.
+        config.way.take_if(|way| *way == LogWay::Mapped && !self.device().is_mapped());
+        *self = Self::open(config, last, wake)?;
         Ok(())
     }
 
