@@ -1,6 +1,6 @@
 #!/bin/sh
 # Writes zoo.cfg and myid from the container's variables, unless they exist, and runs the command.
-# crates/config/src/container has the rules.
+# crates/host/src/container has the rules.
 
 # The commands of Bitnami's and Confluent's images.
 bitnami=/opt/bitnami/scripts/zookeeper/run.sh

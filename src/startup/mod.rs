@@ -51,8 +51,8 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     logger::start_as(options.cfg.server_id.map(|id| id.0), is_detached)?;
     let place =
         options.cfg.file.as_deref().map_or("configuration".to_owned(), |file| file.display().to_string());
-    let ignored = zkfast_config::switch::ignored_flags(&flags);
-    let unread = zkfast_config::switch::unread_variables(&flags);
+    let ignored = zkfast_host::switch::ignored_flags(&flags);
+    let unread = zkfast_host::switch::unread_variables(&flags);
     for warning in unread.iter().map(|(_, message)| message).chain(flags.warnings()).chain(&ignored) {
         log::warn!(target: "zkfast::command", "{warning}");
     }

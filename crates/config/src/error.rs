@@ -45,11 +45,11 @@ pub enum Typo {
 
 /// A mistake that does not stop the start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ConfigWarning {
+pub struct ConfigWarning {
     /// The key that it is about, as the operator wrote it.
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
     pub(crate) kind: WarningKind,
-    pub(crate) text: String,
+    pub text: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

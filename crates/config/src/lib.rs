@@ -9,8 +9,6 @@ pub mod access;
 pub mod admin_location;
 pub mod calendar;
 #[doc(hidden)]
-pub mod container;
-#[doc(hidden)]
 pub mod digest;
 pub mod effective;
 pub mod ensemble;
@@ -23,7 +21,6 @@ mod memory;
 pub mod reload;
 mod sources;
 pub mod start_error;
-pub mod switch;
 pub mod version;
 pub mod zoo_cfg;
 
@@ -40,7 +37,8 @@ pub use java_flags::JavaFlags;
 pub use keys::keeper::KeeperKeys;
 pub use keys::{admin, client, log_writes, protection, reports::ReportKeys, sasl, tls, whitelist};
 pub use memory::{MemoryBudget, MemoryLimit};
-pub use sources::{encoding, environment, java_flags, my_id, properties};
+pub use sources::{encoding, environment, java_flags, my_id, properties, secrets, settings};
+pub use sources::{jvm_command::JvmCommand, jvm_process::JvmProcess};
 #[doc(hidden)]
 pub use sources::{small_file::read_small_file, spaced_path};
 pub use start_error::StartError;

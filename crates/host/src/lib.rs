@@ -1,6 +1,6 @@
-//! The code that the server and its tools share: how a server is installed and launched on a host, the checks
-//! of that host, the state of the other members, the history in a data directory, and the AdminServer's
-//! formats.
+//! The code that the server and its tools share: how a server is installed and launched on a host or in a
+//! container, the checks of that host, the comparison with a running Apache, the state of the other members,
+//! the history in a data directory, and the AdminServer's formats.
 //!
 //! This crate prints no results and chooses no exit codes. The commands in `zkfast-tools` do that.
 #![doc(hidden)]
@@ -8,9 +8,11 @@
 
 pub mod admin;
 pub mod check;
+pub mod container;
 pub mod history;
 pub mod installation;
 pub mod launch;
 pub mod parallel;
 pub mod status;
+pub mod switch;
 pub mod text;

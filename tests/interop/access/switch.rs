@@ -20,8 +20,8 @@ use support::{
     tools,
 };
 use zkfast_config::{
+    JvmCommand,
     keys::{self, Way},
-    switch::JvmCommand,
 };
 
 const COMMAND_LINE: &str = "the command line";

@@ -35,7 +35,7 @@ pub struct EnsembleSettings {
 }
 
 /// Is `key` one of the keys that [`take`] reads?
-pub(crate) fn is_member_key(key: &str) -> bool {
+pub fn is_member_key(key: &str) -> bool {
     [member::SERVERS, member::GROUPS, member::WEIGHTS]
         .iter()
         .any(|row| key.starts_with(row.name.trim_end_matches('*')))

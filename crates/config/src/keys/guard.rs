@@ -27,9 +27,9 @@ use crate::{
 
 /// A key that has a [`Guard`].
 #[derive(Clone, Copy)]
-pub(crate) struct GuardedKey {
+pub struct GuardedKey {
     /// With its prefix.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     pub(crate) guard: Guard,
     row: &'static KeyRow,
 }
@@ -48,17 +48,17 @@ pub fn protecting_switches() -> impl Iterator<Item = &'static str> {
 }
 
 /// Whether two names that are so many edits apart are probably the same. Long names get more edits.
-pub(crate) fn is_near(edits: usize, name: &str) -> bool {
+pub fn is_near(edits: usize, name: &str) -> bool {
     edits * 3 < name.len() && edits <= (name.len() / 6).max(2)
 }
 
 impl GuardedKey {
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         guarded_keys().find(|key| key.name == name)
     }
 
     /// The guarded key that the unknown `name` was probably meant to be.
-    pub(crate) fn resembling(name: &str) -> Option<Self> {
+    pub fn resembling(name: &str) -> Option<Self> {
         let nearest = super::nearest(name).filter(|(edits, known)| is_near(*edits, known));
         // A wrong sign for `=` makes the value a part of the key.
         let joined = || Self::named(super::nearest(name.strip_suffix("true")?).filter(|it| it.0 == 0)?.1);
@@ -79,7 +79,7 @@ impl GuardedKey {
     }
 
     /// Whether a setting of `value` under another name, or in the wrong place, leaves this protection off.
-    pub(crate) fn is_missed(self, settings: &Settings, value: &str) -> bool {
+    pub fn is_missed(self, settings: &Settings, value: &str) -> bool {
         let is_wanted = match self.guard {
             // With a value of another kind, it is the key of another program.
             Guard::Switch(closed) => meaning(value) == Some(closed) || value.is_empty(),
@@ -92,7 +92,7 @@ impl GuardedKey {
     }
 
     /// The value to use for a missed setting, if no client can be locked out by it.
-    pub(crate) fn safe_value(self) -> Option<bool> {
+    pub fn safe_value(self) -> Option<bool> {
         match self.guard {
             Guard::Switch(closed) => self.row.spares_clients.then_some(closed),
             // A guessed address could be wider than the default.

@@ -29,7 +29,7 @@ pub mod tls;
 pub mod whitelist;
 
 use ignored::{FILE_KEYS, JAVA_PROPERTIES, PROPERTIES};
-pub(crate) use parse::{java_long, meaning};
+pub use parse::{java_long, meaning};
 use row::KeyRow;
 use std::sync::LazyLock;
 
@@ -57,6 +57,11 @@ pub(crate) fn rows() -> impl Iterator<Item = &'static KeyRow> {
 /// Whether `zkfast reload` applies a change of `key`.
 pub fn reloads(key: &str) -> bool {
     rows().any(|row| row.reloads && row.name == key)
+}
+
+/// Whether `key` sets a limit, a throttle or an access check for clients.
+pub fn limits_clients(key: &str) -> bool {
+    client_limits::ROWS.iter().chain(protection::ROWS).any(|row| row.name == key)
 }
 
 /// A key under one prefix, with its row if it is obeyed.
@@ -159,7 +164,7 @@ fn nearest(key: &str) -> Option<(usize, &'static str)> {
 }
 
 /// The ASCII letters and digits of a name, in lower case.
-pub(crate) fn letters(name: &str) -> String {
+pub fn letters(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).map(|char| char.to_ascii_lowercase()).collect()
 }
 

@@ -63,7 +63,7 @@ pub(super) fn boolean(set: &KeyReader, key: &str, default: bool) -> bool {
 }
 
 /// What a person means by the first word of `text`, if that is clear.
-pub(crate) fn meaning(text: &str) -> Option<bool> {
+pub fn meaning(text: &str) -> Option<bool> {
     let word =
         without_comment(text).split(|char: char| !char.is_ascii_alphanumeric()).find(|it| !it.is_empty());
     match &*word?.to_ascii_lowercase() {
@@ -197,7 +197,7 @@ fn example(key: &str, text: &str, default: i32) -> Option<i32> {
 }
 
 /// `Long.decode`: decimal, or hexadecimal after `0x`, `0X` or `#`, or octal after `0`.
-pub(crate) fn java_long(text: &str) -> Option<i64> {
+pub fn java_long(text: &str) -> Option<i64> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),

@@ -127,7 +127,7 @@ impl SaslKeys {
 }
 
 /// The file that a value of [`JAAS_KEY`] names. Java takes a URL too, and a second `=` for "this file alone".
-pub(crate) fn jaas_path(value: &str) -> PathBuf {
+pub fn jaas_path(value: &str) -> PathBuf {
     PathBuf::from(value.trim_start_matches('=').trim_start_matches("file:"))
 }
 

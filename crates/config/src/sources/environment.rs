@@ -94,7 +94,7 @@ impl Environment {
     }
 
     /// All variables, by name.
-    pub(crate) fn texts(&self) -> impl Iterator<Item = (&str, String)> {
+    pub fn texts(&self) -> impl Iterator<Item = (&str, String)> {
         self.variables.iter().map(|(name, value)| (&**name, value.to_string_lossy().into_owned()))
     }
 
@@ -102,7 +102,7 @@ impl Environment {
         &self.image_flags
     }
 
-    pub(crate) fn add_image_flags(&mut self, variable: &str, flags: String) {
+    pub fn add_image_flags(&mut self, variable: &str, flags: String) {
         self.image_flags.push((variable.to_owned(), flags));
     }
 
@@ -110,12 +110,12 @@ impl Environment {
         self.overridden_flag
     }
 
-    pub(crate) fn override_flag(&mut self, property: &'static str) {
+    pub fn override_flag(&mut self, property: &'static str) {
         self.overridden_flag = Some(property);
     }
 
     /// The environment without the results of the container image's translation.
-    pub(crate) fn without_image_flags(&self) -> Self {
+    pub fn without_image_flags(&self) -> Self {
         let mut original = Self { image_flags: Vec::new(), overridden_flag: None, ..self.clone() };
         original.variables.remove("ZKFAST_DEFAULT_FLAGS");
         original
@@ -180,8 +180,8 @@ impl Environment {
         &self.warnings
     }
 
-    #[cfg(test)]
-    pub(crate) fn of(variables: &[(&str, &str)]) -> Self {
+    /// An environment with only these variables.
+    pub fn of(variables: &[(&str, &str)]) -> Self {
         let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), value.into()));
         Self { variables: variables.collect(), ..Self::default() }
     }

@@ -156,7 +156,7 @@ impl JavaFlags {
     }
 
     /// The same flags, with only those properties whose name and value pass `is_kept`.
-    pub(crate) fn retaining(&self, is_kept: impl Fn(&str, &str) -> bool) -> Self {
+    pub fn retaining(&self, is_kept: impl Fn(&str, &str) -> bool) -> Self {
         let mut flags = self.clone();
         flags.properties.retain(|name, flag| is_kept(name, &flag.value));
         flags
@@ -168,7 +168,7 @@ impl JavaFlags {
     }
 
     /// The same messages, each with the flags that it names.
-    pub(crate) fn unread_with_flags(&self) -> impl Iterator<Item = (&String, &Vec<String>)> {
+    pub fn unread_with_flags(&self) -> impl Iterator<Item = (&String, &Vec<String>)> {
         self.unread.iter().zip(&self.unread_flags)
     }
 
@@ -248,7 +248,7 @@ impl JavaFlags {
     }
 
     /// The JVM's own options, such as `-Xmx1g`, each with the variable or file that has it.
-    pub(crate) fn options(&self) -> impl Iterator<Item = (&str, &Path)> {
+    pub fn options(&self) -> impl Iterator<Item = (&str, &Path)> {
         self.options.iter().map(|option| (option.value.as_str(), option.origin.as_path()))
     }
 

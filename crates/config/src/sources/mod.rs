@@ -7,8 +7,8 @@ pub(crate) mod jvm_command;
 pub(crate) mod jvm_process;
 pub mod my_id;
 pub mod properties;
-pub(crate) mod secrets;
-pub(crate) mod settings;
+pub mod secrets;
+pub mod settings;
 pub(crate) mod shell;
 pub(crate) mod small_file;
 #[doc(hidden)]

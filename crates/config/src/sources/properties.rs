@@ -87,7 +87,7 @@ pub(crate) fn without(bytes: &[u8], mut is_unwanted: impl FnMut(&str) -> bool) -
 }
 
 /// Escapes a value for a properties file.
-pub(crate) fn escaped(value: &str) -> String {
+pub fn escaped(value: &str) -> String {
     let unit = |unit: u16| match u8::try_from(unit) {
         Ok(b'\\') => "\\\\".to_owned(),
         Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),

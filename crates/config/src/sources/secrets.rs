@@ -7,14 +7,14 @@ use crate::keys;
 use std::borrow::Cow;
 
 /// `value`, unless it may be a password or its digest.
-pub(crate) fn without_secret<'a>(key: &str, value: &'a str) -> &'a str {
+pub fn without_secret<'a>(key: &str, value: &'a str) -> &'a str {
     let is_secret =
         names_secret(key) || keys::in_file(key).is_none() && keys::likely_meant(key).is_none_or(names_secret);
     if is_secret && !["", "true", "false"].contains(&value) { "***" } else { value }
 }
 
 /// `key`, without the password that has become a part of it because `=` is missing.
-pub(crate) fn key_without_secret(key: &str) -> Cow<'_, str> {
+pub fn key_without_secret(key: &str) -> Cow<'_, str> {
     let name = key.to_ascii_lowercase();
     let end = ["password", "superdigest"].iter().find_map(|word| Some(name.find(word)? + word.len()));
     match end {

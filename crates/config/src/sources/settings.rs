@@ -18,7 +18,7 @@ use std::{
 
 /// Where a value was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub enum Origin {
     /// A line of the configuration file, counted from 1.
     Line(usize),
     /// `-D<name>` in a variable of the environment, or in the file that set it.
@@ -36,12 +36,12 @@ impl fmt::Display for Origin {
 
 /// A key and what it is set to.
 #[derive(Clone, Debug)]
-pub(crate) struct Setting {
-    pub(crate) key: String,
-    pub(crate) value: String,
-    pub(crate) origin: Origin,
+pub struct Setting {
+    pub key: String,
+    pub value: String,
+    pub origin: Origin,
     /// `None` if nobody knows the key.
-    pub(crate) treatment: Option<Treatment>,
+    pub treatment: Option<Treatment>,
 }
 
 impl fmt::Display for Setting {
@@ -66,7 +66,7 @@ pub struct Settings {
 impl Settings {
     /// Merges the file and the flags. A line overrides a flag, except for `-Djute.maxbuffer`, the only form of that key that
     /// Apache reads.
-    pub(crate) fn new(file: Option<&Path>, properties: &[Property], flags: &JavaFlags) -> Self {
+    pub fn new(file: Option<&Path>, properties: &[Property], flags: &JavaFlags) -> Self {
         let mut set = Self { file: file.map(Path::to_path_buf), ..Self::default() };
         let flag = |key: &str, name: &str, value: &str, place: &Path, treatment| Setting {
             key: key.to_owned(),
@@ -142,12 +142,12 @@ impl Settings {
     }
 
     /// All effective settings, ordered by key.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Setting> {
+    pub fn all(&self) -> impl Iterator<Item = &Setting> {
         self.by_key.values()
     }
 
     /// The value of a key, whichever way it is set.
-    pub(crate) fn text(&self, key: &str) -> Option<&str> {
+    pub fn text(&self, key: &str) -> Option<&str> {
         self.by_key.get(key).map(|setting| setting.value.as_str())
     }
 
@@ -157,7 +157,7 @@ impl Settings {
     }
 
     /// Whether a switch is explicitly `true`, whatever its default.
-    pub(crate) fn is_true(&self, key: &str) -> bool {
+    pub fn is_true(&self, key: &str) -> bool {
         self.text(key).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 
@@ -167,7 +167,7 @@ impl Settings {
     }
 
     /// Where a key is set.
-    pub(crate) fn origin(&self, key: &str) -> Option<&Origin> {
+    pub fn origin(&self, key: &str) -> Option<&Origin> {
         self.by_key.get(key).map(|setting| &setting.origin)
     }
 
@@ -211,7 +211,7 @@ impl Settings {
     }
 
     /// A warning for every setting that will not do what it says.
-    pub(crate) fn ineffective(&self) -> Vec<ConfigWarning> {
+    pub fn ineffective(&self) -> Vec<ConfigWarning> {
         let mut warnings = Vec::new();
         let idle = self.idle.iter().map(|setting| (setting, Some(&setting.origin)));
         for (setting, idle) in self.all().map(|setting| (setting, None)).chain(idle) {

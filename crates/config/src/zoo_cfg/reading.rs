@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, fmt};
 /// The settings as the operator wrote them, and what their parsers reported.
 #[derive(Clone, Default)]
 pub struct Reading {
-    pub(crate) settings: Settings,
+    pub settings: Settings,
     pub(crate) report: KeyReport,
     /// The texts that the next reload is compared with.
     pub(crate) values: BTreeMap<String, String>,

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use zkfast_config::{JavaFlags, switch::JvmProcess};
+use zkfast_config::{JavaFlags, JvmProcess};
 use zkfast_procfs::ProcessStat;
 
 /// `TCP_LISTEN`, as `/proc/net/tcp` writes it.

@@ -28,17 +28,18 @@ use std::{
 };
 
 use crate::{
+    container,
     installation::scripts,
     launch::{arguments::Arguments, kerberos, options::ServeOptions},
+    switch::ignored_flags,
 };
 use network::Hosts;
 use service::SystemdService;
 use switch::RunningApache;
 use zkfast_config::{
-    Config, Environment, JavaFlags, container,
+    Config, Environment, JavaFlags,
     cpus::Pinning,
     effective::{self, EffectiveValue},
-    switch::ignored_flags,
 };
 use zkfast_storage::lock::Occupant;
 

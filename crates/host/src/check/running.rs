@@ -6,12 +6,10 @@ use super::{
     disk, production, resources,
 };
 use crate::launch::{options::ServeOptions, reload};
+use crate::switch::{self, SwitchRisk};
 use serde_json::Value;
 use std::path::Path;
-use zkfast_config::{
-    Config, JavaFlags, MemoryLimit,
-    switch::{self, SwitchRisk},
-};
+use zkfast_config::{Config, JavaFlags, MemoryLimit};
 use zkfast_tls::quorum::security::LinkSecurity;
 
 /// The name of the socket.

@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
-use zkfast_config::{Config, Environment, effective::EffectiveValue, switch::quoted_words};
+use zkfast_config::{Config, Environment, effective::EffectiveValue, java_flags::quoted_words};
 
 const TOPIC: &str = "service";
 

@@ -13,16 +13,13 @@ use super::{
     diagnosis::Diagnosis,
     switch_ports,
 };
+use crate::switch::{ApacheVersion, SwitchChange, SwitchFix, SwitchRisk, SwitchSide};
 use crate::{
     launch::{address, arguments::Arguments, options::ServeOptions},
     status::cluster::{self, Serving},
     text::{absolute_word, shell_word},
 };
-use zkfast_config::{
-    JavaFlags,
-    keys::admin,
-    switch::{ApacheVersion, JvmProcess, SwitchChange, SwitchFix, SwitchRisk, SwitchSide},
-};
+use zkfast_config::{JavaFlags, JvmProcess, keys::admin};
 
 pub(super) const TOPIC: &str = "switch";
 

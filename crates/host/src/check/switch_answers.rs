@@ -8,8 +8,9 @@ use super::{
     diagnosis::Diagnosis,
     switch::{RunningApache, TOPIC},
 };
+use crate::switch::ApacheVersion;
 use crate::text::escaped;
-use zkfast_config::{Config, ensemble::SaslStage, switch::ApacheVersion};
+use zkfast_config::{Config, ensemble::SaslStage};
 use zkfast_tree::{NodeRef, Tree, acl, owned::Owner, quota};
 use zkfast_wire::Perms;
 

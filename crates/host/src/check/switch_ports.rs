@@ -4,10 +4,10 @@ use std::{fs, net::SocketAddr};
 
 use super::apache_process::overlap;
 use crate::launch::{address, options::ServeOptions};
+use crate::switch::{SwitchChange, SwitchFix, SwitchRisk, SwitchSide};
 use zkfast_config::{
     HttpAddress,
     keys::{admin, member},
-    switch::{SwitchChange, SwitchFix, SwitchRisk, SwitchSide},
 };
 
 /// The kernel's default start of `ip_local_port_range`.

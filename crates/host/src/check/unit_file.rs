@@ -3,7 +3,7 @@
 //! It reads the files, so it also works before `systemctl daemon-reload`, and while an image is built.
 
 use std::{collections::BTreeMap, fs, io::ErrorKind, path::Path, str::Chars};
-use zkfast_config::switch::quoted_words;
+use zkfast_config::java_flags::quoted_words;
 
 /// A file hides those of the same name in the directories that follow.
 const DIRECTORIES: [&str; 6] = [

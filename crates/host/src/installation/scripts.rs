@@ -1,12 +1,13 @@
 //! The program under the name of one of Apache's scripts, such as through a link `bin/zkCli.sh`.
 
+use crate::container;
 use std::{
     env,
     ffi::{OsStr, OsString},
     fs,
     path::{Path, PathBuf},
 };
-use zkfast_config::{Environment, JavaFlags, container, sasl::JAAS_KEY};
+use zkfast_config::{Environment, JavaFlags, sasl::JAAS_KEY};
 
 /// Links that are followed in search of an installation: the kernel's own limit.
 const LINKS_MAX: usize = 40;

@@ -11,7 +11,7 @@ use std::{
     path::Path,
     process::Command,
 };
-use zkfast_config::container::{ServerDirectories, Translation};
+use zkfast_host::container::{ServerDirectories, Translation};
 use zkfast_storage::{DataDirs, lock::await_vacancy};
 
 pub(super) struct ServerAccount {

@@ -16,11 +16,8 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, ExitCode},
 };
-use zkfast_config::{
-    Environment,
-    container::{self, Translation},
-    sasl::JAAS_KEY,
-};
+use zkfast_config::{Environment, sasl::JAAS_KEY};
+use zkfast_host::container::{self, Translation};
 use zkfast_host::text::{printable, shell_word};
 use zkfast_storage::private;
 

@@ -10,7 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_client::{Client, ClientOptions};
-use zkfast_config::{Config, container::Translation};
+use zkfast_config::Config;
+use zkfast_host::container::Translation;
 use zkfast_host::{
     installation::scripts,
     launch::{address, program::this_program},

@@ -21,7 +21,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use zkfast_config::{properties, switch::JvmProcess};
+use zkfast_config::{JvmProcess, properties};
 
 /// How long an occupant gets to exit. Apache's `zkServer.sh stop` does not wait for that.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ use super::{
     variables::SetVariables,
     volumes::{self, DATA, LOGS, VolumeSearch},
 };
-use crate::{Environment, encoding};
+use zkfast_config::{Environment, encoding};
 
 pub(super) fn translate(environment: &Environment, files: &ContainerFiles) -> Translation {
     let mut remarks = Remarks::default();

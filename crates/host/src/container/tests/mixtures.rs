@@ -5,16 +5,13 @@
 //! include them only with values that are not meant to widen access.
 
 use super::{TestContainer, admin_server};
-use crate::{
-    Config,
-    container::{
-        Translation,
-        images::{Meaning, Vendor},
-    },
-    zoo_cfg::is_any,
+use crate::container::{
+    Translation,
+    images::{Meaning, Vendor},
 };
 use fastrand::Rng;
 use std::collections::BTreeSet;
+use zkfast_config::{Config, zoo_cfg::is_any};
 
 /// The parts from which containers for one image are put together. The first part is always present.
 fn parts(vendor: Vendor) -> &'static [&'static str] {

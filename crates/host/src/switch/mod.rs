@@ -9,8 +9,7 @@ mod tests;
 mod unread;
 mod version;
 
-pub use crate::sources::{java_flags::quoted_words, jvm_command::JvmCommand, jvm_process::JvmProcess};
-pub use comparison::{SwitchChange, SwitchFix, SwitchRisk, SwitchSide};
+pub(crate) use comparison::{SwitchChange, SwitchFix, SwitchRisk, SwitchSide};
 pub use flags::ignored_flags;
 pub use unread::unread_variables;
-pub use version::ApacheVersion;
+pub(crate) use version::ApacheVersion;

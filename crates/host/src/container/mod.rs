@@ -34,9 +34,9 @@ pub use logins::ImageLogins;
 pub use remarks::Remarks;
 pub use translation::{ServerDirectories, Translation};
 
-use crate::Environment;
 use filesystem::ContainerFiles;
 use std::path::Path;
+use zkfast_config::Environment;
 
 /// Translates `environment`, or returns `None` if it is not that of our container image.
 pub fn translate(environment: &Environment) -> Option<Translation> {

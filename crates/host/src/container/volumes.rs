@@ -8,8 +8,8 @@ use super::{
     images::Vendor::{self, Bitnami, Confluent, Official},
     remarks::Remarks,
 };
-use crate::Environment;
 use std::path::Path;
+use zkfast_config::Environment;
 
 pub(super) const DATA: &str = "dataDir";
 pub(super) const LOGS: &str = "dataLogDir";

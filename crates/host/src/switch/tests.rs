@@ -4,8 +4,8 @@ use super::{
     SwitchRisk::{AccessOrData, Behaviour, Usual},
     *,
 };
-use crate::{Environment, JavaFlags};
 use std::{fs, path::Path};
+use zkfast_config::{Environment, JavaFlags};
 
 const QUORUM_TLS: &str = "server.1=a:1:2\nserver.2=b:1:2\nsslQuorum=true\nssl.quorum.keyStore.location=/k.pem\n\
                           ssl.quorum.trustStore.location=/t.pem\n";
@@ -250,7 +250,7 @@ fn every_flag_is_reported_without_its_secret() {
     let with_jaas = |name: &str| {
         let mut flags = JavaFlags::parse(&format!("-D{name}=hidden"), "");
         let file = host.0.path().join("jaas");
-        flags.define(crate::sasl::JAAS_KEY, &file.to_string_lossy(), Path::new("JVMFLAGS"));
+        flags.define(zkfast_config::sasl::JAAS_KEY, &file.to_string_lossy(), Path::new("JVMFLAGS"));
         ignored_flags(&flags).len()
     };
     assert_eq!([with_jaas("word"), with_jaas("other")], [0, 1]);

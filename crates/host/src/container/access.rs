@@ -1,7 +1,7 @@
 //! Which settings decide on members, data or access. The rules depend on the key, so they hold for every
 //! variable and flag that sets it.
 
-use crate::{
+use zkfast_config::{
     Whitelist,
     ensemble::is_member_key,
     keys::{self, Treatment},

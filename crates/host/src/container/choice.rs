@@ -6,7 +6,7 @@ use super::{
     remarks::Remarks,
     variables::SetVariables,
 };
-use crate::Environment;
+use zkfast_config::Environment;
 
 /// The variable that overrides the choice.
 pub(super) const OVERRIDE: &str = "ZKFAST_IMAGE_DEFAULTS";

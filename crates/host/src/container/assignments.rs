@@ -7,7 +7,7 @@ use super::{
     remarks::Remarks,
     variables::SetVariable,
 };
-use crate::{
+use zkfast_config::{
     keys::{self, Way},
     properties,
 };

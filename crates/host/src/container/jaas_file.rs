@@ -11,10 +11,10 @@ use super::{
     logins::{ImageLogins, MODULE},
     remarks::Remarks,
 };
-use crate::sasl::JAAS_KEY;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha2::{Digest, Sha256};
 use std::{os::unix::fs::MetadataExt, path::Path};
+use zkfast_config::sasl::JAAS_KEY;
 
 /// In the image, this is another name of the same file.
 const BITNAMI_PATH: &str = "/opt/bitnami/zookeeper/conf/zoo_jaas.conf";

@@ -1,11 +1,12 @@
 //! The Java flags that are no key of ZooKeeper's. Each is known to be harmless, or reported.
 
-use crate::{
+use std::path::Path;
+use zkfast_config::{
     JavaFlags,
     keys::{self, sasl::JAAS_KEY},
-    sources::{secrets::key_without_secret, small_file::read_small_file},
+    read_small_file,
+    secrets::key_without_secret,
 };
-use std::path::Path;
 
 /// The starts of the properties that only configure the JVM, its logging or its libraries. Without a port,
 /// JMX serves only local tools, and Apache's scripts enable it by default.

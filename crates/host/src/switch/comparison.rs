@@ -6,18 +6,15 @@ use super::{
     apache_rules::{self, PeerCheck},
     flags,
 };
-use crate::{
-    Config, ConfigError, JavaFlags, MemoryLimit, Whitelist,
-    container::access::{Concern, WHITELIST, concern},
-    keys::{self, Treatment, Way, client_limits, log_writes, member, protection, sasl, server, storage},
-    sources::{
-        properties,
-        secrets::without_secret,
-        settings::{Setting, Settings},
-        small_file::read_small_file,
-    },
-};
+use crate::container::access::{Concern, WHITELIST, concern};
 use std::{io, path::Path};
+use zkfast_config::{
+    Config, ConfigError, JavaFlags, MemoryLimit, Whitelist,
+    keys::{self, Treatment, Way, log_writes, member, sasl, server, storage},
+    properties, read_small_file,
+    secrets::without_secret,
+    settings::{Setting, Settings},
+};
 
 /// The keys that decide on access or data, although [`concern`] counts them as tuning.
 const VITAL: &[&str] = &[
@@ -257,7 +254,6 @@ impl SwitchSide {
     fn added(&self, setting: &Setting, apache: &Self) -> Option<SwitchChange> {
         const ACCESS: &str = ", so a switch would change access or data";
         let key = setting.key.as_str();
-        let limits_clients = || client_limits::ROWS.iter().chain(protection::ROWS).any(|row| row.name == key);
         let (risk, consequence) = match concern(key, &setting.value) {
             _ if BLOCKS_ROLLBACK.contains(&key) => (
                 SwitchRisk::AccessOrData,
@@ -272,7 +268,8 @@ impl SwitchSide {
             Concern::Restriction => (SwitchRisk::Behaviour, ACCESS),
             Concern::Neutral => return None,
             Concern::Tuning
-                if limits_clients() || CHANGES_ANSWERS.iter().any(|start| key.starts_with(start)) =>
+                if keys::limits_clients(key)
+                    || CHANGES_ANSWERS.iter().any(|start| key.starts_with(start)) =>
             {
                 (SwitchRisk::Behaviour, ", so clients could get other answers")
             }

@@ -8,7 +8,7 @@ use super::{
     images::Vendor,
     remarks::Remarks,
 };
-use crate::properties::{self, Property};
+use zkfast_config::properties::{self, Property};
 
 pub(super) struct ExistingFile {
     path: String,

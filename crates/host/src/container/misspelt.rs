@@ -8,14 +8,14 @@ use super::{
     remarks::Remarks,
     variables::SetVariables,
 };
-use crate::{
+use zkfast_config::{
     JavaFlags,
     keys::{
         self,
         guard::{self, GuardedKey},
     },
     properties::Property,
-    sources::settings::Settings,
+    settings::Settings,
 };
 
 pub(super) fn settle(variables: &SetVariables, set: &mut Assignments, remarks: &mut Remarks) {

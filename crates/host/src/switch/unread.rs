@@ -1,10 +1,8 @@
 //! What zkfast loses with the flags in a variable that it does not read, such as `JAVA_OPTS`.
 
 use super::comparison::{SwitchRisk, risk_of_losing};
-use crate::{
-    JavaFlags,
-    container::access::{Concern, concern, names_access},
-};
+use crate::container::access::{Concern, concern, names_access};
+use zkfast_config::JavaFlags;
 
 /// The risk and a message for each such variable. No message contains a value.
 pub fn unread_variables(flags: &JavaFlags) -> Vec<(SwitchRisk, String)> {
@@ -54,7 +52,7 @@ impl FlagLoss {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Environment;
+    use zkfast_config::Environment;
 
     /// Danger: a tuning flag is called a loss of authentication, and operators learn to ignore that message.
     #[test]

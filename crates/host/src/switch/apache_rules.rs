@@ -3,14 +3,12 @@
 //! on.
 
 use super::ApacheVersion;
-use crate::{
+use zkfast_config::{
     JavaFlags,
     keys::{self, log_writes, member, purging, sasl, server},
     limits,
-    sources::{
-        properties::{self, Property},
-        settings::{Origin, Settings},
-    },
+    properties::{self, Property},
+    settings::{Origin, Settings},
 };
 
 /// The keys that no version of Apache has. A name matches the end of a key.

@@ -4,8 +4,8 @@ mod mixtures;
 mod shapes;
 
 use super::{Translation, filesystem::ContainerFiles, images::Vendor, translator};
-use crate::{Config, Environment, JavaFlags};
 use std::{fs, path::Path};
+use zkfast_config::{Config, Environment, JavaFlags};
 
 /// A container's variables, and its files below a temporary root.
 struct TestContainer {
@@ -97,7 +97,7 @@ fn admin_server(cfg: &Config) -> &str {
 fn each_row_sets_a_key_that_the_server_knows() {
     use super::images::Meaning::{Key, Switch};
     let unknown = Vendor::ALL.into_iter().flat_map(Vendor::rows).filter_map(|row| match row.meaning {
-        Key(key) | Switch(key) if crate::keys::in_file(key).is_none() => Some(key),
+        Key(key) | Switch(key) if zkfast_config::keys::in_file(key).is_none() => Some(key),
         _ => None,
     });
     assert_eq!(unknown.collect::<Vec<_>>(), [""; 0]);

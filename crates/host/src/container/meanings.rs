@@ -7,7 +7,7 @@ use super::{
     remarks::Remarks,
     variables::{SetVariable, SetVariables},
 };
-use crate::{Config, Environment, JavaFlags, keys::guard::GuardedKey};
+use zkfast_config::{Config, Environment, JavaFlags, keys::guard::GuardedKey};
 
 /// The Java flags, from the lowest priority to the highest.
 pub(super) fn flags(environment: &Environment, variables: &SetVariables) -> Vec<Assignment> {

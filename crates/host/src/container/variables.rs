@@ -6,7 +6,7 @@ use super::{
     images::{Meaning, VariableRow, Vendor},
     remarks::Remarks,
 };
-use crate::{Environment, encoding};
+use zkfast_config::{Environment, encoding};
 
 /// A variable that is set, and that at least one image knows.
 #[derive(Clone)]

@@ -6,8 +6,8 @@ use super::{
     logins::ImageLogins,
     remarks::Remarks,
 };
-use crate::{Environment, effective::EffectiveValue, sasl::JAAS_KEY};
 use std::{fs::File, path::PathBuf};
+use zkfast_config::{Environment, effective::EffectiveValue, sasl::JAAS_KEY};
 
 /// The directories that the entry point prepares for the server.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! Containers as people write them, each with its expected result.
 
 use super::{TestContainer, admin_server};
-use crate::effective;
 use std::{fs, os::unix::fs::PermissionsExt};
+use zkfast_config::effective;
 
 const CONFLUENT: &str = "ZOOKEEPER_CLIENT_PORT=2181";
 const BITNAMI: &str = "ALLOW_ANONYMOUS_LOGIN=yes";
