@@ -5,7 +5,7 @@
 //! cannot be bound. The verbs of `zkServer.sh` have its exit codes.
 
 use std::process::ExitCode;
-use zkfast::startup::run;
+use zkfast::startup::{run, set_version};
 use zkfast_tools::arguments::CommandLine;
 
 /// The tree lives on many small blocks of a few sizes, made and freed by one core.
@@ -27,6 +27,7 @@ fn abort_on_panic() {
 
 fn main() -> ExitCode {
     abort_on_panic();
+    set_version();
     if let Some(code) = zkfast_tools::entry_point::run_if_called() {
         return code;
     }

@@ -318,7 +318,7 @@ fn server_stats(facts: &Facts<'_>) -> Value {
     let status = facts.picture;
     let latency = status.totals.latency();
     let mut fields = json!({
-        "version": *version::FULL,
+        "version": version::full(),
         "read_only": status.mode == Mode::ReadOnly,
         "server_stats": {
             "packets_sent": status.totals.sent(),

@@ -21,7 +21,7 @@ pub fn entries() -> Vec<(&'static str, String)> {
         other => other,
     };
     vec![
-        ("zookeeper.version", version::FULL.clone()),
+        ("zookeeper.version", version::full().to_owned()),
         ("host.name", kernel("hostname")),
         ("java.version", NOT_APPLICABLE.to_owned()),
         ("java.vendor", NOT_APPLICABLE.to_owned()),

@@ -216,7 +216,7 @@ fn bounded(mut text: String) -> String {
 // Writing to a String cannot fail; `let _ =` says so once per line below.
 
 fn srvr(status: &StatusSnapshot, with_clients: bool) -> String {
-    let mut out = format!("Zookeeper version: {}\n", *version::FULL);
+    let mut out = format!("Zookeeper version: {}\n", version::full());
     if status.mode == super::snapshot::Mode::ReadOnly {
         out.push_str("READ-ONLY mode; serving only read-only clients\n");
     }

@@ -132,6 +132,7 @@ impl EmbeddedServer {
     }
 
     fn start(file: PathBuf, cores: Option<u16>, temporary: Option<TempDir>) -> Result<Self, Error> {
+        super::set_version();
         memory::leave_to_host();
         let mut server = Self {
             // Overprovisioned cores are not pinned and do not busy-poll.

@@ -32,6 +32,14 @@ pub use command::run;
 /// The value of [`admin::RESTORED`] in a server of `zkfast start`, which must go on rotating its log.
 const WAS_DETACHED: &str = "detached";
 
+/// Hands the commit and the date from `build.rs` down to the crates that report the version.
+pub fn set_version() {
+    zkfast_config::version::set_build(
+        env!("ZKFAST_COMMIT"),
+        env!("ZKFAST_BUILD_SECONDS").parse().unwrap_or(0),
+    );
+}
+
 /// Reads the configuration, starts the logger, and runs the server in the foreground.
 fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     let file = arguments.config.as_deref().or(arguments.config_file.as_deref());

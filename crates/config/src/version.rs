@@ -1,22 +1,35 @@
-//! The version that the server reports (row O74).
+//! The version that the server and the tools report (row O74).
+//!
+//! The root package embeds the commit and hands it down with [`set_build`], so that a new commit rebuilds no
+//! other crate.
 
 use crate::calendar::date_time;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
-/// The ZooKeeper release whose protocols, files and commands this is, then our own name and version, then the commit.
+static FULL: OnceLock<String> = OnceLock::new();
+
+/// The version in a test that does not call [`set_build`].
+const UNSET: &str =
+    concat!("3.9.5-zkfast-", env!("CARGO_PKG_VERSION"), "-unknown, built on 1970-01-01 00:00 UTC");
+
+/// Records the commit, and the time of the build in seconds since 1970. Only the first call counts.
+pub fn set_build(commit: &str, built_seconds: i64) {
+    FULL.get_or_init(|| text(commit, built_seconds));
+}
+
+/// The ZooKeeper release whose protocols, files and commands this is, then zkfast's version and commit.
 ///
-/// Tools read the leading digits (kazoo, Curator) or split at the first `-` and at `, built on ` (`zkServer.sh version`,
-/// monitoring plug-ins), so the shape is Apache's.
-pub static FULL: LazyLock<String> = LazyLock::new(|| {
-    let built = env!("ZKFAST_BUILD_SECONDS").parse().unwrap_or(0_i64);
-    let minute = date_time(built.saturating_mul(1000));
-    format!(
-        "3.9.5-zkfast-{}-{}, built on {} UTC",
-        env!("CARGO_PKG_VERSION"),
-        env!("ZKFAST_COMMIT"),
-        minute.rsplit_once(':').map_or(&*minute, |(minute, _)| minute)
-    )
-});
+/// The format is Apache's, because tools read the leading digits (kazoo, Curator), or split at the first `-`
+/// and at `, built on ` (`zkServer.sh version`, monitoring plug-ins).
+pub fn full() -> &'static str {
+    FULL.get().map_or(UNSET, String::as_str)
+}
+
+fn text(commit: &str, built_seconds: i64) -> String {
+    let built = date_time(built_seconds.saturating_mul(1000));
+    let minute = built.rsplit_once(':').map_or(&*built, |(minute, _)| minute);
+    format!("3.9.5-zkfast-{}-{commit}, built on {minute} UTC", env!("CARGO_PKG_VERSION"))
+}
 
 #[cfg(test)]
 mod tests {
@@ -25,7 +38,9 @@ mod tests {
     /// O74.
     #[test]
     fn the_version_has_apache_s_shape() {
-        let (version, built) = FULL.split_once(", built on ").expect("two parts");
+        assert_eq!(text("unknown", 0), UNSET);
+        let full = text("0123456789ab", 1_795_362_424);
+        let (version, built) = full.split_once(", built on ").expect("two parts");
         assert!(version.starts_with("3.9.5-zkfast-") && !version.contains(' '), "{version}");
         let (date, rest) = built.split_once(' ').expect("date and time");
         assert_eq!((date.len(), rest.len(), &rest[5..]), (10, 9, " UTC"), "{built}");

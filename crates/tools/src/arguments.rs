@@ -21,7 +21,7 @@ pub use zkfast_host::launch::arguments::Arguments;
 /// Runs in the foreground until SIGTERM or SIGINT. Without a configuration file it is a standalone server on
 /// 127.0.0.1, port 2181, with its data in ./zkfast-data.
 #[derive(Clone, Debug, Default, Parser)]
-#[command(name = "zkfast", version = zkfast_config::version::FULL.as_str(), max_term_width = 110)]
+#[command(name = "zkfast", version = zkfast_config::version::full(), max_term_width = 110)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct CommandLine {
     /// A verb; without one the server runs in the foreground.

@@ -40,11 +40,11 @@ pub fn run(
 ) -> Result<ExitCode, StartError> {
     match verb {
         Verb::Version => {
-            println!("zkfast, version {}", *version::FULL);
+            println!("zkfast, version {}", version::full());
             Ok(ExitCode::SUCCESS)
         }
         Verb::VersionJson => {
-            println!("{}", serde_json::json!({ "version": *version::FULL }));
+            println!("{}", serde_json::json!({ "version": version::full() }));
             Ok(ExitCode::SUCCESS)
         }
         Verb::StartForeground(arguments) => {

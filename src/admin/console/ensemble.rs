@@ -141,7 +141,7 @@ fn own(status: &StatusSnapshot) -> MemberView {
     MemberView {
         is_self: true,
         state: server_state(status.mode, status.quorum.as_ref()).to_owned(),
-        version: version::FULL.split(',').next().map(str::to_owned),
+        version: version::full().split(',').next().map(str::to_owned),
         zxid: Some(status.last_zxid.0 as u64),
         clients: Some(status.connections_open),
         resources: Resources {

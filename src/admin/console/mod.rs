@@ -129,7 +129,7 @@ pub(super) async fn status(service: &Service) -> Answer {
     });
     let disk = status.disks.iter().min_by_key(|disk| disk.free_bytes);
     let fields = value!({
-        "version": *version::FULL,
+        "version": version::full(),
         "mode": server_state(status.mode, status.quorum.as_ref()),
         "server_id": status.settings.server_id.0,
         "uptime_ms": status.uptime_ms,

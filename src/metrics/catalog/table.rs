@@ -50,7 +50,7 @@ macro_rules! metrics {
 metrics! {
     |status, totals, quorum, leader|
     /// version of this server
-    version: text(&version::FULL),
+    version: text(version::full()),
     /// role of this server
     server_state: text(server_state(status.mode, quorum)),
     /// state of this member in its ensemble

@@ -79,7 +79,7 @@ fn status() -> StatusSnapshot {
 
 fn check(word: Word, expected: &str) {
     // Apache's version line carries its own name.
-    let own = format!("Zookeeper version: {}\n", *version::FULL);
+    let own = format!("Zookeeper version: {}\n", version::full());
     assert_eq!(
         render(word, &status(), &star()).replace(&own, "Zookeeper version: *\n"),
         expected,

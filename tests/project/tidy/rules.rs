@@ -9,7 +9,7 @@ pub type Finding = (usize, String);
 /// election. Whatever lasts is measured with a clock that only goes forward.
 pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("crates/config/src/calendar.rs", "reads it"),
-    ("crates/config/build.rs", "the date in the version"),
+    ("build.rs", "the date in the version"),
     ("src/runtime/clock.rs", "gives it to the cores"),
     ("src/pipeline/context.rs", "reads it once a turn"),
     ("src/pipeline/mod.rs", "starts the reaper"),

@@ -138,7 +138,7 @@ fn create<T>(
     source: &str,
     fill: impl FnOnce(&mut BackupWriter) -> Result<T, ToolError>,
 ) -> Result<(BackupWriter, T), ToolError> {
-    let program = format!("zkfast {}", *version::FULL);
+    let program = format!("zkfast {}", version::full());
     let description =
         json!({"program": program, "source": source, "created": time_text(calendar::wall_ms())});
     if path == Path::new("-") {

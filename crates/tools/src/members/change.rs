@@ -82,7 +82,7 @@ fn carry_out(
             "the voters that are up would be no quorum. Start those that are down, or remove them first",
         ));
     }
-    let own_version = version::FULL.split(',').next().unwrap_or_default();
+    let own_version = version::full().split(',').next().unwrap_or_default();
     if let Some((id, version)) =
         plan::voter_of_other_build(&change.before, &after, own_version).filter(|_| !options.force)
     {

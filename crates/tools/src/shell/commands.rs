@@ -330,7 +330,7 @@ fn print_version(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     if !invocation.operands.is_empty() {
         return Err(CommandError::Usage);
     }
-    let version = version::FULL.as_str();
+    let version = version::full();
     shell.output.result(&format!("ZooKeeper CLI version: {version}"), || json!({ "version": version }))
 }
 
