@@ -37,15 +37,10 @@ pub fn rate(text: &str) -> Result<f64, String> {
 pub fn duration(text: &str) -> Result<Duration, String> {
     let wrong =
         || format!("`{text}` is not a duration; write a number and ms, s, m or h, such as 500ms or 30s");
-    let (number, suffix) = split_number(text).ok_or_else(wrong)?;
-    let seconds = match suffix {
-        "us" => number * 1e-6,
-        "ms" => number * 1e-3,
-        "s" => number,
-        "m" | "min" => number * 60.0,
-        "h" => number * 3600.0,
-        _ => return Err(wrong()),
-    };
+    let read =
+        zkfast_text::duration::parse::<f64>(&text.replace('_', ""), &["us", "ms", "s", "m", "min", "h"]);
+    let (number, unit) = read.filter(|(number, _)| *number >= 0.0).ok_or_else(wrong)?;
+    let seconds = number * unit.as_secs_f64();
     if seconds > 30.0 * 86_400.0 {
         return Err(format!("`{text}` is longer than 30 days"));
     }

@@ -37,7 +37,7 @@ pub use java_flags::JavaFlags;
 pub use keys::keeper::KeeperKeys;
 pub use keys::{admin, client, log_writes, protection, reports::ReportKeys, sasl, tls, whitelist};
 pub use memory::{MemoryBudget, MemoryLimit};
-pub use sources::{encoding, environment, java_flags, my_id, properties, secrets, settings};
+pub use sources::{environment, java_flags, my_id, properties, secrets, settings};
 pub use sources::{jvm_command::JvmCommand, jvm_process::JvmProcess};
 #[doc(hidden)]
 pub use sources::{small_file::read_small_file, spaced_path};

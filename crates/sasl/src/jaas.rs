@@ -65,7 +65,7 @@ impl Jaas {
         text: &str,
         property: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, JaasError> {
-        let letters = text.trim_start_matches('\u{feff}').chars().peekable();
+        let letters = text.chars().peekable();
         let mut scanner = Scanner { letters, line: 1, property, unset: None };
         let (mut sections, mut unusable) = (BTreeMap::new(), BTreeMap::new());
         while scanner.peek()?.is_some() {
@@ -299,7 +299,7 @@ mod tests {
             (r#""${x}${/}$x${{y}}${""#, "X/$x${{y}}${"),
             ("/* \n **/ \"\" // c\r", ""),
         ] {
-            let text = format!("\u{feff}Empty {{}};\r\nServer {{ a.B REQUIRED user_bob = {written}; }};");
+            let text = format!("Empty {{}};\r\nServer {{ a.B REQUIRED user_bob = {written}; }};");
             let jaas = Jaas::parse_with(&text, &|name| Some(name.to_uppercase())).expect(written);
             assert_eq!(jaas.section("Server").unwrap().users()["bob"], meant);
             assert_eq!((jaas.section("Empty"), jaas.section("server")), (None, None));

@@ -151,7 +151,7 @@ impl ConnectionOptions {
 
     fn digest_from(&self, variables: &[&str]) -> Result<Option<String>, StartError> {
         let read = |file: PathBuf| match fs::read(&file) {
-            Ok(bytes) => Ok(zkfast_config::encoding::text(&bytes).to_string()),
+            Ok(bytes) => Ok(zkfast_text::encoding::text(&bytes).to_string()),
             Err(error) => {
                 Err(StartError::configuration(format!("cannot use {}: {error}", file.display()), ""))
             }

@@ -135,7 +135,10 @@ impl AccessArgs {
     }
 
     fn initiator(&self, file: &Path) -> anyhow::Result<Initiator> {
-        let jaas = Jaas::parse_by_section(&fs::read_to_string(file)?, &zkfast_sasl::java_property)?;
+        let jaas = Jaas::parse_by_section(
+            &zkfast_text::encoding::text(&fs::read(file)?),
+            &zkfast_sasl::java_property,
+        )?;
         let name = self.jaas_section.as_deref().unwrap_or("Client");
         if let Some(error) = jaas.unusable(name) {
             bail!("{error}");

@@ -2,8 +2,9 @@
 
 use super::{Target, scratch};
 use std::{fs, path::Path};
-use zkfast_config::{Config, Ensemble, Environment, JavaFlags, encoding, keys, properties, spaced_path};
+use zkfast_config::{Config, Ensemble, Environment, JavaFlags, keys, properties, spaced_path};
 use zkfast_sasl::Jaas;
+use zkfast_text::encoding;
 
 /// The rules for Kerberos names are regular expressions, each of which may compile to 10 MiB.
 pub const TARGET: Target = Target { seeds, repair: <[u8]>::to_vec, check, fixed_bytes: 64 << 20 };

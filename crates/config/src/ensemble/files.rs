@@ -189,7 +189,7 @@ mod tests {
     fn written_files_match_apache_and_can_be_loaded() {
         let text = "# mine\r\ndataDir=/d\r\nserver.1=a:1:\\\r\n  2\r\nserver.2 b:1:2\r\npeerType=participant\r\nclientPort=3\r\n\
                     clientPortListenBacklog=7\r\ninitLimit=1\r\nsyncLimit=2\\";
-        let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf_16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         for original in [text.as_bytes(), &utf_16] {
             let home = tempfile::Builder::new().prefix("ü ✓\\").tempdir().unwrap();
             let path = |suffix: &str| home.path().join(format!("zoo.cfg{suffix}"));

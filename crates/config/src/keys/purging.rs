@@ -4,6 +4,7 @@ use super::parse::{Checked, number};
 use super::row::{EITHER, FILE, KeyReader, rows};
 use crate::ConfigError;
 use std::time::Duration;
+use zkfast_text::duration;
 
 rows! {
     RETAINED: Checked<i32> = FILE "autopurge.snapRetainCount", number(RETAINED_MIN), reloads;
@@ -11,14 +12,11 @@ rows! {
     HISTORY: Duration = EITHER "historyRetention", history("24h"), reloads, listed;
 }
 
-const HOUR_MS: u64 = 3_600_000;
-
 /// Apache's minimum and default.
 const RETAINED_MIN: i32 = 3;
 
 /// The units that Apache takes since 3.10 (ZOOKEEPER-4829). Without one the number is hours.
-const UNITS: [(&str, u64); 6] =
-    [("ms", 1), ("s", 1000), ("m", 60_000), ("h", HOUR_MS), ("d", 24 * HOUR_MS), ("", HOUR_MS)];
+const UNITS: &[&str] = &["ms", "s", "m", "h", "d"];
 
 /// When old snapshots and logs are deleted, and which are kept.
 #[derive(Clone, Debug)]
@@ -86,11 +84,8 @@ fn history(set: &KeyReader, key: &str, default: &str) -> Duration {
 fn interval_ms(set: &KeyReader, key: &str, default: &str) -> Checked<u64> {
     let text = set.text(key).unwrap_or(default);
     let lower = text.to_ascii_lowercase();
-    let in_unit = |(unit, ms): (&str, u64)| {
-        let number: i32 = lower.strip_suffix(unit)?.trim_end().parse().ok()?;
-        Some(u64::try_from(number).unwrap_or(0) * ms)
-    };
-    UNITS.into_iter().find_map(in_unit).ok_or_else(|| {
+    let read = duration::parse::<i32>(&lower, UNITS).or_else(|| duration::parse(&(lower + "h"), UNITS));
+    read.map(|(count, unit)| u64::try_from(count).unwrap_or(0) * unit.as_millis() as u64).ok_or_else(|| {
         ConfigError::new(
             format!("{key}={text} is not an interval"),
             "Write a whole number of hours, or add one of the units ms, s, m, h and d, such as 30m.",

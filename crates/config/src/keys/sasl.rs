@@ -5,13 +5,14 @@
 
 use super::parse::{boolean, exactly, family, non_empty, non_empty_or, text_or};
 use super::row::{EITHER, FLAG, KeyReader, rows};
-use crate::{ConfigError, JavaFlags, encoding};
+use crate::{ConfigError, JavaFlags};
 use std::{
     fs::File,
     io::Read,
     path::{Path, PathBuf},
 };
 use zkfast_sasl::{Jaas, Naming, Section};
+use zkfast_text::encoding;
 
 rows! {
     JAAS_FILE: Option<String> = FLAG "java.security.auth.login.config", non_empty();

@@ -9,7 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::sources::{encoding, properties, shell, small_file::read_small_file};
+use crate::sources::{properties, shell, small_file::read_small_file};
+use zkfast_text::encoding;
 
 /// Files that `zkEnv.sh` reads, in its order.
 const FILES: [&str; 2] = ["zookeeper-env.sh", "java.env"];

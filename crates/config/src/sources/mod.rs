@@ -1,6 +1,5 @@
 //! Where settings come from: properties files, Java flags, shell files and the environment. `settings` merges them.
 
-pub mod encoding;
 pub mod environment;
 pub mod java_flags;
 pub(crate) mod jvm_command;

@@ -4,7 +4,8 @@ use std::{fs, io::ErrorKind, path::Path};
 
 use zkfast_wire::ServerId;
 
-use crate::{error::ConfigError, sources::encoding};
+use crate::error::ConfigError;
+use zkfast_text::encoding;
 
 /// The number on the first line of `myid` in `data_dir`, `None` if there is no such file.
 ///

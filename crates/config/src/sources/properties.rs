@@ -4,7 +4,8 @@
 //! odd number of backslashes continues on the next one, whose leading white space is dropped; `\t \n \r \f \uXXXX` are
 //! escapes and any other escaped character stands for itself. Bytes are ISO 8859-1, not UTF-8.
 
-use crate::sources::{encoding, spaced_path};
+use crate::sources::spaced_path;
+use zkfast_text::encoding;
 
 /// One `key=value` of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +26,7 @@ pub struct MalformedEscape {
 }
 
 /// All properties of `bytes` in file order. A key may occur several times; the last one counts.
-/// What an editor adds to them, a mark at the start or UTF-16, is taken off first.
+/// A file with a byte-order mark is converted first, by [`encoding::latin_1`].
 pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, MalformedEscape> {
     let bytes = &*encoding::latin_1(bytes);
     let mut properties = Vec::new();
@@ -77,7 +78,7 @@ pub(crate) fn without(bytes: &[u8], mut is_unwanted: impl FnMut(&str) -> bool) -
             line = lines.next().unwrap_or_default();
             whole.extend([line, b"\n"].concat());
         }
-        // The blank keeps a line from being taken for UTF-16.
+        // The blanks keep the start of a line from being taken for a byte-order mark.
         let property = parse(&[b"  ", &whole[..]].concat()).ok().and_then(|mut found| found.pop());
         if !property.is_some_and(|property| is_unwanted(&property.key)) {
             kept.extend(whole);

@@ -8,7 +8,7 @@ use super::{
     images::Vendor,
     remarks::Remarks,
 };
-use zkfast_config::encoding;
+use zkfast_text::encoding;
 
 const TEMPLATES: [(Vendor, &str); 2] = [
     (Vendor::Bitnami, "/opt/bitnami/zookeeper/conf/zoo_sample.cfg"),

@@ -17,7 +17,8 @@ use super::{
     variables::SetVariables,
     volumes::{self, DATA, LOGS, VolumeSearch},
 };
-use zkfast_config::{Environment, encoding};
+use zkfast_config::Environment;
+use zkfast_text::encoding;
 
 pub(super) fn translate(environment: &Environment, files: &ContainerFiles) -> Translation {
     let mut remarks = Remarks::default();

@@ -6,7 +6,8 @@ use super::{
     images::{Meaning, VariableRow, Vendor},
     remarks::Remarks,
 };
-use zkfast_config::{Environment, encoding};
+use zkfast_config::Environment;
+use zkfast_text::encoding;
 
 /// A variable that is set, and that at least one image knows.
 #[derive(Clone)]

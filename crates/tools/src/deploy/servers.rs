@@ -6,8 +6,9 @@ use zkfast_wire::{Ensemble, ServerId};
 
 use super::arguments::{Action, EnsembleArguments};
 use crate::installation::config_text::{self, ConfigText};
-use zkfast_config::{StartError, encoding};
+use zkfast_config::StartError;
 use zkfast_host::text::printable;
+use zkfast_text::encoding;
 
 /// The most voters that an ensemble can have.
 const HOSTS_MAX: usize = 64;

@@ -2,9 +2,10 @@
 
 use crate::error::ToolError;
 use std::{fmt, path::Path};
-use time::{Date, Month};
+use time::{OffsetDateTime, format_description};
 use zkfast_config::calendar::wall_ms;
 use zkfast_host::history::span::time_text;
+use zkfast_text::duration;
 use zkfast_wire::Zxid;
 
 const FORMS: &str = "write a zxid such as 0x100000007, or a time such as 2026-03-01T14:05:00Z or 2026-03-01T15:05:00.250+01:00";
@@ -115,9 +116,8 @@ pub(crate) fn parse(text: &str) -> Result<HistoryPoint, &'static str> {
 
 /// As [`parse`], or an age such as `1h`. A restore takes no age, because a second run would restore another state.
 pub(super) fn parse_or_age(text: &str) -> Result<HistoryPoint, String> {
-    let age_ms = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)].into_iter().find_map(|(unit, seconds)| {
-        Some(i64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * seconds * 1000)
-    });
+    let age_ms = duration::parse::<u32>(text, &["s", "m", "h", "d"])
+        .map(|(count, unit)| (unit * count).as_millis() as i64);
     // A zxid without 0x, such as 10000000d, would lie before 1970.
     match age_ms.map(|age_ms| wall_ms() - age_ms) {
         Some(time_ms @ 0..) => Ok(HistoryPoint::Time(time_ms)),
@@ -126,34 +126,15 @@ pub(super) fn parse_or_age(text: &str) -> Result<HistoryPoint, String> {
 }
 
 fn time_ms(date: &str, clock: &str, zone: &str) -> Option<i64> {
-    let numbers = |text: &str, separator| {
-        text.split(separator).map(|part| part.parse().ok()).collect::<Option<Vec<u16>>>()
-    };
-    let small = |number: u16| u8::try_from(number).ok();
-    let [year, month, day] = numbers(date, '-')?[..] else { return None };
-    let date =
-        Date::from_calendar_date(year.into(), Month::try_from(small(month)?).ok()?, small(day)?).ok()?;
+    const FORMAT: &str = "[year]-[month padding:none]-[day padding:none] \
+        [hour padding:none]:[minute padding:none][optional [:[second padding:none][optional [.[subsecond]]]]]\
+        [offset_hour sign:mandatory][optional [[optional [:]][offset_minute]]]";
+    let format = format_description::parse_owned::<2>(FORMAT).expect("a valid description");
     // Log lines have a comma before the milliseconds.
-    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, ""));
-    let milliseconds = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
-    let moment = match numbers(clock, ':')?[..] {
-        [hour, minute] if fraction.is_empty() => date.with_hms(small(hour)?, small(minute)?, 0),
-        [hour, minute, second] => {
-            date.with_hms_milli(small(hour)?, small(minute)?, small(second)?, milliseconds)
-        }
-        _ => return None,
-    };
-    let offset_minutes = match zone {
-        "Z" | "z" | "UTC" => 0,
-        _ => {
-            let digits = zone[1..].replacen(':', "", 1);
-            let number = i64::from(format!("{digits:0<4}").parse::<u16>().ok()?);
-            let minutes = ([2, 4].contains(&digits.len()) && number < 2400 && number % 100 < 60)
-                .then_some(number / 100 * 60 + number % 100)?;
-            [("+", minutes), ("-", -minutes)].into_iter().find(|(sign, _)| zone.starts_with(sign))?.1
-        }
-    };
-    Some((moment.ok()?.assume_utc().unix_timestamp_nanos() / 1_000_000) as i64 - offset_minutes * 60_000)
+    let clock = clock.replace(',', ".");
+    let offset = if ["Z", "z", "UTC"].contains(&zone) { "+00" } else { zone };
+    let moment = OffsetDateTime::parse(&format!("{date} {clock}{offset}"), &format).ok()?;
+    Some(moment.unix_timestamp() * 1000 + i64::from(moment.millisecond()))
 }
 
 #[cfg(test)]
@@ -173,6 +154,7 @@ mod tests {
             ("2026-03-01T13:00:00+01:00", NOON),
             ("2026-03-01 17:30:00 +0530", NOON),
             ("2026-03-01T04:00:00-08", NOON),
+            ("2026-3-1 11:30-00:30", NOON),
             (&time_text(NOON + 7), NOON + 7),
         ] {
             assert_eq!(parse(text), Ok(HistoryPoint::Time(ms)), "{text}");

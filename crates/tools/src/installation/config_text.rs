@@ -3,7 +3,8 @@
 use zkfast_wire::Ensemble;
 
 use crate::secure::property;
-use zkfast_config::{encoding, properties};
+use zkfast_config::properties;
+use zkfast_text::encoding;
 
 /// The bytes of a `zoo.cfg`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -115,7 +115,7 @@ impl<'a> ExportReader<'a> {
                 return Ok(None);
             }
             self.line_number += 1;
-            let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii();
+            let text = zkfast_text::encoding::without_mark(&line).trim_ascii();
             if line.len() as u64 == LINE_BYTES_MAX {
                 return Err(self.wrong(&format!("the line is longer than {} MiB", LINE_BYTES_MAX >> 20)));
             }

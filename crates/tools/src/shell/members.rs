@@ -8,7 +8,7 @@ use super::{
 };
 use serde_json::json;
 use std::{borrow::Cow, fs};
-use zkfast_config::encoding;
+use zkfast_text::encoding;
 use zkfast_wire::{Ensemble, request::ReconfigRequest};
 
 pub(super) fn config(shell: &mut Shell, invocation: &Invocation) -> CommandResult {

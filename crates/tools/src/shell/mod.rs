@@ -180,8 +180,7 @@ fn run_script(shared: &SharedShell, stops_on_error: bool) {
             Ok(0) => return,
             Ok(count) if count as u64 == LINE_BYTES_MAX => format!("A line has {count} bytes or more."),
             Ok(_) => {
-                let text = String::from_utf8_lossy(&line);
-                let text = text.trim_start_matches('\u{feff}');
+                let text = &*String::from_utf8_lossy(zkfast_text::encoding::without_mark(&line));
                 if str::from_utf8(&line).is_ok() || syntax::is_comment(text) || is_zk_cli() {
                     commands::execute_line(&mut shell, text);
                 } else {

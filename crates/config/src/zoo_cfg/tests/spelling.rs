@@ -63,8 +63,6 @@ fn common_spellings_give_the_same_configuration() {
         ("a mark before UTF-8", format!("\u{feff}{CLEAN}").into()),
         ("UTF-16 of Windows", utf_16(&format!("\u{feff}{CLEAN}"), u16::to_le_bytes)),
         ("UTF-16, turned round", utf_16(&format!("\u{feff}{CLEAN}"), u16::to_be_bytes)),
-        ("UTF-16 without a mark", utf_16(CLEAN, u16::to_le_bytes)),
-        ("UTF-16 without a mark, turned round", utf_16(CLEAN, u16::to_be_bytes)),
         ("spaces around =", CLEAN.replace('=', " = ").into()),
         ("tabs around =", CLEAN.replace('=', "\t=\t").into()),
         ("colons for =", CLEAN.replace('=', ": ").into()),
@@ -98,7 +96,6 @@ fn common_spellings_give_the_same_configuration() {
         ("a mark", b"\xEF\xBB\xBF1\n".to_vec()),
         ("UTF-16 of Windows", utf_16("\u{feff}1\r\n", u16::to_le_bytes)),
         ("UTF-16, turned round", utf_16("\u{feff}1\n", u16::to_be_bytes)),
-        ("UTF-16 without a mark", utf_16("1", u16::to_le_bytes)),
     ];
     for (name, text) in ids {
         assert_eq!(load(CLEAN.as_bytes(), text), (clean.clone(), Vec::new()), "myid with {name}");
