@@ -28,6 +28,7 @@ use crate::runtime::memory;
 use repeats::{Repeats, Site};
 use rotation::{Rotation, STANDARD_ERROR};
 use zkfast_config::{StartError, calendar::date_time, limits};
+use zkfast_host::history::span::time_text;
 
 /// How long an error line, or a flush, may wait for standard error.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,15 +65,11 @@ static DROPPED: AtomicU64 = AtomicU64::new(0);
 static LINES: OnceLock<Sender<Message>> = OnceLock::new();
 
 /// Starts the writing thread and takes all `log` lines of the process from here on. Call it once.
+/// Only a detached server rotates its file: any other file belongs to a supervisor or a user.
 ///
 /// # Errors
 /// If the thread cannot be spawned, or a logger is already installed.
-pub fn start(my_id: Option<i64>) -> Result<(), StartError> {
-    start_as(my_id, false)
-}
-
-/// [`start`]. Only a detached server rotates its file: any other file belongs to a supervisor or a user.
-pub(super) fn start_as(my_id: Option<i64>, is_detached: bool) -> Result<(), StartError> {
+pub(super) fn start(my_id: Option<i64>, is_detached: bool) -> Result<(), StartError> {
     let failed =
         |error: &dyn std::fmt::Display| StartError::new(format!("cannot start logging: {error}"), "");
     let (lines, queue) = bounded(limits::LOG_LINES);
@@ -128,7 +125,7 @@ fn output_file() -> Option<PathBuf> {
     fs::metadata(&path).ok()?.is_file().then_some(path)
 }
 
-fn go_on_in_new(file: Option<&Path>) {
+fn reopen_file(file: Option<&Path>) {
     let Some(file) = file else { return };
     let opened = zkfast_storage::private::append(file);
     let outcome = opened.and_then(|new| Ok(rustix::stdio::dup2_stderr(new)?));
@@ -141,7 +138,7 @@ fn go_on_in_new(file: Option<&Path>) {
 }
 
 /// Logs output that an operator has requested, regardless of the log level. It is never summed up.
-pub fn tell(text: &str) {
+pub fn log_requested(text: &str) {
     // The `log` macros would filter by level.
     log::logger().log(
         &Record::builder()
@@ -196,7 +193,7 @@ impl<W: Write> LineWriter<W> {
                     let _ = self.out.flush();
                     let _ = done.try_send(());
                 }
-                Ok(Message::Reopen) => go_on_in_new(self.file.as_deref()),
+                Ok(Message::Reopen) => reopen_file(self.file.as_deref()),
                 Err(RecvTimeoutError::Timeout) => self.write_summaries(now, false),
                 Err(RecvTimeoutError::Disconnected) => return,
             }
@@ -206,10 +203,10 @@ impl<W: Write> LineWriter<W> {
     fn write_dropped(&mut self) {
         let dropped = DROPPED.swap(0, Relaxed);
         if dropped > 0 {
-            let told = format!("... {dropped} log lines were dropped here: standard error is too slow");
+            let notice = format!("... {dropped} log lines were dropped here: standard error is too slow");
             let line = match self.shape {
-                Shape::Text => told,
-                Shape::Json => serde_json::json!({ "level": "WARN", "message": told }).to_string(),
+                Shape::Text => notice,
+                Shape::Json => JsonLine { level: "WARN", message: notice, ..JsonLine::default() }.text(),
             };
             self.write(&format!("{line}\n"));
         }
@@ -284,22 +281,43 @@ impl Logger {
     }
 }
 
+/// A line of the log in JSON. The notice of dropped lines has only a level and a message.
+#[derive(Default, serde::Serialize)]
+struct JsonLine<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
+    level: &'a str,
+    #[serde(flatten)]
+    origin: Option<LineOrigin<'a>>,
+    message: String,
+}
+
+#[derive(serde::Serialize)]
+struct LineOrigin<'a> {
+    myid: &'a str,
+    thread: &'a str,
+    room: &'a str,
+}
+
+impl JsonLine<'_> {
+    fn text(&self) -> String {
+        serde_json::to_string(self).expect("a line has only strings")
+    }
+}
+
 fn format_line(now: SystemTime, my_id: &str, shape: Shape, record: &Record<'_>) -> String {
     let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let thread = thread::current();
     let thread = thread.name().unwrap_or("unnamed");
     let room = record.target().rsplit("::").next().unwrap_or_default();
     if shape == Shape::Json {
-        let time = date_time(since.as_millis() as i64).replace(' ', "T");
-        let line = serde_json::json!({
-            "time": format!("{time}.{:03}Z", since.subsec_millis()),
-            "level": record.level().as_str(),
-            "myid": my_id,
-            "thread": thread,
-            "room": room,
-            "message": record.args().to_string(),
-        });
-        return format!("{line}\n");
+        let line = JsonLine {
+            time: Some(time_text(since.as_millis() as i64)),
+            level: record.level().as_str(),
+            origin: Some(LineOrigin { myid: my_id, thread, room }),
+            message: record.args().to_string(),
+        };
+        return line.text() + "\n";
     }
     format!(
         "{},{:03} [myid:{my_id}] - {:<5} [{}:{room}] - {}\n",

@@ -56,7 +56,7 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     crate::runtime::memory::spare_address_space();
     let is_detached =
         arguments.detached || std::env::var_os(admin::RESTORED).is_some_and(|value| value == WAS_DETACHED);
-    logger::start_as(options.cfg.server_id.map(|id| id.0), is_detached)?;
+    logger::start(options.cfg.server_id.map(|id| id.0), is_detached)?;
     let place =
         options.cfg.file.as_deref().map_or("configuration".to_owned(), |file| file.display().to_string());
     let ignored = zkfast_host::switch::ignored_flags(&flags);

@@ -8,7 +8,7 @@ use crate::{
     metrics::mutex::locked,
     runtime::memory,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::{
     error::Error,
     io::{self, Write},
@@ -21,7 +21,10 @@ use zkfast_config::{Config, JavaFlags, keys::purging};
 use zkfast_host::{
     check::running,
     installation::scripts,
-    launch::{options::ServeOptions, reload},
+    launch::{
+        options::ServeOptions,
+        reload::{self, ChangedKey, Reloaded, Reply},
+    },
 };
 use zkfast_sasl::Acceptor;
 use zkfast_storage::{DataDirs, purge::PurgeMark};
@@ -78,7 +81,7 @@ impl Reloader {
         }
     }
 
-    fn reload(&mut self) -> Result<Value, Box<dyn Error>> {
+    fn reload(&mut self) -> Outcome<Reloaded> {
         let running = &self.current;
         let file =
             std::path::absolute(running.file.as_ref().ok_or("this server was started without a zoo.cfg")?)?;
@@ -114,13 +117,13 @@ impl Reloader {
                 );
             }
         }
-        let [applied, pending] = [false, true].map(|needs_restart| -> Value {
-            let chosen = changes.iter().filter(|change| change.needs_restart == needs_restart);
-            chosen.map(|change| json!({ "key": change.key, "old": change.old, "new": change.new })).collect()
+        let [applied, needs_restart] = [false, true].map(|needs_restart| {
+            let chosen = changes.extract_if(.., |change| change.needs_restart == needs_restart);
+            chosen.map(|change| ChangedKey { key: change.key, old: change.old, new: change.new }).collect()
         });
-        let warnings = &self.current.warnings;
-        let reply = json!({ "file": file.to_string_lossy(), "applied": applied, "needsRestart": pending, "warnings": warnings });
-        logger::tell(&format!("Reloaded {}\n{}", file.display(), reload::lines(&reply).join("\n")));
+        let warnings = self.current.warnings.clone();
+        let reply = Reloaded { file: file.display().to_string(), applied, needs_restart, warnings };
+        logger::log_requested(&format!("Reloaded {}\n{}", reply.file, reply.text()));
         Ok(reply)
     }
 }
@@ -149,12 +152,12 @@ fn with_reloader<T>(shared: &SharedReloader, act: impl FnOnce(&mut Reloader) -> 
     act(locked(shared).as_mut().ok_or("the server is starting or stopping")?)
 }
 
-fn serve(
+fn serve<T: Serialize>(
     cfg: &Config,
     service: &'static str,
-    answer: impl Fn() -> Outcome<Value> + Send + 'static,
+    answer: impl Fn() -> Outcome<T> + Send + 'static,
 ) -> io::Result<()> {
-    let listener = UnixListener::bind_addr(&reload::address_of(&cfg.data_dir, service)?)?;
+    let listener = UnixListener::bind_addr(&reload::address(&cfg.data_dir, service)?)?;
     let serve = move || {
         memory::stay_small();
         for caller in listener.incoming() {
@@ -163,7 +166,8 @@ fn serve(
                 true => answer(),
                 false => Err(format!("only the server's user and root may {service} it").into()),
             };
-            let reply = outcome.unwrap_or_else(|error| json!({ "error": error.to_string() })).to_string();
+            let reply = outcome.map_or_else(|error| Reply::Failed { error: error.to_string() }, Reply::Done);
+            let reply = serde_json::to_string(&reply).expect("a reply has only strings as keys");
             // The caller may have gone.
             let _ = caller.set_write_timeout(Some(TIMEOUT)).and_then(|()| caller.write_all(reply.as_bytes()));
         }

@@ -437,8 +437,8 @@ impl Drop for Cores {
 fn open_audit(options: &ServeOptions) -> Option<AuditLog> {
     let file = options.cfg.reports.audit.as_ref()?;
     let path = options.log_dir.as_ref().unwrap_or(&options.cfg.data_dir).join(file);
-    let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    let audit = made.and_then(|()| AuditLog::start(path.clone())).inspect_err(|error| {
+    let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    let audit = created.and_then(|()| AuditLog::start(path.clone())).inspect_err(|error| {
         log::error!(
             "cannot write the audit log {}: {error}. Requests are served, but not audited. Correct auditlog.file or its \
              permissions, and restart",

@@ -90,7 +90,7 @@ impl SignalWatch {
             for signal in signals.forever() {
                 match signal {
                     SIGQUIT => {
-                        logger::tell(&theirs.0.get().map_or_else(StatePage::of_start, StatePage::render))
+                        logger::log_requested(&theirs.0.get().map_or_else(StatePage::of_start, StatePage::render))
                     }
                     SIGHUP if !has_terminal => {
                         logger::reopen();

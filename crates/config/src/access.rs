@@ -57,15 +57,15 @@ fn prepare(keys: &SaslKeys) -> Result<Logins, ConfigError> {
     let mut naming = keys.naming.clone()?;
     naming.default_realm = acceptor.is_kerberos().then(zkfast_sasl::default_realm).flatten();
     if acceptor.is_kerberos() && naming.default_realm.is_none() {
-        let cure = "Set default_realm in krb5.conf, and name that file with -Djava.security.krb5.conf.";
+        let fix = "Set default_realm in krb5.conf, and name that file with -Djava.security.krb5.conf.";
         if keys.requires_realm {
             return Err(ConfigError::new(
                 "requireKerberosConfig is true, and Kerberos has no default realm",
-                cure,
+                fix,
             ));
         }
         log::warn!(
-            "Kerberos has no default realm, so principals are not shortened by the rule DEFAULT and may match no ACL. {cure}"
+            "Kerberos has no default realm, so principals are not shortened by the rule DEFAULT and may match no ACL. {fix}"
         );
     }
     Ok(Logins { acceptor, naming, super_users: keys.super_users.clone(), allows_failed: keys.allows_failed })

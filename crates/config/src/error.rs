@@ -15,12 +15,11 @@ pub struct ConfigError {
     /// The problem, naming key and value.
     pub what: String,
     /// A suggested fix for the operator.
-    pub cure: String,
+    pub fix: String,
 }
 
 /// Writes the invisible characters outside ASCII as `\uXXXX`, as in `zoo.cfg`. A path in UTF-8 often has some
 /// after it was read as ISO 8859-1.
-#[doc(hidden)]
 pub fn legible(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for char in text.chars() {
@@ -34,7 +33,6 @@ pub fn legible(text: &str) -> String {
 }
 
 /// A likely typing mistake in the configuration, with its warning.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub enum Typo {
     /// A key that resembles a known key.
@@ -82,8 +80,8 @@ impl ConfigWarning {
 
 impl ConfigError {
     /// An error that is not about one line of a file.
-    pub fn new(what: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self { file: None, line: None, what: what.into(), cure: cure.into() }
+    pub fn new(what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { file: None, line: None, what: what.into(), fix: fix.into() }
     }
 
     /// Attaches `file` and, if known, a line to the error. An existing location is kept.
@@ -97,7 +95,7 @@ impl ConfigError {
 
     /// Adds the `typos`, which may explain the error. When startup fails, the operator would not see them otherwise.
     pub(crate) fn with_causes(mut self, typos: &[Typo]) -> Self {
-        self.cure.extend(typos.iter().flat_map(|(Typo::Key(text) | Typo::Value(text))| [" Note: ", text]));
+        self.fix.extend(typos.iter().flat_map(|(Typo::Key(text) | Typo::Value(text))| [" Note: ", text]));
         self
     }
 
@@ -113,7 +111,7 @@ impl ConfigError {
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&legible(&format!("{}. {}", self.located(), self.cure)))
+        f.write_str(&legible(&format!("{}. {}", self.located(), self.fix)))
     }
 }
 

@@ -5,10 +5,8 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
-#[doc(hidden)]
 pub mod admin_location;
 pub mod calendar;
-#[doc(hidden)]
 pub mod digest;
 pub mod effective;
 pub mod ensemble;
@@ -33,13 +31,11 @@ pub use host::{
     cpus,
 };
 pub use java_flags::JavaFlags;
-#[doc(hidden)]
 pub use keys::keeper::KeeperKeys;
 pub use keys::{admin, client, log_writes, protection, reports::ReportKeys, sasl, tls, whitelist};
 pub use memory::{MemoryBudget, MemoryLimit};
 pub use sources::{environment, java_flags, my_id, properties, secrets, settings};
 pub use sources::{jvm_command::JvmCommand, jvm_process::JvmProcess};
-#[doc(hidden)]
 pub use sources::{small_file::read_small_file, spaced_path};
 pub use start_error::StartError;
 pub use whitelist::Whitelist;

@@ -42,13 +42,13 @@ impl MemoryLimit {
 
     pub(crate) fn choose(set: &KeyReader, key: &str, system: Self) -> Result<Self, ConfigError> {
         let Some(text) = set.non_empty(key) else { return Ok(system) };
-        let cure =
+        let fix =
             "Write a size such as 512m or 2g, 0 for no limit, or remove the line to use the cgroup's limit.";
         match parse_size(text) {
-            None => Err(set.error(key, format!("{key}={text} is not a size"), cure)),
+            None => Err(set.error(key, format!("{key}={text} is not a size"), fix)),
             Some(0) => Ok(Self::Unlimited),
             Some(..LIMIT_BYTES_MIN) => {
-                Err(set.error(key, format!("{key}={text} is less than the 64 MiB that a server needs"), cure))
+                Err(set.error(key, format!("{key}={text} is less than the 64 MiB that a server needs"), fix))
             }
             Some(bytes) if system.bytes().is_some_and(|allowed| allowed < bytes) => {
                 set.warn(
@@ -118,7 +118,6 @@ impl MemoryBudget {
 
     /// The memory of each core after the second: 2 MiB when idle, mostly lanes, and its buffers for reading
     /// and sending.
-    #[doc(hidden)]
     pub const CORE_BYTES: usize = 5 << 19;
 
     /// The parts of a limit of so many bytes.
@@ -151,14 +150,12 @@ impl MemoryBudget {
     }
 
     /// The requests, replies and socket buffers for which there is always room.
-    #[doc(hidden)]
     #[inline]
     pub const fn pool_bytes(self) -> usize {
         self.fraction(20, 4, 1 << 40)
     }
 
     /// The most cores that a server starts by default. Those beyond two take at most 1/32 of the limit.
-    #[doc(hidden)]
     pub const fn default_cores_max(self) -> usize {
         2 + self.fraction(32, 0, 1 << 30) / Self::CORE_BYTES
     }

@@ -11,7 +11,7 @@ use crate::ConfigError;
 #[derive(Debug)]
 pub struct StartError {
     what: String,
-    cure: String,
+    fix: String,
     code: u8,
 }
 
@@ -24,24 +24,24 @@ mod code {
 }
 
 impl StartError {
-    /// `what` is the problem and its cause, without a full stop; `cure` is the fix, in whole sentences.
-    pub fn new(what: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self { what: what.into(), cure: cure.into(), code: code::UNEXPECTED }
+    /// `what` is the problem and its cause, without a full stop; `fix` is in whole sentences.
+    pub fn new(what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { what: what.into(), fix: fix.into(), code: code::UNEXPECTED }
     }
 
     /// The configuration, as a whole, cannot be obeyed.
-    pub fn configuration(what: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self { code: code::CONFIGURATION, ..Self::new(what, cure) }
+    pub fn configuration(what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { code: code::CONFIGURATION, ..Self::new(what, fix) }
     }
 
     /// A data directory cannot be used.
-    pub fn data_directory(what: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self { code: code::DATA_DIRECTORY, ..Self::new(what, cure) }
+    pub fn data_directory(what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { code: code::DATA_DIRECTORY, ..Self::new(what, fix) }
     }
 
     /// A port for the other servers of the ensemble cannot be bound. `what` names it and says why.
-    pub fn quorum_port(what: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self { code: code::QUORUM_PORT, ..Self::new(what, cure) }
+    pub fn quorum_port(what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { code: code::QUORUM_PORT, ..Self::new(what, fix) }
     }
 
     /// 1 unless Apache has a number of its own for it: 2 for a configuration, 3 for a data directory, 14 for a port of
@@ -52,7 +52,7 @@ impl StartError {
 
     /// The problem and the suggested fix.
     pub fn into_parts(self) -> (String, String) {
-        (self.what, self.cure)
+        (self.what, self.fix)
     }
 
     /// The handling of SIGTERM and SIGINT cannot be set up.
@@ -89,7 +89,7 @@ impl StartError {
             io::ErrorKind::PermissionDenied => format!("not allowed to listen on {address}"),
             _ => format!("cannot listen on {address}: {error}"),
         };
-        let cure = match error.kind() {
+        let fix = match error.kind() {
             io::ErrorKind::AddrInUse => format!(
                 "Find the process with: ss -ltnp 'sport = :{port}'. Stop it, or choose another port with {port_key}."
             ),
@@ -102,14 +102,14 @@ impl StartError {
             }
             _ => format!("Check {host_key}, and {port_key}."),
         };
-        Self::new(what, cure)
+        Self::new(what, fix)
     }
 }
 
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.", crate::error::legible(self.what.trim_end_matches('.')))?;
-        if self.cure.is_empty() { Ok(()) } else { write!(f, " {}", self.cure) }
+        if self.fix.is_empty() { Ok(()) } else { write!(f, " {}", self.fix) }
     }
 }
 
@@ -117,7 +117,7 @@ impl std::error::Error for StartError {}
 
 impl From<ConfigError> for StartError {
     fn from(error: ConfigError) -> Self {
-        Self::configuration(error.located(), error.cure)
+        Self::configuration(error.located(), error.fix)
     }
 }
 

@@ -43,11 +43,11 @@ fn as_text(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
     let mut findings: Vec<_> = findings.iter().collect();
     findings.sort_by_key(|finding| finding.severity);
     let mut rows = Vec::new();
-    for (index, Diagnosis { severity, topic, what, cure }) in findings.iter().enumerate() {
+    for (index, Diagnosis { severity, topic, what, fix }) in findings.iter().enumerate() {
         rows.push([severity.name().to_owned(), (*topic).to_owned(), printable(what)]);
-        let is_shared = findings.get(index + 1).is_some_and(|next| next.cure == *cure);
-        if !cure.is_empty() && !is_shared {
-            rows.push([String::new(), String::new(), format!("Cure: {}", printable(cure))]);
+        let is_shared = findings.get(index + 1).is_some_and(|next| next.fix == *fix);
+        if !fix.is_empty() && !is_shared {
+            rows.push([String::new(), String::new(), format!("Cure: {}", printable(fix))]);
         }
     }
     let count =
@@ -62,7 +62,6 @@ fn as_text(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
 fn as_json(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
     let setting =
         |value: &EffectiveValue| json!({ "key": value.key, "value": value.value, "source": value.source });
-    let (settings, findings): (Value, Value) =
-        (values.iter().map(setting).collect(), findings.iter().map(Diagnosis::to_json).collect());
+    let settings: Value = values.iter().map(setting).collect();
     format!("{:#}\n", json!({ "settings": settings, "findings": findings }))
 }

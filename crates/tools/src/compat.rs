@@ -21,7 +21,7 @@ pub(crate) mod launch {
 }
 
 pub(crate) mod reload {
-    pub use zkfast_host::launch::reload::{address, address_of, is_trusted, lines};
+    pub use zkfast_host::launch::reload::is_trusted;
 }
 
 pub(crate) mod root {

@@ -12,7 +12,6 @@ const LIMIT_BYTES_MAX: u64 = 1 << 60;
 
 /// The memory of a cgroup, version 1 or 2, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ContainerMemory {
     pub limit_bytes: u64,
     /// The part of its charge that the kernel cannot reclaim: anonymous memory, tmpfs files and sockets.
@@ -71,7 +70,6 @@ struct Group {
 }
 
 /// Reads [`ContainerMemory`] again and again. It looks for the cgroups only when the process has moved.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct ContainerWatch {
     /// The text of `/proc/self/cgroup` for which `groups` were found.

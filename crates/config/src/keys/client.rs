@@ -38,7 +38,7 @@ pub struct ClientKeys {
 
 /// Adds the lines of a properties file to `flags`, in place of flags of the same name.
 pub fn add_properties(flags: &mut JavaFlags, file: &Path) -> Result<(), ConfigError> {
-    let wrong = |what: String, cure| ConfigError::new(what, cure).at(Some(file), None);
+    let wrong = |what: String, fix| ConfigError::new(what, fix).at(Some(file), None);
     let bytes = fs::read(file).map_err(|error| {
         wrong(format!("cannot read the file: {error}"), "Check the path and its permissions.")
     })?;

@@ -209,10 +209,10 @@ fn optional_ticks(set: &KeyReader, key: &str) -> u64 {
 
 /// A timeout in ticks that a member needs.
 fn ticks(set: &KeyReader, key: &str, default: u64) -> Checked<u64> {
-    let cure = format!("Write {key}={default}, or another number of ticks above 0.");
+    let fix = format!("Write {key}={default}, or another number of ticks above 0.");
     match number(set, key, default as i32)? {
-        _ if set.text(key).is_none() => Err(set.missing(key, &cure)),
-        few @ ..=0 => Err(set.error(key, format!("{key}={few} is below 1"), cure)),
+        _ if set.text(key).is_none() => Err(set.missing(key, &fix)),
+        few @ ..=0 => Err(set.error(key, format!("{key}={few} is below 1"), fix)),
         ticks => Ok(ticks.unsigned_abs().into()),
     }
 }
@@ -240,9 +240,9 @@ fn peer_type(set: &KeyReader, key: &str, default: PeerType) -> Checked<PeerType>
 }
 
 fn election_algorithm(set: &KeyReader, key: &str, default: i32) -> Checked<i32> {
-    let cure = "Only 3, fast leader election, exists. Remove the line.";
+    let fix = "Only 3, fast leader election, exists. Remove the line.";
     match number(set, key, default)? {
         3 => Ok(3),
-        other => Err(set.error(key, format!("{key}={other} is not supported"), cure)),
+        other => Err(set.error(key, format!("{key}={other} is not supported"), fix)),
     }
 }

@@ -131,14 +131,14 @@ pub(super) fn or_refuse<T: Copy>(set: &KeyReader, key: &str, read: Strict<T>, de
 pub(super) fn number(set: &KeyReader, key: &str, default: i32) -> Checked<i32> {
     let Some(text) = set.text(key) else { return Ok(set.using(key, default)) };
     text.parse().map_err(|_| {
-        let cure = match example(key, text, default) {
+        let fix = match example(key, text, default) {
             _ if !text.is_ascii() => {
                 "It has a character that is not ASCII, maybe copied from a page: retype the line.".to_owned()
             }
             Some(example) => format!("Write a whole number and nothing else, such as {key}={example}."),
             None => "Write a whole number and nothing else.".to_owned(),
         };
-        set.error(key, format!("{key}={text}: not a whole number"), cure)
+        set.error(key, format!("{key}={text}: not a whole number"), fix)
     })
 }
 
@@ -162,8 +162,8 @@ pub(super) fn port(set: &KeyReader, key: &str, default: Option<u16>) -> Checked<
 pub(super) fn switch(set: &KeyReader, key: &str, default: bool) -> Checked<bool> {
     let Some(text) = set.text(key) else { return Ok(set.using(key, default)) };
     text.to_ascii_lowercase().parse().map_err(|_| {
-        let cure = format!("Write {key}=true or {key}=false.");
-        set.error(key, format!("{key}={text}: neither true nor false"), cure)
+        let fix = format!("Write {key}=true or {key}=false.");
+        set.error(key, format!("{key}={text}: neither true nor false"), fix)
     })
 }
 

@@ -192,7 +192,6 @@ pub struct Protection {
     /// The throttle of new connections.
     pub connection_throttle: ConnectionThrottle,
     /// The limits for each client.
-    #[doc(hidden)]
     pub client_limits: ClientLimits,
 }
 
@@ -232,8 +231,8 @@ fn boolean_if(set: &KeyReader, key: &str, default: bool, (other, needed): (Confi
 
 fn algorithm(set: &KeyReader, key: &str, default: DigestAlgorithm) -> Checked<DigestAlgorithm> {
     let Some(name) = set.text(key) else { return Ok(default) };
-    let cure = "Write SHA1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, SHA-512/256 or one of SHA3-224 to SHA3-512.";
-    DigestAlgorithm::parse(name).ok_or_else(|| set.error(key, format!("{key}={name} is unknown"), cure))
+    let fix = "Write SHA1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, SHA-512/256 or one of SHA3-224 to SHA3-512.";
+    DigestAlgorithm::parse(name).ok_or_else(|| set.error(key, format!("{key}={name} is unknown"), fix))
 }
 
 /// A2: `authProvider.<anything>=<class>` adds a scheme. Those of the classes below are there anyway.
@@ -276,20 +275,20 @@ fn enforced_schemes(set: &KeyReader, has_x509: bool) -> Checked<Vec<String>> {
     if !set.get(ENFORCE) {
         return Ok(Vec::new());
     }
-    let cure = "List those that clients may prove, such as enforce.auth.schemes=digest.";
+    let fix = "List those that clients may prove, such as enforce.auth.schemes=digest.";
     let (key, text) = (SCHEMES.name, set.get(SCHEMES));
     let schemes: Vec<String> =
         text.split(',').map(str::trim).filter(|scheme| !scheme.is_empty()).map(str::to_owned).collect();
     if schemes.is_empty() {
         let what = "enforce.auth.enabled=true without enforce.auth.schemes would reject every client";
-        return Err(set.error(ENFORCE.name, what, cure));
+        return Err(set.error(ENFORCE.name, what, fix));
     }
     let check = |scheme: &String| match scheme.as_str() {
         "ip" => Ok(()),
         "digest" if set.get(DIGEST_SCHEME) => Ok(()),
         "sasl" => sasl::require_jaas(set, key),
         "x509" if has_x509 => Ok(()),
-        _ => Err(set.error(key, format!("{key}={text}: there is no scheme {scheme} here"), cure)),
+        _ => Err(set.error(key, format!("{key}={text}: there is no scheme {scheme} here"), fix)),
     };
     let errors: Vec<_> = schemes.iter().filter_map(|scheme| check(scheme).err()).collect();
     let usable: Vec<String> = schemes.iter().filter(|scheme| check(scheme).is_ok()).cloned().collect();
@@ -297,7 +296,7 @@ fn enforced_schemes(set: &KeyReader, has_x509: bool) -> Checked<Vec<String>> {
         if usable.is_empty() {
             return Err(error);
         }
-        set.warn(key, format!("{}; clients must prove {}. {}", error.what, usable.join(" or "), error.cure));
+        set.warn(key, format!("{}; clients must prove {}. {}", error.what, usable.join(" or "), error.fix));
     }
     Ok(usable)
 }

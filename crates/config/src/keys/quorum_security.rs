@@ -53,7 +53,7 @@ impl QuorumTls {
             !set.get(FIPS_MODE) || is_asked(tls::VERIFIES_CALLED) || is_asked(tls::VERIFIES_CALLERS);
         let keys = match keys.check_wishes(set).map(|()| keys) {
             Err(error) if is_on && is_distributed => return Err(error),
-            keys => keys.map_err(|error| ConfigError::new(error.what, error.cure)),
+            keys => keys.map_err(|error| ConfigError::new(error.what, error.fix)),
         };
         let tls = Self {
             is_on,
@@ -96,7 +96,6 @@ impl QuorumTls {
     ///
     /// # Errors
     /// As [`Self::keys_for`].
-    #[doc(hidden)]
     pub fn keys_for_admin(&self, enabled_by: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
         let keys = self.keys_for(enabled_by, client_auth)?;
         Ok(if self.lists_versions { keys } else { TlsKeys { speaks_1_2: true, speaks_1_3: true, ..keys } })
@@ -149,8 +148,8 @@ impl QuorumSasl {
                 (false, _) => skipped = skipped.or(Some(key)),
                 (true, None) => stage = next,
                 (true, Some(skipped)) => {
-                    let cure = format!("Set {skipped}=true, on every server, first.");
-                    return Err(set.error(key, format!("{key}=true, but {skipped} is not"), cure));
+                    let fix = format!("Set {skipped}=true, on every server, first.");
+                    return Err(set.error(key, format!("{key}=true, but {skipped} is not"), fix));
                 }
             }
         }

@@ -237,7 +237,7 @@ impl<'a> KeyReader<'a> {
 
     /// The value, if it is valid. Otherwise warns of the error and its `consequence`.
     pub(super) fn or_warn<T>(&self, key: &str, read: Result<T, ConfigError>, consequence: &str) -> Option<T> {
-        read.map_err(|error| self.warn(key, format!("{}; {consequence}. {}", error.what, error.cure))).ok()
+        read.map_err(|error| self.warn(key, format!("{}; {consequence}. {}", error.what, error.fix))).ok()
     }
 
     /// The value, if it is valid. Otherwise the configuration is refused, once it has been read to its end.

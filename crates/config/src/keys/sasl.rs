@@ -109,15 +109,12 @@ impl SaslKeys {
     /// If no file is named, it cannot be read, or it has no such section.
     pub fn section(&self, name: &str) -> Result<&Section, ConfigError> {
         let Some((path, jaas)) = &self.jaas else {
-            return Err(ConfigError::new(
-                format!("no JAAS file with a section {name} is named"),
-                jaas_cure(),
-            ));
+            return Err(ConfigError::new(format!("no JAAS file with a section {name} is named"), jaas_fix()));
         };
         let jaas = jaas.as_ref().map_err(Clone::clone)?;
         if let Some(error) = jaas.unusable(name) {
-            let cure = "Set it with -DNAME=VALUE in JVMFLAGS, or write its value.";
-            return Err(ConfigError::new(format!("expected {}", error.expected), cure)
+            let fix = "Set it with -DNAME=VALUE in JVMFLAGS, or write its value.";
+            return Err(ConfigError::new(format!("expected {}", error.expected), fix)
                 .at(Some(path), Some(error.line)));
         }
         jaas.section(name).ok_or_else(|| {
@@ -136,10 +133,10 @@ pub fn jaas_path(value: &str) -> PathBuf {
 pub(crate) fn require_jaas(set: &KeyReader, key: &str) -> Result<(), ConfigError> {
     let what =
         format!("{key}={} asks for SASL, but no JAAS file is named", set.text(key).unwrap_or_default());
-    set.text(JAAS_KEY).map(drop).ok_or_else(|| set.error(key, what, jaas_cure()))
+    set.text(JAAS_KEY).map(drop).ok_or_else(|| set.error(key, what, jaas_fix()))
 }
 
-fn jaas_cure() -> String {
+fn jaas_fix() -> String {
     format!("Add -D{JAAS_KEY}=FILE to JVMFLAGS.")
 }
 
@@ -149,7 +146,7 @@ pub(crate) fn lacks_section(jaas: &Jaas, name: &str) -> bool {
 }
 
 fn read_jaas(path: &Path, set: &KeyReader, flags: &JavaFlags) -> Result<Jaas, ConfigError> {
-    let error = |what: String, cure, line| ConfigError::new(what, cure).at(Some(path), line);
+    let error = |what: String, fix, line| ConfigError::new(what, fix).at(Some(path), line);
     let mut bytes = Vec::new();
     File::open(path).and_then(|file| file.take(JAAS_BYTES_MAX + 1).read_to_end(&mut bytes)).map_err(
         |cause| {
@@ -168,16 +165,16 @@ fn read_jaas(path: &Path, set: &KeyReader, flags: &JavaFlags) -> Result<Jaas, Co
         set.map(str::to_owned).or_else(|| zkfast_sasl::java_property(name))
     };
     Jaas::parse_by_section(&encoding::text(&bytes), &property).map_err(|cause| {
-        let cure = "A section reads: Server { CLASS required KEY=\"VALUE\" KEY=\"VALUE\"; };";
-        error(format!("expected {}", cause.expected), cure, Some(cause.line))
+        let fix = "A section reads: Server { CLASS required KEY=\"VALUE\" KEY=\"VALUE\"; };";
+        error(format!("expected {}", cause.expected), fix, Some(cause.line))
     })
 }
 
 fn naming(set: &KeyReader) -> Result<Naming, ConfigError> {
     let mut naming =
         Naming::new(&set.get(NAMING_RULES)).map_err(|rest| {
-            let cure = "Write DEFAULT, or rules such as RULE:[2:$1@$0](.*@EXAMPLE.ORG)s/@.*//. In zoo.cfg write each backslash twice.";
-            ConfigError::new(format!("security.auth_to_local: '{rest}' is no rule"), cure)
+            let fix = "Write DEFAULT, or rules such as RULE:[2:$1@$0](.*@EXAMPLE.ORG)s/@.*//. In zoo.cfg write each backslash twice.";
+            ConfigError::new(format!("security.auth_to_local: '{rest}' is no rule"), fix)
         })?;
     naming.removes_host = set.get(REMOVES_HOST);
     naming.removes_realm = set.get(REMOVES_REALM);

@@ -341,11 +341,11 @@ impl TlsKeys {
             let (name, auth) = (key("trustStore.location"), key("clientAuth"));
             let what =
                 format!("clients are asked for certificates, and {name} does not say whose are trusted");
-            let cure = format!("Set {name}, or {auth}=none if clients need no certificate.");
+            let fix = format!("Set {name}, or {auth}=none if clients need no certificate.");
             if self.client_auth == ClientAuth::Need {
-                return Err(set.error(enabled_by, what, cure));
+                return Err(set.error(enabled_by, what, fix));
             }
-            set.warn(None, format!("{what}; no certificate counts. {cure}"));
+            set.warn(None, format!("{what}; no certificate counts. {fix}"));
         }
         self.check_wishes(set)?;
         let provider = set.text(&key("authProvider")).unwrap_or("x509");
@@ -382,8 +382,8 @@ fn groups(set: &KeyReader, key: &str) -> Option<Vec<String>> {
     let names = list(set, key)?.into_iter().map(|name| name.trim_matches('"').to_ascii_lowercase());
     let groups = Vec::from_iter(names.filter(|name| SUPPORTED.contains(&name.as_str())));
     if groups.is_empty() {
-        let cure = format!("Add one of {}.", SUPPORTED.join(", "));
-        set.warn(key, format!("{key} names no supported group, so all are used. {cure}"));
+        let fix = format!("Add one of {}.", SUPPORTED.join(", "));
+        set.warn(key, format!("{key} names no supported group, so all are used. {fix}"));
         return None;
     }
     Some(groups)

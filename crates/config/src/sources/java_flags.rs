@@ -50,9 +50,7 @@ pub struct JavaFlags {
     /// The words that define no property, in order.
     options: Vec<Flag>,
     warnings: Vec<String>,
-    unread: Vec<String>,
-    /// For each message in `unread`, the flags that it names, as `-Dname=value`.
-    unread_flags: Vec<Vec<String>>,
+    unread: Vec<(String, Vec<String>)>,
 }
 
 impl JavaFlags {
@@ -118,12 +116,12 @@ impl JavaFlags {
             let names = words.iter().filter_map(|word| Some(key_without_secret(word.split_once('=')?.0)));
             let names = names.collect::<Vec<_>>().join(", ");
             let file = file.map(|file| format!(" in {}", file.display())).unwrap_or_default();
-            flags.unread.push(format!(
+            let message = format!(
                 "{name}{file} holds flags for a ZooKeeper server, but zkfast does not read it: {names}. \
                  Add them to SERVER_JVMFLAGS, in the environment or in java.env beside zoo.cfg. If they are \
                  for another program, unset {name} for zkfast."
-            ));
-            flags.unread_flags.push(words);
+            );
+            flags.unread.push((message, words));
         }
         flags
     }
@@ -162,14 +160,10 @@ impl JavaFlags {
         flags
     }
 
-    /// A message for each variable that holds server flags and is not read, such as `KAFKA_OPTS`. None contains a value.
-    pub fn unread(&self) -> &[String] {
+    /// For each variable that holds server flags and is not read, such as `KAFKA_OPTS`: a message without
+    /// values, and the flags as `-Dname=value`.
+    pub fn unread(&self) -> &[(String, Vec<String>)] {
         &self.unread
-    }
-
-    /// The same messages, each with the flags that it names.
-    pub fn unread_with_flags(&self) -> impl Iterator<Item = (&String, &Vec<String>)> {
-        self.unread.iter().zip(&self.unread_flags)
     }
 
     /// Those of `CLIENT_JVMFLAGS` alone. The other variables may hold a server's stores under the same keys.
@@ -224,7 +218,6 @@ impl JavaFlags {
     }
 
     /// Sets a property, as the variable or file `origin` says.
-    #[doc(hidden)]
     pub fn define(&mut self, name: &str, value: &str, origin: &Path) {
         self.properties.insert(name.to_owned(), Flag { value: value.to_owned(), origin: origin.to_owned() });
     }
@@ -338,7 +331,7 @@ mod tests {
             ),
         ] {
             let flags = JavaFlags::of(&Environment::of(&[(name, value), ("JVMFLAGS", "-Djute.maxbuffer=5")]));
-            let text = flags.unread().concat();
+            let text = String::from_iter(flags.unread().iter().map(|(message, _)| message.as_str()));
             assert!(text.starts_with(name) == is_named && !text.contains("hidden"), "{name}={value}: {text}");
         }
     }

@@ -10,5 +10,4 @@ pub mod secrets;
 pub mod settings;
 pub(crate) mod shell;
 pub(crate) mod small_file;
-#[doc(hidden)]
 pub mod spaced_path;

@@ -19,11 +19,11 @@ pub fn read(data_dir: &Path) -> Result<Option<ServerId>, ConfigError> {
             return Ok(None);
         }
         Err(error) => {
-            let cure = match error.kind() {
+            let fix = match error.kind() {
                 ErrorKind::PermissionDenied => "Give it to the user that runs the server (chown).",
                 _ => "It must be a file with this server's number.",
             };
-            return Err(ConfigError::new(format!("cannot read {}: {error}", path.display()), cure));
+            return Err(ConfigError::new(format!("cannot read {}: {error}", path.display()), fix));
         }
     };
     let text = encoding::text(&bytes);

@@ -194,19 +194,19 @@ impl Settings {
     }
 
     /// A new error about `key`.
-    pub(crate) fn error(&self, key: &str, what: impl Into<String>, cure: impl Into<String>) -> ConfigError {
-        self.blame(key, ConfigError::new(what, cure))
+    pub(crate) fn error(&self, key: &str, what: impl Into<String>, fix: impl Into<String>) -> ConfigError {
+        self.blame(key, ConfigError::new(what, fix))
     }
 
     /// `key` is needed and not there. An unknown key that was probably meant to be it is named.
-    pub(crate) fn missing(&self, key: &str, cure: &str) -> ConfigError {
+    pub(crate) fn missing(&self, key: &str, fix: &str) -> ConfigError {
         let mut unknown = self.all().filter(|setting| setting.treatment.is_none());
         self.place(match unknown.find(|setting| keys::likely_meant(&setting.key) == Some(key)) {
             Some(setting) => ConfigError::new(
                 format!("{key} is not set, but there is {setting}"),
                 format!("Write it as {key}: capital letters count."),
             ),
-            None => ConfigError::new(format!("{key} is not set"), cure),
+            None => ConfigError::new(format!("{key} is not set"), fix),
         })
     }
 

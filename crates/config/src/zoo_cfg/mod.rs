@@ -122,8 +122,8 @@ impl Config {
         data_dir: Option<&Path>,
     ) -> Result<Self, ConfigError> {
         let properties = properties::parse(bytes).map_err(|malformed| {
-            let cure = "Write \\uXXXX, or \\\\u for a backslash.";
-            ConfigError::new("\\u without four hexadecimal digits", cure).at(file, Some(malformed.line))
+            let fix = "Write \\uXXXX, or \\\\u for a backslash.";
+            ConfigError::new("\\u without four hexadecimal digits", fix).at(file, Some(malformed.line))
         })?;
         let mut settings = Settings::new(file, &properties, flags);
         guard::settle(&mut settings, flags)?;

@@ -99,15 +99,15 @@ pub(super) fn start(cfg: &Config, found: StartForecast, is_running: bool) -> Vec
         });
     }
     if let Some(cause) = found.recovering {
-        let cure = "This member can start, and serves once it has fetched the data from an intact leader. Check the disk.";
-        findings.push(Diagnosis::warning("data", cause, cure));
+        let fix = "This member can start, and serves once it has fetched the data from an intact leader. Check the disk.";
+        findings.push(Diagnosis::warning("data", cause, fix));
     }
-    let cure = "This does not stop a start. Run zkfast verify on this zoo.cfg, and check the disk.";
+    let fix = "This does not stop a start. Run zkfast verify on this zoo.cfg, and check the disk.";
     findings
-        .extend(found.findings.iter().map(|finding| Diagnosis::warning("data", finding.to_string(), cure)));
+        .extend(found.findings.iter().map(|finding| Diagnosis::warning("data", finding.to_string(), fix)));
     if let Some(reason) = found.unchecked {
-        let cure = "Run zkfast verify with this zoo.cfg on a copy of the data, on a host with more memory.";
-        findings.push(Diagnosis::unknown("data", reason, cure));
+        let fix = "Run zkfast verify with this zoo.cfg on a copy of the data, on a host with more memory.";
+        findings.push(Diagnosis::unknown("data", reason, fix));
     }
     if let Some(state) = &found.state {
         findings.extend(uncuttable_log(state));

@@ -1,10 +1,11 @@
 //! The result of one check: the topic, the finding and the suggested fix.
 
-use serde_json::{Value, json};
+use serde::Serialize;
 use zkfast_config::StartError;
 
 /// How much a finding matters.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Nothing to do.
     Ok,
@@ -28,42 +29,40 @@ impl Severity {
 }
 
 /// One result.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Diagnosis {
     pub severity: Severity,
     /// What was examined, such as `myid`.
     pub topic: &'static str,
     /// What was found and what it means, without a full stop.
+    #[serde(rename = "message")]
     pub what: String,
     /// What to do, in whole sentences. Empty if all is well, or if `what` says it.
-    pub cure: String,
+    #[serde(rename = "cure")]
+    pub fix: String,
 }
 
 impl Diagnosis {
-    /// Something that the check cannot observe. `cure` says how the operator can.
-    pub(super) fn unknown(topic: &'static str, what: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self { severity: Severity::Unknown, topic, what: what.into(), cure: cure.into() }
+    /// Something that the check cannot observe. `fix` says how the operator can.
+    pub(super) fn unknown(topic: &'static str, what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { severity: Severity::Unknown, topic, what: what.into(), fix: fix.into() }
     }
 
     pub(super) fn ok(topic: &'static str, what: impl Into<String>) -> Self {
-        Self { severity: Severity::Ok, topic, what: what.into(), cure: String::new() }
+        Self { severity: Severity::Ok, topic, what: what.into(), fix: String::new() }
     }
 
-    pub(super) fn warning(topic: &'static str, what: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self { severity: Severity::Warning, topic, what: what.into(), cure: cure.into() }
+    pub(super) fn warning(topic: &'static str, what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { severity: Severity::Warning, topic, what: what.into(), fix: fix.into() }
     }
 
-    pub(super) fn error(topic: &'static str, what: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self { severity: Severity::Error, ..Self::warning(topic, what, cure) }
-    }
-
-    pub fn to_json(&self) -> Value {
-        json!({ "severity": self.severity.name(), "topic": self.topic, "message": self.what, "cure": self.cure })
+    pub(super) fn error(topic: &'static str, what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { severity: Severity::Error, ..Self::warning(topic, what, fix) }
     }
 
     /// A finding for an error that would prevent startup.
     pub(super) fn refusal(topic: &'static str, error: impl Into<StartError>) -> Self {
-        let (what, cure) = error.into().into_parts();
-        Self::error(topic, what, cure)
+        let (what, fix) = error.into().into_parts();
+        Self::error(topic, what, fix)
     }
 }

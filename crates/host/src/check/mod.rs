@@ -74,19 +74,19 @@ pub fn examine(
     if let Some(service) = SystemdService::of(config) {
         return match service.launch(config, server) {
             Ok((environment, server)) => {
-                examine_with(&environment, &server, config, Some(&service), is_production, find_server)
+                examine_in(&environment, &server, config, Some(&service), is_production, find_server)
             }
             Err(finding) => (Vec::new(), vec![finding]),
         };
     }
     let mut environment = scripts::environment(config);
     let Some(translation) = container::translate(&environment) else {
-        return examine_with(&environment, server, config, None, is_production, find_server);
+        return examine_in(&environment, server, config, None, is_production, find_server);
     };
     // `docker exec` and `kubectl exec` bypass the entry point, which passes these flags to the server.
     environment.set("ZKFAST_DEFAULT_FLAGS", translation.default_flags().into());
     let (mut values, mut findings) =
-        examine_with(&environment, server, config, None, is_production, find_server);
+        examine_in(&environment, server, config, None, is_production, find_server);
     if translation.file.canonicalize().ok() == config.canonicalize().ok() {
         translation.name_origins(&mut values);
     }
@@ -98,7 +98,7 @@ pub fn examine(
     (values, findings)
 }
 
-fn examine_with(
+fn examine_in(
     environment: &Environment,
     server: &Arguments,
     config: &Path,
@@ -244,9 +244,9 @@ pub fn warn_of_certificate(cfg: &Config, security: &zkfast_tls::quorum::security
 }
 
 fn log_warnings(findings: impl IntoIterator<Item = Diagnosis>) {
-    for Diagnosis { what, cure, .. } in
+    for Diagnosis { what, fix, .. } in
         findings.into_iter().filter(|finding| finding.severity >= Severity::Warning)
     {
-        log::warn!("{what}. {cure}");
+        log::warn!("{what}. {fix}");
     }
 }

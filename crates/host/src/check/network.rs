@@ -75,7 +75,7 @@ impl Hosts {
     }
 
     /// The command that writes the right `myid`.
-    fn myid_cure(&self, cfg: &Config) -> Option<String> {
+    fn myid_fix(&self, cfg: &Config) -> Option<String> {
         let id = self.only_line_here(cfg)?.id;
         let path = cfg.data_dir.display().to_string();
         if !cfg.data_dir.is_dir() && (path.contains(" #") || path.starts_with(['"', '\''])) {
@@ -96,8 +96,8 @@ impl Hosts {
             Err(ConfigError { line: None, .. }) => false,
             Ok(_) | Err(_) => true,
         };
-        let cure = self.myid_cure(cfg).filter(|_| is_wrong && !cfg.tree.extended_types);
-        Diagnosis { topic: "myid", cure: cure.unwrap_or(refusal.cure), ..refusal }
+        let fix = self.myid_fix(cfg).filter(|_| is_wrong && !cfg.tree.extended_types);
+        Diagnosis { topic: "myid", fix: fix.unwrap_or(refusal.fix), ..refusal }
     }
 
     /// Whether the line that `myid` selects names this host.
@@ -110,9 +110,9 @@ impl Hosts {
         let address = self.of(&own.addresses[0]).first()?.ip();
         let host = if literal(host).is_some() { host.clone() } else { format!("{host} ({address})") };
         let what = format!("myid says {id}, but server.{id} is {host}, which is no address of this host");
-        Some(match (self.myid_cure(cfg), cfg.member.listens_on_all) {
-            (Some(cure), false) => Diagnosis::error("myid", what, cure),
-            (Some(cure), true) => Diagnosis::warning("myid", what, cure),
+        Some(match (self.myid_fix(cfg), cfg.member.listens_on_all) {
+            (Some(fix), false) => Diagnosis::error("myid", what, fix),
+            (Some(fix), true) => Diagnosis::warning("myid", what, fix),
             (None, true) => {
                 let what = format!("{id}: {host} is taken to lead here (quorumListenOnAllIPs)");
                 Diagnosis::unknown(
@@ -137,14 +137,14 @@ impl Hosts {
                 member.addresses.iter().filter(|address| self.of(address).is_empty())
             {
                 let what = format!("{host} of server.{} does not resolve", member.id);
-                let cure = format!("Correct the name, or add {host} to DNS or to /etc/hosts.");
+                let fix = format!("Correct the name, or add {host} to DNS or to /etc/hosts.");
                 findings.push(match cfg.server_id == Some(member.id) && !cfg.member.listens_on_all {
                     true => Diagnosis::error(
                         "host names",
                         format!("{what}, so this server cannot open its ports"),
-                        cure,
+                        fix,
                     ),
-                    false => Diagnosis::warning("host names", what, cure),
+                    false => Diagnosis::warning("host names", what, fix),
                 });
             }
         }
@@ -165,7 +165,7 @@ impl Hosts {
             // The server binds the first address that it can.
             let ip = self.of(address).first().map(SocketAddr::ip).filter(IpAddr::is_loopback)?;
             let host = &address.host;
-            let (what, cure) = match literal(host).is_some() || host == "localhost" {
+            let (what, fix) = match literal(host).is_some() || host == "localhost" {
                 true => (
                     format!("server.{id} is {host}, a loopback address"),
                     format!("Write its real address in server.{id}"),
@@ -179,12 +179,12 @@ impl Hosts {
                 return Some(Diagnosis::warning(
                     "host names",
                     format!("{what}, which leads to this host"),
-                    cure + ".",
+                    fix + ".",
                 ));
             }
             (!cfg.member.listens_on_all).then(|| {
                 let what = format!("{what}, so this server listens where the others cannot reach it");
-                Diagnosis::error("host names", what, cure + ", or add quorumListenOnAllIPs=true.")
+                Diagnosis::error("host names", what, fix + ", or add quorumListenOnAllIPs=true.")
             })
         };
         all().filter_map(finding).collect()
@@ -254,8 +254,8 @@ impl Hosts {
             for (what, port) in [("quorum port", own.quorum_port), ("election port", own.election_port)] {
                 address.set_port(port);
                 if let Err(error) = bind(address) {
-                    let (what, cure) = taken(what, address, error, "the server lines of all members");
-                    findings.push(Diagnosis::error("ports", what, cure));
+                    let (what, fix) = taken(what, address, error, "the server lines of all members");
+                    findings.push(Diagnosis::error("ports", what, fix));
                 }
             }
         }
@@ -267,7 +267,7 @@ impl Hosts {
         ];
         for (wanted, name, key) in http {
             let Some(wanted) = wanted else { continue };
-            let (what, cure) =
+            let (what, fix) =
                 match address::named(&cfg.listen, wanted.host.as_deref().unwrap_or("127.0.0.1"), wanted.port)
                 {
                     Ok(address) => match bind(address) {
@@ -279,7 +279,7 @@ impl Hosts {
             findings.push(Diagnosis::warning(
                 "ports",
                 format!("{what}; the server would run without it"),
-                cure,
+                fix,
             ));
         }
         if findings.is_empty() {

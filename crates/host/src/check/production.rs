@@ -51,9 +51,9 @@ pub(super) fn examine(cfg: &Config, security: &LinkSecurity, is_purged: bool) ->
             "See docs/security.md, \"Administer from another host\".",
         ),
     ];
-    let finding = |(is_met, what, cure)| match is_met {
+    let finding = |(is_met, what, fix)| match is_met {
         true => Diagnosis::ok(TOPIC, what),
-        false => Diagnosis::warning(TOPIC, format!("not met: {what}"), cure),
+        false => Diagnosis::warning(TOPIC, format!("not met: {what}"), fix),
     };
     items.into_iter().chain(host_names).map(finding).collect()
 }

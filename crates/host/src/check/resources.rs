@@ -55,13 +55,13 @@ fn open_files(cfg: &Config, cores: usize) -> Diagnosis {
     let wanted = if cfg.limits.connections > 0 { u64::from(cfg.limits.connections) + own } else { FILES_MIN };
     let what = format!("{files} open files are allowed, enough for {} clients", files.saturating_sub(own));
     let enough = wanted.max(65_536);
-    let cure = format!(
+    let fix = format!(
         "Raise the hard limit: LimitNOFILE={enough} in the service, or nofile {enough} in /etc/security/limits.conf."
     );
     match prerequisites::enough_files(files, cores) {
-        Err(error) => Diagnosis { cure, ..Diagnosis::refusal("open files", error) },
+        Err(error) => Diagnosis { fix, ..Diagnosis::refusal("open files", error) },
         Ok(()) if files < wanted => {
-            Diagnosis::warning("open files", format!("only {what}; more are refused"), cure)
+            Diagnosis::warning("open files", format!("only {what}; more are refused"), fix)
         }
         Ok(()) => Diagnosis::ok("open files", what),
     }
@@ -97,13 +97,13 @@ fn isolated_cpus(cores: usize, pinning: Pinning) -> Option<Diagnosis> {
          moves no thread to or from an isolated CPU, so all threads may share one CPU",
         cpus.join(", ")
     );
-    let cure = "Give the server only ordinary CPUs: CPUAffinity= in the service, --cpuset-cpus of Docker, or \
+    let fix = "Give the server only ordinary CPUs: CPUAffinity= in the service, --cpuset-cpus of Docker, or \
                 taskset. Or give it only isolated CPUs, and start it without --overprovisioned.";
-    Some(Diagnosis::warning("CPU", what, cure))
+    Some(Diagnosis::warning("CPU", what, fix))
 }
 
 fn memory(limit: MemoryLimit, needed_bytes: u64) -> Diagnosis {
-    let cure = match limit {
+    let fix = match limit {
         MemoryLimit::Unlimited => {
             return Diagnosis::ok("memory", "no memory limit: no write is refused for lack of memory");
         }
@@ -121,11 +121,11 @@ fn memory(limit: MemoryLimit, needed_bytes: u64) -> Diagnosis {
             "{what}, and the tree of the newest snapshot takes {}: {refusal}",
             HumanBytes(needed_bytes)
         );
-        return Diagnosis::warning("memory", what, cure);
+        return Diagnosis::warning("memory", what, fix);
     }
     match limit {
         MemoryLimit::Cgroup(..MEMORY_BYTES_MIN) | MemoryLimit::Machine(..MEMORY_BYTES_MIN) => {
-            Diagnosis::warning("memory", format!("{what}: {refusal}"), cure)
+            Diagnosis::warning("memory", format!("{what}: {refusal}"), fix)
         }
         _ => Diagnosis::ok("memory", what),
     }

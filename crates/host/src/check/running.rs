@@ -5,9 +5,12 @@ use super::{
     diagnosis::{Diagnosis, Severity},
     disk, production, resources,
 };
-use crate::launch::{options::ServeOptions, reload};
+use crate::launch::{
+    options::ServeOptions,
+    reload::{self, Reply},
+};
 use crate::switch::{self, SwitchRisk};
-use serde_json::Value;
+use serde::Deserialize;
 use std::path::Path;
 use zkfast_config::{Config, JavaFlags, MemoryLimit};
 use zkfast_tls::quorum::security::LinkSecurity;
@@ -21,6 +24,17 @@ pub const PREFIX: &str = "in the running server, ";
 /// The topics that depend on the process.
 const TOPICS: [&str; 6] = [production::TOPIC, "environment", "durability", "open files", "CPU", "memory"];
 
+/// A [`Diagnosis`] of the running server, which may be another release.
+#[derive(Deserialize)]
+struct ReceivedDiagnosis {
+    severity: String,
+    topic: String,
+    #[serde(rename = "message")]
+    what: String,
+    #[serde(rename = "cure")]
+    fix: String,
+}
+
 /// The server's reply. The first three arguments are from its start, and the others from its last reload.
 pub fn reply(
     options: &ServeOptions,
@@ -28,15 +42,11 @@ pub fn reply(
     security: &LinkSecurity,
     memory_limit: MemoryLimit,
     is_purged: bool,
-) -> Value {
+) -> Vec<Diagnosis> {
     let cfg = &Config { memory_limit, ..options.cfg.clone() };
     let checklist = production::examine(cfg, security, is_purged);
     let resources = resources::examine(cfg, options.cores, options.pinning);
-    [unread_variables(flags), disk::examine(cfg, false), resources, checklist]
-        .iter()
-        .flatten()
-        .map(Diagnosis::to_json)
-        .collect()
+    [unread_variables(flags), disk::examine(cfg, false), resources, checklist].concat()
 }
 
 pub(super) fn unread_variables(flags: &JavaFlags) -> Vec<Diagnosis> {
@@ -52,30 +62,28 @@ pub(super) fn unread_variables(flags: &JavaFlags) -> Vec<Diagnosis> {
 pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path) {
     let is_claim = |finding: &Diagnosis| finding.severity == Severity::Ok && TOPICS.contains(&finding.topic);
     let wants_checklist = findings.iter().any(|finding| finding.topic == production::TOPIC);
-    let Ok(Value::Array(reply)) = reload::ask(data_dir, SERVICE) else {
+    let Ok(Reply::Done(reply)) = reload::ask::<Vec<ReceivedDiagnosis>>(data_dir, SERVICE) else {
         for finding in
             findings.iter_mut().filter(|finding| is_claim(finding) && finding.topic == production::TOPIC)
         {
             finding.severity = Severity::Unknown;
             finding.what += " (as configured; no running server confirms it)";
-            "Check again while zkfast runs.".clone_into(&mut finding.cure);
+            "Check again while zkfast runs.".clone_into(&mut finding.fix);
         }
         return;
     };
     findings.retain(|finding| !is_claim(finding));
-    for found in &reply {
-        let [topic, what, cure] =
-            ["topic", "message", "cure"].map(|key| found[key].as_str().unwrap_or_default());
+    for ReceivedDiagnosis { severity, topic, what, fix } in reply {
         let Some(topic) = TOPICS.into_iter().find(|known| *known == topic) else { continue };
         // The files have the same problem, or will have one after a restart.
-        let is_reported = findings.iter().any(|own| own.what.ends_with(what));
+        let is_reported = findings.iter().any(|own| own.what.ends_with(&what));
         if !is_reported && (wants_checklist || topic != production::TOPIC) {
-            findings.push(match found["severity"].as_str().unwrap_or_default() {
+            findings.push(match severity.as_str() {
                 name if name == Severity::Ok.name() => Diagnosis::ok(topic, what),
                 name if name == Severity::Error.name() => {
-                    Diagnosis::error(topic, format!("{PREFIX}{what}"), cure)
+                    Diagnosis::error(topic, format!("{PREFIX}{what}"), fix)
                 }
-                _ => Diagnosis::warning(topic, format!("{PREFIX}{what}"), cure),
+                _ => Diagnosis::warning(topic, format!("{PREFIX}{what}"), fix),
             });
         }
     }

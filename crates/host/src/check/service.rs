@@ -109,13 +109,9 @@ impl SystemdService {
         let dirs = [dir, &inner].into_iter().filter(|dir| dir.is_dir());
         let (user, dir) =
             dirs.into_iter().find_map(|dir| Some((self.denied_user("-w", dir)?, resolved(dir))))?;
-        let cure =
+        let fix =
             format!("While no server uses it, run: chown -R {}: {}", shell_word(user), absolute_word(&dir));
-        Some(Diagnosis::error(
-            TOPIC,
-            format!("the user {user} cannot write to {key} {}", dir.display()),
-            cure,
-        ))
+        Some(Diagnosis::error(TOPIC, format!("the user {user} cannot write to {key} {}", dir.display()), fix))
     }
 
     fn examine_directory(&self, key: &str, dir: &Path) -> Vec<Diagnosis> {
@@ -158,8 +154,8 @@ impl SystemdService {
         let shown = file.display();
         let sandbox = drop_in(format!("zkfast.service cannot see {key} {shown}"), &self.lines_to_see(file));
         let unreadable = self.denied_user("-r", file).map(|user| {
-            let cure = "Let that user read the file and enter its directories, or give it a copy.";
-            Diagnosis::error(TOPIC, format!("the user {user} cannot read {key} {shown}"), cure)
+            let fix = "Let that user read the file and enter its directories, or give it a copy.";
+            Diagnosis::error(TOPIC, format!("the user {user} cannot read {key} {shown}"), fix)
         });
         sandbox.into_iter().chain(unreadable).collect()
     }
@@ -222,7 +218,7 @@ impl SystemdService {
 /// The warnings for data in an unsuitable place. If the server `is_service`, its unit has been examined.
 pub(super) fn unsuitable_directories(cfg: &Config, is_service: bool) -> Vec<Diagnosis> {
     let examine = |(key, dir): (&str, &Path)| {
-        let (problem, cure) = if is_below(dir, TEMPORARY) {
+        let (problem, fix) = if is_below(dir, TEMPORARY) {
             (
                 "a temporary directory: a reboot or a cleaner can delete it, and zkfast.service hides it by default",
                 "Move it while the server is stopped, for example to /var/lib/zookeeper-data.",
@@ -235,7 +231,7 @@ pub(super) fn unsuitable_directories(cfg: &Config, is_service: bool) -> Vec<Diag
         } else {
             return None;
         };
-        Some(Diagnosis::warning(TOPIC, format!("{key} {} is in {problem}", dir.display()), cure))
+        Some(Diagnosis::warning(TOPIC, format!("{key} {} is in {problem}", dir.display()), fix))
     };
     super::disk::directories(cfg).into_iter().filter_map(examine).collect()
 }
@@ -243,11 +239,11 @@ pub(super) fn unsuitable_directories(cfg: &Config, is_service: bool) -> Vec<Diag
 /// The error `what` with the command that adds `lines` to the unit, if there are any.
 fn drop_in(what: String, lines: &[String]) -> Option<Diagnosis> {
     let words = Vec::from_iter(lines.iter().map(|line| shell_word(line))).join(" ");
-    let cure = format!(
+    let fix = format!(
         "To allow it, run: mkdir -p {DROP_INS} && printf '%s\\n' '' '[Service]' {words} >> {DROP_INS}/paths.conf \
          && systemctl daemon-reload"
     );
-    (!lines.is_empty()).then(|| Diagnosis::error(TOPIC, what, cure))
+    (!lines.is_empty()).then(|| Diagnosis::error(TOPIC, what, fix))
 }
 
 /// Whether `path`, or the place that its links lead to, is below one of `parents`.

@@ -158,8 +158,8 @@ impl RunningApache {
             changes.extend(missing_provider(process, &apache));
             let what =
                 "Apache's zoo.cfg has changed since its start, so Apache may not use every line of it yet";
-            let cure = "If the changes are more than this command's fixes, restart Apache and check again.";
-            findings.push(Diagnosis::unknown(TOPIC, what, cure));
+            let fix = "If the changes are more than this command's fixes, restart Apache and check again.";
+            findings.push(Diagnosis::unknown(TOPIC, what, fix));
         }
         changes.extend(
             options.iter().flat_map(|options| switch_ports::changes(&process.listeners, options, &own)),
@@ -208,14 +208,14 @@ fn finding(SwitchChange { risk, what, fix }: SwitchChange, config: &Path) -> Dia
             absolute_word(file)
         )
     };
-    let cure = match fix {
+    let fix = match fix {
         SwitchFix::ConfigLine(line) => append(&line, config),
         SwitchFix::EnvironmentLine(line) => append(&line, &config.with_file_name("java.env")),
         SwitchFix::Advice(advice) => advice,
     };
     match risk {
         SwitchRisk::Usual => Diagnosis::ok(TOPIC, what),
-        SwitchRisk::Behaviour => Diagnosis::warning(TOPIC, what, cure),
-        SwitchRisk::AccessOrData => Diagnosis::error(TOPIC, what, cure),
+        SwitchRisk::Behaviour => Diagnosis::warning(TOPIC, what, fix),
+        SwitchRisk::AccessOrData => Diagnosis::error(TOPIC, what, fix),
     }
 }

@@ -219,8 +219,8 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
 pub(super) fn differences(apache: &RunningApache, cfg: &Config, tree: Option<&Tree>) -> Vec<Diagnosis> {
     let Some(version) = apache.version() else {
         let what = "Apache's answers were not compared, because it does not report its version";
-        let cure = "Check again while Apache serves, with srvr in its 4lw.commands.whitelist.";
-        return vec![Diagnosis::unknown(TOPIC, what, cure)];
+        let fix = "Check again while Apache serves, with srvr in its 4lw.commands.whitelist.";
+        return vec![Diagnosis::unknown(TOPIC, what, fix)];
     };
     let name = apache.name();
     if !version.has("3.6.0") {
@@ -230,11 +230,11 @@ pub(super) fn differences(apache: &RunningApache, cfg: &Config, tree: Option<&Tr
     let finding = |(_, cause, text): &(Versions, Cause, &str)| {
         let what = format!("{name} {text}");
         match (*cause, tree.and_then(|tree| tree.node("/"))) {
-            (Requests(cure), _) => Some(Diagnosis::unknown(TOPIC, what, cure)),
-            (Settings(cure, applies), _) => applies(cfg).then(|| Diagnosis::unknown(TOPIC, what, cure)),
+            (Requests(fix), _) => Some(Diagnosis::unknown(TOPIC, what, fix)),
+            (Settings(fix, applies), _) => applies(cfg).then(|| Diagnosis::unknown(TOPIC, what, fix)),
             (Znodes(kind, _), None) => {
-                let cure = format!("The data was not loaded, so look for znodes {kind} yourself.");
-                Some(Diagnosis::unknown(TOPIC, what, cure))
+                let fix = format!("The data was not loaded, so look for znodes {kind} yourself.");
+                Some(Diagnosis::unknown(TOPIC, what, fix))
             }
             (RiskyRequests, _) => Some(Diagnosis::warning(
                 TOPIC,
@@ -248,10 +248,10 @@ pub(super) fn differences(apache: &RunningApache, cfg: &Config, tree: Option<&Tr
                 let (example, count) = (found.next()?, found.count() + 1);
                 let path = if example.is_root() { "/" } else { example.path() };
                 let path = escaped(&path[..path.floor_char_boundary(200)]);
-                let cure = format!(
+                let fix = format!(
                     "Make sure that no client relies on that. Znodes {kind}: {count}, such as \"{path}\"."
                 );
-                Some(Diagnosis::warning(TOPIC, what, cure))
+                Some(Diagnosis::warning(TOPIC, what, fix))
             }
         }
     };

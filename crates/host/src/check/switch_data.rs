@@ -52,8 +52,8 @@ pub(super) fn absent_apache(cfg: &Config) -> Option<Diagnosis> {
         && lock::last_holder(&dirs.snapshots).is_none()
         && !origin::is_made_here(&dirs).ok()?;
     let what = "no running Apache was found, so neither its settings nor its data were compared";
-    let cure = "If you are migrating, start Apache and check again on its host, as its user or as root.";
-    is_apache_s.then(|| Diagnosis::unknown(TOPIC, what, cure))
+    let fix = "If you are migrating, start Apache and check again on its host, as its user or as root.";
+    is_apache_s.then(|| Diagnosis::unknown(TOPIC, what, fix))
 }
 
 /// The error for files that reach the right zxid, but skip writes on the way. Apache still has those writes
@@ -66,8 +66,8 @@ fn incomplete_history(cfg: &Config, found: &StartForecast, digest_mismatches: u6
     let has_gap = !cfg.storage.digest_enabled && found.findings.iter().any(is_gap);
     (digest_mismatches > 0 || has_gap || found.is_about_logs).then(|| {
         let what = "the files lead to another tree than the one that wrote them, so a switch or a restart would lose writes";
-        let cure = format!("{KEEP_RUNNING} If Apache has logged a digest mismatch, see docs/runbooks.md, \"Data differs\".");
-        Diagnosis::error(TOPIC, what, cure)
+        let fix = format!("{KEEP_RUNNING} If Apache has logged a digest mismatch, see docs/runbooks.md, \"Data differs\".");
+        Diagnosis::error(TOPIC, what, fix)
     })
 }
 
@@ -76,12 +76,12 @@ fn last_zxid(found: &StartForecast) -> Zxid {
 }
 
 fn compare(served: Option<&Serving>, found: &StartForecast) -> Diagnosis {
-    let not_compared = |reason: &str, cure: &str| {
-        Diagnosis::unknown(TOPIC, format!("the files were not compared with Apache's data: {reason}"), cure)
+    let not_compared = |reason: &str, fix: &str| {
+        Diagnosis::unknown(TOPIC, format!("the files were not compared with Apache's data: {reason}"), fix)
     };
     let Some(served) = served else {
-        let cure = "Check again while Apache serves. For a TLS port, compare the zxid of its srvr by hand.";
-        return not_compared("Apache does not report its zxid on a plain client port", cure);
+        let fix = "Check again while Apache serves. For a TLS port, compare the zxid of its srvr by hand.";
+        return not_compared("Apache does not report its zxid on a plain client port", fix);
     };
     if found.refusal.is_some() {
         return not_compared("zkfast would not start on them", "");
@@ -132,7 +132,7 @@ fn removed_log(cfg: &Config, apache: &RunningApache, found: &StartForecast) -> O
     let has_snapshot = found.state.as_ref().is_some_and(|state| state.snapshot.is_some());
     let is_all_that_is_missing = has_snapshot && last.0 + 1 >= first.0;
     let (source, target) = (absolute_word(&descriptor), absolute_word(&file));
-    let cure = match is_all_that_is_missing {
+    let fix = match is_all_that_is_missing {
         true => format!(
             "Keep Apache running for now. The following command waits until Apache closes the log, and then \
              restores it. Stop Apache only while the command waits, and start no server until it has ended. \
@@ -141,7 +141,7 @@ fn removed_log(cfg: &Config, apache: &RunningApache, found: &StartForecast) -> O
         ),
         false => KEEP_RUNNING.to_owned(),
     };
-    Some(Diagnosis::error(TOPIC, what, cure))
+    Some(Diagnosis::error(TOPIC, what, fix))
 }
 
 fn first_zxid(log_name: &str) -> Option<Zxid> {

@@ -20,7 +20,7 @@ use zkfast_config::sasl::JAAS_KEY;
 const BITNAMI_PATH: &str = "/opt/bitnami/zookeeper/conf/zoo_jaas.conf";
 
 /// The mode that versions 0.3.0 and 0.4.0 gave the file, and the same after Kubernetes has applied `fsGroup`.
-const RELEASED_MODES: [u32; 2] = [0o600, 0o660];
+const HEADERLESS_MODES: [u32; 2] = [0o600, 0o660];
 
 const UNUSED_LOGINS: &str = "each SASL login in the variables";
 
@@ -30,7 +30,7 @@ enum JaasAuthor {
     Nobody,
     EntryPoint,
     /// Versions 0.3.0 and 0.4.0 wrote no header, and wrote the file even if the server did not read it.
-    ReleasedEntryPoint,
+    HeaderlessEntryPoint,
     User,
 }
 
@@ -111,26 +111,26 @@ fn author(path: &str, files: &ContainerFiles) -> JaasAuthor {
     }
     let bytes = files.read(path).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
-    let has_released_mode = RELEASED_MODES.contains(&(entry.mode() & 0o777));
+    let has_old_mode = HEADERLESS_MODES.contains(&(entry.mode() & 0o777));
     match text.split_once('\n') {
         Some((first, sections)) if first == header(sections) => JaasAuthor::EntryPoint,
-        Some(_) if has_released_mode && is_released_text(&text) && has_released_java_env(path, files) => {
-            JaasAuthor::ReleasedEntryPoint
+        Some(_) if has_old_mode && is_headerless_text(&text) && has_old_java_env(path, files) => {
+            JaasAuthor::HeaderlessEntryPoint
         }
         _ => JaasAuthor::User,
     }
 }
 
-/// Whether a released entry point has written its `java.env` beside the file. Today's begins with a comment.
-fn has_released_java_env(path: &str, files: &ContainerFiles) -> bool {
+/// Whether version 0.3.0 or 0.4.0 has written its `java.env` beside the file. Later ones add a comment.
+fn has_old_java_env(path: &str, files: &ContainerFiles) -> bool {
     let java_env = Path::new(path).with_file_name("java.env");
     let bytes = files.read(&java_env.to_string_lossy()).unwrap_or_default();
     let unquoted = String::from_utf8_lossy(&bytes).replace(['"', '\''], "");
     unquoted.starts_with(&format!("CLIENT_JVMFLAGS=-D{JAAS_KEY}={path} $CLIENT_JVMFLAGS\n"))
 }
 
-/// Whether each line is a section exactly as the released entry points wrote it.
-fn is_released_text(text: &str) -> bool {
+/// Whether each line is a section exactly as versions 0.3.0 and 0.4.0 wrote it.
+fn is_headerless_text(text: &str) -> bool {
     let is_section = |line: &str| {
         let Some((name, rest)) = line.split_once(" { ") else { return false };
         let options = rest.strip_prefix(MODULE).and_then(|rest| rest.strip_suffix("; };\n"));

@@ -54,8 +54,8 @@ fn by_names(
 /// A name that stands for no address.
 pub fn of_secure(cfg: &Config, port: u16) -> Result<SocketAddr, StartError> {
     let Some(host) = &cfg.tls.host else { return Ok(any(&cfg.listen, port)) };
-    let cure = "Write an address of this machine, or a name that it can resolve, as secureClientPortAddress.";
-    named(&cfg.listen, host, port).map_err(|what| StartError::new(what, cure))
+    let fix = "Write an address of this machine, or a name that it can resolve, as secureClientPortAddress.";
+    named(&cfg.listen, host, port).map_err(|what| StartError::new(what, fix))
 }
 
 /// The address to listen on for `host`.

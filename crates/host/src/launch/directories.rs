@@ -60,11 +60,11 @@ fn close_to_others(data_dir: &Path, dirs: &DataDirs) {
 }
 
 pub(super) fn unusable(error: DirsError) -> StartError {
-    let cure = match error {
+    let fix = match error {
         DirsError::Mixed { .. } => "Check that dataDir and dataLogDir are not swapped.",
         DirsError::Missing(_) | DirsError::Io { .. } => NOT_STARTED,
     };
-    StartError::data_directory(error.to_string(), cure)
+    StartError::data_directory(error.to_string(), fix)
 }
 
 pub(super) fn check_names(dirs: &DataDirs) -> Result<(), StartError> {
@@ -72,7 +72,6 @@ pub(super) fn check_names(dirs: &DataDirs) -> Result<(), StartError> {
 }
 
 /// Whether another voter exists, from which this server can fetch its data.
-#[doc(hidden)]
 pub fn has_other_voters(cfg: &Config) -> bool {
     cfg.is_distributed() && cfg.ensemble.voters().any(|voter| Some(voter.id) != cfg.server_id)
 }
@@ -123,12 +122,10 @@ pub fn snapshot_options(keys: &StorageKeys) -> SnapshotOptions {
 }
 
 /// Whether the operator has declared that a member without data may form a new ensemble (P4).
-#[doc(hidden)]
 pub fn is_vouched(keys: &StorageKeys, dirs: &DataDirs) -> bool {
     keys.create_database || dirs.initialize_file().try_exists().unwrap_or(false)
 }
 
-#[doc(hidden)]
 pub fn recovery_options(cfg: &Config, is_member: bool, is_vouched: bool) -> RecoveryOptions {
     RecoveryOptions {
         // A standalone server has no leader that could send it a history.
@@ -140,7 +137,6 @@ pub fn recovery_options(cfg: &Config, is_member: bool, is_vouched: bool) -> Reco
     }
 }
 
-#[doc(hidden)]
 pub fn tree_config(cfg: &Config, is_member: bool) -> TreeConfig {
     TreeConfig {
         hash_seed: RandomState::new().hash_one(0_u8),

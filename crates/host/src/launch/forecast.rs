@@ -68,8 +68,8 @@ impl StartForecast {
     pub(crate) fn with_tree(cfg: &Config, dirs: &DataDirs, inspect: &mut dyn FnMut(&Tree)) -> Self {
         let mut this = Self::default();
         this.refusal = this.decide(cfg, dirs, inspect).err().map(|refusal| match refusal.into_parts() {
-            (what, cure) if cure == NOT_STARTED => StartError::new(what, ""),
-            (what, cure) => StartError::new(what, cure),
+            (what, fix) if fix == NOT_STARTED => StartError::new(what, ""),
+            (what, fix) => StartError::new(what, fix),
         });
         this
     }

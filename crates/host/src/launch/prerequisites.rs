@@ -61,7 +61,7 @@ fn try_data_dir<T>(
             if is_full(&error) { OnlyCopies::of(&DataDirs::new(dir, None)) } else { OnlyCopies::default() };
         StartError::data_directory(
             format!("cannot {action} {key} {}: {error}", failed_dir.display()),
-            format!("{}{copies}", cure_for(&error)),
+            format!("{}{copies}", fix_for(&error)),
         )
     };
     match fs::metadata(dir) {
@@ -89,7 +89,7 @@ fn try_data_dir<T>(
     try_writing(dir).map_err(|error| failed("write to", dir, error))
 }
 
-fn cure_for(error: &io::Error) -> &'static str {
+fn fix_for(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
             "Give it to the user that runs the server (chown), or name another."

@@ -4,7 +4,7 @@
 //! server. The socket is abstract, because a socket file in `dataDir` makes some programs fail to copy that directory.
 
 use crate::text::printable;
-use serde_json::Value;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     io,
     os::{
@@ -22,13 +22,51 @@ use zkfast_storage::{DataDirs, lock::LOCK_NAME};
 /// The server may have to wait for a purge.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The socket of the server that has this `dataDir`.
-pub fn address(data_dir: &Path) -> io::Result<SocketAddr> {
-    address_of(data_dir, "reload")
+/// The reply of a service.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Reply<T> {
+    Failed { error: String },
+    Done(T),
 }
 
-/// Its socket for a `service`. A connection is the whole request, so each service has a socket of its own.
-pub fn address_of(data_dir: &Path, service: &str) -> io::Result<SocketAddr> {
+/// The result of a successful reload.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Reloaded {
+    /// The absolute path of the `zoo.cfg` that the server has read.
+    pub file: String,
+    pub applied: Vec<ChangedKey>,
+    pub needs_restart: Vec<ChangedKey>,
+    pub warnings: Vec<String>,
+}
+
+/// A key with its old and its new value. `None` is the default.
+#[derive(Serialize, Deserialize)]
+pub struct ChangedKey {
+    pub key: String,
+    pub old: Option<String>,
+    pub new: Option<String>,
+}
+
+impl Reloaded {
+    /// The result as text, with a line for each change and warning.
+    pub fn text(&self) -> String {
+        let value = |value: &Option<String>| printable(value.as_deref().unwrap_or("(default)"));
+        let mut lines = Vec::from_iter(self.applied.is_empty().then(|| "No change was applied.".to_owned()));
+        for (changes, label) in [(&self.applied, "Applied"), (&self.needs_restart, "Needs a restart")] {
+            for ChangedKey { key, old, new } in changes {
+                lines.push(format!("{label}: {}: {} -> {}", printable(key), value(old), value(new)));
+            }
+        }
+        lines.extend(self.warnings.iter().map(|warning| format!("Warning: {}", printable(warning))));
+        lines.join("\n")
+    }
+}
+
+/// The socket for a `service` of the server that has this `dataDir`. A connection is the whole request, so
+/// each service has a socket of its own.
+pub fn address(data_dir: &Path, service: &str) -> io::Result<SocketAddr> {
     let directory = data_dir.metadata()?;
     SocketAddr::from_abstract_name(format!("zkfast-{service}-{}-{}", directory.dev(), directory.ino()))
 }
@@ -46,28 +84,13 @@ pub fn is_trusted(socket: &UnixStream, user: u32) -> bool {
     peer().is_ok_and(|peer| [0, user].contains(&peer.uid()))
 }
 
-/// Describes a reply to a successful reload.
-pub fn lines(reply: &Value) -> Vec<String> {
-    let list = |name: &str| reply[name].as_array().into_iter().flatten();
-    let text = |value: &Value| printable(value.as_str().unwrap_or("(default)"));
-    let mut lines =
-        Vec::from_iter(list("applied").next().is_none().then(|| "No change was applied.".to_owned()));
-    for (name, label) in [("applied", "Applied"), ("needsRestart", "Needs a restart")] {
-        lines.extend(list(name).map(|one| {
-            format!("{label}: {}: {} -> {}", text(&one["key"]), text(&one["old"]), text(&one["new"]))
-        }));
-    }
-    lines.extend(list("warnings").map(|warning| format!("Warning: {}", text(warning))));
-    lines
-}
-
 /// The reply of the server that has this `dataDir`.
 ///
 /// # Errors
 /// A message for the operator, if the server cannot be reached or does not reply.
-pub fn ask(data_dir: &Path, service: &str) -> Result<Value, String> {
+pub fn ask<T: DeserializeOwned>(data_dir: &Path, service: &str) -> Result<Reply<T>, String> {
     let connect = || {
-        let socket = UnixStream::connect_addr(&address_of(data_dir, service)?)?;
+        let socket = UnixStream::connect_addr(&address(data_dir, service)?)?;
         socket.set_read_timeout(Some(TIMEOUT))?;
         let owner = DataDirs::new(data_dir, None).snapshots.join(LOCK_NAME).metadata()?.uid();
         let is_server =

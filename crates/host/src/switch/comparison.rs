@@ -366,7 +366,7 @@ impl SwitchSide {
         let Ok(cfg) = &self.cfg else { return changes };
         if let Some(error) = &apache.refusal {
             let what = format!("zkfast would refuse Apache's settings: {}", error.what);
-            changes.push(SwitchChange::advised(SwitchRisk::AccessOrData, what, error.cure.as_str()));
+            changes.push(SwitchChange::advised(SwitchRisk::AccessOrData, what, error.fix.as_str()));
         }
         let has_passwords = matches!(&cfg.sasl.jaas, Some((_, Ok(jaas))) if jaas.has_passwords());
         if has_passwords && version.has("3.9.6") && apache_rules::is_in_fips_mode(&apache.settings, version) {

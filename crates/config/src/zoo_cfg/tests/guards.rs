@@ -62,10 +62,7 @@ fn mistyped_protection_is_obeyed_or_refused() {
                 Err(error) => {
                     let place = if flag.is_empty() { "zoo.cfg:1: " } else { "JVMFLAGS: " };
                     assert!(error.to_string().starts_with(place), "{line}{flag}: {error}");
-                    assert!(
-                        error.cure.starts_with(&format!("Write {name}={good} ")),
-                        "{line}{flag}: {error}"
-                    );
+                    assert!(error.fix.starts_with(&format!("Write {name}={good} ")), "{line}{flag}: {error}");
                     assert!(key.safe_value().is_none(), "{line}{flag} could be obeyed: {error}");
                     refused += 1;
                 }

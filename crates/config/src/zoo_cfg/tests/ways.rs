@@ -55,7 +55,7 @@ fn outcome(key: &str, line: &str, flags: &JavaFlags) -> Outcome {
             Outcome { whole: format!("{cfg:?}"), warnings }
         }
         Err(error) => {
-            Outcome { whole: format!("{}. {}", without_place(error.what), error.cure), warnings: Vec::new() }
+            Outcome { whole: format!("{}. {}", without_place(error.what), error.fix), warnings: Vec::new() }
         }
     }
 }

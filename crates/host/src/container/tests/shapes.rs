@@ -299,17 +299,17 @@ fn variables_win_over_a_jaas_flag_where_they_do_in_bitnami_s_image() {
 #[test]
 fn only_a_generated_jaas_file_is_rewritten() {
     let generated = TestContainer::new(USERS).translate().logins.jaas;
-    let released = "Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_a=\"1\"; };\n\
+    let headerless = "Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_a=\"1\"; };\n\
         Client { org.apache.zookeeper.server.auth.DigestLoginModule required username=\"a\" \
         password=\"1 2\"; };\n";
     for (text, mode, is_kept) in [
         (generated.clone(), 0o644, false),
         (generated.replace("hidden", "edited"), 0o600, true),
-        (released.to_owned(), 0o600, false),
-        (released.to_owned(), 0o660, false),
-        (released.to_owned(), 0o644, true),
-        (format!("// Mine.\n{released}"), 0o600, true),
-        (released.replace("required ", "required\n"), 0o600, true),
+        (headerless.to_owned(), 0o600, false),
+        (headerless.to_owned(), 0o660, false),
+        (headerless.to_owned(), 0o644, true),
+        (format!("// Mine.\n{headerless}"), 0o600, true),
+        (headerless.replace("required ", "required\n"), 0o600, true),
         (String::new(), 0o600, true),
     ] {
         let container = TestContainer::new(&format!("{USERS} | file /conf/zoo_jaas.conf {text}"));
