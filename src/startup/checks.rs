@@ -19,7 +19,7 @@ use zkfast_storage::DataDirs;
 ///
 /// # Errors
 /// The first check that fails.
-pub fn before_start(options: &ServeOptions) -> Result<(), StartError> {
+pub(crate) fn before_start(options: &ServeOptions) -> Result<(), StartError> {
     enough_files(raise_to_hard(Resource::Nofile), options.cores)?;
     raise_to_hard(Resource::Memlock);
     storage(options)

@@ -112,7 +112,7 @@ pub(super) fn set_level(configured: Option<&str>) {
 }
 
 /// Reopens standard error after a log rotation, if it is a file.
-pub fn reopen() {
+pub(crate) fn reopen() {
     if let Some(lines) = LINES.get() {
         let _ = lines.send_timeout(Message::Reopen, TIMEOUT);
     }
@@ -138,7 +138,7 @@ fn reopen_file(file: Option<&Path>) {
 }
 
 /// Logs output that an operator has requested, regardless of the log level. It is never summed up.
-pub fn log_requested(text: &str) {
+pub(crate) fn log_requested(text: &str) {
     // The `log` macros would filter by level.
     log::logger().log(
         &Record::builder()
@@ -206,7 +206,9 @@ impl<W: Write> LineWriter<W> {
             let notice = format!("... {dropped} log lines were dropped here: standard error is too slow");
             let line = match self.shape {
                 Shape::Text => notice,
-                Shape::Json => JsonLine { level: "WARN", message: notice, ..JsonLine::default() }.text(),
+                Shape::Json => {
+                    JsonLogLine { level: "WARN", message: notice, ..JsonLogLine::default() }.text()
+                }
             };
             self.write(&format!("{line}\n"));
         }
@@ -283,7 +285,7 @@ impl Logger {
 
 /// A line of the log in JSON. The notice of dropped lines has only a level and a message.
 #[derive(Default, serde::Serialize)]
-struct JsonLine<'a> {
+struct JsonLogLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
     level: &'a str,
@@ -299,7 +301,7 @@ struct LineOrigin<'a> {
     room: &'a str,
 }
 
-impl JsonLine<'_> {
+impl JsonLogLine<'_> {
     fn text(&self) -> String {
         serde_json::to_string(self).expect("a line has only strings")
     }
@@ -311,7 +313,7 @@ fn format_line(now: SystemTime, my_id: &str, shape: Shape, record: &Record<'_>) 
     let thread = thread.name().unwrap_or("unnamed");
     let room = record.target().rsplit("::").next().unwrap_or_default();
     if shape == Shape::Json {
-        let line = JsonLine {
+        let line = JsonLogLine {
             time: Some(time_text(since.as_millis() as i64)),
             level: record.level().as_str(),
             origin: Some(LineOrigin { myid: my_id, thread, room }),

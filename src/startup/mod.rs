@@ -2,18 +2,18 @@
 
 mod access;
 mod admin;
-pub mod checks;
+mod checks;
 mod command;
 mod container;
 mod disk_space;
 pub(crate) mod embedded;
 mod expiry;
 pub mod health;
-pub mod logger;
+mod logger;
 mod member;
 mod reload;
 mod ring_check;
-pub mod serve;
+mod serve;
 mod signals;
 mod state_page;
 mod systemd;

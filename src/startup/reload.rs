@@ -23,7 +23,7 @@ use zkfast_host::{
     installation::scripts,
     launch::{
         options::ServeOptions,
-        reload::{self, ChangedKey, Reloaded, Reply},
+        reload::{self, ChangedKey, Reloaded, ServiceReply},
     },
 };
 use zkfast_sasl::Acceptor;
@@ -166,7 +166,8 @@ fn serve<T: Serialize>(
                 true => answer(),
                 false => Err(format!("only the server's user and root may {service} it").into()),
             };
-            let reply = outcome.map_or_else(|error| Reply::Failed { error: error.to_string() }, Reply::Done);
+            let reply = outcome
+                .map_or_else(|error| ServiceReply::Failed { error: error.to_string() }, ServiceReply::Done);
             let reply = serde_json::to_string(&reply).expect("a reply has only strings as keys");
             // The caller may have gone.
             let _ = caller.set_write_timeout(Some(TIMEOUT)).and_then(|()| caller.write_all(reply.as_bytes()));

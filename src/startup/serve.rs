@@ -53,7 +53,7 @@ use zkfast_tls::{Credentials, quorum::security::LinkSecurity};
 
 /// The next step after a server has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ended {
+pub(crate) enum Ended {
     /// The process exits.
     Stopped,
     /// The server restarts with the restored state.

@@ -47,7 +47,7 @@ fn change_mask(how: i32) {
 }
 
 /// Why the server stops.
-pub enum StopCause {
+pub(crate) enum StopCause {
     /// SIGTERM or SIGINT, by its number.
     Signal(i32),
     /// The program that embeds the server stops it.
@@ -57,7 +57,7 @@ pub enum StopCause {
 }
 
 /// The signals of this process.
-pub struct SignalWatch {
+pub(crate) struct SignalWatch {
     stop: Sender<StopCause>,
     stops: Receiver<StopCause>,
     page: Arc<OnceLock<StatePage>>,
@@ -72,7 +72,7 @@ impl SignalWatch {
     ///
     /// # Errors
     /// The kernel has no descriptors or no thread left.
-    pub fn start() -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<Self> {
         let mut signals = Signals::new(HANDLED)?;
         let (handle, is_stop_requested) = (signals.handle(), Arc::default());
         let (stop, stops) = channel();
@@ -109,7 +109,7 @@ impl SignalWatch {
     }
 
     /// Ends the thread, and returns whether any signal has requested a stop.
-    pub fn finish(self) -> bool {
+    pub(crate) fn finish(self) -> bool {
         self.handle.close();
         // A panic has ended the process.
         let _ = self.thread.join();
@@ -117,24 +117,24 @@ impl SignalWatch {
     }
 
     /// Sets the page that SIGQUIT logs.
-    pub fn show(&self, page: StatePage) {
+    pub(crate) fn show(&self, page: StatePage) {
         let _ = self.page.set(page);
     }
 
     /// Makes SIGHUP reopen the audit log too.
-    pub fn reopen(&self, audit: Option<AuditSender>) {
+    pub(crate) fn reopen(&self, audit: Option<AuditSender>) {
         if let Some(audit) = audit {
             let _ = self.audit.set(audit);
         }
     }
 
     /// A sender that stops the server without a signal.
-    pub fn stopper(&self) -> Sender<StopCause> {
+    pub(crate) fn stopper(&self) -> Sender<StopCause> {
         self.stop.clone()
     }
 
     /// Waits for the first request to stop.
-    pub fn await_stop(&self) -> StopCause {
+    pub(crate) fn await_stop(&self) -> StopCause {
         self.stops.recv().expect("this one holds a sender, too")
     }
 }

@@ -1,6 +1,6 @@
-//! zkfast's configuration as plain values: `zoo.cfg`, Java-style `-D` flags, `myid`, JAAS and dynamic configuration
-//! files, and the limits of the server and of its host. It is read once at the start and then shared read-only. The
-//! crate also has the basics that the server and the tools both need: the version, dates, and `StartError`.
+//! zkfast's configuration as plain values: `zoo.cfg`, Java-style `-D` flags, `myid`, JAAS and dynamic
+//! configuration files, and the limits of the server and of its host. [`Config`] holds the values, in groups.
+//! The crate also has the basics that the server and the tools both need: the version, dates, `StartError`.
 #![doc(hidden)]
 #![forbid(unsafe_code)]
 
@@ -32,7 +32,8 @@ pub use host::{
 };
 pub use java_flags::JavaFlags;
 pub use keys::keeper::KeeperKeys;
-pub use keys::{admin, client, log_writes, protection, reports::ReportKeys, sasl, tls, whitelist};
+use keys::whitelist;
+pub use keys::{admin, client, log_writes, protection, reports::ReportKeys, sasl, tls};
 pub use memory::{MemoryBudget, MemoryLimit};
 pub use sources::{environment, java_flags, my_id, properties, secrets, settings};
 pub use sources::{jvm_command::JvmCommand, jvm_process::JvmProcess};

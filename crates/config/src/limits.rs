@@ -1,8 +1,9 @@
 //! Limits that matter to several modules or to operators, each with its reason and the behaviour when it is reached.
 //!
-//! Every queue is bounded; the bound of a module's internal queue is defined in that module. Operators set some limits in
-//! `zoo.cfg` (see [`crate::Config`]); their allowed ranges are defined here too. The byte limits of the pipeline and the links
-//! are ceilings: under a memory limit they are smaller ([`crate::MemoryBudget`]).
+//! Every queue is bounded; the bound of a module's internal queue is defined in that module. Operators set
+//! some limits in `zoo.cfg` (see [`crate::Config`]); their allowed ranges are defined here too. The byte
+//! limits of the pipeline and the links are ceilings: under a memory limit they are smaller
+//! ([`crate::MemoryBudget`]).
 
 /// Client cores at most: watch masks are one bit per core in a `u64` (`tree/watch`).
 pub const CLIENT_CORES_MAX: usize = 63;
@@ -127,22 +128,22 @@ pub const FRAME_BYTES_DEFAULT: u32 = 0xf_ffff;
 
 /// Small values of `jute.maxbuffer` are honoured, as in Apache: below 45 no handshake with a password fits, and no client can
 /// connect. Negative values are raised to this minimum, with the same effect.
-pub const FRAME_BYTES_MIN: u32 = 0;
+pub(crate) const FRAME_BYTES_MIN: u32 = 0;
 
 /// Above this one request would hold more memory than a whole log segment of the default size.
-pub const FRAME_BYTES_MAX: u32 = 64 << 20;
+pub(crate) const FRAME_BYTES_MAX: u32 = 64 << 20;
 
 /// Bytes of one flush, so that a burst does not make the first request of the next batch wait for a huge write.
 pub const FLUSH_BYTES_MAX: usize = 1 << 20;
 
 /// `preAllocSize` at most, in KiB: 4 GiB of preparation is already a minute of writing on a slow disk.
-pub const PREALLOC_KIB_MAX: i64 = 4 << 20;
+pub(crate) const PREALLOC_KIB_MAX: i64 = 4 << 20;
 
 /// `commitLogCount` at most: each entry keeps its transaction in memory.
-pub const COMMIT_LOG_COUNT_MAX: i64 = 10_000_000;
+pub(crate) const COMMIT_LOG_COUNT_MAX: i64 = 10_000_000;
 
 /// `tickTime` at most, in milliseconds: 20 ticks must fit a session timeout of 32 bits.
-pub const TICK_MS_MAX: u32 = 100_000_000;
+pub(crate) const TICK_MS_MAX: u32 = 100_000_000;
 
 /// Bytes of a whole answer to a four-letter word. `cons` and `wchp` of a large server can be long; beyond this the
 /// text ends with a line that says so.
@@ -209,11 +210,11 @@ pub const PENDING_TRANSACTIONS: usize = 64 * SUBMITS_PER_TURN;
 
 /// Bytes of the newest transactions that a member of an ensemble keeps in memory: what a learner that was away for a
 /// moment is sent, and what is not applied yet. 150,000 transactions of 200 bytes.
-pub const RECENT_RECORD_BYTES: usize = 32 << 20;
+pub(crate) const RECENT_RECORD_BYTES: usize = 32 << 20;
 
 /// Bytes of transactions that a learner buffers while its disk is stalled. Full: it stops reading from its leader, and is
 /// disconnected within syncLimit.
-pub const UNWRITTEN_BYTES: usize = 64 << 20;
+pub(crate) const UNWRITTEN_BYTES: usize = 64 << 20;
 
 /// Bytes of log before the newest snapshot that a member reads at startup, so that it can send other servers history older than
 /// that snapshot. Reading them takes about 0.25 s.
@@ -224,10 +225,10 @@ pub const TOLD_LOG_BYTES: u64 = 256 << 20;
 pub const FORWARDED_REQUESTS: usize = 65_536;
 
 /// Their bytes, and those of the transactions that a leader has proposed and not applied. Full: as above.
-pub const FORWARDED_BYTES: usize = 8 << 20;
+pub(crate) const FORWARDED_BYTES: usize = 8 << 20;
 
 /// Bytes of the requests of all learners that a leader has not ordered yet. Full: long ones are refused with THROTTLEDOP, and at twice as much the link is closed.
-pub const LEARNERS_REQUEST_BYTES: usize = 512 << 20;
+pub(crate) const LEARNERS_REQUEST_BYTES: usize = 512 << 20;
 
 /// Connections that the kernel may hold before they are accepted. Java's 50 loses connections in a reconnect storm; the
 /// kernel caps this at `net.core.somaxconn`.

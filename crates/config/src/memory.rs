@@ -225,7 +225,7 @@ impl MemoryBudget {
         self.tree_bytes().saturating_add(self.limit / 8)
     }
 
-    /// The memory that the tree does not get. It must never rise: a tree that was full under an earlier release has to fit.
+    /// The memory that the tree does not get. It must never rise, or a stored tree may no longer fit.
     #[inline]
     const fn reserved_bytes(self) -> u64 {
         let clients = self.fraction(16, 4, 1 << 30) + self.request_bytes();

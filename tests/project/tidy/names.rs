@@ -9,6 +9,7 @@ const PROGRAMS: &[&[&str]] = &[&["src/", "crates/"], &["loadgen/src/", "crates/w
 /// Names that two types may have, and why.
 const SHARED: &[(&str, &str)] = &[
     ("Answer", "of the tree to a request; of the thread that prepares log files to the log, inside storage"),
+    ("Config", "of a server; of its Zab node, in zab, which does not depend on config"),
     ("Request", "of a client; of the log to that thread"),
     ("Step", "of a client core through a batch; of that thread; of zab, from an event to its effects"),
     ("Owner", "of an ephemeral node; of a forwarded request"),

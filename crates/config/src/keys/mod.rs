@@ -6,11 +6,12 @@
 //! keys only from `zoo.cfg`, some only from a Java flag, and most from both. Keys of the last kind mean the
 //! same here from either source.
 //!
-//! A key that zkfast obeys is one `row` in the file of its topic. The topic's structs are views that are derived from the rows.
+//! A key that zkfast obeys is one `row` in the file of its topic. That file also has the
+//! topic's group of `Config`.
 
 pub mod admin;
 pub mod client;
-pub mod client_limits;
+pub(crate) mod client_limits;
 pub mod guard;
 mod ignored;
 pub mod keeper;
@@ -19,14 +20,14 @@ pub mod member;
 mod parse;
 pub mod protection;
 pub mod purging;
-pub mod quorum_security;
-pub mod reports;
+pub(crate) mod quorum_security;
+pub(crate) mod reports;
 pub(crate) mod row;
 pub mod sasl;
 pub mod server;
 pub mod storage;
 pub mod tls;
-pub mod whitelist;
+pub(crate) mod whitelist;
 
 use ignored::{FILE_KEYS, JAVA_PROPERTIES, PROPERTIES};
 pub use parse::{java_long, meaning};
@@ -148,7 +149,7 @@ fn find(key: &str, way: Way) -> Option<(Treatment, Way)> {
 
 /// The known key that `key` was probably meant to be: equal but for case, prefix, signs, or one or two
 /// letters.
-pub fn likely_meant(key: &str) -> Option<&'static str> {
+pub(crate) fn likely_meant(key: &str) -> Option<&'static str> {
     nearest(key).filter(|(edits, name)| *edits <= 2 && *edits * 3 < name.len()).map(|(_, name)| name)
 }
 

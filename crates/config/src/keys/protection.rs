@@ -179,7 +179,7 @@ pub struct Protection {
     /// `ensembleAuthName`: the accepted ensemble names.
     pub ensemble_names: EnsembleNames,
     /// `largeRequestThreshold`: requests of more bytes count as large (R2); `None` for none.
-    pub large_request_bytes: Option<usize>,
+    pub(crate) large_request_bytes: Option<usize>,
     /// `largeRequestMaxBytes`: bytes of large requests that the server holds at once.
     pub large_requests_bytes_max: usize,
     /// `request_throttle_max_requests`: requests in the server at once (R8); `None` for the server's own bound.

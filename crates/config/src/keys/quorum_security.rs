@@ -77,7 +77,7 @@ impl QuorumTls {
     ///
     /// # Errors
     /// If one of them is malformed, or a store that is needed is not named.
-    pub fn keys_for(&self, enabled_by: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
+    pub(crate) fn keys_for(&self, enabled_by: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
         let keys = TlsKeys { client_auth, ..self.keys.clone()? };
         keys.check_key_store(enabled_by)?;
         if client_auth != ClientAuth::None && keys.trust_store.is_none() {

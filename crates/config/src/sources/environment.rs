@@ -172,7 +172,7 @@ impl Environment {
     }
 
     /// Where the value of a variable comes from, for the operator who must correct it: a file, or the variable itself.
-    pub fn origin(&self, name: &str) -> PathBuf {
+    pub(crate) fn origin(&self, name: &str) -> PathBuf {
         self.set_by.get(name).cloned().unwrap_or_else(|| name.into())
     }
 

@@ -167,7 +167,7 @@ impl Settings {
     }
 
     /// Where a key is set.
-    pub fn origin(&self, key: &str) -> Option<&Origin> {
+    pub(crate) fn origin(&self, key: &str) -> Option<&Origin> {
         self.by_key.get(key).map(|setting| &setting.origin)
     }
 

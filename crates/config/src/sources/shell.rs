@@ -18,16 +18,16 @@ const NESTING_MAX: usize = 32;
 
 /// A statement that was passed over.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PassedOver {
+pub(crate) struct PassedOver {
     /// Its first line, counted from 1.
-    pub line: usize,
+    pub(crate) line: usize,
     /// As it is written.
-    pub text: String,
+    pub(crate) text: String,
 }
 
 impl PassedOver {
     /// The variables that it seems to set.
-    pub fn assigned(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn assigned(&self) -> impl Iterator<Item = &str> {
         let words = self.text.split(|char: char| char.is_whitespace() || ";&|(){".contains(char));
         words
             .filter_map(|word| Some(word.split_once('=')?.0.trim_end_matches(['+', ':'])))
@@ -36,7 +36,7 @@ impl PassedOver {
 }
 
 /// Carries out the assignments of `script` on `variables`, in order.
-pub fn assign(script: &str, variables: &mut BTreeMap<String, String>) -> Vec<PassedOver> {
+pub(crate) fn assign(script: &str, variables: &mut BTreeMap<String, String>) -> Vec<PassedOver> {
     let mut reader = Reader { rest: script, line: 1, nesting: 0 };
     let mut passed_over = Vec::new();
     // A block, such as an `if`, that is being passed over: how deep we are in it, and where it began.

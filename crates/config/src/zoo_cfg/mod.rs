@@ -29,7 +29,7 @@ use crate::{
 mod reading;
 
 pub use crate::keys::server::{is_any, literal};
-pub use reading::Reading;
+pub use reading::ConfigReading;
 
 /// A server's configuration, with the defaults of Apache ZooKeeper 3.9 filled in. Each group is defined in
 /// the module of `keys` that has its rows.
@@ -86,7 +86,7 @@ pub struct Config {
     /// The warnings that point to a typing mistake.
     pub typos: Vec<Typo>,
     /// The texts from which the other fields were parsed.
-    pub reading: Reading,
+    pub reading: ConfigReading,
 }
 
 impl Config {
@@ -148,7 +148,7 @@ impl Config {
         let mut cfg = report.refusal.clone().map_or(cfg, Err)?;
         cfg.warnings = report.warnings.iter().map(|warning| warning.text.clone()).collect();
         cfg.typos = report.warnings.iter().filter_map(ConfigWarning::typo).collect();
-        cfg.reading = Reading::new(settings, report, cfg.memory_limit);
+        cfg.reading = ConfigReading::new(settings, report, cfg.memory_limit);
         Ok(cfg)
     }
 
@@ -241,7 +241,7 @@ impl Config {
             access: AccessKeys::read(set),
             warnings: Vec::new(),
             typos: Vec::new(),
-            reading: Reading::default(),
+            reading: ConfigReading::default(),
         })
     }
 

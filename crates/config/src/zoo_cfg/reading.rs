@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, fmt};
 
 /// The settings as the operator wrote them, and what their parsers reported.
 #[derive(Clone, Default)]
-pub struct Reading {
+pub struct ConfigReading {
     pub settings: Settings,
     pub(crate) report: KeyReport,
     /// The texts that the next reload is compared with.
@@ -20,13 +20,13 @@ pub struct Reading {
 }
 
 /// Omits the texts, which may be passwords.
-impl fmt::Debug for Reading {
+impl fmt::Debug for ConfigReading {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reading").finish_non_exhaustive()
+        f.debug_struct("ConfigReading").finish_non_exhaustive()
     }
 }
 
-impl Reading {
+impl ConfigReading {
     pub(super) fn new(settings: Settings, report: KeyReport, memory_limit: MemoryLimit) -> Self {
         let mut values: BTreeMap<_, _> =
             settings.all().map(|one| (one.key.clone(), one.value.clone())).collect();

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::launch::{
     options::ServeOptions,
-    reload::{self, Reply},
+    reload::{self, ServiceReply},
 };
 use crate::switch::{self, SwitchRisk};
 use serde::Deserialize;
@@ -62,7 +62,7 @@ pub(super) fn unread_variables(flags: &JavaFlags) -> Vec<Diagnosis> {
 pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path) {
     let is_claim = |finding: &Diagnosis| finding.severity == Severity::Ok && TOPICS.contains(&finding.topic);
     let wants_checklist = findings.iter().any(|finding| finding.topic == production::TOPIC);
-    let Ok(Reply::Done(reply)) = reload::ask::<Vec<ReceivedDiagnosis>>(data_dir, SERVICE) else {
+    let Ok(ServiceReply::Done(reply)) = reload::ask::<Vec<ReceivedDiagnosis>>(data_dir, SERVICE) else {
         for finding in
             findings.iter_mut().filter(|finding| is_claim(finding) && finding.topic == production::TOPIC)
         {

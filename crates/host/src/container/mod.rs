@@ -45,7 +45,7 @@ pub fn translate(environment: &Environment) -> Option<Translation> {
 }
 
 /// In the image, adds the flags of variables such as `KAFKA_OPTS` to `environment`.
-pub fn with_image_flags(mut environment: Environment) -> Environment {
+pub(crate) fn with_image_flags(mut environment: Environment) -> Environment {
     if let Some(translation) = translate(&environment) {
         translation.add_flags(&mut environment);
     }

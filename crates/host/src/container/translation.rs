@@ -93,7 +93,7 @@ impl Translation {
     }
 
     /// Adds the variable or the default behind each setting to its source.
-    pub fn name_origins(&self, values: &mut [EffectiveValue]) {
+    pub(crate) fn name_origins(&self, values: &mut [EffectiveValue]) {
         for value in values {
             let Some(Assignment { carrier, source, .. }) = self.set.get(&value.key) else { continue };
             let (place, rest) =

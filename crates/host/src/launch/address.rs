@@ -52,7 +52,7 @@ fn by_names(
 ///
 /// # Errors
 /// A name that stands for no address.
-pub fn of_secure(cfg: &Config, port: u16) -> Result<SocketAddr, StartError> {
+pub(crate) fn of_secure(cfg: &Config, port: u16) -> Result<SocketAddr, StartError> {
     let Some(host) = &cfg.tls.host else { return Ok(any(&cfg.listen, port)) };
     let fix = "Write an address of this machine, or a name that it can resolve, as secureClientPortAddress.";
     named(&cfg.listen, host, port).map_err(|what| StartError::new(what, fix))

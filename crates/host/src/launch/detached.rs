@@ -7,7 +7,7 @@ use std::{
 
 /// The server prints one line on standard output when it has loaded its data and bound its client ports, and
 /// another when it has bound all ports.
-pub const LOADED: &str = "LOADED";
+pub(crate) const LOADED: &str = "LOADED";
 pub const STARTED: &str = "STARTED";
 
 /// A larger log file is renamed with the suffix `.1`, by `zkfast start` or by the running server.

@@ -37,7 +37,7 @@ pub struct StartForecast {
     /// Why the start fails.
     pub refusal: Option<StartError>,
     /// Whether a new snapshot would end the refusal, because its cause is a damaged or missing log.
-    pub is_about_logs: bool,
+    pub(crate) is_about_logs: bool,
     /// Why a member starts as recovering.
     pub recovering: Option<String>,
     /// The faults that the start survives.
@@ -55,7 +55,7 @@ pub struct RecoveredState {
     /// The numbers of znodes and of sessions, if the tree was built.
     pub counts: Option<(u64, u64)>,
     /// The logs whose end the start cuts off.
-    pub cut_logs: Vec<PathBuf>,
+    pub(crate) cut_logs: Vec<PathBuf>,
 }
 
 impl StartForecast {

@@ -128,7 +128,7 @@ pub fn check_needed_log(cfg: &Config, dirs: &DataDirs) -> Result<(), StartError>
 }
 
 /// The refusal of a server without other voters whose recovery has failed.
-pub fn refused_recovery(cfg: &Config, dirs: &DataDirs, error: RecoveryError) -> StartError {
+pub(crate) fn refused_recovery(cfg: &Config, dirs: &DataDirs, error: RecoveryError) -> StartError {
     LogFault::of_recovery(error).map_or_else(refused, |fault| fault.refusal(cfg, dirs))
 }
 

@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The reply of a service.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum Reply<T> {
+pub enum ServiceReply<T> {
     Failed { error: String },
     Done(T),
 }
@@ -88,7 +88,7 @@ pub fn is_trusted(socket: &UnixStream, user: u32) -> bool {
 ///
 /// # Errors
 /// A message for the operator, if the server cannot be reached or does not reply.
-pub fn ask<T: DeserializeOwned>(data_dir: &Path, service: &str) -> Result<Reply<T>, String> {
+pub fn ask<T: DeserializeOwned>(data_dir: &Path, service: &str) -> Result<ServiceReply<T>, String> {
     let connect = || {
         let socket = UnixStream::connect_addr(&address(data_dir, service)?)?;
         socket.set_read_timeout(Some(TIMEOUT))?;

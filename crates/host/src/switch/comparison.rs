@@ -64,7 +64,7 @@ pub enum SwitchRisk {
 
 /// How to avoid a change. No variant contains a secret.
 #[derive(Debug, PartialEq, Eq)]
-pub enum SwitchFix {
+pub(crate) enum SwitchFix {
     /// A line to append to `zoo.cfg`.
     ConfigLine(String),
     /// A line to append to `java.env`.
@@ -75,10 +75,10 @@ pub enum SwitchFix {
 
 /// One thing that a switch would change.
 #[derive(Debug)]
-pub struct SwitchChange {
-    pub risk: SwitchRisk,
-    pub what: String,
-    pub fix: SwitchFix,
+pub(crate) struct SwitchChange {
+    pub(crate) risk: SwitchRisk,
+    pub(crate) what: String,
+    pub(crate) fix: SwitchFix,
 }
 
 impl SwitchChange {
@@ -88,7 +88,7 @@ impl SwitchChange {
 }
 
 /// The configuration of one of the two servers. It can be compared even if a start would refuse it.
-pub struct SwitchSide {
+pub(crate) struct SwitchSide {
     flags: JavaFlags,
     settings: Settings,
     cfg: Result<Config, ConfigError>,
@@ -98,7 +98,7 @@ pub struct SwitchSide {
 
 impl SwitchSide {
     /// As [`Config::read`], but fails only if the file cannot be read.
-    pub fn read(file: &Path, flags: &JavaFlags, data_dir: Option<&Path>) -> io::Result<Self> {
+    pub(crate) fn read(file: &Path, flags: &JavaFlags, data_dir: Option<&Path>) -> io::Result<Self> {
         let bytes = read_small_file(file)?;
         let cfg = Config::parse(Some(file), &bytes, flags, data_dir);
         Ok(Self {
@@ -110,7 +110,7 @@ impl SwitchSide {
     }
 
     /// The same for an Apache server, without the lines and flags that its `version` ignores.
-    pub fn read_as_apache(file: &Path, flags: &JavaFlags, version: ApacheVersion) -> io::Result<Self> {
+    pub(crate) fn read_as_apache(file: &Path, flags: &JavaFlags, version: ApacheVersion) -> io::Result<Self> {
         let refusal = Self::read(file, flags, None)?.refusal;
         let (lines, flags) = apache_rules::obeyed(&read_small_file(file)?, flags, version);
         let settings = Settings::new(Some(file), &lines, &flags);
@@ -119,18 +119,23 @@ impl SwitchSide {
     }
 
     /// The value of `key` as it is written, if it is set.
-    pub fn text(&self, key: &str) -> Option<&str> {
+    pub(crate) fn text(&self, key: &str) -> Option<&str> {
         self.settings.text(key)
     }
 
     /// Whether its whitelist has this four-letter command.
-    pub fn allows_command(&self, command: &str) -> bool {
+    pub(crate) fn allows_command(&self, command: &str) -> bool {
         Whitelist::parse(self.text(WHITELIST), false).allows(command)
     }
 
     /// The changes if this configuration replaces `apache`, which runs in `directory`. An unknown
     /// `version` counts as the newest.
-    pub fn changes_from(&self, apache: &Self, directory: &Path, version: Option<&str>) -> Vec<SwitchChange> {
+    pub(crate) fn changes_from(
+        &self,
+        apache: &Self,
+        directory: &Path,
+        version: Option<&str>,
+    ) -> Vec<SwitchChange> {
         let version = version.and_then(ApacheVersion::parse).unwrap_or_default();
         let defaults = apache.stricter_defaults(version);
         let mut changes = Vec::new();
@@ -164,7 +169,7 @@ impl SwitchSide {
 
     /// The further changes if the file of `apache` was edited after its start. A line that overrides a flag
     /// may be one of those edits, and then Apache still uses the flag.
-    pub fn changes_from_overridden_flags(&self, apache: &Self, directory: &Path) -> Vec<SwitchChange> {
+    pub(crate) fn changes_from_overridden_flags(&self, apache: &Self, directory: &Path) -> Vec<SwitchChange> {
         let change = |flag: &Setting| {
             let line = apache.compared().find(|line| line.key == flag.key && line.origin != flag.origin)?;
             if self.agrees(&flag.key, &flag.value, None, directory) {
@@ -182,7 +187,7 @@ impl SwitchSide {
     }
 
     /// The further changes that Apache's reply to `conf` reveals: values that its file no longer has.
-    pub fn changes_from_reply(&self, apache: &Self, reply: &str) -> Vec<SwitchChange> {
+    pub(crate) fn changes_from_reply(&self, apache: &Self, reply: &str) -> Vec<SwitchChange> {
         let lines = reply.lines().filter_map(|line| line.split_once('='));
         let is_stale = |(key, value): &(&str, &str)| {
             let differs = |side: &Self| side.value(key).is_some_and(|own| own != *value);

@@ -2,7 +2,7 @@
 
 /// Such as 3.9.3. The default counts as newer than every release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ApacheVersion([u32; 3]);
+pub(crate) struct ApacheVersion([u32; 3]);
 
 impl Default for ApacheVersion {
     fn default() -> Self {
@@ -12,14 +12,14 @@ impl Default for ApacheVersion {
 
 impl ApacheVersion {
     /// Reads the first three numbers of a text such as `3.9.3-c26634f`.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split(['.', '-']).map(|part| part.parse::<u32>().ok());
         Some(Self([parts.next()??, parts.next()??, parts.next()??]))
     }
 
     /// Whether it has a change. `first` lists the first release with that change on each branch, oldest
     /// first, such as `3.8.4 3.9.2`. All later branches have the change.
-    pub fn has(self, first: &str) -> bool {
+    pub(crate) fn has(self, first: &str) -> bool {
         let releases: Vec<Self> = first.split(' ').filter_map(Self::parse).collect();
         let own_branch = releases.iter().find(|release| release.0[..2] == self.0[..2]);
         own_branch.or(releases.last()).is_some_and(|release| *release <= self)

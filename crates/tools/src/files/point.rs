@@ -134,7 +134,8 @@ fn time_ms(date: &str, clock: &str, zone: &str) -> Option<i64> {
     let clock = clock.replace(',', ".");
     let offset = if ["Z", "z", "UTC"].contains(&zone) { "+00" } else { zone };
     let moment = OffsetDateTime::parse(&format!("{date} {clock}{offset}"), &format).ok()?;
-    Some(moment.unix_timestamp() * 1000 + i64::from(moment.millisecond()))
+    let time_ms = moment.unix_timestamp() * 1000 + i64::from(moment.millisecond());
+    (moment.offset().whole_hours().abs() < 24).then_some(time_ms)
 }
 
 #[cfg(test)]
@@ -170,6 +171,7 @@ mod tests {
             "2026-02-30T12:00:00Z",
             "2026-03-01T24:00:00Z",
             "2026-03-01T12:00:00+1",
+            "2026-03-01T12:00:00+24:00",
             "2026-03-01T12:00:00Z01",
             "2026-03-01T12:00:00.äZ",
             "2026-03-01 12:00:00 CET",

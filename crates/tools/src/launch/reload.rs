@@ -3,7 +3,7 @@
 use crate::{error::ToolError, files::output::Printer, text::format::FormatOption};
 use std::{path::Path, process::ExitCode};
 use zkfast_host::{
-    launch::reload::{self, Reloaded, Reply},
+    launch::reload::{self, Reloaded, ServiceReply},
     text::printable,
 };
 
@@ -11,8 +11,8 @@ pub use crate::compat::reload::*;
 
 pub(crate) fn run(config: &Path, data_dir: &Path, format: FormatOption) -> Result<ExitCode, ToolError> {
     let reply: Reloaded = match reload::ask(data_dir, "reload").map_err(ToolError::Failed)? {
-        Reply::Done(reply) => reply,
-        Reply::Failed { error } => {
+        ServiceReply::Done(reply) => reply,
+        ServiceReply::Failed { error } => {
             return Err(ToolError::Failed(format!("nothing was changed: {}", printable(&error))));
         }
     };
