@@ -43,7 +43,6 @@ mod quorum;
 mod snapshot;
 mod stream;
 
-pub(crate) use names::Ipv6First;
 pub use names::{Names, SystemNames};
 pub use options::{LinkError, LinkOptions, PeerAddresses};
 pub use peer_links::PeerLinks;

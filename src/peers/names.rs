@@ -13,6 +13,7 @@ use std::{
     sync::{Arc, Mutex, mpsc},
     time::Duration,
 };
+use zkfast_client::AddressPreference;
 use zkfast_config::{ensemble::HostPort, limits};
 
 /// A host name resolver.
@@ -24,28 +25,16 @@ pub trait Names: Send + Sync {
     fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>>;
 }
 
-/// The system's resolver (`getaddrinfo`).
+/// The system's resolver (`getaddrinfo`), with Java's order: an Apache peer uses only the first address.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SystemNames;
+pub struct SystemNames(pub AddressPreference);
 
 impl Names for SystemNames {
     fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         let mut addresses: Vec<IpAddr> =
             (host, 0).to_socket_addrs()?.map(|address| address.ip().to_canonical()).collect();
-        // Java takes IPv4 first, and listens there.
-        addresses.sort_by_key(IpAddr::is_ipv6);
+        addresses.sort_by_key(|address| self.0.rank(*address));
         addresses.dedup();
-        Ok(addresses)
-    }
-}
-
-/// The system's resolver with `-Djava.net.preferIPv6Addresses=true`. An Apache peer then dials only the IPv6 address.
-pub(crate) struct Ipv6First;
-
-impl Names for Ipv6First {
-    fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
-        let mut addresses = SystemNames.addresses(host)?;
-        addresses.sort_by_key(IpAddr::is_ipv4);
         Ok(addresses)
     }
 }

@@ -74,7 +74,7 @@ impl LinkOptions {
             kept_bytes_max: limits::LINKS_KEPT_BYTES,
             queue_bytes_max: limits::LINK_QUEUE_BYTES,
             links_max: limits::QUORUM_LINKS_MAX,
-            names: Arc::new(SystemNames),
+            names: Arc::new(SystemNames::default()),
             security: Arc::default(),
         }
     }

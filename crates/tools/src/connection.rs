@@ -215,11 +215,7 @@ impl ConnectionOptions {
         }
         let tls = tls(&keys)?;
         let is_kerberos = sasl.as_ref().is_some_and(Initiator::is_kerberos);
-        let addresses = match (keys.is_ipv4_only, keys.prefers_ipv6) {
-            (true, _) => AddressPreference::Ipv4Only,
-            (false, true) => AddressPreference::Ipv6First,
-            (false, false) => AddressPreference::Ipv4First,
-        };
+        let addresses = AddressPreference::of(keys.is_ipv4_only, keys.prefers_ipv6);
         let options = ClientOptions {
             tls,
             sasl,

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     clients::{ClientCore, ClientInbox, CoreConfig, MovablePorts, SharedCoreState, core::CoreSetup},
     metrics::MetricsRegistry,
-    peers::{Ipv6First, LinkOptions, Links},
+    peers::{LinkOptions, Links, SystemNames},
     pipeline::{
         IntegrityOptions, MemberOptions, MemberSetup, Pipeline, PipelineLanes, PipelineOptions,
         PipelineSetup, ReapPolicy, SnapshotPolicy,
@@ -23,6 +23,7 @@ use crate::{
     startup::{member, state_page::LaneLength},
 };
 use std::sync::Arc;
+use zkfast_client::AddressPreference;
 use zkfast_config::{StartError, ensemble::reconfig::ReconfigRules, limits};
 use zkfast_host::launch::{directories::refused, options::ServeOptions};
 use zkfast_storage::{DataDirs, LogConfig, purge::PurgeMark};
@@ -152,9 +153,8 @@ impl Wiring<'_> {
             (self.options.cfg.memory_limit.budget(), self.options.cfg.frame_bytes_limit);
         let mut link_options =
             LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
-        if self.options.cfg.prefers_ipv6 && !self.options.cfg.ipv4_only {
-            link_options.names = Arc::new(Ipv6First);
-        }
+        let preference = AddressPreference::of(self.options.cfg.ipv4_only, self.options.cfg.prefers_ipv6);
+        link_options.names = Arc::new(SystemNames(preference));
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
         links.set_observer_port(settings.keys.observer_master_port, &data.config.ensemble.members);
         let tick = std::time::Duration::from_millis(settings.keys.protocol.tick_ms);

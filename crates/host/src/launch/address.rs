@@ -8,6 +8,7 @@ use std::{
 use rustix::net::{AddressFamily, SocketType, netdevice::name_to_index, socket};
 
 use socket2::{Domain, Protocol, Socket, Type};
+use zkfast_client::AddressPreference;
 use zkfast_config::{StartError, ZooCfg, limits, zoo_cfg};
 
 /// The address on which `cfg` has clients connect, at `port`.
@@ -73,9 +74,10 @@ fn any(cfg: &ZooCfg, port: u16) -> SocketAddr {
     SocketAddr::new(any, port)
 }
 
-/// If a name has both IPv4 and IPv6 addresses, Java uses the first IPv4 address.
+/// The first address in Java's order.
 fn preferred(cfg: &ZooCfg, found: &[SocketAddr]) -> SocketAddr {
-    *found.iter().find(|address| address.is_ipv6() == cfg.prefers_ipv6).unwrap_or(&found[0])
+    let preference = AddressPreference::of(false, cfg.prefers_ipv6);
+    *found.iter().min_by_key(|address| preference.rank(address.ip())).expect("a lookup returns an address")
 }
 
 /// Every address that `host` stands for, one at least.
