@@ -64,7 +64,7 @@ impl Script {
 
     fn reply(&mut self, xid: Xid, err: ErrorCode) -> Result<(), ConnectionError> {
         let mut bytes = Vec::new();
-        reply::write_empty(&mut bytes, ReplyHeader { xid, zxid: Zxid(40), err });
+        reply::write(&mut bytes, ReplyHeader { xid, zxid: Zxid(40), err }, |_| {});
         self.send(&bytes)
     }
 

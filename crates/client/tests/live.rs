@@ -45,7 +45,7 @@ impl Connection {
             if request.op == op.to_i32() {
                 return self.send(|out| reply::write(out, header, body));
             }
-            self.send(|out| reply::write_empty(out, header));
+            self.send(|out| reply::write(out, header, |_| {}));
         }
     }
 }

@@ -21,12 +21,11 @@ impl Perms {
     pub const ADMIN: Self = Self(16);
     /// All five.
     pub const ALL: Self = Self(31);
-    #[doc(hidden)]
+    /// The letter of each permission, in zkCli's order.
     pub const LETTERS: [(char, Self); 5] =
         [('c', Self::CREATE), ('d', Self::DELETE), ('r', Self::READ), ('w', Self::WRITE), ('a', Self::ADMIN)];
 
-    /// As zkCli writes them, in its order.
-    #[doc(hidden)]
+    /// The permissions as zkCli prints them, such as `cdrwa`.
     pub fn letters(self) -> String {
         Self::LETTERS.iter().filter(|(_, bit)| self.any(*bit)).map(|(letter, _)| letter).collect()
     }
@@ -36,14 +35,14 @@ impl Perms {
         self.0 & wanted.0 != 0
     }
 
-    /// This or that.
+    /// The permissions of both sets.
     pub const fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 }
 
-/// An address as Java writes it, and clients see it: all eight groups of an IPv6 one (`0:0:0:0:0:0:0:1`), and an IPv4
-/// address that came in IPv6's clothes as what it is.
+/// An address as Java prints it. IPv6 has all eight groups (`0:0:0:0:0:0:0:1`), and an IPv4-mapped address is
+/// printed as IPv4.
 pub fn address_text(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),
@@ -77,8 +76,8 @@ impl<'a> Id<'a> {
         Id { scheme: Cow::Borrowed("ip"), id: Cow::Owned(address_text(address)) }
     }
 
-    /// Reads {scheme, id}. A null part reads as empty, which no provider accepts; but a null id of one of the schemes
-    /// whose ids Java looks into cannot be read, because Java stumbles over it (-5 instead of -114).
+    /// Reads {scheme, id}. A null part is read as empty, which no provider accepts (-114). A null id is an
+    /// error for the schemes whose ids Java parses, because Java throws an exception there (-5).
     pub fn decode(decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
         let scheme = decoder.string("Id.scheme")?.unwrap_or_default();
         let id = match &*scheme {
@@ -105,7 +104,7 @@ impl<'a> Id<'a> {
 pub struct Acl<'a> {
     /// The permissions granted.
     pub perms: Perms,
-    /// To whom.
+    /// The identity that has them.
     pub id: Id<'a>,
 }
 
@@ -123,7 +122,7 @@ impl<'a> Acl<'a> {
     /// Reads {perms, id}.
     #[inline]
     pub fn decode(decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
-        // Most creates have it, and its two strings take longer to check than all the rest.
+        // Most creates have the open ACL. Comparing its bytes is faster than validating its two strings.
         if decoder.skip_if(b"\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone") {
             return Ok(Acl::OPEN);
         }

@@ -7,8 +7,8 @@
 //! server.2=[fe80::1]:2888:3888:observer;0.0.0.0:2181;0.0.0.0:2281
 //! version=100000000
 //! ```
-//! Host names stay as written: the code that dials them resolves them, at each dial again (Q18). So a name that does not
-//! resolve yet is no error here.
+//! Host names stay as written, and are resolved at each dial (Q18). So a name that does not resolve yet is no
+//! error here.
 
 use crate::ids::ServerId;
 use std::{
@@ -76,7 +76,8 @@ pub struct Ensemble {
     pub groups: BTreeMap<ServerId, i64>,
     /// `weight.N` lines. A voter without one weighs 1.
     pub weights: BTreeMap<ServerId, u64>,
-    /// The last line; the zxid of the reconfiguration that made it, 0 for one from a file.
+    /// The `version` line: the zxid of the reconfig that created this configuration, or 0 for one from
+    /// zoo.cfg.
     pub version: i64,
 }
 
@@ -94,7 +95,7 @@ impl Ensemble {
     /// Reads a configuration text. Unknown keys are ignored, as by Java's parser.
     ///
     /// # Errors
-    /// A line without `=`, a number that is none, a server twice.
+    /// A line without `=`, an invalid number or address, or a server that is listed twice.
     pub fn parse(text: &str) -> Result<Self, EnsembleError> {
         let mut ensemble = Self::default();
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -116,8 +117,7 @@ impl Ensemble {
     /// [`secure_port`] reports it.
     ///
     /// # Errors
-    /// What is wrong with it, in words: another key, a number that is none, an address without its ports, a server
-    /// that was named before.
+    /// A description of the mistake: an unknown key, an invalid number or address, or a repeated server.
     pub fn take(&mut self, key: &str, value: &str) -> Result<(), String> {
         let (kind, number) = key.split_once('.').unwrap_or((key, ""));
         let id = || parse_id(number);
@@ -157,7 +157,7 @@ impl Ensemble {
         text.lines().map(|line| format!("{NEXT}{line}")).collect::<Vec<_>>().join("\n")
     }
 
-    /// The configuration that [`to_comment`](Self::to_comment) has put into `text`, if there is a good one.
+    /// The configuration that [`to_comment`](Self::to_comment) has put into `text`, if it is valid.
     pub fn from_comment(text: &str) -> Option<Self> {
         let lines: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(NEXT)).collect();
         Self::parse(&lines.join("\n")).ok().filter(|ensemble| !ensemble.members.is_empty())
@@ -173,7 +173,7 @@ impl Ensemble {
         self.members.iter().filter(|member| !member.observer)
     }
 
-    /// Are quorums counted by groups (Q7)?
+    /// Whether quorums are counted by groups (Q7).
     pub fn is_hierarchical(&self) -> bool {
         !self.groups.is_empty() || !self.weights.is_empty()
     }
@@ -210,7 +210,8 @@ impl Ensemble {
         self.members.iter().any(|member| member.secure.is_some())
     }
 
-    /// A copy without the TLS ports, for the files in the data directory and for comparisons that ignore them.
+    /// A copy without the TLS ports, for the files in the data directory and for comparisons that ignore
+    /// them.
     #[must_use]
     pub fn without_secure_ports(&self) -> Self {
         let mut copy = self.clone();

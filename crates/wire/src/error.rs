@@ -9,7 +9,7 @@ macro_rules! codes {
         impl ErrorCode {
             $($(#[$doc])* pub const $name: Self = Self($value);)*
 
-            /// The name that operators know the code by.
+            /// Apache's name of the code, such as `NONODE`.
             pub const fn name(self) -> &'static str {
                 match self.0 {
                     $($value => $text,)*
@@ -23,7 +23,7 @@ macro_rules! codes {
 codes! {
     /// Success.
     OK = 0, "OK";
-    /// Something that the client cannot help: the log's disk is full.
+    /// A failure of the server, such as a full log disk.
     SYSTEM_ERROR = -1, "SYSTEMERROR";
     /// An operation after the failing one of a multi.
     RUNTIME_INCONSISTENCY = -2, "RUNTIMEINCONSISTENCY";
@@ -39,7 +39,7 @@ codes! {
     RECONFIG_IN_PROGRESS = -14, "RECONFIGINPROGRESS";
     /// The node does not exist.
     NO_NODE = -101, "NONODE";
-    /// The ACL refuses.
+    /// The ACL denies the operation.
     NO_AUTH = -102, "NOAUTH";
     /// Version mismatch.
     BAD_VERSION = -103, "BADVERSION";
@@ -55,7 +55,7 @@ codes! {
     INVALID_ACL = -114, "INVALIDACL";
     /// Refused auth packet; the connection closes.
     AUTH_FAILED = -115, "AUTHFAILED";
-    /// The session lives on another server now.
+    /// The session has moved to another server.
     SESSION_MOVED = -118, "SESSIONMOVED";
     /// Write on a read-only server.
     NOT_READ_ONLY = -119, "NOTREADONLY";

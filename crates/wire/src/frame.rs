@@ -1,7 +1,7 @@
 //! Frames of the client port: a 4-byte length, then that many bytes (rows J7, R1).
 //!
-//! Cutting looks at lengths only, so nothing is reserved for a frame before its bytes are there, and a length that no
-//! client may send is refused as soon as its four bytes have come.
+//! [`cut`] reads only the length. It allocates nothing, and refuses an invalid length before the payload
+//! arrives.
 
 use crate::jute::Decoder;
 use bytes::BufMut;
@@ -49,7 +49,7 @@ pub fn begin(out: &mut Vec<u8>) -> usize {
 /// If the frame is 2 GiB or longer, or `start` is not what [`begin`] returned.
 pub fn end(out: &mut [u8], start: usize) {
     let payload_bytes =
-        out.len().checked_sub(start + LENGTH_BYTES).expect("a frame ends behind its beginning");
+        out.len().checked_sub(start + LENGTH_BYTES).expect("a frame ends after its beginning");
     let length = i32::try_from(payload_bytes).expect("a frame is shorter than 2 GiB");
     out[start..start + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
 }

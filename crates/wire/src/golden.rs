@@ -78,7 +78,7 @@ fn server_frame_again(what: &str, bytes: &[u8]) -> Vec<u8> {
         let body = Reply::decode(op, &mut decoder).unwrap();
         reply::write(&mut out, header, |out| body.encode(out));
     } else {
-        reply::write_empty(&mut out, header);
+        reply::write(&mut out, header, |_| {});
     }
     assert_eq!(decoder.remaining(), 0, "{what}");
     out

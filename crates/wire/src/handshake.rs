@@ -16,13 +16,13 @@ pub struct ConnectRequest<'a> {
     pub protocol_version: i32,
     /// The newest zxid that the client has seen (C6).
     pub last_zxid_seen: Zxid,
-    /// Wanted session timeout, milliseconds.
+    /// Requested session timeout, milliseconds.
     pub timeout_ms: i32,
     /// Session to resume, or 0 for a new one.
     pub session: SessionId,
     /// Password of that session; null reads as empty.
     pub password: &'a [u8],
-    /// Whether a read-only server would do; `None` if the client does not know the field (C4).
+    /// Whether the client accepts a read-only server; `None` if it omits the field (C4).
     pub read_only: Option<bool>,
 }
 
@@ -74,7 +74,7 @@ impl ConnectResponse {
         Self { timeout_ms: 0, session: SessionId(0), password: [0; PASSWORD_BYTES], read_only }
     }
 
-    /// Reads the fields. A password of another length is kept only if it is 16 bytes long, as in every client.
+    /// Reads the fields. A password that does not have 16 bytes is an error.
     pub fn decode(decoder: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         decoder.i32("ConnectResponse.protocolVersion")?;
         let timeout_ms = decoder.i32("ConnectResponse.timeOut")?;

@@ -1,4 +1,4 @@
-//! The numbers that must not be mistaken for one another.
+//! The identifiers of the protocol, each with a type of its own: zxids, epochs, sessions, xids and servers.
 
 use std::fmt;
 
@@ -50,11 +50,11 @@ impl fmt::Debug for Zxid {
 pub struct Epoch(pub i64);
 
 impl Epoch {
-    /// The last one that zxids have room for. After it they would be negative, and older than all others.
+    /// The highest epoch. The zxids of a later one would be negative, and so compare as the oldest.
     pub const LAST: Self = Self(i32::MAX as i64);
 }
 
-/// Client session id. The top byte is the id of the server that made it (S1).
+/// Client session id. The top byte is the id of the server that created the session (S1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SessionId(pub i64);
 

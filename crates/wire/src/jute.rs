@@ -8,7 +8,7 @@ use ascii::AsciiStr;
 use bytes::BufMut;
 use std::borrow::Cow;
 
-/// Where and why bytes stopped making sense.
+/// The field, offset and reason of a failure to decode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected {expected} at byte {offset}: {reason}")]
 pub struct DecodeError {
@@ -85,9 +85,9 @@ impl<'a> Decoder<'a> {
         Ok(*array)
     }
 
-    /// Whether these very bytes come next; if so, they are consumed.
+    /// Consumes `bytes` if they come next. Returns whether they did.
     #[inline]
-    pub fn skip_if<const N: usize>(&mut self, bytes: &[u8; N]) -> bool {
+    pub(crate) fn skip_if<const N: usize>(&mut self, bytes: &[u8; N]) -> bool {
         let is_next = self.rest().first_chunk() == Some(bytes);
         if is_next {
             self.rest = &self.rest[N..];
@@ -216,7 +216,7 @@ pub fn put_count(out: &mut impl BufMut, count: usize) {
     out.put_i32(i32::try_from(count).expect("a jute vector has fewer than 2^31 elements"));
 }
 
-/// Writes a vector of names whose number is known only behind the last.
+/// Writes a vector of names whose count is not known in advance.
 pub fn put_names<'n>(out: &mut Vec<u8>, names: impl Iterator<Item = &'n str>) {
     /// The vector grows by so many bytes at once, as far as it has capacity.
     const STEP_BYTES: usize = 512;
@@ -258,8 +258,8 @@ fn copy_name(name: &[u8], to: &mut [u8]) {
     }
 }
 
-/// Bytes that are not all UTF-8, read as Java does: U+FFFD for each broken piece, but one alone for what stands for half
-/// of a surrogate pair, whole or cut off (`ED A0..BF`, and one byte more).
+/// Decodes invalid UTF-8 as Java does: each invalid sequence becomes U+FFFD. An encoded surrogate (`ED
+/// A0..BF` and one more byte) becomes a single U+FFFD, even if it is cut off.
 #[cold]
 fn java_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
@@ -282,7 +282,7 @@ fn java_text(bytes: &[u8]) -> String {
     text
 }
 
-/// A length and as many bytes, if `bytes` begin with that.
+/// The length-prefixed buffer at the start of `bytes`; `None` if it is null or incomplete.
 #[inline]
 pub fn leading_buffer(bytes: &[u8]) -> Option<&[u8]> {
     let (length, rest) = bytes.split_first_chunk()?;

@@ -1,8 +1,8 @@
 //! ClickHouse Keeper's additions to the client protocol: feature flags, operations 500 to 507, and its form of multiRead.
 //!
 //! Each of these operations is one of ZooKeeper's with a changed rule, so a [`KeeperOperation`] is a [`Request`] and an [`Extension`].
-//! [`OpCode`] has no variants for them, because users match it exhaustively. A [`KeeperRequest`] is therefore encoded and decoded
-//! together with its operation number.
+//! [`OpCode`] has only Apache's operations, so a [`KeeperRequest`] is encoded and decoded together with its
+//! operation number.
 
 use crate::{
     Acl, DecodeError, Decoder, ErrorCode, OpCode, Reply, Request, Stat, Xid, frame,
@@ -17,7 +17,6 @@ pub const FEATURE_FLAGS_PATH: &str = "/keeper/feature_flags";
 
 /// A client that has requested this path keeps ZooKeeper's errors, although it reads the feature flags. The
 /// path does not exist, so the request is harmless on any other server.
-#[doc(hidden)]
 pub const ZOOKEEPER_ERRORS_PATH: &str = "/keeper/zookeeper_errors";
 
 /// The numbers of the operations in [`Extension`].
@@ -32,7 +31,6 @@ pub const FEWER_PARTS: &str = "fewer parts";
 impl OpCode {
     /// Inside a server and between zkfast servers: the body is a [`KeeperRequest`], which begins with its own operation number.
     /// No client may send this code, and no Apache server forwards it.
-    #[doc(hidden)]
     pub const KEEPER: Self = Self::Error;
 }
 

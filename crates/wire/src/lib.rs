@@ -31,9 +31,8 @@ pub mod frame;
 #[cfg(test)]
 mod golden;
 pub mod handshake;
-pub mod ids;
+mod ids;
 pub mod jute;
-#[doc(hidden)]
 pub mod keeper;
 pub mod login;
 pub mod multi;
@@ -41,10 +40,9 @@ pub mod op;
 pub mod quorum;
 pub mod reply;
 pub mod request;
-#[doc(hidden)]
 pub mod restoring;
 pub mod snapshot;
-pub mod stat;
+mod stat;
 pub mod txn;
 pub mod vote;
 pub mod watch;

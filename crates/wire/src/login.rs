@@ -1,32 +1,33 @@
 //! The packets in which servers log in with each other by SASL (row A27; `QuorumAuthPacket`).
 //!
-//! On the quorum port they come first; on the election port, after the greeting. The caller begins.
+//! On the quorum port they come first, and on the election port after the greeting. The server that dialed
+//! sends the first packet.
 
 use crate::jute::{DecodeError, Decoder, Reason};
 use bytes::BufMut;
 
-/// How far a login is. A caller always says `InProgress`.
+/// The state of a login. The server that dialed always sends `InProgress`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LoginStatus {
-    /// The token wants an answer.
+    /// The token needs a response.
     InProgress = 0,
-    /// The caller has proved who it is.
+    /// The server that dialed is authenticated.
     Success = 1,
-    /// It has not, and the connection ends.
+    /// Authentication failed, and the connection is closed.
     Failure = -1,
 }
 
 /// One step of a login.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LoginPacket<'a> {
-    /// How far it is.
+    /// The state of the login.
     pub status: LoginStatus,
     /// The SASL token. Java's null is read as empty.
     pub token: &'a [u8],
 }
 
 impl<'a> LoginPacket<'a> {
-    /// With what each one begins, and no vote or learner's packet does.
+    /// The first bytes of each login packet. No vote and no learner's packet begins with them.
     pub const MAGIC: [u8; 8] = [0x5f, 0x24, 0x35, 0x01, 0x35, 0x01, 0xed, 0xcc];
 
     /// Bytes in front of the token.
@@ -35,7 +36,7 @@ impl<'a> LoginPacket<'a> {
     /// Bytes of the longest token: a ticket of Active Directory, with all the groups of its owner.
     pub const TOKEN_BYTES_MAX: usize = 64 << 10;
 
-    /// Appends it.
+    /// Appends the packet to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_slice(&Self::MAGIC);
         out.put_i32(self.status as i32);
@@ -43,10 +44,10 @@ impl<'a> LoginPacket<'a> {
         out.put_slice(self.token);
     }
 
-    /// The packet with which `bytes` begin, and its length; `None` while it is not whole.
+    /// The packet with which `bytes` begin, and its length; `None` while it is incomplete.
     ///
     /// # Errors
-    /// Another beginning, an unknown status, or a token longer than [`Self::TOKEN_BYTES_MAX`].
+    /// A wrong magic number, an unknown status, or a token longer than [`Self::TOKEN_BYTES_MAX`].
     pub fn decode(bytes: &'a [u8]) -> Result<Option<(Self, usize)>, DecodeError> {
         if bytes.len() < Self::HEAD_BYTES {
             return Ok(None);

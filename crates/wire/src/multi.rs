@@ -146,7 +146,7 @@ impl<'a> MultiResult<'a> {
     }
 
     /// Writes the results and the end mark.
-    pub fn encode_list(results: &[Self], out: &mut Vec<u8>) {
+    pub(crate) fn encode_list(results: &[Self], out: &mut Vec<u8>) {
         for result in results {
             match result {
                 Self::Created(path) => put_created(out, path),

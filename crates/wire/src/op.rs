@@ -6,7 +6,7 @@ enum Class {
     Write,
     /// The client's core answers it from its own view and tables.
     Local,
-    /// The server's dispatch has an arm for it by name.
+    /// The server's dispatch has a match arm of its own for it.
     Special,
     /// No client may send it by itself.
     Refused,
@@ -38,7 +38,7 @@ pub enum AuditAs {
     Reconfig,
 }
 
-// Each question is a match with constant arms, so that a request pays for one look at its code.
+// Each property is a match with constant arms, which compiles to one test of the operation code.
 macro_rules! ops {
     ($($(#[$doc:meta])* $name:ident = $value:literal, class: $class:ident, part_of: $whole:ident, audit: $audit:ident;)*) => {
         /// The operation code of a request.
@@ -83,7 +83,7 @@ macro_rules! ops {
             }
 
             /// Whether it may be a part of a multiRead.
-            pub const fn is_multi_read_part(self) -> bool {
+            pub(crate) const fn is_multi_read_part(self) -> bool {
                 match self {
                     $(Self::$name => const { matches!(PartOf::$whole, PartOf::MultiRead) },)*
                 }

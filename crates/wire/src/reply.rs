@@ -59,15 +59,6 @@ pub fn write(out: &mut Vec<u8>, header: ReplyHeader, body: impl FnOnce(&mut Vec<
     });
 }
 
-/// Writes a reply frame without a body: an error, or an operation that answers nothing.
-pub fn write_empty(out: &mut Vec<u8>, header: ReplyHeader) {
-    let mut bytes = [0; frame::LENGTH_BYTES + ReplyHeader::ENCODED_BYTES];
-    let mut cursor = &mut bytes[..];
-    cursor.put_i32(ReplyHeader::ENCODED_BYTES as i32);
-    header.encode(&mut cursor);
-    out.extend_from_slice(&bytes);
-}
-
 /// getData's body, and reconfig's.
 pub fn put_data(out: &mut impl BufMut, data: Option<&[u8]>, stat: &Stat) {
     jute::put_buffer(out, data);
@@ -96,7 +87,7 @@ pub fn put_client_infos<'n>(out: &mut Vec<u8>, infos: impl ExactSizeIterator<Ite
 pub enum Reply<'a> {
     /// delete, ping, closeSession, auth, setWatches, checkWatches, removeWatches.
     Empty,
-    /// create: the final path; sync: the path as asked, null allowed.
+    /// create: the final path; sync: the path of the request, null allowed.
     Path(Option<Cow<'a, str>>),
     /// create2, createContainer, createTTL.
     PathStat(Cow<'a, str>, Stat),
@@ -123,7 +114,7 @@ pub enum Reply<'a> {
 }
 
 impl<'a> Reply<'a> {
-    /// Reads the body of the reply to an `op` request whose header said 0.
+    /// Reads the body of the reply to an `op` request whose header has no error.
     pub fn decode(op: OpCode, decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
         Ok(match op {
             OpCode::Delete

@@ -49,18 +49,18 @@ pub struct PathVersion<'a> {
 pub struct PathWatch<'a> {
     /// Node.
     pub path: Cow<'a, str>,
-    /// Leave a one-shot watch.
+    /// Set a one-shot watch.
     pub watch: bool,
 }
 
 /// create, create2, createContainer and createTTL.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateRequest<'a> {
-    /// Wanted path; a sequence number may be added.
+    /// Requested path; a sequence number may be added.
     pub path: Cow<'a, str>,
     /// Data; null stays null.
     pub data: Option<&'a [u8]>,
-    /// Wanted ACL; null and empty are refused later with INVALIDACL.
+    /// Requested ACL; null and empty are refused later with INVALIDACL.
     pub acl: Option<Vec<Acl<'a>>>,
     /// Create mode (OP34).
     pub flags: i32,
@@ -105,8 +105,8 @@ pub struct SetWatchesRequest<'a> {
     pub persistent: Vec<Cow<'a, str>>,
     /// Persistent recursive watches; setWatches2 only.
     pub persistent_recursive: Vec<Cow<'a, str>>,
-    /// Behind what the lists say there was a null that Java stumbles over: a path of the first three lists, or a list. What
-    /// comes before it has been done by then; the answer is -5.
+    /// Whether the request had a null at which Java throws an exception: a null list, or a null path in one
+    /// of the first three lists. The lists above end there. Their watches are set, and the reply is -5.
     pub is_cut: bool,
 }
 
@@ -226,7 +226,8 @@ impl MultiHeader {
     }
 }
 
-/// A pattern for every [`Request`] that does not change the tree. Match it in place of `_`, so that the compiler asks about a new write.
+/// A pattern for every [`Request`] that does not change the tree. Match it in place of `_`, so that a new
+/// write is a compile error.
 #[macro_export]
 macro_rules! not_a_write {
     () => {
@@ -262,7 +263,7 @@ macro_rules! system_write {
 }
 
 impl<'a> Request<'a> {
-    /// Reads the body of an `op` request. Bytes behind it are ignored, as in Java (J5).
+    /// Reads the body of an `op` request. Bytes after it are ignored, as in Java (J5).
     pub fn decode(op: OpCode, decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
         Ok(match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
@@ -314,26 +315,26 @@ impl<'a> Request<'a> {
             OpCode::SetWatches | OpCode::SetWatches2 => {
                 let relative_zxid = Zxid(decoder.i64("SetWatches.relativeZxid")?);
                 let mut is_cut = false;
-                let mut missed = |decoder: &mut Decoder<'a>, expected| -> Result<_, DecodeError> {
-                    let (paths, found_null) = missed_paths(decoder, expected)?;
+                let mut one_shot = |decoder: &mut Decoder<'a>, expected| -> Result<_, DecodeError> {
+                    let (paths, found_null) = one_shot_paths(decoder, expected)?;
                     let paths = if is_cut { Vec::new() } else { paths };
                     is_cut |= found_null;
                     Ok(paths)
                 };
-                let data = missed(decoder, "SetWatches.dataWatches")?;
-                let exist = missed(decoder, "SetWatches.existWatches")?;
-                let child = missed(decoder, "SetWatches.childWatches")?;
-                let mut kept = |decoder: &mut Decoder<'a>, expected| -> Result<_, DecodeError> {
+                let data = one_shot(decoder, "SetWatches.dataWatches")?;
+                let exist = one_shot(decoder, "SetWatches.existWatches")?;
+                let child = one_shot(decoder, "SetWatches.childWatches")?;
+                let mut lasting = |decoder: &mut Decoder<'a>, expected| -> Result<_, DecodeError> {
                     if op == OpCode::SetWatches {
                         return Ok(Vec::new());
                     }
-                    let paths = kept_paths(decoder, expected)?;
+                    let paths = persistent_paths(decoder, expected)?;
                     let done = if is_cut { None } else { paths };
                     is_cut |= done.is_none();
                     Ok(done.unwrap_or_default())
                 };
-                let persistent = kept(decoder, "SetWatches2.persistentWatches")?;
-                let persistent_recursive = kept(decoder, "SetWatches2.persistentRecursiveWatches")?;
+                let persistent = lasting(decoder, "SetWatches2.persistentWatches")?;
+                let persistent_recursive = lasting(decoder, "SetWatches2.persistentRecursiveWatches")?;
                 Self::SetWatches(SetWatchesRequest {
                     relative_zxid,
                     data,
@@ -500,19 +501,19 @@ fn put_acl(out: &mut Vec<u8>, acl: Option<&[Acl<'_>]>) {
 
 impl SetWatchesRequest<'_> {
     /// Whether only setWatches2 can carry this request; clients send setWatches otherwise (W21).
-    pub fn has_persistent(&self) -> bool {
+    fn has_persistent(&self) -> bool {
         !self.persistent.is_empty() || !self.persistent_recursive.is_empty()
     }
 }
 
-/// A path for the table of watches, which in Java has a place for null too. No node can have the path that stands for it.
+/// Reads the path of a watch. Java accepts null there, so null becomes a path that no node can have.
 fn watched<'a>(decoder: &mut Decoder<'a>) -> Result<Cow<'a, str>, DecodeError> {
     Ok(decoder.string("a watched path")?.unwrap_or(Cow::Borrowed("\0")))
 }
 
-/// One of setWatches' lists of nodes to look at: its paths up to the first null, and whether there is one. A list that is
-/// null is one itself.
-fn missed_paths<'a>(
+/// Reads a list of one-shot watches. Returns the paths before the first null, and whether the list is null or
+/// contains one.
+fn one_shot_paths<'a>(
     decoder: &mut Decoder<'a>,
     expected: &'static str,
 ) -> Result<(Vec<Cow<'a, str>>, bool), DecodeError> {
@@ -528,8 +529,8 @@ fn missed_paths<'a>(
     Ok((paths, found_null))
 }
 
-/// One of setWatches2's lists that are watched unseen; `None` for a list that is null.
-fn kept_paths<'a>(
+/// Reads a list of persistent watches; `None` if the list is null.
+fn persistent_paths<'a>(
     decoder: &mut Decoder<'a>,
     expected: &'static str,
 ) -> Result<Option<Vec<Cow<'a, str>>>, DecodeError> {
@@ -550,7 +551,6 @@ fn decode_parts<'a>(
 }
 
 /// Reads the header of a multi's next part, and returns its operation; `None` at the end.
-#[doc(hidden)]
 #[inline(always)]
 pub fn next_part(
     decoder: &mut Decoder<'_>,
@@ -564,7 +564,7 @@ pub fn next_part(
     let kind = OpCode::from_i32(header.kind)
         .filter(|kind| allowed(*kind))
         .ok_or_else(|| at.error("MultiHeader.type", Reason::Value(header.kind.into())))?;
-    // Every part begins with its path, which Java looks at before any part is checked.
+    // Every part begins with its path, which Java reads before it validates any part.
     if decoder.clone().buffer("a part's path")?.is_none() {
         return Err(decoder.error("a part's path", Reason::Null));
     }
@@ -572,11 +572,12 @@ pub fn next_part(
 }
 
 impl<'a> SetDataRequest<'a> {
-    #[doc(hidden)]
+    /// Reads {path, data, version}.
     #[inline(always)]
     pub fn decode(decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
         Ok(Self {
-            // Java refuses a null path here as it refuses an empty one (-8), where others stumble over it (-5).
+            // Java treats a null path here as an empty one (-8). In most other requests it is an exception
+            // (-5).
             path: decoder.string("SetDataRequest.path")?.unwrap_or_default(),
             data: decoder.buffer("SetDataRequest.data")?,
             version: decoder.i32("SetDataRequest.version")?,

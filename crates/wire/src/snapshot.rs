@@ -1,7 +1,8 @@
-//! Where a snapshot ends that comes over a link (row Q54): it has no length, so its fields must be walked (rows P20-P23).
+//! Finds the end of a snapshot that arrives over a link (row Q54). The stream has no length, so the
+//! snapshot's fields must be scanned (rows P20-P23).
 //!
-//! [`SnapshotExtent`] is fed the bytes as they come, in pieces of any size, and keeps a few numbers only, whatever the snapshot
-//! holds. It does not interpret the fields.
+//! [`SnapshotExtent`] takes the bytes in pieces of any size, and needs constant memory. It reads only lengths
+//! and counts.
 
 use crate::jute::{DecodeError, Reason};
 
@@ -33,9 +34,9 @@ enum Field {
 #[derive(Clone, Debug)]
 pub struct SnapshotExtent {
     field: Field,
-    /// Bytes to pass over before that field.
+    /// Bytes to skip before that field.
     skip: u64,
-    /// The part of its number that has been seen: bytes, and their value.
+    /// The bytes of the field's length or count that were read so far, and their value.
     have: u8,
     value: u32,
     lists_left: u32,
@@ -61,7 +62,7 @@ impl SnapshotExtent {
         self.offset
     }
 
-    /// Walks over the next bytes of the stream and says how many of them belong to the snapshot: all, or less where it
+    /// Scans the next bytes of the stream. Returns how many of them belong to the snapshot: all, unless it
     /// ends among them.
     ///
     /// # Errors
@@ -110,7 +111,7 @@ impl SnapshotExtent {
     }
 
     fn take(&mut self, number: i32) -> Result<(), Reason> {
-        // -1 is null and as good as nothing, but for a path.
+        // -1 is null, which counts as empty. A path must not be null.
         let length = match u32::try_from(number) {
             Ok(length) => length,
             Err(_) if number == -1 && self.field != Field::Path => 0,

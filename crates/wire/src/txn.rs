@@ -16,7 +16,7 @@ use std::borrow::Cow;
 /// The first 32 bytes of each transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TxnHeader {
-    /// Session that asked; 0 for the server's own.
+    /// The session of the request; 0 for the server's own.
     pub session: SessionId,
     /// The request's xid in that session.
     pub cxid: i32,
@@ -43,14 +43,14 @@ impl TxnHeader {
         Ok(Self { session, cxid, zxid, time_ms, kind })
     }
 
-    /// The time alone of a record that begins with a header; `None` if that is cut short.
+    /// The time in a record's header; `None` if the record is too short.
     #[inline]
     pub fn time_of(record: &[u8]) -> Option<i64> {
-        // Behind session, cxid and zxid.
+        // After session, cxid and zxid.
         record.get(20..28).and_then(|bytes| bytes.try_into().ok()).map(i64::from_be_bytes)
     }
 
-    /// The header with which a record begins, if it has a good one.
+    /// The header with which a record begins, if it is valid.
     #[inline]
     pub fn leading(record: &[u8]) -> Option<Self> {
         let mut bytes = &record.first_chunk::<{ Self::ENCODED_BYTES }>()?[..];
@@ -96,7 +96,7 @@ pub struct CreateTxn<'a> {
     pub acl: Vec<Acl<'a>>,
     /// The parent's raw cversion after this creation; -1 in logs of 3.3 and before: count up by one.
     pub parent_cversion: i32,
-    /// Which creation, with what only it carries.
+    /// The kind of creation, with its own fields.
     pub mode: CreateTxnMode,
 }
 
@@ -173,7 +173,7 @@ pub enum Txn<'a> {
     Error(ErrorCode),
 }
 
-/// The configuration that a record makes (Q60), if it is that of a reconfig. For any other it costs one comparison.
+/// The configuration text in the record of a reconfig (Q60). Any other record costs one comparison.
 #[inline]
 pub fn new_members(record: &[u8]) -> Option<&[u8]> {
     const RECONFIG: [u8; 4] = OpCode::Reconfig.to_i32().to_be_bytes();
@@ -198,7 +198,7 @@ pub struct SetDataTxn<'a> {
 /// Digest of the tree after a transaction (P33, P34): the last 12 bytes of a record, if present.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TxnDigest {
-    /// 2.
+    /// The version of the digest's algorithm: 2.
     pub version: i32,
     /// The tree digest.
     pub digest: i64,
@@ -206,14 +206,13 @@ pub struct TxnDigest {
 
 impl TxnDigest {
     /// The digest in the bytes that follow a record's body, if there is one.
-    #[doc(hidden)]
     #[inline]
     pub fn leading(bytes: &[u8]) -> Option<Self> {
         let mut bytes = &bytes.first_chunk::<12>()?[..];
         Some(Self { version: bytes.get_i32(), digest: bytes.get_i64() })
     }
 
-    /// As it stands in a record.
+    /// Its encoding in a record.
     #[inline]
     pub fn to_bytes(self) -> [u8; 12] {
         let mut bytes = [0; 12];
@@ -258,7 +257,6 @@ impl<'a> Txn<'a> {
 
     /// Returns the zxid of a record, or the error of [`decode_record`](Self::decode_record). For the usual transactions it only
     /// compares lengths: any bytes are a valid string or buffer.
-    #[doc(hidden)]
     #[inline]
     pub fn validate_record(bytes: &'a [u8]) -> Result<Zxid, DecodeError> {
         let mut decoder = Decoder::new(bytes);
@@ -274,14 +272,12 @@ impl<'a> Txn<'a> {
     }
 
     /// Reads the number of parts with which the body of a multi begins.
-    #[doc(hidden)]
     pub fn part_count(decoder: &mut Decoder<'a>) -> Result<usize, DecodeError> {
         // Each part is an int type and a buffer: 8 bytes at least.
         Ok(decoder.count(8, "MultiTxn.txns")?.unwrap_or(0))
     }
 
     /// Reads the type of a multi's next part, and returns it with a decoder for that part's body.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn next_part(decoder: &mut Decoder<'a>) -> Result<(OpCode, Decoder<'a>), DecodeError> {
         Ok((decode_kind(decoder, "Txn.type")?, Decoder::new(decoder.buffer("Txn.data")?.unwrap_or_default())))
@@ -364,7 +360,7 @@ impl<'a> Txn<'a> {
     }
 
     /// Writes the body alone.
-    pub fn encode_body(&self, out: &mut Vec<u8>) {
+    fn encode_body(&self, out: &mut Vec<u8>) {
         match self {
             Self::Create(create) => create.encode(out),
             Self::Delete { path } | Self::DeleteContainer { path } => jute::put_text(out, path),
@@ -476,7 +472,7 @@ impl<'a> CreateTxn<'a> {
 }
 
 impl<'a> SetDataTxn<'a> {
-    #[doc(hidden)]
+    /// Reads {path, data, version}.
     #[inline(always)]
     pub fn decode(decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
         Ok(Self {

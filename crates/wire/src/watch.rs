@@ -13,13 +13,13 @@ use std::borrow::Cow;
 /// `SyncConnected`: the only state that a server sends.
 pub const STATE_SYNC_CONNECTED: i32 = 3;
 
-/// The type of a watch event. Servers send the first four; 5-7 are made by clients for themselves.
+/// The type of a watch event. Types 5 to 7 exist only inside clients, so they are omitted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(i32)]
 pub enum EventKind {
-    /// The node came to be.
+    /// The node was created.
     NodeCreated = 1,
-    /// The node went away.
+    /// The node was deleted.
     NodeDeleted = 2,
     /// setData.
     NodeDataChanged = 3,
@@ -70,15 +70,15 @@ impl AddWatchMode {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(i32)]
 pub enum WatcherKind {
-    /// Left by getChildren.
+    /// Set by getChildren.
     Children = 1,
-    /// Left by exists or getData.
+    /// Set by exists or getData.
     Data = 2,
     /// Every kind and mode.
     Any = 3,
-    /// Left by addWatch mode 0.
+    /// Set by addWatch mode 0.
     Persistent = 4,
-    /// Left by addWatch mode 1.
+    /// Set by addWatch mode 1.
     PersistentRecursive = 5,
 }
 
@@ -103,7 +103,7 @@ pub struct WatcherEvent<'a> {
     pub kind: EventKind,
     /// Connection state that the client shall assume; [`STATE_SYNC_CONNECTED`].
     pub state: i32,
-    /// To which node.
+    /// The node that the event is about.
     pub path: Cow<'a, str>,
 }
 
