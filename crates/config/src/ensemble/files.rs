@@ -28,7 +28,7 @@ pub struct MemberFiles {
     me: ServerId,
 }
 
-/// As Apache sorts them, without a newline at the end.
+/// The lines of a dynamic file in Apache's order, without a newline at the end.
 fn sorted_lines(text: &str, has_version: bool) -> String {
     let mut lines: Vec<&str> =
         text.lines().filter(|line| has_version || !line.starts_with("version=")).collect();
@@ -43,7 +43,7 @@ impl MemberFiles {
         Self { zoo_cfg, me }
     }
 
-    /// The configuration in `.next`, if there is a good one.
+    /// The configuration in `.next`, if it is valid.
     pub fn read_next(&self) -> Option<Ensemble> {
         Ensemble::parse(&fs::read_to_string(self.zoo_cfg.with_added_extension("dynamic.next")).ok()?).ok()
     }

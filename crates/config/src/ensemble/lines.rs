@@ -10,7 +10,7 @@ use crate::{
 use std::{collections::BTreeMap, fs, path::Path};
 use zkfast_wire::{Ensemble, ensemble::secure_port};
 
-/// The members that this server starts with. What is odd but harmless becomes a warning.
+/// The members that this server starts with. Harmless mistakes become warnings.
 pub(crate) fn read(set: &KeyReader) -> Result<Ensemble, ConfigError> {
     let (standalone_enabled, multi_address) =
         (set.get(member::STANDALONE), set.is_true(member::MULTI_ADDRESS.name));
@@ -28,7 +28,7 @@ pub(crate) fn read(set: &KeyReader) -> Result<Ensemble, ConfigError> {
         let suffix = dynamic.rsplit_once('.').map_or("", |(_, suffix)| suffix);
         members.version = i64::from_str_radix(suffix, 16).unwrap_or(0);
         if let Some(Property { key, .. }) = lines.first() {
-            let cure = "Remove the server, group and weight lines from zoo.cfg.";
+            let fix = "Remove the server, group and weight lines from zoo.cfg.";
             // A file with a version has members that the ensemble has agreed on. Otherwise either list may be the wrong one.
             if members.version == 0 {
                 return Err(set.error(
@@ -37,7 +37,7 @@ pub(crate) fn read(set: &KeyReader) -> Result<Ensemble, ConfigError> {
                     "Move the server, group and weight lines into the dynamic file.",
                 ));
             }
-            set.warn(&**key, format!("{key} has no effect: the members are those of {dynamic}. {cure}"));
+            set.warn(&**key, format!("{key} has no effect: the members are those of {dynamic}. {fix}"));
         }
         lines = dynamic_lines(set, dynamic)?;
     }
@@ -55,10 +55,10 @@ pub(crate) fn read(set: &KeyReader) -> Result<Ensemble, ConfigError> {
     }
     settle(&mut members, standalone_enabled).map_err(|error| set.place(error))?;
     if let Some((first, clash)) = shared_address(&members) {
-        let cure = "Give each server a host or a port of its own.";
-        set.warn(&*format!("server.{first}"), format!("{clash}, so one of them cannot be reached. {cure}"));
+        let fix = "Give each server a host or a port of its own.";
+        set.warn(&*format!("server.{first}"), format!("{clash}, so one of them cannot be reached. {fix}"));
     }
-    // They count for nothing here, but Apache's members could not read the lines that this server sends them.
+    // They have no effect here, but Apache's members could not parse them in this server's votes.
     for id in weightless_outsiders(&members) {
         members.groups.remove(&id);
         set.warn(
@@ -99,8 +99,8 @@ fn dynamic_lines(set: &KeyReader, dynamic: &str) -> Result<Vec<Property>, Config
         } else if !is_member_key(&key) {
             // It may be a misspelt server, or a key that is meant to protect this one.
             let what = format!("{key} does not belong into a dynamic file");
-            let cure = "Only server, group and weight lines do. Move other keys to zoo.cfg.";
-            return Err(ConfigError::new(what, cure).at(Some(path), Some(line)));
+            let fix = "Only server, group and weight lines do. Move other keys to zoo.cfg.";
+            return Err(ConfigError::new(what, fix).at(Some(path), Some(line)));
         } else if let Some(old) = by_key.insert(key.clone(), property).filter(|old| old.value != value) {
             set.warn(None, format!(
                 "{dynamic}: {key} is set on line {} to '{}' and on line {line} to '{value}'; the last one counts.",

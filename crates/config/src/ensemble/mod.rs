@@ -34,7 +34,7 @@ pub struct EnsembleSettings {
     pub keys: MemberKeys,
 }
 
-/// Is `key` one of the keys that [`take`] reads?
+/// Whether [`take`] reads `key`.
 pub(crate) fn is_member_key(key: &str) -> bool {
     [member::SERVERS, member::GROUPS, member::WEIGHTS]
         .iter()

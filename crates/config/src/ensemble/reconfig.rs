@@ -1,4 +1,5 @@
-//! From a reconfig request to the configuration that it asks for (rows Q62, Q64; the case `reconfig` of `PrepRequestProcessor`).
+//! Validates a reconfig request and computes the new configuration (rows Q62, Q64; the case `reconfig` of
+//! `PrepRequestProcessor`).
 //!
 //! Every member, Apache's too, must be able to read and use an accepted configuration. Two servers with the same address are
 //! therefore rejected even where Apache does not check: on loopback, and in a full member list.
@@ -143,7 +144,8 @@ impl ReconfigRules {
         Ok(next)
     }
 
-    /// Servers leave, then others join. One that joins under an id that is there replaces that server.
+    /// An incremental change: servers leave, then others join. A joining server replaces one with the same
+    /// id.
     fn amend(self, current: &Ensemble, request: &ReconfigRequest<'_>) -> Result<Ensemble, ReconfigRefusal> {
         if current.is_hierarchical() {
             return Err(bad("an ensemble with groups can only be given a full list"));
@@ -198,7 +200,8 @@ pub fn has_wildcard_host(member: &Member) -> bool {
     member.addresses.iter().any(|address| is_any(&address.host))
 }
 
-/// A member with such a line, in an ensemble on several hosts. A reconfig gives the same lines to all.
+/// A member with a wildcard host, in an ensemble on several hosts. A reconfig gives all servers the same
+/// lines, so the others could not reach it.
 pub fn unreachable_member(ensemble: &Ensemble) -> Option<ServerId> {
     let is_remote = |member: &Member| member.addresses.iter().any(|address| !is_local(&address.host));
     let found = ensemble.members.iter().find(|member| has_wildcard_host(member))?;

@@ -1,4 +1,5 @@
-//! Finds the members for a start or a command, also when the configuration files are older than the last reconfiguration.
+//! Finds the members for a start or a command, also when the configuration files are older than the last
+//! reconfiguration.
 
 use crate::{
     status::cluster::Target,
@@ -149,7 +150,7 @@ pub(crate) fn removal(cfg: &ZooCfg) -> String {
 }
 
 /// The startup error for `server` lines that conflict with the membership in the data directory.
-pub fn conflict(cfg: &ZooCfg, ConflictingMembers(members): &ConflictingMembers) -> StartError {
+fn conflict(cfg: &ZooCfg, ConflictingMembers(members): &ConflictingMembers) -> StartError {
     StartError::configuration(
         format!("by its server lines this server could elect a second leader, for {}", describe(members)),
         format!(
@@ -184,12 +185,12 @@ pub fn check_standalone(cfg: &ZooCfg) -> Result<(), StartError> {
     ))
 }
 
-/// The same for files that no zkfast has used. Only a member of Apache has `myid` and an epoch.
+/// The same for a directory that only Apache has used. Only a member has both `myid` and an epoch.
 fn check_apaches_member(cfg: &ZooCfg, directory: &Path) -> Result<(), StartError> {
     let has_epoch = epochs::read(directory, EpochFile::Current).is_ok_and(|epoch| epoch > Some(Epoch(0)));
     let my_id = cfg.data_dir.join("myid");
-    let is_member_s = has_epoch && my_id.exists() && member_mark::is_original(directory);
-    if !is_member_s || !cfg.ensemble.members.is_empty() || directory.join(proven::NAME).exists() {
+    let is_of_member = has_epoch && my_id.exists() && member_mark::is_original(directory);
+    if !is_of_member || !cfg.ensemble.members.is_empty() || directory.join(proven::NAME).exists() {
         return Ok(());
     }
     Err(StartError::configuration(

@@ -1,4 +1,5 @@
-//! The program under the name of one of Apache's scripts, such as through a link `bin/zkCli.sh`.
+//! Detects that the program was called by the name of one of Apache's scripts, such as through a link
+//! `bin/zkCli.sh`, and finds that installation's directories and environment.
 
 use std::{
     env,
@@ -8,7 +9,7 @@ use std::{
 };
 use zkfast_config::{Environment, JavaFlags, container, sasl::JAAS_KEY};
 
-/// Links that are followed in search of an installation: the kernel's own limit.
+/// The most symbolic links to follow in search of an installation. The kernel has the same limit.
 const LINKS_MAX: usize = 40;
 
 /// The first argument of a server that `zkServer.sh` starts. It has no effect, but watchdogs search the process list for it.

@@ -1,8 +1,9 @@
 //! Queries the state of every member of an ensemble, for `zkfast status --cluster` and the console.
 //!
 //! It sends `srvr`, the one four-letter command that a stock `zoo.cfg` allows, to each client port, so Apache's servers answer
-//! too. [`targets_of`] finds the ports, [`probe_members`] queries them in parallel, and [`Cluster`] has the
-//! replies and what follows from them. `probe_members` blocks for up to its timeout: never call it on a core.
+//! too. [`targets_of`] finds the ports, [`survey_members`] queries them in parallel, and [`Cluster`] has the
+//! replies and what follows from them. `survey_members` blocks for up to its timeout: never call it on a
+//! core.
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +39,7 @@ pub struct Target {
     /// The host of its `server` line.
     pub host: String,
     pub is_observer: bool,
-    /// Its client port; `None` if the configuration does not tell.
+    /// Its client port; `None` if the configuration does not name it.
     pub address: Option<HostPort>,
     /// Whether that port speaks TLS only.
     pub is_tls: bool,
@@ -61,7 +62,7 @@ pub struct Serving {
     pub znodes: u64,
 }
 
-/// The outcome of asking one member.
+/// The outcome of querying one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
     /// It serves clients.
@@ -72,7 +73,8 @@ pub enum State {
     NotServing,
     /// No connection, or no reply in time; with the reason.
     Down(String),
-    /// It may well be up, but cannot be asked: its port is not known, TLS failed, or the reply is not `srvr`'s. With the reason.
+    /// It may be up, but its port is unknown, TLS failed, or the reply is not that of `srvr`; with the
+    /// reason.
     Unknown(String),
 }
 
@@ -142,7 +144,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The member with this id, if it was asked.
+    /// The member with this id, if it was queried.
     pub fn member(&self, id: ServerId) -> Option<&MemberStatus> {
         self.members.iter().find(|member| member.target.id == id)
     }
@@ -152,8 +154,8 @@ impl Cluster {
         self.member(id).is_some_and(MemberStatus::is_in_ensemble)
     }
 
-    /// For `leaderServes=no`, under which the leader replies as a server without a quorum does: if others follow, and only one voter
-    /// replies so, that is their leader.
+    /// With `leaderServes=no`, the leader replies like a server without a quorum. If other members follow and
+    /// exactly one voter replies that way, marks that voter as their leader.
     pub fn with_silent_leader(mut self) -> Self {
         let is_followed = self.leader().is_none() && self.members.iter().any(MemberStatus::is_in_ensemble);
         let is_silent =
@@ -168,7 +170,6 @@ impl Cluster {
     /// For a caller whose own observer serves, which proves that a quorum runs. If too many voters seem to be
     /// down for that, their client ports are closed to this host or have other numbers, so their state is
     /// unknown.
-    #[doc(hidden)]
     pub fn with_proven_quorum(mut self) -> Self {
         let may_run = |id| self.member(id).is_none_or(|member| !matches!(member.state, State::Down(_)));
         if failure_tolerance(&self.ensemble, may_run).is_some() {
@@ -271,7 +272,7 @@ pub fn failure_tolerance(ensemble: &Ensemble, is_up: impl Fn(ServerId) -> bool) 
     costs[..groups_to_lose].iter().sum::<usize>().checked_sub(1)
 }
 
-/// Where each member of `ensemble` takes clients, as far as `cfg` tells: the port after the `;` of its line, else the same
+/// The client address of each member of `ensemble`: the port after the `;` of its line, else the same
 /// `clientPort` or `secureClientPort` as in `cfg`. `ensemble` is that of `cfg`, or a newer one.
 pub fn targets_of(cfg: &ZooCfg, ensemble: &Ensemble) -> Vec<Target> {
     let target = |member: &Member| {
@@ -332,7 +333,7 @@ fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || literal(host).is_some_and(|address| address.is_loopback())
 }
 
-/// What a probing thread sends back.
+/// A message from a probing thread.
 enum Progress {
     /// The thread's socket, so that the caller can interrupt the wait.
     Connected(TcpStream),
@@ -341,18 +342,8 @@ enum Progress {
     Done(usize, State),
 }
 
-/// Asks all `targets` at once, one thread each, and returns within `timeout` whatever they or the resolver do. `tls` is for the
-/// ports that speak TLS only: `transport::client_config(keys, false)`.
-pub fn probe_members(
-    ensemble: &Ensemble,
-    targets: Vec<Target>,
-    tls: Option<&Arc<ClientConfig>>,
-    timeout: Duration,
-) -> Cluster {
-    survey_members(ensemble, targets, tls, timeout).0
-}
-
-/// The same as [`probe_members`], and also returns the members' reports of why a member could not lead.
+/// Queries all `targets` in parallel, and returns within `timeout` even if they or the resolver hang. Also
+/// returns their reports of why a member could not lead. `tls` is for the ports that accept only TLS.
 pub fn survey_members(
     ensemble: &Ensemble,
     targets: Vec<Target>,
@@ -376,7 +367,7 @@ pub fn survey_members(
         let (id, sender, tls) = (target.id, sender.clone(), tls.filter(|_| target.is_tls).cloned());
         let spawned = std::thread::Builder::new().name("probe".to_owned()).spawn(move || {
             // Sends fail only after the deadline, when nobody needs them.
-            if let Some(state) = ask((id, &address), tls, deadline, &sender) {
+            if let Some(state) = query((id, &address), tls, deadline, &sender) {
                 let _ = sender.send(Progress::Done(index, state));
             }
         });
@@ -401,8 +392,8 @@ pub fn survey_members(
     (Cluster { ensemble: ensemble.clone(), members: members.collect(), reasons }, obstacles)
 }
 
-/// `None` if the time ran out.
-fn ask(
+/// Sends `srvr` to one member. `None` after a timeout.
+fn query(
     (id, address): (ServerId, &HostPort),
     tls: Option<Arc<ClientConfig>>,
     deadline: Instant,

@@ -12,11 +12,11 @@ use zkfast_wire::{
 #[derive(Clone, Debug, Args)]
 pub struct MembersArguments {
     #[command(subcommand)]
-    pub(super) verb: MembersVerb,
+    pub(super) command: MembersCommand,
 }
 
 #[derive(Clone, Debug, Subcommand)]
-pub(super) enum MembersVerb {
+pub(super) enum MembersCommand {
     /// Print the committed configuration, and each member's state. Exit code 1 unless all serve.
     List {
         #[command(flatten)]

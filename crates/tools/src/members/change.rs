@@ -1,4 +1,5 @@
-//! The steps of `zkfast members add`, `promote` and `remove`: look, decide, send, and wait until the servers have their new roles.
+//! `zkfast members add`, `promote` and `remove`: probes the members, checks the change, sends the reconfig,
+//! and waits until the servers have their new roles.
 
 use super::{
     arguments::ChangeOptions,
@@ -117,13 +118,13 @@ impl MemberChange<'_> {
 
     /// The current state of the members of `wanted`. A server whose ports will change is probed at its old ports.
     fn probe_ahead(&self, wanted: &Ensemble) -> Cluster {
-        let mut asked = wanted.clone();
-        for line in &mut asked.members {
+        let mut probed = wanted.clone();
+        for line in &mut probed.members {
             if let Some(old) = plan::same_server(&self.before.ensemble, line) {
                 (line.client, line.secure) = (old.client.clone(), old.secure.clone());
             }
         }
-        Cluster { ensemble: wanted.clone(), ..self.session.probe(&asked) }
+        Cluster { ensemble: wanted.clone(), ..self.session.probe(&probed) }
     }
 
     /// Settles the roles, and makes sure that new voters have caught up. Returns the new members with their present states.
@@ -172,9 +173,9 @@ impl MemberChange<'_> {
         }
     }
 
-    /// Waits until each of `voters` has what was committed a moment before it was asked.
+    /// Waits until each of `voters` has applied all that was committed just before its probe.
     fn await_catch_up(&mut self, wanted: &Ensemble, voters: &[ServerId]) -> Result<Cluster, ToolError> {
-        let (deadline, mut has_told) = (self.deadline(), false);
+        let (deadline, mut has_reported) = (self.deadline(), false);
         loop {
             self.session.committed(deadline)?;
             let zxid = self.session.last_zxid();
@@ -192,7 +193,7 @@ impl MemberChange<'_> {
                      it serves, or add --force"
                 )));
             }
-            if !std::mem::replace(&mut has_told, true) {
+            if !std::mem::replace(&mut has_reported, true) {
                 report(self.options, &format!("Waiting for server {id}: {reason}.\n"));
             }
         }
@@ -257,7 +258,8 @@ impl MemberChange<'_> {
         }))
     }
 
-    /// Has `before` replaced by `after`. The request names the version, so it can be repeated when its reply is lost.
+    /// Sends the reconfig from `before` to `after`. The request names the version, so it can be repeated when
+    /// its reply is lost.
     fn send(
         &mut self,
         before: &Ensemble,
@@ -302,10 +304,10 @@ impl MemberChange<'_> {
 
     /// Waits until the servers that served before do so again, at their new ports and in their new roles.
     fn await_roles(&mut self, after: &Cluster, deadline: Instant) -> Result<(), ToolError> {
-        // Servers that were down are not asked: each could cost a timeout.
+        // Servers that were down are not probed: each could cost a timeout.
         let mut awaited = after.ensemble.clone();
         awaited.retain(|id| after.serves(id));
-        // Otherwise the leader may be a server that cannot be asked.
+        // Otherwise the leader may be a server that cannot be probed.
         let is_unknown = |member: &MemberStatus| matches!(member.state, State::Unknown(_));
         let sees_all = self.before.leader().is_some() && !after.members.iter().any(is_unknown);
         self.session.learn(&after.ensemble);

@@ -16,23 +16,25 @@ use crate::{
     status::cluster_status,
     text::table::print,
 };
-use arguments::{ClientAccess, MembersArguments, MembersVerb};
+use arguments::{ClientAccess, MembersArguments, MembersCommand};
 use plan::MemberRequest;
 use session::EnsembleSession;
 use std::process::ExitCode;
 use zkfast_config::StartError;
 use zkfast_host::status::{cluster::Cluster, obstacles::Obstacle};
 
+/// Runs a subcommand.
+///
 /// # Errors
-/// Why the change was refused, or is not known to be done.
+/// The change was refused, or its outcome is unknown.
 pub(crate) fn run(arguments: &MembersArguments) -> Result<ExitCode, StartError> {
-    let (request, options) = match &arguments.verb {
-        MembersVerb::Recover(arguments) => return recover::run(arguments),
-        MembersVerb::AcceptLoss(member) => return accept_loss::run(member),
-        MembersVerb::List { access, format } => return error::finish(list(access, format.is_json())),
-        MembersVerb::Add { lines, options } => (MemberRequest::Add(lines), options),
-        MembersVerb::Promote { ids, options } => (MemberRequest::Promote(ids), options),
-        MembersVerb::Remove { ids, options } => (MemberRequest::Remove(ids), options),
+    let (request, options) = match &arguments.command {
+        MembersCommand::Recover(arguments) => return recover::run(arguments),
+        MembersCommand::AcceptLoss(member) => return accept_loss::run(member),
+        MembersCommand::List { access, format } => return error::finish(list(access, format.is_json())),
+        MembersCommand::Add { lines, options } => (MemberRequest::Add(lines), options),
+        MembersCommand::Promote { ids, options } => (MemberRequest::Promote(ids), options),
+        MembersCommand::Remove { ids, options } => (MemberRequest::Remove(ids), options),
     };
     error::finish(change::run(request, options).map(|()| ExitCode::SUCCESS))
 }

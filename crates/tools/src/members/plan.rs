@@ -16,7 +16,7 @@ use zkfast_zab::counts_alike;
 pub(super) const STANDALONE: &str = "It is standalone. To grow from one server, restart it with its own server line, a myid, \
                                      standaloneEnabled=false and reconfigEnabled=true";
 
-/// What the operator asks for.
+/// The change that the operator requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum MemberRequest<'a> {
     Add(&'a [ServerLine]),
@@ -25,7 +25,7 @@ pub(super) enum MemberRequest<'a> {
 }
 
 impl MemberRequest<'_> {
-    /// The configuration that is asked for. A line without a role keeps that of its server; a new server votes.
+    /// The requested configuration. A line without a role keeps that of its server; a new server votes.
     pub(super) fn applied_to(self, before: &Ensemble) -> Result<Ensemble, String> {
         if before.is_hierarchical() {
             return Err("this ensemble has groups or weights, which only a whole new configuration can change. Write all server, \
@@ -195,8 +195,8 @@ pub(super) fn not_caught_up(member: &MemberStatus, zxid: u64) -> Option<String> 
     }
 }
 
-/// A voter that may not follow a change of the voters, and its version: a zkfast of another build than the leader's and `own_version`.
-/// The first releases cannot, and look like Apache's server to their leader.
+/// A zkfast voter whose build is neither the leader's nor `own_version`, and its version. A build without
+/// reconfig would stop voting after a change of the voters, and its leader cannot detect that.
 pub(super) fn voter_of_other_build<'a>(
     before: &Cluster,
     after: &'a Cluster,
@@ -212,14 +212,14 @@ pub(super) fn voter_of_other_build<'a>(
     })
 }
 
-/// Whether the voters of `after` could be a quorum, if all that cannot be asked are up.
+/// Whether the voters of `after` could be a quorum, if all whose state is unknown are up.
 pub(super) fn may_have_quorum(after: &Cluster) -> bool {
     let may_be_up =
         |member: &MemberStatus| member.is_in_ensemble() || matches!(member.state, State::Unknown(_));
     cluster::failure_tolerance(&after.ensemble, |id| after.member(id).is_some_and(may_be_up)).is_some()
 }
 
-/// What changes, and what failure tolerance remains.
+/// Describes the changed lines and the remaining failure tolerance.
 pub(super) fn describe(before: &Cluster, after: &Cluster) -> String {
     let (old, new) = (&before.ensemble, &after.ensemble);
     let line =
@@ -272,7 +272,7 @@ pub(super) fn describe(before: &Cluster, after: &Cluster) -> String {
     text
 }
 
-/// What a reply to the request for `after` means, and what to do.
+/// Explains the error code of the reconfig to `after`, and the fix.
 pub(super) fn explain(code: ErrorCode, after: &Ensemble) -> String {
     let text = match code {
         ErrorCode::RECONFIG_DISABLED => {

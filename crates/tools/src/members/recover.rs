@@ -47,7 +47,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) const UNCHANGED: &str = "Nothing was changed.";
 
-/// What the stopped server's files hold.
+/// The state of the stopped server, read from its files.
 struct Survivor {
     me: ServerId,
     /// Every server that any of its configurations names.
@@ -252,7 +252,8 @@ impl Survivor {
         })
     }
 
-    /// The configuration in which it is the only member. A version at the very start of an epoch would not count as a change.
+    /// The configuration in which it is the only member. A version at the very start of an epoch would not
+    /// count as a reconfig.
     fn alone(&self) -> Result<Ensemble, StartError> {
         let epoch = new_history_epoch(self.epoch).ok_or_else(|| {
             StartError::new(

@@ -1,4 +1,5 @@
-//! The client's side of `zkfast members`: a session that outlives the loss of its server, and probes of the members.
+//! The connection of `zkfast members` to the ensemble. It reconnects if its server is lost, and probes
+//! members.
 
 use super::arguments::ClientAccess;
 use crate::connection::ClientSettings;
@@ -62,7 +63,8 @@ impl EnsembleSession {
         Ok((session, ensemble))
     }
 
-    /// Before the first change each server shows its own file, whose own line may have a wildcard. The others' files have its host.
+    /// Before the first reconfig each server reports its own file, in which its own line may have a wildcard
+    /// host. Replaces that host with the one in another member's file.
     fn with_real_hosts(&self, mut ensemble: Ensemble) -> Ensemble {
         let own = ensemble.members.iter().position(has_wildcard_host).filter(|_| ensemble.version == 0);
         let Some(own) = own else { return ensemble };
@@ -118,7 +120,7 @@ impl EnsembleSession {
         })
     }
 
-    /// The committed configuration. Tries until `deadline`, for a change may be followed by an election.
+    /// The committed configuration. Tries until `deadline`, because a change may be followed by an election.
     pub(super) fn committed(&mut self, deadline: Instant) -> Result<Ensemble, ToolError> {
         loop {
             match self.read() {
@@ -163,7 +165,7 @@ impl EnsembleSession {
         self.settings.options.tls.is_some()
     }
 
-    /// A leader among the servers that `member` has for its ensemble, if that leader is no voter of `ours`.
+    /// The leader of the configuration that `member` reports, if that leader is not a voter of `ours`.
     pub(super) fn other_leader(&self, member: &Target, ours: &Ensemble) -> Option<ServerId> {
         let theirs = known_members::committed_at(member, self.settings.options.tls.as_ref())?;
         let is_ours = |id: &ServerId| ours.voters().any(|voter| voter.id == *id);
@@ -173,7 +175,8 @@ impl EnsembleSession {
         self.probe(&theirs).leaders().into_iter().find(|leader| !is_ours(leader))
     }
 
-    /// The line of `zoo.cfg` that opens the port at which a member without a client port in its line is asked.
+    /// The line of `zoo.cfg` that opens the port at which a member without a client port in its line is
+    /// probed.
     pub(super) fn port_setting(&self) -> String {
         let key = if self.settings.options.tls.is_some() { "secureClientPort" } else { "clientPort" };
         format!("{key}={}", self.servers[0].port)

@@ -46,7 +46,7 @@ fn probe(connection: &ConnectionOptions) -> Result<Cluster, ToolError> {
         is_tls: tls.is_some(),
     };
     let targets = connection.servers()?.servers.into_iter().zip(1..).map(target).collect();
-    Ok(cluster::probe_members(&Ensemble::default(), targets, tls.as_ref(), cluster_status::TIMEOUT))
+    Ok(cluster::survey_members(&Ensemble::default(), targets, tls.as_ref(), cluster_status::TIMEOUT).0)
 }
 
 fn print(named: &Cluster, json: bool) {

@@ -5,9 +5,9 @@
 pub use crate::compat::quorum::*;
 use zkfast_wire::{Ensemble, ServerId};
 
-/// At most so many voters. Ensembles have three to nine; beyond that each write waits for
-/// more disks and observers are the way to scale.
-pub const VOTERS_MAX: usize = 64;
+/// The limit on voters. Ensembles usually have 3 to 9, because each write waits for a majority of their
+/// disks.
+const VOTERS_MAX: usize = 64;
 
 /// The voters of an ensemble and the rule by which they decide.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub enum QuorumError {
     /// Every server is an observer.
     #[error("the ensemble has no voter")]
     NoVoter,
-    /// More voters than [`VOTERS_MAX`].
+    /// More than 64 voters.
     #[error("{0} voters; at most {VOTERS_MAX} are supported")]
     TooManyVoters(usize),
     /// `group.` lines leave a voter out.
@@ -97,7 +97,7 @@ impl Quorum {
     }
 
     /// Whether a server may be elected: a voter whose weight is not zero.
-    pub fn electable(&self, server: ServerId) -> bool {
+    pub(crate) fn electable(&self, server: ServerId) -> bool {
         self.voters.binary_search(&server).is_ok_and(|index| match &self.rule {
             Rule::Majority => true,
             Rule::Groups { weights, .. } => weights[index] > 0,

@@ -186,7 +186,7 @@ fn members_that_hang_do_not_hold_up_the_others() {
     let found = std::thread::scope(|scope| {
         scope.spawn(|| serve(healthy, APACHE, 1));
         scope.spawn(|| serve(endless, "noise\n", 100_000_000));
-        probe_members(&lines(5, ""), targets, None, Duration::from_secs(5))
+        survey_members(&lines(5, ""), targets, None, Duration::from_secs(5)).0
     });
     let roles: Vec<_> = found.members.iter().map(MemberStatus::role).collect();
     assert_eq!(roles, ["down", "follower", "unknown", "down", "unknown"]);
