@@ -10,7 +10,7 @@ use crate::{
 use std::{collections::BTreeMap, fs, path::Path};
 use zkfast_wire::{Ensemble, ensemble::secure_port};
 
-/// The members that this server starts with. What is odd but harmless becomes a warning.
+/// The members that this server starts with. Harmless mistakes become warnings.
 pub(crate) fn read(set: &KeyReader) -> Result<Ensemble, ConfigError> {
     let (standalone_enabled, multi_address) =
         (set.get(member::STANDALONE), set.is_true(member::MULTI_ADDRESS.name));
@@ -58,7 +58,7 @@ pub(crate) fn read(set: &KeyReader) -> Result<Ensemble, ConfigError> {
         let fix = "Give each server a host or a port of its own.";
         set.warn(&*format!("server.{first}"), format!("{clash}, so one of them cannot be reached. {fix}"));
     }
-    // They count for nothing here, but Apache's members could not read the lines that this server sends them.
+    // They have no effect here, but Apache's members could not parse them in this server's votes.
     for id in weightless_outsiders(&members) {
         members.groups.remove(&id);
         set.warn(
