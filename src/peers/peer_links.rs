@@ -17,12 +17,10 @@ use zkfast_zab::{Event, LinkId};
 /// Every connection between this server and the others.
 pub trait PeerLinks {
     /// Sizes the buffers for a new memory limit.
-    #[doc(hidden)]
-    fn set_budget(&mut self, _budget: zkfast_config::MemoryBudget, _frame_bytes_limit: u32) {}
+    fn set_budget(&mut self, budget: zkfast_config::MemoryBudget, frame_bytes_limit: u32);
 
     /// Lets a link's queue exceed its usual limit, up to `bytes`.
-    #[doc(hidden)]
-    fn set_spare_bytes(&mut self, _bytes: usize) {}
+    fn set_spare_bytes(&mut self, bytes: usize);
 
     /// Sleeps until a socket, the bell or a thread is ready, a deadline of the links has come, or `limit` is over. With a
     /// `limit` of zero it only looks, and what has just come may be left to the next call. Call [`flush`](Self::flush) before.
@@ -39,30 +37,24 @@ pub trait PeerLinks {
     fn receive(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError>;
 
     /// Allows [`receive`](Self::receive) to return Batch events. Call it before the first link is up.
-    #[doc(hidden)]
-    fn enable_batches(&mut self) {}
+    fn enable_batches(&mut self);
 
     /// Connects to a server's quorum port, resolving its names anew. Up or DialFailed follows, unless another dial is
     /// asked for before.
     fn dial(&mut self, leader: ServerId);
 
-    /// The same with a follower's `observerMasterPort`. Links that have only one port for learners dial that.
-    fn dial_master(&mut self, master: ServerId) {
-        self.dial(master);
-    }
+    /// The same with a follower's `observerMasterPort`.
+    fn dial_master(&mut self, master: ServerId);
 
     /// Whether this server leads now. A leader gives up `observerMasterPort`.
-    #[doc(hidden)]
-    fn set_leading(&mut self, _leads: bool) {}
+    fn set_leading(&mut self, leads: bool);
 
     /// Replaces the set of servers and their addresses. This server listens at the addresses in its entry, or keeps its listeners
     /// if it has no entry.
     ///
     /// # Errors
     /// If its new ports cannot be bound.
-    fn set_members(&mut self, _members: &[Member]) -> Result<(), LinkError> {
-        Ok(())
-    }
+    fn set_members(&mut self, members: &[Member]) -> Result<(), LinkError>;
 
     /// Closes a link, what is queued for it included. No Down follows.
     fn close(&mut self, link: LinkId);
@@ -79,18 +71,10 @@ pub trait PeerLinks {
     fn send_proposal(&mut self, link: LinkId, zxid: Zxid, record: &Bytes);
 
     /// Queues a PROPOSAL for each transaction.
-    #[doc(hidden)]
-    fn send_proposals(&mut self, link: LinkId, batch: &Proposals) {
-        for (zxid, record) in batch.records() {
-            self.send_proposal(link, zxid, &batch.buffer().slice_ref(record));
-        }
-    }
+    fn send_proposals(&mut self, link: LinkId, batch: &Proposals);
 
     /// Queues a REQUEST.
-    #[doc(hidden)]
-    fn send_request(&mut self, link: LinkId, request: BorrowedRequest<'_>) {
-        self.send(link, &Packet::Request(Box::new(request.into_owned())));
-    }
+    fn send_request(&mut self, link: LinkId, request: BorrowedRequest<'_>);
 
     /// Queues an INFORM; the record goes by reference (row Q37).
     fn send_inform(&mut self, link: LinkId, zxid: Zxid, record: &Bytes);
@@ -128,21 +112,15 @@ pub trait PeerLinks {
     /// Lets any thread end the pipeline's sleep.
     fn waker(&self) -> Waker;
 
-    /// Calls `note` with each learner link on which bytes have arrived since the last call. Links that carry whole packets only
-    /// need not.
-    fn take_receiving(&mut self, _note: impl FnMut(LinkId)) {}
+    /// Calls `note` with each learner link on which bytes have arrived since the last call.
+    fn take_receiving(&mut self, note: impl FnMut(LinkId));
 
     /// If this server dialled `link`, and closed it because of a packet above its own limit: that limit in
     /// bytes.
-    #[doc(hidden)]
-    fn take_exceeded_limit(&mut self, _link: LinkId) -> Option<usize> {
-        None
-    }
+    fn take_exceeded_limit(&mut self, link: LinkId) -> Option<usize>;
 
     /// The links for which more than so many bytes are queued, with their bytes.
-    fn queues_above(&self, _bytes: usize) -> Vec<(LinkId, usize)> {
-        Vec::new()
-    }
+    fn queues_above(&self, bytes: usize) -> Vec<(LinkId, usize)>;
 
     /// The server at the other end of a link, if known.
     fn server_at(&self, link: LinkId) -> Option<ServerId>;

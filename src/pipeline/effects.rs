@@ -25,7 +25,7 @@ use std::time::Duration;
 use zkfast_storage::rebuild::Rebuild;
 use zkfast_tree::TreeConfig;
 use zkfast_wire::quorum::{Batch, BatchedRequest, Proposals};
-use zkfast_zab::{Effect, Event, IntegrityEvent, LinkId, Node, Role, Service, Trouble};
+use zkfast_zab::{Effect, EndReason, Event, Hint, IntegrityEvent, LinkId, Role, Service};
 
 /// How long a heartbeat is put off while a client core has touches that did not fit into its lane, milliseconds.
 const HEARTBEAT_RETRY_MS: u64 = 5;
@@ -117,7 +117,7 @@ impl<F: LogDisk> Pipeline<F> {
         if let ServingRole::Leader(leader) = &mut self.role
             && !requests.into_iter().all(|request| leader.queue_request(link, request, bytes_max))
         {
-            self.disconnect(link, Trouble::TooMany);
+            self.disconnect(link, EndReason::TooMany);
         }
     }
 
@@ -125,7 +125,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.role.end_suspension(&self.owners.context, &mut self.owners.clients, why);
     }
 
-    fn disconnect(&mut self, link: LinkId, because: Trouble) {
+    fn disconnect(&mut self, link: LinkId, because: EndReason) {
         self.with_peers(|peers, _, _| peers.disconnect(link, because));
         self.owners.store.replication.queue(Event::Down { link });
     }
@@ -184,7 +184,7 @@ impl<F: LogDisk> Pipeline<F> {
             (Effect::Request { link, request }, Some(_)) => match role {
                 ServingRole::Learner(learner) => {
                     if !learner.with(owners).relay_request(link, request) {
-                        self.disconnect(link, Trouble::SessionMoved);
+                        self.disconnect(link, EndReason::SessionMoved);
                     }
                 }
                 _ => self.queue_requests(link, [(*request).into()]),
@@ -309,7 +309,7 @@ impl<F: LogDisk> Pipeline<F> {
         let Owners { context, store, .. } = &mut self.owners;
         let is_voter = votes(&store.replication, context.options.server_id);
         if is_voter {
-            store.replication.configure().stay_out(context.now_ms);
+            store.replication.hint(context, Hint::StayOut);
         }
         match departure {
             Departure::HandOver => {
@@ -318,7 +318,7 @@ impl<F: LogDisk> Pipeline<F> {
                 return;
             }
             Departure::Leave => {
-                store.replication.call(context, Node::leave_for_memory);
+                store.replication.deliver(context, Event::OutOfMemory);
                 self.run_effects();
             }
             Departure::Replace => {
@@ -383,8 +383,8 @@ impl<F: LogDisk> Pipeline<F> {
             let is_looking = owners.store.replication.node().role() == Role::Looking;
             if let Some(waited_ms) = peers.is_read_only_due(&owners.context, is_looking)
                 && !matches!(role, ServingRole::ReadOnly)
-                && owners.store.replication.node().may_serve_reads()
-                && !(peers.has_left() && owners.store.replication.node().are_others_a_quorum())
+                && owners.store.replication.node().data().may_serve_reads()
+                && !(peers.has_left() && owners.store.replication.node().ensemble().are_others_a_quorum())
             {
                 role.serve_reads(owners, waited_ms);
                 peers.publish_status(owners, role);
@@ -397,13 +397,13 @@ impl<F: LogDisk> Pipeline<F> {
         let reason = self.with_peers(|peers, owners, role| peers.watch_disks(owners, role));
         self.deliver_queued();
         self.apply_committed();
-        if self.role.is_learner() && reason == Some(Trouble::DiskHangs) {
+        if self.role.is_learner() && reason == Some(EndReason::DiskHangs) {
             log::warn!(target: "zkfast::pipeline::member", "leaving the ensemble until the disk of dataLogDir responds. No data is affected");
-            self.step(Event::GiveUp { because: Trouble::DiskHangs });
+            self.step(Event::Resign { because: EndReason::DiskHangs });
             self.end_suspension("the disk hangs");
         }
         let Some(because) = reason.filter(|_| self.role.is_leader()) else { return };
-        self.step(Event::GiveUp { because });
+        self.step(Event::Resign { because });
         if !self.role.is_leader() {
             self.owners.context.counters.leaderships_given_up.increment();
             log::warn!(target: "zkfast::pipeline::member", "stepped down, so that another server leads: {because}");
@@ -457,7 +457,7 @@ impl<F: LogDisk> Pipeline<F> {
             let interception = self.with_peers(|peers, owners, role| {
                 peers.inspect(owners, role, &mut event);
                 if let Some(zxid) = peers.history.near_from(&owners.context, &event) {
-                    owners.store.replication.configure().set_near_from(zxid);
+                    owners.store.replication.hint(&owners.context, Hint::NearFrom(zxid));
                 }
                 peers.intercept(owners, role, &event)
             });
@@ -517,7 +517,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Begins a handover, if this server leads and the others are a quorum without it. Returns whether it has.
     pub fn hand_over(&mut self) -> bool {
-        let is_possible = self.owners.store.replication.node().can_hand_over();
+        let is_possible = self.owners.store.replication.node().leader().can_hand_over();
         if is_possible {
             log::info!(
                 target: "zkfast::pipeline::member",
@@ -542,7 +542,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// With each tick of `zab`: answers the requests whose handover is over, and begins one for new requests.
     pub(in crate::pipeline) fn serve_handover_requests(&mut self) {
-        if self.owners.store.replication.node().is_handing_over() {
+        if self.owners.store.replication.node().leader().is_handing_over() {
             return;
         }
         let leader = followed_leader(self.owners.store.replication.node());
@@ -568,8 +568,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     fn step_integrity(&mut self, event: IntegrityEvent) {
-        let Owners { context, store, .. } = &mut self.owners;
-        store.replication.call(context, |node, now_ms, effects| node.step_integrity(now_ms, event, effects));
+        self.owners.store.replication.deliver(&self.owners.context, Event::Integrity(event));
         self.run_effects();
     }
 
@@ -580,7 +579,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.step_integrity(IntegrityEvent::Compared { zxid, difference });
         self.deliver_queued();
         self.apply_committed();
-        let pending = self.owners.store.replication.node().pending_repair();
+        let pending = self.owners.store.replication.node().data().pending_repair();
         if pending.is_some() {
             self.end_suspension("this server's data needs a repair");
         }
@@ -606,7 +605,7 @@ impl<F: LogDisk> Pipeline<F> {
     fn is_drained(&self) -> bool {
         let owners = &self.owners;
         owners.store.state.last_applied() <= owners.log.durable()
-            && !owners.store.replication.node().is_handing_over()
+            && !owners.store.replication.node().leader().is_handing_over()
             && !matches!(self.role, ServingRole::ReadOnly)
             && (self.peers.is_some() || owners.store.state.pending_count() == 0)
     }

@@ -5,7 +5,6 @@
 
 use super::{Pipeline, options::LogDisk};
 use zkfast_wire::Zxid;
-use zkfast_zab::Event;
 
 /// A pipeline is idle this long after its last transaction, milliseconds.
 const IDLE_AFTER_MS: u64 = 1000;
@@ -74,8 +73,7 @@ impl<F: LogDisk> Pipeline<F> {
         {
             let replication = &mut self.owners.store.replication;
             peers.set_next_tick(tick_ms + replication.node().tick_every_ms().max(1));
-            replication
-                .call(&self.owners.context, |node, _, effects| node.step(tick_ms, Event::Tick, effects));
+            replication.tick_at(tick_ms);
             has_ticked = true;
             // An effect may lead to events with the present time.
             if replication.has_effects() {

@@ -45,7 +45,6 @@ pub use options::{
 };
 use owners::Owners;
 use peers::Peers;
-pub use peers::StartHealth;
 pub(crate) use peers::{logged_time, store_committed, store_health};
 use replication::handover::Handover;
 pub use replication::reconfig::MembersListener;

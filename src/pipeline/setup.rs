@@ -7,7 +7,7 @@ use super::{
     options::{LogDisk, MemberOptions, PipelineLanes, PipelineOptions},
     owners::Owners,
     pause::Pause,
-    peers::{Peers, StartHealth},
+    peers::Peers,
     replication::{
         Replication,
         handover::Handover,
@@ -28,7 +28,7 @@ use std::sync::Arc;
 use zkfast_config::{MemoryBudget, ensemble::reconfig::ReconfigRules};
 use zkfast_storage::TxnLog;
 use zkfast_tree::{Tree, TreeConfig};
-use zkfast_zab::{Extensions, Node, ObserverMasters, quorum::QuorumError};
+use zkfast_zab::{Node, QuorumError};
 
 /// The parts from which a [`Pipeline`] is built.
 pub struct PipelineSetup<F: LogDisk> {
@@ -66,12 +66,6 @@ pub struct MemberSetup<L> {
     pub links: L,
     /// The bell on whose end `links` sleeps. The log rings it too.
     pub doorbell: Doorbell,
-    /// The condition of the member's files at the start.
-    pub health: StartHealth,
-    /// The protocol extensions that are on.
-    pub extensions: Extensions,
-    /// `None` without `observerMasterPort`.
-    pub observer_masters: Option<ObserverMasters>,
     /// The rules for a reconfig.
     pub reconfig_rules: ReconfigRules,
     /// Called after the membership is stored.
@@ -95,19 +89,18 @@ impl<F: LogDisk> Pipeline<F> {
     pub fn new(setup: PipelineSetup<F>) -> Result<Self, QuorumError> {
         let PipelineSetup { options, budget, clock, registry, tree, log, cores, member, .. } = setup;
         let mut context = TurnContext::new(options, budget, clock, registry, setup.departures);
-        let mut replication = match &member {
+        let replication = match &member {
             None => Replication::new(Node::alone(tree.last_applied()), Vec::new()),
             Some(member) => {
                 let appended = member.options.recovered.tail.appended();
                 assert!(tree.last_applied() == appended, "recovery applies the whole log (P31)");
                 assert!(log.appended() == appended && log.durable() == appended);
                 context.set_member(&member.options);
-                start_replication(member, clock)?
+                let (config, recovered) = (member.options.config.clone(), member.options.recovered.clone());
+                let mut effects = Vec::new();
+                Replication::new(Node::member(config, recovered, clock.now_ms(), &mut effects)?, effects)
             }
         };
-        if setup.integrity.as_ref().is_some_and(|integrity| integrity.auto_repair) {
-            replication.configure().enable_repairs();
-        }
         let integrity = setup.integrity.map(|IntegrityOptions { auto_repair, tree }| {
             Box::new(Integrity::new(auto_repair, tree, Arc::clone(&context.registry)))
         });
@@ -119,7 +112,7 @@ impl<F: LogDisk> Pipeline<F> {
             readiness: Default::default(),
             integrity,
             reaper: Reaper::new(context.options.reaping, context.wall_ms),
-            files: FileWatch::new(&context, replication.node().is_only_voter()),
+            files: FileWatch::new(&context, replication.node().ensemble().is_only_voter()),
             extremes: Extremes::default(),
             reloads: setup.reloads,
             idleness: Idleness::default(),
@@ -138,34 +131,11 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Adds the parts that only an ensemble member has.
     fn join_ensemble(&mut self, member: MemberSetup<F::Links>) {
-        let Owners { context, store, log, clients } = &mut self.owners;
+        let Owners { context, store, clients, .. } = &mut self.owners;
         let tick_ms = context.options.tick_ms;
         clients.local = member.options.local_sessions.map(|upgrades| LocalSessions::new(upgrades, tick_ms));
         store.reconfig = Reconfiguration::new(member.reconfig_rules, member.members_listener);
-        let mut peers = Peers::new(member.options, member.links, member.doorbell, context.clock);
-        peers.history.set_recovered(member.health.last_time_ms.map(|time_ms| (log.appended(), time_ms)));
+        let peers = Peers::new(member.options, member.links, member.doorbell, context.clock);
         self.peers = Some(Box::new(peers));
     }
-}
-
-/// Creates a member's Zab node from its settings and from the condition of its files.
-fn start_replication<L>(member: &MemberSetup<L>, clock: Clock) -> Result<Replication, QuorumError> {
-    let (config, recovered) = (member.options.config.clone(), member.options.recovered.clone());
-    let (start, mut effects) = (member.health, Vec::new());
-    let verified = start.last_time_ms.map(|_| recovered.tail.appended());
-    let mut node = Node::member(config, recovered, clock.now_ms(), &mut effects)?;
-    node.set_extensions(Extensions::ALL);
-    if start.is_declared_new {
-        node.declare_new();
-    }
-    node.set_idle_since(start.idle_since_ms);
-    if let Some(zxid) = start.flushed_everywhere {
-        node.limit_proven(zxid);
-    }
-    node.set_health(start.health, verified, clock.now_ms(), &mut effects);
-    node.set_extensions(member.extensions);
-    if let Some(settings) = member.observer_masters {
-        node.set_observer_masters(settings);
-    }
-    Ok(Replication::new(node, effects))
 }

@@ -264,7 +264,7 @@ impl<F: LogDisk> Pipeline<F> {
     fn watch_limits(&mut self) {
         self.watch_integrity();
         self.owners.log.check_space(self.role.is_leader(), self.owners.context.now_ms, || {
-            self.owners.store.replication.node().can_hand_over()
+            self.owners.store.replication.node().leader().can_hand_over()
         });
         if self.owners.store.watch_budgets(&self.owners.context, self.role.is_leader()) {
             self.watch_capacity();
@@ -342,13 +342,14 @@ impl<F: LogDisk> Pipeline<F> {
     #[cold]
     fn watch_files(&mut self, now_ms: u64) {
         let Self { owners, role, files, .. } = self;
-        files.needed_log.set_only_voter(owners.store.replication.node().is_only_voter());
+        files.needed_log.set_only_voter(owners.store.replication.node().ensemble().is_only_voter());
         files.poll(&mut owners.log, &mut owners.store.state, role.is_established(), now_ms);
         let node = owners.store.replication.node();
-        let committed = owners.store.state.snapshots().newest().unwrap_or(Zxid::ZERO).max(node.proven());
+        let committed =
+            owners.store.state.snapshots().newest().unwrap_or(Zxid::ZERO).max(node.data().proven());
         let settled = committed.min(owners.store.state.last_applied()).min(owners.log.durable());
         let floor = owners.log.files().deleted_through().min(settled);
-        if node.history_floor().is_some_and(|known| known < floor) {
+        if node.data().history_floor().is_some_and(|known| known < floor) {
             self.step(Event::Purged { floor });
         }
     }
@@ -710,7 +711,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// Whether a server that stops has answered all that it took, and has a successor if it led.
     fn is_over(&self, now_ms: u64) -> bool {
         let (owners, by_ms) = (&self.owners, self.schedule.stop_by_ms.unwrap_or(now_ms));
-        if owners.store.replication.node().is_handing_over() && now_ms < by_ms {
+        if owners.store.replication.node().leader().is_handing_over() && now_ms < by_ms {
             return false;
         }
         let is_answered = owners.store.state.pending_count() == 0

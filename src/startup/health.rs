@@ -1,6 +1,6 @@
 //! Acts on the verdict on a member's files, which `zkfast-host` makes without changing them.
 
-use crate::pipeline::{StartHealth, logged_time, store_committed, store_health};
+use crate::pipeline::{logged_time, store_committed, store_health};
 use std::path::Path;
 use zkfast_config::StartError;
 use zkfast_host::launch::health::{MemberVerdict, judge};
@@ -14,7 +14,7 @@ use zkfast_storage::{
 };
 use zkfast_tree::Tree;
 use zkfast_wire::{Epoch, TxnHeader, Zxid};
-use zkfast_zab::{Health, RecoveredHistory};
+use zkfast_zab::{Health, RecoveredHistory, StartHealth};
 
 pub use zkfast_host::launch::health::{HealthRules, or_empty};
 

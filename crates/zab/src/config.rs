@@ -1,12 +1,10 @@
 //! A member's startup inputs: the ensemble, the timeouts and the recovered history.
 
-#[doc(hidden)]
-pub use crate::compat::config::*;
-use crate::tail::Tail;
+use crate::{extensions::Extensions, masters::ObserverMasters, tail::Tail, trust::health::Health};
 use bytes::Bytes;
 use zkfast_wire::{Ensemble, Epoch, ServerId, Zxid};
 
-/// Settings of a member.
+/// Settings of a member. [`Node::member`](crate::Node::member) validates them, and they never change afterwards.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This server's `myid`.
@@ -33,10 +31,16 @@ pub struct Config {
     /// A learner that misses at most so many records joins the live traffic, which queues behind them on its link;
     /// before that it is sent history only. This bounds the queue of a link.
     pub join_records_max: u64,
-    /// Deprecated: call `Mutation::choose`, as `Node::member` does with this.
-    #[doc(hidden)]
-    #[cfg(feature = "mutations")]
-    pub mutation: Option<zkfast_mutation::Mutation>,
+    /// zkfast's additions to the protocol that are on.
+    pub extensions: Extensions,
+    /// Turns observer masters on. A follower's driver then answers [`Effect::Request`](crate::Effect::Request) and
+    /// [`Effect::RevalidateAsked`](crate::Effect::RevalidateAsked) with [`Event::Relay`](crate::Event::Relay), and
+    /// reports its observers' touches with its own.
+    pub observer_masters: Option<ObserverMasters>,
+    /// `autoRepair`: this member repairs itself, and orders the repair of others.
+    pub is_repair_enabled: bool,
+    /// The state of this member's files.
+    pub health: StartHealth,
 }
 
 impl Config {
@@ -54,10 +58,30 @@ impl Config {
             dial_tries_max: 5,
             votes_empty: true,
             join_records_max: 4096,
-            #[cfg(feature = "mutations")]
-            mutation: None,
+            extensions: Extensions::default(),
+            observer_masters: None,
+            is_repair_enabled: false,
+            health: StartHealth::default(),
         }
     }
+}
+
+/// How far a member can trust the files from which it starts. The default is an intact member.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StartHealth {
+    /// The result of [`FileFindings::judge`](crate::FileFindings::judge).
+    pub health: Health,
+    /// The timestamp of the last transaction, if the log has its record. The tree was then compared with the
+    /// digest in that record.
+    pub last_time_ms: Option<i64>,
+    /// An operator has declared that this member is empty because it is new: with `db.autocreate=false`, it had
+    /// the file `initialize`.
+    pub is_declared_new: bool,
+    /// The calendar time at which this member last recorded a commit.
+    pub idle_since_ms: Option<i64>,
+    /// With `forceSync=no`: the last transaction that the other members' disks must have too. A leader may
+    /// lack later commits although no disk was lost.
+    pub flushed_everywhere: Option<Zxid>,
 }
 
 /// The protocol's settings in `zoo.cfg`. Their defaults are Apache's, with the limits of its sample configuration.

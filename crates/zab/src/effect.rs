@@ -39,7 +39,7 @@ pub enum Service {
 
 /// Why a server closed a link or left a role. Each has one line in the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]
-pub enum Trouble {
+pub enum EndReason {
     /// The server has just started.
     #[error("started")]
     Started,
@@ -121,9 +121,12 @@ pub enum Trouble {
     /// More observers are brought up to date than the configuration allows at once (Q78).
     #[error("too many observers are brought up to date at once; it will come back")]
     TooManyTransfers,
-    /// More links, or more pending syncs, than the bound.
+    /// There are more links, or a learner has more pending requests, than the limit allows.
     #[error("too many")]
     TooMany,
+    /// See [`Event::OutOfMemory`](crate::Event::OutOfMemory).
+    #[error("this server is short of memory")]
+    OutOfMemory,
     /// Zxids cannot show that the leader continues this server's history, so the next attempt asks for a snapshot.
     #[error("asking for a snapshot, to check the leader's data against this server's")]
     NeedsSnapshot,
@@ -161,48 +164,29 @@ pub struct StoredMembers {
     pub is_logged: bool,
 }
 
-/// The reason for an [`Effect::MembersConflict`].
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A finding about the servers' `server` lines, which the driver logs for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum MembersNotice {
-    /// The server's lines allow a second majority, so this server does not help to elect it.
-    Conflict,
-    /// The server was recovered or restored as an ensemble without this server.
-    Foreign,
-    /// This server leads only with a quorum of these former lines too.
-    TransitionBegan,
+    /// The `lines` of `server` allow a second majority, so this server does not help to elect it.
+    Conflict { server: ServerId, lines: Ensemble },
+    /// `server` was recovered or restored as an ensemble of these `lines`, without this server.
+    Foreign { server: ServerId, lines: Ensemble },
+    /// This server leads only with a quorum of its `former` lines too.
+    TransitionBegan { former: Ensemble },
     /// Only this server's own lines count again.
     TransitionEnded,
-    /// This empty server waits up to `limit_ms` for a connected voter that has sent nothing.
-    SilentVoter { limit_ms: u64 },
-    /// This server leads a new ensemble that has had no contact with the voter.
-    FormedWithout,
-    /// The server leads by these lines, beside this server's leader.
-    OtherLeader,
+    /// This empty server waits up to `limit_ms` for `server`, a connected voter that has sent nothing.
+    SilentVoter { server: ServerId, limit_ms: u64 },
+    /// This server leads a new ensemble that has had no contact with the voter `server`.
+    FormedWithout { server: ServerId },
+    /// `server` leads by these `lines`, beside this server's leader.
+    OtherLeader { server: ServerId, lines: Ensemble },
 }
 
-impl MembersNotice {
-    pub(crate) fn about(self, server: ServerId, lines: &Ensemble) -> Effect {
-        Effect::MembersConflict {
-            server,
-            lines: Box::new(ReportedLines { lines: lines.without_secure_ports(), notice: self }),
-        }
-    }
-}
-
-/// `server` lines, and why they are reported.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReportedLines {
-    lines: Ensemble,
-    pub notice: MembersNotice,
-}
-
-impl std::ops::Deref for ReportedLines {
-    type Target = Ensemble;
-
-    fn deref(&self) -> &Ensemble {
-        &self.lines
+impl From<MembersNotice> for Effect {
+    fn from(notice: MembersNotice) -> Self {
+        Self::MembersNotice(Box::new(notice))
     }
 }
 
@@ -273,7 +257,7 @@ pub enum Effect {
         /// The link.
         link: LinkId,
         /// For the log line.
-        because: Trouble,
+        because: EndReason,
     },
     /// Queue this packet on a link.
     Send {
@@ -359,7 +343,7 @@ pub enum Effect {
     Suspend,
     /// This server stays out: to follow this leader it would have to discard committed history, which happens only after
     /// others have lost theirs. Its data stays as it is, and an operator must be alerted. It tries again now and then.
-    /// The driver records the divergence durably, for as long as [`Node::has_diverged`](crate::Node::has_diverged).
+    /// The driver records the divergence durably, for as long as [`Node::data`](crate::Node::data) shows it.
     Refused {
         /// The refused leader.
         leader: ServerId,
@@ -371,7 +355,7 @@ pub enum Effect {
     /// The server looks for a leader now.
     Look {
         /// The reason why the previous role ended.
-        because: Trouble,
+        because: EndReason,
     },
 
     // Plumbing between clients and the leader.
@@ -425,13 +409,8 @@ pub enum Effect {
         /// By rising id.
         members: Vec<Member>,
     },
-    /// Servers have, or may have, `server` lines that allow disjoint majorities; or that has ended. An operator must be told.
-    MembersConflict {
-        /// The server concerned.
-        server: ServerId,
-        /// The lines.
-        lines: Box<ReportedLines>,
-    },
+    /// Log this for the operator.
+    MembersNotice(Box<MembersNotice>),
     /// This server's file has other members than the ensemble, so that it would count votes wrongly: it takes no part in
     /// elections until it is started with the same lines as the others. An operator must be alerted.
     Uncounted,

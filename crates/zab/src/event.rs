@@ -1,7 +1,6 @@
 //! The inputs of the state machine.
 
-pub use crate::effect::LinkId;
-use crate::effect::{EpochFile, Trouble};
+use crate::effect::{EndReason, EpochFile, LinkId};
 use bytes::Bytes;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, SessionId, Zxid,
@@ -11,7 +10,6 @@ use zkfast_wire::{
 
 /// Something that happened. The driver (the pipeline core, or the simulator) delivers events one at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Event {
     /// Time has passed. Delivered at least every [`Node::tick_every_ms`](crate::Node::tick_every_ms).
     Tick,
@@ -48,7 +46,6 @@ pub enum Event {
     },
     /// The state of the disks has changed. With a full disk a member lets others stand for election. With a hung
     /// disk it abstains, and keeps only a role in which it already serves.
-    #[doc(hidden)]
     Disk(DiskState),
     /// An epoch file is on disk: written, synced, renamed, directory synced.
     EpochSaved {
@@ -62,6 +59,8 @@ pub enum Event {
         /// The last record that is left.
         zxid: Zxid,
     },
+    /// In place of [`Event::Truncated`]: the files are damaged. The member needs a snapshot.
+    TruncateFailed,
     /// The snapshot that followed SNAP is on disk and is the tree now.
     Installed {
         /// Its zxid.
@@ -91,6 +90,18 @@ pub enum Event {
         /// The last record that is gone.
         floor: Zxid,
     },
+    /// A result of the driver's checks of its data.
+    Integrity(IntegrityEvent),
+    /// An operator accepts that this member votes without what it has lost. Ignored unless the member is
+    /// recovering, refuses candidates or has no leader.
+    LossAccepted {
+        /// The calendar time of the consent. Other voters compare it with the time of their last commit.
+        consent_ms: i64,
+    },
+    /// This member's role ends for lack of memory. It keeps its tree.
+    OutOfMemory,
+    /// A fact for later decisions. It has no effects, so the driver may deliver it while it carries out others.
+    Hint(Hint),
 
     // Learner links.
     /// A connection of the quorum port is up.
@@ -193,20 +204,62 @@ pub enum Event {
         /// Whether it lives.
         valid: bool,
     },
-    /// On the leader: step down, if the other voters are a quorum. For [`Trouble::DiskFull`] they must have space.
-    /// A learner leaves its leader if the reason is [`Trouble::DiskHangs`].
-    GiveUp {
+    /// On the leader: step down, if the other voters are a quorum. For [`EndReason::DiskFull`] they must have space.
+    /// A learner leaves its leader if the reason is [`EndReason::DiskHangs`].
+    Resign {
         /// The reason for stepping down.
-        because: Trouble,
+        because: EndReason,
     },
     /// On the leader: order nothing more, and step down when everything is committed. The others then elect their most up-to-date
-    /// voter. Ignored unless [`Node::can_hand_over`](crate::Node::can_hand_over).
+    /// voter. Ignored unless they are a quorum without this leader.
     HandOver,
-    /// On the leader: a sync of its own client waits for [`Node::sync_round`](crate::Node::sync_round) to be confirmed.
+    /// On the leader: a sync of its own client waits for a [`PingRound`](crate::PingRound) to be confirmed.
     Confirm,
     /// On the leader: a learner's sync has come to the head of that learner's forwarded requests.
     Sync {
         /// The learner's link.
         link: LinkId,
     },
+}
+
+/// A result of the driver's checks of its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IntegrityEvent {
+    /// The tree's digest was compared with that of transaction `zxid`. Deliver it with every tick, and when a difference appears.
+    Compared {
+        /// The last transaction that had a digest.
+        zxid: Zxid,
+        /// The last transaction before the digests differed, and the tree's digest minus that of `zxid`.
+        difference: Option<(Zxid, i64)>,
+    },
+    /// The tree in memory is damaged. The role ends, so that the driver can rebuild the tree from its files.
+    Damaged,
+    /// The driver's files cannot replace the damaged tree.
+    RebuildFailed,
+    /// The tree has outgrown this learner's memory. The role ends, and the next one begins with a snapshot: a
+    /// DIFF would pass through even larger states.
+    TooLarge,
+}
+
+/// See [`Event::Hint`]. Safety depends on none of these.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hint {
+    /// A learner that lacks this transaction is too many bytes behind for live traffic, and is first sent more
+    /// history.
+    NearFrom(Zxid),
+    /// Whether this voter is short of memory. If so, it lets the others stand in its next election.
+    ShortOfMemory(bool),
+    /// This voter is short of memory, and pauses: for 5 ticks it joins no leader that the others have elected
+    /// without it.
+    StayOut,
+    /// Before the role ends: this learner cannot store or load what its leader sends. It pauses, because the
+    /// next attempt would probably fail too. A voter does so only while the others have a quorum.
+    LocalFailure {
+        /// The duration of the failed snapshot, or 0.
+        transfer_ms: u64,
+    },
+    /// The cause of a pause may be gone.
+    EndPause,
+    /// The driver has seen that a quorum reports this leader as slow.
+    SlowLeader,
 }

@@ -9,9 +9,8 @@ use zkfast_wire::{Epoch, ServerId};
 const SILENT_MASTER_MS: u64 = 200;
 
 /// With these a follower serves observers, and an observer learns from a follower. See
-/// [`Node::set_observer_masters`](crate::Node::set_observer_masters).
+/// [`Config::observer_masters`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ObserverMasters {
     /// `observer.reconnectDelayMs`: an observer that has tried all masters waits up to so many milliseconds more before it tries again.
     pub reconnect_delay_ms: u64,

@@ -156,7 +156,6 @@ impl Tail {
     }
 
     /// Whether the transaction after `zxid` was ordered by another leader.
-    #[doc(hidden)]
     pub fn ends_epoch(&self, zxid: Zxid) -> bool {
         self.after(zxid).is_some_and(|next| next.epoch() > zxid.epoch() && next.counter() == 1)
     }

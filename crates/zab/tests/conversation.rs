@@ -9,7 +9,7 @@ use zkfast_wire::{
     vote::ServerState,
 };
 use zkfast_zab::{
-    Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Service, Tail, Trouble,
+    Config, Effect, EndReason, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Service, Tail,
 };
 
 const OBSERVER: ServerId = ServerId(9);
@@ -143,7 +143,7 @@ fn a_learner_reports_what_it_accepted_and_decides_the_epoch() {
     story.on(Event::Up { link: newer, dialled: None });
     let packet = Packet::LearnerInfo(info(OTHER, false, 1, 1));
     story.on(Event::Packet { link: newer, packet });
-    assert_eq!(story.effects, [Effect::Close { link: newer, because: Trouble::ConfigAhead }]);
+    assert_eq!(story.effects, [Effect::Close { link: newer, because: EndReason::ConfigAhead }]);
     greet(&mut story, LINK, 1, 6);
     let saved = |file| Event::EpochSaved { file, epoch: Epoch(7) };
     assert_eq!(story.effects, [Effect::SaveEpoch { file: EpochFile::Accepted, epoch: Epoch(7) }]);
@@ -287,7 +287,7 @@ fn concurrent_observer_transfers_are_limited() {
         let server = if is_voter { OTHER } else { ServerId(100 + link.0 as i64) };
         story.on(Event::Packet { link, packet: Packet::LearnerInfo(info(server, !is_voter, 0, 1)) });
         promise(story, link, last, 1);
-        let is_refused = story.asks(&Effect::Close { link, because: Trouble::TooManyTransfers });
+        let is_refused = story.asks(&Effect::Close { link, because: EndReason::TooManyTransfers });
         let is_sent = story.asks(&Effect::SendSnapshot { link, zxid: z(1, 1) });
         assert!(!(is_refused && is_sent));
         (is_refused, is_sent)

@@ -7,11 +7,11 @@ use zkfast_wire::{
     quorum::{LearnerInfo, ZKFAST_PROTOCOL_VERSION},
     vote::ServerState::{self, Following, Leading, Looking},
 };
-use zkfast_zab::{Effect, EpochFile, Event, LinkId, Role, Trouble};
+use zkfast_zab::{Effect, EndReason, EpochFile, Event, LinkId, Role};
 
 const FIRST: ServerId = ServerId(1);
 const DISK_REPORTS: u64 = 1 << 9;
-const FULL: Event = Event::GiveUp { because: Trouble::DiskFull };
+const FULL: Event = Event::Resign { because: EndReason::DiskFull };
 
 /// The vote of an unfit member, as its candidate, epoch and zxid.
 const UNFIT: (ServerId, i64, Zxid) = (ME, -1, Zxid::ZERO);
@@ -65,7 +65,7 @@ fn failed(log: &[Zxid]) -> Story {
     for voter in [FIRST, OTHER] {
         story.receives_in(2, voter, voter, Zxid::ZERO, Looking);
     }
-    assert!(story.asks(&Effect::Look { because: Trouble::Outvoted }));
+    assert!(story.asks(&Effect::Look { because: EndReason::Outvoted }));
     story
 }
 
@@ -165,7 +165,7 @@ fn server_that_is_not_elected_releases_its_learners_and_defers() {
     story.now_ms += 60_000;
     story.on(Event::Tick);
     greet(&mut story, LINK, 1, 1);
-    let closes = Effect::Close { link: LINK, because: Trouble::NotLeading };
+    let closes = Effect::Close { link: LINK, because: EndReason::NotLeading };
     assert!((1500..1600).contains(&story.wait_ms(|story| story.asks(&closes))));
     assert_eq!(story.vote(), UNFIT);
 }
@@ -241,7 +241,7 @@ fn member_with_a_full_disk_stands_only_as_the_last_resort() {
 fn member_with_a_hung_disk_abstains_until_it_works() {
     let mut story = Story::start(&[z(1, 1)], 1).follow(2);
     story.on(Event::Disk(DiskState::Hung));
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::DiskHangs }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::DiskHangs }));
     assert_eq!(story.vote().2, Zxid(-1));
     story.now_ms += 60_000;
     story.receives_now(FIRST, OTHER, z(2, 0), Following);
@@ -276,7 +276,7 @@ fn lead_with_full_disk(story: &mut Story, epoch: i64, reports: bool) {
         story.saved(epoch);
         story.on(Event::Packet { link, packet: Packet::Ack { zxid: z(epoch, 0) } });
     }
-    assert!(story.node.can_hand_over());
+    assert!(story.node.leader().can_hand_over());
 }
 
 fn report(story: &mut Story, link: u64, disk: DiskState) {
@@ -305,7 +305,9 @@ fn zookeeper_2247_leader_with_a_full_disk_steps_down_whenever_a_quorum_reports_s
             report(&mut story, link, disk);
         }
         story.on(FULL);
-        assert!(story.asks(&Effect::StopServing) && story.asks(&Effect::Look { because: Trouble::DiskFull }));
+        assert!(
+            story.asks(&Effect::StopServing) && story.asks(&Effect::Look { because: EndReason::DiskFull })
+        );
         assert_eq!(story.vote(), UNFIT);
         elect_again(&mut story);
     }
@@ -358,7 +360,7 @@ fn leader_obeys_the_disks_of_a_quorum() {
         ([Hung, Hung], false, false),
     ] {
         [1, 3].into_iter().zip(disks).for_each(|(link, disk)| report(&mut story, link, disk));
-        let found = (story.node.lacks_quorum_with_space(), story.node.can_hand_over());
+        let found = (story.node.leader().lacks_quorum_with_space(), story.node.leader().can_hand_over());
         assert_eq!(found, (refuses_writes, can_hand_over), "{disks:?}");
     }
 }
@@ -376,7 +378,7 @@ fn leader_steps_down_if_its_followers_only_reconnect() {
             break;
         }
     }
-    assert!(story.asks(&Effect::Look { because: Trouble::QuorumLost }));
+    assert!(story.asks(&Effect::Look { because: EndReason::QuorumLost }));
     assert_eq!((story.now_ms - begun_ms) / 1000, 11, "syncLimit after the first check");
 }
 
@@ -389,9 +391,9 @@ fn handover_outlasts_failed_attempts() {
     for _ in 0..5 {
         story = story.follow(3);
         story.on(Event::Down { link: LINK });
-        assert!(story.node.is_handing_over());
+        assert!(story.node.leader().is_handing_over());
     }
-    story.wait_ms(|story| !story.node.is_handing_over());
+    story.wait_ms(|story| !story.node.leader().is_handing_over());
 }
 
 /// Danger: a former leader has looked for long, and asks for the result of an election only seconds after its end.

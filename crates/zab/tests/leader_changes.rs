@@ -6,17 +6,12 @@ use zkfast_wire::{
     quorum::{LearnerInfo, PROTOCOL_VERSION, ZKFAST_PROTOCOL_VERSION},
     vote::ServerState,
 };
-use zkfast_zab::{Effect, EpochFile, Event, Extensions, LinkId, Role, SUSPENSION_MS_MAX, Trouble};
+use zkfast_zab::{Config, Effect, EndReason, EpochFile, Event, Extensions, LinkId, Role, SUSPENSION_MS_MAX};
 
 /// The version in the LEADERINFO of a leader that records session moves.
 const RECORDS_MOVES: i32 = 0x17a67;
 const SECOND: LinkId = LinkId(9);
 const ASKS_FOR_RECORDS: Packet = Packet::Ping { zxid: Zxid::ZERO, touched: None };
-
-fn extended(mut story: Story) -> Story {
-    story.node.set_extensions(Extensions::ALL);
-    story
-}
 
 /// Finds server 3 as the leader of this epoch, and promises it.
 fn promise_to(story: &mut Story, epoch: i64, protocol_version: i32) {
@@ -32,8 +27,7 @@ fn following(extensions: Extensions, protocol_version: i32) -> Story {
 }
 
 fn learning_as(role: &str, extensions: Extensions, protocol_version: i32) -> Story {
-    let mut story = Story::start_as(role, &[z(1, 1)], 1);
-    story.node.set_extensions(extensions);
+    let mut story = Story::start_with(Config { extensions, ..config_as(role) }, &[z(1, 1)], 1);
     promise_to(&mut story, 2, protocol_version);
     story.packet(Packet::Diff { zxid: z(1, 1) });
     story.new_leader(2);
@@ -112,7 +106,7 @@ fn only_a_learner_whose_clients_wait_asks_for_records() {
 fn a_learner_whose_clients_wait_is_sent_records() {
     for is_suspended in [false, true] {
         let history: Vec<_> = (1..=1000).map(|counter| z(1, counter)).collect();
-        let mut story = extended(elected(&history, 1));
+        let mut story = elected_with(extended_as("participant"), &history, 1);
         story.on(Event::Up { link: LINK, dialled: None });
         story.packet(Packet::LearnerInfo(LearnerInfo {
             server: Some(ServerId(1)),
@@ -134,7 +128,7 @@ fn a_learner_whose_clients_wait_is_sent_records() {
 
 /// The leader of epoch 2 with one more learner, on [`SECOND`]: server 3 votes, any other does not.
 fn leading_with(server: i64) -> Story {
-    let mut story = extended(established());
+    let mut story = established_with(extended_as("participant"));
     greet(&mut story, SECOND, server, 1);
     let packet = Packet::LeaderInfo { epoch: Epoch(2), protocol_version: PROTOCOL_VERSION };
     assert!(story.asks(&Effect::Send { link: SECOND, packet }), "a learner of Apache's is offered nothing");
@@ -154,27 +148,27 @@ fn a_leader_commits_everything_and_then_supports_its_successor() {
     let mut story = leading_with(3);
     submit(&mut story, z(2, 1));
     assert_eq!(story.on(Event::HandOver), []);
-    assert!(story.node.is_handing_over() && story.node.next_zxid().is_none());
+    assert!(story.node.leader().is_handing_over() && story.node.next_zxid().is_none());
     story.packet(Packet::Ack { zxid: z(2, 1) });
     let position =
         |effect: Effect| story.effects.iter().position(|other| *other == effect).expect("asked for");
     assert!(position(Effect::Commit { through: z(2, 1) }) < position(Effect::Suspend));
-    assert!(story.asks(&Effect::Look { because: Trouble::HandedOver }));
+    assert!(story.asks(&Effect::Look { because: EndReason::HandedOver }));
     // Server 1 has the lower id, and no more history.
     for from in [ServerId(1), OTHER] {
         story.receives_in(2, from, ServerId(1), z(2, 1), ServerState::Looking);
     }
     assert_eq!(story.node.role(), Role::Following { leader: ServerId(1), active: false });
-    assert!(story.node.is_handing_over());
+    assert!(story.node.leader().is_handing_over());
     story.on(Event::PeerDown { peer: OTHER });
-    assert!(!story.node.is_handing_over(), "a server that stops does not wait for what cannot come");
+    assert!(!story.node.leader().is_handing_over(), "a server that stops does not wait for what cannot come");
 }
 
 /// Danger: a handover leaves the ensemble without a leader.
 #[test]
 fn leader_needed_for_the_quorum_ignores_handover() {
     let mut story = leading_with(9);
-    assert!(!story.node.can_hand_over());
+    assert!(!story.node.leader().can_hand_over());
     assert_eq!(story.on(Event::HandOver), []);
     assert_eq!(story.node.next_zxid(), Some(z(2, 1)));
 }
@@ -226,15 +220,15 @@ fn a_later_commit_confirms_a_sync() {
 /// S23. Danger: a round that was lost with a link is waited for for ever.
 #[test]
 fn a_round_for_the_leaders_own_client_is_repeated() {
-    let mut story = extended(established());
-    let round = story.node.sync_round().expect("one of three is no quorum");
+    let mut story = established_with(extended_as("participant"));
+    let round = story.node.leader().sync_round().expect("one of three is no quorum");
     story.on(Event::Confirm);
     only_ping(&story);
     story.now_ms += 1000;
     story.on(Event::Tick);
     story.effects.truncate(1);
-    assert!(!story.node.is_confirmed(round));
+    assert!(!story.node.leader().is_confirmed(round));
     story.packet(only_ping(&story));
-    assert!(story.node.is_confirmed(round));
-    assert_eq!(established().node.sync_round(), None, "without the extension");
+    assert!(story.node.leader().is_confirmed(round));
+    assert_eq!(established().node.leader().sync_round(), None, "without the extension");
 }

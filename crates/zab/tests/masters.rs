@@ -8,7 +8,7 @@ use zkfast_wire::{
     vote::ServerState,
 };
 use zkfast_zab::{
-    Config, Effect, Event, LinkId, Node, ObserverMasters, RecoveredHistory, Role, Tail, Trouble,
+    Config, Effect, EndReason, Event, LinkId, Node, ObserverMasters, RecoveredHistory, Role, Tail,
 };
 
 const OBSERVER: LinkId = LinkId(20);
@@ -38,9 +38,8 @@ fn catch_up(story: &mut Story) {
 }
 
 fn follower() -> Story {
-    let mut story = Story::start(&[z(1, 1)], 1);
-    story.node.set_observer_masters(ObserverMasters::default());
-    story.follow(2)
+    let config = Config { observer_masters: Some(ObserverMasters::default()), ..config_as("participant") };
+    Story::start_with(config, &[z(1, 1)], 1).follow(2)
 }
 
 fn introduce(story: &mut Story, link: LinkId, observer: bool) {
@@ -65,7 +64,7 @@ fn master() -> Story {
         from(&mut story, link, Packet::AckEpoch { last: z(1, 1), current_epoch: None });
         assert_eq!(from(&mut story, link, Packet::Ack { zxid: z(2, 0) }), [send(link, Packet::UpToDate)]);
     }
-    assert_eq!(story.node.learners().synced_observers, 2);
+    assert_eq!(story.node.learners().counts().synced_observers, 2);
     story
 }
 
@@ -81,18 +80,18 @@ fn master_relays_commits_while_it_has_a_leader() {
     story.packet(Packet::Commit { zxid });
     assert!(story.asks(&Effect::SendInforms { link: OBSERVER, first: zxid, last: zxid }));
     story.on(Event::Down { link: LINK });
-    assert!(story.asks(&Effect::Close { link: OBSERVER, because: Trouble::NoMaster }));
+    assert!(story.asks(&Effect::Close { link: OBSERVER, because: EndReason::NoMaster }));
 }
 
 /// Danger: a follower that is catching up hands on a history that may be cut; a voter counts on a follower as on a leader.
 #[test]
 fn only_a_follower_that_serves_is_a_master_and_only_for_observers() {
     let mut story = follower();
-    let refusal = Effect::Close { link: OBSERVER, because: Trouble::NoMaster };
+    let refusal = Effect::Close { link: OBSERVER, because: EndReason::NoMaster };
     assert_eq!(story.on(Event::ObserverUp { link: OBSERVER }), [refusal]);
     catch_up(&mut story);
     introduce(&mut story, SECOND, false);
-    assert_eq!(story.effects, [Effect::Close { link: SECOND, because: Trouble::NotLeading }]);
+    assert_eq!(story.effects, [Effect::Close { link: SECOND, because: EndReason::NotLeading }]);
 }
 
 /// Danger: a master has an observer truncate what that has from a faster one.
@@ -159,12 +158,11 @@ fn observer_with(seed: u64, is_reconfig_enabled: bool) -> Story {
         committed: z(1, 1),
         members: None,
     };
-    let config = Config { is_reconfig_enabled, ..Config::new(ME, Ensemble::parse(lines).unwrap()) };
+    let observer_masters = Some(ObserverMasters { seed, ..ObserverMasters::default() });
+    let config =
+        Config { is_reconfig_enabled, observer_masters, ..Config::new(ME, Ensemble::parse(lines).unwrap()) };
     let node = Node::member(config, recovered, 0, &mut Vec::new());
     let mut story = Story { node: node.unwrap(), effects: Vec::new(), now_ms: 0 };
-    let mut settings = ObserverMasters::default();
-    settings.seed = seed;
-    story.node.set_observer_masters(settings);
     find_leader(&mut story);
     story
 }
@@ -178,7 +176,7 @@ fn find_leader(story: &mut Story) {
 
 /// Connects to the chosen master or the leader, which is Apache's, up to its plan.
 fn connect(story: &mut Story) {
-    story.on(Event::Up { link: LINK, dialled: story.node.observer_master().or(Some(OTHER)) });
+    story.on(Event::Up { link: LINK, dialled: story.node.upstream().observer_master().or(Some(OTHER)) });
     story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: PROTOCOL_VERSION });
     story.on(Event::EpochSaved { file: zkfast_zab::EpochFile::Accepted, epoch: Epoch(2) });
 }
@@ -186,13 +184,14 @@ fn connect(story: &mut Story) {
 /// Danger: all observers take one master, stay with a dead one, or never serve where no follower is a master.
 #[test]
 fn an_observer_tries_the_followers_in_turn_and_then_the_leader() {
-    let mut firsts: Vec<_> = (0..16).filter_map(|seed| observer(seed).node.observer_master()).collect();
+    let mut firsts: Vec<_> =
+        (0..16).filter_map(|seed| observer(seed).node.upstream().observer_master()).collect();
     firsts.sort_unstable();
     firsts.dedup();
     assert_eq!(firsts, [ServerId(1), ServerId(4)]);
     let (mut story, mut last) = (observer(0), None);
     for attempt in 1..=10 {
-        let master = story.node.observer_master().expect("a master");
+        let master = story.node.upstream().observer_master().expect("a master");
         assert_ne!(last.replace(master), Some(master));
         story.on(Event::DialFailed { leader: master });
         if attempt % 2 == 0 && attempt < 10 {
@@ -210,7 +209,7 @@ fn an_observer_tries_the_followers_in_turn_and_then_the_leader() {
 fn observer_tries_the_masters_once_more_when_the_epoch_is_established() {
     let mut story = observer(0);
     for serves in [false, true] {
-        while let Some(master) = story.node.observer_master() {
+        while let Some(master) = story.node.upstream().observer_master() {
             story.on(Event::DialFailed { leader: master });
             story.now_ms += 100;
             story.on(Event::Tick);
@@ -218,7 +217,7 @@ fn observer_tries_the_masters_once_more_when_the_epoch_is_established() {
         connect(&mut story);
         catch_up(&mut story);
         assert_eq!(story.effects.iter().any(|effect| matches!(effect, Effect::Serve { .. })), serves);
-        assert_eq!(story.node.observer_master().is_none(), serves);
+        assert_eq!(story.node.upstream().observer_master().is_none(), serves);
     }
 }
 
@@ -228,14 +227,15 @@ fn observer_skips_only_a_master_that_was_silent_in_the_election() {
     for is_connected in [false, true] {
         for (master, next) in [(ServerId(4), ServerId(1)), (ServerId(1), ServerId(1))] {
             let mut stories = (0..16).map(observer);
-            let mut story = stories.find(|story| story.node.observer_master() == Some(master)).unwrap();
+            let mut story =
+                stories.find(|story| story.node.upstream().observer_master() == Some(master)).unwrap();
             if is_connected {
                 story.on(Event::Up { link: LINK, dialled: Some(master) });
             }
             story.now_ms += 300;
             story.on(Event::Tick);
-            assert_eq!(story.node.observer_master(), Some(next));
-            let closes = story.asks(&Effect::Close { link: LINK, because: Trouble::Silent });
+            assert_eq!(story.node.upstream().observer_master(), Some(next));
+            let closes = story.asks(&Effect::Close { link: LINK, because: EndReason::Silent });
             assert_eq!(closes, is_connected && master != next);
         }
     }
@@ -248,7 +248,10 @@ fn a_master_that_is_behind_is_no_divergence() {
     for _ in 0..4 {
         connect(&mut story);
         story.packet(Packet::Trunc { zxid: Zxid::ZERO });
-        assert!(story.asks(&Effect::Look { because: Trouble::MasterBehind }) && !story.node.has_diverged());
+        assert!(
+            story.asks(&Effect::Look { because: EndReason::MasterBehind })
+                && !story.node.data().has_diverged()
+        );
         find_leader(&mut story);
     }
 }
@@ -269,7 +272,7 @@ fn under_apaches_master_a_lease_is_a_sync_and_a_gap_ends_the_link() {
     assert_eq!(story.packet(Packet::Sync), [Effect::SyncDone]);
     story.packet(Packet::Inform { zxid: z(2, 1), record: record() });
     story.packet(Packet::Inform { zxid: z(2, 3), record: record() });
-    assert!(story.asks(&Effect::Look { because: Trouble::Gap }));
+    assert!(story.asks(&Effect::Look { because: EndReason::Gap }));
 }
 
 /// Danger: the chosen master has become the leader, and refuses to promote the observer with RECONFIGDISABLED.
@@ -277,7 +280,7 @@ fn under_apaches_master_a_lease_is_a_sync_and_a_gap_ends_the_link() {
 fn observer_announces_reconfig_to_a_leader_on_the_master_port() {
     for (protocol_version, is_leader) in [(0x17a67, true), (0x17a69, false), (PROTOCOL_VERSION, false)] {
         let mut story = observer_with(0, true);
-        story.on(Event::Up { link: LINK, dialled: story.node.observer_master() });
+        story.on(Event::Up { link: LINK, dialled: story.node.upstream().observer_master() });
         story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version });
         story.on(Event::EpochSaved { file: zkfast_zab::EpochFile::Accepted, epoch: Epoch(2) });
         let announcement = send(LINK, Packet::Ping { zxid: Zxid(1), touched: None });
@@ -291,7 +294,7 @@ fn observer_announces_reconfig_to_a_leader_on_the_master_port() {
 fn observer_takes_the_leader_from_its_master() {
     for protocol_version in [0x17a69, PROTOCOL_VERSION] {
         let mut story = observer(0);
-        let master = story.node.observer_master().expect("a master");
+        let master = story.node.upstream().observer_master().expect("a master");
         let winner = ServerId(if master == ServerId(1) { 4 } else { 1 });
         story.on(Event::Up { link: LINK, dialled: Some(master) });
         story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version });
@@ -314,13 +317,13 @@ fn observer_takes_the_leader_from_its_master() {
 #[test]
 fn observer_leaves_a_master_that_leads_for_a_follower() {
     let mut story = observer(0);
-    let winner = story.node.observer_master().expect("a master");
+    let winner = story.node.upstream().observer_master().expect("a master");
     story.on(Event::Up { link: LINK, dialled: Some(winner) });
     story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x17a67 });
     story.on(Event::EpochSaved { file: zkfast_zab::EpochFile::Accepted, epoch: Epoch(2) });
     catch_up(&mut story);
     assert_eq!(story.node.role(), Role::Observing { leader: winner, active: false });
-    assert!(story.node.observer_master().is_some_and(|master| master != winner));
+    assert!(story.node.upstream().observer_master().is_some_and(|master| master != winner));
 }
 
 /// Danger: the chosen master is a deposed leader that is cut off. The observer takes it for its leader, and reports
@@ -328,7 +331,7 @@ fn observer_leaves_a_master_that_leads_for_a_follower() {
 #[test]
 fn observer_passes_over_a_master_that_leads_in_an_old_epoch() {
     let mut story = observer(0);
-    story.on(Event::Up { link: LINK, dialled: story.node.observer_master() });
+    story.on(Event::Up { link: LINK, dialled: story.node.upstream().observer_master() });
     story.packet(Packet::LeaderInfo { epoch: Epoch(0), protocol_version: 0x17a67 });
-    assert!(story.asks(&Effect::Look { because: Trouble::MasterBehind }));
+    assert!(story.asks(&Effect::Look { because: EndReason::MasterBehind }));
 }

@@ -20,6 +20,10 @@ fn members(role: &str, version: Zxid) -> Ensemble {
 
 /// The promotion of server 4 has the zxid 1:2.
 fn start(server: ServerId, has_promotion: bool) -> Story {
+    start_with(server, has_promotion, None)
+}
+
+fn start_with(server: ServerId, has_promotion: bool, observer_masters: Option<ObserverMasters>) -> Story {
     let recovered = RecoveredHistory {
         tail: Tail::with_records(Zxid::ZERO, [z(1, 1)].into_iter().chain(has_promotion.then_some(z(1, 2)))),
         accepted_epoch: Some(Epoch(1)),
@@ -27,7 +31,11 @@ fn start(server: ServerId, has_promotion: bool) -> Story {
         committed: z(1, 1),
         members: has_promotion.then(|| members("participant", z(1, 2)).to_string().into()),
     };
-    let config = Config { is_reconfig_enabled: true, ..Config::new(server, members("observer", z(1, 0))) };
+    let config = Config {
+        is_reconfig_enabled: true,
+        observer_masters,
+        ..Config::new(server, members("observer", z(1, 0)))
+    };
     let mut effects = Vec::new();
     Story { node: Node::member(config, recovered, 0, &mut effects).unwrap(), effects, now_ms: 0 }
 }
@@ -97,8 +105,7 @@ fn observer_that_logged_its_promotion_can_be_elected() {
 /// Danger: the leader waits for the observer, which waits for a master, which waits for the leader.
 #[test]
 fn promoted_observer_dials_the_leader_instead_of_a_master() {
-    let mut story = start(PROMOTED, false);
-    story.node.set_observer_masters(ObserverMasters::default());
+    let mut story = start_with(PROMOTED, false, Some(ObserverMasters::default()));
     receive_promotion(&mut story, 1);
     story.receives(OTHER, ME, z(1, 2), ServerState::Looking);
     assert!(story.asks(&Effect::Dial { leader: ME }), "{:?}", story.effects);

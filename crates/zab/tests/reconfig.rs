@@ -7,7 +7,7 @@ use zkfast_wire::{
     txn::SetDataTxn,
     vote::{Notification, ServerState},
 };
-use zkfast_zab::{Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Tail, Trouble};
+use zkfast_zab::{Config, Effect, EndReason, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Tail};
 
 fn text(voters: &[i64], version: Zxid) -> String {
     voters.iter().map(|id| format!("server.{id}=h{id}:1:2\n")).collect::<String>()
@@ -228,7 +228,7 @@ fn an_observer_with_records_of_a_later_epoch_refuses_an_older_one() {
     }
     story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
     story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x10000 });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::OldEpoch }), "{:?}", story.effects);
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::OldEpoch }), "{:?}", story.effects);
 }
 
 /// Danger: `reconfigEnabled` is turned on server by server. An Apache member without it restarts its election on each vote that has

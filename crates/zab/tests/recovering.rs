@@ -10,11 +10,13 @@ use zkfast_zab::{
 /// Server `id` of `count`, with so many transactions of epoch 1.
 fn start(id: i64, count: i64, records: u32, condition: Condition) -> Story {
     let lines: String = (1..=count).map(|id| format!("server.{id}=host{id}:1:2\n")).collect();
-    start_with(id, &lines, records, condition)
+    let last = if records == 0 { Zxid::ZERO } else { z(1, records) };
+    start_with(id, &lines, records, Health::new(condition, last))
 }
 
-fn start_with(id: i64, lines: &str, records: u32, condition: Condition) -> Story {
-    let config = Config::new(ServerId(id), Ensemble::parse(lines).unwrap());
+fn start_with(id: i64, lines: &str, records: u32, health: Health) -> Story {
+    let mut config = Config::new(ServerId(id), Ensemble::parse(lines).unwrap());
+    (config.is_repair_enabled, config.health.health) = (true, health);
     let recovered = RecoveredHistory {
         tail: Tail::with_records(Zxid::ZERO, (1..=records).map(|counter| z(1, counter))),
         accepted_epoch: Some(Epoch(1)),
@@ -23,9 +25,7 @@ fn start_with(id: i64, lines: &str, records: u32, condition: Condition) -> Story
         members: None,
     };
     let mut effects = Vec::new();
-    let mut node = Node::member(config, recovered, 0, &mut effects).unwrap();
-    node.enable_repairs();
-    node.set_health(Health::new(condition, node.appended()), None, 0, &mut effects);
+    let node = Node::member(config, recovered, 0, &mut effects).unwrap();
     Story { node, effects, now_ms: 0 }
 }
 
@@ -42,17 +42,14 @@ fn exchange_votes(servers: &mut [Story; 3]) {
 /// Danger: the operator happens to begin with the shorter log, and loses more writes than necessary.
 #[test]
 fn accepted_loss_elects_the_longest_remaining_log() {
-    let mut servers = [
-        start(1, 3, 1, Condition::Intact),
-        start(2, 3, 5, Condition::Intact),
-        start(3, 3, 3, Condition::Intact),
-    ];
-    for Story { node, effects, .. } in &mut servers[1..] {
-        node.set_health(Health::new(Condition::Incomplete, z(1, 9)), None, 0, effects);
-    }
+    let lines = "server.1=host1:1:2\nserver.2=host2:1:2\nserver.3=host3:1:2\n";
+    let short = Health::new(Condition::Incomplete, z(1, 9));
+    let mut servers =
+        [start(1, 3, 1, Condition::Intact), start_with(2, lines, 5, short), start_with(3, lines, 3, short)];
     exchange_votes(&mut servers);
     let Story { node, effects, .. } = &mut servers[2];
-    assert!(node.accept_loss(0, effects));
+    node.step(0, Event::LossAccepted { consent_ms: 0 }, effects);
+    assert_eq!(node.data().health().consent_ms, Some(0));
     let is_for_shorter = |effect: &Effect| matches!(effect, Effect::Notify { notification, .. } if notification.zxid == z(1, 3));
     assert!(!effects.iter().any(is_for_shorter), "{effects:?}");
     exchange_votes(&mut servers);
@@ -64,7 +61,7 @@ fn accepted_loss_elects_the_longest_remaining_log() {
 fn unlisted_observer_follows_its_voters_after_an_accepted_loss() {
     let voters = "server.1=host1:1:2\nserver.2=host2:1:2\nserver.3=host3:1:2\n";
     for (theirs, follows) in [(voters, true), ("server.1=host1:1:2\nserver.2=host2:1:2\n", false)] {
-        let mut story = start_with(4, &format!("{voters}server.4=host4:1:2:observer"), 1, Condition::Intact);
+        let mut story = start_with(4, &format!("{voters}server.4=host4:1:2:observer"), 1, Health::INTACT);
         let mut votes = story.effects.iter().filter_map(|effect| match effect {
             Effect::Notify { notification, .. } => Some(notification.clone()),
             _ => None,
@@ -125,10 +122,10 @@ fn dissenting_leader_keeps_its_data() {
         send(&mut story, Packet::Ping { zxid: Zxid(i64::MAX), touched: Some(report.into()) });
         for _ in 0..2 {
             let compared = IntegrityEvent::Compared { zxid: z(2, 1), difference: None };
-            story.node.step_integrity(story.now_ms, compared, &mut story.effects);
+            story.node.step(story.now_ms, Event::Integrity(compared), &mut story.effects);
         }
-        assert_eq!(story.node.health().condition, condition);
-        assert_eq!(story.node.pending_repair(), None);
+        assert_eq!(story.node.data().health().condition, condition);
+        assert_eq!(story.node.data().pending_repair(), None);
         assert_eq!(story.looks(), delta != 0, "it hands over to a majority that differs");
     }
 }

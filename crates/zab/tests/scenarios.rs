@@ -3,7 +3,9 @@
 
 use crate::story::*;
 use zkfast_wire::{Ensemble, Epoch, Packet, ServerId, Zxid, vote::ServerState};
-use zkfast_zab::{Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Service, Tail, Trouble};
+use zkfast_zab::{
+    Config, Effect, EndReason, EpochFile, Event, LinkId, Node, RecoveredHistory, Service, Tail,
+};
 
 /// G34; ZOOKEEPER-3911, 3023, 4646, 4785, 2678: the ACK of NEWLEADER precedes the disk.
 /// ZOOKEEPER-4643: currentEpoch precedes the history.
@@ -65,7 +67,7 @@ fn zxids_that_a_leader_left_out_are_followed_and_not_acknowledged() {
         assert_eq!(story.packet(Packet::Commit { zxid: through }), [Effect::Commit { through }]);
     }
     story.packet(Packet::Proposal { zxid: z(2, 4), record: record() });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::Gap }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::Gap }));
     assert_eq!(story.node.appended(), z(2, 5));
 }
 
@@ -76,7 +78,7 @@ fn zookeeper_4925_a_commit_without_its_proposal_closes_the_link() {
     story.packet(Packet::Diff { zxid: z(1, 3) });
     story.packet(Packet::Proposal { zxid: z(1, 3), record: record() });
     story.packet(Packet::Commit { zxid: z(1, 2) });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::Gap }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::Gap }));
     assert!(story.looks());
 }
 
@@ -95,7 +97,7 @@ fn zookeeper_4925_a_commit_out_of_order_closes_the_link_of_a_follower_that_serve
         }
         story.durable(z(2, 3));
         story.packet(Packet::Commit { zxid: wrong });
-        assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::Gap }), "{wrong}");
+        assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::Gap }), "{wrong}");
         assert!(story.looks() && story.node.committed() == z(1, 1), "{wrong}");
     }
 }
@@ -121,7 +123,7 @@ fn zookeeper_1549_a_cut_below_the_snapshot_asks_for_the_leaders() {
     story.on(Event::Down { link: LINK });
     let mut story = story.follow(3);
     story.packet(Packet::Trunc { zxid: z(1, 7) });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::CutBelowSnapshot }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::CutBelowSnapshot }));
     assert_eq!(story.node.appended(), z(1, 9), "nothing is thrown away before the snapshot is there");
     let story = story.follow(4);
     let packet = Packet::AckEpoch { last: z(4, 0), current_epoch: Some(Epoch(1)) };
@@ -151,7 +153,7 @@ fn zookeeper_4712_stale_flush_completion_is_ignored() {
 fn zookeeper_1154_a_cut_outside_the_history_is_refused() {
     let mut story = Story::start(&[z(1, 1), z(3, 1)], 3).follow(4);
     story.packet(Packet::Trunc { zxid: z(1, 2) });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::CutOutsideHistory }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::CutOutsideHistory }));
     assert_eq!(story.node.appended(), z(3, 1));
     let story = story.follow(5);
     let packet = Packet::AckEpoch { last: z(5, 0), current_epoch: Some(Epoch(3)) };
@@ -171,10 +173,10 @@ fn committed_transactions_are_never_discarded() {
         let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
         let config = Config::new(ME, Ensemble::parse(text).unwrap());
         story.node = Node::member(config, recovered, 0, &mut story.effects).unwrap();
-        assert_eq!(story.node.proven(), known.max(committed.min(last)));
+        assert_eq!(story.node.data().proven(), known.max(committed.min(last)));
         story
     };
-    let refused = Effect::Close { link: LINK, because: Trouble::CommittedAtStake };
+    let refused = Effect::Close { link: LINK, because: EndReason::CommittedAtStake };
     for (committed, plan, theirs) in [
         (Zxid::ZERO, Packet::Trunc { zxid: z(1, 1) }, z(1, 1)),
         (last, Packet::Trunc { zxid: known }, known),
@@ -186,7 +188,7 @@ fn committed_transactions_are_never_discarded() {
         assert!(!story.effects.iter().any(|effect| matches!(effect, Effect::Refused { .. })));
         let mut story = story.follow(5);
         story.packet(plan);
-        let proven = story.node.proven();
+        let proven = story.node.data().proven();
         assert!(story.asks(&Effect::Refused { leader: OTHER, theirs, proven }));
         assert_eq!((story.node.appended(), proven), (last, known.max(committed.min(last))));
         story.now_ms += 900;
@@ -211,7 +213,7 @@ fn after_a_divergence_only_a_checked_snapshot_ends_it() {
     story.on(Event::Diverged);
     let mut story = story.follow(2);
     story.packet(Packet::Diff { zxid: z(2, 5) });
-    let close = Effect::Close { link: LINK, because: Trouble::NeedsSnapshot };
+    let close = Effect::Close { link: LINK, because: EndReason::NeedsSnapshot };
     assert_eq!(story.effects, [close, Effect::Dial { leader: OTHER }]);
     story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
     story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x10000 });
@@ -221,9 +223,9 @@ fn after_a_divergence_only_a_checked_snapshot_ends_it() {
         packet: Packet::AckEpoch { last: Zxid(-1), current_epoch: None }
     }));
     story.packet(Packet::Snap { zxid: z(2, 5) });
-    assert!(story.node.has_diverged());
+    assert!(story.node.data().has_diverged());
     story.on(Event::Installed { zxid: z(2, 5) });
-    assert!(!story.node.has_diverged());
+    assert!(!story.node.data().has_diverged());
 }
 
 /// Whether the server votes in the election that it has just opened.
@@ -252,9 +254,9 @@ fn only_a_server_that_refused_an_established_leader_stops_voting() {
             story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x10000 });
             assert!(story.looks());
         }
-        assert_eq!(story.node.has_diverged(), is_established);
+        assert_eq!(story.node.data().has_diverged(), is_established);
         assert_eq!(
-            story.node.election_wait().map(|wait| wait.refused),
+            story.node.data().election_wait().map(|wait| wait.refused),
             (!is_established).then(|| vec![OTHER])
         );
         assert_eq!(votes(&story), !is_established);
@@ -316,7 +318,7 @@ fn zookeeper_582_the_log_never_goes_back_to_an_older_epoch() {
     assert_eq!(story.node.appended(), z(4, 9));
     story.packet(Packet::Proposal { zxid: z(4, 10), record: record() });
     story.packet(Packet::Proposal { zxid: z(4, 10), record: record() });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::Gap }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::Gap }));
 }
 
 // The leader's side
@@ -423,7 +425,7 @@ fn follower_ahead_of_the_leader_is_refused() {
     greet(&mut story, LINK, 1, 1);
     story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(2) });
     promise(&mut story, LINK, z(1, 2), 1);
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::FollowerAhead }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::FollowerAhead }));
 }
 
 /// ZOOKEEPER-1277: the counter wraps into the epoch.
@@ -451,7 +453,7 @@ fn zookeeper_1277_the_leader_steps_down_before_the_counter_wraps() {
     node.step(1, Event::Durable { epoch: Epoch(2), zxid: last }, &mut effects);
     assert_eq!(effects[0], Effect::Commit { through: last });
     assert!(effects.contains(&Effect::Suspend) && !effects.contains(&Effect::StopServing));
-    assert!(effects.contains(&Effect::Look { because: Trouble::Rollover }));
+    assert!(effects.contains(&Effect::Look { because: EndReason::Rollover }));
     assert!(effects.contains(&Effect::SaveEpoch { file: EpochFile::Accepted, epoch: Epoch(3) }));
 }
 

@@ -3,12 +3,12 @@
 use crate::story::*;
 use bytes::Bytes;
 use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, vote::ServerState};
-use zkfast_zab::{Effect, EpochFile, Event, Extensions, LinkId, Role, Trouble};
+use zkfast_zab::{Effect, EndReason, EpochFile, Event, LinkId, Role};
 
 const HEARTBEAT: Zxid = Zxid(i64::MAX - 2);
 const FIRST: ServerId = ServerId(1);
 const SECOND_LINK: LinkId = LinkId(9);
-const DEPOSED: Effect = Effect::Look { because: Trouble::Deposed };
+const DEPOSED: Effect = Effect::Look { because: EndReason::Deposed };
 
 fn ping(zxid: Zxid, longs: &[u64]) -> Packet {
     Packet::Ping { zxid, touched: Some(longs.iter().flat_map(|long| long.to_be_bytes()).collect()) }
@@ -55,8 +55,7 @@ fn is_sent(effects: &[Effect], recipient: ServerId, remark: &str) -> bool {
 
 /// A learner in epoch 2 that has had one heartbeat with this timeout.
 fn learning_as(role: &str, timeout_ms: u64) -> Story {
-    let mut story = Story::start_as(role, &[z(1, 1)], 1);
-    story.node.set_extensions(Extensions::ALL);
+    let mut story = Story::start_with(extended_as(role), &[z(1, 1)], 1);
     story.receives(FIRST, OTHER, z(1, 1), ServerState::Following);
     story.receives(OTHER, OTHER, z(1, 1), ServerState::Leading);
     story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
@@ -271,8 +270,7 @@ fn last_heartbeat(effects: &[Effect]) -> [u64; 2] {
 }
 
 fn leading(round_trip_ms: u64) -> Story {
-    let mut story = established();
-    story.node.set_extensions(Extensions::ALL);
+    let mut story = established_with(extended_as("participant"));
     story.packet(ping(HEARTBEAT, &[]));
     assert_eq!(last_heartbeat(&story.effects)[0], 0, "the round trip is not known yet");
     let sent_ms = story.now_ms;

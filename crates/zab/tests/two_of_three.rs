@@ -3,7 +3,7 @@
 use crate::story::*;
 use std::collections::VecDeque;
 use zkfast_wire::{Ensemble, Epoch, Notification, Packet, ServerId, Zxid, vote::ServerState};
-use zkfast_zab::{Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Tail, Trouble};
+use zkfast_zab::{Config, Effect, EndReason, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Tail};
 
 const TEXT: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
 
@@ -79,7 +79,7 @@ fn in_need() -> Story {
     story.node = member(ME, z(1, 5), 1, 1);
     let mut story = story.follow(2);
     story.packet(Packet::Trunc { zxid: z(1, 3) });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::CutBelowSnapshot }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::CutBelowSnapshot }));
     story
 }
 

@@ -4,7 +4,7 @@
 use crate::story::*;
 use zkfast_wire::{Ensemble, Epoch, Packet, ServerId, Zxid, vote::ServerState};
 use zkfast_zab::{
-    Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Service, Tail, Trouble,
+    Config, Effect, EndReason, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Service, Tail,
 };
 
 impl Story {
@@ -58,7 +58,7 @@ fn a_learner_that_refuses_its_leader_asks_again_after_a_pause() {
             dials.push(story.now_ms);
             story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
             story.packet(Packet::LeaderInfo { epoch: Epoch(8), protocol_version: 0x10000 });
-            assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::OldEpoch }));
+            assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::OldEpoch }));
         } else {
             story.now_ms += 9;
             story.on(Event::Tick);
@@ -83,7 +83,7 @@ fn observer_without_later_history_follows_an_older_epoch() {
         story.packet(Packet::LeaderInfo { epoch: Epoch(epoch), protocol_version: 0x10000 });
         let promise = Packet::AckEpoch { last: z(7, 1), current_epoch: None };
         assert_eq!(story.asks(&Effect::Send { link: LINK, packet: promise }), is_followed);
-        let refused = Effect::Close { link: LINK, because: Trouble::CommittedAtStake };
+        let refused = Effect::Close { link: LINK, because: EndReason::CommittedAtStake };
         assert_eq!(story.asks(&refused), !is_followed);
         let saves = story.effects.iter().any(|effect| matches!(effect, Effect::SaveEpoch { .. }));
         assert!(!saves, "what it accepted stays accepted");
@@ -108,7 +108,7 @@ fn leader_keeps_its_epoch_when_a_voter_has_diverged() {
         let link = LinkId(30);
         greet(&mut story, link, OTHER.0, 9);
         assert_eq!(
-            story.asks(&Effect::Look { because: Trouble::OldEpoch }),
+            story.asks(&Effect::Look { because: EndReason::OldEpoch }),
             steps_down,
             "{candidate_epochs}"
         );
@@ -123,7 +123,7 @@ fn implausibly_high_epoch_is_refused() {
     for accepted in [Epoch::LAST.0, Epoch::LAST.0 + 1, Epoch::LAST.0 - 1, 1 << 25, i64::from(i32::MIN), -1] {
         let mut story = elected(&[z(1, 1)], 1);
         greet(&mut story, LINK, 1, accepted);
-        assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::EpochsUsedUp }), "{accepted}");
+        assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::EpochsUsedUp }), "{accepted}");
         greet(&mut story, LinkId(LINK.0 + 1), 3, 1);
         assert!(story.asks(&Effect::SaveEpoch { file: EpochFile::Accepted, epoch: Epoch(2) }));
     }
@@ -144,7 +144,7 @@ fn implausibly_high_epoch_is_refused() {
     story.receives(ServerId(1), ME, z(1, 1), ServerState::Looking);
     assert!(matches!(story.node.role(), Role::Leading { .. }));
     greet(&mut story, LINK, 1, 1);
-    assert!(story.asks(&Effect::Look { because: Trouble::EpochsUsedUp }));
+    assert!(story.asks(&Effect::Look { because: EndReason::EpochsUsedUp }));
 }
 
 /// Danger: a server's election ends early, for the link of a third one is not up yet; the others receive a better vote and
@@ -155,7 +155,7 @@ fn outvoted_leader_restarts_the_election() {
     let votes_for = |story: &mut Story, from, leader| {
         story.receives(from, leader, z(1, 1), ServerState::Looking);
     };
-    let outvoted = Effect::Look { because: Trouble::Outvoted };
+    let outvoted = Effect::Look { because: EndReason::Outvoted };
     let mut story = elected(&[z(1, 1)], 1);
     votes_for(&mut story, three, three);
     assert!(!story.looks(), "one of three does not matter");
@@ -214,7 +214,7 @@ fn a_server_elected_by_a_stale_vote_asks_and_finds_the_leader() {
     assert_eq!(sent(&story), [asked(1), asked(3)]);
     story.receives(one, three, z(1, 1), ServerState::Following);
     story.receives(three, three, z(1, 1), ServerState::Leading);
-    assert!(story.asks(&Effect::Look { because: Trouble::Outvoted }));
+    assert!(story.asks(&Effect::Look { because: EndReason::Outvoted }));
     // A connected voter is not polled, and none is once a quorum has promised.
     let mut story = elected(&[z(1, 1)], 1);
     greet(&mut story, LINK, 1, 1);
@@ -230,7 +230,7 @@ fn a_server_elected_by_a_stale_vote_asks_and_finds_the_leader() {
 /// Danger: two of three live, and serve nobody until initLimit: one has taken its role by a vote that the other stands for no more.
 #[test]
 fn a_role_that_rests_on_an_old_vote_ends_with_the_next_notification() {
-    for (round, because) in [(1, None), (5, Some(Trouble::Withdrawn))] {
+    for (round, because) in [(1, None), (5, Some(EndReason::Withdrawn))] {
         let mut story = Story::start(&[z(1, 1)], 1);
         story.receives(OTHER, OTHER, z(1, 2), ServerState::Looking);
         story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
@@ -267,11 +267,11 @@ fn over_a_new_connection_a_server_sends_its_current_state() {
     assert_eq!(sends(established()), [(1, ServerState::Leading, ME)]);
 }
 
-fn looks_because(because: Trouble) -> impl Fn(&[Effect]) -> bool {
+fn looks_because(because: EndReason) -> impl Fn(&[Effect]) -> bool {
     move |effects| effects.contains(&Effect::Look { because })
 }
 
-fn closes_because(because: Trouble) -> impl Fn(&[Effect]) -> bool {
+fn closes_because(because: EndReason) -> impl Fn(&[Effect]) -> bool {
     move |effects| effects.contains(&Effect::Close { link: LINK, because })
 }
 
@@ -295,14 +295,14 @@ fn a_leader_is_dialled_within_its_own_limit() {
         story.receives(ServerId(1), OTHER, z(1, 9), ServerState::Following);
         story.receives(OTHER, OTHER, z(1, 9), ServerState::Leading);
         assert!(story.asks(&Effect::Dial { leader: OTHER }));
-        assert_eq!(story.timeout_ticks(looks_because(Trouble::Silent)), Some(ticks));
+        assert_eq!(story.timeout_ticks(looks_because(EndReason::Silent)), Some(ticks));
     }
 }
 
 /// Q46, Q58. Danger: a leader that sends nothing any more holds its learners for ever.
 #[test]
 fn a_silent_leader_is_left() {
-    let silent = || looks_because(Trouble::Silent);
+    let silent = || looks_because(EndReason::Silent);
     // It took the connection and sent nothing at all.
     let mut story = Story::start(&[z(1, 1)], 1);
     story.receives(ServerId(1), OTHER, z(1, 9), ServerState::Following);
@@ -366,12 +366,12 @@ fn a_silent_or_lagging_learner_is_closed() {
 
     let mut story = epochs();
     story.on(Event::Up { link: LINK, dialled: None });
-    assert_eq!(timeout(&mut story, &[], Trouble::Silent), Some(10), "it connected and sent nothing");
+    assert_eq!(timeout(&mut story, &[], EndReason::Silent), Some(10), "it connected and sent nothing");
 
     let mut story = epochs();
     greet(&mut story, LINK, 1, 1);
     promise(&mut story, LINK, z(1, 1), 1);
-    assert_eq!(timeout(&mut story, &[], Trouble::Silent), Some(10), "it never acknowledges NEWLEADER");
+    assert_eq!(timeout(&mut story, &[], EndReason::Silent), Some(10), "it never acknowledges NEWLEADER");
 
     let active = || {
         let mut story = epochs();
@@ -381,12 +381,12 @@ fn a_silent_or_lagging_learner_is_closed() {
         assert!(story.asks(&Effect::Send { link: LINK, packet: Packet::UpToDate }));
         story
     };
-    assert_eq!(timeout(&mut active(), &[], Trouble::Silent), Some(5), "an active one has syncLimit");
-    assert_eq!(timeout(&mut active(), std::slice::from_ref(&ping), Trouble::Silent), None, "it is there");
+    assert_eq!(timeout(&mut active(), &[], EndReason::Silent), Some(5), "an active one has syncLimit");
+    assert_eq!(timeout(&mut active(), std::slice::from_ref(&ping), EndReason::Silent), None, "it is there");
 
     let mut story = active();
     story.on(Event::Submit { zxid: z(2, 1), record: record() });
-    let lags = timeout(&mut story, &[ping], Trouble::Lagging);
+    let lags = timeout(&mut story, &[ping], EndReason::Lagging);
     assert_eq!(lags, Some(5), "it answers, and stores nothing");
 }
 
@@ -398,11 +398,11 @@ fn a_newer_link_of_a_server_takes_the_place_of_the_older() {
     let newer = LinkId(LINK.0 + 1);
     greet(&mut story, LINK, 1, 1);
     greet(&mut story, newer, 1, 1);
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::Superseded }), "{:?}", story.effects);
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::Superseded }), "{:?}", story.effects);
     story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(2) });
     promise(&mut story, newer, z(1, 1), 1);
     assert!(story.asks(&save_current(2)), "the newer one counts");
-    assert_eq!(story.node.learners().connected, 1);
+    assert_eq!(story.node.learners().counts().connected, 1);
 }
 
 /// Danger: two servers have one myid, and the other's acknowledgement is taken for this one's own.
@@ -410,8 +410,8 @@ fn a_newer_link_of_a_server_takes_the_place_of_the_older() {
 fn learner_with_the_leaders_id_is_refused() {
     let mut story = elected(&[z(1, 1)], 1);
     greet(&mut story, LINK, ME.0, 1);
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::SameServer }), "{:?}", story.effects);
-    assert_eq!(story.node.learners().connected, 0);
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::SameServer }), "{:?}", story.effects);
+    assert_eq!(story.node.learners().counts().connected, 0);
 }
 
 /// Q46. Danger: a leader that takes no connection is dialled again and again, while the others may have another one.
@@ -431,7 +431,7 @@ fn a_leader_is_dialled_five_times() {
             story.on(Event::Tick);
         }
     }
-    assert!(story.asks(&Effect::Look { because: Trouble::Unreachable }), "{:?}", story.effects);
+    assert!(story.asks(&Effect::Look { because: EndReason::Unreachable }), "{:?}", story.effects);
 }
 
 /// Danger: a voter that promised a later epoch to a leader that was never established may follow nobody older, and stays outside
@@ -446,7 +446,7 @@ fn a_leader_makes_way_for_a_voter_that_promised_a_later_epoch() {
             promise(&mut story, LINK, z(1, 1), 1);
         }
         greet(&mut story, LinkId(LINK.0 + 1), if is_voter { 3 } else { 9 }, 5);
-        let looks = story.asks(&Effect::Look { because: Trouble::OldEpoch });
+        let looks = story.asks(&Effect::Look { because: EndReason::OldEpoch });
         assert_eq!(looks, is_voter, "decided: {decided}, voter: {is_voter}: {:?}", story.effects);
     }
 }
@@ -487,13 +487,13 @@ fn promise_counts_when_the_voter_requests_a_snapshot() {
     story.node = Node::member(config, recovered, 0, &mut story.effects).unwrap();
     let mut story = story.follow(3);
     story.packet(Packet::Trunc { zxid: z(1, 3) });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::CutBelowSnapshot }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::CutBelowSnapshot }));
     let mut story = story.follow(4);
     let overstated = Packet::AckEpoch { last: z(4, 0), current_epoch: Some(Epoch(1)) };
     assert!(story.asks(&Effect::Send { link: LINK, packet: overstated }));
     // No snapshot after all: then it reports an empty history, and does not count.
     story.packet(Packet::Diff { zxid: z(4, 0) });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::CutBelowSnapshot }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::CutBelowSnapshot }));
     let story = story.follow(4);
     let nothing = Packet::AckEpoch { last: Zxid(-1), current_epoch: None };
     assert!(story.asks(&Effect::Send { link: LINK, packet: nothing }));
@@ -524,7 +524,7 @@ fn proposal_of_another_epoch_is_refused() {
                 story.packet(Packet::UpToDate);
             }
             story.packet(packet.clone());
-            let refused = Effect::Close { link: LINK, because: Trouble::OutOfPhase };
+            let refused = Effect::Close { link: LINK, because: EndReason::OutOfPhase };
             assert!(story.asks(&refused), "{phase}, {packet:?}: {:?}", story.effects);
             let done = |effect: &Effect| matches!(effect, Effect::Append { .. } | Effect::Commit { .. });
             assert!(!story.effects.iter().any(done), "{phase}, {packet:?}: {:?}", story.effects);
@@ -532,7 +532,7 @@ fn proposal_of_another_epoch_is_refused() {
     }
     let mut story = Story::start(&[z(1, 1)], 1).follow(2);
     story.packet(Packet::Snap { zxid: foreign });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::OutOfPhase }), "a snapshot");
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::OutOfPhase }), "a snapshot");
 }
 
 /// Q23. Danger: two servers that lost their directories elect one of them, and what the third holds is cut off. One alone
@@ -571,7 +571,7 @@ fn unexpectedly_empty_server_does_not_vote() {
     let nothing = Packet::AckEpoch { last: Zxid(-2), current_epoch: None };
     assert!(story.asks(&Effect::Send { link: LINK, packet: nothing }));
     story.packet(Packet::Diff { zxid: Zxid::ZERO });
-    assert!(story.asks(&Effect::Close { link: LINK, because: Trouble::CutBelowSnapshot }));
+    assert!(story.asks(&Effect::Close { link: LINK, because: EndReason::CutBelowSnapshot }));
     let mut story = story.follow(2);
     story.packet(Packet::Snap { zxid: Zxid::ZERO });
     story.on(Event::Installed { zxid: Zxid::ZERO });
@@ -629,12 +629,18 @@ fn elected_server_whose_voters_have_stopped_looks_again() {
 /// A server that has lost its link to server 3 after a local failure, and the length of its pause.
 fn failed_locally(role: &str) -> (Story, u64) {
     let mut story = Story::start_as(role, &[z(1, 1)], 1).follow(2);
-    let pause_ms = story.node.note_local_failure(0, story.now_ms);
+    let pause_ms = story.fail_locally();
     story.on(Event::Down { link: LINK });
     (story, pause_ms)
 }
 
 impl Story {
+    /// Returns the length of the pause.
+    fn fail_locally(&mut self) -> u64 {
+        assert_eq!(self.on(Event::Hint(zkfast_zab::Hint::LocalFailure { transfer_ms: 0 })), []);
+        self.node.ensemble().rejoin_at_ms() - self.now_ms
+    }
+
     /// Servers 1 and 3 report that 3 leads. Returns whether this server joins them.
     fn joins_settled_ensemble(&mut self) -> bool {
         self.receives(ServerId(1), OTHER, z(2, 0), ServerState::Following);
@@ -658,7 +664,7 @@ fn local_failures_pause_a_learner_for_longer_each_time() {
             assert!(story.joins_settled_ensemble(), "{role}");
             story.on(Event::Up { link: LINK, dialled: Some(OTHER) });
             story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version: 0x10000 });
-            pause_ms = story.node.note_local_failure(0, story.now_ms);
+            pause_ms = story.fail_locally();
             story.on(Event::Down { link: LINK });
         }
     }

@@ -31,7 +31,7 @@ use crate::{
 use std::collections::BTreeMap;
 use zkfast_config::MemoryBudget;
 use zkfast_wire::{Packet, ServerId, Zxid, extension::PeerExtension};
-use zkfast_zab::{Event, LinkId};
+use zkfast_zab::{Event, Hint, LinkId};
 
 /// Times are milliseconds of the server's clock.
 #[derive(Default)]
@@ -107,7 +107,7 @@ impl<L: PeerLinks> Peers<L> {
         let Owners { context, store, clients, .. } = owners;
         let (me, state) = (context.options.server_id, &store.state);
         let is_voter = votes(&store.replication, me);
-        let can_others_serve = store.replication.node().are_others_a_quorum();
+        let can_others_serve = store.replication.node().ensemble().are_others_a_quorum();
         let is_excused = match role.is_leader() {
             true => store.memory.limits().excused.contains(&me),
             false => !is_voter || context.now_ms < self.capacity.excused_until_ms && can_others_serve,
@@ -119,14 +119,14 @@ impl<L: PeerLinks> Peers<L> {
             clients.fanout.wake_all();
         }
         if role.is_established() {
-            store.replication.configure().set_short_of_memory(is_voter && is_excused);
+            store.replication.hint(context, Hint::ShortOfMemory(is_voter && is_excused));
         }
         if self.is_finishing_snapshot() {
             if state.credit().is_some() {
-                store.replication.configure().stay_out(context.now_ms);
+                store.replication.hint(context, Hint::StayOut);
             } else {
                 self.set_shortage(None);
-                store.replication.configure().end_pause();
+                store.replication.hint(context, Hint::EndPause);
             }
             return None;
         }
@@ -144,7 +144,8 @@ impl<L: PeerLinks> Peers<L> {
             && role.is_learner()
             && can_others_serve
             && self.capacity.cancelled_after != newest;
-        let is_unbraked = is_excused || may_be_excused || store.replication.node().is_credit_ignored();
+        let is_unbraked =
+            is_excused || may_be_excused || store.replication.node().upstream().is_credit_ignored();
         let shortage = if state.is_overrun() && is_unbraked {
             let is_repeated = std::mem::replace(&mut self.capacity.cancelled_after, newest) == newest;
             if !(is_repeated && is_excused && is_voter) {
@@ -222,7 +223,8 @@ impl<L: PeerLinks> Peers<L> {
         replication: &Replication,
         link: LinkId,
     ) {
-        if replication.node().follows_zkfast_leader() {
+        let upstream = replication.node().upstream();
+        if upstream.is_zkfast() && upstream.observer_master().is_none() {
             let [accepted, loadable] = match self.capacity.shortage {
                 _ if !votes(replication, context.options.server_id) => [u64::MAX; 2],
                 None => [context.budget.observed_tree_bytes(), loadable_bytes_max(context)],
@@ -244,8 +246,8 @@ impl<L: PeerLinks> Peers<L> {
             return;
         }
         self.capacity.notified = (excused.clone(), now_ms + VALID_MS / 4);
-        for (link, server) in owners.store.replication.node().follower_links() {
-            // Earlier releases cannot decode it.
+        for (link, server) in owners.store.replication.node().learners().follower_links() {
+            // Apache's followers have announced no limit, and cannot decode it.
             if excused.contains(&server) && self.capacity.tree_limits.contains_key(&link) {
                 self.links.send(link, &PeerExtension::Excused.packet());
             }
@@ -285,16 +287,16 @@ impl<L: PeerLinks> Peers<L> {
         match packet {
             Packet::Ping { zxid, touched } => match PeerExtension::decode(*zxid, touched.as_ref()) {
                 Some(PeerExtension::TreeLimit { accepted, loadable })
-                    if store.replication.node().has_learner(link) =>
+                    if store.replication.node().learners().contains(link) =>
                 {
                     self.capacity.tree_limits.insert(link, (accepted, loadable));
                 }
-                Some(PeerExtension::Excused) if store.replication.node().is_leader_link(link) => {
+                Some(PeerExtension::Excused) if store.replication.node().upstream().link() == Some(link) => {
                     self.capacity.excused_until_ms =
                         if role.is_established() { context.now_ms + VALID_MS } else { u64::MAX };
                 }
                 Some(PeerExtension::Dismissed(tree_bytes))
-                    if store.replication.node().is_leader_link(link) =>
+                    if store.replication.node().upstream().link() == Some(link) =>
                 {
                     if !self.is_finishing_snapshot() {
                         self.note_departure(true, MemoryShortage::Tree, tree_bytes);
@@ -347,7 +349,7 @@ impl<L: PeerLinks> Peers<L> {
     #[cold]
     fn excuse_catch_up<F: LogDisk>(&mut self, owners: &mut Owners<F>, link: LinkId) {
         let Some(&(accepted, _)) = self.capacity.tree_limits.get(&link) else { return };
-        if owners.store.replication.node().follower_links().any(|(serving, _)| serving == link) {
+        if owners.store.replication.node().learners().follower_links().any(|(serving, _)| serving == link) {
             return;
         }
         owners.store.judge_memory(&owners.context, true, self.links.server_at(link));

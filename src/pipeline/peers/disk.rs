@@ -19,7 +19,7 @@ use crate::{
     },
 };
 use zkfast_wire::{Zxid, extension::DiskState};
-use zkfast_zab::{Event, ProtocolKeys, Trouble};
+use zkfast_zab::{EndReason, Event, ProtocolKeys};
 
 /// How long writes wait for one flush when no more unwritten records fit.
 const BLOCKED_MS_MAX: u64 = 1000;
@@ -112,7 +112,7 @@ impl<L: PeerLinks> Peers<L> {
         &mut self,
         owners: &mut Owners<F>,
         role: &ServingRole,
-    ) -> Option<Trouble> {
+    ) -> Option<EndReason> {
         self.report_epochs(owners, std::time::Duration::ZERO);
         let Owners { context, log, store, .. } = owners;
         let (watch, now_ms) = (&mut self.disk, context.clock.now_ms());
@@ -140,12 +140,12 @@ impl<L: PeerLinks> Peers<L> {
             self.options.registry.set_disk_fault(fault);
             log_fault(context, fault);
         }
-        log.set_quorum_full(store.replication.node().lacks_quorum_with_space());
+        log.set_quorum_full(store.replication.node().leader().lacks_quorum_with_space());
         let is_stuck = match role.is_leader() {
             true => watch.log.hangs,
             false => blocked_ms_max.is_some_and(|limit_ms| watch.log.waited_ms() >= limit_ms),
         };
-        if is_stuck { Some(Trouble::DiskHangs) } else { is_full.then_some(Trouble::DiskFull) }
+        if is_stuck { Some(EndReason::DiskHangs) } else { is_full.then_some(EndReason::DiskFull) }
     }
 }
 

@@ -98,7 +98,7 @@ impl<L: PeerLinks> Peers<L> {
     /// Carries out [`Effect::SaveEpoch`](zkfast_zab::Effect::SaveEpoch).
     pub(super) fn save_epoch<F: LogDisk>(&mut self, owners: &mut Owners<F>, file: EpochFile, epoch: Epoch) {
         let Owners { context, log, store, .. } = owners;
-        let health = store.replication.node().health();
+        let health = store.replication.node().data().health();
         if health.condition.is_recovering() {
             or_end("this member's state cannot be stored", self.health.store(context, health));
         } else if self.health.is_recovering_on_disk() {
@@ -116,7 +116,7 @@ impl<L: PeerLinks> Peers<L> {
         while let Some((file, epoch)) = self.epochs.take_written(context, self.tasks, wait) {
             if !self.epochs.is_busy() {
                 // If the file stays, the next start only fetches another snapshot.
-                let _ = self.health.store(context, store.replication.node().health());
+                let _ = self.health.store(context, store.replication.node().data().health());
             }
             store.replication.queue(Event::EpochSaved { file, epoch });
         }

@@ -10,6 +10,7 @@ use crate::{
     pipeline::{context::TurnContext, replication::Replication, store::votes},
 };
 use std::{fmt, time::Duration};
+use zkfast_zab::Hint;
 
 /// Space counts as freed if it has grown by 1/8 and by so many bytes.
 const FREED_BYTES_MIN: u64 = 1 << 20;
@@ -43,7 +44,7 @@ impl<L: PeerLinks> Peers<L> {
             log::info!(
                 "dataDir has more free space, so this server tries again to replicate from the leader"
             );
-            replication.configure().end_pause();
+            replication.hint(context, Hint::EndPause);
         }
     }
 }
@@ -56,8 +57,8 @@ pub(in crate::pipeline) fn back_off(
     error: impl fmt::Display,
     transfer: Duration,
 ) {
-    let transfer_ms = transfer.as_millis() as u64;
-    let pause_ms = replication.call(context, |node, now_ms, _| node.note_local_failure(transfer_ms, now_ms));
+    replication.hint(context, Hint::LocalFailure { transfer_ms: transfer.as_millis() as u64 });
+    let pause_ms = replication.node().ensemble().rejoin_at_ms().saturating_sub(context.clock.now_ms());
     let exception = match votes(replication, context.options.server_id) {
         true => ", or as soon as the other servers have no quorum",
         false => "",

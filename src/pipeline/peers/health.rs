@@ -6,25 +6,11 @@ use crate::{
 };
 use std::{io, path::Path};
 use zkfast_storage::member_state;
-use zkfast_wire::{ServerId, Zxid};
-use zkfast_zab::{ElectionWait, Health};
+use zkfast_wire::ServerId;
+use zkfast_zab::{ElectionWait, Event, Health};
 
 /// Between two checks of a waiting election. A wait is reported when two checks find the same.
 const CHECK_MS: u64 = 500;
-
-/// What a member has found in its files at the start.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct StartHealth {
-    pub health: Health,
-    /// The time of the last transaction, if the log has its record.
-    pub last_time_ms: Option<i64>,
-    /// With `db.autocreate=false`, it had the file `initialize`.
-    pub is_declared_new: bool,
-    /// When it last recorded a commit, by the calendar.
-    pub idle_since_ms: Option<i64>,
-    /// With `forceSync=no`: the last transaction that the other members' disks must have too.
-    pub(crate) flushed_everywhere: Option<Zxid>,
-}
 
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct HealthWatch {
@@ -78,25 +64,24 @@ impl HealthWatch {
     ) {
         let is_due = context.now_ms >= self.next_check_ms;
         if is_due
-            && (self.invites_consent || !replication.node().health().is_plain())
+            && (self.invites_consent || !replication.node().data().health().is_plain())
             && let Some(consent_ms) = member_state::consent_ms(&context.options.dirs.snapshots)
         {
-            replication
-                .call(context, |node, now_ms, effects| node.accept_loss_at(consent_ms, now_ms, effects));
+            replication.deliver(context, Event::LossAccepted { consent_ms });
             self.stored = None;
         }
         let node = replication.node();
-        if self.invites_consent != node.refuses_candidates() {
-            self.invites_consent = node.refuses_candidates();
+        if self.invites_consent != node.data().refuses_candidates() {
+            self.invites_consent = node.data().refuses_candidates();
             self.stored = None;
         }
         // A failure is retried, and ends the process when the next epoch depends on it.
-        let _ = self.store(context, node.health());
+        let _ = self.store(context, node.data().health());
         if !is_due {
             return;
         }
         self.next_check_ms = context.now_ms + CHECK_MS;
-        let wait = node.election_wait();
+        let wait = node.data().election_wait();
         let is_steady = std::mem::replace(&mut self.wait, wait) == self.wait;
         let text = self.wait.as_ref().filter(|_| is_steady).map(explain);
         if let (Some(text), false) = (&text, std::mem::replace(&mut self.is_reported, is_steady)) {
@@ -108,7 +93,7 @@ impl HealthWatch {
             }
         }
         registry.set_notice(
-            text.or_else(|| node.has_diverged().then(|| zkfast_storage::diverged::REASON.to_owned())),
+            text.or_else(|| node.data().has_diverged().then(|| zkfast_storage::diverged::REASON.to_owned())),
         );
     }
 }

@@ -89,7 +89,7 @@ impl<L: PeerLinks> Peers<L> {
         let Owners { context, store, .. } = owners;
         if store.admission.is_braking(context.now_ms) && context.now_ms >= self.heartbeats.next_notice_ms {
             self.heartbeats.next_notice_ms = context.now_ms + NOTICE_MS;
-            for link in store.replication.node().flow_controlled_links() {
+            for link in store.replication.node().learners().flow_controlled_links() {
                 self.links.send(link, &PeerExtension::Braking.packet());
             }
         }

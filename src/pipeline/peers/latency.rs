@@ -24,7 +24,7 @@ use zkfast_wire::{
     Packet, ServerId, Zxid,
     quorum::{Batch, Proposals},
 };
-use zkfast_zab::{Event, LinkId, Role, Service, tail::Run};
+use zkfast_zab::{Event, LinkId, Role, Run, Service};
 
 /// The sampling interval for ACK latency, in transactions (`zookeeper.leader.ackLoggingFrequency`).
 const TIMED_ONE_IN: i64 = 1000;

@@ -2,7 +2,7 @@
 
 use crate::pipeline::{options::MemberOptions, replication::reconfig::in_one_line};
 use zkfast_wire::{Ensemble, ServerId};
-use zkfast_zab::{MembersNotice, ReportedLines};
+use zkfast_zab::MembersNotice;
 
 pub(super) fn compare_config(options: &MemberOptions, text: &[u8]) {
     // A difference in the TLS ports alone gets no warning.
@@ -38,46 +38,50 @@ pub(super) fn explain_abstention(options: &MemberOptions, known: &[u8]) {
     );
 }
 
-/// Logs what the lines of `server` mean for the data, and what to do.
-pub(super) fn explain_conflict(options: &MemberOptions, server: ServerId, reported: &ReportedLines) {
+/// Logs what a notice means for the data, and what to do.
+pub(super) fn log_notice(options: &MemberOptions, notice: MembersNotice) {
     const REMEDY: &str = "stop the new servers, move their version-2 directories aside, and start them while the old members are reachable";
-    let lines = in_one_line(&**reported);
-    match reported.notice {
-        MembersNotice::Conflict => log::error!(
+    let show = |lines: Ensemble| in_one_line(&lines.without_secure_ports());
+    match notice {
+        MembersNotice::Conflict { server, lines } => log::error!(
             "server {server} has other server lines, by which a second leader could be elected, so this server does not help to \
              elect it. No data is affected. Restart all servers with the same lines. A rolling change must keep a majority of the old \
-             voters, and the leader must stay a voter. Its lines: {lines}"
+             voters, and the leader must stay a voter. Its lines: {}",
+            show(lines)
         ),
-        MembersNotice::Foreign => log::error!(
+        MembersNotice::Foreign { server, lines } => log::error!(
             "server {server} was recovered or restored as an ensemble without this server, so this server ignores its votes and \
                  its configuration. If both sides have a leader, their data differ. Stop the side whose data you do not want, and move \
-                 its version-2 directories aside. The lines of server {server}: {lines}"
+                 its version-2 directories aside. The lines of server {server}: {}",
+            show(lines)
         ),
-        MembersNotice::TransitionBegan => log::warn!(
+        MembersNotice::TransitionBegan { former } => log::warn!(
             "this server's server lines differ from the ensemble's earlier ones so much that each could elect a leader. To keep the \
              data safe, this server leads only with a majority of both, until all remaining old voters run with the new lines. {}. If \
-             most old voters are lost for good, list only the servers that are left. The earlier lines: {lines}",
+             most old voters are lost for good, list only the servers that are left. The earlier lines: {}",
             if options.config.is_reconfig_enabled {
                 "With reconfigEnabled=true it returns to the earlier lines if another member still has them: use 'zkfast members'"
             } else {
                 "Stop the servers that were removed, then restart the others one at a time with the new lines"
-            }
+            },
+            show(former)
         ),
         MembersNotice::TransitionEnded => {
             log::info!("the change of the server lines is complete: only the new lines count from now on");
         }
-        MembersNotice::SilentVoter { limit_ms } => log::warn!(
+        MembersNotice::SilentVoter { server, limit_ms } => log::warn!(
             "server {server} accepts connections but sends no vote. It may be paused and hold the ensemble's data, so this empty \
              server does not form a new ensemble for up to {} s after its start. Resume server {server}, or stop it if it has no data",
             limit_ms / 1000
         ),
-        MembersNotice::FormedWithout => log::warn!(
+        MembersNotice::FormedWithout { server } => log::warn!(
             "this server leads a new, empty ensemble that has had no contact with server {server}. If that server is new too, start \
              it. If it belongs to an existing ensemble, there are now two with different data: {REMEDY}"
         ),
-        MembersNotice::OtherLeader => log::error!(
+        MembersNotice::OtherLeader { server, lines } => log::error!(
             "there are two leaders: server {server} leads another ensemble, with other server lines and different data. If new \
-             servers have formed one of the two, {REMEDY}. The lines of server {server}: {lines}"
+             servers have formed one of the two, {REMEDY}. The lines of server {server}: {}",
+            show(lines)
         ),
     }
 }

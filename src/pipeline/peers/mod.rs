@@ -55,7 +55,6 @@ use epochs::EpochWriter;
 use failure::SpaceShortage;
 pub(super) use failure::back_off;
 use health::HealthWatch;
-pub use health::StartHealth;
 use heartbeats::Heartbeats;
 pub(super) use heartbeats::publish_lease;
 pub(super) use history::catch_up::{ReceivedSnapshot, free_tree};
@@ -71,7 +70,7 @@ use zkfast_wire::{
     extension::PeerExtension,
     quorum::{Batch, Proposals},
 };
-use zkfast_zab::{Effect, Event, LinkId, Service, Trouble};
+use zkfast_zab::{Effect, EndReason, Event, Hint, LinkId, Service};
 pub(crate) use {
     health::store_health,
     history::{logged_time, proof::store_committed},
@@ -285,15 +284,15 @@ impl<L: PeerLinks> Peers<L> {
         self.polling.is_fresh = true;
     }
 
-    pub(super) fn disconnect(&mut self, link: LinkId, because: Trouble) {
+    pub(super) fn disconnect(&mut self, link: LinkId, because: EndReason) {
         log::info!("closing the link to {}: {}", name_of(&self.links, link), self.explain(because));
         self.links.close(link);
     }
 
-    /// [`Trouble`] is released, and has no variant for a lack of memory.
-    fn explain(&self, because: Trouble) -> String {
+    /// A member that has left for lack of memory needs a snapshot only because of that.
+    fn explain(&self, because: EndReason) -> String {
         match because {
-            Trouble::TooMany | Trouble::NeedsSnapshot | Trouble::CutBelowSnapshot if self.has_left() => {
+            EndReason::NeedsSnapshot | EndReason::CutBelowSnapshot if self.has_left() => {
                 "this server is short of memory".to_owned()
             }
             _ => because.to_string(),
@@ -365,7 +364,7 @@ impl<L: PeerLinks> Peers<L> {
             self.heartbeats.begin_role();
         }
         self.divergence.clear(&owners.context);
-        if owners.store.replication.node().has_fallen_back_to_leader() {
+        if owners.store.replication.node().upstream().has_fallen_back_to_leader() {
             log::warn!(
                 "No observer master is reachable, so this observer replicates from the leader until the next \
                  leader change. No data is affected. Open observerMasterPort on the followers, and then run \
@@ -381,14 +380,14 @@ impl<L: PeerLinks> Peers<L> {
         &mut self,
         owners: &Owners<F>,
         role: &ServingRole,
-        because: Trouble,
+        because: EndReason,
     ) {
         self.is_learning = false;
         self.capacity.end_excuse();
         log::info!("looking for a leader: {}", self.explain(because));
-        if because == Trouble::HandedOver {
+        if because == EndReason::HandedOver {
             self.note_handover(self.options.config.server);
-        } else if because == Trouble::Deposed {
+        } else if because == EndReason::Deposed {
             self.options.registry.events().note_deposition();
             log::warn!(
                 "replacing the leader: a quorum had no contact with it for leaderTimeout ({} ms). No acknowledged write is lost. \
@@ -460,7 +459,7 @@ impl<L: PeerLinks> Peers<L> {
                 self.metrics.is_stale |= matches!(packet, Packet::NewLeader { .. } | Packet::UpToDate);
                 self.links.send(link, &packet);
                 if let Packet::Diff { zxid } = packet
-                    && replication.node().is_zkfast_learner(link)
+                    && replication.node().learners().is_zkfast(link)
                 {
                     self.history.begin_diff(&mut self.links, link, zxid);
                 }
@@ -491,14 +490,12 @@ impl<L: PeerLinks> Peers<L> {
             }
             Effect::ConfigSeen { text } => members::compare_config(&self.options, &text),
             Effect::Uncounted => {
-                members::explain_abstention(&self.options, &replication.node().members_text())
+                members::explain_abstention(&self.options, &replication.node().ensemble().members_text())
             }
             Effect::Connect { members } => {
                 self.links.set_members(&members).unwrap_or_else(|error| end_without_links(&error))
             }
-            Effect::MembersConflict { server, lines } => {
-                members::explain_conflict(&self.options, server, &lines)
-            }
+            Effect::MembersNotice(notice) => members::log_notice(&self.options, *notice),
             Effect::Append { .. }
             | Effect::Commit { .. }
             | Effect::Replay { .. }
@@ -527,7 +524,7 @@ impl<L: PeerLinks> Peers<L> {
         let links = if has_long_queue { self.links.link_figures() } else { Vec::new() };
         let mut queues = Vec::from_iter(links.iter().map(LinkQueue::of));
         queues.retain(|queue| queue.queued_bytes > resume_bytes);
-        queues.retain(|queue| !store.replication.node().is_observer_link(queue.link));
+        queues.retain(|queue| !store.replication.node().learners().is_observer(queue.link));
         for link in store.admission.watch_links(&queues, context.now_ms) {
             log::warn!(
                 target: "zkfast::pipeline::peers::queues",
@@ -554,7 +551,7 @@ impl<L: PeerLinks> Peers<L> {
     /// Resizes the buffers of the links after a reload, which may also have raised the limit.
     pub(super) fn follow_budget(&mut self, context: &TurnContext, replication: &mut Replication) {
         if self.has_left() {
-            replication.configure().end_pause();
+            replication.hint(context, Hint::EndPause);
         }
         self.links.set_budget(context.budget, context.counters.frame_bytes_limit.get() as u32);
     }
@@ -573,7 +570,7 @@ impl<L: PeerLinks> Peers<L> {
     pub(super) fn close(mut self, context: &TurnContext, replication: &Replication, durable: Zxid) {
         drop(self.links);
         while self.epochs.take_written(context, self.tasks, Duration::MAX).is_some() {}
-        let _ = self.health.store(context, replication.node().health());
+        let _ = self.health.store(context, replication.node().data().health());
         if let committed @ Zxid(1..) = storable(replication, durable) {
             self.proof.store_now(&context.options.dirs.snapshots, committed);
         }

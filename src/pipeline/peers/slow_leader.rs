@@ -5,6 +5,7 @@
 
 use crate::pipeline::{options::LogDisk, owners::Owners};
 use zkfast_wire::Zxid;
+use zkfast_zab::Hint;
 
 /// The disk is slow for a transaction if it takes this long, and this many times as long as the commit by the followers.
 const SLOW_MS_MIN: u64 = 20;
@@ -92,7 +93,7 @@ impl SlowLeaderWatch {
     ) -> Option<&'static str> {
         let Owners { context, log, store, .. } = owners;
         let (node, now_ms) = (store.replication.node(), context.now_ms);
-        if now_ms < self.allowed_from_ms || !node.can_hand_over_unnoticed() {
+        if now_ms < self.allowed_from_ms || !node.leader().can_hand_over_unnoticed() {
             (self.sample, self.slow_ms) = (None, 0);
             return None;
         }
@@ -104,9 +105,12 @@ impl SlowLeaderWatch {
         }
         let part = if self.slow_ms >= SLOW_TIMEOUTS * node.extensions().leader_timeout_ms {
             "log disk"
-        } else if now_ms >= self.loaded_until_ms
-            && store.replication.call(context, |node, now_ms, _| node.take_slow_report(now_ms))
-        {
+        } else if now_ms >= self.loaded_until_ms && node.leader().is_slow() {
+            let is_repeated = node.leader().was_slow_recently(now_ms);
+            store.replication.hint(context, Hint::SlowLeader);
+            if is_repeated {
+                return None;
+            }
             "network or CPU"
         } else {
             return None;

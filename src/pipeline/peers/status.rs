@@ -61,7 +61,7 @@ impl<L: PeerLinks> Peers<L> {
         let (role, is_served) = (node.role(), serving.is_established());
         self.metrics.is_stale = false;
         self.links.set_leading(serving.is_leader());
-        owners.context.counters.diverged.set(node.has_diverged().into());
+        owners.context.counters.diverged.set(node.data().has_diverged().into());
         if !is_served && !self.metrics.is_looking {
             self.metrics.is_looking = true;
             self.metrics.looking_ms = now_ms;
@@ -92,7 +92,7 @@ impl<L: PeerLinks> Peers<L> {
         let observes = ensemble.member(self.options.config.server).is_some_and(|me| me.observer);
         let leader = match role {
             Role::Leading { synced_followers, .. } => {
-                let learners = node.learners();
+                let learners = node.learners().counts();
                 Some(LeaderStatus {
                     learners: learners.connected as u64,
                     synced_followers: synced_followers as u64,
@@ -108,7 +108,7 @@ impl<L: PeerLinks> Peers<L> {
         let mut learners = self.links.learner_queues();
         self.latency.add_acks(&mut learners);
         let last = node.appended();
-        for (server, acked) in node.acknowledged() {
+        for (server, acked) in node.leader().acknowledged() {
             if let Some(learner) = learners.iter_mut().find(|learner| learner.server == server) {
                 learner.behind = Some(transactions_behind(acked, last));
             }
@@ -122,17 +122,17 @@ impl<L: PeerLinks> Peers<L> {
             election_ports: ports(|address| address.election_port),
             observes,
             membership: ensemble.to_string(),
-            synced_observers: node.learners().synced_observers as u64,
+            synced_observers: node.learners().counts().synced_observers as u64,
             leader,
             led_by: match role {
                 Role::Leading { .. } => Some(self.options.config.server),
                 Role::Following { leader, .. } | Role::Observing { leader, .. } => Some(leader),
                 _ => None,
             },
-            has_observer_masters: node.has_observer_masters(),
+            has_observer_masters: node.learners().has_observer_masters(),
             links: self.links.link_figures(),
             observed: match role {
-                Role::Observing { leader, .. } => Some(node.observer_master().unwrap_or(leader)),
+                Role::Observing { leader, .. } => Some(node.upstream().observer_master().unwrap_or(leader)),
                 _ => None,
             },
             searches: self.metrics.searches,

@@ -20,7 +20,7 @@ use zkfast_wire::{
     Epoch, ErrorCode, OpCode, Packet, SessionId, Txn, TxnHeader, Zxid,
     quorum::{Direction, touches},
 };
-use zkfast_zab::{Effect, Event, Trouble};
+use zkfast_zab::{Effect, EndReason, Event};
 
 fn cut(fixture: &mut Fixture, zxid: Zxid) {
     fixture.pipeline.carry_out(Effect::Truncate { zxid });
@@ -52,7 +52,7 @@ fn only_uncommitted_cuts_are_purged_with_the_history() {
     for has_accepted_loss in [false, true] {
         let mut fixture = Fixture::new(10);
         if has_accepted_loss {
-            fixture.pipeline.owners.store.replication.configure().accept_loss(0, &mut Vec::new());
+            fixture.pipeline.step(Event::LossAccepted { consent_ms: 0 });
         }
         cut(&mut fixture, zxid(5));
         let mut tree = zkfast_tree::Tree::new(TreeConfig::default());
@@ -128,7 +128,7 @@ fn installed_snapshot_passes_on_its_tls_ports() {
     leader.set_config(text, zxid(1), 0);
     let (_link, _stream) = fixture.receive_snapshot(&mut leader);
     assert!(fixture.pipeline.install_snapshot());
-    assert_eq!(fixture.pipeline.owners.store.replication.node().members_text(), text);
+    assert_eq!(fixture.pipeline.owners.store.replication.node().ensemble().members_text(), text);
 }
 
 /// Q53, ZOOKEEPER-3642, 4925. Danger: logs and snapshots of before a snapshot are told as part of the history behind it.
@@ -170,7 +170,7 @@ fn snapshot_from_closed_link_is_dropped() {
         write_record(&mut leader, Zxid::new(Epoch(2), 1), "theirs");
         let (link, _stream) = fixture.receive_snapshot(&mut leader);
         match is_closed_here {
-            true => fixture.pipeline.carry_out(Effect::Close { link, because: Trouble::Silent }),
+            true => fixture.pipeline.carry_out(Effect::Close { link, because: EndReason::Silent }),
             false => fixture.pipeline.step(Event::Down { link }),
         }
         assert!(fixture.pipeline.install_snapshot(), "its thread has read it to the end");
@@ -275,7 +275,7 @@ fn purge_raises_history_floor() {
     }
     fixture.pipeline.tick();
     assert_eq!(
-        fixture.pipeline.owners.store.replication.node().history_floor(),
+        fixture.pipeline.owners.store.replication.node().data().history_floor(),
         Some(Zxid::ZERO),
         "nothing was purged"
     );
@@ -284,7 +284,7 @@ fn purge_raises_history_floor() {
     assert_eq!(fixture.snapshots(), [zxid(4), zxid(5), zxid(6)]);
     fixture.pipeline.tick();
     // The fixture's `zab` knows of the first two transactions only.
-    assert_eq!(fixture.pipeline.owners.store.replication.node().history_floor(), Some(zxid(2)));
+    assert_eq!(fixture.pipeline.owners.store.replication.node().data().history_floor(), Some(zxid(2)));
     assert_eq!(fixture.peers().history.newly_purged(), None, "once");
 }
 

@@ -11,7 +11,7 @@ use zkfast_wire::{
     Epoch, Zxid,
     quorum::{Batch, Proposals},
 };
-use zkfast_zab::{Effect, Event, LinkId, Node};
+use zkfast_zab::{Effect, Event, Hint, LinkId, Node};
 
 /// The time for `zab`. On a standalone server it decides nothing, so the clock is not read.
 fn now_ms(context: &TurnContext) -> u64 {
@@ -42,11 +42,6 @@ impl Replication {
         &self.node
     }
 
-    /// For its settings. Input goes through the other methods, which collect the effects.
-    pub(super) const fn configure(&mut self) -> &mut Node {
-        &mut self.node
-    }
-
     /// Delivers an event now. Its effects wait for the effect loop.
     pub(super) fn deliver(&mut self, context: &TurnContext, event: Event) {
         self.node.step(now_ms(context), event, &mut self.effects);
@@ -63,13 +58,14 @@ impl Replication {
         self.effects.is_empty() && self.node.accept(now_ms(context), link, batch)
     }
 
-    /// As [`deliver`](Self::deliver), for an input that is no [`Event`].
-    pub(super) fn call<T>(
-        &mut self,
-        context: &TurnContext,
-        input: impl FnOnce(&mut Node, u64, &mut Vec<Effect>) -> T,
-    ) -> T {
-        input(&mut self.node, context.clock.now_ms(), &mut self.effects)
+    /// Delivers a tick that the pipeline has slept through.
+    pub(super) fn tick_at(&mut self, tick_ms: u64) {
+        self.node.step(tick_ms, Event::Tick, &mut self.effects);
+    }
+
+    /// Delivers a hint now. It has no effects.
+    pub(super) fn hint(&mut self, context: &TurnContext, hint: Hint) {
+        self.deliver(context, Event::Hint(hint));
     }
 
     /// Queues an event for delivery after the current effects.

@@ -48,12 +48,12 @@ impl Reconfiguration {
                 &format!("the version in the dynamic file's name, {:x}, is above all zxids", current.version),
             )
         } else {
-            self.rules.apply(current, request).and_then(|next| match node.fixed_voter(&next) {
+            self.rules.apply(current, request).and_then(|next| match node.leader().fixed_voter(&next) {
                 Some(id) => refused(
                     WriteRefusal::ReconfigDisabled.code(),
                     &format!("server {id} would stop voting: it lacks reconfigEnabled=true"),
                 ),
-                None if node.has_synced_quorum(&next) => Ok(next.with_version(zxid.0)),
+                None if node.leader().has_synced_quorum(&next) => Ok(next.with_version(zxid.0)),
                 None => refused(
                     WriteRefusal::ReconfigWithoutQuorum.code(),
                     "too few of the new voters follow this leader and are up to date",

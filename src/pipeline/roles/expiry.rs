@@ -57,7 +57,7 @@ impl LeaderRole {
         let place = match self.learners.last_server(session) {
             _ if !context.is_member() => String::new(),
             Some(Owner::Here) => ". Its client was last on this server".to_owned(),
-            Some(Owner::Learner(link)) => match store.replication.node().learner_at(link) {
+            Some(Owner::Learner(link)) => match store.replication.node().learners().server_at(link) {
                 Some(server) => format!(". Its client was last on server {server}"),
                 None => ". Its client was last on a server that has lost its link to this leader".to_owned(),
             },

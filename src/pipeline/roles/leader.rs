@@ -80,7 +80,9 @@ impl Waiting {
     fn is_ready(&self, state: &StateMachine, replication: &Replication) -> bool {
         let node = replication.node();
         self.after <= state.last_applied()
-            && self.round.is_none_or(|round| self.after < node.committed() || node.is_confirmed(round))
+            && self
+                .round
+                .is_none_or(|round| self.after < node.committed() || node.leader().is_confirmed(round))
     }
 }
 
@@ -122,7 +124,7 @@ impl LeaderRole {
     pub(super) fn answer_in_turn<F: LogDisk>(&mut self, owners: &mut Owners<F>, answer: LaterAnswer) {
         let Owners { context, store, .. } = owners;
         let is_sync = matches!(answer, LaterAnswer::Synced { .. } | LaterAnswer::BackupSynced(_));
-        let round = is_sync.then(|| store.replication.node().sync_round()).flatten();
+        let round = is_sync.then(|| store.replication.node().leader().sync_round()).flatten();
         if round.is_some() {
             store.replication.deliver(context, Event::Confirm);
         }
@@ -474,7 +476,8 @@ impl<F: LogDisk> Orderer<'_, F> {
             self.learners.note_timeout(session, timeout_ms);
             if is_move {
                 // An Apache observer may have no server id.
-                let server = self.store.replication.node().learner_at(link).unwrap_or(moves::NO_SERVER);
+                let server =
+                    self.store.replication.node().learners().server_at(link).unwrap_or(moves::NO_SERVER);
                 self.learners.push_record(link, session, ResumeRecord::Move(server));
             }
             if grantable_timeout_ms(self.context, &self.store.state, session, timeout_ms) < timeout_ms {

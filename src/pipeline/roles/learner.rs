@@ -104,7 +104,7 @@ impl Forwarder<'_> {
     /// A write of the session is about to go to the leader.
     #[inline]
     pub(super) fn note_write(&mut self, session: SessionId) {
-        if !self.store.replication.node().learns_from_zkfast() {
+        if !self.store.replication.node().upstream().is_zkfast() {
             self.revalidations.note_write(session, self.forwarded.syncs_sent());
         }
     }
@@ -192,7 +192,7 @@ impl Forwarder<'_> {
         if let Some(event) = self.hold_revalidation(session, timeout_ms, relay) {
             self.store.replication.queue(event);
         }
-        let server = self.store.replication.node().learner_at(link).unwrap_or(moves::NO_SERVER);
+        let server = self.store.replication.node().learners().server_at(link).unwrap_or(moves::NO_SERVER);
         if let Some(event) = self.observers.record(&self.store.replication, session, server) {
             self.store.replication.queue(event);
         }
@@ -343,18 +343,19 @@ pub(super) fn refusal_of(store: &ReplicatedStore, write: &Write) -> Option<Error
         (store.replication.node(), || Request::decode(write.op, &mut Decoder::new(&write.body)));
     // An Apache leader does not enforce this server's memory limit. A zkfast leader does, and also sees the prepared transactions.
     if store.memory.is_refusing()
-        && !node.has_recording_leader()
+        && !node.upstream().records_moves()
         && decode().is_ok_and(|request| store.memory.refuses(store.state.tree(), &request))
     {
         return Some(memory_guard::REFUSAL);
     }
     if write.op == OpCode::KEEPER {
         // The leader may have changed since the client core took it.
-        return node.leader_lacks_keeper_writes().then_some(WriteRefusal::LeaderLacksKeeper.code());
+        return node.upstream().lacks_keeper_writes().then_some(WriteRefusal::LeaderLacksKeeper.code());
     }
     // An Apache leader never answers a write that it cannot deserialize. 3.9.7 repeats a zxid, and then
     // commits nothing.
-    let is_answered = node.has_recording_leader() || decode().is_ok_and(|request| !has_null_acl(&request));
+    let is_answered =
+        node.upstream().records_moves() || decode().is_ok_and(|request| !has_null_acl(&request));
     (!is_answered).then_some(ErrorCode::MARSHALLING_ERROR)
 }
 

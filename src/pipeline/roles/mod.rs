@@ -184,7 +184,7 @@ impl ServingRole {
             let why = "the ensemble's configuration has changed without a transaction";
             self.end_suspension(context, clients, why);
         }
-        let has_keeper_writes = !store.replication.node().leader_lacks_keeper_writes();
+        let has_keeper_writes = !store.replication.node().upstream().lacks_keeper_writes();
         context.offer_keeper_writes(has_keeper_writes);
         // Apache's leader would never answer such a request.
         if !has_keeper_writes
@@ -221,7 +221,7 @@ impl ServingRole {
         store.state.publish_metrics();
         let role = match store.replication.node().role() {
             Role::Following { leader, .. } => format!("following server {leader}"),
-            Role::Observing { leader, .. } => match store.replication.node().observer_master() {
+            Role::Observing { leader, .. } => match store.replication.node().upstream().observer_master() {
                 Some(master) => format!("observing server {leader} through server {master}"),
                 None => format!("observing server {leader}"),
             },
@@ -333,7 +333,7 @@ impl ServingRole {
     #[inline]
     pub(super) fn watch_read_only<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         let Owners { context, store, clients, .. } = owners;
-        if matches!(self, Self::ReadOnly) && !store.replication.node().may_serve_reads() {
+        if matches!(self, Self::ReadOnly) && !store.replication.node().data().may_serve_reads() {
             *self = Self::Idle;
             clients.disconnect_all(context);
             clients.publish_local_count(context);

@@ -44,7 +44,7 @@ pub(super) const fn record(session: SessionId, server: ServerId) -> Proposal<'st
 
 /// On an observer: its master, if that master does not have the leader record moves to this observer. Apache's masters do not.
 pub(super) fn opaque_master(replication: &Replication) -> Option<ServerId> {
-    replication.node().observer_master().filter(|_| !replication.node().has_recording_leader())
+    replication.node().upstream().observer_master().filter(|_| !replication.node().upstream().records_moves())
 }
 
 /// On a learner: notes an applied SESSION_MOVED error, if it is such a record. Returns whether it is.

@@ -62,7 +62,7 @@ impl ObserversClients {
         owner: Owner,
         timeout_ms: i32,
     ) {
-        if store.replication.node().has_observer_masters() {
+        if store.replication.node().learners().has_observer_masters() {
             let home = Home { owner, is_resumed: true, timeout_ms, since_ms: context.now_ms };
             self.insert(context, &store.state, session, home);
         }
@@ -92,7 +92,7 @@ impl ObserversClients {
         session: SessionId,
         server: ServerId,
     ) -> Option<Event> {
-        let is_wanted = self.has_served && replication.node().has_recording_leader();
+        let is_wanted = self.has_served && replication.node().upstream().records_moves();
         is_wanted.then(|| Event::Forward { request: moved(session, moves::request_number(server)) })
     }
 
@@ -110,7 +110,7 @@ impl ObserversClients {
             Some(OpCode::Sync | OpCode::CreateSession | OpCode::CloseSession)
         );
         if !needs_no_owner && self.has_left(request.session, Owner::Learner(link)) {
-            if !replication.node().has_recording_leader() {
+            if !replication.node().upstream().records_moves() {
                 return false;
             }
             request = moved(request.session, request.cxid);

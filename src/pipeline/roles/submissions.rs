@@ -193,7 +193,9 @@ impl ServingRole {
                 true
             }
             Self::Learner(learner) if refusal_of(&owners.store, write).is_none() => {
-                let Some(link) = owners.store.replication.node().upstream() else { return false };
+                let Some(link) = owners.store.replication.node().upstream().serving_link() else {
+                    return false;
+                };
                 learner.with(owners).note_write(write.session);
                 send(link, request_of(write));
                 learner.forwarded.push(take_write(slot));
@@ -338,7 +340,8 @@ impl ServingRole {
     /// Hands out a read handle. The state of a member without a role may be taken back, and is shown only in read-only mode.
     fn lend<F: LogDisk>(&mut self, owners: &mut Owners<F>, handle_request: Arc<ReadHandleRequest>) {
         // A server without other voters has applied all that was acknowledged, even while its disk is full.
-        let has_other_voters = owners.context.is_member() && !owners.store.replication.node().is_only_voter();
+        let has_other_voters =
+            owners.context.is_member() && !owners.store.replication.node().ensemble().is_only_voter();
         if handle_request.wanted() == ReadHandleKind::Synced && self.is_established() && has_other_voters {
             return self.answer_in_turn(owners, LaterAnswer::BackupSynced(handle_request));
         }
@@ -355,7 +358,7 @@ impl ServingRole {
             }
             ReadHandleKind::CommittedLog => {
                 let through = state.last_applied().min(log.durable());
-                ReadHandle::CommittedLog { floor: replication.node().history_floor(), through }
+                ReadHandle::CommittedLog { floor: replication.node().data().history_floor(), through }
             }
             ReadHandleKind::Synced => ReadHandle::Synced(state.last_applied()),
         }));
@@ -478,7 +481,7 @@ impl ServingRole {
     ) {
         let Owners { context, store, clients, .. } = owners;
         let is_own = session.0.to_be_bytes()[0] == context.options.server_id.0.to_le_bytes()[0];
-        if context.is_member() && store.replication.node().is_only_voter() && !is_own {
+        if context.is_member() && store.replication.node().ensemble().is_only_voter() && !is_own {
             return clients.fanout.close(connection, CloseReason::Undecided);
         }
         log::info!(

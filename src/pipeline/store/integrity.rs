@@ -141,7 +141,7 @@ impl Integrity {
         let (tree, counters) = (state.tree(), &context.counters);
         // No other server can clear a mismatch that a standalone server has found in its files.
         let differs = self.differs || node.role() == Role::Alone && tree.digest_mismatches().0 > 0;
-        counters.data_differs.set((differs || tree.is_damaged() || node.awaits_repair()).into());
+        counters.data_differs.set((differs || tree.is_damaged() || node.data().awaits_repair()).into());
         if std::mem::replace(&mut self.repairs, counters.data_repairs.get()) != self.repairs {
             let event = "This server's data is repaired";
             log::info!("{event}: {} znodes at {}", tree.node_count(), tree.last_applied());

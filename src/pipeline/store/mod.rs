@@ -150,19 +150,19 @@ impl ReplicatedStore {
         let (me, node, now_ms) = (context.options.server_id, replication.node(), context.now_ms);
         let tree_bytes = state.tree().memory_bytes();
         if is_leader && context.is_member() {
-            if node.is_sending_snapshot_to_voter() {
+            if node.learners().is_sending_snapshot_to_voter() {
                 // That voter would only request another one, also from the next leader.
                 memory.voters().keep_waiting(me);
             }
             let counts = |server: &ServerId| votes(replication, *server) && Some(*server) != joining;
-            let followers = node.follower_links().map(|(_, server)| server).filter(counts);
+            let followers = node.learners().follower_links().map(|(_, server)| server).filter(counts);
             let (connected, responsive) =
-                (Vec::from_iter(followers.chain([me])), node.responsive_voters(now_ms));
+                (Vec::from_iter(followers.chain([me])), node.leader().responsive_voters(now_ms));
             memory.judge(
                 Say::Decides,
                 tree_bytes,
                 [&connected, &responsive],
-                |voters| node.is_quorum(voters),
+                |voters| node.ensemble().is_quorum(voters),
                 now_ms,
             );
         } else {
@@ -188,7 +188,8 @@ impl ReplicatedStore {
 
     /// The ensemble's configuration, if `/zookeeper/config` lacks it: no transaction in this history has set it.
     pub(super) fn unshown_members(&self) -> Option<Ensemble> {
-        let members = Ensemble::parse(str::from_utf8(&self.replication.node().members_text()).ok()?).ok()?;
+        let members =
+            Ensemble::parse(str::from_utf8(&self.replication.node().ensemble().members_text()).ok()?).ok()?;
         (self.replication.node().membership().is_some() && !self.state.tree().shows_members(&members))
             .then_some(members)
     }

@@ -157,7 +157,10 @@ impl Fixture {
             ZooCfg::standalone(Path::new("/nowhere"), 0, &JavaFlags::default()).expect("Apache's defaults");
         let registry = Arc::new(MetricsRegistry::new(1, &cfg, 0));
         let lines = "server.1=127.0.0.1:1:2\nserver.2=127.0.0.1:3:4\nserver.3=127.0.0.1:5:6\n";
-        let config = Config::new(ServerId(1), Ensemble::parse(lines).expect("good lines"));
+        let config = Config {
+            extensions: Extensions::ALL,
+            ..Config::new(ServerId(1), Ensemble::parse(lines).expect("good lines"))
+        };
         let tail = Tail::with_records(recovered.floor, (1..=records).map(zxid));
         let member = MemberOptions {
             config,
@@ -209,9 +212,6 @@ impl Fixture {
                 options: member,
                 links,
                 doorbell: bell,
-                health: Default::default(),
-                extensions: Extensions::ALL,
-                observer_masters: None,
                 reconfig_rules: Default::default(),
                 members_listener: Box::new(|_| ()),
             }),

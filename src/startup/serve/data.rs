@@ -2,9 +2,7 @@
 
 use crate::{
     metrics::snapshot::StartStatus,
-    pipeline::{
-        REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy, StartHealth, store_committed, store_needed_log,
-    },
+    pipeline::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy, store_committed, store_needed_log},
     runtime::{lanes::Doorbell, memory},
     startup::{health, member, ring_check},
 };
@@ -38,7 +36,7 @@ use zkfast_storage::{
 };
 use zkfast_tree::{GrowthListener, Tree, TreeConfig};
 use zkfast_wire::Zxid;
-use zkfast_zab::{Config, RecoveredHistory};
+use zkfast_zab::{Config, RecoveredHistory, StartHealth};
 
 /// The recovered state, and the log that continues it.
 pub(super) struct OpenedData {
@@ -59,7 +57,6 @@ pub(super) struct OpenedData {
 pub(super) struct MemberData {
     pub(super) config: Config,
     pub(super) history: RecoveredHistory,
-    pub(super) health: StartHealth,
     pub(super) tree: TreeConfig,
     pub(super) recovery: RecoveryOptions,
 }
@@ -125,12 +122,16 @@ pub(super) fn open(
                 recovered.tree.set_config(&own.to_string(), Zxid(own.version), calendar::wall_ms());
             }
             Some(MemberData {
-                config: Config { votes_empty: !(recovery.doubts_empty && recovered.is_empty()), ..config },
+                config: Config {
+                    votes_empty: !(recovery.doubts_empty && recovered.is_empty()),
+                    is_repair_enabled: cfg.auto_repair,
+                    health: StartHealth { is_declared_new: is_vouched && !cfg.create_database, ..health },
+                    ..config
+                },
                 history: RecoveredHistory {
                     members: logged.map(|lines| lines.to_string().into()),
                     ..history
                 },
-                health: StartHealth { is_declared_new: is_vouched && !cfg.create_database, ..health },
                 tree: tree_config(options, &growth),
                 recovery,
             })

@@ -163,7 +163,11 @@ impl Wiring<'_> {
         let mut masters = settings.keys.observer_masters;
         masters.seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), settings.me);
         let options = MemberOptions {
-            config: data.config,
+            config: zkfast_zab::Config {
+                extensions: settings.keys.extensions,
+                observer_masters: settings.keys.observer_master_port.and(Some(masters)),
+                ..data.config
+            },
             recovered: data.history,
             log: log_config,
             tree: data.tree,
@@ -180,9 +184,6 @@ impl Wiring<'_> {
             options,
             links,
             doorbell: self.bell.clone(),
-            health: data.health,
-            extensions: settings.keys.extensions,
-            observer_masters: settings.keys.observer_master_port.and(Some(masters)),
             reconfig_rules: ReconfigRules {
                 standalone_enabled: self.options.cfg.standalone_enabled,
                 multi_address: settings.keys.multi_address,

@@ -173,7 +173,7 @@ impl Driver {
             Effect::Install { link, zxid } => self.begin_install(link, zxid),
             Effect::SaveEpoch { file, epoch } => events.push_back(saved(file, epoch)),
             Effect::Dial { leader } => self.links.dial(leader),
-            Effect::DialMaster { master } => zkfast::peers::PeerLinks::dial_master(&mut self.links, master),
+            Effect::DialMaster { master } => self.links.dial_master(master),
             Effect::Close { link, because } => {
                 self.trouble(format!("link: {because}"));
                 self.links.close(link);
@@ -214,10 +214,10 @@ impl Driver {
             | Effect::Touched { .. }
             | Effect::ConfigSeen { .. } => {}
             // Empty servers that start one after another.
-            Effect::MembersConflict { lines, .. }
+            Effect::MembersNotice(notice)
                 if matches!(
-                    lines.notice,
-                    MembersNotice::SilentVoter { .. } | MembersNotice::FormedWithout
+                    *notice,
+                    MembersNotice::SilentVoter { .. } | MembersNotice::FormedWithout { .. }
                 ) => {}
             other => panic!("nobody asked for {other:?}"),
         }

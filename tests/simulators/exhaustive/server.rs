@@ -55,7 +55,12 @@ impl Server {
     }
 
     pub fn condition(&self) -> Condition {
-        self.node.as_ref().map(Node::health).or(self.disk.health).unwrap_or(Health::INTACT).condition
+        self.node
+            .as_ref()
+            .map(|node| node.data().health())
+            .or(self.disk.health)
+            .unwrap_or(Health::INTACT)
+            .condition
     }
 
     pub fn start(&mut self, votes_empty: bool, now_ms: u64, network: &mut Network) {
@@ -67,17 +72,19 @@ impl Server {
             notification_interval_ms_max: INIT_LIMIT_MS,
             ..ProtocolKeys::default()
         };
-        let config = Config { keys, votes_empty, ..Config::new(server_id(self.id), ENSEMBLE.clone()) };
         let (history, health) = self.disk.examine();
+        let last_time_ms = (self.disk.data.last() > self.disk.floor).then_some(0);
+        let config = Config {
+            keys,
+            votes_empty,
+            // A report counts for half of the timeout, which must exceed one tick of the model.
+            extensions: Extensions { leader_timeout_ms: LEADER_TIMEOUT_MS_MIN + 2, ..Extensions::ALL },
+            is_repair_enabled: true,
+            health: zkfast_zab::StartHealth { health, last_time_ms, ..Default::default() },
+            ..Config::new(server_id(self.id), ENSEMBLE.clone())
+        };
         let mut effects = Vec::new();
         let mut node = Node::member(config, history, now_ms, &mut effects).expect("a valid ensemble");
-        let mut extensions = Extensions::ALL;
-        // A report counts for half of the timeout, which must exceed one tick of the model.
-        extensions.leader_timeout_ms = LEADER_TIMEOUT_MS_MIN + 2;
-        node.set_extensions(extensions);
-        node.enable_repairs();
-        let verified = Some(self.disk.data.last()).filter(|last| *last > self.disk.floor);
-        node.set_health(health, verified, now_ms, &mut effects);
         if self.disk.has_diverged {
             node.step(now_ms, Event::Diverged, &mut effects);
         }
@@ -108,8 +115,7 @@ impl Server {
         }
         let Comparison { zxid, difference } = self.comparison;
         if is_tick || difference.is_some() != differed {
-            let event = IntegrityEvent::Compared { zxid, difference };
-            self.call(now_ms, network, |node, effects| node.step_integrity(now_ms, event, effects));
+            self.step(Event::Integrity(IntegrityEvent::Compared { zxid, difference }), now_ms, network);
         }
         if is_tick {
             self.watch_health(now_ms, network);
@@ -118,16 +124,16 @@ impl Server {
 
     fn watch_health(&mut self, now_ms: u64, network: &mut Network) {
         let node = self.node.as_ref().expect("it runs");
-        self.disk.store_health(node.health());
-        self.disk.has_diverged = node.has_diverged();
-        let committed = node.proven().min(self.disk.durable);
-        if committed > Zxid::ZERO && !node.health().condition.has_forgotten() {
+        self.disk.store_health(node.data().health());
+        self.disk.has_diverged = node.data().has_diverged();
+        let committed = node.data().proven().min(self.disk.durable);
+        if committed > Zxid::ZERO && !node.data().health().condition.has_forgotten() {
             self.disk.committed = committed;
         }
-        if self.disk.is_loss_accepted && !node.health().condition.is_intact() {
-            self.call(now_ms, network, |node, effects| _ = node.accept_loss(now_ms, effects));
+        if self.disk.is_loss_accepted && !node.data().health().condition.is_intact() {
+            self.step(Event::LossAccepted { consent_ms: 0 }, now_ms, network);
             self.disk.is_loss_accepted =
-                self.node.as_ref().is_some_and(|node| node.health().consent_ms.is_some());
+                self.node.as_ref().is_some_and(|node| node.data().health().consent_ms.is_some());
         }
     }
 
@@ -183,9 +189,9 @@ impl Server {
                 if file == EpochFile::Current
                     && disk.health.is_some_and(|health| health.condition.is_recovering())
                 {
-                    disk.committed = node.proven().min(disk.durable);
+                    disk.committed = node.data().proven().min(disk.durable);
                 }
-                disk.store_health(node.health());
+                disk.store_health(node.data().health());
                 network.post(id, id, Event::EpochSaved { file, epoch });
             }
             Effect::Dial { leader } => network.dial(id, leader.0 as Id),
@@ -219,14 +225,14 @@ impl Server {
             Effect::Notify { to, notification } => {
                 network.post(id, to.0 as Id, Event::Notification { from: server_id(id), notification });
             }
-            Effect::Refused { .. } => disk.has_diverged = node.has_diverged(),
+            Effect::Refused { .. } => disk.has_diverged = node.data().has_diverged(),
             Effect::Serve { .. }
             | Effect::StopServing
             | Effect::Suspend
             | Effect::Look { .. }
             | Effect::StoreMembers(_)
             | Effect::Connect { .. }
-            | Effect::MembersConflict { .. }
+            | Effect::MembersNotice(_)
             | Effect::ConfigSeen { .. } => {}
             other => panic!("{other:?} needs clients, observers or other members"),
         }
@@ -240,8 +246,12 @@ impl Server {
     /// As `history/divergence.rs` and `history/catch_up.rs`.
     fn install(&mut self, zxid: Zxid, network: &mut Network) -> Event {
         let (disk, node) = (&mut self.disk, self.node.as_ref().expect("it runs"));
-        let (snapshot, health) = (self.offered.take().expect("it came with SNAP"), node.health());
-        let kept = disk.data.through(if node.has_diverged() { self.comparison.zxid } else { node.proven() });
+        let (snapshot, health) = (self.offered.take().expect("it came with SNAP"), node.data().health());
+        let kept = disk.data.through(if node.data().has_diverged() {
+            self.comparison.zxid
+        } else {
+            node.data().proven()
+        });
         if !matches!(health.condition, Condition::Wrong | Condition::Lost)
             && !snapshot.writes.starts_with(kept)
         {
@@ -251,7 +261,7 @@ impl Server {
             disk.store_health(Health::new(Condition::Lost, disk.data.last().max(health.last)));
             disk.has_lost_files = true;
         }
-        disk.committed = node.proven().min(zxid);
+        disk.committed = node.data().proven().min(zxid);
         disk.install(snapshot);
         self.comparison = disk.replay();
         self.drop_flushes(network);
@@ -273,7 +283,8 @@ impl Server {
         .hash(hasher);
         self.role().as_ref().map(discriminant).hash(hasher);
         let Some(node) = &self.node else { return };
-        (self.comparison, self.next_flaw, node.proven(), node.pending_repair().is_some()).hash(hasher);
+        (self.comparison, self.next_flaw, node.data().proven(), node.data().pending_repair().is_some())
+            .hash(hasher);
         match node.role() {
             Role::Leading { established, synced_followers } => (established, synced_followers).hash(hasher),
             Role::Following { leader, active } => (leader, active).hash(hasher),

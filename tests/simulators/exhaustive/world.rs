@@ -140,7 +140,7 @@ impl World {
             Action::Misapply(id) => {
                 self.server(id).follows() && self.server(id).disk.data.flaw == 0 && self.writer().is_some()
             }
-            Action::HandOver(id) => node(id).is_some_and(Node::can_hand_over),
+            Action::HandOver(id) => node(id).is_some_and(|node| node.leader().can_hand_over()),
             Action::Crash(id) => node(id).is_some(),
             Action::Start(_) => true,
             Action::StartWith(id, damage) => self.server(id).disk.can_suffer(damage),

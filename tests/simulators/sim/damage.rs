@@ -3,7 +3,7 @@
 
 use super::{checks::Check, world::World};
 use zkfast_wire::{Epoch, Zxid};
-use zkfast_zab::{Condition, Health, IntegrityEvent, Node, Service};
+use zkfast_zab::{Condition, Event, Health, IntegrityEvent, Service};
 
 impl World {
     /// Whether a server counts in an election, also after a crash at this moment.
@@ -71,14 +71,14 @@ impl World {
         };
         let difference = state.disk.wrong_after.map(|after| (after, server as i64 + 1));
         let zxid = state.disk.entries()[last].zxid;
-        node.step_integrity(now_ms, IntegrityEvent::Compared { zxid, difference }, &mut effects);
+        node.step(now_ms, Event::Integrity(IntegrityEvent::Compared { zxid, difference }), &mut effects);
         self.carry_out(server, effects)
     }
 
     /// Before the effects of an event. A recovering condition stays until currentEpoch is stored.
     pub fn store_health(&mut self, server: usize, is_epoch_stored: bool) {
         let state = &mut self.servers[server];
-        let Some(health) = state.node.as_ref().map(Node::health) else { return };
+        let Some(health) = state.node.as_ref().map(|node| node.data().health()) else { return };
         let was_recovering = state.disk.health.is_some_and(|stored| stored.condition.is_recovering());
         if health.condition != Condition::Intact {
             state.disk.health = Some(health);

@@ -9,15 +9,15 @@ use super::{
 };
 use bytes::Bytes;
 use zkfast_wire::{Packet, Zxid, extension::DiskState, quorum::ForwardedRequest};
-use zkfast_zab::{Effect, EpochFile, Event, LinkId, MembersNotice, Node, Service, Trouble};
+use zkfast_zab::{Effect, EndReason, EpochFile, Event, LinkId, MembersNotice, Node, Service};
 
 /// Troubles that no fault explains: FIFO links and this leader never cause them. (`Zab.tla`: `ShouldNotBeTriggered`.)
-const IMPOSSIBLE: [Trouble; 5] = [
-    Trouble::Gap,
-    Trouble::OutOfPhase,
-    Trouble::CutOutsideHistory,
-    Trouble::SameServer,
-    Trouble::ConfigAhead,
+const IMPOSSIBLE: [EndReason; 5] = [
+    EndReason::Gap,
+    EndReason::OutOfPhase,
+    EndReason::CutOutsideHistory,
+    EndReason::SameServer,
+    EndReason::ConfigAhead,
 ];
 
 impl World {
@@ -157,14 +157,14 @@ impl World {
             Effect::SyncDone => self.sync_done(server)?,
             Effect::StoreMembers(stored) => self.store_members(server, *stored)?,
             Effect::Connect { members } => self.connect(server, &members),
-            Effect::MembersConflict { lines, .. }
+            Effect::MembersNotice(notice)
                 if matches!(
-                    lines.notice,
-                    MembersNotice::SilentVoter { .. } | MembersNotice::FormedWithout
+                    *notice,
+                    MembersNotice::SilentVoter { .. } | MembersNotice::FormedWithout { .. }
                 ) => {}
             // Only stories and rolling changes give a server other lines.
-            Effect::MembersConflict { .. } if self.plan.faults.is_empty() || self.plan.rolls => {}
-            Effect::Uncounted | Effect::MembersConflict { .. } => {
+            Effect::MembersNotice(_) if self.plan.faults.is_empty() || self.plan.rolls => {}
+            Effect::Uncounted | Effect::MembersNotice(_) => {
                 return self.violated("ShouldNotBeTriggered", format!("server {server}: {effect:?}"));
             }
         }
@@ -184,14 +184,14 @@ impl World {
         self.check_session_order(known)
     }
 
-    fn trouble(&mut self, server: usize, because: Trouble) -> Check {
+    fn trouble(&mut self, server: usize, because: EndReason) -> Check {
         match self.troubles.iter_mut().find(|(known, _)| *known == because) {
             Some((_, count)) => *count += 1,
             None => self.troubles.push((because, 1)),
         }
         // A leader may have been deposed, and the members changed, since a learner chose it.
         let is_excused =
-            self.checks.is_history_lost || because == Trouble::ConfigAhead && self.plan.reconfigs;
+            self.checks.is_history_lost || because == EndReason::ConfigAhead && self.plan.reconfigs;
         if IMPOSSIBLE.contains(&because) && !is_excused {
             return self.violated("ShouldNotBeTriggered", format!("server {server}: {because}"));
         }
@@ -252,8 +252,8 @@ impl World {
             self.step(server, Event::Disk(disk_state))?;
         }
         match (is_log_hung, is_full) {
-            (true, _) => self.step(server, Event::GiveUp { because: Trouble::DiskHangs }),
-            (false, true) => self.step(server, Event::GiveUp { because: Trouble::DiskFull }),
+            (true, _) => self.step(server, Event::Resign { because: EndReason::DiskHangs }),
+            (false, true) => self.step(server, Event::Resign { because: EndReason::DiskFull }),
             (false, false) => Ok(()),
         }
     }
@@ -467,7 +467,7 @@ impl World {
         }
         let state = &mut self.servers[server];
         let Some(node) = state.node.as_ref().filter(|_| state.serving.is_some()) else { return };
-        let proven = node.proven();
+        let proven = node.data().proven();
         state.disk.prove(proven);
         if let Some(store) = &state.store {
             store.prove(proven);
@@ -488,7 +488,7 @@ impl World {
     fn cheaper(&mut self, server: usize) -> Check {
         if self.rng.chance(5) {
             // Or that its disk is full.
-            self.step(server, Event::GiveUp { because: Trouble::DiskFull })?;
+            self.step(server, Event::Resign { because: EndReason::DiskFull })?;
         }
         let entries = self.servers[server].disk.entries();
         let Some(choices) = entries.len().checked_sub(1) else { return Ok(()) };

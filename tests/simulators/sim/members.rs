@@ -171,7 +171,8 @@ impl World {
     pub fn propose(&mut self, server: usize, next: Ensemble) -> Result<bool, super::checks::Violation> {
         let node = self.servers[server].node.as_ref().expect("alive");
         let is_free = node.membership().is_some_and(|members| members.pending().is_none());
-        let Some(zxid) = node.next_zxid().filter(|_| is_free && node.has_synced_quorum(&next)) else {
+        let Some(zxid) = node.next_zxid().filter(|_| is_free && node.leader().has_synced_quorum(&next))
+        else {
             return Ok(false);
         };
         self.next_payload += 1;

@@ -10,7 +10,7 @@ use super::{
 };
 use std::collections::VecDeque;
 use zkfast_wire::{Notification, ServerId, Zxid};
-use zkfast_zab::{Event, LinkId, Node};
+use zkfast_zab::{Event, LinkId};
 
 impl World {
     pub fn latency_us(&mut self) -> u64 {
@@ -139,7 +139,7 @@ impl World {
     /// As `continues` in `pipeline/peers/history/catch_up.rs`, which has to go by the znodes.
     fn is_foreign(&self, server: usize, image: &[Entry]) -> bool {
         let state = &self.servers[server];
-        let proven = state.node.as_ref().map_or(Zxid::ZERO, Node::proven);
+        let proven = state.node.as_ref().map_or(Zxid::ZERO, |node| node.data().proven());
         state.disk.place(proven).is_some_and(|(count, entry)| image.get(count - 1) != Some(&entry))
     }
 

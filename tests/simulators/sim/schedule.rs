@@ -113,7 +113,7 @@ pub fn go_on(world: &mut World) -> Check {
         }
     }
     let servers = world.servers.iter().map(|server| {
-        server.node.as_ref().map(|node| (node.role(), node.proven(), node.appended(), node.epoch()))
+        server.node.as_ref().map(|node| (node.role(), node.data().proven(), node.appended(), node.epoch()))
     });
     let servers: Vec<_> = servers.collect();
     world.violated("Progress", format!("nobody serves: {servers:?}"))
@@ -125,7 +125,7 @@ pub fn go_on(world: &mut World) -> Check {
 fn is_possible(world: &World) -> bool {
     // One that has found a divergence may not vote until an operator has chosen.
     let votes =
-        |server: &usize| world.servers[*server].node.as_ref().is_some_and(|node| !node.has_diverged());
+        |server: &usize| world.servers[*server].node.as_ref().is_some_and(|node| !node.data().has_diverged());
     let voters: Vec<usize> =
         (0..world.plan.voters).filter(votes).filter(|server| world.is_intact(*server)).collect();
     // What is on its way to a disk counts: it will be there before they elect anybody.
@@ -136,7 +136,7 @@ fn is_possible(world: &World) -> bool {
     };
     let may_follow = |server: &usize, best: &usize| {
         let (disk, state) = (&disks[*best], &world.servers[*server]);
-        let proven = state.node.as_ref().and_then(|node| state.disk.place(node.proven()));
+        let proven = state.node.as_ref().and_then(|node| state.disk.place(node.data().proven()));
         merit(server) <= merit(best) && disk.keeps(state.known) && disk.keeps(proven)
     };
     voters.iter().any(|best| {
@@ -203,10 +203,9 @@ pub fn settle(world: &mut World) -> Check {
                 .servers
                 .iter()
                 .map(|server| {
-                    server
-                        .node
-                        .as_ref()
-                        .map(|node| (node.role(), node.committed(), node.appended(), node.health().condition))
+                    server.node.as_ref().map(|node| {
+                        (node.role(), node.committed(), node.appended(), node.data().health().condition)
+                    })
                 })
                 .collect();
             return world.violated("Liveness", format!("not one ensemble in {HEALING_US} us: {roles:?}"));

@@ -21,8 +21,8 @@ use std::{
 };
 use zkfast_wire::{Ensemble, Epoch, Notification, Packet, SessionId, Zxid, extension::DiskState};
 use zkfast_zab::{
-    Config, Effect, EpochFile, Event, Extensions, LinkId, Node, ProtocolKeys, RecoveredHistory, Service,
-    Trouble,
+    Config, Effect, EndReason, EpochFile, Event, Extensions, LinkId, Node, ProtocolKeys, RecoveredHistory,
+    Service,
 };
 
 /// tickTime of all servers: short, so that a schedule of seconds holds many elections.
@@ -250,7 +250,7 @@ pub struct World {
     pub promised_syncs: HashMap<usize, VecDeque<Zxid>>,
     pub steps: u64,
     pub elections: u64,
-    pub troubles: Vec<(Trouble, u32)>,
+    pub troubles: Vec<(EndReason, u32)>,
     pub trace: Option<Vec<String>>,
     effects: Vec<Effect>,
     /// Records by their number, in a world with real trees.
@@ -417,6 +417,16 @@ impl World {
             finalize_wait_ms: 40,
             join_records_max: self.plan.join_records_max,
             is_reconfig_enabled: self.plan.reconfigs,
+            is_repair_enabled: self.plan.loss == Loss::Minority,
+            extensions: match self.plan.extensions {
+                true => Extensions { leader_timeout_ms: self.plan.leader_timeout_ms, ..Extensions::ALL },
+                false => Extensions::default(),
+            },
+            observer_masters: self.plan.masters.then(|| zkfast_zab::ObserverMasters {
+                seed: self.plan.seed,
+                election_delay_ms: 20,
+                ..Default::default()
+            }),
             ..Config::new(members::id_of(server), self.servers[server].members.file.clone())
         }
     }
@@ -439,21 +449,8 @@ impl World {
         let state = &mut self.servers[server];
         let recovered =
             RecoveredHistory { members, ..state.found.take().unwrap_or_else(|| state.disk.recovered()) };
-        let mut node = Node::member(config, recovered, now_ms, &mut effects).expect("an ensemble of ours");
-        node.set_health(self.health_at_start(server), None, now_ms, &mut effects);
-        if self.plan.loss == Loss::Minority {
-            node.enable_repairs();
-        }
-        if self.plan.extensions {
-            let mut extensions = Extensions::ALL;
-            extensions.leader_timeout_ms = self.plan.leader_timeout_ms;
-            node.set_extensions(extensions);
-        }
-        if self.plan.masters {
-            let mut masters = zkfast_zab::ObserverMasters::default();
-            (masters.seed, masters.election_delay_ms) = (self.plan.seed, 20);
-            node.set_observer_masters(masters);
-        }
+        config.health.health = self.health_at_start(server);
+        let node = Node::member(config, recovered, now_ms, &mut effects).expect("an ensemble of ours");
         let state = &mut self.servers[server];
         state.applied = state.disk.entries().len();
         state.known = state.disk.proven();

@@ -223,13 +223,16 @@ impl Server {
             let known = (0..first).chain((index >= first).then_some(index));
             let role =
                 |server| if server + shape.observers < shape.servers { "participant" } else { "observer" };
-            let mut masters = ObserverMasters::default();
-            masters.seed = wall_ms + index as u64;
+            let masters = ObserverMasters { seed: wall_ms + index as u64, ..ObserverMasters::default() };
             let lines: String =
                 known.map(|server| operator::line(server, 2888, role(server)) + "\n").collect();
             let lines = host.lines.clone().unwrap_or_else(|| Ensemble::parse(&lines).expect("good lines"));
             let mut config = Config {
                 is_reconfig_enabled: shape.first_members.is_some(),
+                extensions: Extensions::ALL,
+                observer_masters: (shape.observers > 0).then_some(masters),
+                is_repair_enabled: true,
+                health: start,
                 keys: ProtocolKeys {
                     tick_ms: shape.tick_ms.into(),
                     init_limit_ticks: (10_000 / u64::from(shape.tick_ms)).max(3),
@@ -274,9 +277,6 @@ impl Server {
                 options,
                 links,
                 doorbell: bell,
-                health: start,
-                extensions: Extensions::ALL,
-                observer_masters: (shape.observers > 0).then_some(masters),
                 reconfig_rules: ReconfigRules::default(),
                 members_listener: configurations.listener(),
             }

@@ -16,14 +16,13 @@ pub const LEADER_TIMEOUT_MS_MIN: u64 = 200;
 
 /// Each of these needs the driver's help, so a [`Node`](crate::Node) starts with none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Extensions {
     /// A learner that loses its leader asks for [`Effect::Suspend`](crate::Effect::Suspend), if that leader had this extension
     /// too. A leader's driver must order a transaction for each session that moves to another server: the next leader does not
     /// know where sessions live, and would accept the old requests of a connection that its client has left.
     pub keeps_connections: bool,
     /// A leader answers a sync only after a quorum has confirmed that it still leads. For the leader's own clients the driver
-    /// waits for [`Node::is_confirmed`](crate::Node::is_confirmed).
+    /// waits for a [`PingRound`](crate::PingRound) to be confirmed.
     pub confirms_syncs: bool,
     /// A leader's driver takes ClickHouse Keeper's writes from its learners. Zab only announces this.
     pub keeper_writes: bool,

@@ -3,8 +3,8 @@
 
 use super::{Leading, PingRound};
 use crate::{
-    effect::{Effect, Step, Trouble},
-    event::LinkId,
+    effect::LinkId,
+    effect::{Effect, EndReason, Step},
     extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
     membership::quorum::Quorum,
@@ -105,7 +105,7 @@ impl Leading {
         let last = member.history.appended();
         let progress = &mut self.links[link];
         if zxid.epoch() != self.epoch || zxid > last {
-            self.close(link, Trouble::OutOfPhase, step.effects);
+            self.close(link, EndReason::OutOfPhase, step.effects);
             return Ok(());
         }
         progress.acknowledged(zxid, last, step.now_ms);
@@ -167,7 +167,7 @@ impl Leading {
         if member.history.committed() < member.history.appended() || self.next_zxid(member).is_some() {
             return Ok(());
         }
-        Err(if self.is_draining { Trouble::HandedOver } else { Trouble::Rollover })
+        Err(if self.is_draining { EndReason::HandedOver } else { EndReason::Rollover })
     }
 
     fn send_commits(&self, first: Zxid, last: Zxid, effects: &mut Vec<Effect>) {
@@ -197,7 +197,7 @@ impl Leading {
             return step.effects.push(Effect::Send { link, packet: Packet::Sync });
         }
         if self.pending_syncs.len() >= PENDING_SYNCS_MAX {
-            return self.close(link, Trouble::TooMany, step.effects);
+            return self.close(link, EndReason::TooMany, step.effects);
         }
         let round = self.round_for(member, progress.follower());
         self.pending_syncs.push_back(PendingSync { link, after: member.history.appended(), round });
@@ -210,7 +210,7 @@ impl Leading {
     /// The round of a sync that arrives now from the follower `requester`; `None` if it needs no confirmation. Of three servers the
     /// leader and that voter are a quorum.
     pub(crate) fn round_for(&self, member: &Replica, requester: Option<ServerId>) -> Option<PingRound> {
-        let is_needed = member.extensions.confirms_syncs && !Mutation::SyncUnconfirmed.is_on();
+        let is_needed = member.config.extensions.confirms_syncs && !Mutation::SyncUnconfirmed.is_on();
         let is_known = |voter| voter == self.me || Some(voter) == requester;
         (is_needed && !member.members.decides(is_known)).then_some(self.pings.round())
     }
@@ -255,7 +255,7 @@ impl Leading {
     /// A voter of `ensemble` that would abstain after the change: a zkfast learner without `reconfigEnabled`.
     /// Only a leader that records moves is told.
     pub(crate) fn fixed_voter(&self, member: &Replica, ensemble: &Ensemble) -> Option<ServerId> {
-        if !member.extensions.keeps_connections || counts_alike(member.members.committed(), ensemble) {
+        if !member.config.extensions.keeps_connections || counts_alike(member.members.committed(), ensemble) {
             return None;
         }
         let fixed = self.links.values().filter(|progress| {
@@ -290,7 +290,7 @@ impl Leading {
         let is_behind_master =
             |server| member.members.observes(server) && self.links.link_of(server).is_none();
         member.masters.is_some()
-            && member.extensions.keeps_connections
+            && member.config.extensions.keeps_connections
             && self.links.live().all(|(_, progress)| progress.capabilities.has(Capabilities::ZKFAST))
             && new.voters().any(|voter| is_behind_master(voter.id))
     }
@@ -330,7 +330,7 @@ impl Leading {
         member.history.commit(zxid, effects);
         self.answer_syncs(member, effects);
         if !stays {
-            return Err(successor.map_or(Trouble::Reconfigured, |next| member.succession.pass_to(next)));
+            return Err(successor.map_or(EndReason::Reconfigured, |next| member.succession.pass_to(next)));
         }
         self.change_roles(member, &before, effects);
         self.try_commit(member, effects)?;
@@ -353,7 +353,7 @@ impl Leading {
         for link in links {
             let progress = &mut self.links[link];
             let is_in_place =
-                progress.capabilities.has(Capabilities::ZKFAST) && member.extensions.keeps_connections;
+                progress.capabilities.has(Capabilities::ZKFAST) && member.config.extensions.keeps_connections;
             let Some(server) = progress
                 .server
                 .filter(|server| is_in_place && member.members.has_changed_role(*server, before))

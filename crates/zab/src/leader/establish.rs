@@ -2,9 +2,9 @@
 
 use super::{Leading, Phase, Stance};
 use crate::{
-    effect::{Effect, EpochFile, Service, Step, Trouble},
+    effect::LinkId,
+    effect::{Effect, EndReason, EpochFile, Service, Step},
     election::discovery::{Discovery, FORGOTTEN, StateSummary},
-    event::LinkId,
     member::{Outcome, Replica},
     membership::Membership,
     sync::progress::Stage,
@@ -30,28 +30,28 @@ impl Leading {
         step: &mut Step,
     ) -> Outcome {
         if info.config_version > member.members.newest_version() {
-            self.close(link, Trouble::ConfigAhead, step.effects);
+            self.close(link, EndReason::ConfigAhead, step.effects);
             return Ok(());
         }
         if info.protocol_version < PROTOCOL_VERSION {
             // Servers older than 3.4 do not support LEADERINFO; migration from them is not supported.
-            self.close(link, Trouble::OutOfPhase, step.effects);
+            self.close(link, EndReason::OutOfPhase, step.effects);
             return Ok(());
         }
         if info.server == Some(member.config.server) {
             // Two servers with one myid: the other would be counted as this one.
-            self.close(link, Trouble::SameServer, step.effects);
+            self.close(link, EndReason::SameServer, step.effects);
             return Ok(());
         }
         let plausible = 0..=member.epochs.accepted().0.saturating_add(EPOCH_LEAP_MAX).min(Epoch::LAST.0 - 2);
         if !plausible.contains(&info.accepted_epoch.0) {
             // Accepting this learner's epoch would use up the last epochs that fit into a zxid. One packet must not disable the
             // ensemble.
-            self.close(link, Trouble::EpochsUsedUp, step.effects);
+            self.close(link, EndReason::EpochsUsedUp, step.effects);
             return Ok(());
         }
         if let Some(older) = info.server.and_then(|server| self.links.link_of(server)) {
-            self.close(older, Trouble::Superseded, step.effects);
+            self.close(older, EndReason::Superseded, step.effects);
         }
         let decided =
             !matches!(self.phase, Phase::Discovery(Discovery::Connecting { .. } | Discovery::Saving { .. }));
@@ -66,7 +66,7 @@ impl Leading {
                 // The learner promised a later epoch to a leader that was never established, so it cannot follow this leader.
                 // Without a new election it would be excluded for the rest of this epoch.
                 member.epochs.promised_by_others = info.accepted_epoch;
-                return Err(Trouble::OldEpoch);
+                return Err(EndReason::OldEpoch);
             }
             if decided {
                 self.links[link].send_leader_info(
@@ -100,7 +100,7 @@ impl Leading {
         let Phase::Discovery(discovery) = &mut self.phase else { return Ok(()) };
         if let Some(epoch) = discovery.introduced(voter, accepted, &member.members) {
             if epoch > Epoch::LAST {
-                return Err(Trouble::EpochsUsedUp);
+                return Err(EndReason::EpochsUsedUp);
             }
             self.epoch = epoch;
             self.phase_since_ms = step.now_ms;
@@ -165,7 +165,7 @@ impl Leading {
             let is_newcomer = voter.is_some_and(|voter| member.members.is_newcomer(voter, last));
             if !is_newcomer && is_ahead(member, StateSummary { current_epoch, last }) {
                 // The follower may hold commits that this server lacks. Any leader that the follower elects will have them.
-                self.close(link, Trouble::FollowerAhead, step.effects);
+                self.close(link, EndReason::FollowerAhead, step.effects);
                 return;
             }
             if let (Phase::Discovery(discovery), Some(voter)) = (&mut self.phase, voter) {
@@ -270,7 +270,7 @@ impl Leading {
         if let Some(before) = member.members.activate(step.effects)
             && !Membership::keeps_leader(self.me, &before, member.members.committed())
         {
-            return Err(Trouble::Reconfigured);
+            return Err(EndReason::Reconfigured);
         }
         self.phase = Phase::Established;
         self.phase_since_ms = step.now_ms;

@@ -2,8 +2,8 @@
 
 use crate::{
     deadlines::overdue,
+    effect::LinkId,
     effect::{Effect, Step},
-    event::LinkId,
     extensions::silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
     member::Replica,
     sync::learner_links::LearnerLinks,
@@ -41,7 +41,7 @@ impl Subscriber {
     }
 
     fn timeout_ms(&self, member: &Replica) -> u64 {
-        member.extensions.leader_timeout_ms + ROUND_TRIPS * self.round_trip_ms()
+        member.config.extensions.leader_timeout_ms + ROUND_TRIPS * self.round_trip_ms()
     }
 }
 
@@ -80,7 +80,7 @@ impl LeaderHeartbeats {
             && sent_ms >= *sampled_ms
         {
             (*sampled_ms, *reports_slow) = (step.now_ms, is_slow);
-            let limit_ms = scaled.unwrap_or(0) / SMOOTHING + member.extensions.leader_timeout_ms;
+            let limit_ms = scaled.unwrap_or(0) / SMOOTHING + member.config.extensions.leader_timeout_ms;
             let sample_ms = step.now_ms.saturating_sub(sent_ms).min(limit_ms).min(member.deadlines.sync);
             *scaled = Some(scaled.map_or(sample_ms * SMOOTHING, |last| last - last / SMOOTHING + sample_ms));
         }
@@ -157,7 +157,7 @@ impl LeaderHeartbeats {
 
     /// When the next heartbeat is due.
     pub(super) const fn next_ms(&self, member: &Replica) -> u64 {
-        self.sent_ms + member.extensions.leader_timeout_ms / MESSAGES_PER_TIMEOUT
+        self.sent_ms + member.config.extensions.leader_timeout_ms / MESSAGES_PER_TIMEOUT
     }
 
     /// A learner that has not subscribed turns the timeout off for all. It would stay with a deposed leader for syncLimit, and an

@@ -4,8 +4,8 @@
 //! at `t` or later, no other leader was established by `t`, and any later one gives every session its full timeout.
 
 use crate::{
+    effect::LinkId,
     effect::{Effect, Step},
-    event::LinkId,
     member::Replica,
     sync::learner_links::LearnerLinks,
     sync::progress::{Progress, Stage},

@@ -5,9 +5,9 @@
 
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Step, Trouble},
+    effect::LinkId,
+    effect::{Effect, EndReason, Step},
     election::discovery::Discovery,
-    event::LinkId,
     extensions::capabilities::Capabilities,
     leader::tally::Acknowledgements,
     member::{Outcome, Replica},
@@ -30,7 +30,7 @@ mod candidacy;
 mod establish;
 mod heartbeats;
 mod lease;
-pub mod tally;
+mod tally;
 
 use broadcast::{PendingSync, ProposedChange};
 use candidacy::Stance;
@@ -173,7 +173,7 @@ impl Leading {
         self.forget(link);
     }
 
-    fn close(&mut self, link: LinkId, because: Trouble, effects: &mut Vec<Effect>) {
+    fn close(&mut self, link: LinkId, because: EndReason, effects: &mut Vec<Effect>) {
         if self.forget(link) {
             effects.push(Effect::Close { link, because });
         }
@@ -192,7 +192,7 @@ impl Leading {
         true
     }
 
-    pub(crate) fn close_all(&mut self, because: Trouble, effects: &mut Vec<Effect>) {
+    pub(crate) fn close_all(&mut self, because: EndReason, effects: &mut Vec<Effect>) {
         self.links.close_all(because, effects);
     }
 
@@ -383,7 +383,7 @@ impl Leading {
         if self.heartbeats.is_cut_off(member, &self.links, step.now_ms)
             || self.has_lost_voters(member, step.now_ms)
         {
-            return Err(Trouble::QuorumLost);
+            return Err(EndReason::QuorumLost);
         }
         if !overdue(step.now_ms, self.checked_ms, member.deadlines.half_tick) {
             return Ok(());
@@ -400,7 +400,7 @@ impl Leading {
         if self.is_established() {
             self.hold_quorum(member, step.now_ms)?;
         } else if overdue(step.now_ms, self.phase_since_ms, member.deadlines.init) {
-            return Err(Trouble::NoQuorum);
+            return Err(EndReason::NoQuorum);
         }
         self.poll_absent_voters(member, step.effects);
         if self.pings.unconfirmed.is_some() {
@@ -451,7 +451,7 @@ impl Leading {
         if is_heard && !is_stalled || Mutation::NeverStepsDown.is_on() {
             Ok(())
         } else {
-            Err(Trouble::QuorumLost)
+            Err(EndReason::QuorumLost)
         }
     }
 

@@ -7,8 +7,6 @@
 //! 3. F loses power between the cut and the new flush: it does not hold 7 any more.
 //! 4. Had the leader kept the acknowledgement of step 1, one more voter would commit 7 with F counted in.
 
-#[doc(hidden)]
-pub use crate::compat::tally::*;
 use zkfast_wire::{ServerId, Zxid};
 
 /// The acknowledgements of the leader and its followers. Those of a follower that does not vote are kept too: a reconfig may

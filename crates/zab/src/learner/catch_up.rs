@@ -13,7 +13,7 @@
 //! finds it (ZOOKEEPER-4394) and nothing is left out of what this server may later hand on as leader (ZOOKEEPER-4925).
 
 use crate::{
-    effect::{Effect, Trouble},
+    effect::{Effect, EndReason},
     member::{Outcome, Replica},
 };
 use bytes::Bytes;
@@ -60,7 +60,7 @@ impl CatchUp {
             return Ok(());
         }
         if member.history.tail().after(self.committed) != Some(zxid) {
-            return Err(Trouble::Gap);
+            return Err(EndReason::Gap);
         }
         self.committed = zxid;
         member.history.replay(zxid, effects);
@@ -93,7 +93,7 @@ pub(crate) fn log_proposal(
         if Mutation::TruncSkipped.is_on() && zxid <= member.history.appended() {
             return Ok(());
         }
-        return Err(Trouble::Gap);
+        return Err(EndReason::Gap);
     }
     member.append(zxid, record, effects);
     Ok(())

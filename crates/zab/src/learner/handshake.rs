@@ -3,9 +3,9 @@
 use super::{Learner, Stage};
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Step, Trouble},
+    effect::LinkId,
+    effect::{Effect, EndReason, Step},
     election::discovery::FORGOTTEN,
-    event::LinkId,
     extensions::capabilities::Capabilities,
     learner::catch_up::CatchUp,
     masters::MasterChoice,
@@ -69,7 +69,7 @@ impl Learner {
             && member.masters.as_mut().is_some_and(|masters| masters.restart(self.epoch));
         let next = may_return.then(|| choose_master(member, self.leader, step.now_ms)).flatten();
         if next.is_some() {
-            self.disconnect(Trouble::Superseded, step);
+            self.disconnect(EndReason::Superseded, step);
             self.dial_choice(next, step);
         }
         next.is_some()
@@ -97,7 +97,7 @@ impl Learner {
             && timeout_ms.is_some_and(|timeout_ms| overdue(step.now_ms, self.started_ms, timeout_ms))
         {
             step.effects
-                .extend(self.link.take().map(|link| Effect::Close { link, because: Trouble::Silent }));
+                .extend(self.link.take().map(|link| Effect::Close { link, because: EndReason::Silent }));
             self.dial_next(member, step);
         }
     }
@@ -121,7 +121,7 @@ impl Learner {
     pub(crate) fn up(&mut self, member: &Replica, link: LinkId, dialled: Option<ServerId>, step: &mut Step) {
         let expected = dialled == Some(self.source()) && matches!(self.stage, Stage::Dialling { .. });
         if !expected {
-            step.effects.push(Effect::Close { link, because: Trouble::NotLeading });
+            step.effects.push(Effect::Close { link, because: EndReason::NotLeading });
             return;
         }
         self.link = Some(link);
@@ -180,7 +180,7 @@ impl Learner {
         let failing_ms = step.now_ms.saturating_sub(*self.refused_ms.get_or_insert(step.now_ms));
         let tries_by_time = failing_ms / member.config.keys.dial_retry_ms.max(TRY_MS_MIN);
         if u64::from(tries).max(tries_by_time) >= member.config.dial_tries_max.into() || self.has_lost_peer {
-            return Err(Trouble::Unreachable);
+            return Err(EndReason::Unreachable);
         }
         self.stage =
             Stage::Dialling { tries, retry_at_ms: Some(step.now_ms + member.config.keys.dial_retry_ms) };
@@ -206,7 +206,7 @@ impl Learner {
             // A leader has nothing to send while this server writes to its disk.
             _ => false,
         };
-        if has_failed { Err(Trouble::Unreachable) } else { Ok(()) }
+        if has_failed { Err(EndReason::Unreachable) } else { Ok(()) }
     }
 
     pub(crate) fn down(&mut self, member: &mut Replica, link: LinkId, step: &mut Step) -> Outcome {
@@ -235,14 +235,14 @@ impl Learner {
             // server's whole history, so the next attempt reports the real last zxid.
             member.trust.needs_snapshot = false;
         }
-        Err(Trouble::LinkDown)
+        Err(EndReason::LinkDown)
     }
 
     /// `FollowerProcessLEADERINFO`. The promise is on disk before it is given.
     pub(super) fn leader_info(&mut self, member: &mut Replica, epoch: Epoch, step: &mut Step) -> Outcome {
         if epoch >= Epoch::LAST {
             // After promising this epoch, the server could never accept a later one.
-            return Err(Trouble::EpochsUsedUp);
+            return Err(EndReason::EpochsUsedUp);
         }
         if epoch < member.epochs.current() && member.history.proven() > Zxid::ZERO {
             // A quorum promised a later epoch. If this leader also has a quorum, some voters have lost their promises.
@@ -252,12 +252,12 @@ impl Learner {
             // The log is ahead of currentEpoch where a synchronisation was interrupted.
             let has_later = epoch < member.epochs.current().max(member.history.appended().epoch());
             if has_later || !self.observes && member.members.votes(member.config.server) {
-                return Err(Trouble::OldEpoch);
+                return Err(EndReason::OldEpoch);
             }
             if !self.observes {
                 // A reconfig could make its acknowledgements count.
                 self.observes = true;
-                self.reconnect(Trouble::OldEpoch, step);
+                self.reconnect(EndReason::OldEpoch, step);
                 return Ok(());
             }
             // An observer that sends no new promise is never counted, so it may join an older epoch (deviation: Apache's waits
@@ -338,7 +338,7 @@ impl Learner {
             Packet::Diff { .. }
                 if member.trust.needs_snapshot || member.trust.condition().is_recovering() =>
             {
-                return Err(Trouble::CutBelowSnapshot);
+                return Err(EndReason::CutBelowSnapshot);
             }
             Packet::Diff { .. } => self.stage = Stage::CatchingUp(CatchUp::from(member.history.appended())),
             // A snapshot of a leader whose epoch was never established holds what another leader lacks (ZOOKEEPER-1549).
@@ -346,14 +346,14 @@ impl Learner {
                 if zxid < member.history.tail().floor() && !Mutation::CutBelowSnapshot.is_on() =>
             {
                 member.trust.needs_snapshot = true;
-                return Err(Trouble::CutBelowSnapshot);
+                return Err(EndReason::CutBelowSnapshot);
             }
             Packet::Trunc { zxid } => {
                 if !member.history.tail().contains(zxid) {
                     // Truncating to that zxid would leave a gap (ZOOKEEPER-1154, 1156). The two histories may have nothing in
                     // common. Then every leader would send the same TRUNC, and without a snapshot there would never be a quorum.
                     member.trust.needs_snapshot = true;
-                    return Err(Trouble::CutOutsideHistory);
+                    return Err(EndReason::CutOutsideHistory);
                 }
                 self.stage = Stage::Truncating { zxid };
                 if Mutation::TruncSkipped.is_on() {
@@ -364,12 +364,12 @@ impl Learner {
                 step.effects.push(Effect::Truncate { zxid });
             }
             // A leader's history cannot end in an epoch later than its own.
-            Packet::Snap { zxid } if zxid.epoch() > self.epoch => return Err(Trouble::OutOfPhase),
+            Packet::Snap { zxid } if zxid.epoch() > self.epoch => return Err(EndReason::OutOfPhase),
             Packet::Snap { zxid } => {
                 self.stage = Stage::Installing { zxid };
                 step.effects.push(Effect::Install { link: self.expect_link(), zxid });
             }
-            _ => return Err(Trouble::OutOfPhase),
+            _ => return Err(EndReason::OutOfPhase),
         }
         Ok(())
     }
@@ -378,19 +378,19 @@ impl Learner {
     /// not take part.
     fn ask_for_snapshot(&mut self, member: &mut Replica, step: &mut Step) -> Outcome {
         if member.trust.needs_snapshot {
-            return Err(Trouble::NeedsSnapshot);
+            return Err(EndReason::NeedsSnapshot);
         }
         member.trust.needs_snapshot = true;
-        self.reconnect(Trouble::NeedsSnapshot, step);
+        self.reconnect(EndReason::NeedsSnapshot, step);
         Ok(())
     }
 
-    fn reconnect(&mut self, because: Trouble, step: &mut Step) {
+    fn reconnect(&mut self, because: EndReason, step: &mut Step) {
         self.disconnect(because, step);
         self.dial(step.effects);
     }
 
-    fn disconnect(&mut self, because: Trouble, step: &mut Step) {
+    fn disconnect(&mut self, because: EndReason, step: &mut Step) {
         step.effects.push(Effect::Close { link: self.expect_link(), because });
         *self = Self {
             master: self.master,
@@ -427,7 +427,7 @@ impl Learner {
                 member.repairs.end();
                 member.trust.needs_snapshot = false;
                 member.succession.pass_to(self.leader);
-                Err(Trouble::CommittedAtStake)
+                Err(EndReason::CommittedAtStake)
             }
             Stage::Installing { zxid: expected } if expected == zxid => {
                 member.masters.iter_mut().for_each(MasterChoice::fall_back_to_leader);
@@ -439,7 +439,7 @@ impl Learner {
             }
             Stage::AwaitPlan | Stage::CatchingUp(_) => {
                 member.trust.needs_snapshot = true;
-                Err(Trouble::NeedsSnapshot)
+                Err(EndReason::NeedsSnapshot)
             }
             _ => Ok(()),
         }

@@ -3,8 +3,8 @@
 
 use crate::{
     deadlines::overdue,
-    effect::{Effect, EpochFile, Service, Step, Trouble},
-    event::LinkId,
+    effect::LinkId,
+    effect::{Effect, EndReason, EpochFile, Service, Step},
     extensions::capabilities::Capabilities,
     learner::catch_up::{CatchUp, log_proposal},
     masters::MasterChoice,
@@ -156,22 +156,19 @@ impl Learner {
 
     /// Whether clients keep their connections when this role ends for this reason. A learner does not learn why its leader is
     /// gone: if only the link broke, they wait in vain until the same epoch is joined again.
-    pub(crate) fn keeps_connections(&self, member: &Replica, because: Trouble) -> bool {
+    pub(crate) fn keeps_connections(&self, member: &Replica, because: EndReason) -> bool {
         let is_enabled =
-            self.capabilities.has(Capabilities::RECORDS_MOVES) && member.extensions.keeps_connections;
+            self.capabilities.has(Capabilities::RECORDS_MOVES) && member.config.extensions.keeps_connections;
         let has_successor =
-            because == Trouble::Reconfigured && member.succession.successor() != Some(self.leader);
+            because == EndReason::Reconfigured && member.succession.successor() != Some(self.leader);
         is_enabled
-            && (has_successor || matches!(because, Trouble::LinkDown | Trouble::Silent | Trouble::Deposed))
+            && (has_successor
+                || matches!(because, EndReason::LinkDown | EndReason::Silent | EndReason::Deposed))
     }
 
-    /// No leader slows down for an observer. Apache's and those of earlier releases do so for nobody.
-    pub(crate) fn is_credit_ignored(&self) -> bool {
-        self.is_active() && (self.observes || !self.capabilities.has(Capabilities::FLOW_CONTROL))
-    }
-
-    pub(crate) const fn follows_zkfast(&self) -> bool {
-        self.master.is_none() && self.capabilities.has(Capabilities::ZKFAST)
+    /// The flags that the leader or master has announced.
+    pub(crate) const fn capabilities(&self) -> Capabilities {
+        self.capabilities
     }
 
     // Packets
@@ -198,7 +195,7 @@ impl Learner {
                     }
                     self.leader_info(member, epoch, step)
                 }
-                _ => Err(Trouble::OutOfPhase),
+                _ => Err(EndReason::OutOfPhase),
             },
             Stage::AwaitPlan => self.plan(member, packet, step),
             Stage::CatchingUp(catch_up) => match packet {
@@ -227,7 +224,7 @@ impl Learner {
             Stage::Dialling { .. }
             | Stage::SavingAccepted { .. }
             | Stage::Truncating { .. }
-            | Stage::Installing { .. } => Err(Trouble::OutOfPhase),
+            | Stage::Installing { .. } => Err(EndReason::OutOfPhase),
         }
     }
 
@@ -258,11 +255,11 @@ impl Learner {
             | Packet::InformAndActivate { zxid, .. }
                 if zxid.epoch() > self.epoch =>
             {
-                Err(Trouble::OutOfPhase)
+                Err(EndReason::OutOfPhase)
             }
             // INFORM commits without a quorum's acknowledgement: a voter must not accept it.
             Packet::Inform { .. } | Packet::InformAndActivate { .. } if !self.observes => {
-                Err(Trouble::OutOfPhase)
+                Err(EndReason::OutOfPhase)
             }
             Packet::Proposal { zxid, record } => catch_up.proposal(member, zxid, record, effects),
             Packet::Commit { zxid } | Packet::CommitAndActivate { zxid, .. } => {
@@ -273,7 +270,7 @@ impl Learner {
             }
             // An Apache leader pings from NEWLEADER on; its own learners do not answer before UPTODATE.
             Packet::Ping { .. } => Ok(()),
-            _ => Err(Trouble::OutOfPhase),
+            _ => Err(EndReason::OutOfPhase),
         }?;
         match designated {
             Some((zxid, designated)) if member.members.logged_zxid() == Some(zxid) => {
@@ -346,7 +343,7 @@ impl Learner {
             || outstanding.is_some_and(|first| first.epoch() != self.epoch)
         {
             // The leader must have committed all transactions of earlier epochs.
-            return Err(Trouble::Gap);
+            return Err(EndReason::Gap);
         }
         self.activate_announced(member, effects)?;
         self.check_role(member)?;
@@ -354,7 +351,8 @@ impl Learner {
             return Ok(());
         }
         self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, effects);
-        if self.capabilities.has(Capabilities::HEARTBEATS) && member.extensions.leader_timeout_ms != 0 {
+        if self.capabilities.has(Capabilities::HEARTBEATS) && member.config.extensions.leader_timeout_ms != 0
+        {
             self.send(PeerExtension::Subscribe.packet(), effects);
         }
         member.history.commit(committed, effects);
@@ -412,7 +410,7 @@ impl Learner {
             | Packet::InformAndActivate { zxid, .. }
                 if zxid.epoch() != self.epoch =>
             {
-                Err(Trouble::OutOfPhase)
+                Err(EndReason::OutOfPhase)
             }
             Packet::Proposal { zxid, record } if !observer => {
                 log_proposal(member, zxid, record, step.effects)?;
@@ -473,7 +471,7 @@ impl Learner {
                 self.revalidated(session, valid, step.effects);
                 Ok(())
             }
-            _ => Err(Trouble::OutOfPhase),
+            _ => Err(EndReason::OutOfPhase),
         }
     }
 
@@ -534,7 +532,7 @@ impl Learner {
     ) -> Outcome {
         let zxid = run.last;
         if member.history.tail().stretch(member.history.committed(), zxid) != Some(run) {
-            return Err(Trouble::Gap);
+            return Err(EndReason::Gap);
         }
         if Mutation::CommitBeyondLeader.is_on() {
             member.history.commit_beyond(zxid, effects);
@@ -591,7 +589,7 @@ impl Learner {
             && let Some(before) = member.members.activate(effects)
             && !Membership::keeps_leader(self.leader, &before, member.members.committed())
         {
-            return Err(Trouble::Reconfigured);
+            return Err(EndReason::Reconfigured);
         }
         Ok(())
     }
@@ -620,7 +618,7 @@ impl Learner {
         let delta = difference.map_or(0, |(_, delta)| delta);
         if let Some((trusted, _)) = difference
             && self.is_active()
-            && member.repairs.is_enabled
+            && member.config.is_repair_enabled
             && member.trust.condition() == Condition::Intact
         {
             let tail = member.history.tail();
@@ -658,7 +656,7 @@ impl Learner {
         }
         // Without an election, which would find no established leader if the quorum needs this member.
         member.succession.pass_to(self.leader);
-        Err(Trouble::NeedsSnapshot)
+        Err(EndReason::NeedsSnapshot)
     }
 
     // Clients
@@ -698,7 +696,7 @@ impl Learner {
         }
         self.skip_silent_master(member, step);
         self.tick_observers(member, step);
-        // An older leader sends no heartbeats to a follower that a reconfig has demoted.
+        // A reconfig has changed this learner's role. The next heartbeat begins a new watch.
         self.watch.take_if(|watch| watch.observes != self.observes);
         if let Some(watch) = &mut self.watch {
             watch.tick(member, self.received_ms, step)?;
@@ -719,7 +717,7 @@ impl Learner {
             | Stage::AwaitUpToDate(_) => (self.received_ms, member.deadlines.init),
             Stage::Active { .. } => (self.received_ms, member.deadlines.sync),
         };
-        if overdue(step.now_ms, since_ms, limit_ms) { Err(Trouble::Silent) } else { Ok(()) }
+        if overdue(step.now_ms, since_ms, limit_ms) { Err(EndReason::Silent) } else { Ok(()) }
     }
 
     /// See [`Node::quiet_until_ms`](crate::Node::quiet_until_ms).

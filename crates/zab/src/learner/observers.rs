@@ -3,8 +3,8 @@
 
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Step, Trouble},
-    event::LinkId,
+    effect::LinkId,
+    effect::{Effect, EndReason, Step},
     extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
     sync::learner_links::LearnerLinks,
@@ -57,7 +57,7 @@ impl Observers {
                 return self.greet(member, link, info, step.effects);
             }
             (Stage::AwaitAckEpoch, Packet::AckEpoch { last, .. }) if last.epoch() > self.epoch => {
-                return Err(Trouble::MasterBehind);
+                return Err(EndReason::MasterBehind);
             }
             (Stage::AwaitAckEpoch, Packet::AckEpoch { last, .. }) => {
                 progress.epoch_acked(link, last, self.own, step.effects);
@@ -93,16 +93,16 @@ impl Observers {
         effects: &mut Vec<Effect>,
     ) -> Outcome {
         if !info.observer || info.protocol_version < PROTOCOL_VERSION {
-            return Err(Trouble::NotLeading);
+            return Err(EndReason::NotLeading);
         }
         if info.server == Some(member.config.server) {
-            return Err(Trouble::SameServer);
+            return Err(EndReason::SameServer);
         }
         if info.config_version > member.members.newest_version() {
-            return Err(Trouble::MasterBehind);
+            return Err(EndReason::MasterBehind);
         }
         if let Some(older) = info.server.and_then(|server| self.links.link_of(server)) {
-            self.links.close(older, Trouble::Superseded, effects);
+            self.links.close(older, EndReason::Superseded, effects);
         }
         let progress = &mut self.links[link];
         progress.introduce(&info);

@@ -35,7 +35,7 @@ impl PeerProbes {
         self.faster.retain(|_, run| !overdue(step.now_ms, run.end, heartbeat.timeout_ms));
         member.broadcast_remark(Remark::Probe(step.now_ms), step.effects);
         let is_long = |run: &Range<u64>| {
-            overdue(run.end, run.start, SLOW_TIMEOUTS * member.extensions.leader_timeout_ms)
+            overdue(run.end, run.start, SLOW_TIMEOUTS * member.config.extensions.leader_timeout_ms)
         };
         member
             .members

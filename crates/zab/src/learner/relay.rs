@@ -5,8 +5,8 @@
 
 use super::{Learner, observers::Observers};
 use crate::{
-    effect::{Effect, Step, Trouble},
-    event::LinkId,
+    effect::LinkId,
+    effect::{Effect, EndReason, Step},
     extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
     sync::learner_links::LearnerLinks,
@@ -89,9 +89,9 @@ impl Learner {
         epoch: Epoch,
         theirs: Zxid,
         step: &mut Step,
-    ) -> Trouble {
+    ) -> EndReason {
         match self.master() {
-            Some(_) => Trouble::MasterBehind,
+            Some(_) => EndReason::MasterBehind,
             None => member.refuse((self.leader, epoch), theirs, step),
         }
     }
@@ -104,7 +104,7 @@ impl Learner {
             true => Zxid(last.0 + 1),
             false => Zxid::new(zxid.epoch(), member.config.keys.first_counter),
         };
-        if zxid > next && self.is_master_apache() { Err(Trouble::Gap) } else { Ok(()) }
+        if zxid > next && self.is_master_apache() { Err(EndReason::Gap) } else { Ok(()) }
     }
 
     /// Reports the session touches and requests a lease. Apache's master loses all revalidations once one is answered out of
@@ -186,18 +186,6 @@ impl Learner {
         Some(&self.observers()?.links)
     }
 
-    pub(crate) const fn learns_from_zkfast(&self) -> bool {
-        self.capabilities.has(Capabilities::ZKFAST)
-    }
-
-    pub(crate) const fn records_moves(&self) -> bool {
-        self.capabilities.has(Capabilities::RECORDS_MOVES)
-    }
-
-    pub(crate) const fn has_keeper_writes(&self) -> bool {
-        self.capabilities.has(Capabilities::KEEPER_WRITES)
-    }
-
     fn is_master(&self, member: &Replica) -> bool {
         self.is_active() && !self.observes && member.members.votes(member.config.server)
     }
@@ -209,7 +197,7 @@ impl Learner {
                 let new = || Observers::new(self.epoch, self.capabilities, step.now_ms);
                 relay.observers.get_or_insert_with(new).links.accept(link, step);
             }
-            None => step.effects.push(Effect::Close { link, because: Trouble::NoMaster }),
+            None => step.effects.push(Effect::Close { link, because: EndReason::NoMaster }),
         }
     }
 
@@ -221,7 +209,7 @@ impl Learner {
 
     pub(crate) fn close_observers(&mut self, effects: &mut Vec<Effect>) {
         if let Some(observers) = self.observers_mut() {
-            observers.links.close_all(Trouble::NoMaster, effects);
+            observers.links.close_all(EndReason::NoMaster, effects);
         }
     }
 
@@ -264,7 +252,7 @@ impl Learner {
         };
         match waiting {
             Some((waiting, most)) if waiting.len() >= most => {
-                return observers.links.close(link, Trouble::TooMany, effects);
+                return observers.links.close(link, EndReason::TooMany, effects);
             }
             Some((waiting, _)) => waiting.push_back(Recipient::Observer(link)),
             None => {}

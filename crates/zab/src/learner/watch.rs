@@ -3,7 +3,7 @@
 use super::probes::PeerProbes;
 use crate::{
     deadlines::overdue,
-    effect::{Step, Trouble},
+    effect::{EndReason, Step},
     extensions::silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
     member::{Outcome, Replica},
 };
@@ -118,7 +118,7 @@ impl LeaderWatch {
         }
         let is_cut_off = overdue(silent_ms, timeout_ms, OUTAGE_MS)
             && self.answered_ms.is_none_or(|at_ms| overdue(step.now_ms, at_ms, timeout_ms));
-        if is_cut_off && self.can_others_serve { Err(Trouble::Unreachable) } else { Ok(()) }
+        if is_cut_off && self.can_others_serve { Err(EndReason::Unreachable) } else { Ok(()) }
     }
 
     /// The earliest time at which a tick can report the leader as missed.
@@ -174,6 +174,6 @@ impl LeaderWatch {
             return Ok(());
         }
         member.voting.note_deposed(self.leadership);
-        Err(Trouble::Deposed)
+        Err(EndReason::Deposed)
     }
 }

@@ -8,7 +8,7 @@
 //! and stands again if they reach no result. Safety depends on none of this: discovery counts only followers
 //! that are not ahead.
 
-use crate::effect::Trouble;
+use crate::effect::EndReason;
 use zkfast_wire::extension::DiskState;
 
 /// How long in total an unfit member waits while the voters are looking and agree on no candidate.
@@ -37,7 +37,7 @@ pub(crate) enum Outlook {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fitness {
     /// Why its last leadership or candidacy ended, until it has served under another leader.
-    ended_by: Option<Trouble>,
+    ended_by: Option<EndReason>,
     /// If it serves under another leader until then, its failure is forgotten.
     fit_at_ms: Option<u64>,
     disk: DiskState,
@@ -62,15 +62,15 @@ impl Fitness {
 
     /// Whether it is unfit because of a planned handover.
     pub(crate) fn has_handed_over(&self) -> bool {
-        self.ended_by == Some(Trouble::HandedOver) && !self.stands_again
+        self.ended_by == Some(EndReason::HandedOver) && !self.stands_again
     }
 
     /// This member's leadership or candidacy has ended.
-    pub(crate) fn note_end(&mut self, because: Trouble) {
+    pub(crate) fn note_end(&mut self, because: EndReason) {
         // These only call for a new epoch, or for another configuration.
         let is_routine = matches!(
             because,
-            Trouble::Rollover | Trouble::OldEpoch | Trouble::Reconfigured | Trouble::OtherMembers
+            EndReason::Rollover | EndReason::OldEpoch | EndReason::Reconfigured | EndReason::OtherMembers
         );
         let has_failed_before = self.ended_by.is_some();
         self.restart((!is_routine).then_some(because));
@@ -80,7 +80,7 @@ impl Fitness {
     /// This member begins to serve under another leader. After a failure it must do so for [`PROBATION_SYNC_LIMITS`].
     /// Otherwise two sick members would take turns, and each would be fit after the other's short epoch.
     pub(crate) fn note_following(&mut self, now_ms: u64, sync_ms: u64) {
-        self.restart(self.ended_by.filter(|because| *because != Trouble::HandedOver));
+        self.restart(self.ended_by.filter(|because| *because != EndReason::HandedOver));
         self.fit_at_ms = Some(now_ms + PROBATION_SYNC_LIMITS * sync_ms);
         if self.disk == DiskState::Working && self.ended_by.is_some() {
             // It stands again before the member that fails next.
@@ -88,7 +88,7 @@ impl Fitness {
         }
     }
 
-    const fn restart(&mut self, ended_by: Option<Trouble>) {
+    const fn restart(&mut self, ended_by: Option<EndReason>) {
         (self.ended_by, self.fit_at_ms, self.stands_again) = (ended_by, None, false);
         (self.stalled_ms, self.looking_ms, self.has_failed_again) = (0, 0, false);
     }
@@ -160,7 +160,7 @@ mod tests {
             (Outlook::Open, 22_000),
         ] {
             let (mut failed, mut full) = (Fitness::default(), Fitness::default());
-            failed.note_end(Trouble::NoQuorum);
+            failed.note_end(EndReason::NoQuorum);
             full.set_disk(DiskState::Full);
             assert_eq!([&mut failed, &mut full].map(|it| waits_ms(it, outlook)), [expected_ms; 2]);
         }
@@ -171,7 +171,7 @@ mod tests {
     fn repeated_failure_waits_for_the_full_time() {
         let mut fitness = Fitness::default();
         for expected_ms in [200, 2000, 2000] {
-            fitness.note_end(Trouble::NoQuorum);
+            fitness.note_end(EndReason::NoQuorum);
             assert_eq!(waits_ms(&mut fitness, Outlook::Deadlocked), expected_ms);
         }
     }
@@ -180,9 +180,9 @@ mod tests {
     #[test]
     fn member_that_failed_earlier_stands_again_first() {
         let (mut healthy, mut sick) = (Fitness::default(), Fitness::default());
-        healthy.note_end(Trouble::HandedOver);
+        healthy.note_end(EndReason::HandedOver);
         healthy.wait(Outlook::Stalled, 1990, INIT_MS);
-        sick.note_end(Trouble::Outvoted);
+        sick.note_end(EndReason::Outvoted);
         assert_eq!([&mut healthy, &mut sick].map(|it| waits_ms(it, Outlook::Stalled)), [10, 2000]);
     }
 }

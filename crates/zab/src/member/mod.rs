@@ -5,10 +5,9 @@
 use crate::{
     config::{Config, RecoveredHistory},
     deadlines::Deadlines,
-    effect::{Effect, Step, Trouble},
+    effect::{Effect, EndReason, Step},
     election::discovery::StateSummary,
     election::{ElectionContext, Pauses, Vote},
-    extensions::Extensions,
     extensions::capabilities::Capabilities,
     masters::MasterChoice,
     membership::Membership,
@@ -46,12 +45,11 @@ pub(crate) use voting::FOLLOW_MS_MAX;
 use voting::Voting;
 
 /// The result of one step of a role. An error ends the role.
-pub(crate) type Outcome = Result<(), Trouble>;
+pub(crate) type Outcome = Result<(), EndReason>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {
     pub(crate) config: Config,
-    pub(crate) extensions: Extensions,
     pub(crate) deadlines: Deadlines,
     pub(crate) members: Membership,
     pub(crate) history: LogPositions,
@@ -75,12 +73,11 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) -> Result<Self, QuorumError> {
         let proven = if Mutation::ProvenForgotten.is_on() { Zxid::ZERO } else { recovered.proven() };
-        let mut trust = DataTrust::default();
+        let mut trust = DataTrust::new(config.health.idle_since_ms);
         if !config.votes_empty && recovered.tail.appended() == Zxid::ZERO {
             trust.set(Condition::Lost, Zxid::ZERO);
         }
-        Ok(Self {
-            extensions: Extensions::default(),
+        let mut this = Self {
             deadlines: Deadlines::new(&config),
             members: Membership::new(&config, recovered.members.as_ref(), proven, effects)?,
             epochs: Epochs::new(recovered.epochs()),
@@ -92,9 +89,13 @@ impl Replica {
             fitness: Fitness::default(),
             succession: Succession::default(),
             clients: ClientService::default(),
-            masters: None,
+            masters: config.observer_masters.map(MasterChoice::new),
             config,
-        })
+        };
+        if let Some(zxid) = this.config.health.flushed_everywhere {
+            this.history.limit_proven(zxid);
+        }
+        Ok(this)
     }
 
     /// The flags that this server announces as a leader.
@@ -102,10 +103,10 @@ impl Replica {
         Capabilities::ZKFAST
             | Capabilities::FLOW_CONTROL
             | Capabilities::DISK_REPORTS
-            | Capabilities::RECORDS_MOVES.when(self.extensions.keeps_connections)
-            | Capabilities::KEEPER_WRITES.when(self.extensions.keeper_writes)
-            | Capabilities::COMPARES_DIGESTS.when(self.repairs.is_enabled)
-            | Capabilities::HEARTBEATS.when(self.extensions.leader_timeout_ms != 0)
+            | Capabilities::RECORDS_MOVES.when(self.config.extensions.keeps_connections)
+            | Capabilities::KEEPER_WRITES.when(self.config.extensions.keeper_writes)
+            | Capabilities::COMPARES_DIGESTS.when(self.config.is_repair_enabled)
+            | Capabilities::HEARTBEATS.when(self.config.extensions.leader_timeout_ms != 0)
     }
 
     /// The role that ends has served clients.
@@ -121,7 +122,7 @@ impl Replica {
         (leader, epoch): (ServerId, Epoch),
         theirs: Zxid,
         step: &mut Step,
-    ) -> Trouble {
+    ) -> EndReason {
         let excused =
             if self.clients.followed() == Some((leader, epoch)) { EXCUSED_OF_OWN_LEADER } else { EXCUSED };
         if self.trust.refused.refuse(leader, step.now_ms) > excused {
@@ -131,7 +132,7 @@ impl Replica {
             step.effects.push(Effect::Refused { leader, theirs, proven: self.history.proven() });
             self.apply_consent();
         }
-        Trouble::CommittedAtStake
+        EndReason::CommittedAtStake
     }
 
     /// With an operator's consent on this member, gives up the data for which it has refused candidates. Its
@@ -201,7 +202,7 @@ impl Replica {
 
     /// When the next role may begin.
     pub(crate) fn pauses(&self) -> Pauses {
-        self.voting.pauses(self.extensions.keeps_connections && self.clients.is_suspended())
+        self.voting.pauses(self.config.extensions.keeps_connections && self.clients.is_suspended())
     }
 
     pub(crate) fn election_context(&self) -> ElectionContext<'_> {
@@ -248,7 +249,7 @@ impl Replica {
 
     /// Returns false if repairs are off or rate-limited.
     pub(crate) fn begin_repair(&mut self, repair: Repair, now_ms: u64) -> bool {
-        let begins = self.repairs.begin(repair, now_ms);
+        let begins = self.config.is_repair_enabled && self.repairs.begin(repair, now_ms);
         if begins && repair == Repair::Outvoted {
             let has_forgotten = self.trust.condition().has_forgotten();
             let last = self.history.durable().max(self.trust.health.last);

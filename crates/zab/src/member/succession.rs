@@ -1,8 +1,8 @@
 //! A leader change without an election: a reconfig names the next leader (Q68).
 
 use crate::{
-    effect::{Effect, Step, Trouble},
-    event::LinkId,
+    effect::LinkId,
+    effect::{Effect, EndReason, Step},
 };
 use zkfast_wire::ServerId;
 
@@ -20,9 +20,9 @@ impl Succession {
     }
 
     /// Names the leader of the next role. Returns the reason with which the current role must end.
-    pub(crate) const fn pass_to(&mut self, successor: ServerId) -> Trouble {
+    pub(crate) const fn pass_to(&mut self, successor: ServerId) -> EndReason {
         self.successor = Some(successor);
-        Trouble::Reconfigured
+        EndReason::Reconfigured
     }
 
     pub(crate) const fn take_successor(&mut self) -> Option<ServerId> {
@@ -41,7 +41,7 @@ impl Succession {
     pub(crate) fn close_overdue(&mut self, step: &mut Step) {
         if step.now_ms >= self.linger_until_ms {
             step.effects.extend(
-                self.lingering.drain(..).map(|link| Effect::Close { link, because: Trouble::NotLeading }),
+                self.lingering.drain(..).map(|link| Effect::Close { link, because: EndReason::NotLeading }),
             );
         }
     }

@@ -168,9 +168,12 @@ impl Voting {
         is_due
     }
 
-    /// Records that the current leader is slow. Returns whether that is new, so that another leader may do better.
-    pub(crate) fn note_slow_leader(&mut self, now_ms: u64) -> bool {
-        self.slow_leader_ms.replace(now_ms).is_none_or(|last_ms| now_ms >= last_ms + SLOW_AGAIN_MS)
+    pub(crate) const fn note_slow_leader(&mut self, now_ms: u64) {
+        self.slow_leader_ms = Some(now_ms);
+    }
+
+    pub(crate) fn was_leader_slow_recently(&self, now_ms: u64) -> bool {
+        self.slow_leader_ms.is_some_and(|last_ms| now_ms < last_ms + SLOW_AGAIN_MS)
     }
 
     // Backoff
@@ -183,20 +186,13 @@ impl Voting {
         (self.failed_roles, self.role_began_ms) = (self.failed_roles.saturating_add(1), now_ms);
     }
 
-    /// Begins the pause after a local failure, and returns its length in milliseconds.
-    pub(crate) fn note_local_failure(
-        &mut self,
-        votes: bool,
-        tick_ms: u64,
-        transfer_ms: u64,
-        now_ms: u64,
-    ) -> u64 {
+    /// Begins the pause after a local failure.
+    pub(crate) fn note_local_failure(&mut self, votes: bool, tick_ms: u64, transfer_ms: u64, now_ms: u64) {
         let first_ms = tick_ms * if votes { VOTER_REJOIN_TICKS } else { OBSERVER_REJOIN_TICKS };
         let pause_ms = (first_ms << self.local_failures.min(16))
             .min(REJOIN_PAUSE_MS_MAX)
             .max(TRANSFER_FACTOR * transfer_ms);
         (self.local_failures, self.rejoin_at_ms) = (self.local_failures.saturating_add(1), now_ms + pause_ms);
-        pause_ms
     }
 
     /// Begins a pause that does not grow, because the next attempt costs the leader only a handshake.
@@ -210,7 +206,7 @@ impl Voting {
     }
 
     /// See [`ElectionContext::rejoin_at_ms`](crate::election::ElectionContext::rejoin_at_ms).
-    pub(super) const fn rejoin_at_ms(&self) -> u64 {
+    pub(crate) const fn rejoin_at_ms(&self) -> u64 {
         self.rejoin_at_ms
     }
 

@@ -80,13 +80,13 @@ impl HandEdits {
             .filter(|previous| votes(own, config.server) && needs_transition(previous, own))
             .and_then(Configuration::of)
         {
-            this.begin(config.server, former, effects);
+            this.begin(former, effects);
         }
         this
     }
 
-    fn begin(&mut self, me: ServerId, former: Configuration, effects: &mut Vec<Effect>) {
-        effects.push(MembersNotice::TransitionBegan.about(me, &former.ensemble));
+    fn begin(&mut self, former: Configuration, effects: &mut Vec<Effect>) {
+        effects.push(MembersNotice::TransitionBegan { former: former.ensemble.clone() }.into());
         self.former = Some(former);
     }
 
@@ -194,7 +194,7 @@ impl Membership {
             is_believed.then_some(&peer.own)
         };
         let Some(former) = former.cloned() else { return false };
-        self.edits.begin(self.me, former, effects);
+        self.edits.begin(former, effects);
         self.publish(effects);
         true
     }
@@ -215,7 +215,7 @@ impl Membership {
                 {
                     conflicting.insert(server);
                     if !self.edits.conflicts_with(server) {
-                        effects.push(MembersNotice::Conflict.about(server, theirs));
+                        effects.push(MembersNotice::Conflict { server, lines: theirs.clone() }.into());
                     }
                 }
             } else if !self.is_in_transition() && self.votes(server) {
@@ -260,6 +260,6 @@ impl Membership {
         (self.edits.former, self.edits.all_changed_ms) = (None, None);
         self.publish(effects);
         self.compare_lines(effects);
-        effects.push(MembersNotice::TransitionEnded.about(self.me, self.committed()));
+        effects.push(MembersNotice::TransitionEnded.into());
     }
 }

@@ -37,7 +37,7 @@ impl Membership {
             return false;
         };
         if self.votes(from) && self.foreign.insert(from) {
-            effects.push(MembersNotice::Foreign.about(from, &theirs));
+            effects.push(MembersNotice::Foreign { server: from, lines: theirs }.into());
         }
         true
     }

@@ -1,8 +1,6 @@
 //! Quorum rules: a majority of voters (Q6, `QuorumMaj`), or a weighted majority in a majority of groups (Q7,
 //! `QuorumHierarchical`). Any two quorums share a voter; the protocol's safety depends on that.
 
-#[doc(hidden)]
-pub use crate::compat::quorum::*;
 use zkfast_wire::{Ensemble, ServerId};
 
 /// At most so many voters. Ensembles have three to nine; beyond that each write waits for

@@ -57,7 +57,7 @@ impl Membership {
         if let Some(server) = self.silent_voter(connected).filter(|_| waited_ms > init_ms / 4)
             && !std::mem::replace(&mut self.contacts.has_reported_silence, true)
         {
-            effects.push(MembersNotice::SilentVoter { limit_ms }.about(server, self.committed()));
+            effects.push(MembersNotice::SilentVoter { server, limit_ms }.into());
         }
         self.contacts.has_stopped_waiting = waited_ms > limit_ms;
     }
@@ -67,7 +67,7 @@ impl Membership {
         let is_due = self.contacts.empty_since_ms.is_some_and(|since_ms| now_ms > since_ms + init_ms);
         if is_due && !std::mem::replace(&mut self.contacts.has_reported_absence, true) {
             let absent = self.unheard().next().filter(|_| !is_change(self.committed()));
-            effects.extend(absent.map(|server| MembersNotice::FormedWithout.about(server, self.committed())));
+            effects.extend(absent.map(|server| Effect::from(MembersNotice::FormedWithout { server })));
         }
     }
 
@@ -97,7 +97,9 @@ impl Membership {
         let Some(lease_ms) = lease_ms else { return self.contacts.other_leaders.clear() };
         for (server, (since_ms, lines)) in &mut self.contacts.other_leaders {
             let lines = lines.take_if(|_| lease_ms > *since_ms);
-            effects.extend(lines.map(|lines| MembersNotice::OtherLeader.about(*server, &lines)));
+            effects.extend(
+                lines.map(|lines| Effect::from(MembersNotice::OtherLeader { server: *server, lines })),
+            );
         }
     }
 }

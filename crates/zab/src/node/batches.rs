@@ -5,8 +5,8 @@
 
 use super::{MemberState, Node, State, take_packet};
 use crate::{
+    effect::LinkId,
     effect::Step,
-    event::LinkId,
     member::{Outcome, Replica},
     tail::Run,
 };
@@ -50,20 +50,6 @@ impl Node {
             }
             _ => false,
         }
-    }
-
-    /// On a serving learner: the link on which the driver may forward writes itself. A sync needs
-    /// [`Event::Forward`](crate::Event::Forward).
-    #[inline]
-    pub fn upstream(&self) -> Option<LinkId> {
-        let State::Member(_, MemberState::Learning(learner)) = &self.state else { return None };
-        learner.link().filter(|_| learner.is_active())
-    }
-
-    /// Whether this server learns from a zkfast leader or observer master.
-    #[inline]
-    pub fn learns_from_zkfast(&self) -> bool {
-        matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if learner.learns_from_zkfast())
     }
 }
 

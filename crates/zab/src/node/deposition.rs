@@ -7,10 +7,10 @@
 //! 2. The leader wakes up before B has received A's report, and B stays with it.
 //! 3. A joins the same epoch again, and has to disconnect its clients.
 
-use super::{MemberState, Node, State, current_vote, leave};
+use super::{MemberState, current_vote, leave};
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Step, Trouble},
+    effect::{Effect, EndReason, Step},
     member::Replica,
 };
 use zkfast_wire::{
@@ -18,22 +18,6 @@ use zkfast_wire::{
     extension::{Leadership, Remark},
     vote::ServerState,
 };
-
-impl Node {
-    /// Whether this server can hand over without disconnecting any client, and no operator has turned `leaderTimeout` off.
-    #[doc(hidden)]
-    pub fn can_hand_over_unnoticed(&self) -> bool {
-        matches!(&self.state, State::Member(member, MemberState::Leading(leading))
-            if member.extensions.keeps_connections && leading.has_fast_failover() && leading.is_dispensable(member))
-    }
-
-    /// Returns true once when a quorum begins to report this leader's links as slow, unless the last leader's were slow too.
-    #[doc(hidden)]
-    pub fn take_slow_report(&mut self, now_ms: u64) -> bool {
-        let State::Member(member, MemberState::Leading(leading)) = &mut self.state else { return false };
-        leading.is_slow(member) && member.voting.note_slow_leader(now_ms)
-    }
-}
 
 /// Handles a notification before the election does, and removes its remark. Returns whether the election must count it.
 pub(super) fn receive(
@@ -44,7 +28,7 @@ pub(super) fn receive(
 ) -> bool {
     let remark = Remark::take_from(notification);
     let is_report = matches!(remark, Some(Remark::Missed(_)));
-    let (own, timeout_ms) = (leadership(member, state), member.extensions.leader_timeout_ms);
+    let (own, timeout_ms) = (leadership(member, state), member.config.extensions.leader_timeout_ms);
     if timeout_ms == 0 {
         return !is_report;
     }
@@ -92,7 +76,7 @@ pub(super) fn receive(
         MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_) => {}
     }
     if is_deposed {
-        leave(member, state, Trouble::Deposed, step);
+        leave(member, state, EndReason::Deposed, step);
     }
     !is_report
 }

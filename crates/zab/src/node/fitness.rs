@@ -1,8 +1,8 @@
 //! The events that change a member's [`Fitness`](crate::member::fitness::Fitness), in every role.
 
-use super::{Looking, MemberState, Node, State, recovery::review_vote};
+use super::{Looking, MemberState, recovery::review_vote};
 use crate::{
-    effect::{Effect, Step, Trouble},
+    effect::{Effect, EndReason, Step},
     extensions::silence::TICK_GAP_MS_MAX,
     member::{FOLLOW_MS_MAX, Outcome, Replica},
 };
@@ -11,15 +11,6 @@ use zkfast_wire::{Notification, ServerId, extension::DiskState};
 /// The rounds that a candidate may lose although it had votes. One is lost whenever a server with a later
 /// round joins.
 const LOST_ROUNDS_MAX: u32 = 1;
-
-impl Node {
-    /// Whether this server leads, and each quorum has a follower whose disk is full. The driver then refuses writes.
-    /// Otherwise those followers would drop out, and reads would stop too.
-    #[doc(hidden)]
-    pub fn lacks_quorum_with_space(&self) -> bool {
-        matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.lacks_quorum_with_space(member))
-    }
-}
 
 /// See [`Event::Disk`](crate::Event::Disk).
 pub(super) fn set_disk(
@@ -35,21 +26,21 @@ pub(super) fn set_disk(
         MemberState::Leading(leading) if leading.is_established() => {}
         MemberState::Learning(learner) if learner.is_active() => learner.report_disk(member, step.effects),
         // The other servers would wait for this one until initLimit.
-        MemberState::Leading(_) | MemberState::Learning(_) if is_hung => return Err(Trouble::DiskHangs),
+        MemberState::Leading(_) | MemberState::Learning(_) if is_hung => return Err(EndReason::DiskHangs),
         MemberState::Leading(_) | MemberState::Learning(_) => {}
     }
     Ok(())
 }
 
-/// See [`Event::GiveUp`](crate::Event::GiveUp).
-pub(super) fn give_up(member: &mut Replica, state: &MemberState, because: Trouble) -> Outcome {
+/// See [`Event::Resign`](crate::Event::Resign).
+pub(super) fn resign(member: &mut Replica, state: &MemberState, because: EndReason) -> Outcome {
     let ends = match state {
-        MemberState::Leading(leading) if because == Trouble::DiskFull => {
+        MemberState::Leading(leading) if because == EndReason::DiskFull => {
             leading.has_successors_with_space(member, false)
                 || leading.has_successors_with_space(member, true) && member.fitness.assume_space()
         }
         MemberState::Leading(leading) => leading.is_dispensable(member),
-        MemberState::Learning(learner) => learner.is_active() && because == Trouble::DiskHangs,
+        MemberState::Learning(learner) => learner.is_active() && because == EndReason::DiskHangs,
         MemberState::Looking(_) => false,
     };
     if ends { Err(because) } else { Ok(()) }
@@ -65,9 +56,9 @@ pub(super) fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Ste
         // They have elected this server, and would wait until initLimit. It has withdrawn, has not received
         // their votes, or also needs the voters of a reconfig that only its log has.
         for (link, _) in looking.parked.drain(..) {
-            step.effects.push(Effect::Close { link, because: Trouble::NotLeading });
+            step.effects.push(Effect::Close { link, because: EndReason::NotLeading });
         }
-        member.fitness.note_end(Trouble::NoQuorum);
+        member.fitness.note_end(EndReason::NoQuorum);
     }
     if member.fitness.is_unfit() {
         let (context, electorate) = (member.election_context(), member.electorate());
@@ -90,7 +81,7 @@ pub(super) fn note_round(
     if looking.election.loses_support(from, notification, &member.election_context()) {
         looking.lost_rounds += 1;
         if looking.lost_rounds > LOST_ROUNDS_MAX {
-            member.fitness.note_end(Trouble::Outvoted);
+            member.fitness.note_end(EndReason::Outvoted);
             looking.lost_rounds = 0;
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{MemberState, current_vote};
 use crate::{
-    effect::{Effect, Step, Trouble},
+    effect::{Effect, EndReason, Step},
     member::{Outcome, Replica},
 };
 use zkfast_wire::{Epoch, Notification, ServerId, vote::ServerState};
@@ -11,7 +11,7 @@ use zkfast_wire::{Epoch, Notification, ServerId, vote::ServerState};
 const PING_RETRY_MS: u64 = 50;
 
 /// The leader under which this server serves clients.
-fn serving_leader(member: &Replica, state: &MemberState) -> Option<ServerId> {
+pub(super) fn serving_leader(member: &Replica, state: &MemberState) -> Option<ServerId> {
     match state {
         MemberState::Looking(_) => None,
         MemberState::Leading(leading) => leading.is_established().then_some(member.config.server),
@@ -39,7 +39,7 @@ pub(super) fn receive(
         notification.config.as_deref().filter(|_| is_other_leader),
         step.now_ms,
     );
-    if has_changed && may_vote { Err(Trouble::OtherMembers) } else { Ok(()) }
+    if has_changed && may_vote { Err(EndReason::OtherMembers) } else { Ok(()) }
 }
 
 pub(super) fn tick(member: &mut Replica, state: &MemberState, step: &mut Step) {

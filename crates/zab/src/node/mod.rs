@@ -4,50 +4,40 @@
 //! acknowledged by a quorum; commits are in zxid order; a leader's zxids are consecutive; state is durable before it is promised
 //! to a peer.
 
-#[doc(hidden)]
-pub use crate::compat::node::*;
 use crate::{
     config::{Config, RecoveredHistory},
-    effect::{Effect, Step, Trouble},
+    effect::{Effect, EndReason, LinkId, Step},
     election::Election,
-    event::{Event, LinkId},
+    event::{Event, Hint},
     extensions::Extensions,
-    leader::{Leading, PingRound},
+    leader::Leading,
     learner::Learner,
-    masters::{MasterChoice, ObserverMasters},
     member::{Outcome, Replica},
     membership::Membership,
     membership::quorum::QuorumError,
     node::alone::Alone,
     sync::learner_links::LINKS_MAX,
-    sync::learner_links::LearnerLinks,
-    sync::progress::Progress,
+    trust::health::Condition,
 };
-use bytes::Bytes;
-use zkfast_wire::{
-    Ensemble, Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState,
-};
+use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState};
 
 mod alone;
 mod batches;
 mod deposition;
 mod fitness;
-mod flow_control;
 mod integrity;
 mod members;
 mod recovery;
 mod roles;
+pub(crate) mod views;
 
 use roles::{leave, look, reconsider, take_role};
-#[doc(hidden)]
-pub use {integrity::IntegrityEvent, recovery::ElectionWait};
 
 /// A rollover is near when this many zxids are left in the epoch (S25). It exceeds the number of transactions in flight.
 pub const ROLLOVER_MARGIN: u32 = 1 << 20;
 
 /// A server's current role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Role {
     /// A standalone server.
     Alone,
@@ -118,106 +108,33 @@ impl Node {
     /// A member of an ensemble. It starts an election at once, and pushes the resulting actions onto `effects`.
     ///
     /// # Errors
-    /// An ensemble in which nothing could ever be decided.
+    /// If `config` has an ensemble in which nothing could ever be decided.
     pub fn member(
         config: Config,
         recovered: RecoveredHistory,
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Result<Self, QuorumError> {
-        #[cfg(feature = "mutations")]
-        if config.mutation.is_some() {
-            zkfast_mutation::Mutation::choose(config.mutation);
-        }
         let mut member = Box::new(Replica::new(config, recovered, effects)?);
-        let looking = look(&mut member, Trouble::Started, &mut Step { now_ms, effects });
-        Ok(Self { state: State::Member(member, looking) })
-    }
-
-    /// Turns extensions on or off, before the first event. A server alone has none.
-    pub fn set_extensions(&mut self, extensions: Extensions) {
-        if let State::Member(member, _) = &mut self.state {
-            member.extensions = extensions;
+        let step = &mut Step { now_ms, effects };
+        let mut state = look(&mut member, EndReason::Started, step);
+        // A voter that is a quorum by itself leads already, whatever its health.
+        if let MemberState::Looking(looking) = &mut state {
+            recovery::apply_start_health(&mut member, looking, step);
         }
+        Ok(Self { state: State::Member(member, state) })
     }
 
-    /// The extensions that are on.
+    /// `None` on a standalone server.
+    #[inline]
+    fn replica(&self) -> Option<&Replica> {
+        let State::Member(member, _) = &self.state else { return None };
+        Some(member)
+    }
+
+    /// The extensions that are on. A standalone server has none.
     pub fn extensions(&self) -> Extensions {
-        match &self.state {
-            State::Alone(_) => Extensions::default(),
-            State::Member(member, _) => member.extensions,
-        }
-    }
-
-    /// Turns observer masters on, before the first event. A follower's driver answers [`Effect::Request`] and
-    /// [`Effect::RevalidateAsked`] with [`Event::Relay`], and reports what is [`Effect::Touched`] with its own touches.
-    pub fn set_observer_masters(&mut self, settings: ObserverMasters) {
-        if let State::Member(member, _) = &mut self.state {
-            member.masters = Some(MasterChoice::new(settings));
-        }
-    }
-
-    /// A learner that lacks `zxid` is too many bytes behind for live traffic, and is first sent more history.
-    #[doc(hidden)]
-    pub fn set_near_from(&mut self, zxid: Zxid) {
-        if let State::Member(member, _) = &mut self.state {
-            member.history.set_near_from(zxid);
-        }
-    }
-
-    /// Whether observer masters are enabled.
-    pub fn has_observer_masters(&self) -> bool {
-        matches!(&self.state, State::Member(member, _) if member.masters.is_some())
-    }
-
-    /// On an observer: the follower from which it learns, unless it learns from the leader.
-    pub fn observer_master(&self) -> Option<ServerId> {
-        let State::Member(_, MemberState::Learning(learner)) = &self.state else { return None };
-        learner.master()
-    }
-
-    /// Whether this server is standalone, or the only voter of its ensemble.
-    #[doc(hidden)]
-    pub fn is_only_voter(&self) -> bool {
-        let State::Member(member, _) = &self.state else { return true };
-        member.members.has_only_voter(member.config.server)
-    }
-
-    /// Whether this observer learns from its leader, although there are followers that should serve it.
-    #[doc(hidden)]
-    pub fn has_fallen_back_to_leader(&self) -> bool {
-        let State::Member(member, MemberState::Learning(learner)) = &self.state else { return false };
-        let has_masters = member.masters.is_some() && member.members.voters().len() > 1;
-        let is_observer = learner.observes() && !member.members.takes_part(member.config.server);
-        has_masters && is_observer && learner.master().is_none()
-    }
-
-    /// On a learner: whether its leader records session moves, and takes
-    /// [`ForwardedRequest::MOVED`](zkfast_wire::quorum::ForwardedRequest::MOVED).
-    pub fn has_recording_leader(&self) -> bool {
-        matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if learner.records_moves())
-    }
-
-    /// Whether this server learns from a leader that does not take ClickHouse Keeper's writes.
-    pub fn leader_lacks_keeper_writes(&self) -> bool {
-        matches!(&self.state, State::Member(_, MemberState::Learning(learner)) if !learner.has_keeper_writes())
-    }
-
-    /// On a leader or an observer master: the server at the other end of a learner's link.
-    pub fn learner_at(&self, link: LinkId) -> Option<ServerId> {
-        self.progress_at(link)?.server
-    }
-
-    fn progress_at(&self, link: LinkId) -> Option<&Progress> {
-        self.learner_links()?.get(link)
-    }
-
-    fn learner_links(&self) -> Option<&LearnerLinks> {
-        match &self.state {
-            State::Member(_, MemberState::Leading(leading)) => Some(leading.links()),
-            State::Member(_, MemberState::Learning(learner)) => learner.observer_links(),
-            State::Alone(_) | State::Member(..) => None,
-        }
+        self.replica().map(|member| member.config.extensions).unwrap_or_default()
     }
 
     /// The current role.
@@ -236,25 +153,6 @@ impl Node {
                     true => Role::Observing { leader, active },
                 }
             }
-        }
-    }
-
-    /// The learners of a leader or an observer master, in numbers; all zero in any other role.
-    pub fn learners(&self) -> crate::Learners {
-        match &self.state {
-            State::Member(member, MemberState::Leading(leading)) => leading.learners(member),
-            State::Member(member, MemberState::Learning(learner)) => {
-                learner.observer_links().map(|links| links.counts(&member.members)).unwrap_or_default()
-            }
-            State::Alone(_) | State::Member(..) => crate::Learners::default(),
-        }
-    }
-
-    /// Through which transaction each follower has acknowledged; empty in any other role than a leader's.
-    pub fn acknowledged(&self) -> Vec<(ServerId, Zxid)> {
-        match &self.state {
-            State::Member(_, MemberState::Leading(leading)) => leading.acknowledged().collect(),
-            State::Alone(_) | State::Member(..) => Vec::new(),
         }
     }
 
@@ -286,49 +184,9 @@ impl Node {
         }
     }
 
-    /// The newest configuration of the ensemble that this server knows (Q60), for its clients; empty on a server alone.
-    pub fn members_text(&self) -> Bytes {
-        match &self.state {
-            State::Alone(_) => Bytes::new(),
-            State::Member(member, _) => member.members.text(),
-        }
-    }
-
     /// The ensemble's configuration; `None` on a standalone server.
     pub fn membership(&self) -> Option<&Membership> {
-        match &self.state {
-            State::Alone(_) => None,
-            State::Member(member, _) => Some(&member.members),
-        }
-    }
-
-    /// Whether this server leads, and with its up-to-date followers is a quorum of `ensemble` (Q63). A driver submits a reconfig only
-    /// if this holds and no configuration is [pending](Membership::pending). The new version is the record's zxid.
-    pub fn has_synced_quorum(&self, ensemble: &Ensemble) -> bool {
-        matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.has_synced_quorum(&member.members, ensemble))
-    }
-
-    /// A voter of `ensemble` that learns from this leader and cannot follow a change to it. A driver refuses that change.
-    pub fn fixed_voter(&self, ensemble: &Ensemble) -> Option<ServerId> {
-        let State::Member(member, MemberState::Leading(leading)) = &self.state else { return None };
-        leading.fixed_voter(member, ensemble)
-    }
-
-    /// The last transaction known to be committed, also across restarts. The driver stores it when it starts to serve and
-    /// periodically, as far as its own log is durable, and passes it to the next start in [`RecoveredHistory::committed`].
-    pub fn proven(&self) -> Zxid {
-        match &self.state {
-            State::Alone(alone) => alone.committed(),
-            State::Member(member, _) => member.history.proven(),
-        }
-    }
-
-    /// The state after which a member's log is known to hold its history. `None` on a server alone, whose whole log does.
-    pub fn history_floor(&self) -> Option<Zxid> {
-        match &self.state {
-            State::Alone(_) => None,
-            State::Member(member, _) => Some(member.history.tail().floor()),
-        }
+        Some(&self.replica()?.members)
     }
 
     /// The start of a member's lease, on the clock of [`step`](Self::step); `None` before the first one, and on a server alone.
@@ -336,44 +194,7 @@ impl Node {
     /// It is proven that at this time a quorum followed this server's leader, and that the leader has received all session
     /// touches reported by then. (An Apache leader proves the second part only.) It never goes back.
     pub fn lease_ms(&self) -> Option<u64> {
-        match &self.state {
-            State::Alone(_) => None,
-            State::Member(member, _) => member.clients.lease_ms(),
-        }
-    }
-
-    /// Whether an established leader was found to lack what this server knows to be committed. Until its driver has installed
-    /// a snapshot that proves to have all of it, this server does not vote, and takes no DIFF and no TRUNC.
-    pub fn has_diverged(&self) -> bool {
-        matches!(&self.state, State::Member(member, _) if member.trust.has_diverged)
-    }
-
-    /// On a leader: the round that must be confirmed before a local client's sync that arrives now is answered; `None` if no
-    /// confirmation is needed. The driver delivers [`Event::Confirm`] next. The commit of a later proposal also confirms the
-    /// round.
-    pub fn sync_round(&self) -> Option<PingRound> {
-        match &self.state {
-            State::Member(member, MemberState::Leading(leading)) => leading.round_for(member, None),
-            State::Alone(_) | State::Member(..) => None,
-        }
-    }
-
-    /// Whether a quorum has confirmed this leader since `round`, which must be of its present epoch.
-    pub fn is_confirmed(&self, round: PingRound) -> bool {
-        matches!(&self.state, State::Member(_, MemberState::Leading(leading)) if leading.is_confirmed(round))
-    }
-
-    /// Whether this server leads, and the followers that are up to date are a quorum without it.
-    pub fn can_hand_over(&self) -> bool {
-        matches!(&self.state, State::Member(member, MemberState::Leading(leading)) if leading.is_dispensable(member))
-    }
-
-    /// Whether a [handover](Event::HandOver) is under way. It ends when this server serves again, when too few other
-    /// voters are left, or after two initLimits, which leaves time for one failed attempt.
-    pub fn is_handing_over(&self) -> bool {
-        let State::Member(member, state) = &self.state else { return false };
-        let is_draining = matches!(state, MemberState::Leading(leading) if leading.is_draining());
-        (is_draining || member.voting.awaits_successor()) && member.are_others_a_quorum()
+        self.replica()?.clients.lease_ms()
     }
 
     /// The last transaction handed to the log.
@@ -395,10 +216,13 @@ impl Node {
 
     /// Until when ticks only count time, if no other event comes. A driver may sleep through those ticks. It
     /// then delivers each with its own time, before any other event.
-    #[doc(hidden)]
     pub fn quiet_until_ms(&self, now_ms: u64) -> u64 {
         match &self.state {
-            State::Member(member, _) if member.members.is_in_transition() || self.is_handing_over() => now_ms,
+            State::Member(member, _)
+                if member.members.is_in_transition() || self.leader().is_handing_over() =>
+            {
+                now_ms
+            }
             State::Member(member, MemberState::Leading(leading)) => leading.quiet_until_ms(member),
             State::Member(member, MemberState::Learning(learner)) => learner.quiet_until_ms(member),
             State::Member(_, MemberState::Looking(_)) | State::Alone(_) => now_ms,
@@ -417,8 +241,9 @@ impl Node {
         match &mut self.state {
             State::Alone(alone) => step_alone(alone, event, step.effects),
             State::Member(member, state) => {
+                let may_have_effects = !matches!(event, Event::Hint(_));
                 let mut outcome = step_member(member, state, event, step);
-                if outcome.is_ok() && member.members.is_in_transition() {
+                if outcome.is_ok() && may_have_effects && member.members.is_in_transition() {
                     outcome = members::try_end_transition(member, state, step);
                 }
                 if let Err(because) = outcome {
@@ -512,7 +337,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
         Event::Diverged => {
             member.trust.has_diverged = true;
             // Withdraws the vote of the first election.
-            Err(Trouble::CommittedAtStake)
+            Err(EndReason::CommittedAtStake)
         }
         Event::Cheaper { floor } => {
             member.history.set_cheap_from(floor);
@@ -522,8 +347,19 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             member.history.purge(floor);
             Ok(())
         }
+        Event::Integrity(event) => integrity::receive(member, state, event, step),
+        Event::TruncateFailed => {
+            member.trust.set(Condition::Lost, member.history.appended());
+            Err(EndReason::NeedsSnapshot)
+        }
+        Event::LossAccepted { consent_ms } => recovery::accept_loss(member, state, consent_ms, step),
+        Event::OutOfMemory => Err(EndReason::OutOfMemory),
+        Event::Hint(hint) => {
+            note_hint(member, hint, step.now_ms);
+            Ok(())
+        }
         Event::Disk(disk) => fitness::set_disk(member, state, disk, step),
-        Event::GiveUp { because } => fitness::give_up(member, state, because),
+        Event::Resign { because } => fitness::resign(member, state, because),
         Event::HandOver => match state {
             MemberState::Leading(leading) => leading.hand_over(member),
             MemberState::Looking(_) | MemberState::Learning(_) => Ok(()),
@@ -535,7 +371,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
         Event::ObserverUp { link } => {
             match state {
                 MemberState::Looking(_) => {
-                    step.effects.push(Effect::Close { link, because: Trouble::NoMaster })
+                    step.effects.push(Effect::Close { link, because: EndReason::NoMaster })
                 }
                 MemberState::Leading(leading) => leading.up(link, step),
                 MemberState::Learning(learner) => learner.observer_up(member, link, step),
@@ -550,6 +386,24 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             MemberState::Leading(leading) => step_leading(member, leading, event, step),
             MemberState::Learning(learner) => step_learning(member, learner, event, step),
         },
+    }
+}
+
+fn note_hint(member: &mut Replica, hint: Hint, now_ms: u64) {
+    let tick_ms = member.config.keys.tick_ms;
+    match hint {
+        Hint::NearFrom(zxid) => member.history.set_near_from(zxid),
+        Hint::ShortOfMemory(is_short) => member.fitness.is_short_of_memory = is_short,
+        Hint::StayOut => {
+            member.fitness.is_short_of_memory = true;
+            member.voting.stay_out(tick_ms, now_ms);
+        }
+        Hint::LocalFailure { transfer_ms } => {
+            let votes = member.members.takes_part(member.config.server);
+            member.voting.note_local_failure(votes, tick_ms, transfer_ms, now_ms);
+        }
+        Hint::EndPause => member.voting.end_pause(),
+        Hint::SlowLeader => member.voting.note_slow_leader(now_ms),
     }
 }
 
@@ -644,12 +498,12 @@ fn receive(
         }
         MemberState::Leading(leading) => {
             if leading.is_outvoted(member, from, notification, step.now_ms) {
-                return Err(Trouble::Outvoted);
+                return Err(EndReason::Outvoted);
             }
             ServerState::Leading
         }
         MemberState::Learning(learner) if learner.has_leader_withdrawn(member, from, notification) => {
-            return Err(Trouble::Withdrawn);
+            return Err(EndReason::Withdrawn);
         }
         MemberState::Learning(learner) if !learner.observes() => ServerState::Following,
         // An observer's vote is never counted. Apache's observers reply anyway, and Apache's voters reply to every message of an
@@ -695,7 +549,7 @@ fn up(member: &Replica, state: &mut MemberState, link: LinkId, dialled: Option<S
         }
         // Dialled in a former role, or by a server that takes this one for its leader.
         (MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_), _) => {
-            step.effects.push(Effect::Close { link, because: Trouble::NotLeading });
+            step.effects.push(Effect::Close { link, because: EndReason::NotLeading });
         }
     }
 }
@@ -731,7 +585,7 @@ fn take_packet(
                 Packet::LearnerInfo(info) if parked.1.is_none() => parked.1 = Some(info),
                 _ => {
                     looking.parked.retain(|(parked, _)| *parked != link);
-                    step.effects.push(Effect::Close { link, because: Trouble::OutOfPhase });
+                    step.effects.push(Effect::Close { link, because: EndReason::OutOfPhase });
                 }
             }
             Ok(())

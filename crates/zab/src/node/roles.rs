@@ -3,9 +3,9 @@
 use super::{Looking, MemberState, ROLLOVER_MARGIN, deposition};
 use crate::{
     deadlines::overdue,
-    effect::{Effect, Step, Trouble},
+    effect::LinkId,
+    effect::{Effect, EndReason, Step},
     election::{Elected, Election, Vote},
-    event::LinkId,
     leader::Leading,
     learner::Learner,
     member::{Outcome, Replica},
@@ -16,7 +16,7 @@ use zkfast_wire::{ServerId, extension::DiskState, quorum::LearnerInfo};
 const STRANGER_MS_MAX: u64 = 8000;
 
 /// Opens an election.
-pub(super) fn look(member: &mut Replica, because: Trouble, step: &mut Step) -> MemberState {
+pub(super) fn look(member: &mut Replica, because: EndReason, step: &mut Step) -> MemberState {
     step.effects.push(Effect::Look { because });
     member.fitness.begin_election(step.now_ms);
     let election = open_round(member, step);
@@ -47,13 +47,13 @@ pub(super) fn open_round(member: &mut Replica, step: &mut Step) -> Election {
 pub(super) fn reconsider(member: &Replica, looking: &Looking, now_ms: u64) -> Outcome {
     let is_for_stranger = looking.election.candidate().is_some_and(|server| !member.members.votes(server));
     if is_for_stranger && overdue(now_ms, looking.since_ms, STRANGER_MS_MAX) {
-        return Err(Trouble::ChangeWithoutQuorum);
+        return Err(EndReason::ChangeWithoutQuorum);
     }
     Ok(())
 }
 
 /// Gives up a role.
-pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: Trouble, step: &mut Step) {
+pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: EndReason, step: &mut Step) {
     let (served, suspends, epoch) = match state {
         MemberState::Looking(looking) => {
             for (link, _) in std::mem::take(&mut looking.parked) {
@@ -67,12 +67,12 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: Trou
             }
             leading.close_all(because, step.effects);
             member.fitness.note_end(because);
-            if because == Trouble::HandedOver {
+            if because == EndReason::HandedOver {
                 member.voting.await_successor(step.now_ms + 2 * member.deadlines.init);
             }
-            let suspends = because == Trouble::Rollover
-                || matches!(because, Trouble::HandedOver | Trouble::Reconfigured | Trouble::Deposed)
-                    && member.extensions.keeps_connections;
+            let suspends = because == EndReason::Rollover
+                || matches!(because, EndReason::HandedOver | EndReason::Reconfigured | EndReason::Deposed)
+                    && member.config.extensions.keeps_connections;
             (leading.is_established(), suspends, member.epochs.accepted())
         }
         MemberState::Learning(learner) => {
@@ -82,7 +82,7 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: Trou
             learner.close_observers(step.effects);
             let is_near_rollover = member.history.appended().counter() >= u32::MAX - ROLLOVER_MARGIN;
             let suspends = learner.keeps_connections(member, because)
-                || is_near_rollover && because == Trouble::LinkDown;
+                || is_near_rollover && because == EndReason::LinkDown;
             (learner.is_active(), suspends, learner.epoch())
         }
     };
@@ -97,13 +97,13 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: Trou
         Some(leader) => succeed(member, leader, because, step),
         None => look(member, because, step),
     };
-    if because == Trouble::Deposed {
+    if because == EndReason::Deposed {
         deposition::notify_observers(member, state, step);
     }
 }
 
 /// Takes the role that a reconfig gives this server. Apache's servers hold no election then, so neither can this one (Q68).
-fn succeed(member: &mut Replica, leader: ServerId, because: Trouble, step: &mut Step) -> MemberState {
+fn succeed(member: &mut Replica, leader: ServerId, because: EndReason, step: &mut Step) -> MemberState {
     let is_damaged = leader == member.config.server && !member.trust.condition().is_intact();
     if is_damaged || member.fitness.disk() == DiskState::Hung || !member.members.is_electable(leader) {
         return look(member, because, step);
@@ -152,7 +152,7 @@ fn begin(member: &mut Replica, parked: Vec<(LinkId, Option<LearnerInfo>)>, step:
         };
     }
     for (link, _) in parked {
-        step.effects.push(Effect::Close { link, because: Trouble::NotLeading });
+        step.effects.push(Effect::Close { link, because: EndReason::NotLeading });
     }
     MemberState::Learning(Learner::begin(member, leader, step))
 }

@@ -1,8 +1,8 @@
 //! The links of a leader's learners, or of an observer master's observers.
 
 use crate::{
-    effect::{Effect, Step, Trouble},
-    event::LinkId,
+    effect::LinkId,
+    effect::{Effect, EndReason, Step},
     membership::Membership,
     sync::progress::{Progress, Stage},
 };
@@ -90,7 +90,7 @@ impl LearnerLinks {
 
     pub(crate) fn accept(&mut self, link: LinkId, step: &mut Step) {
         if self.links.len() >= LINKS_MAX {
-            return step.effects.push(Effect::Close { link, because: Trouble::TooMany });
+            return step.effects.push(Effect::Close { link, because: EndReason::TooMany });
         }
         self.links.insert(link, Progress::new(step.now_ms));
     }
@@ -104,13 +104,13 @@ impl LearnerLinks {
         self.links.extract_if(.., |_, progress| progress.is_live()).map(|(link, _)| link).collect()
     }
 
-    pub(crate) fn close(&mut self, link: LinkId, because: Trouble, effects: &mut Vec<Effect>) {
+    pub(crate) fn close(&mut self, link: LinkId, because: EndReason, effects: &mut Vec<Effect>) {
         if self.remove(link).is_some() {
             effects.push(Effect::Close { link, because });
         }
     }
 
-    pub(crate) fn close_all(&mut self, because: Trouble, effects: &mut Vec<Effect>) {
+    pub(crate) fn close_all(&mut self, because: EndReason, effects: &mut Vec<Effect>) {
         effects
             .extend(std::mem::take(&mut self.links).into_keys().map(|link| Effect::Close { link, because }));
     }

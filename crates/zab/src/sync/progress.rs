@@ -2,8 +2,8 @@
 
 use crate::{
     deadlines::{Deadlines, overdue},
-    effect::{Effect, Trouble},
-    event::LinkId,
+    effect::LinkId,
+    effect::{Effect, EndReason},
     extensions::capabilities::Capabilities,
     member::Outcome,
     membership::Membership,
@@ -156,7 +156,7 @@ impl Progress {
             (Stage::Active, Packet::RevalidateAsk { session, timeout_ms }) => {
                 effects.push(Effect::RevalidateAsked { link, session, timeout_ms });
             }
-            _ => return Err(Trouble::OutOfPhase),
+            _ => return Err(EndReason::OutOfPhase),
         }
         Ok(())
     }
@@ -164,7 +164,7 @@ impl Progress {
     /// Queues a lease request until [`Self::grant_leases`] reaches `due`.
     pub(crate) fn request_lease(&mut self, due: u64) -> Outcome {
         if self.lease_requests.len() >= LEASE_REQUESTS_MAX {
-            return Err(Trouble::TooMany);
+            return Err(EndReason::TooMany);
         }
         self.lease_requests.push_back(due);
         Ok(())
@@ -247,7 +247,7 @@ impl Progress {
     }
 
     /// The timeout that has expired on this link, if any (Q58).
-    pub(crate) fn overdue(&self, now_ms: u64, deadlines: &Deadlines) -> Option<Trouble> {
+    pub(crate) fn overdue(&self, now_ms: u64, deadlines: &Deadlines) -> Option<EndReason> {
         let silence_ms = match self.stage {
             // The socket shows whether the transfer still moves.
             Stage::Transferring { .. } => return None,
@@ -261,9 +261,9 @@ impl Progress {
             | Stage::Synced => deadlines.init,
         };
         if overdue(now_ms, self.received_ms, silence_ms) {
-            return Some(Trouble::Silent);
+            return Some(EndReason::Silent);
         }
         let lags = self.owes_since_ms.is_some_and(|since_ms| overdue(now_ms, since_ms, deadlines.sync));
-        lags.then_some(Trouble::Lagging)
+        lags.then_some(EndReason::Lagging)
     }
 }

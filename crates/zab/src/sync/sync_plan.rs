@@ -41,9 +41,8 @@ pub struct SyncInputs<'a> {
     pub cheap_from: Zxid,
 }
 
-/// A row of the decision table: its name, condition and resulting plan.
+/// A row of the decision table: its condition and the resulting plan.
 struct Row {
-    name: &'static str,
     holds: fn(&Facts) -> bool,
     plan: fn(&Facts) -> SyncPlan,
 }
@@ -92,42 +91,37 @@ impl Facts {
 }
 
 const ROWS: [Row; 10] = [
-    Row { name: "forced", holds: |f| f.forced, plan: |_| SyncPlan::Snapshot },
-    Row {
-        name: "equal: empty DIFF",
-        holds: |f| !f.forced && f.last == f.end,
-        plan: |f| SyncPlan::Diff { after: f.end },
-    },
+    // Forced.
+    Row { holds: |f| f.forced, plan: |_| SyncPlan::Snapshot },
+    // Equal: empty DIFF.
+    Row { holds: |f| !f.forced && f.last == f.end, plan: |f| SyncPlan::Diff { after: f.end } },
     // The learner has transactions that the leader lacks or has not committed. They are truncated; uncommitted ones are proposed
     // again.
+    // Ahead: TRUNC.
     Row {
-        name: "ahead: TRUNC",
         holds: |f| !f.forced && f.last > f.end && !f.at_epoch_start() && f.common.is_some(),
         plan: |f| SyncPlan::Trunc { to: f.end },
     },
     // The learner's zxid identifies no state in this leader's history. Apache sends a snapshot too.
+    // Ahead at the start of an epoch: SNAP.
     Row {
-        name: "ahead at the start of an epoch: SNAP",
         holds: |f| !f.forced && f.last > f.end && f.at_epoch_start() && f.common.is_some(),
         plan: |_| SyncPlan::Snapshot,
     },
+    // Behind the log: SNAP.
+    Row { holds: |f| !f.forced && f.last != f.end && f.common.is_none(), plan: |_| SyncPlan::Snapshot },
+    // Too far behind: SNAP.
     Row {
-        name: "behind the log: SNAP",
-        holds: |f| !f.forced && f.last != f.end && f.common.is_none(),
-        plan: |_| SyncPlan::Snapshot,
-    },
-    Row {
-        name: "too far behind: SNAP",
         holds: |f| !f.forced && f.last < f.end && f.common.is_some() && f.too_many,
         plan: |_| SyncPlan::Snapshot,
     },
+    // Behind, last shared: DIFF.
     Row {
-        name: "behind, last shared: DIFF",
         holds: |f| !f.forced && f.last < f.end && f.shares_last() && !f.too_many,
         plan: |f| SyncPlan::Diff { after: f.last },
     },
+    // Behind, at the start of an epoch: DIFF.
     Row {
-        name: "behind, at the start of an epoch: DIFF",
         holds: |f| {
             !f.forced
                 && f.last < f.end
@@ -139,8 +133,8 @@ const ROWS: [Row; 10] = [
         plan: |f| SyncPlan::Diff { after: f.common() },
     },
     // The learner's log diverges within an epoch whose beginning the leader has.
+    // Stray end: TRUNC and DIFF.
     Row {
-        name: "stray end: TRUNC and DIFF",
         holds: |f| {
             !f.forced
                 && f.last < f.end
@@ -153,8 +147,8 @@ const ROWS: [Row; 10] = [
         plan: |f| SyncPlan::Trunc { to: f.common() },
     },
     // The learner's log ends in an epoch that the leader lacks. Apache never truncates across an epoch here.
+    // Stray epoch: SNAP.
     Row {
-        name: "stray epoch: SNAP",
         holds: |f| {
             !f.forced
                 && f.last < f.end
@@ -173,12 +167,6 @@ pub fn sync_plan(inputs: &SyncInputs<'_>) -> SyncPlan {
     let facts = Facts::new(inputs);
     let row = ROWS.iter().find(|row| (row.holds)(&facts)).expect("every input meets a row");
     (row.plan)(&facts)
-}
-
-/// The name of the row that holds, for the log line.
-pub fn sync_plan_name(inputs: &SyncInputs<'_>) -> &'static str {
-    let facts = Facts::new(inputs);
-    ROWS.iter().find(|row| (row.holds)(&facts)).expect("every input meets a row").name
 }
 
 #[cfg(test)]

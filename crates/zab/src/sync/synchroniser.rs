@@ -2,8 +2,8 @@
 //! an observer master for its observers. After an error the caller closes the link.
 
 use crate::{
-    effect::{Effect, Step, Trouble},
-    event::LinkId,
+    effect::LinkId,
+    effect::{Effect, EndReason, Step},
     extensions::SUSPENSION_RECORDS_MAX,
     extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
@@ -93,7 +93,7 @@ impl Synchroniser<'_> {
         let progress = &self.links[self.link];
         let is_admitted = progress.is_follower() || progress.is_synchronising();
         if !is_admitted && self.links.values().filter(|progress| is_same_kind(progress)).count() >= most {
-            return Err(Trouble::TooManyTransfers);
+            return Err(EndReason::TooManyTransfers);
         }
         self.links[self.link].stage = Stage::Transferring { through, by };
         Ok(())
@@ -127,7 +127,7 @@ impl Synchroniser<'_> {
     pub(crate) fn advance(mut self, member: &Replica, sent: Zxid, step: &mut Step) -> Outcome {
         let Self { link, end: committed, .. } = self;
         if member.history.tail().at_or_below(sent).is_none() {
-            return Err(Trouble::HistoryGone);
+            return Err(EndReason::HistoryGone);
         }
         let after = if Mutation::DiffWithGap.is_on() {
             member.history.tail().after(sent).unwrap_or(sent)

@@ -8,8 +8,8 @@ use zkfast_wire::{Epoch, Notification, ServerId, Zxid};
 /// What is known about a member's data. In the last three conditions the member is *recovering*: it serves no clients until
 /// it has a leader's snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum Condition {
+    /// Nothing is known to be wrong.
     #[default]
     Intact,
     /// The tree matched the last digest of one leader, and not the first of the next. So it is that leader which contradicts the
@@ -53,14 +53,17 @@ impl Condition {
         }
     }
 
+    /// Whether the member has all that it may have acknowledged, and a sound tree.
     pub const fn is_intact(self) -> bool {
         matches!(self, Self::Intact | Self::Dissenting)
     }
 
+    /// Whether the member needs a leader's snapshot before it serves.
     pub const fn is_recovering(self) -> bool {
         matches!(self, Self::Wrong | Self::Incomplete | Self::Lost)
     }
 
+    /// Whether the member may have lost transactions or a promise.
     pub const fn has_forgotten(self) -> bool {
         matches!(self, Self::Incomplete | Self::Lost)
     }
@@ -68,10 +71,11 @@ impl Condition {
 
 /// A member's condition, and the newest history that it is known to have held.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Health {
+    /// What is known about the data.
     pub condition: Condition,
     epoch: Epoch,
+    /// The last transaction of that history.
     pub last: Zxid,
     /// A suspect's digest minus its leader's; 0 if it is not known.
     pub(crate) delta: i64,
@@ -82,12 +86,15 @@ pub struct Health {
 }
 
 impl Health {
+    /// A member that has lost nothing.
     pub const INTACT: Self = Self::new(Condition::Intact, Zxid::ZERO);
 
+    /// A member that has held the history through `last`.
     pub const fn new(condition: Condition, last: Zxid) -> Self {
         Self { condition, epoch: last.epoch(), last, delta: 0, usable: Zxid::ZERO, consent_ms: None }
     }
 
+    /// The same with this time of an operator's consent.
     #[must_use]
     pub const fn with_consent(self, consent_ms: Option<i64>) -> Self {
         Self { consent_ms, ..self }

@@ -38,7 +38,7 @@ pub(crate) struct DataTrust {
     /// The voters that were seen without consent since this member last served.
     waited_with: BTreeSet<ServerId>,
     /// This member has recorded no commit since this time, by its host's calendar.
-    pub(crate) idle_since_ms: Option<i64>,
+    idle_since_ms: Option<i64>,
     pub(crate) refused: RefusedLeaders,
     /// An established leader lacked a transaction known to be committed, and no leader has proved to have it since.
     pub(crate) has_diverged: bool,
@@ -46,13 +46,15 @@ pub(crate) struct DataTrust {
     pub(crate) needs_snapshot: bool,
     /// The last transaction whose digest was verified at the start.
     pub(crate) verified: Option<Zxid>,
-    /// See [`Node::declare_new`](crate::Node::declare_new).
-    pub(crate) is_new: bool,
     /// Set if this member has voted for its leader: its promise counts for any epoch above this one.
     pub(crate) promises_above: Option<Epoch>,
 }
 
 impl DataTrust {
+    pub(crate) fn new(idle_since_ms: Option<i64>) -> Self {
+        Self { idle_since_ms, ..Self::default() }
+    }
+
     pub(crate) const fn condition(&self) -> Condition {
         self.health.condition
     }

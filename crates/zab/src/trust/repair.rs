@@ -33,7 +33,6 @@ pub enum Repair {
 /// A member's repair state, which outlives its roles.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Repairs {
-    pub(crate) is_enabled: bool,
     pending: Option<Repair>,
     allowed_from_ms: u64,
     /// The last suspicion. It is never examined twice: if the quorum needs this member, each attempt can end the epoch.
@@ -45,13 +44,13 @@ impl Repairs {
         self.pending
     }
 
-    /// Returns false if repairs are off or rate-limited.
+    /// Returns false if the repair is rate-limited.
     pub(crate) fn begin(&mut self, repair: Repair, now_ms: u64) -> bool {
         let is_allowed = match repair {
             Repair::Outvoted => now_ms >= self.allowed_from_ms,
             Repair::Suspected { .. } => self.examined.replace(repair) != Some(repair),
         };
-        if !self.is_enabled || !is_allowed {
+        if !is_allowed {
             return false;
         }
         (self.pending, self.allowed_from_ms) = (Some(repair), now_ms + REPAIR_INTERVAL_MS);

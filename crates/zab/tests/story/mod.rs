@@ -4,7 +4,7 @@ use bytes::Bytes;
 use zkfast_wire::{
     Ensemble, Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState,
 };
-use zkfast_zab::{Config, Effect, EpochFile, Event, LinkId, Node, RecoveredHistory, Role, Tail};
+use zkfast_zab::{Config, Effect, EpochFile, Event, Extensions, LinkId, Node, RecoveredHistory, Role, Tail};
 
 pub const LINK: LinkId = LinkId(7);
 pub const ME: ServerId = ServerId(2);
@@ -16,6 +16,17 @@ pub fn z(epoch: i64, counter: u32) -> Zxid {
 
 pub fn record() -> Bytes {
     Bytes::from_static(b"record")
+}
+
+/// Server 2 of three, with this role in its line.
+pub fn config_as(role: &str) -> Config {
+    let text = format!("server.1=a:1:2\nserver.2=b:1:2:{role}\nserver.3=c:1:2\nversion=0");
+    Config::new(ME, Ensemble::parse(&text).unwrap())
+}
+
+/// The same with all of zkfast's extensions.
+pub fn extended_as(role: &str) -> Config {
+    Config { extensions: Extensions::ALL, ..config_as(role) }
 }
 
 /// One server of three, and what it asked for last.
@@ -33,6 +44,10 @@ impl Story {
 
     /// The same with this role in its line.
     pub fn start_as(role: &str, zxids: &[Zxid], epoch: i64) -> Self {
+        Self::start_with(config_as(role), zxids, epoch)
+    }
+
+    pub fn start_with(config: Config, zxids: &[Zxid], epoch: i64) -> Self {
         let tail = Tail::with_records(Zxid::ZERO, zxids.iter().copied());
         let recovered = RecoveredHistory {
             tail,
@@ -41,8 +56,6 @@ impl Story {
             committed: Zxid::ZERO,
             members: None,
         };
-        let text = format!("server.1=a:1:2\nserver.2=b:1:2:{role}\nserver.3=c:1:2\nversion=0");
-        let config = Config::new(ME, Ensemble::parse(&text).unwrap());
         let mut effects = Vec::new();
         let node = Node::member(config, recovered, 0, &mut effects).unwrap();
         Self { node, effects, now_ms: 0 }
@@ -139,7 +152,11 @@ pub fn save_current(epoch: i64) -> Effect {
 
 /// Server 2 elected by itself and server 1, up to the end of discovery.
 pub fn elected(zxids: &[Zxid], epoch: i64) -> Story {
-    let mut story = Story::start(zxids, epoch);
+    elected_with(config_as("participant"), zxids, epoch)
+}
+
+pub fn elected_with(config: Config, zxids: &[Zxid], epoch: i64) -> Story {
+    let mut story = Story::start_with(config, zxids, epoch);
     let last = story.node.appended();
     story.on(Event::PeerUp { peer: ServerId(1) });
     story.receives(ServerId(1), ME, last, ServerState::Looking);
@@ -167,7 +184,11 @@ pub fn promise(story: &mut Story, link: LinkId, last: Zxid, current: i64) {
 
 /// Server 2 as leader of epoch 2, of the history z(1, 1): server 1 follows on [`LINK`].
 pub fn established() -> Story {
-    let mut story = elected(&[z(1, 1)], 1);
+    established_with(config_as("participant"))
+}
+
+pub fn established_with(config: Config) -> Story {
+    let mut story = elected_with(config, &[z(1, 1)], 1);
     greet(&mut story, LINK, 1, 1);
     story.on(Event::EpochSaved { file: EpochFile::Accepted, epoch: Epoch(2) });
     promise(&mut story, LINK, z(1, 1), 1);

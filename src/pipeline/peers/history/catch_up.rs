@@ -136,7 +136,7 @@ fn save_above<F: LogDisk>(
     }
     let folder = dirs.logs.join(cut_off::folder(last));
     match cut_off::save(dirs, kept, last) {
-        Ok(()) if force_sync && node.discards_only_proposals() => {
+        Ok(()) if force_sync && node.data().discards_only_proposals() => {
             cut_off::mark_uncommitted(dirs, last);
             log::info!(
                 "discarding the uncommitted transactions after {kept}. A copy stays in {} until it is purged",
@@ -245,7 +245,7 @@ impl<L: PeerLinks> Peers<L> {
                 "This server is recovering: its log cannot be truncated, so it fetches the leader's snapshot, which needs no action. \
                  Check this disk. The error was: {error}"
             );
-            store.replication.call(context, Node::note_damage);
+            store.replication.deliver(context, Event::TruncateFailed);
             return self.reopen_log(log, log.appended());
         }
         self.history.truncate(zxid);
@@ -360,7 +360,7 @@ impl<L: PeerLinks> Peers<L> {
             return Ok(None);
         }
         // The snapshot accounts for all that is known to be committed. Later writes may have been acknowledged too.
-        let (committed, applied) = (replication.node().proven(), own.last_applied());
+        let (committed, applied) = (replication.node().data().proven(), own.last_applied());
         let drops_writes = committed < applied && candidate.contradiction_of(own, applied).is_some();
         Ok(Some(if drops_writes { committed.min(zxid) } else { zxid }))
     }
@@ -388,20 +388,20 @@ impl<L: PeerLinks> Peers<L> {
             }
         };
         let node = store.replication.node();
-        let last = log.appended().max(node.health().last);
-        if node.awaits_repair() {
+        let last = log.appended().max(node.data().health().last);
+        if node.data().awaits_repair() {
             keep_wrong_files(&dirs, last);
             context.counters.data_repairs.increment();
         }
         save_above(context, log, node, kept, self.options.log.force_sync);
         self.divergence.clear(context);
-        if node.health().condition.is_recovering() || replay::truncate(&dirs, zxid).is_err() {
+        if node.data().health().condition.is_recovering() || replay::truncate(&dirs, zxid).is_err() {
             // Damaged logs cannot be cut, so all go. A crash before the snapshot has its name leaves a recovering member.
             let lost = Health::new(Condition::Lost, last);
             or_end("this member's state cannot be stored", self.health.store(context, lost));
             or_end("the log cannot be removed", replay::truncate(&dirs, Zxid(i64::MIN)));
         }
-        self.proof.store_now(&dirs.snapshots, node.proven().min(zxid));
+        self.proof.store_now(&dirs.snapshots, node.data().proven().min(zxid));
         let bytes = stored.bytes;
         or_end("the leader's snapshot cannot be installed", stored.adopt(&dirs));
         or_end(

@@ -97,16 +97,17 @@ impl Divergence {
         zxid: Zxid,
     ) -> bool {
         let node = store.replication.node();
-        let check = |committed| objection(store.state.tree(), snapshot, committed, node.has_diverged());
-        let objection = match node.pending_repair() {
-            _ if matches!(node.health().condition, Condition::Wrong | Condition::Lost) => None,
+        let check =
+            |committed| objection(store.state.tree(), snapshot, committed, node.data().has_diverged());
+        let objection = match node.data().pending_repair() {
+            _ if matches!(node.data().health().condition, Condition::Wrong | Condition::Lost) => None,
             Some(Repair::Suspected { trusted, next }) if snapshot.proves_gap(trusted, next) => {
-                check(trusted.min(node.proven()))
+                check(trusted.min(node.data().proven()))
             }
             Some(Repair::Suspected { .. }) => Some(Objection::NoGap),
-            Some(Repair::Outvoted) | None => check(node.proven()),
+            Some(Repair::Outvoted) | None => check(node.data().proven()),
         };
-        if let Some(objection) = objection.as_ref().filter(|_| node.pending_repair().is_some()) {
+        if let Some(objection) = objection.as_ref().filter(|_| node.data().pending_repair().is_some()) {
             log::error!(
                 "Not repairing this server from the leader: {objection}. The leader may have lost data: compare the members"
             );
@@ -142,8 +143,8 @@ impl Divergence {
         leader: ServerId,
         (theirs, committed): (Zxid, Zxid),
     ) {
-        let is_new =
-            owners.store.replication.node().has_diverged() && !std::mem::replace(&mut self.is_recorded, true);
+        let is_new = owners.store.replication.node().data().has_diverged()
+            && !std::mem::replace(&mut self.is_recorded, true);
         let reason = match self.rejected.take().filter(|(zxid, _)| *zxid == theirs) {
             Some((_, objection)) => objection.to_string(),
             None => format!(

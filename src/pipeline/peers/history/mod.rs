@@ -99,13 +99,9 @@ impl History {
             purged: Zxid(i64::MIN),
             holds: BTreeMap::new(),
             unreadable: Arc::new(i64::MIN.into()),
-            recovered: None,
+            recovered: options.config.health.last_time_ms.map(|time_ms| (last, time_ms)),
             joining: None,
         }
-    }
-
-    pub(in crate::pipeline) const fn set_recovered(&mut self, last: Option<(Zxid, i64)>) {
-        self.recovered = last;
     }
 
     /// A zkfast learner was sent DIFF. If no records follow, the histories join at `end`.

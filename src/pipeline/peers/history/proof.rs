@@ -99,7 +99,11 @@ impl Proof {
 /// the stored zxid of a recovering member is the evidence of that.
 pub(in crate::pipeline) fn storable(replication: &Replication, durable: Zxid) -> Zxid {
     let node = replication.node();
-    if node.health().condition.has_forgotten() { Zxid::ZERO } else { node.known_committed().min(durable) }
+    if node.data().health().condition.has_forgotten() {
+        Zxid::ZERO
+    } else {
+        node.data().known_committed().min(durable)
+    }
 }
 
 pub(crate) fn store_committed(directory: &Path, zxid: Zxid) {

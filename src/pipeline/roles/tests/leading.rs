@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use std::time::Duration;
 use zkfast_config::{MemoryBudget, limits};
 use zkfast_wire::quorum::{ForwardedRequest, put_touch};
-use zkfast_zab::{Event, LinkId, Trouble};
+use zkfast_zab::{EndReason, Event, LinkId};
 
 const LINK: LinkId = LinkId(1);
 
@@ -158,7 +158,7 @@ fn requests_of_disconnected_learner_are_dropped() {
             pipeline.carry_out(request(link, cxid, &Bytes::from_static(b"body")));
         }
         match is_closed_here {
-            true => pipeline.carry_out(Effect::Close { link: LINK, because: Trouble::Silent }),
+            true => pipeline.carry_out(Effect::Close { link: LINK, because: EndReason::Silent }),
             false => pipeline.step(Event::Down { link: LINK }),
         }
         let learners = &mut leader(&mut pipeline.role).learners;
