@@ -8,7 +8,6 @@
 //! message.
 
 use super::{
-    announcement,
     authentication::{CallOutcome, Opened},
     context::{LinkContext, SocketOwner},
     dial::{Dial, DialFailure, address_told, hosts_of},
@@ -31,7 +30,7 @@ use zkfast_config::{
     limits,
 };
 use zkfast_tls::quorum::security::Errand;
-use zkfast_wire::{Notification, ServerId, frame, vote::Greeting};
+use zkfast_wire::{Notification, ServerId, extension, frame, vote::Greeting};
 use zkfast_zab::Event;
 
 /// A connection younger than this is not closed because its peer knocks: both have dialled at the same moment, and the
@@ -86,7 +85,7 @@ impl ElectionPort {
         frame::write(&mut message, |out| {
             notification.encode(out);
             if self.announces {
-                announcement::append(notification, out);
+                extension::append_probe_announcement(notification, out);
             }
         });
         let length = message.len() - frame::LENGTH_BYTES;
@@ -268,7 +267,7 @@ impl ElectionPort {
             peer.note_message(context.now);
             match Notification::decode(&message) {
                 Ok(notification) => {
-                    if announcement::is_in(&message, &notification) {
+                    if extension::has_probe_announcement(&message, &notification) {
                         peer.note_announcement();
                     }
                     context.events.push(Event::Notification { from: id, notification });

@@ -17,13 +17,11 @@
 //! listener   the two ports                       stream, snapshot    what threads read for a learner, and from a leader
 //! dial       reaching a server                   names, threads   lookups, and where threads run
 //! probes     whether a voter could lead          callers           on the quorum port, before their first byte
-//! announcement     which servers accept probes
 //! authentication   threads that run `zkfast_tls::quorum` on new connections
 //! ```
 //!
 //! [`limits`]: zkfast_config::limits
 
-mod announcement;
 mod authentication;
 mod callers;
 mod context;

@@ -5,13 +5,11 @@
 //! variant with its own fields, so that nobody reads a session's bytes as an epoch. The records lie back to back on
 //! the link, without framing (J7); after a `SNAP` the snapshot follows raw, ended by [`SNAPSHOT_SIGNATURE`] (Q54).
 
-#[doc(hidden)]
 mod batch;
 mod proposals;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use {
     batch::{Batch, BatchedRequest},
     proposals::{Proposals, ProposalsBuilder},
@@ -26,10 +24,6 @@ use bytes::{Buf, BufMut, Bytes};
 
 /// The learner protocol that has LEADERINFO and ACKEPOCH (Q75); unchanged since ZooKeeper 3.4.
 pub const PROTOCOL_VERSION: i32 = 0x10000;
-
-/// The version with which a zkfast learner introduces itself. Other servers only ask whether a version is below
-/// [`PROTOCOL_VERSION`]; a zkfast leader tells such a learner where their histories part before it sends a snapshot.
-pub const ZKFAST_PROTOCOL_VERSION: i32 = PROTOCOL_VERSION | 0x7a66;
 
 /// The session that a learner revalidates in order to renew its lease. No client has it, and every leader answers.
 pub const LEASE_SESSION: SessionId = SessionId(0);
@@ -400,7 +394,6 @@ impl ForwardedRequest {
 }
 
 /// A [`ForwardedRequest`] that can be sent without an allocation.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct BorrowedRequest<'a> {
     pub session: SessionId,

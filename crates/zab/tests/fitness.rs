@@ -4,7 +4,7 @@ use crate::story::*;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, Zxid,
     extension::{DiskState, PeerExtension},
-    quorum::{LearnerInfo, ZKFAST_PROTOCOL_VERSION},
+    quorum::LearnerInfo,
     vote::ServerState::{self, Following, Leading, Looking},
 };
 use zkfast_zab::{Effect, EndReason, EpochFile, Event, LinkId, Role};
@@ -253,7 +253,7 @@ fn member_with_a_hung_disk_abstains_until_it_works() {
     story.follow(2);
 }
 
-/// A leader with a full disk, and servers 1 and 3 on the links 1 and 3. `reports`: they are of this release.
+/// A leader with a full disk, and servers 1 and 3 on the links 1 and 3. `reports`: they announce disk reports.
 fn lead_with_full_disk(story: &mut Story, epoch: i64, reports: bool) {
     story.on(Event::Disk(DiskState::Full));
     for server in [1, 3] {
@@ -328,7 +328,7 @@ fn followers_without_reports_count_as_having_space_once_for_each_shortage() {
     assert!(story.looks());
 }
 
-/// Danger: an earlier release takes a report for session touches, or a leader acts on an outdated one.
+/// Danger: an Apache leader takes a report for session touches, or a leader acts on an outdated one.
 #[test]
 fn follower_reports_its_disk_only_to_a_leader_that_accepts_it() {
     for (flags, expected) in [(DISK_REPORTS, true), (0, false)] {

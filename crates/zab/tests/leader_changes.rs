@@ -3,7 +3,8 @@
 use crate::story::*;
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
-    quorum::{LearnerInfo, PROTOCOL_VERSION, ZKFAST_PROTOCOL_VERSION},
+    extension::{Capabilities, PeerExtension},
+    quorum::{LearnerInfo, PROTOCOL_VERSION},
     vote::ServerState,
 };
 use zkfast_zab::{Config, Effect, EndReason, EpochFile, Event, Extensions, LinkId, Role, SUSPENSION_MS_MAX};
@@ -11,7 +12,6 @@ use zkfast_zab::{Config, Effect, EndReason, EpochFile, Event, Extensions, LinkId
 /// The version in the LEADERINFO of a leader that records session moves.
 const RECORDS_MOVES: i32 = 0x17a67;
 const SECOND: LinkId = LinkId(9);
-const ASKS_FOR_RECORDS: Packet = Packet::Ping { zxid: Zxid::ZERO, touched: None };
 
 /// Finds server 3 as the leader of this epoch, and promises it.
 fn promise_to(story: &mut Story, epoch: i64, protocol_version: i32) {
@@ -96,7 +96,7 @@ fn only_a_learner_whose_clients_wait_asks_for_records() {
         story.on(Event::Down { link: LINK });
         story.now_ms += pause_ms;
         promise_to(&mut story, epoch, version);
-        let asked = story.asks(&Effect::Send { link: LINK, packet: ASKS_FOR_RECORDS });
+        let asked = story.announces(Capabilities::CLIENTS_WAIT);
         assert_eq!(asked, is_asked, "epoch {epoch}, {version:x}, after {pause_ms} ms");
     }
 }
@@ -119,7 +119,9 @@ fn a_learner_whose_clients_wait_is_sent_records() {
         let packet = Packet::LeaderInfo { epoch: Epoch(2), protocol_version: RECORDS_MOVES };
         assert!(story.asks(&Effect::Send { link: LINK, packet }));
         if is_suspended {
-            story.packet(ASKS_FOR_RECORDS);
+            // As a learner of 0.7.0, which sends an empty PING before its flags.
+            story.packet(Packet::Ping { zxid: Zxid::ZERO, touched: None });
+            story.packet(PeerExtension::Flags(0x309).packet());
         }
         promise(&mut story, LINK, z(1, 1), 1);
         assert_eq!(story.asks(&Effect::SendSnapshot { link: LINK, zxid: z(1, 1000) }), !is_suspended);

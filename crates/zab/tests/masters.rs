@@ -4,6 +4,7 @@ use crate::story::*;
 use bytes::Bytes;
 use zkfast_wire::{
     Ensemble, Epoch, Packet, ServerId, SessionId, Zxid,
+    extension::Capabilities,
     quorum::{ForwardedRequest, LEASE_SESSION, LearnerInfo, PROTOCOL_VERSION},
     vote::ServerState,
 };
@@ -283,8 +284,7 @@ fn observer_announces_reconfig_to_a_leader_on_the_master_port() {
         story.on(Event::Up { link: LINK, dialled: story.node.upstream().observer_master() });
         story.packet(Packet::LeaderInfo { epoch: Epoch(2), protocol_version });
         story.on(Event::EpochSaved { file: zkfast_zab::EpochFile::Accepted, epoch: Epoch(2) });
-        let announcement = send(LINK, Packet::Ping { zxid: Zxid(1), touched: None });
-        assert_eq!(story.asks(&announcement), is_leader, "{protocol_version:x}");
+        assert_eq!(story.announces(Capabilities::RECONFIG), is_leader, "{protocol_version:x}");
     }
 }
 

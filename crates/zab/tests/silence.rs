@@ -67,7 +67,7 @@ fn learning_as(role: &str, timeout_ms: u64) -> Story {
     story.saved(2);
     story.packet(Packet::UpToDate);
     assert!(story.asks(&Effect::Send { link: LINK, packet: ping(HEARTBEAT, &[]) }), "it subscribes");
-    story.packet(ping(HEARTBEAT, &[77, timeout_ms, 0]));
+    story.packet(ping(HEARTBEAT, &[77, timeout_ms, 0, 0]));
     assert!(story.asks(&Effect::Send { link: LINK, packet: ping(HEARTBEAT, &[77]) }), "it echoes");
     story.on(Event::Tick);
     story
@@ -203,7 +203,8 @@ fn follower_reports_a_leader_that_is_much_slower_than_its_peer() {
 
 #[test]
 fn only_the_leaders_own_silence_counts() {
-    let unheard = |unheard_ms| Event::Packet { link: LINK, packet: ping(HEARTBEAT, &[0, 1000, unheard_ms]) };
+    let unheard =
+        |unheard_ms| Event::Packet { link: LINK, packet: ping(HEARTBEAT, &[0, 1000, unheard_ms, 0]) };
     for (event, is_deposed) in [
         (Event::Receiving { link: SECOND_LINK }, true),
         (Event::Receiving { link: LINK }, false),
@@ -224,7 +225,7 @@ fn followers_own_stall_is_no_silence() {
         pass(
             &mut story,
             500,
-            &[report(), Event::Packet { link: LINK, packet: ping(HEARTBEAT, &[0, 1000, 5000]) }],
+            &[report(), Event::Packet { link: LINK, packet: ping(HEARTBEAT, &[0, 1000, 5000, 0]) }],
         );
         story.looks()
     };

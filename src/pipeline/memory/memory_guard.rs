@@ -6,10 +6,7 @@
 //!
 //! A server's own limit is that of its [grant](crate::memory::grant).
 
-use super::{
-    quorum::{QuorumLimits, VoterReports, WriteSums, lock_bytes},
-    report::MemoryReport,
-};
+use super::quorum::{QuorumLimits, VoterReports, WriteSums, lock_bytes};
 use crate::{
     memory::{
         facts::{MemoryFacts, SharedFacts},
@@ -21,7 +18,7 @@ use crate::{
 use std::{borrow::Cow, sync::Arc};
 use zkfast_config::MemoryBudget;
 use zkfast_tree::Tree;
-use zkfast_wire::{ErrorCode, Request, ServerId};
+use zkfast_wire::{ErrorCode, Request, ServerId, extension::MemoryReport};
 
 /// The error code of a refused write.
 pub(in crate::pipeline) const REFUSAL: ErrorCode = WriteRefusal::FullTree.code();

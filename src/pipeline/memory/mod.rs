@@ -5,4 +5,3 @@ pub(super) mod memory_guard;
 pub(super) mod quorum;
 pub(super) mod readers;
 pub(super) mod reclaim;
-pub(super) mod report;

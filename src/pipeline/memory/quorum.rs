@@ -6,10 +6,9 @@
 //! (`peers/capacity.rs`). Every other report binds. Only the leader decides this, so two voters never leave
 //! on the strength of each other's room.
 
-use super::report::MemoryReport;
 use crate::pipeline::pause::Pause;
 use std::collections::BTreeMap;
-use zkfast_wire::ServerId;
+use zkfast_wire::{ServerId, extension::MemoryReport};
 
 /// A credit or an excuse holds for so many milliseconds. Both are renewed at least 4 times as often.
 pub(in crate::pipeline) const VALID_MS: u64 = 1000;

@@ -5,7 +5,7 @@ use crate::{
     peers::PeerLinks,
     pipeline::{
         context::TurnContext,
-        memory::{memory_guard::MemoryGuard, quorum::VALID_MS, report::MemoryReport},
+        memory::{memory_guard::MemoryGuard, quorum::VALID_MS},
         options::LogDisk,
         owners::Owners,
         roles::ServingRole,
@@ -13,7 +13,11 @@ use crate::{
 };
 use bytes::BytesMut;
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Packet, SessionId, Zxid, extension::PeerExtension, quorum::put_touch};
+use zkfast_wire::{
+    Packet, SessionId, Zxid,
+    extension::{MemoryReport, PeerExtension},
+    quorum::put_touch,
+};
 use zkfast_zab::LinkId;
 
 /// Sessions in one PING: 12 bytes each, and Apache's leader takes packets of less than 1 MiB.

@@ -11,10 +11,7 @@ mod used_up_counters;
 
 use super::{
     context::TurnContext,
-    memory::{
-        memory_guard::{MemoryGuard, Say},
-        report::MemoryReport,
-    },
+    memory::memory_guard::{MemoryGuard, Say},
     replication::{
         Replication,
         admission::{self, WriteAdmission},
@@ -26,7 +23,9 @@ use bytes::Bytes;
 use state::{Proposal, StateMachine};
 use std::sync::atomic::Ordering::Relaxed;
 use zkfast_tree::{Ask, Draft};
-use zkfast_wire::{Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Zxid};
+use zkfast_wire::{
+    Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Zxid, extension::MemoryReport,
+};
 use zkfast_zab::Event;
 
 /// The owners that every proposal uses together.

@@ -7,7 +7,6 @@ use crate::pipeline::{
         memory_guard::{MemoryGuard, REFUSAL, Say},
         quorum::WriteSums,
         readers::PinnedReaders,
-        report::MemoryReport,
     },
     store::state::Proposal,
 };
@@ -19,6 +18,7 @@ use zkfast_storage::snapshot::verify_content;
 use zkfast_tree::{Answer, Ask, SnapshotWriter, Tree, snapshot};
 use zkfast_wire::{
     Acl, Id, OpCode, Perms, Request, ServerId, SessionId,
+    extension::MemoryReport,
     quorum::put_touch,
     request::{CreateRequest, PathVersion, SetAclRequest, SetDataRequest},
 };
@@ -323,8 +323,7 @@ fn small_ephemerals_and_containers_fit_into_a_full_tree() {
     assert_eq!(refused_at(12 * MIB, &locks), [true; 4]);
 }
 
-/// Danger: the leader misreads a follower's limit, also that of an earlier release, or takes a tiny credit
-/// for 0.
+/// Danger: the leader misreads a follower's limit, or takes a tiny credit for 0.
 #[test]
 fn report_survives_its_encoding() {
     let facts = Arc::<crate::memory::facts::SharedFacts>::default();
@@ -336,11 +335,6 @@ fn report_survives_its_encoding() {
     put_touch(SessionId(7), 4000, &mut data);
     let expected = MemoryReport { share: Some(20 * MIB), lowered: Some(4 * MIB), credit: Some(1024) };
     assert_eq!(MemoryReport::read(&data), expected);
-
-    // Earlier releases report the pressure of their process in two bits.
-    data.clear();
-    put_touch(SessionId(i64::MIN), 20 << 2 | 3, &mut data);
-    assert_eq!(MemoryReport::read(&data).share, Some(20 * MIB));
 }
 
 /// Danger: the originals of large ACLs pile up behind a reader, because only their small znodes count.

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Notification, ServerId, Zxid,
-    extension::{Leadership, Remark},
+    extension::{Leadership, Remark, append_health},
     vote::ServerState,
 };
 
@@ -154,8 +154,9 @@ impl ElectionContext<'_> {
     /// The configuration in this server's notifications.
     pub(crate) fn vote_text(&self) -> Bytes {
         let text = self.members.vote_text();
-        let text =
-            self.health.map_or_else(|| text.clone(), |health| health.append_to(text, self.config.server));
+        let text = self
+            .health
+            .map_or_else(|| text.clone(), |health| append_health(text, self.config.server, health));
         self.deposed.map_or_else(|| text.clone(), |deposed| Remark::Deposed(deposed).append_to(&text))
     }
 

@@ -1,6 +1,6 @@
-//! The settings and limits of zkfast's additions to Apache's protocol. [`crate::extensions::capabilities`] announces them on a link.
+//! The settings and limits of zkfast's additions to Apache's protocol.
+//! [`zkfast_wire::extension`] has their flags and encodings.
 
-pub(crate) mod capabilities;
 pub(crate) mod silence;
 
 /// How long clients wait for an election at most, milliseconds. It is half of the shortest session timeout with Apache's

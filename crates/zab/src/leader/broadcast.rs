@@ -5,7 +5,6 @@ use super::{Leading, PingRound};
 use crate::{
     effect::LinkId,
     effect::{Effect, EndReason, Step},
-    extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
     membership::quorum::Quorum,
     membership::{Membership, counts_alike},
@@ -14,7 +13,7 @@ use crate::{
 };
 use bytes::Bytes;
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Ensemble, Packet, ServerId, Zxid};
+use zkfast_wire::{Ensemble, Packet, ServerId, Zxid, extension::Capabilities};
 
 /// Syncs that wait at once. Each belongs to a request of a learner's client, whose number in flight the
 /// client cores bound; beyond this the learner's link is closed.

@@ -11,16 +11,14 @@ use crate::{
     sync::progress::{Progress, Stage},
 };
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Packet, ServerId, Zxid};
+use zkfast_wire::{
+    Packet, ServerId, Zxid,
+    extension::{stamp_of, stamp_zxid},
+};
 
 /// The low bits of a PING's stamp, which number the PINGs within one millisecond. The high bits are the send time in
 /// milliseconds.
 const SEQUENCE_BITS: u32 = 16;
-
-/// The zxid of the PING with this stamp. Learners of every kind echo it, and read nothing into it.
-const fn token(stamp: u64) -> Zxid {
-    Zxid(i64::MIN + stamp.cast_signed())
-}
 
 /// A moment in a leader's sequence of PINGs. Only the answers to later ones confirm it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,9 +42,9 @@ impl Pings {
         PingRound(if Mutation::SyncConfirmedByOldPing.is_on() { 0 } else { self.stamp })
     }
 
-    /// False if `echoed` is no token of this leader.
+    /// False if `echoed` is no stamp of this leader.
     pub(super) fn note_answer(&self, progress: &mut Progress, echoed: Zxid) -> bool {
-        let stamp = echoed.0.abs_diff(i64::MIN);
+        let stamp = stamp_of(echoed);
         if stamp > self.stamp {
             return false;
         }
@@ -71,7 +69,7 @@ impl Pings {
             if progress.stage == Stage::Active && is_asked(progress) {
                 step.effects.push(Effect::Send {
                     link: *link,
-                    packet: Packet::Ping { zxid: token(self.stamp), touched: None },
+                    packet: Packet::Ping { zxid: stamp_zxid(self.stamp), touched: None },
                 });
             }
         }

@@ -8,7 +8,6 @@ use crate::{
     effect::LinkId,
     effect::{Effect, EndReason, Step},
     election::discovery::Discovery,
-    extensions::capabilities::Capabilities,
     leader::tally::Acknowledgements,
     member::{Outcome, Replica},
     sync::learner_links::{LearnerLinks, Learners},
@@ -20,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
-    extension::{DiskState, PeerExtension},
+    extension::{Capabilities, DiskState, PeerExtension},
     quorum::{LEASE_SESSION, LearnerInfo},
     vote::ServerState,
 };

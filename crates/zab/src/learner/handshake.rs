@@ -6,13 +6,15 @@ use crate::{
     effect::LinkId,
     effect::{Effect, EndReason, Step},
     election::discovery::FORGOTTEN,
-    extensions::capabilities::Capabilities,
     learner::catch_up::CatchUp,
     masters::MasterChoice,
     member::{Outcome, Replica},
 };
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState};
+use zkfast_wire::{
+    Epoch, Notification, Packet, ServerId, Zxid, extension::Capabilities, quorum::LearnerInfo,
+    vote::ServerState,
+};
 
 /// The least time that counts as one failed dial, whatever the pause between two dials is.
 const TRY_MS_MIN: u64 = 100;
@@ -295,7 +297,7 @@ impl Learner {
             (true, true) => Zxid::new(self.epoch, 0),
             (true, false) => Zxid(-1),
         };
-        for packet in self.own_capabilities(member).packets_for(self.capabilities) {
+        if let Some(packet) = self.own_capabilities(member).packet_for(self.capabilities) {
             self.send(packet, effects);
         }
         let current_epoch = match condition.is_recovering() {

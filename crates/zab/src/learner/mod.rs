@@ -5,7 +5,6 @@ use crate::{
     deadlines::overdue,
     effect::LinkId,
     effect::{Effect, EndReason, EpochFile, Service, Step},
-    extensions::capabilities::Capabilities,
     learner::catch_up::{CatchUp, log_proposal},
     masters::MasterChoice,
     member::{Outcome, Replica},
@@ -19,7 +18,7 @@ use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Packet, ServerId, SessionId, Zxid,
-    extension::{Leadership, PeerExtension},
+    extension::{Capabilities, Leadership, PeerExtension},
     quorum::{ForwardedRequest, LEASE_SESSION},
 };
 

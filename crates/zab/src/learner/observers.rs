@@ -5,7 +5,6 @@ use crate::{
     deadlines::overdue,
     effect::LinkId,
     effect::{Effect, EndReason, Step},
-    extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
     sync::learner_links::LearnerLinks,
     sync::progress::{Progress, Stage},
@@ -14,7 +13,7 @@ use crate::{
 };
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
-    extension::PeerExtension,
+    extension::{Capabilities, PeerExtension},
     quorum::{LEASE_SESSION, LearnerInfo, PROTOCOL_VERSION},
 };
 

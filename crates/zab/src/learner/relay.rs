@@ -7,7 +7,6 @@ use super::{Learner, observers::Observers};
 use crate::{
     effect::LinkId,
     effect::{Effect, EndReason, Step},
-    extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
     sync::learner_links::LearnerLinks,
     tail::Run,
@@ -17,6 +16,7 @@ use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Notification, Packet, ServerId, SessionId, Zxid,
+    extension::Capabilities,
     quorum::{ForwardedRequest, LEASE_SESSION},
     vote::ServerState,
 };

@@ -8,7 +8,6 @@ use crate::{
     effect::{Effect, EndReason, Step},
     election::discovery::StateSummary,
     election::{ElectionContext, Pauses, Vote},
-    extensions::capabilities::Capabilities,
     masters::MasterChoice,
     membership::Membership,
     membership::quorum::QuorumError,
@@ -24,7 +23,7 @@ use bytes::Bytes;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Notification, ServerId, Zxid,
-    extension::{DiskState, Remark},
+    extension::{Capabilities, DiskState, Remark},
     txn::new_members,
     vote::ServerState,
 };

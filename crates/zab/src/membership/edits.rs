@@ -21,10 +21,12 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Ensemble, Epoch, Notification, ServerId, ensemble::Member, vote::ServerState};
-
-/// The prefix of each former line in a notification. Apache's parser skips it as a comment.
-const FORMER_PREFIX: &str = "#former ";
+use zkfast_wire::{
+    Ensemble, Epoch, Notification, ServerId,
+    ensemble::Member,
+    extension::{former_comment, former_lines},
+    vote::ServerState,
+};
 
 /// The contents of another server's last notification.
 #[derive(Clone, Debug)]
@@ -63,8 +65,7 @@ pub(super) fn needs_transition(old: &Ensemble, new: &Ensemble) -> bool {
 }
 
 fn former_in(text: &[u8]) -> Option<Configuration> {
-    let lines = str::from_utf8(text).ok()?.lines().filter_map(|line| line.strip_prefix(FORMER_PREFIX));
-    Configuration::parse(lines.collect::<Vec<_>>().join("\n").as_bytes())
+    Configuration::parse(former_lines(text)?.as_bytes())
 }
 
 fn is_like(configuration: Option<&Configuration>, lines: &Ensemble) -> bool {
@@ -113,7 +114,7 @@ impl HandEdits {
     /// The former lines as comments without TLS ports, to be appended to the text in notifications.
     pub(super) fn comment(&self) -> String {
         let text = self.former().map(|former| former.ensemble.without_secure_ports().to_string());
-        text.unwrap_or_default().lines().flat_map(|line| ["\n", FORMER_PREFIX, line]).collect()
+        former_comment(&text.unwrap_or_default())
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{
     trust::health::{Condition, Health},
 };
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
+use zkfast_wire::{Epoch, Notification, ServerId, Zxid, extension::take_health, vote::ServerState};
 
 /// Repeats the first round of a new member if its files were not intact. Its votes have not been sent yet.
 pub(super) fn apply_start_health(member: &mut Replica, looking: &mut Looking, step: &mut Step) {
@@ -64,7 +64,7 @@ pub(super) fn receive(
     (from, notification): (ServerId, &mut Notification),
     step: &mut Step,
 ) {
-    let stated = Health::take_from(notification, from);
+    let stated = take_health(notification, from, Health::parse);
     if from == member.config.server || !member.members.votes(from) {
         return;
     }

@@ -6,7 +6,6 @@
 use super::{MemberState, Node, State, recovery::refuses_candidates};
 use crate::{
     effect::LinkId,
-    extensions::capabilities::Capabilities,
     leader::{Leading, PingRound},
     learner::Learner,
     member::Replica,
@@ -18,7 +17,10 @@ use crate::{
     trust::{health::Health, repair::Repair},
 };
 use bytes::Bytes;
-use zkfast_wire::{Ensemble, ServerId, Zxid, extension::DiskState};
+use zkfast_wire::{
+    Ensemble, ServerId, Zxid,
+    extension::{Capabilities, DiskState},
+};
 
 impl Node {
     /// This server as a leader.

@@ -4,14 +4,13 @@ use crate::{
     deadlines::{Deadlines, overdue},
     effect::LinkId,
     effect::{Effect, EndReason},
-    extensions::capabilities::Capabilities,
     member::Outcome,
     membership::Membership,
 };
 use std::collections::VecDeque;
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
-    extension::DiskState,
+    extension::{Capabilities, DiskState},
     quorum::{LEASE_SESSION, LearnerInfo},
 };
 
@@ -140,7 +139,7 @@ impl Progress {
         effects: &mut Vec<Effect>,
     ) {
         self.stage = Stage::AwaitElection { last };
-        effects.extend(own.packets_for(self.capabilities).map(|packet| Effect::Send { link, packet }));
+        effects.extend(own.packet_for(self.capabilities).map(|packet| Effect::Send { link, packet }));
     }
 
     /// Handles the packets that a leader and an observer master treat alike. After an error the caller closes the link.
@@ -150,7 +149,7 @@ impl Progress {
             (Stage::AwaitAckEpoch, Packet::Ping { zxid, touched })
                 if self.capabilities.has(Capabilities::ZKFAST) =>
             {
-                self.capabilities |= Capabilities::from_learner_ping(zxid, touched.as_ref());
+                self.capabilities |= Capabilities::from_ping(zxid, touched.as_ref());
             }
             (Stage::Active, Packet::Request(request)) => effects.push(Effect::Request { link, request }),
             (Stage::Active, Packet::RevalidateAsk { session, timeout_ms }) => {

@@ -5,14 +5,16 @@ use crate::{
     effect::LinkId,
     effect::{Effect, EndReason, Step},
     extensions::SUSPENSION_RECORDS_MAX,
-    extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
     sync::learner_links::LearnerLinks,
     sync::progress::{Progress, Stage, Transfer},
     sync::sync_plan::{SyncInputs, SyncPlan, sync_plan},
 };
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Epoch, Packet, Zxid, extension::PeerExtension};
+use zkfast_wire::{
+    Epoch, Packet, Zxid,
+    extension::{Capabilities, PeerExtension},
+};
 
 /// The context for one step of a synchronisation.
 pub(crate) struct Synchroniser<'a> {

@@ -1,9 +1,8 @@
 //! How far a member's data can be trusted, and the text in which that is stored and sent to other members.
 
 use crate::election::discovery::StateSummary;
-use bytes::Bytes;
 use std::fmt;
-use zkfast_wire::{Epoch, Notification, ServerId, Zxid};
+use zkfast_wire::{Epoch, Notification, Zxid};
 
 /// What is known about a member's data. In the last three conditions the member is *recovering*: it serves no clients until
 /// it has a leader's snapshot.
@@ -143,22 +142,7 @@ impl Health {
         })
     }
 
-    /// A notification's configuration, with this as a comment.
-    pub(crate) fn append_to(self, config: &Bytes, sender: ServerId) -> Bytes {
-        [config, format!("\n#health {sender} {self}").as_bytes()].concat().into()
-    }
-
-    /// Removes that comment.
-    pub(crate) fn take_from(notification: &mut Notification, sender: ServerId) -> Option<Self> {
-        let config = notification.config.as_mut()?;
-        let (before, line) = str::from_utf8(config).ok()?.rsplit_once("\n#health ")?;
-        // An earlier release may repeat another server's text.
-        let health = line.strip_prefix(&format!("{sender} ")).and_then(Self::parse)?;
-        config.truncate(before.len());
-        Some(health)
-    }
-
-    /// A sender without that comment is intact, and its vote is at least its own history, unless it abstains.
+    /// A sender whose notification states no health is intact, and its vote is at least its own history, unless it abstains.
     pub(crate) const fn implied_by(notification: &Notification) -> Self {
         match notification.zxid {
             Zxid(..0) => Self::new(Condition::Lost, Zxid::ZERO),

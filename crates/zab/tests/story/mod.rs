@@ -2,10 +2,13 @@
 
 use bytes::Bytes;
 use zkfast_wire::{
-    Ensemble, Epoch, Notification, Packet, ServerId, Zxid, quorum::LearnerInfo, vote::ServerState,
+    Ensemble, Epoch, Notification, Packet, ServerId, Zxid, extension::Capabilities, quorum::LearnerInfo,
+    vote::ServerState,
 };
 use zkfast_zab::{Config, Effect, EpochFile, Event, Extensions, LinkId, Node, RecoveredHistory, Role, Tail};
 
+/// The version with which a zkfast learner introduces itself.
+pub const ZKFAST_PROTOCOL_VERSION: i32 = 0x17a66;
 pub const LINK: LinkId = LinkId(7);
 pub const ME: ServerId = ServerId(2);
 pub const OTHER: ServerId = ServerId(3);
@@ -116,6 +119,14 @@ impl Story {
 
     pub fn asks(&self, effect: &Effect) -> bool {
         self.effects.contains(effect)
+    }
+
+    /// Whether the last event made this server announce `flag` in a PING.
+    pub fn announces(&self, flag: Capabilities) -> bool {
+        self.effects.iter().any(|effect| {
+            matches!(effect, Effect::Send { link: LINK, packet: Packet::Ping { zxid, touched } }
+                if Capabilities::from_ping(*zxid, touched.as_ref()).has(flag))
+        })
     }
 
     pub fn history(&mut self, zxid: Zxid) {

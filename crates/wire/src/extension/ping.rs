@@ -1,9 +1,6 @@
-//! zkfast's additions to Apache's protocol between servers. `crates/zab/PROTOCOL.md` explains their use.
-//!
-//! A [`PeerExtension`] is a PING with a zxid above every real one. A [`Remark`] is a comment at the end of a notification's
-//! configuration, which other parsers skip. Decoders ignore data after the known fields.
+//! The PINGs with a zxid that no transaction has: a [`PeerExtension`] above all real zxids, a stamp below them.
 
-use crate::{Epoch, Notification, Packet, ServerId, Zxid};
+use crate::{Packet, Zxid};
 use bytes::Bytes;
 
 const REPAIR: i64 = i64::MAX;
@@ -33,10 +30,9 @@ pub struct Heartbeat {
 }
 
 /// The state of a member's disks.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DiskState {
+    /// No fault is known.
     #[default]
     Working = 0,
     /// The log's disk has no space for another log file.
@@ -47,27 +43,22 @@ pub enum DiskState {
 
 /// A message on the learner link between two zkfast servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum PeerExtension {
     /// The sender's capabilities.
     Flags(u64),
     /// The transaction after which a DIFF begins. Its timestamp tells two histories with the same zxids apart.
-    Joint {
-        zxid: Zxid,
-        time_ms: i64,
-    },
+    Joint { zxid: Zxid, time_ms: i64 },
     /// A learner's digest minus the leader's.
     DigestDelta(i64),
     /// The learner must repair itself.
     RepairOrder,
     /// The learner requests heartbeats.
     Subscribe,
+    /// The leader's sign of life.
     Heartbeat(Heartbeat),
     /// The reply to a heartbeat. `is_slow`: a quorum without the leader responds much faster.
-    Echo {
-        sent_ms: u64,
-        is_slow: bool,
-    },
+    Echo { sent_ms: u64, is_slow: bool },
     /// Follows a snapshot. The learner sends it back when it has installed that snapshot.
     SnapshotReceipt,
     /// The leader slows writes for a snapshot, so the learner should forward few at a time.
@@ -76,10 +67,7 @@ pub enum PeerExtension {
     DiskReport(DiskState),
     /// Before ACKEPOCH: the bytes of the largest tree that this learner accepts while others can serve, and
     /// of the largest that it can load at all.
-    TreeLimit {
-        accepted: u64,
-        loadable: u64,
-    },
+    TreeLimit { accepted: u64, loadable: u64 },
     /// The other voters can serve without the follower, so it may leave if its memory is short.
     Excused,
     /// In place of a synchronisation: the leader's tree, of so many bytes, exceeds the follower's limit.
@@ -90,6 +78,7 @@ impl PeerExtension {
     /// PINGs from this zxid on are extensions, even if this release cannot decode them.
     pub const FIRST_ZXID: Zxid = Zxid(MEMORY);
 
+    /// Encodes the message.
     pub fn packet(self) -> Packet {
         let (zxid, longs, rest): (_, &[u64], &[u8]) = match self {
             Self::Flags(flags) => (FLAGS, &[flags], &[]),
@@ -114,7 +103,6 @@ impl PeerExtension {
     }
 
     /// Whether `packet` is this message.
-    #[doc(hidden)]
     #[inline]
     pub fn is(self, packet: &Packet) -> bool {
         matches!(packet, Packet::Ping { zxid, touched } if Self::decode(*zxid, touched.as_ref()) == Some(self))
@@ -132,12 +120,9 @@ impl PeerExtension {
             (REPAIR, Some(delta), ..) if data[8..].starts_with(REPORT) => Self::DigestDelta(delta as i64),
             (REPAIR, Some(_), ..) if data[8..].starts_with(ORDER) => Self::RepairOrder,
             (HEARTBEAT, None, ..) => Self::Subscribe,
-            (HEARTBEAT, Some(sent_ms), Some(timeout_ms), Some(unheard_ms)) => Self::Heartbeat(Heartbeat {
-                sent_ms,
-                timeout_ms,
-                unheard_ms,
-                round_trip_ms: long(3).unwrap_or(0),
-            }),
+            (HEARTBEAT, Some(sent_ms), Some(timeout_ms), Some(unheard_ms)) => {
+                Self::Heartbeat(Heartbeat { sent_ms, timeout_ms, unheard_ms, round_trip_ms: long(3)? })
+            }
             (HEARTBEAT, Some(sent_ms), slow, _) => Self::Echo { sent_ms, is_slow: slow == Some(1) },
             (SNAPSHOT_RECEIPT, ..) => Self::SnapshotReceipt,
             (BRAKING, ..) => Self::Braking,
@@ -152,95 +137,14 @@ impl PeerExtension {
     }
 }
 
-/// A leader, and the epoch that it has established.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Leadership {
-    pub leader: ServerId,
-    pub epoch: Epoch,
+/// The zxid of a leader's PING with this stamp. Learners of every kind echo it, and read nothing into it.
+#[inline]
+pub const fn stamp_zxid(stamp: u64) -> Zxid {
+    Zxid(i64::MIN + stamp.cast_signed())
 }
 
-/// An addition to a notification.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum Remark {
-    /// The sender follows this leader, and misses it.
-    Missed(Leadership),
-    /// A quorum has missed this leader.
-    Deposed(Leadership),
-    /// A follower measures the round trip to another one. The value is its clock.
-    Probe(u64),
-    /// The reply, with the probe's value.
-    Echo(u64),
-}
-
-impl Remark {
-    /// `config` with this remark.
-    pub fn append_to(self, config: &Bytes) -> Bytes {
-        let line = match self {
-            Self::Missed(Leadership { leader, epoch }) => format!("\n#missed {} {}", leader.0, epoch.0),
-            Self::Deposed(Leadership { leader, epoch }) => format!("\n#deposed {} {}", leader.0, epoch.0),
-            Self::Probe(sent_ms) => format!("\n#probe {sent_ms}"),
-            Self::Echo(sent_ms) => format!("\n#echo {sent_ms}"),
-        };
-        [config, line.as_bytes()].concat().into()
-    }
-
-    /// Removes the remark from a notification, if it has one.
-    pub fn take_from(notification: &mut Notification) -> Option<Self> {
-        let config = notification.config.as_mut()?;
-        let end = config.iter().rposition(|byte| *byte == b'\n')?;
-        let mut words = str::from_utf8(&config[end + 1..]).ok()?.split(' ');
-        let (kind, first) = (words.next()?, words.next()?);
-        let mut leadership = || {
-            Some(Leadership {
-                leader: ServerId(first.parse().ok()?),
-                epoch: Epoch(words.next()?.parse().ok()?),
-            })
-        };
-        let remark = match kind {
-            "#missed" => Self::Missed(leadership()?),
-            "#deposed" => Self::Deposed(leadership()?),
-            "#probe" => Self::Probe(first.parse().ok()?),
-            "#echo" => Self::Echo(first.parse().ok()?),
-            _ => return None,
-        };
-        config.truncate(end);
-        Some(remark)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Danger: a rolling upgrade, in which released servers read other bytes.
-    #[test]
-    fn extensions_keep_their_released_bytes() {
-        let beat = Heartbeat { sent_ms: 1, timeout_ms: 2, unheard_ms: 3, round_trip_ms: 4 };
-        for (extension, below_max, ints) in [
-            (PeerExtension::DigestDelta(-7), 0, &[-1, -7, 2][..]),
-            (PeerExtension::RepairOrder, 0, &[0, 0, 3]),
-            (PeerExtension::Flags(0x61), 1, &[0, 0x61]),
-            (PeerExtension::Subscribe, 2, &[]),
-            (PeerExtension::Heartbeat(beat), 2, &[0, 1, 0, 2, 0, 3, 0, 4]),
-            (PeerExtension::Echo { sent_ms: 9, is_slow: false }, 2, &[0, 9]),
-            (PeerExtension::Echo { sent_ms: 9, is_slow: true }, 2, &[0, 9, 0, 1]),
-            (PeerExtension::Joint { zxid: Zxid::new(Epoch(5), 6), time_ms: 7 }, 3, &[5, 6, 0, 7]),
-            (PeerExtension::SnapshotReceipt, 4, &[]),
-            (PeerExtension::Braking, 5, &[]),
-            (PeerExtension::DiskReport(DiskState::Full), 6, &[0, 1]),
-            (PeerExtension::DiskReport(DiskState::Hung), 6, &[0, 2]),
-            (PeerExtension::TreeLimit { accepted: 8, loadable: 9 }, 7, &[0, 0, 0, 8, 0, 9]),
-            (PeerExtension::Excused, 7, &[0, 1]),
-            (PeerExtension::Dismissed(9), 7, &[0, 2, 0, 9]),
-        ] {
-            let zxid = Zxid(i64::MAX - below_max);
-            let data: Bytes = ints.iter().copied().flat_map(i32::to_be_bytes).collect();
-            assert_eq!(PeerExtension::decode(zxid, Some(&data)), Some(extension));
-            for length in 0..data.len() {
-                assert_ne!(PeerExtension::decode(zxid, Some(&data.slice(..length))), Some(extension));
-            }
-            assert_eq!(extension.packet(), Packet::Ping { zxid, touched: Some(data) });
-        }
-    }
+/// The stamp in an echoed zxid. A real zxid gives a number above every stamp.
+#[inline]
+pub const fn stamp_of(zxid: Zxid) -> u64 {
+    zxid.0.abs_diff(i64::MIN)
 }

@@ -3,11 +3,11 @@
 //! Each number is the timeout in a touch of a session that no client has. So a leader that does not know the
 //! number ignores it, as Apache's ignores all.
 
-use bytes::BytesMut;
-use zkfast_wire::{
+use crate::{
     SessionId,
     quorum::{put_touch, touches},
 };
+use bytes::BytesMut;
 
 const CREDIT_UNIT_BYTES: u64 = 1 << 10;
 
@@ -18,22 +18,23 @@ const FIELDS: [(SessionId, u64); 3] = [
     (SessionId(i64::MIN + 2), CREDIT_UNIT_BYTES),
 ];
 
-/// Shares are whole MiB. Earlier releases put the size of their process into the last two bits of that field.
+/// Shares are whole MiB. The field counts 256 KiB, so its last two bits are 0.
 const SHARE_MASK: u64 = !0 << 20;
 
-/// All sizes are bytes.
+/// A voter's memory. All sizes are bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(in crate::pipeline) struct MemoryReport {
+pub struct MemoryReport {
     /// The tree's share of the voter's limit.
-    pub(in crate::pipeline) share: Option<u64>,
+    pub share: Option<u64>,
     /// A lower limit for the tree, while the voter's memory is in other use.
-    pub(in crate::pipeline) lowered: Option<u64>,
+    pub lowered: Option<u64>,
     /// The writes that the voter can apply while it writes a snapshot.
-    pub(in crate::pipeline) credit: Option<u64>,
+    pub credit: Option<u64>,
 }
 
 impl MemoryReport {
-    pub(in crate::pipeline) fn put(self, data: &mut BytesMut) {
+    /// Appends the report to the data of a PING, before any other touch.
+    pub fn put(self, data: &mut BytesMut) {
         // A credit is rounded up. Otherwise the leader could wait for a snapshot that its voter has no reason
         // to give up.
         let credit = self.credit.map(|bytes| bytes.next_multiple_of(CREDIT_UNIT_BYTES));
@@ -45,11 +46,12 @@ impl MemoryReport {
         }
     }
 
-    pub(in crate::pipeline) fn read(data: &[u8]) -> Self {
+    /// The report at the start of these touches. An Apache learner's is empty.
+    pub fn read(data: &[u8]) -> Self {
         let [share, lowered, credit] = FIELDS.map(|(wanted, unit)| {
             let (_, number) = touches(data).take(FIELDS.len()).find(|(session, _)| *session == wanted)?;
             Some(u64::try_from(number).ok()? * unit)
         });
-        Self { share: share.map(|bytes| bytes & SHARE_MASK), lowered, credit }
+        Self { share, lowered, credit }
     }
 }
