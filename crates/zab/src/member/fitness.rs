@@ -34,86 +34,125 @@ pub(crate) enum Outlook {
     Indispensable,
 }
 
+/// The result of a member's last leadership or candidacy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum LastAttempt {
+    /// There was none, it ended for a routine reason, or it is forgotten.
+    #[default]
+    Clean,
+    /// A planned handover, which is forgotten when the member serves under another leader.
+    HandedOver { is_repeated: bool },
+    /// `is_repeated`: the attempt before it was not forgotten yet.
+    Failed { is_repeated: bool },
+    /// After a failure the member serves under another leader. If that lasts until then, it is forgotten.
+    OnProbation { until_ms: u64 },
+}
+
+/// Whether a member that has a reason not to lead still lets the others stand.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Deferral {
+    Waits {
+        /// The time for which elections have stalled since its last role.
+        stalled_ms: u64,
+        /// The time for which it has deferred in the present election.
+        looking_ms: u64,
+    },
+    /// The others have reached no result.
+    StandsAgain,
+}
+
+impl Default for Deferral {
+    fn default() -> Self {
+        Self::Waits { stalled_ms: 0, looking_ms: 0 }
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fitness {
-    /// Why its last leadership or candidacy ended, until it has served under another leader.
-    ended_by: Option<EndReason>,
-    /// If it serves under another leader until then, its failure is forgotten.
-    fit_at_ms: Option<u64>,
+    last: LastAttempt,
+    deferral: Deferral,
     disk: DiskState,
-    /// Its last leader had a quorum with more memory than it has.
-    pub(crate) is_short_of_memory: bool,
-    /// The time for which elections have stalled since then.
-    stalled_ms: u64,
-    /// The time for which it has been unfit in the present election.
-    looking_ms: u64,
-    stands_again: bool,
-    /// It has failed at least twice in a row, so it always waits for [`STALLED_MS_MAX`].
-    has_failed_again: bool,
     /// In this shortage of disk space, the member has already handed over to voters that report nothing.
     has_assumed_space: bool,
+    /// Its last leader had a quorum with more memory than it has.
+    pub(crate) is_short_of_memory: bool,
 }
 
 impl Fitness {
     pub(crate) fn is_unfit(&self) -> bool {
-        (self.ended_by.is_some() || self.disk == DiskState::Full || self.is_short_of_memory)
-            && !self.stands_again
+        (self.last != LastAttempt::Clean || self.disk == DiskState::Full || self.is_short_of_memory)
+            && self.deferral != Deferral::StandsAgain
     }
 
     /// Whether it is unfit because of a planned handover.
     pub(crate) fn has_handed_over(&self) -> bool {
-        self.ended_by == Some(EndReason::HandedOver) && !self.stands_again
+        matches!(self.last, LastAttempt::HandedOver { .. }) && self.deferral != Deferral::StandsAgain
     }
 
     /// This member's leadership or candidacy has ended.
     pub(crate) fn note_end(&mut self, because: EndReason) {
-        // These only call for a new epoch, or for another configuration.
-        let is_routine = matches!(
-            because,
-            EndReason::Rollover | EndReason::OldEpoch | EndReason::Reconfigured | EndReason::OtherMembers
-        );
-        let has_failed_before = self.ended_by.is_some();
-        self.restart((!is_routine).then_some(because));
-        self.has_failed_again = has_failed_before && !is_routine;
+        let is_repeated = self.last != LastAttempt::Clean;
+        self.last = match because {
+            // These only call for a new epoch, or for another configuration.
+            EndReason::Rollover | EndReason::OldEpoch | EndReason::Reconfigured | EndReason::OtherMembers => {
+                LastAttempt::Clean
+            }
+            EndReason::HandedOver => LastAttempt::HandedOver { is_repeated },
+            _ => LastAttempt::Failed { is_repeated },
+        };
+        self.deferral = Deferral::default();
     }
 
-    /// This member begins to serve under another leader. After a failure it must do so for [`PROBATION_SYNC_LIMITS`].
-    /// Otherwise two sick members would take turns, and each would be fit after the other's short epoch.
+    /// This member begins to serve under another leader. After a failure it must do so for
+    /// [`PROBATION_SYNC_LIMITS`]. Otherwise two sick members would take turns, and each would be fit after the
+    /// other's short epoch.
     pub(crate) fn note_following(&mut self, now_ms: u64, sync_ms: u64) {
-        self.restart(self.ended_by.filter(|because| *because != EndReason::HandedOver));
-        self.fit_at_ms = Some(now_ms + PROBATION_SYNC_LIMITS * sync_ms);
-        if self.disk == DiskState::Working && self.ended_by.is_some() {
-            // It stands again before the member that fails next.
-            self.stalled_ms = DEADLOCKED_MS_MAX;
-        }
-    }
-
-    const fn restart(&mut self, ended_by: Option<EndReason>) {
-        (self.ended_by, self.fit_at_ms, self.stands_again) = (ended_by, None, false);
-        (self.stalled_ms, self.looking_ms, self.has_failed_again) = (0, 0, false);
+        self.last = match self.last {
+            LastAttempt::Clean | LastAttempt::HandedOver { .. } => LastAttempt::Clean,
+            LastAttempt::Failed { .. } | LastAttempt::OnProbation { .. } => {
+                LastAttempt::OnProbation { until_ms: now_ms + PROBATION_SYNC_LIMITS * sync_ms }
+            }
+        };
+        // With a head start it stands again before the member that fails next.
+        let has_head_start = self.disk == DiskState::Working && self.last != LastAttempt::Clean;
+        let stalled_ms = if has_head_start { DEADLOCKED_MS_MAX } else { 0 };
+        self.deferral = Deferral::Waits { stalled_ms, looking_ms: 0 };
     }
 
     pub(crate) fn begin_election(&mut self, now_ms: u64) {
-        if self.fit_at_ms.take().is_some_and(|at_ms| now_ms >= at_ms) {
-            self.restart(None);
+        match self.last {
+            LastAttempt::OnProbation { until_ms } if now_ms >= until_ms => {
+                (self.last, self.deferral) = (LastAttempt::Clean, Deferral::default());
+            }
+            LastAttempt::OnProbation { .. } => self.last = LastAttempt::Failed { is_repeated: false },
+            LastAttempt::Clean | LastAttempt::HandedOver { .. } | LastAttempt::Failed { .. } => {}
         }
-        self.looking_ms = 0;
+        if let Deferral::Waits { looking_ms, .. } = &mut self.deferral {
+            *looking_ms = 0;
+        }
     }
 
     /// Counts `elapsed_ms` of an election. `init_ms` is initLimit, the longest time for which a voter stays with a
     /// failed candidate.
     pub(crate) fn wait(&mut self, outlook: Outlook, elapsed_ms: u64, init_ms: u64) {
-        self.looking_ms += elapsed_ms;
+        let Deferral::Waits { stalled_ms, looking_ms } = &mut self.deferral else { return };
+        *looking_ms += elapsed_ms;
         if outlook != Outlook::Open {
-            self.stalled_ms += elapsed_ms;
+            *stalled_ms += elapsed_ms;
         }
+        let is_repeated = matches!(
+            self.last,
+            LastAttempt::HandedOver { is_repeated: true } | LastAttempt::Failed { is_repeated: true }
+        );
         let has_waited = match outlook {
             Outlook::Open => false,
             Outlook::Indispensable => true,
-            Outlook::Deadlocked if !self.has_failed_again => self.stalled_ms >= DEADLOCKED_MS_MAX,
-            Outlook::Deadlocked | Outlook::Stalled => self.stalled_ms >= STALLED_MS_MAX,
+            Outlook::Deadlocked if !is_repeated => *stalled_ms >= DEADLOCKED_MS_MAX,
+            Outlook::Deadlocked | Outlook::Stalled => *stalled_ms >= STALLED_MS_MAX,
         };
-        self.stands_again |= has_waited || self.looking_ms >= init_ms + STALLED_MS_MAX;
+        if has_waited || *looking_ms >= init_ms + STALLED_MS_MAX {
+            self.deferral = Deferral::StandsAgain;
+        }
     }
 
     // Disks
