@@ -30,7 +30,7 @@ impl QuorumCallers {
         }
         match context.watch(&opened.stream, SocketOwner::QuorumCaller) {
             Ok(token) => {
-                let deadline = context.now + context.options.image_silence_limit;
+                let deadline = context.now + context.options.snapshot_silence_limit;
                 self.0.insert(token, Caller { opened, deadline });
             }
             Err(error) => log::warn!("a learner at {} cannot be served: {error}", opened.address),
@@ -58,7 +58,7 @@ impl QuorumCallers {
         }
     }
 
-    pub(super) fn look_at(&self) -> Option<Instant> {
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.0.first_key_value().map(|(_, oldest)| oldest.deadline)
     }
 }

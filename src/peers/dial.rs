@@ -134,7 +134,7 @@ impl Dial {
     }
 
     /// The next time to check this dial, even without a socket event.
-    pub(super) fn look_at(&self) -> Instant {
+    pub(super) fn next_deadline(&self) -> Instant {
         let stagger = self.next_at.filter(|_| !self.attempts.is_empty() || !self.candidates.is_empty());
         let fallback = (!self.fallbacks.is_empty()).then_some(self.fallback_at);
         stagger.into_iter().chain(fallback).filter(|_| self.proof.is_none()).fold(self.deadline, Instant::min)
@@ -278,7 +278,7 @@ fn is_own_echo(socket: &Socket) -> bool {
 
 /// Splits `host:port`, the host perhaps an IPv6 address in brackets. `None` for invalid input and for wildcard addresses, which
 /// identify no host (row Q12).
-pub(super) fn address_told(text: &str) -> Option<HostPort> {
+pub(super) fn parse_address(text: &str) -> Option<HostPort> {
     let (host, port) = text.rsplit_once(':')?;
     let host = host.strip_prefix('[').map_or(Some(host), |host| host.strip_suffix(']'))?;
     let port = port.parse().ok()?;
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn addresses_of_greetings() {
         let check = |text: &str, expected: Option<(&str, u16)>| {
-            let address = address_told(text).map(|address| (address.host, address.port));
+            let address = parse_address(text).map(|address| (address.host, address.port));
             assert_eq!(address, expected.map(|(host, port)| (host.to_owned(), port)), "{text}");
         };
         check("zoo1:3888", Some(("zoo1", 3888)));

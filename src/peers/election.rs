@@ -10,7 +10,7 @@
 use super::{
     authentication::{CallOutcome, Opened},
     context::{LinkContext, SocketOwner},
-    dial::{Dial, DialFailure, address_told, hosts_of},
+    dial::{Dial, DialFailure, hosts_of, parse_address},
     names::Found,
     peer::{Opener, Peer, PeerState},
     poller::{Ready, Token},
@@ -53,7 +53,7 @@ pub(super) struct ElectionPort {
     /// Counter for observers that connected without a server id (Q14).
     nameless: i64,
     dirty: Vec<ServerId>,
-    own_id_told: bool,
+    has_logged_own_id: bool,
     /// Whether this server announces that it accepts probes.
     pub(super) announces: bool,
     pub(super) troubles: LinkTroubles,
@@ -181,7 +181,7 @@ impl ElectionPort {
             ServerId(self.nameless)
         });
         if id == me {
-            if !std::mem::replace(&mut self.own_id_told, true) {
+            if !std::mem::replace(&mut self.has_logged_own_id, true) {
                 log::warn!(
                     "{} calls itself server {me}, as this one does: two servers have the same myid",
                     caller.address
@@ -194,7 +194,7 @@ impl ElectionPort {
             return;
         }
         let peer = self.peers.entry(id).or_insert_with(|| Peer::new(id));
-        peer.announced = greeting.addresses.iter().filter_map(|address| address_told(address)).collect();
+        peer.announced = greeting.addresses.iter().filter_map(|address| parse_address(address)).collect();
         // A server without an id counts as larger than all: it has Long.MAX_VALUE on the wire.
         if id > me || greeting.server.is_none() {
             return self.adopt(id, caller, Opener::Peer, Vec::new(), context);
@@ -228,7 +228,7 @@ impl ElectionPort {
             Ok(token) => token,
             Err(error) => {
                 log::warn!("the connection with server {id} at {address} cannot be used: {error}");
-                return self.rest(id, context);
+                return self.redial_or_forget(id, context);
             }
         };
         // The peer may have a new address, which a later dial needs even if the resolver fails by then.
@@ -248,14 +248,14 @@ impl ElectionPort {
             return;
         };
         match peer.read(&mut context.scratch) {
-            Ok(0) => self.fall(id, "the other side closed it", context),
+            Ok(0) => self.fail(id, "the other side closed it", context),
             Ok(read) => {
                 let scratch = std::mem::take(&mut context.scratch);
                 self.feed(id, &scratch[..read], context);
                 context.scratch = scratch;
             }
             Err(error) if is_transient(&error) => {}
-            Err(error) => self.fall(id, &error.to_string(), context),
+            Err(error) => self.fail(id, &error.to_string(), context),
         }
     }
 
@@ -278,7 +278,7 @@ impl ElectionPort {
         }
         if let Err(length) = fed {
             self.troubles.garbage += 1;
-            self.fall(id, &format!("a vote of {length} bytes is impossible"), context);
+            self.fail(id, &format!("a vote of {length} bytes is impossible"), context);
         }
     }
 
@@ -293,23 +293,23 @@ impl ElectionPort {
         for id in std::mem::take(&mut self.dirty) {
             let Some(peer) = self.peers.get_mut(&id) else { continue };
             if let Err(error) = peer.flush(context) {
-                self.fall(id, &error.to_string(), context);
+                self.fail(id, &error.to_string(), context);
             }
         }
     }
 
-    fn fall(&mut self, id: ServerId, reason: &str, context: &mut LinkContext) {
+    fn fail(&mut self, id: ServerId, reason: &str, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if let Some(state) = peer.state_after_loss(reason) {
             peer.disconnect(context);
             context.events.push(Event::PeerDown { peer: id });
-            peer.say(state);
+            peer.set_state(state);
         }
-        self.rest(id, context);
+        self.redial_or_forget(id, context);
     }
 
     /// Handles a peer without a connection and without a dial.
-    fn rest(&mut self, id: ServerId, context: &LinkContext) {
+    fn redial_or_forget(&mut self, id: ServerId, context: &LinkContext) {
         let Some(peer) = self.peers.get_mut(&id).filter(|peer| !peer.is_up() && peer.dial.is_none()) else {
             return;
         };
@@ -382,8 +382,8 @@ impl ElectionPort {
     fn dial_failed(&mut self, id: ServerId, failure: &DialFailure, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.dial = None;
-        peer.say(PeerState::Unreachable(failure.to_string()));
-        self.rest(id, context);
+        peer.set_state(PeerState::Unreachable(failure.to_string()));
+        self.redial_or_forget(id, context);
     }
 
     /// `greeting` is empty if it was already sent during the handshake.
@@ -408,8 +408,8 @@ impl ElectionPort {
         }
     }
 
-    pub(super) fn look_at(&self, context: &LinkContext) -> Option<Instant> {
-        let peers = self.peers.values().filter_map(|peer| peer.look_at(context.is_reachable));
+    pub(super) fn next_deadline(&self, context: &LinkContext) -> Option<Instant> {
+        let peers = self.peers.values().filter_map(|peer| peer.next_deadline(context.is_reachable));
         peers.chain(self.callers.values().map(|caller| caller.deadline)).min()
     }
 
@@ -419,12 +419,12 @@ impl ElectionPort {
     }
 
     /// When a peer last sent something on its present connection.
-    pub(super) fn heard_at(&self, id: ServerId) -> Option<Instant> {
-        self.peers.get(&id)?.heard_at()
+    pub(super) fn received_at(&self, id: ServerId) -> Option<Instant> {
+        self.peers.get(&id)?.received_at()
     }
 
-    pub(super) fn figures(&self, now: Instant) -> Vec<PeerMetrics> {
-        self.peers.values().map(|peer| peer.figures(now)).collect()
+    pub(super) fn metrics(&self, now: Instant) -> Vec<PeerMetrics> {
+        self.peers.values().map(|peer| peer.metrics(now)).collect()
     }
 }
 

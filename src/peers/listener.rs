@@ -97,7 +97,7 @@ impl Listener {
     }
 
     /// When to look again.
-    pub(super) fn look_at(&self) -> Option<Instant> {
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
         match self.state {
             State::Waiting(at) => Some(at),
             State::Listening { paused_until, .. } => paused_until,
@@ -107,7 +107,7 @@ impl Listener {
 
     /// Tries again where that is due.
     pub(super) fn tend(&mut self, context: &mut LinkContext) -> Result<(), LinkError> {
-        if self.look_at().is_none_or(|at| context.now < at) {
+        if self.next_deadline().is_none_or(|at| context.now < at) {
             return Ok(());
         }
         if let State::Listening { socket, token, paused_until } = &mut self.state {
@@ -145,7 +145,7 @@ impl Listener {
             Ok(addresses) => addresses,
             // Nothing can be bound yet. The DNS record of this server may be created later.
             Err(reason) => {
-                self.tell_of_name(reason, context);
+                self.log_name_failure(reason, context);
                 self.state = State::Waiting(context.now + BIND_RETRY);
                 return Ok(());
             }
@@ -231,7 +231,7 @@ impl Listener {
     }
 
     /// Logs the lookup failure when it first occurs, then at long intervals.
-    fn tell_of_name(&mut self, reason: &str, context: &LinkContext) {
+    fn log_name_failure(&mut self, reason: &str, context: &LinkContext) {
         if self.remind_at.is_some_and(|at| context.now < at) {
             return;
         }

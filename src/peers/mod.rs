@@ -46,7 +46,7 @@ pub use names::{Names, SystemNames};
 pub use options::{LinkError, LinkOptions, PeerAddresses};
 pub use peer_links::PeerLinks;
 pub use poller::Waker;
-pub use snapshot::{GivenUp, SnapshotEnd, SnapshotReader};
+pub use snapshot::{FailedSnapshots, SnapshotEnd, SnapshotReader};
 pub use stream::Source;
 
 use crate::metrics::{LinkMetrics, MetricsRegistry, links::LinksMetrics, snapshot::LearnerStatus};
@@ -147,12 +147,12 @@ impl Links {
     }
 
     /// Sends on `sender` as soon as all ports are bound, which may be now.
-    pub(crate) fn tell_when_listening(&mut self, sender: Sender<()>) {
+    pub(crate) fn notify_when_listening(&mut self, sender: Sender<()>) {
         self.on_listening = Some(sender);
-        self.tell_if_listening();
+        self.notify_if_listening();
     }
 
-    fn tell_if_listening(&mut self) {
+    fn notify_if_listening(&mut self) {
         let is_ready = |listener: &Listener| listener.is_bound() || listener.port == Port::Observers;
         if let Some(sender) = self.on_listening.take_if(|_| self.listeners.iter().all(is_ready)) {
             let _ = sender.send(());
@@ -217,11 +217,15 @@ impl Links {
         Ok(listeners)
     }
 
-    fn look_at(&self) -> Option<Instant> {
-        let listeners = self.listeners.iter().filter_map(Listener::look_at);
-        let probes = self.prober.as_ref().and_then(Prober::look_at);
-        let others =
-            [self.election.look_at(&self.context), self.quorum.look_at(), self.callers.look_at(), probes];
+    fn next_deadline(&self) -> Option<Instant> {
+        let listeners = self.listeners.iter().filter_map(Listener::next_deadline);
+        let probes = self.prober.as_ref().and_then(Prober::next_deadline);
+        let others = [
+            self.election.next_deadline(&self.context),
+            self.quorum.next_deadline(),
+            self.callers.next_deadline(),
+            probes,
+        ];
         listeners.chain(others.into_iter().flatten()).min()
     }
 
@@ -287,7 +291,7 @@ impl Links {
             listener.tend(&mut self.context)?;
         }
         open_up(&mut self.listeners, &mut self.context)?;
-        self.tell_if_listening();
+        self.notify_if_listening();
         Ok(())
     }
 
@@ -368,13 +372,13 @@ impl Links {
     }
 
     /// Metrics of all connections.
-    pub fn figures(&self) -> LinksMetrics {
+    pub fn metrics(&self) -> LinksMetrics {
         let now = Instant::now();
         let (mut troubles, votes) = (self.quorum.troubles, self.election.troubles);
         troubles.garbage += votes.garbage;
         troubles.refused += votes.refused + self.context.authenticator.refused;
         troubles.silent += votes.silent;
-        LinksMetrics { links: self.quorum.figures(now), peers: self.election.figures(now), troubles }
+        LinksMetrics { links: self.quorum.metrics(now), peers: self.election.metrics(now), troubles }
     }
 }
 
@@ -394,7 +398,7 @@ impl PeerLinks for Links {
         }
         let mut limit = if self.context.events.is_empty() { limit } else { Duration::ZERO };
         if !limit.is_zero()
-            && let Some(at) = self.look_at()
+            && let Some(at) = self.next_deadline()
         {
             limit = limit.min(at.saturating_duration_since(Instant::now()));
         }
@@ -506,8 +510,8 @@ impl PeerLinks for Links {
         self.quorum.put(link, 0, &self.context, |outbox| outbox.put_mark(through));
     }
 
-    fn take_image(&mut self, link: LinkId) -> Option<SnapshotReader> {
-        self.quorum.take_image(link, &self.context)
+    fn take_snapshot_reader(&mut self, link: LinkId) -> Option<SnapshotReader> {
+        self.quorum.take_snapshot_reader(link, &self.context)
     }
 
     fn resume(&mut self, end: SnapshotEnd) {
@@ -546,8 +550,8 @@ impl PeerLinks for Links {
         self.quorum.learner_queues()
     }
 
-    fn link_figures(&self) -> Vec<LinkMetrics> {
-        self.quorum.figures(Instant::now())
+    fn link_metrics(&self) -> Vec<LinkMetrics> {
+        self.quorum.metrics(Instant::now())
     }
 }
 

@@ -32,7 +32,7 @@ pub struct LinkOptions {
     /// for all dials together (row Q46). Apache gives all of it to the first dial; a second one sends another SYN.
     pub leader_dial_limit: Duration,
     /// How long a snapshot may make no progress: initLimit.
-    pub image_silence_limit: Duration,
+    pub snapshot_silence_limit: Duration,
     /// `tcpKeepAlive`: SO_KEEPALIVE on election connections. Learner connections always have it.
     pub keep_alive: bool,
     /// How long sent bytes may stay unacknowledged before TCP closes a learner connection: initLimit, at least 10 s. Without
@@ -66,7 +66,7 @@ impl LinkOptions {
             election_dial_limit: milliseconds(5000),
             greeting_limit: ticks(protocol.sync_limit_ticks),
             leader_dial_limit: ticks(protocol.sync_limit_ticks),
-            image_silence_limit: ticks(protocol.init_limit_ticks),
+            snapshot_silence_limit: ticks(protocol.init_limit_ticks),
             keep_alive: false,
             unacknowledged_limit: ticks(protocol.init_limit_ticks).max(milliseconds(10_000)),
             bind_tries_max: 3,
@@ -156,7 +156,7 @@ pub enum LinkError {
 
 impl LinkError {
     /// The suggested fix, in whole sentences.
-    pub const fn cure(&self) -> &'static str {
+    pub const fn fix(&self) -> &'static str {
         match self {
             Self::Bind { .. } => {
                 "Stop the process that has it (ss -ltnp shows which), or change this server's server.<id> line on every server of \

@@ -54,7 +54,7 @@ struct Connection {
     address: SocketAddr,
     up_at: Instant,
     /// When the peer last sent a greeting or a message on this connection.
-    heard_at: Option<Instant>,
+    received_at: Option<Instant>,
     /// The peer has announced on this connection that it accepts probes.
     accepts_probes: bool,
     /// The beginning of a message that is not whole yet.
@@ -108,7 +108,7 @@ impl Peer {
     }
 
     /// Logs a change of the peer's state.
-    pub(super) fn say(&mut self, standing: PeerState) {
+    pub(super) fn set_state(&mut self, standing: PeerState) {
         if self.standing == standing {
             return;
         }
@@ -165,7 +165,7 @@ impl Peer {
             token,
             address,
             up_at: context.now,
-            heard_at: is_accepted.then_some(context.now),
+            received_at: is_accepted.then_some(context.now),
             accepts_probes: false,
             inbox: Vec::new(),
             out: first.into(),
@@ -174,17 +174,17 @@ impl Peer {
         self.connects += 1;
         self.retry_at = None;
         if is_accepted {
-            self.say(PeerState::Up(address));
+            self.set_state(PeerState::Up(address));
         }
     }
 
     /// The peer has sent a message on its connection.
     pub(super) fn note_message(&mut self, now: Instant) {
         let Some(connection) = &mut self.connection else { return };
-        connection.heard_at = Some(now);
+        connection.received_at = Some(now);
         let address = connection.address;
         self.reset_backoff();
-        self.say(PeerState::Up(address));
+        self.set_state(PeerState::Up(address));
     }
 
     pub(super) fn note_announcement(&mut self) {
@@ -196,14 +196,14 @@ impl Peer {
         Some((connection.token, connection.address.ip()))
     }
 
-    pub(super) fn heard_at(&self) -> Option<Instant> {
-        self.connection.as_ref()?.heard_at
+    pub(super) fn received_at(&self) -> Option<Instant> {
+        self.connection.as_ref()?.received_at
     }
 
     /// The peer's state if its connection ends for `reason`; `None` without a connection.
     pub(super) fn state_after_loss(&self, reason: &str) -> Option<PeerState> {
-        let Connection { heard_at, address, stream, .. } = self.connection.as_ref()?;
-        Some(match heard_at {
+        let Connection { received_at, address, stream, .. } = self.connection.as_ref()?;
+        Some(match received_at {
             Some(_) => PeerState::Lost(reason.to_owned()),
             None if stream.is_secure() => PeerState::Unreachable(format!("{address}: {reason}")),
             // A proxy closes some connections and resets others, and each new reason would be a log line.
@@ -318,11 +318,11 @@ impl Peer {
         self.dial.is_some() || may_call && self.retry_at.is_some_and(|at| now >= at)
     }
 
-    pub(super) fn look_at(&self, may_call: bool) -> Option<Instant> {
-        self.dial.as_ref().map(Dial::look_at).or(self.retry_at.filter(|_| may_call))
+    pub(super) fn next_deadline(&self, may_call: bool) -> Option<Instant> {
+        self.dial.as_ref().map(Dial::next_deadline).or(self.retry_at.filter(|_| may_call))
     }
 
-    pub(super) fn figures(&self, now: Instant) -> PeerMetrics {
+    pub(super) fn metrics(&self, now: Instant) -> PeerMetrics {
         PeerMetrics {
             server: self.id,
             address: self.connection.as_ref().map(|connection| connection.address),

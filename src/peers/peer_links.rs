@@ -101,7 +101,7 @@ pub trait PeerLinks {
     /// and read nothing more from this socket until [`resume`](Self::resume); what is sent still leaves.
     ///
     /// `None` if the link has gone, or SNAP was not the last packet that came from it.
-    fn take_image(&mut self, link: LinkId) -> Option<SnapshotReader>;
+    fn take_snapshot_reader(&mut self, link: LinkId) -> Option<SnapshotReader>;
 
     /// Resumes reading packets after a snapshot. They are returned with the next [`receive`](Self::receive).
     fn resume(&mut self, end: SnapshotEnd);
@@ -129,5 +129,5 @@ pub trait PeerLinks {
     fn learner_queues(&self) -> Vec<LearnerStatus>;
 
     /// Metrics of the learner connections.
-    fn link_figures(&self) -> Vec<LinkMetrics>;
+    fn link_metrics(&self) -> Vec<LinkMetrics>;
 }

@@ -112,7 +112,7 @@ impl Prober {
                 target.dial = Some(Dial::start(DialOwner::Probe(id), addresses, errand, context));
             }
             if let Some(Err(failure)) = target.dial.as_mut().map(|dial| dial.progress(context)) {
-                let signs = [target.called_at, election.heard_at(id), quorum.heard_at(id)];
+                let signs = [target.called_at, election.received_at(id), quorum.received_at(id)];
                 let is_recent = |at: &Instant| context.now < *at + self.tick * ALIVE_TICKS;
                 let alive_at = signs.into_iter().flatten().max().filter(is_recent);
                 let failure = describe(id, &failure, context);
@@ -203,8 +203,11 @@ impl Prober {
         }
     }
 
-    pub(super) fn look_at(&self) -> Option<Instant> {
-        self.targets.values().map(|target| target.dial.as_ref().map_or(target.due_at, Dial::look_at)).min()
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.targets
+            .values()
+            .map(|target| target.dial.as_ref().map_or(target.due_at, Dial::next_deadline))
+            .min()
     }
 }
 

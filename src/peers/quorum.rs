@@ -11,7 +11,7 @@ use super::{
     outbox::{Outbox, WriteError, WriteOutcome},
     poller::{Ready, Token},
     purpose::DialOwner,
-    snapshot::{GivenUp, SnapshotEnd, SnapshotReader},
+    snapshot::{FailedSnapshots, SnapshotEnd, SnapshotReader},
     stream::{self, Source},
 };
 use crate::metrics::{
@@ -41,7 +41,7 @@ use zkfast_zab::{Event, LinkId};
 
 /// Why a link was closed by this side, or by itself.
 #[derive(Debug, thiserror::Error)]
-enum LinkTrouble {
+enum LinkFailure {
     #[error("the other side closed it")]
     Ended,
     #[error("{0}")]
@@ -59,7 +59,7 @@ enum LinkTrouble {
     #[error("the history or snapshot for it could not be read: {0}")]
     Transfer(io::Error),
     #[error("{0}")]
-    Image(String),
+    Snapshot(String),
 }
 
 /// The kind of data being received.
@@ -68,7 +68,7 @@ enum Incoming {
     /// SNAP was the last packet; the bytes after it are kept for the snapshot reader.
     SnapshotDue(Bytes),
     /// The snapshot reader is reading from the socket.
-    ImageTaken,
+    SnapshotTaken,
 }
 
 struct Link {
@@ -80,7 +80,7 @@ struct Link {
     introduced: Option<ServerId>,
     up_at: Instant,
     /// When bytes last arrived.
-    heard_at: Instant,
+    received_at: Instant,
     incoming: Incoming,
     inbox: Inbox,
     outbox: Outbox,
@@ -141,14 +141,14 @@ pub(super) struct QuorumPort {
     asker: Option<LinkId>,
     /// Links that wait for a thread to produce the next piece.
     starved: BTreeSet<LinkId>,
-    given_up: GivenUp,
+    failed_snapshots: FailedSnapshots,
     /// Links that overflowed while something was queued for them.
     overflowed: Vec<LinkId>,
     /// See [`PeerLinks::set_spare_bytes`](super::PeerLinks::set_spare_bytes).
     pub(super) spare_bytes: usize,
     /// See [`PeerLinks::take_exceeded_limit`](super::PeerLinks::take_exceeded_limit).
     pub(super) exceeded_limit: Option<(LinkId, usize)>,
-    refusal_told: bool,
+    has_logged_refusal: bool,
     pub(super) troubles: LinkTroubles,
     /// Queue statistics of learners that have sent their server id; kept after their links close.
     queues: BTreeMap<ServerId, Queue>,
@@ -165,12 +165,12 @@ impl QuorumPort {
         opened.log_login();
         if self.links.len() >= context.options.links_max {
             self.troubles.refused += 1;
-            if !std::mem::replace(&mut self.refusal_told, true) {
+            if !std::mem::replace(&mut self.has_logged_refusal, true) {
                 log::warn!("refusing learners: {} are connected already", self.links.len());
             }
             return;
         }
-        self.refusal_told = false;
+        self.has_logged_refusal = false;
         let address = opened.address;
         if let Err(error) = self.up(opened, None, port, context) {
             log::warn!("a learner at {address} cannot be served: {error}");
@@ -200,7 +200,7 @@ impl QuorumPort {
             dialled,
             introduced: None,
             up_at: context.now,
-            heard_at: context.now,
+            received_at: context.now,
             incoming: Incoming::Packets,
             inbox: Inbox::new(direction, context.options.packet_bytes_max, self.batches),
             outbox: Outbox::default(),
@@ -277,8 +277,8 @@ impl QuorumPort {
         context.events.push(Event::DialFailed { leader });
     }
 
-    pub(super) fn look_at(&self) -> Option<Instant> {
-        self.dial.as_ref().map(|(_, dial)| dial.look_at())
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.dial.as_ref().map(|(_, dial)| dial.next_deadline())
     }
 
     // Bytes in
@@ -297,12 +297,12 @@ impl QuorumPort {
             false => (&*link.stream).read(&mut context.scratch),
         };
         let read = match read {
-            Ok(0) => return self.fall(id, &LinkTrouble::Ended, context),
+            Ok(0) => return self.fail(id, &LinkFailure::Ended, context),
             Ok(read) => read,
             Err(error) if is_transient(&error) => return,
-            Err(error) => return self.fall(id, &LinkTrouble::Broken(error), context),
+            Err(error) => return self.fail(id, &LinkFailure::Broken(error), context),
         };
-        link.heard_at = context.now;
+        link.received_at = context.now;
         link.traffic.bytes_received += read as u64;
         link.read_bytes = (7 * link.read_bytes + read) / 8;
         let scratch = std::mem::take(&mut context.scratch);
@@ -338,7 +338,7 @@ impl QuorumPort {
         match fed {
             Ok(None) if link.inbox.is_long() => {
                 if let Some((largest, all)) = self.crowding(context.options.kept_bytes_max) {
-                    self.fall(largest, &LinkTrouble::Crowded(all), context);
+                    self.fail(largest, &LinkFailure::Crowded(all), context);
                 }
             }
             Ok(None) => {}
@@ -348,7 +348,7 @@ impl QuorumPort {
                 link.wants_write = false;
                 context.poller.remove(&*link.stream);
             }
-            Err(garbage) => self.fall(id, &LinkTrouble::Garbage(garbage), context),
+            Err(garbage) => self.fail(id, &LinkFailure::Garbage(garbage), context),
         }
     }
 
@@ -426,9 +426,9 @@ impl QuorumPort {
         for id in std::mem::take(&mut self.starved) {
             self.mark_dirty(id);
         }
-        let given_up = std::mem::take(&mut *locked(&self.given_up));
-        for (id, reason) in given_up {
-            self.fall(id, &LinkTrouble::Image(reason), context);
+        let failed_snapshots = std::mem::take(&mut *locked(&self.failed_snapshots));
+        for (id, reason) in failed_snapshots {
+            self.fail(id, &LinkFailure::Snapshot(reason), context);
         }
     }
 
@@ -448,7 +448,7 @@ impl QuorumPort {
             // What the socket has just taken does not count.
             let waiting = self.links.get(&id).map_or(0, |link| link.outbox.waiting_bytes());
             if waiting > context.options.queue_bytes_max.max(self.spare_bytes) {
-                self.fall(id, &LinkTrouble::Overflow(waiting), context);
+                self.fail(id, &LinkFailure::Overflow(waiting), context);
             }
         }
     }
@@ -468,7 +468,7 @@ impl QuorumPort {
             }
         }
         for (id, error) in broken {
-            self.fall(id, &LinkTrouble::Broken(error), context);
+            self.fail(id, &LinkFailure::Broken(error), context);
         }
     }
 
@@ -488,8 +488,8 @@ impl QuorumPort {
         context.events.extend(self.marks.drain(..).map(|through| Event::Transferred { link: id, through }));
         let (written, bytes) = match outcome {
             Ok(outcome) => outcome,
-            Err(WriteError::Socket(error)) => return self.fall(id, &LinkTrouble::Broken(error), context),
-            Err(WriteError::Source(error)) => return self.fall(id, &LinkTrouble::Transfer(error), context),
+            Err(WriteError::Socket(error)) => return self.fail(id, &LinkFailure::Broken(error), context),
+            Err(WriteError::Source(error)) => return self.fail(id, &LinkFailure::Transfer(error), context),
         };
         link.traffic.bytes_sent += bytes as u64;
         if let Some(server) = link.introduced {
@@ -511,7 +511,7 @@ impl QuorumPort {
         // The TLS layer may still buffer the last bytes written.
         let wants_write = match link.stream.push() {
             Ok(is_held) => wants_write || is_held,
-            Err(error) => return self.fall(id, &LinkTrouble::Broken(error), context),
+            Err(error) => return self.fail(id, &LinkFailure::Broken(error), context),
         };
         if !link.is_watched() {
             if wants_write {
@@ -523,7 +523,7 @@ impl QuorumPort {
             link.wants_write = wants_write;
             if let Err(error) = context.poller.change(&*link.stream, link.token, !link.is_paused, wants_write)
             {
-                self.fall(id, &LinkTrouble::Broken(error), context);
+                self.fail(id, &LinkFailure::Broken(error), context);
             }
         }
     }
@@ -531,13 +531,17 @@ impl QuorumPort {
     // Snapshots
 
     /// Hands the incoming side of a link to the reader of the snapshot that follows SNAP.
-    pub(super) fn take_image(&mut self, id: LinkId, context: &LinkContext) -> Option<SnapshotReader> {
+    pub(super) fn take_snapshot_reader(
+        &mut self,
+        id: LinkId,
+        context: &LinkContext,
+    ) -> Option<SnapshotReader> {
         let link = self.links.get_mut(&id)?;
         let Incoming::SnapshotDue(behind) = &mut link.incoming else { return None };
-        let (given_up, waker) = (Arc::clone(&self.given_up), context.waker.clone());
-        let reader = SnapshotReader::of_bytes(id, std::mem::take(behind), given_up, waker);
-        link.incoming = Incoming::ImageTaken;
-        Some(reader.followed_by(Arc::clone(&link.stream), context.options.image_silence_limit))
+        let (failed_snapshots, waker) = (Arc::clone(&self.failed_snapshots), context.waker.clone());
+        let reader = SnapshotReader::of_bytes(id, std::mem::take(behind), failed_snapshots, waker);
+        link.incoming = Incoming::SnapshotTaken;
+        Some(reader.followed_by(Arc::clone(&link.stream), context.options.snapshot_silence_limit))
     }
 
     /// Resumes reading packets after a snapshot.
@@ -546,7 +550,7 @@ impl QuorumPort {
         let behind = end.release();
         let Some(link) = self.links.get_mut(&id) else { return };
         if let Err(error) = context.poller.add_again(&*link.stream, link.token) {
-            return self.fall(id, &LinkTrouble::Broken(error), context);
+            return self.fail(id, &LinkFailure::Broken(error), context);
         }
         link.incoming = Incoming::Packets;
         self.mark_dirty(id);
@@ -565,31 +569,31 @@ impl QuorumPort {
         }
     }
 
-    fn fall(&mut self, id: LinkId, trouble: &LinkTrouble, context: &mut LinkContext) {
+    fn fail(&mut self, id: LinkId, failure: &LinkFailure, context: &mut LinkContext) {
         let Some(link) = self.links.get(&id) else { return };
         let who = link.server().map_or_else(|| "a server".to_owned(), |server| format!("server {server}"));
         let (address, kept) = (link.address, link.inbox.kept_bytes());
-        if matches!(trouble, LinkTrouble::Garbage(garbage) if garbage.is_too_long()) && link.dialled.is_some()
+        if matches!(failure, LinkFailure::Garbage(garbage) if garbage.is_too_long()) && link.dialled.is_some()
         {
             self.exceeded_limit = Some((id, context.options.packet_bytes_max));
         }
-        match trouble {
-            LinkTrouble::Ended | LinkTrouble::Broken(_) => {
-                log::info!("learner connection with {who} at {address} is down: {trouble}")
+        match failure {
+            LinkFailure::Ended | LinkFailure::Broken(_) => {
+                log::info!("learner connection with {who} at {address} is down: {failure}")
             }
-            LinkTrouble::Garbage(_) | LinkTrouble::Crowded(_) => {
+            LinkFailure::Garbage(_) | LinkFailure::Crowded(_) => {
                 self.troubles.garbage += 1;
                 log::error!(
-                    "closing the learner connection with {who} at {address}: {trouble} ({kept} bytes buffered). No data is lost; if this repeats, check that it is a member with the same sslQuorum and jute.maxbuffer"
+                    "closing the learner connection with {who} at {address}: {failure} ({kept} bytes buffered). No data is lost; if this repeats, check that it is a member with the same sslQuorum and jute.maxbuffer"
                 );
             }
-            LinkTrouble::Overflow(_) => {
+            LinkFailure::Overflow(_) => {
                 self.troubles.overflows += 1;
-                log::error!("closing the learner connection with {who} at {address}: {trouble}");
+                log::error!("closing the learner connection with {who} at {address}: {failure}");
             }
-            LinkTrouble::Transfer(_) | LinkTrouble::Image(_) => {
+            LinkFailure::Transfer(_) | LinkFailure::Snapshot(_) => {
                 self.troubles.failed_transfers += 1;
-                log::error!("closing the learner connection with {who} at {address}: {trouble}");
+                log::error!("closing the learner connection with {who} at {address}: {failure}");
             }
         }
         self.close(id, context);
@@ -613,8 +617,8 @@ impl QuorumPort {
     }
 
     /// When a server last sent something on a link that is still open.
-    pub(super) fn heard_at(&self, server: ServerId) -> Option<Instant> {
-        self.links.values().filter(|link| link.server() == Some(server)).map(|link| link.heard_at).max()
+    pub(super) fn received_at(&self, server: ServerId) -> Option<Instant> {
+        self.links.values().filter(|link| link.server() == Some(server)).map(|link| link.received_at).max()
     }
 
     pub(super) fn learner_queues(&self) -> Vec<LearnerStatus> {
@@ -627,7 +631,7 @@ impl QuorumPort {
         self.queues.iter().map(status).collect()
     }
 
-    pub(super) fn figures(&self, now: Instant) -> Vec<LinkMetrics> {
+    pub(super) fn metrics(&self, now: Instant) -> Vec<LinkMetrics> {
         self.links
             .iter()
             .map(|(id, link)| LinkMetrics {

@@ -25,14 +25,14 @@ const READ_BYTES: usize = 256 << 10;
 const SIGNATURE_BYTES: usize = 4 + SNAPSHOT_SIGNATURE.len();
 
 /// Links whose snapshot transfer was aborted, with the reason.
-pub type GivenUp = Arc<Mutex<Vec<(LinkId, String)>>>;
+pub type FailedSnapshots = Arc<Mutex<Vec<(LinkId, String)>>>;
 
 /// A guard for a link whose snapshot is being read. Dropping it early closes the link.
 struct Hold {
     link: LinkId,
     /// Where the rest of the snapshot comes from; `None` where all of it is there.
     stream: Option<Arc<SharedStream>>,
-    given_up: GivenUp,
+    failed_snapshots: FailedSnapshots,
     waker: Waker,
     /// Why the link is closed, if it is.
     reason: String,
@@ -48,7 +48,7 @@ impl Drop for Hold {
             stream.close();
         }
         let reason = std::mem::take(&mut self.reason);
-        locked(&self.given_up).push((self.link, reason));
+        locked(&self.failed_snapshots).push((self.link, reason));
         self.waker.wake();
     }
 }
@@ -82,12 +82,12 @@ pub struct SnapshotEnd {
 }
 
 impl SnapshotReader {
-    /// Reads a complete in-memory snapshot, including its signature, for links without sockets. The link is added to `given_up`
+    /// Reads a complete in-memory snapshot, including its signature, for links without sockets. The link is added to `failed_snapshots`
     /// if the snapshot is not read to its end.
-    pub fn of_bytes(link: LinkId, bytes: Bytes, given_up: GivenUp, waker: Waker) -> Self {
+    pub fn of_bytes(link: LinkId, bytes: Bytes, failed_snapshots: FailedSnapshots, waker: Waker) -> Self {
         let reason = "this server cannot use its snapshot".to_owned();
         Self {
-            hold: Hold { link, stream: None, given_up, waker, reason, released: false },
+            hold: Hold { link, stream: None, failed_snapshots, waker, reason, released: false },
             silence_limit: Duration::ZERO,
             extent: SnapshotExtent::default(),
             buffer: bytes.into(),
@@ -220,12 +220,12 @@ impl SnapshotEnd {
 
 impl std::fmt::Debug for SnapshotReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ImageReader").field("link", &self.hold.link).finish_non_exhaustive()
+        f.debug_struct("SnapshotReader").field("link", &self.hold.link).finish_non_exhaustive()
     }
 }
 
 impl std::fmt::Debug for SnapshotEnd {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ImageEnd").field("link", &self.hold.link).finish_non_exhaustive()
+        f.debug_struct("SnapshotEnd").field("link", &self.hold.link).finish_non_exhaustive()
     }
 }

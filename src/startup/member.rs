@@ -56,7 +56,7 @@ pub(super) fn log_files(dirs: &DataDirs) -> io::Result<Vec<(Zxid, u64)>> {
 /// Converts a failure to open the quorum or election port.
 pub(super) fn refused(error: &LinkError) -> StartError {
     match error {
-        LinkError::Bind { .. } => StartError::quorum_port(error.to_string(), error.cure()),
-        LinkError::NotAMember(_) | LinkError::Poll(_) => StartError::new(error.to_string(), error.cure()),
+        LinkError::Bind { .. } => StartError::quorum_port(error.to_string(), error.fix()),
+        LinkError::NotAMember(_) | LinkError::Poll(_) => StartError::new(error.to_string(), error.fix()),
     }
 }

@@ -108,7 +108,7 @@ pub struct ProtocolKeys {
     pub diff_records_max: u64,
     /// `leader.maxConcurrentSnapSyncs`: the limit on concurrent snapshot transfers to observers, at least 1. Further observers
     /// must retry later (Q78).
-    pub image_transfers_max: usize,
+    pub snapshot_transfers_max: usize,
     /// `leader.maxConcurrentDiffSyncs`: the same for those that are sent records before live traffic.
     pub history_transfers_max: usize,
     /// The counter of an epoch's first transaction: 1, or the one after `testingonly.initialZxid`, for tests of the end of an
@@ -128,7 +128,7 @@ impl Default for ProtocolKeys {
             dial_retry_ms: 100,
             force_snapshot: false,
             diff_records_max: 500,
-            image_transfers_max: 10,
+            snapshot_transfers_max: 10,
             history_transfers_max: 100,
             first_counter: 1,
         }

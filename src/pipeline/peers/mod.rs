@@ -133,7 +133,7 @@ pub(super) struct Peers<L> {
 
 /// Ends the process, which cannot have a port of its ensemble: nothing is wrong with its history.
 fn end_without_links(error: &LinkError) -> ! {
-    log::error!("{error}. {}", error.cure());
+    log::error!("{error}. {}", error.fix());
     log::logger().flush();
     std::process::exit(error.exit_code().into());
 }
@@ -521,7 +521,7 @@ impl<L: PeerLinks> Peers<L> {
         let resume_bytes = context.budget.link_resume_bytes();
         // The metrics are collected only while a queue is long, which is rare.
         let has_long_queue = is_leader && !self.links.queues_above(resume_bytes).is_empty();
-        let links = if has_long_queue { self.links.link_figures() } else { Vec::new() };
+        let links = if has_long_queue { self.links.link_metrics() } else { Vec::new() };
         let mut queues = Vec::from_iter(links.iter().map(LinkQueue::of));
         queues.retain(|queue| queue.queued_bytes > resume_bytes);
         queues.retain(|queue| !store.replication.node().learners().is_observer(queue.link));

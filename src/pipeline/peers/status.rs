@@ -130,7 +130,7 @@ impl<L: PeerLinks> Peers<L> {
                 _ => None,
             },
             has_observer_masters: node.learners().has_observer_masters(),
-            links: self.links.link_figures(),
+            links: self.links.link_metrics(),
             observed: match role {
                 Role::Observing { leader, .. } => Some(node.upstream().observer_master().unwrap_or(leader)),
                 _ => None,

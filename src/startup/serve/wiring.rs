@@ -159,7 +159,7 @@ impl Wiring<'_> {
         links.set_observer_port(settings.keys.observer_master_port, &data.config.ensemble.members);
         let tick = std::time::Duration::from_millis(settings.keys.protocol.tick_ms);
         links.enable_probes(tick, Arc::clone(&self.registry));
-        links.tell_when_listening(listening);
+        links.notify_when_listening(listening);
         let mut masters = settings.keys.observer_masters;
         masters.seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), settings.me);
         let options = MemberOptions {

@@ -29,7 +29,7 @@ fn member(cluster: &Cluster, id: i64, force_snapshot: bool) -> Member {
         (ServerId(index as i64 + 1), vec![peer])
     };
     let mut links = options(&(0..cluster.size()).map(peer).collect(), id);
-    links.image_silence_limit = Duration::from_secs(8);
+    links.snapshot_silence_limit = Duration::from_secs(8);
     let lines = Vec::from_iter((0..cluster.size()).map(|index| cluster.server_line(index, index)));
     let mut config = Config::new(ServerId(id), Ensemble::parse(&lines.join("\n")).expect("good lines"));
     config.keys.tick_ms = TICK_MS.into();

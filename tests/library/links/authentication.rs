@@ -82,7 +82,7 @@ impl Papers {
             greeting_limit: 2 * DEADLINE,
             election_dial_limit: 2 * DEADLINE,
             leader_dial_limit: 2 * DEADLINE,
-            image_silence_limit: 2 * DEADLINE,
+            snapshot_silence_limit: 2 * DEADLINE,
             ..options(ensemble, id)
         }
     }
@@ -95,7 +95,7 @@ impl Papers {
 const LISTS: &str = "ssl.quorum.crl=true\nssl.quorum.crl.location=HERE/ca.crl\n";
 
 fn refused(host: &Host) -> u64 {
-    host.links.figures().troubles.refused
+    host.links.metrics().troubles.refused
 }
 
 /// Whether a packet of the learner reaches the leader over a new link. Otherwise that link has ended.
@@ -125,7 +125,7 @@ fn packets_and_snapshots_pass_through_tls() {
     let papers = Papers::new();
     for version in ["TLSv1.2", "TLSv1.3"] {
         let lines = format!("{}{SASL}ssl.quorum.enabledProtocols={version}", tls("good"));
-        for scene in [learners::send_all_sizes, snapshots::send_an_image] {
+        for scene in [learners::send_all_sizes, snapshots::send_snapshot] {
             let ensemble = ensemble(2);
             scene(learners::connect(papers.open(&ensemble, 1, &lines), papers.open(&ensemble, 2, &lines)));
         }
@@ -142,7 +142,7 @@ fn last_tls_record_is_flushed_without_further_writes() {
     let record = Bytes::from(vec![7; 60_000]);
     // The first round counts how many the sockets take; those around that number end with one that is half sent.
     let mut taken = 0;
-    while leader.links.link_figures()[0].queued_bytes == 0 {
+    while leader.links.link_metrics()[0].queued_bytes == 0 {
         leader.links.send_proposal(down, Zxid(1), &record);
         leader.links.flush();
         taken += 1;
@@ -184,7 +184,7 @@ fn unauthenticated_peer_changes_nothing() {
             assert!(!gets_through(&mut other, &mut one), "{lines}");
             other.mean(one.id, vote(2, 9));
             run(&mut [&mut other, &mut one], &lines, |hosts| {
-                hosts[0].links.figures().peers[0].trouble.is_some()
+                hosts[0].links.metrics().peers[0].trouble.is_some()
             });
             assert_eq!(one.events, [], "{lines}");
         }
@@ -213,7 +213,7 @@ fn a_member_that_is_refused_learns_why() {
                     &mut [&mut refused, &mut refusing],
                     &format!("{alert} at server {id}, {version}"),
                     |hosts| {
-                        hosts[0].links.figures().peers[0]
+                        hosts[0].links.metrics().peers[0]
                             .trouble
                             .as_ref()
                             .is_some_and(|trouble| trouble.contains(alert))

@@ -70,7 +70,7 @@ pub fn send_all_sizes((mut leader, down, mut learner, up): (Host, LinkId, Host, 
     run(&mut [&mut learner, &mut leader], "the end of the transfer", |hosts| {
         hosts[1].has(&Event::Transferred { link: down, through: Zxid(9) })
     });
-    let figures = leader.links.figures();
+    let figures = leader.links.metrics();
     assert_eq!((figures.links[0].server, figures.links[0].queued_bytes), (Some(ServerId(1)), 0));
     assert_eq!(figures.links[0].queued_packets, 0);
 }
@@ -163,7 +163,7 @@ fn garbage_closes_its_link() {
         let _ = stream.write_all(&bytes);
         run(&mut [&mut host], "the end of a stranger", is_down(link));
     }
-    assert_eq!(host.links.figures().troubles.garbage, 5);
+    assert_eq!(host.links.metrics().troubles.garbage, 5);
     assert_eq!(host.packets().count(), 0);
     let (mut stream, link) = caller(&mut host, &ensemble);
     stream.write_all(&encoded(&acks(1, 1))).expect("an open connection");
@@ -192,7 +192,7 @@ fn unserved_learner_cannot_send_large_packets() {
     host.links.send(link, &Packet::UpToDate);
     learner.write_all(&long[..half]).expect("an open connection");
     run(&mut [&mut host], "the first half", |hosts| {
-        let learner = &hosts[0].links.figures().links[0];
+        let learner = &hosts[0].links.metrics().links[0];
         learner.traffic.bytes_received == half as u64
     });
     learner.write_all(&long[half..]).expect("an open connection");
@@ -214,7 +214,7 @@ fn learners_together_keep_no_more_than_the_bound() {
         host.links.send(link, &Packet::UpToDate);
         stream.write_all(&long[..bytes]).expect("an open connection");
         run(&mut [&mut *host], "a beginning", |hosts| {
-            let figures = hosts[0].links.figures();
+            let figures = hosts[0].links.metrics();
             let has_come =
                 |at: &zkfast::metrics::links::LinkMetrics| at.traffic.bytes_received == bytes as u64;
             figures.links.iter().find(|at| at.link == link.0).is_some_and(has_come)
@@ -223,10 +223,10 @@ fn learners_together_keep_no_more_than_the_bound() {
     };
     let (_first, largest) = begun(&mut host, 60_000);
     let (mut second, _) = begun(&mut host, 39_000);
-    assert_eq!(host.links.figures().links.len(), 2);
+    assert_eq!(host.links.metrics().links.len(), 2);
     let (mut third, _) = begun(&mut host, 20_000);
     run(&mut [&mut host], "the end of the largest", is_down(largest));
-    assert_eq!(host.links.figures().troubles.garbage, 1);
+    assert_eq!(host.links.metrics().troubles.garbage, 1);
     second.write_all(&long[39_000..]).expect("an open connection");
     third.write_all(&long[20_000..]).expect("an open connection");
     run(&mut [&mut host], "the others", |hosts| hosts[0].packets().count() == 2);
@@ -245,13 +245,13 @@ fn a_learner_that_never_reads_is_closed() {
     for counter in 1..=10_000 {
         host.links.send_proposal(link, Zxid(counter), &record);
         host.turn();
-        let figures = host.links.figures();
+        let figures = host.links.metrics();
         let Some(figure) = figures.links.first() else { break };
         queued_max = queued_max.max(figure.queued_bytes);
         assert!(counter < 10_000, "a gigabyte waits");
     }
     run(&mut [&mut host], "the end of the learner", is_down(link));
-    assert_eq!(host.links.figures().troubles.overflows, 1);
+    assert_eq!(host.links.metrics().troubles.overflows, 1);
     assert!((3 << 20..5 << 20).contains(&queued_max), "{queued_max} bytes waited");
     drop(stream);
 }
@@ -315,7 +315,7 @@ fn stream_keeps_its_position_among_packets() {
     for counter in 10_000..10_100 {
         leader.links.send(down, &Packet::Commit { zxid: Zxid(counter) });
     }
-    assert!(leader.links.figures().links[0].is_transferring);
+    assert!(leader.links.metrics().links[0].is_transferring);
     run(&mut [&mut learner, &mut leader], "the live traffic", |hosts| {
         hosts[0].packets().last() == Some(&Packet::Commit { zxid: Zxid(10_099) })
             && hosts[1].events.iter().any(|event| matches!(event, Event::Transferred { .. }))
@@ -330,7 +330,7 @@ fn stream_keeps_its_position_among_packets() {
     }
     assert!(history.len() >= 2000 && live.iter().all(|packet| matches!(packet, Packet::Commit { .. })));
     assert!(leader.has(&Event::Transferred { link: down, through: Zxid(2000) }));
-    assert!(!leader.links.figures().links[0].is_transferring);
+    assert!(!leader.links.metrics().links[0].is_transferring);
 }
 
 /// Danger: reading ahead for a learner that does not read fills the memory; its thread lives for ever.
@@ -376,7 +376,7 @@ fn a_stream_that_fails_closes_its_link() {
     run(&mut [&mut learner, &mut leader], "both ends down", |hosts| {
         hosts[0].has(&Event::Down { link: up }) && hosts[1].has(&Event::Down { link: down })
     });
-    assert_eq!(leader.links.figures().troubles.failed_transfers, 1);
+    assert_eq!(leader.links.metrics().troubles.failed_transfers, 1);
     assert!(!leader.events.iter().any(|event| matches!(event, Event::Transferred { .. })));
 
     let (mut leader, down, mut learner, up) = connected();
@@ -437,12 +437,12 @@ fn learners_beyond_the_limit_are_refused() {
     settings.links_max = 3;
     let mut host = Host::open(settings);
     let mut crowd: Vec<TcpStream> = (0..8).map(|_| host.call_quorum_port(&ensemble)).collect();
-    run(&mut [&mut host], "refusals", |hosts| hosts[0].links.figures().troubles.refused == 5);
-    assert_eq!(host.links.figures().links.len(), 3);
+    run(&mut [&mut host], "refusals", |hosts| hosts[0].links.metrics().troubles.refused == 5);
+    assert_eq!(host.links.metrics().links.len(), 3);
     crowd.remove(0);
-    run(&mut [&mut host], "room", |hosts| hosts[0].links.figures().links.len() == 2);
+    run(&mut [&mut host], "room", |hosts| hosts[0].links.metrics().links.len() == 2);
     caller(&mut host, &ensemble);
-    assert_eq!(host.links.figures().links.len(), 3);
+    assert_eq!(host.links.metrics().links.len(), 3);
 }
 
 /// Danger: the pipeline sleeps though it is wanted, or is kept awake by a bell that was heard.
@@ -498,7 +498,7 @@ fn a_lone_commit_for_the_learner_that_asked_leaves_before_the_flush() {
         run(&mut [host], "the request", |hosts| hosts[0].packets().count() > before);
     };
     let queued =
-        |host: &Host| -> u64 { host.links.link_figures().iter().map(|link| link.queued_packets).sum() };
+        |host: &Host| -> u64 { host.links.link_metrics().iter().map(|link| link.queued_packets).sum() };
 
     ask(&mut host);
     host.links.send_commits(silent, Zxid(1), Zxid(1));

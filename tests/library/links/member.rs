@@ -238,7 +238,7 @@ impl Driver {
     }
 
     fn begin_install(&mut self, link: LinkId, zxid: Zxid) {
-        let mut reader = self.links.take_image(link).expect("SNAP was the last packet");
+        let mut reader = self.links.take_snapshot_reader(link).expect("SNAP was the last packet");
         let (sender, receiver) = channel();
         let waker = self.links.waker();
         std::thread::spawn(move || {

@@ -59,7 +59,7 @@ fn read_beside(mut reader: SnapshotReader, waker: Waker) -> Receiver<io::Result<
     receiver
 }
 
-fn await_image(
+fn await_snapshot(
     hosts: &mut [&mut Host],
     receiver: &Receiver<io::Result<(Vec<u8>, SnapshotEnd)>>,
 ) -> io::Result<(Vec<u8>, SnapshotEnd)> {
@@ -74,10 +74,10 @@ fn await_image(
 /// Danger: the packets behind a snapshot are lost, read as nodes, or come before the snapshot is installed.
 #[test]
 fn packets_after_a_snapshot_arrive_in_order() {
-    send_an_image(connected());
+    send_snapshot(connected());
 }
 
-pub fn send_an_image((mut leader, down, mut learner, up): (Host, LinkId, Host, LinkId)) {
+pub fn send_snapshot((mut leader, down, mut learner, up): (Host, LinkId, Host, LinkId)) {
     let expected = snapshot(20_000);
     let mut bytes = signed(expected.clone());
     leader.links.send(down, &Packet::Snap { zxid: Zxid(9) });
@@ -91,12 +91,12 @@ pub fn send_an_image((mut leader, down, mut learner, up): (Host, LinkId, Host, L
         leader.links.send_proposal(down, Zxid(counter), &Bytes::from_static(b"record"));
     }
     run(&mut [&mut learner, &mut leader], "SNAP", |hosts| hosts[0].packets().count() == 1);
-    let reader = learner.links.take_image(up).expect("an image");
-    assert!(learner.links.take_image(up).is_none(), "there is one reader");
+    let reader = learner.links.take_snapshot_reader(up).expect("an image");
+    assert!(learner.links.take_snapshot_reader(up).is_none(), "there is one reader");
     let receiver = read_beside(reader, learner.links.waker());
     // What is sent meanwhile leaves.
     learner.links.send_acks(up, Zxid(1), Zxid(1));
-    let (snapshot, end) = await_image(&mut [&mut learner, &mut leader], &receiver).expect("an image");
+    let (snapshot, end) = await_snapshot(&mut [&mut learner, &mut leader], &receiver).expect("an image");
     assert!(snapshot == expected, "{} bytes came, {} were sent", snapshot.len(), expected.len());
     run(&mut [&mut learner, &mut leader], "what the learner sent", |hosts| hosts[1].packets().count() == 1);
     run(&mut [&mut learner, &mut leader], "the end of the transfer", |hosts| {
@@ -151,9 +151,9 @@ fn snapshot_may_arrive_in_any_chunk_size() {
             leader
         });
         run(&mut [&mut learner], "SNAP", |hosts| hosts[0].packets().count() == 1);
-        let reader = learner.links.take_image(link).expect("an image");
+        let reader = learner.links.take_snapshot_reader(link).expect("an image");
         let receiver = read_beside(reader, learner.links.waker());
-        let (snapshot, end) = await_image(&mut [&mut learner], &receiver).expect("an image");
+        let (snapshot, end) = await_snapshot(&mut [&mut learner], &receiver).expect("an image");
         assert_eq!(snapshot, expected);
         learner.links.resume(end);
         run(&mut [&mut learner], "UPTODATE", |hosts| hosts[0].packets().last() == Some(&Packet::UpToDate));
@@ -178,17 +178,17 @@ fn incomplete_snapshot_closes_its_link() {
         (unsigned, false, io::ErrorKind::InvalidData),
     ];
     for (bytes, closes, expected) in cases {
-        let (mut learner, link, mut leader) = learner_of(|options| options.image_silence_limit = limit);
+        let (mut learner, link, mut leader) = learner_of(|options| options.snapshot_silence_limit = limit);
         leader.write_all(&snap()).expect("an open connection");
         leader.write_all(&bytes).expect("an open connection");
         let _open = (!closes).then_some(leader);
         run(&mut [&mut learner], "SNAP", |hosts| hosts[0].packets().count() == 1);
-        let reader = learner.links.take_image(link).expect("an image");
+        let reader = learner.links.take_snapshot_reader(link).expect("an image");
         let receiver = read_beside(reader, learner.links.waker());
-        let error = await_image(&mut [&mut learner], &receiver).expect_err("no image");
+        let error = await_snapshot(&mut [&mut learner], &receiver).expect_err("no image");
         assert_eq!(error.kind(), expected, "{error}");
         run(&mut [&mut learner], "the end of the link", |hosts| hosts[0].has(&Event::Down { link }));
-        assert_eq!(learner.links.figures().troubles.failed_transfers, 1);
+        assert_eq!(learner.links.metrics().troubles.failed_transfers, 1);
     }
 }
 
@@ -198,9 +198,10 @@ fn closing_ends_the_reader_and_dropping_ends_the_link() {
     let (mut learner, link, mut leader) = learner_of(|_| {});
     leader.write_all(&snap()).expect("an open connection");
     run(&mut [&mut learner], "SNAP", |hosts| hosts[0].packets().count() == 1);
-    let receiver = read_beside(learner.links.take_image(link).expect("an image"), learner.links.waker());
+    let receiver =
+        read_beside(learner.links.take_snapshot_reader(link).expect("an image"), learner.links.waker());
     learner.links.close(link);
-    let error = await_image(&mut [&mut learner], &receiver).expect_err("no image");
+    let error = await_snapshot(&mut [&mut learner], &receiver).expect_err("no image");
     assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
     assert!(!learner.has(&Event::Down { link }), "the order knows");
 
@@ -208,8 +209,9 @@ fn closing_ends_the_reader_and_dropping_ends_the_link() {
     leader.write_all(&snap()).expect("an open connection");
     leader.write_all(&signed(snapshot(2))).expect("an open connection");
     run(&mut [&mut learner], "SNAP", |hosts| hosts[0].packets().count() == 1);
-    let receiver = read_beside(learner.links.take_image(link).expect("an image"), learner.links.waker());
-    let (_, end) = await_image(&mut [&mut learner], &receiver).expect("an image");
+    let receiver =
+        read_beside(learner.links.take_snapshot_reader(link).expect("an image"), learner.links.waker());
+    let (_, end) = await_snapshot(&mut [&mut learner], &receiver).expect("an image");
     drop(end);
     run(&mut [&mut learner], "the end of the link", |hosts| hosts[0].has(&Event::Down { link }));
 }

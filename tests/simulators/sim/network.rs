@@ -119,7 +119,7 @@ impl World {
                         continue;
                     }
                     if let Some(store) = &mut self.servers[server].store {
-                        store.take_image(zxid, &bytes);
+                        store.take_snapshot_reader(zxid, &bytes);
                     }
                     self.servers[server].flush_generation += 1;
                     self.servers[server].flushing = false;

@@ -274,7 +274,7 @@ impl Store {
     }
 
     /// The image has come and is durable under a temporary name.
-    pub fn take_image(&mut self, zxid: Zxid, bytes: &[u8]) {
+    pub fn take_snapshot_reader(&mut self, zxid: Zxid, bytes: &[u8]) {
         self.images += 1;
         let mut image = IncomingSnapshot::begin(&self.dirs, zxid, self.images).expect("room");
         image.put(bytes).expect("room");

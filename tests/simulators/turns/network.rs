@@ -15,7 +15,7 @@ use std::{
 };
 use zkfast::{
     metrics::{LinkMetrics, snapshot::LearnerStatus},
-    peers::{GivenUp, LinkError, PeerLinks, SnapshotEnd, SnapshotReader, Source, Waker},
+    peers::{FailedSnapshots, LinkError, PeerLinks, SnapshotEnd, SnapshotReader, Source, Waker},
 };
 use zkfast_wire::{Notification, Packet, ServerId, Zxid, quorum::Direction};
 use zkfast_zab::{Event, LinkId};
@@ -489,7 +489,7 @@ impl Network {
 pub struct SimulatedLinks {
     server: usize,
     network: Rc<RefCell<Network>>,
-    given_up: GivenUp,
+    failed_snapshots: FailedSnapshots,
     waker: Waker,
     /// The links on which packets have arrived since the pipeline last asked.
     receiving: BTreeSet<LinkId>,
@@ -500,7 +500,14 @@ pub struct SimulatedLinks {
 impl SimulatedLinks {
     pub fn new(server: usize, network: Rc<RefCell<Network>>, lay_down: Box<dyn Fn()>) -> Self {
         let waker = Waker::new().expect("a descriptor");
-        Self { server, network, given_up: GivenUp::default(), waker, receiving: BTreeSet::new(), lay_down }
+        Self {
+            server,
+            network,
+            failed_snapshots: FailedSnapshots::default(),
+            waker,
+            receiving: BTreeSet::new(),
+            lay_down,
+        }
     }
 
     fn send_all(&mut self, link: LinkId, packets: impl IntoIterator<Item = Packet>) {
@@ -545,8 +552,9 @@ impl PeerLinks for SimulatedLinks {
                 self.receiving.insert(*link);
             }
         }
-        let given_up = std::mem::take(&mut *self.given_up.lock().unwrap_or_else(PoisonError::into_inner));
-        for (link, _) in given_up {
+        let failed_snapshots =
+            std::mem::take(&mut *self.failed_snapshots.lock().unwrap_or_else(PoisonError::into_inner));
+        for (link, _) in failed_snapshots {
             if let Some(side) = network.side_of(link, self.server) {
                 network.close(link.0 as usize, side);
                 events.push(Event::Down { link });
@@ -650,11 +658,11 @@ impl PeerLinks for SimulatedLinks {
         }
     }
 
-    fn take_image(&mut self, link: LinkId) -> Option<SnapshotReader> {
+    fn take_snapshot_reader(&mut self, link: LinkId) -> Option<SnapshotReader> {
         let mut network = self.network.borrow_mut();
         let side = network.side_of(link, self.server)?;
         let snapshot = network.links[link.0 as usize][side].snapshot.take()?;
-        Some(SnapshotReader::of_bytes(link, snapshot, self.given_up.clone(), self.waker.clone()))
+        Some(SnapshotReader::of_bytes(link, snapshot, self.failed_snapshots.clone(), self.waker.clone()))
     }
 
     fn resume(&mut self, end: SnapshotEnd) {
@@ -682,7 +690,7 @@ impl PeerLinks for SimulatedLinks {
         Vec::new()
     }
 
-    fn link_figures(&self) -> Vec<LinkMetrics> {
+    fn link_metrics(&self) -> Vec<LinkMetrics> {
         Vec::new()
     }
 }

@@ -32,7 +32,7 @@ rows! {
     HANDSHAKE_MS: i32 = EITHER "quorumCnxnTimeoutMs", int(-1, -1);
     KEEP_ALIVE: bool = EITHER "tcpKeepAlive", boolean(true);
     DIAL_RETRY_MS: u64 = EITHER "leaderConnectDelayDuringRetryMs", int(zab().dial_retry_ms, 0);
-    SNAP_SYNCS_MAX: usize = EITHER "leader.maxConcurrentSnapSyncs", int(zab().image_transfers_max, 1);
+    SNAP_SYNCS_MAX: usize = EITHER "leader.maxConcurrentSnapSyncs", int(zab().snapshot_transfers_max, 1);
     DIFF_SYNCS_MAX: usize = EITHER "leader.maxConcurrentDiffSyncs", int(zab().history_transfers_max, 1);
     DIFF_RECORDS_MAX: u64 = EITHER "commitLogCount", long(zab().diff_records_max, 0..=limits::COMMIT_LOG_COUNT_MAX);
     SNAPSHOT_SIZE_FACTOR: f64 = EITHER "snapshotSizeFactor", real(0.33, None);
@@ -187,7 +187,7 @@ fn protocol(set: &KeyReader, tick_ms: u32, is_distributed: bool) -> ProtocolKeys
         notification_interval_ms_min: set.get(NOTIFICATION_MS_MIN),
         notification_interval_ms_max: set.get(NOTIFICATION_MS_MAX).max(set.get(NOTIFICATION_MS_MIN)),
         dial_retry_ms: set.get(DIAL_RETRY_MS),
-        image_transfers_max: set.get(SNAP_SYNCS_MAX),
+        snapshot_transfers_max: set.get(SNAP_SYNCS_MAX),
         history_transfers_max: set.get(DIFF_SYNCS_MAX),
         first_counter: set.get(INITIAL_ZXID) + 1,
         // The minimum is that of Apache's `ZKDatabase`.

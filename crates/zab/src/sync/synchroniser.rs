@@ -89,7 +89,7 @@ impl Synchroniser<'_> {
     fn transferring(&mut self, member: &Replica, through: Zxid, by: Transfer) -> Outcome {
         let most = match by {
             Transfer::History => member.config.keys.history_transfers_max,
-            Transfer::Snapshot => member.config.keys.image_transfers_max,
+            Transfer::Snapshot => member.config.keys.snapshot_transfers_max,
         };
         let is_same_kind = |progress: &Progress| matches!(progress.stage, Stage::Transferring { by: other, .. } if other == by);
         let progress = &self.links[self.link];

@@ -266,7 +266,7 @@ impl<L: PeerLinks> Peers<L> {
         zxid: Zxid,
     ) {
         let Owners { context, store, .. } = owners;
-        let Some(reader) = self.links.take_image(link) else {
+        let Some(reader) = self.links.take_snapshot_reader(link) else {
             // Its event Down is on the way.
             return log::info!(
                 "the link to the leader, {}, went down before its snapshot began",

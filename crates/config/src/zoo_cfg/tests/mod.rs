@@ -216,7 +216,7 @@ fn ensemble_settings_are_complete() {
         (plain.bind_tries, plain.election_handshake_timeout_ms, plain.protocol.dial_retry_ms),
         (3, 1000, 100)
     );
-    assert_eq!((plain.protocol.image_transfers_max, plain.protocol.history_transfers_max), (10, 100));
+    assert_eq!((plain.protocol.snapshot_transfers_max, plain.protocol.history_transfers_max), (10, 100));
     assert!(
         plain.leader_serves
             && !plain.listens_on_all
@@ -229,7 +229,7 @@ fn ensemble_settings_are_complete() {
          leader.maxConcurrentSnapSyncs=3\nleader.maxConcurrentDiffSyncs=4\n",
     )
     .keys;
-    assert_eq!((other.protocol.image_transfers_max, other.protocol.history_transfers_max), (3, 4));
+    assert_eq!((other.protocol.snapshot_transfers_max, other.protocol.history_transfers_max), (3, 4));
     assert_eq!((other.protocol.connect_limit_ticks, other.bind_tries), (3, 0));
     assert_eq!(
         (other.election_handshake_timeout_ms, other.protocol.notification_interval_ms_max),
