@@ -42,7 +42,7 @@ mod snapshot;
 mod stream;
 
 pub(crate) use names::Ipv6First;
-pub use names::{Names, SystemNames};
+pub use names::Names;
 pub use options::{LinkError, LinkOptions, PeerAddresses};
 pub use peer_links::PeerLinks;
 pub use poller::Waker;

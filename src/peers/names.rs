@@ -26,7 +26,7 @@ pub trait Names: Send + Sync {
 
 /// The system's resolver (`getaddrinfo`).
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SystemNames;
+pub(crate) struct SystemNames;
 
 impl Names for SystemNames {
     fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {

@@ -156,7 +156,7 @@ pub enum LinkError {
 
 impl LinkError {
     /// The suggested fix, in whole sentences.
-    pub const fn fix(&self) -> &'static str {
+    pub(crate) const fn fix(&self) -> &'static str {
         match self {
             Self::Bind { .. } => {
                 "Stop the process that has it (ss -ltnp shows which), or change this server's server.<id> line on every server of \

@@ -395,6 +395,7 @@ impl ForwardedRequest {
 
 /// A [`ForwardedRequest`] that can be sent without an allocation.
 #[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "the fields are those of `ForwardedRequest`")]
 pub struct BorrowedRequest<'a> {
     pub session: SessionId,
     pub cxid: i32,

@@ -83,7 +83,7 @@ impl Tail {
     }
 
     /// The transactions after `after` up to the next gap or epoch, but not above `through`: the first and the last.
-    pub fn stretch(&self, after: Zxid, through: Zxid) -> Option<Run> {
+    pub(crate) fn stretch(&self, after: Zxid, through: Zxid) -> Option<Run> {
         let first = self.after(after).filter(|first| *first <= through)?;
         let run = self.runs.iter().rev().find(|run| run.first <= first)?;
         Some(Run { first, last: run.last.min(through) })
@@ -133,7 +133,7 @@ impl Tail {
     }
 
     /// The last transaction of the history that is not above `zxid`; `None` below the floor.
-    pub fn at_or_below(&self, zxid: Zxid) -> Option<Zxid> {
+    pub(crate) fn at_or_below(&self, zxid: Zxid) -> Option<Zxid> {
         if zxid < self.floor {
             return None;
         }
@@ -156,13 +156,13 @@ impl Tail {
     }
 
     /// Whether the transaction after `zxid` was ordered by another leader.
-    pub fn ends_epoch(&self, zxid: Zxid) -> bool {
+    pub(crate) fn ends_epoch(&self, zxid: Zxid) -> bool {
         self.after(zxid).is_some_and(|next| next.epoch() > zxid.epoch() && next.counter() == 1)
     }
 
     /// The last transaction before those of the epoch in which the log ends. Zero where the log holds none of that epoch, or
     /// does not reach back to where it began.
-    pub fn before_last_epoch(&self) -> Zxid {
+    pub(crate) fn before_last_epoch(&self) -> Zxid {
         let Some(last) = self.runs.back() else { return Zxid::ZERO };
         let epoch = last.first.epoch();
         let older = self.runs.iter().rev().map(|run| run.last).find(|zxid| zxid.epoch() < epoch);

@@ -13,6 +13,7 @@ const REQUESTS_RESERVED_MAX: usize = 64;
 
 /// One or more packets of the broadcast phase.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Batch {
     /// REQUEST packets.
     Requests(Vec<BatchedRequest>),
@@ -26,6 +27,7 @@ pub enum Batch {
 
 /// A [`ForwardedRequest`] that shares its identities with the neighbouring requests of the same client.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the fields are those of `ForwardedRequest`")]
 pub struct BatchedRequest {
     pub session: SessionId,
     pub cxid: i32,

@@ -28,18 +28,18 @@ use zkfast_wire::{
 
 /// A candidate and its credentials.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Vote {
+pub(crate) struct Vote {
     /// The candidate.
-    pub leader: ServerId,
+    pub(crate) leader: ServerId,
     /// The candidate's last logged zxid, committed or not.
-    pub zxid: Zxid,
+    pub(crate) zxid: Zxid,
     /// The candidate's currentEpoch.
-    pub peer_epoch: Epoch,
+    pub(crate) peer_epoch: Epoch,
 }
 
 impl Vote {
     /// The vote of a server that has none, before it has learned of a candidate (Q21: `Long.MIN_VALUE`, thrice).
-    pub const NONE: Self =
+    pub(crate) const NONE: Self =
         Self { leader: ServerId(i64::MIN), zxid: Zxid(i64::MIN), peer_epoch: Epoch(i64::MIN) };
 
     /// The zxid of a voter that abstains. Peers ignore its vote and its round (Q23).

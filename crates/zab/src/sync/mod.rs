@@ -2,5 +2,5 @@
 
 pub(crate) mod learner_links;
 pub(crate) mod progress;
-pub mod sync_plan;
+pub(crate) mod sync_plan;
 pub(crate) mod synchroniser;

@@ -8,7 +8,7 @@ use zkfast_wire::Zxid;
 
 /// The synchronisation that precedes NEWLEADER.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SyncPlan {
+pub(crate) enum SyncPlan {
     /// DIFF, and the history after this zxid.
     Diff {
         /// The last transaction that both have.
@@ -25,20 +25,20 @@ pub enum SyncPlan {
 
 /// The inputs of the decision table.
 #[derive(Clone, Copy, Debug)]
-pub struct SyncInputs<'a> {
+pub(crate) struct SyncInputs<'a> {
     /// The learner's last logged zxid, from ACKEPOCH.
-    pub learner_last: Zxid,
+    pub(crate) learner_last: Zxid,
     /// The leader's history.
-    pub history: &'a Tail,
+    pub(crate) history: &'a Tail,
     /// Where it ends for this learner: the last committed transaction of an established leader, or all that a
     /// prospective leader begins with.
-    pub end: Zxid,
+    pub(crate) end: Zxid,
     /// `forceSnapshotSync`.
-    pub force_snapshot: bool,
+    pub(crate) force_snapshot: bool,
     /// Above so many missing records a snapshot may be cheaper.
-    pub diff_records_max: u64,
+    pub(crate) diff_records_max: u64,
     /// Records above this one are cheaper than a snapshot, however many they are.
-    pub cheap_from: Zxid,
+    pub(crate) cheap_from: Zxid,
 }
 
 /// A row of the decision table: its condition and the resulting plan.
@@ -163,7 +163,7 @@ const ROWS: [Row; 10] = [
 ];
 
 /// Chooses the plan from the decision table.
-pub fn sync_plan(inputs: &SyncInputs<'_>) -> SyncPlan {
+pub(crate) fn sync_plan(inputs: &SyncInputs<'_>) -> SyncPlan {
     let facts = Facts::new(inputs);
     let row = ROWS.iter().find(|row| (row.holds)(&facts)).expect("every input meets a row");
     (row.plan)(&facts)
