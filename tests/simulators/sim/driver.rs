@@ -8,7 +8,7 @@ use super::{
     world::{Message, SYNC_LIMIT_TICKS, TICK_MS, What, World},
 };
 use bytes::Bytes;
-use zkfast_wire::{Packet, Zxid, extension::DiskState, quorum::ForwardedRequest};
+use zkfast_wire::{Packet, Zxid, extension::{Capabilities, DiskState}, quorum::ForwardedRequest};
 use zkfast_zab::{Effect, EndReason, EpochFile, Event, LinkId, MembersNotice, Node, Service};
 
 /// Troubles that no fault explains: FIFO links and this leader never cause them. (`Zab.tla`: `ShouldNotBeTriggered`.)
@@ -66,7 +66,11 @@ impl World {
                 self.trouble(server, because)?;
                 self.close(link, server);
             }
-            Effect::Send { link, packet } => self.send(link, server, Message::Packet(packet)),
+            Effect::Send { link, packet } => {
+                for packet in pings_of_0_7_0(&packet).into_iter().flatten().chain([packet]) {
+                    self.send(link, server, Message::Packet(packet));
+                }
+            }
             Effect::SendAcks { link, first, last } => {
                 for zxid in run(first, last) {
                     self.send(link, server, Message::Packet(Packet::Ack { zxid }));
@@ -607,4 +611,13 @@ impl World {
 fn run(first: Zxid, last: Zxid) -> impl Iterator<Item = Zxid> {
     assert!(first <= last && first.epoch() == last.epoch());
     (first.0..=last.0).map(Zxid)
+}
+
+/// The empty PINGs that a learner of 0.7.0 sends before `packet`, if that has its flags. The simulated learners
+/// send them too: leaders must accept them, and the seeds that tests name depend on the number of packets.
+fn pings_of_0_7_0(packet: &Packet) -> [Option<Packet>; 2] {
+    let Packet::Ping { zxid, touched } = packet else { return [None, None] };
+    let flags = Capabilities::from_ping(*zxid, touched.as_ref());
+    [(0, Capabilities::CLIENTS_WAIT), (1, Capabilities::RECONFIG)]
+        .map(|(zxid, flag)| flags.has(flag).then_some(Packet::Ping { zxid: Zxid(zxid), touched: None }))
 }
