@@ -82,8 +82,8 @@ pub struct SnapshotEnd {
 }
 
 impl SnapshotReader {
-    /// Reads a complete in-memory snapshot, including its signature, for links without sockets. The link is added to `failed_snapshots`
-    /// if the snapshot is not read to its end.
+    /// Reads a complete in-memory snapshot, including its signature, for links without sockets. The link is
+    /// added to `failed_snapshots` if the snapshot is not read to its end.
     pub fn of_bytes(link: LinkId, bytes: Bytes, failed_snapshots: FailedSnapshots, waker: Waker) -> Self {
         let reason = "this server cannot use its snapshot".to_owned();
         Self {

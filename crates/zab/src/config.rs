@@ -4,7 +4,8 @@ use crate::{extensions::Extensions, masters::ObserverMasters, tail::Tail, trust:
 use bytes::Bytes;
 use zkfast_wire::{Ensemble, Epoch, ServerId, Zxid};
 
-/// Settings of a member. [`Node::member`](crate::Node::member) validates them, and they never change afterwards.
+/// Settings of a member. [`Node::member`](crate::Node::member) validates them, and they never change
+/// afterwards.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This server's `myid`.
@@ -33,9 +34,10 @@ pub struct Config {
     pub join_records_max: u64,
     /// zkfast's additions to the protocol that are on.
     pub extensions: Extensions,
-    /// Turns observer masters on. A follower's driver then answers [`Effect::Request`](crate::Effect::Request) and
-    /// [`Effect::RevalidateAsked`](crate::Effect::RevalidateAsked) with [`Event::Relay`](crate::Event::Relay), and
-    /// reports its observers' touches with its own.
+    /// Turns observer masters on. A follower's driver then answers
+    /// [`Effect::Request`](crate::Effect::Request) and
+    /// [`Effect::RevalidateAsked`](crate::Effect::RevalidateAsked) with
+    /// [`Event::Relay`](crate::Event::Relay), and reports its observers' touches with its own.
     pub observer_masters: Option<ObserverMasters>,
     /// `autoRepair`: this member repairs itself, and orders the repair of others.
     pub is_repair_enabled: bool,
@@ -74,8 +76,8 @@ pub struct StartHealth {
     /// The timestamp of the last transaction, if the log has its record. The tree was then compared with the
     /// digest in that record.
     pub last_time_ms: Option<i64>,
-    /// An operator has declared that this member is empty because it is new: with `db.autocreate=false`, it had
-    /// the file `initialize`.
+    /// An operator has declared that this member is empty because it is new: with `db.autocreate=false`, it
+    /// had the file `initialize`.
     pub is_declared_new: bool,
     /// The calendar time at which this member last recorded a commit.
     pub idle_since_ms: Option<i64>,

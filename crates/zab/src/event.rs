@@ -100,7 +100,8 @@ pub enum Event {
     },
     /// This member's role ends for lack of memory. It keeps its tree.
     OutOfMemory,
-    /// A fact for later decisions. It has no effects, so the driver may deliver it while it carries out others.
+    /// A fact for later decisions. It has no effects, so the driver may deliver it while it carries out
+    /// others.
     Hint(Hint),
 
     // Learner links.
@@ -204,8 +205,8 @@ pub enum Event {
         /// Whether it lives.
         valid: bool,
     },
-    /// On the leader: step down, if the other voters are a quorum. For [`EndReason::DiskFull`] they must have space.
-    /// A learner leaves its leader if the reason is [`EndReason::DiskHangs`].
+    /// On the leader: step down, if the other voters are a quorum. For [`EndReason::DiskFull`] they must have
+    /// space. A learner leaves its leader if the reason is [`EndReason::DiskHangs`].
     Resign {
         /// The reason for stepping down.
         because: EndReason,
@@ -225,7 +226,8 @@ pub enum Event {
 /// A result of the driver's checks of its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IntegrityEvent {
-    /// The tree's digest was compared with that of transaction `zxid`. Deliver it with every tick, and when a difference appears.
+    /// The tree's digest was compared with that of transaction `zxid`. Deliver it with every tick, and when a
+    /// difference appears.
     Compared {
         /// The last transaction that had a digest.
         zxid: Zxid,
@@ -244,8 +246,8 @@ pub enum IntegrityEvent {
 /// See [`Event::Hint`]. Safety depends on none of these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hint {
-    /// A learner that lacks this transaction is too many bytes behind for live traffic, and is first sent more
-    /// history.
+    /// A learner that lacks this transaction is too many bytes behind for live traffic, and is first sent
+    /// more history.
     NearFrom(Zxid),
     /// Whether this voter is short of memory. If so, it lets the others stand in its next election.
     ShortOfMemory(bool),

@@ -4,8 +4,8 @@
 //! socket, file, clock, thread or random number, so the simulators run the production code. Transactions are opaque bytes, except
 //! for reconfigs. A transaction is acknowledged only after [`Event::Durable`] has reported it.
 //!
-//! A member's only inputs are its [`Config`] and [`RecoveredHistory`] at the start, then events and batches of
-//! transactions ([`Node::propose`], [`Node::accept`]). No other method changes a node.
+//! A member's only inputs are its [`Config`] and [`RecoveredHistory`] at the start, then events and batches
+//! of transactions ([`Node::propose`], [`Node::accept`]). No other method changes a node.
 #![forbid(unsafe_code)]
 
 mod config;

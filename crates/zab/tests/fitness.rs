@@ -253,7 +253,8 @@ fn member_with_a_hung_disk_abstains_until_it_works() {
     story.follow(2);
 }
 
-/// A leader with a full disk, and servers 1 and 3 on the links 1 and 3. `reports`: they announce disk reports.
+/// A leader with a full disk, and servers 1 and 3 on the links 1 and 3. `reports`: they announce disk
+/// reports.
 fn lead_with_full_disk(story: &mut Story, epoch: i64, reports: bool) {
     story.on(Event::Disk(DiskState::Full));
     for server in [1, 3] {

@@ -8,7 +8,11 @@ use super::{
     world::{Message, SYNC_LIMIT_TICKS, TICK_MS, What, World},
 };
 use bytes::Bytes;
-use zkfast_wire::{Packet, Zxid, extension::{Capabilities, DiskState}, quorum::ForwardedRequest};
+use zkfast_wire::{
+    Packet, Zxid,
+    extension::{Capabilities, DiskState},
+    quorum::ForwardedRequest,
+};
 use zkfast_zab::{Effect, EndReason, EpochFile, Event, LinkId, MembersNotice, Node, Service};
 
 /// Troubles that no fault explains: FIFO links and this leader never cause them. (`Zab.tla`: `ShouldNotBeTriggered`.)
@@ -613,8 +617,9 @@ fn run(first: Zxid, last: Zxid) -> impl Iterator<Item = Zxid> {
     (first.0..=last.0).map(Zxid)
 }
 
-/// The empty PINGs that a learner of 0.7.0 sends before `packet`, if that has its flags. The simulated learners
-/// send them too: leaders must accept them, and the seeds that tests name depend on the number of packets.
+/// The empty PINGs that a learner of 0.7.0 sends before `packet`, if that has its flags. The simulated
+/// learners send them too: leaders must accept them, and the seeds that tests name depend on the number of
+/// packets.
 fn pings_of_0_7_0(packet: &Packet) -> [Option<Packet>; 2] {
     let Packet::Ping { zxid, touched } = packet else { return [None, None] };
     let flags = Capabilities::from_ping(*zxid, touched.as_ref());

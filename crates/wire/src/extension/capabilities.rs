@@ -1,9 +1,9 @@
 //! The flags by which each end of a learner link announces zkfast's protocol extensions.
 //!
-//! The protocol version in the first packet carries the first three flags, because a learner needs them before
-//! ACKEPOCH. If there are more, all flags follow in a [`PeerExtension::Flags`]: the learner's before ACKEPOCH,
-//! the leader's after it. Only zkfast servers are sent that PING, and they ignore unknown flags. The exchange is
-//! complete before DIFF, TRUNC or SNAP.
+//! The protocol version in the first packet carries the first three flags, because a learner needs them
+//! before ACKEPOCH. If there are more, all flags follow in a [`PeerExtension::Flags`]: the learner's before
+//! ACKEPOCH, the leader's after it. Only zkfast servers are sent that PING, and they ignore unknown flags.
+//! The exchange is complete before DIFF, TRUNC or SNAP.
 
 use super::PeerExtension;
 use crate::{Packet, Zxid, quorum::PROTOCOL_VERSION};
@@ -19,7 +19,8 @@ impl Capabilities {
     pub const NONE: Self = Self(0);
     /// Either end: a zkfast server, which accepts PINGs during the handshake.
     pub const ZKFAST: Self = Self(1);
-    /// Leader: it logs session moves, and changes a learner's role on the open link. A master passes its leader's flag on.
+    /// Leader: it logs session moves, and changes a learner's role on the open link. A master passes its
+    /// leader's flag on.
     pub const RECORDS_MOVES: Self = Self(1 << 1);
     /// The leader's end of the link is a follower that relays for observers.
     pub const OBSERVER_MASTER: Self = Self(1 << 2);
@@ -36,7 +37,8 @@ impl Capabilities {
     /// Learner: it handles [`PeerExtension::SnapshotReceipt`] and [`PeerExtension::Braking`]. Leader: it
     /// slows its writes for a voter's snapshot.
     pub const FLOW_CONTROL: Self = Self(1 << 8);
-    /// Learner: it sends a [`PeerExtension::DiskReport`] at UPTODATE and at each change. Leader: it accepts them.
+    /// Learner: it sends a [`PeerExtension::DiskReport`] at UPTODATE and at each change. Leader: it accepts
+    /// them.
     pub const DISK_REPORTS: Self = Self(1 << 9);
 
     /// Whether all of `flags` are set.
@@ -102,8 +104,8 @@ impl Capabilities {
         is_needed.then(|| PeerExtension::Flags(self.0).packet())
     }
 
-    /// The flags in a PING of the handshake. Other PINGs have none: a learner of 0.7.0 also sends empty ones with
-    /// the zxids 0 and 1, which only repeat two of its flags.
+    /// The flags in a PING of the handshake. Other PINGs have none: a learner of 0.7.0 also sends empty ones
+    /// with the zxids 0 and 1, which only repeat two of its flags.
     pub fn from_ping(zxid: Zxid, data: Option<&Bytes>) -> Self {
         match PeerExtension::decode(zxid, data) {
             Some(PeerExtension::Flags(bits)) => Self(bits),

@@ -11,8 +11,8 @@ const ACCEPTS_PROBES: &[u8] = b"#accepts-probes";
 
 /// Appends to an encoded notification that its sender accepts probes, if the message still fits into a frame.
 ///
-/// The announcement is no part of the decoded notification, so no server can repeat another's, and `zab` cannot
-/// act on one.
+/// The announcement is no part of the decoded notification, so no server can repeat another's, and `zab`
+/// cannot act on one.
 pub fn append_probe_announcement(notification: &Notification, out: &mut Vec<u8>) {
     if end_of(notification) + ACCEPTS_PROBES.len() <= Notification::MESSAGE_BYTES_MAX {
         out.extend_from_slice(ACCEPTS_PROBES);

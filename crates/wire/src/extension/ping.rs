@@ -1,4 +1,5 @@
-//! The PINGs with a zxid that no transaction has: a [`PeerExtension`] above all real zxids, a stamp below them.
+//! The PINGs with a zxid that no transaction has: a [`PeerExtension`] above all real zxids, a stamp below
+//! them.
 
 use crate::{Packet, Zxid};
 use bytes::Bytes;

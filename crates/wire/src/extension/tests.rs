@@ -1,7 +1,7 @@
 //! The bytes that release 0.7.0 (commit a87425f) sends and reads, written out from its encoders.
 //!
-//! Danger: a rolling upgrade turns an extension off, or sends an Apache server a packet that it rejects. Never
-//! change these bytes to make a test pass.
+//! Danger: a rolling upgrade turns an extension off, or sends an Apache server a packet that it rejects.
+//! Never change these bytes to make a test pass.
 
 use super::{Capabilities as Flags, *};
 use crate::{

@@ -104,8 +104,8 @@ impl Fitness {
     }
 
     /// This member begins to serve under another leader. After a failure it must do so for
-    /// [`PROBATION_SYNC_LIMITS`]. Otherwise two sick members would take turns, and each would be fit after the
-    /// other's short epoch.
+    /// [`PROBATION_SYNC_LIMITS`]. Otherwise two sick members would take turns, and each would be fit after
+    /// the other's short epoch.
     pub(crate) fn note_following(&mut self, now_ms: u64, sync_ms: u64) {
         self.last = match self.last {
             LastAttempt::Clean | LastAttempt::HandedOver { .. } => LastAttempt::Clean,

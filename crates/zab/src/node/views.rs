@@ -1,7 +1,7 @@
 //! Read-only views of a [`Node`], one for each subject that a driver asks about.
 //!
-//! A view is a reference, and costs nothing. Each exists in every role: outside of its own, its methods return
-//! false, `None` or nothing, unless they document another value.
+//! A view is a reference, and costs nothing. Each exists in every role: outside of its own, its methods
+//! return false, `None` or nothing, unless they document another value.
 
 use super::{MemberState, Node, State, recovery::refuses_candidates};
 use crate::{
@@ -71,9 +71,9 @@ impl Node {
 pub struct LeaderView<'a>(&'a Node);
 
 impl LeaderView<'_> {
-    /// The round that must be confirmed before a local client's sync that arrives now is answered; `None` if no
-    /// confirmation is needed. The driver delivers [`Event::Confirm`](crate::Event::Confirm) next. The commit of
-    /// a later proposal also confirms the round.
+    /// The round that must be confirmed before a local client's sync that arrives now is answered; `None` if
+    /// no confirmation is needed. The driver delivers [`Event::Confirm`](crate::Event::Confirm) next. The
+    /// commit of a later proposal also confirms the round.
     pub fn sync_round(self) -> Option<PingRound> {
         self.0.leading().and_then(|(member, leading)| leading.round_for(member, None))
     }
@@ -107,9 +107,9 @@ impl LeaderView<'_> {
             && self.can_hand_over()
     }
 
-    /// Whether a [handover](crate::Event::HandOver) is under way. It outlasts the role, and ends when this server
-    /// serves again, when too few other voters are left, or after two initLimits, which leaves time for one
-    /// failed attempt.
+    /// Whether a [handover](crate::Event::HandOver) is under way. It outlasts the role, and ends when this
+    /// server serves again, when too few other voters are left, or after two initLimits, which leaves time
+    /// for one failed attempt.
     pub fn is_handing_over(self) -> bool {
         let Some(member) = self.0.replica() else { return false };
         let is_draining = self.0.leading().is_some_and(|(_, leading)| leading.is_draining());
@@ -185,8 +185,8 @@ impl UpstreamView<'_> {
         self.0.learner().is_some_and(|learner| !learner.capabilities().has(Capabilities::KEEPER_WRITES))
     }
 
-    /// Whether this learner serves, and its leader does not slow down for it. No leader does so for an observer,
-    /// and Apache's does so for nobody.
+    /// Whether this learner serves, and its leader does not slow down for it. No leader does so for an
+    /// observer, and Apache's does so for nobody.
     pub fn is_credit_ignored(self) -> bool {
         self.0.learner().is_some_and(|learner| {
             learner.is_active()
@@ -341,14 +341,14 @@ impl DataView<'_> {
     }
 
     /// [`Self::proven`] without the limit of [`flushed_everywhere`](crate::StartHealth::flushed_everywhere),
-    /// which the next start may not have. The driver stores it when it starts to serve and periodically, as far
-    /// as its log is durable, for [`RecoveredHistory::committed`](crate::RecoveredHistory::committed).
+    /// which the next start may not have. The driver stores it when it starts to serve and periodically, as
+    /// far as its log is durable, for [`RecoveredHistory::committed`](crate::RecoveredHistory::committed).
     pub fn known_committed(self) -> Zxid {
         self.0.replica().map_or_else(|| self.0.committed(), |member| member.history.known_committed())
     }
 
-    /// The state after which a member's log is known to hold its history. `None` on a standalone server, whose
-    /// whole log does.
+    /// The state after which a member's log is known to hold its history. `None` on a standalone server,
+    /// whose whole log does.
     pub fn history_floor(self) -> Option<Zxid> {
         Some(self.0.replica()?.history.tail().floor())
     }
@@ -360,9 +360,9 @@ impl DataView<'_> {
         self.0.replica().map_or(Health::INTACT, |member| member.trust.health)
     }
 
-    /// Whether an established leader was found to lack what this server knows to be committed. Until its driver
-    /// has installed a snapshot that proves to have all of it, this server does not vote, and takes no DIFF and
-    /// no TRUNC.
+    /// Whether an established leader was found to lack what this server knows to be committed. Until its
+    /// driver has installed a snapshot that proves to have all of it, this server does not vote, and takes no
+    /// DIFF and no TRUNC.
     pub fn has_diverged(self) -> bool {
         self.0.replica().is_some_and(|member| member.trust.has_diverged)
     }

@@ -142,7 +142,8 @@ impl Health {
         })
     }
 
-    /// A sender whose notification states no health is intact, and its vote is at least its own history, unless it abstains.
+    /// A sender whose notification states no health is intact, and its vote is at least its own history,
+    /// unless it abstains.
     pub(crate) const fn implied_by(notification: &Notification) -> Self {
         match notification.zxid {
             Zxid(..0) => Self::new(Condition::Lost, Zxid::ZERO),
