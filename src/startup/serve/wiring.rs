@@ -153,17 +153,22 @@ impl Wiring<'_> {
             (self.options.cfg.memory_limit.budget(), self.options.cfg.limits.frame_bytes);
         let mut link_options =
             LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
-        let preference = AddressPreference::of(self.options.cfg.listen.ipv4_only, self.options.cfg.listen.prefers_ipv6);
+        let preference =
+            AddressPreference::of(self.options.cfg.listen.ipv4_only, self.options.cfg.listen.prefers_ipv6);
         link_options.names = Arc::new(SystemNames(preference));
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
         links.set_observer_port(settings.keys.observer_master_port, &data.config.ensemble.members);
         let tick = std::time::Duration::from_millis(settings.keys.protocol.tick_ms);
         links.enable_probes(tick, Arc::clone(&self.registry));
-        links.tell_when_listening(listening);
+        links.notify_when_listening(listening);
         let mut masters = settings.keys.observer_masters;
         masters.seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), settings.me);
         let options = MemberOptions {
-            config: data.config,
+            config: zkfast_zab::Config {
+                extensions: settings.keys.extensions,
+                observer_masters: settings.keys.observer_master_port.and(Some(masters)),
+                ..data.config
+            },
             recovered: data.history,
             log: log_config,
             tree: data.tree,
@@ -180,9 +185,6 @@ impl Wiring<'_> {
             options,
             links,
             doorbell: self.bell.clone(),
-            health: data.health,
-            extensions: settings.keys.extensions,
-            observer_masters: settings.keys.observer_master_port.and(Some(masters)),
             reconfig_rules: ReconfigRules {
                 standalone_enabled: self.options.cfg.standalone_enabled,
                 multi_address: settings.keys.multi_address,

@@ -15,7 +15,7 @@ use std::{
 };
 use zkfast::{
     metrics::{LinkMetrics, snapshot::LearnerStatus},
-    peers::{GivenUp, LinkError, PeerLinks, SnapshotEnd, SnapshotReader, Source, Waker},
+    peers::{FailedSnapshots, LinkError, PeerLinks, SnapshotEnd, SnapshotReader, Source, Waker},
 };
 use zkfast_wire::{Notification, Packet, ServerId, Zxid, quorum::Direction};
 use zkfast_zab::{Event, LinkId};
@@ -489,7 +489,7 @@ impl Network {
 pub struct SimulatedLinks {
     server: usize,
     network: Rc<RefCell<Network>>,
-    given_up: GivenUp,
+    failed_snapshots: FailedSnapshots,
     waker: Waker,
     /// The links on which packets have arrived since the pipeline last asked.
     receiving: BTreeSet<LinkId>,
@@ -500,7 +500,14 @@ pub struct SimulatedLinks {
 impl SimulatedLinks {
     pub fn new(server: usize, network: Rc<RefCell<Network>>, lay_down: Box<dyn Fn()>) -> Self {
         let waker = Waker::new().expect("a descriptor");
-        Self { server, network, given_up: GivenUp::default(), waker, receiving: BTreeSet::new(), lay_down }
+        Self {
+            server,
+            network,
+            failed_snapshots: FailedSnapshots::default(),
+            waker,
+            receiving: BTreeSet::new(),
+            lay_down,
+        }
     }
 
     fn send_all(&mut self, link: LinkId, packets: impl IntoIterator<Item = Packet>) {
@@ -513,6 +520,24 @@ impl SimulatedLinks {
 }
 
 impl PeerLinks for SimulatedLinks {
+    // The simulated network has no buffers, ports or limits, and forms batches by itself.
+    fn set_budget(&mut self, _: zkfast_config::MemoryBudget, _: u32) {}
+    fn set_spare_bytes(&mut self, _: usize) {}
+    fn enable_batches(&mut self) {}
+    fn set_leading(&mut self, _: bool) {}
+
+    fn set_members(&mut self, _: &[zkfast_wire::ensemble::Member]) -> Result<(), LinkError> {
+        Ok(())
+    }
+
+    fn take_exceeded_limit(&mut self, _: LinkId) -> Option<usize> {
+        None
+    }
+
+    fn queues_above(&self, _: usize) -> Vec<(LinkId, usize)> {
+        Vec::new()
+    }
+
     fn sleep(&mut self, _: Duration) -> Result<(), LinkError> {
         Ok(())
     }
@@ -527,8 +552,9 @@ impl PeerLinks for SimulatedLinks {
                 self.receiving.insert(*link);
             }
         }
-        let given_up = std::mem::take(&mut *self.given_up.lock().unwrap_or_else(PoisonError::into_inner));
-        for (link, _) in given_up {
+        let failed_snapshots =
+            std::mem::take(&mut *self.failed_snapshots.lock().unwrap_or_else(PoisonError::into_inner));
+        for (link, _) in failed_snapshots {
             if let Some(side) = network.side_of(link, self.server) {
                 network.close(link.0 as usize, side);
                 events.push(Event::Down { link });
@@ -579,6 +605,16 @@ impl PeerLinks for SimulatedLinks {
         self.send_all(link, [Packet::Proposal { zxid, record: record.clone() }]);
     }
 
+    fn send_proposals(&mut self, link: LinkId, batch: &zkfast_wire::quorum::Proposals) {
+        for (zxid, record) in batch.records() {
+            self.send_proposal(link, zxid, &batch.buffer().slice_ref(record));
+        }
+    }
+
+    fn send_request(&mut self, link: LinkId, request: zkfast_wire::quorum::BorrowedRequest<'_>) {
+        self.send_all(link, [Packet::Request(Box::new(request.into_owned()))]);
+    }
+
     fn send_inform(&mut self, link: LinkId, zxid: Zxid, record: &Bytes) {
         self.send_all(link, [Packet::Inform { zxid, record: record.clone() }]);
     }
@@ -622,11 +658,11 @@ impl PeerLinks for SimulatedLinks {
         }
     }
 
-    fn take_image(&mut self, link: LinkId) -> Option<SnapshotReader> {
+    fn take_snapshot_reader(&mut self, link: LinkId) -> Option<SnapshotReader> {
         let mut network = self.network.borrow_mut();
         let side = network.side_of(link, self.server)?;
         let snapshot = network.links[link.0 as usize][side].snapshot.take()?;
-        Some(SnapshotReader::of_bytes(link, snapshot, self.given_up.clone(), self.waker.clone()))
+        Some(SnapshotReader::of_bytes(link, snapshot, self.failed_snapshots.clone(), self.waker.clone()))
     }
 
     fn resume(&mut self, end: SnapshotEnd) {
@@ -654,7 +690,7 @@ impl PeerLinks for SimulatedLinks {
         Vec::new()
     }
 
-    fn link_figures(&self) -> Vec<LinkMetrics> {
+    fn link_metrics(&self) -> Vec<LinkMetrics> {
         Vec::new()
     }
 }

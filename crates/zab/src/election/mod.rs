@@ -22,24 +22,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Epoch, Notification, ServerId, Zxid,
-    extension::{Leadership, Remark},
+    extension::{Leadership, Remark, append_health},
     vote::ServerState,
 };
 
 /// A candidate and its credentials.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Vote {
+pub(crate) struct Vote {
     /// The candidate.
-    pub leader: ServerId,
+    pub(crate) leader: ServerId,
     /// The candidate's last logged zxid, committed or not.
-    pub zxid: Zxid,
+    pub(crate) zxid: Zxid,
     /// The candidate's currentEpoch.
-    pub peer_epoch: Epoch,
+    pub(crate) peer_epoch: Epoch,
 }
 
 impl Vote {
     /// The vote of a server that has none, before it has learned of a candidate (Q21: `Long.MIN_VALUE`, thrice).
-    pub const NONE: Self =
+    pub(crate) const NONE: Self =
         Self { leader: ServerId(i64::MIN), zxid: Zxid(i64::MIN), peer_epoch: Epoch(i64::MIN) };
 
     /// The zxid of a voter that abstains. Peers ignore its vote and its round (Q23).
@@ -154,8 +154,9 @@ impl ElectionContext<'_> {
     /// The configuration in this server's notifications.
     pub(crate) fn vote_text(&self) -> Bytes {
         let text = self.members.vote_text();
-        let text =
-            self.health.map_or_else(|| text.clone(), |health| health.append_to(text, self.config.server));
+        let text = self
+            .health
+            .map_or_else(|| text.clone(), |health| append_health(text, self.config.server, health));
         self.deposed.map_or_else(|| text.clone(), |deposed| Remark::Deposed(deposed).append_to(&text))
     }
 

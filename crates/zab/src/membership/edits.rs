@@ -21,10 +21,12 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Ensemble, Epoch, Notification, ServerId, ensemble::Member, vote::ServerState};
-
-/// The prefix of each former line in a notification. Apache's parser skips it as a comment.
-const FORMER_PREFIX: &str = "#former ";
+use zkfast_wire::{
+    Ensemble, Epoch, Notification, ServerId,
+    ensemble::Member,
+    extension::{former_comment, former_lines},
+    vote::ServerState,
+};
 
 /// The contents of another server's last notification.
 #[derive(Clone, Debug)]
@@ -63,8 +65,7 @@ pub(super) fn needs_transition(old: &Ensemble, new: &Ensemble) -> bool {
 }
 
 fn former_in(text: &[u8]) -> Option<Configuration> {
-    let lines = str::from_utf8(text).ok()?.lines().filter_map(|line| line.strip_prefix(FORMER_PREFIX));
-    Configuration::parse(lines.collect::<Vec<_>>().join("\n").as_bytes())
+    Configuration::parse(former_lines(text)?.as_bytes())
 }
 
 fn is_like(configuration: Option<&Configuration>, lines: &Ensemble) -> bool {
@@ -80,13 +81,13 @@ impl HandEdits {
             .filter(|previous| votes(own, config.server) && needs_transition(previous, own))
             .and_then(Configuration::of)
         {
-            this.begin(config.server, former, effects);
+            this.begin(former, effects);
         }
         this
     }
 
-    fn begin(&mut self, me: ServerId, former: Configuration, effects: &mut Vec<Effect>) {
-        effects.push(MembersNotice::TransitionBegan.about(me, &former.ensemble));
+    fn begin(&mut self, former: Configuration, effects: &mut Vec<Effect>) {
+        effects.push(MembersNotice::TransitionBegan { former: former.ensemble.clone() }.into());
         self.former = Some(former);
     }
 
@@ -113,7 +114,7 @@ impl HandEdits {
     /// The former lines as comments without TLS ports, to be appended to the text in notifications.
     pub(super) fn comment(&self) -> String {
         let text = self.former().map(|former| former.ensemble.without_secure_ports().to_string());
-        text.unwrap_or_default().lines().flat_map(|line| ["\n", FORMER_PREFIX, line]).collect()
+        former_comment(&text.unwrap_or_default())
     }
 }
 
@@ -194,7 +195,7 @@ impl Membership {
             is_believed.then_some(&peer.own)
         };
         let Some(former) = former.cloned() else { return false };
-        self.edits.begin(self.me, former, effects);
+        self.edits.begin(former, effects);
         self.publish(effects);
         true
     }
@@ -215,7 +216,7 @@ impl Membership {
                 {
                     conflicting.insert(server);
                     if !self.edits.conflicts_with(server) {
-                        effects.push(MembersNotice::Conflict.about(server, theirs));
+                        effects.push(MembersNotice::Conflict { server, lines: theirs.clone() }.into());
                     }
                 }
             } else if !self.is_in_transition() && self.votes(server) {
@@ -260,6 +261,6 @@ impl Membership {
         (self.edits.former, self.edits.all_changed_ms) = (None, None);
         self.publish(effects);
         self.compare_lines(effects);
-        effects.push(MembersNotice::TransitionEnded.about(self.me, self.committed()));
+        effects.push(MembersNotice::TransitionEnded.into());
     }
 }

@@ -1,8 +1,6 @@
 //! Quorum rules: a majority of voters (Q6, `QuorumMaj`), or a weighted majority in a majority of groups (Q7,
 //! `QuorumHierarchical`). Any two quorums share a voter; the protocol's safety depends on that.
 
-#[doc(hidden)]
-pub use crate::compat::quorum::*;
 use zkfast_wire::{Ensemble, ServerId};
 
 /// The limit on voters. Ensembles usually have 3 to 9, because each write waits for a majority of their

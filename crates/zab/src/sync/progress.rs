@@ -2,16 +2,15 @@
 
 use crate::{
     deadlines::{Deadlines, overdue},
-    effect::{Effect, Trouble},
-    event::LinkId,
-    extensions::capabilities::Capabilities,
+    effect::LinkId,
+    effect::{Effect, EndReason},
     member::Outcome,
     membership::Membership,
 };
 use std::collections::VecDeque;
 use zkfast_wire::{
     Epoch, Packet, ServerId, Zxid,
-    extension::DiskState,
+    extension::{Capabilities, DiskState},
     quorum::{LEASE_SESSION, LearnerInfo},
 };
 
@@ -140,7 +139,7 @@ impl Progress {
         effects: &mut Vec<Effect>,
     ) {
         self.stage = Stage::AwaitElection { last };
-        effects.extend(own.packets_for(self.capabilities).map(|packet| Effect::Send { link, packet }));
+        effects.extend(own.packet_for(self.capabilities).map(|packet| Effect::Send { link, packet }));
     }
 
     /// Handles the packets that a leader and an observer master treat alike. After an error the caller closes the link.
@@ -150,13 +149,13 @@ impl Progress {
             (Stage::AwaitAckEpoch, Packet::Ping { zxid, touched })
                 if self.capabilities.has(Capabilities::ZKFAST) =>
             {
-                self.capabilities |= Capabilities::from_learner_ping(zxid, touched.as_ref());
+                self.capabilities |= Capabilities::from_ping(zxid, touched.as_ref());
             }
             (Stage::Active, Packet::Request(request)) => effects.push(Effect::Request { link, request }),
             (Stage::Active, Packet::RevalidateAsk { session, timeout_ms }) => {
                 effects.push(Effect::RevalidateAsked { link, session, timeout_ms });
             }
-            _ => return Err(Trouble::OutOfPhase),
+            _ => return Err(EndReason::OutOfPhase),
         }
         Ok(())
     }
@@ -164,7 +163,7 @@ impl Progress {
     /// Queues a lease request until [`Self::grant_leases`] reaches `due`.
     pub(crate) fn request_lease(&mut self, due: u64) -> Outcome {
         if self.lease_requests.len() >= LEASE_REQUESTS_MAX {
-            return Err(Trouble::TooMany);
+            return Err(EndReason::TooMany);
         }
         self.lease_requests.push_back(due);
         Ok(())
@@ -247,7 +246,7 @@ impl Progress {
     }
 
     /// The timeout that has expired on this link, if any (Q58).
-    pub(crate) fn overdue(&self, now_ms: u64, deadlines: &Deadlines) -> Option<Trouble> {
+    pub(crate) fn overdue(&self, now_ms: u64, deadlines: &Deadlines) -> Option<EndReason> {
         let silence_ms = match self.stage {
             // The socket shows whether the transfer still moves.
             Stage::Transferring { .. } => return None,
@@ -261,9 +260,9 @@ impl Progress {
             | Stage::Synced => deadlines.init,
         };
         if overdue(now_ms, self.received_ms, silence_ms) {
-            return Some(Trouble::Silent);
+            return Some(EndReason::Silent);
         }
         let lags = self.owes_since_ms.is_some_and(|since_ms| overdue(now_ms, since_ms, deadlines.sync));
-        lags.then_some(Trouble::Lagging)
+        lags.then_some(EndReason::Lagging)
     }
 }

@@ -2,17 +2,19 @@
 //! an observer master for its observers. After an error the caller closes the link.
 
 use crate::{
-    effect::{Effect, Step, Trouble},
-    event::LinkId,
+    effect::LinkId,
+    effect::{Effect, EndReason, Step},
     extensions::SUSPENSION_RECORDS_MAX,
-    extensions::capabilities::Capabilities,
     member::{Outcome, Replica},
     sync::learner_links::LearnerLinks,
     sync::progress::{Progress, Stage, Transfer},
     sync::sync_plan::{SyncInputs, SyncPlan, sync_plan},
 };
 use zkfast_mutation::Mutation;
-use zkfast_wire::{Epoch, Packet, Zxid, extension::PeerExtension};
+use zkfast_wire::{
+    Epoch, Packet, Zxid,
+    extension::{Capabilities, PeerExtension},
+};
 
 /// The context for one step of a synchronisation.
 pub(crate) struct Synchroniser<'a> {
@@ -87,13 +89,13 @@ impl Synchroniser<'_> {
     fn transferring(&mut self, member: &Replica, through: Zxid, by: Transfer) -> Outcome {
         let most = match by {
             Transfer::History => member.config.keys.history_transfers_max,
-            Transfer::Snapshot => member.config.keys.image_transfers_max,
+            Transfer::Snapshot => member.config.keys.snapshot_transfers_max,
         };
         let is_same_kind = |progress: &Progress| matches!(progress.stage, Stage::Transferring { by: other, .. } if other == by);
         let progress = &self.links[self.link];
         let is_admitted = progress.is_follower() || progress.is_synchronising();
         if !is_admitted && self.links.values().filter(|progress| is_same_kind(progress)).count() >= most {
-            return Err(Trouble::TooManyTransfers);
+            return Err(EndReason::TooManyTransfers);
         }
         self.links[self.link].stage = Stage::Transferring { through, by };
         Ok(())
@@ -127,7 +129,7 @@ impl Synchroniser<'_> {
     pub(crate) fn advance(mut self, member: &Replica, sent: Zxid, step: &mut Step) -> Outcome {
         let Self { link, end: committed, .. } = self;
         if member.history.tail().at_or_below(sent).is_none() {
-            return Err(Trouble::HistoryGone);
+            return Err(EndReason::HistoryGone);
         }
         let after = if Mutation::DiffWithGap.is_on() {
             member.history.tail().after(sent).unwrap_or(sent)
