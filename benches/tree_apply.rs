@@ -155,7 +155,7 @@ impl World {
             let node = self.reader.node("/wide").expect("created above");
             let start = cpu_time();
             names.clear();
-            node.put_children(&mut names);
+            zkfast_wire::multi::put_children(&mut names, node.children());
             let list = cpu_time() - start;
             let root = self.reader.node("/").expect("the root");
             let start = cpu_time();

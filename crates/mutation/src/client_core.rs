@@ -3,14 +3,11 @@
 //! At their shipped values the limits hardly ever act, so each seed shrinks them. As with
 //! [`Mutation`](crate::Mutation), a build without the feature `mutations` has only the shipped constants.
 
-#[allow(deprecated)]
-pub use crate::compat::OrderFault;
 #[cfg(feature = "mutations")]
 use std::cell::{Cell, RefCell};
 
 /// A limit of a client core. `src/clients/flow/bounds.rs` explains each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "documented beside the shipped values")]
 pub enum Limit {
     LargeMessageBytes,

@@ -7,7 +7,6 @@
 #![forbid(unsafe_code)]
 
 pub mod client_core;
-mod compat;
 
 /// Defines the enum, and the lists of its variants.
 macro_rules! mutations {

@@ -5,7 +5,6 @@ use crate::{
     records::{self, ChildStat, Slot},
     version::Version,
 };
-use bytes::BufMut;
 use std::{marker::PhantomData, ptr::NonNull};
 use zkfast_wire::{Acl, Stat, StatPersisted, Zxid};
 
@@ -276,20 +275,6 @@ impl<'a> NodeRef<'a> {
             }
         }
         None
-    }
-
-    /// Writes the names of the children as a jute vector and returns their number: the body of getChildren, without a
-    /// copy in between.
-    pub fn put_children(&self, out: &mut impl BufMut) -> usize {
-        let count = self.child_count();
-        out.put_i32(count);
-        let mut written = 0;
-        for name in self.children() {
-            zkfast_wire::jute::put_text(out, name);
-            written += 1;
-        }
-        assert!(written == count as usize, "a node has as many children as it counts");
-        written
     }
 }
 

@@ -111,12 +111,6 @@ impl Znodes {
             None => self.shared.table.prefetch_entry(hash),
         }
     }
-
-    /// Fetches the stat in the newest version of a node.
-    #[inline]
-    pub fn prefetch_version(&self, bookmark: Bookmark) {
-        self.prefetch_marked([(0, Some(bookmark))].into_iter());
-    }
 }
 
 impl NodeRef<'_> {

@@ -9,7 +9,6 @@ use std::{
 
 /// One line of the table, with its escapes decoded. In the strings, U+FFFD replaces invalid UTF-8.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Mount {
     /// The directory of the file system that is seen at `point`.
     pub root: PathBuf,

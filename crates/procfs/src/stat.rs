@@ -10,7 +10,6 @@ const LISTINGS_MAX: usize = 10;
 
 /// The fields that zkfast uses. Times are multiples of 10 ms.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ProcessStat {
     /// The ID of the process or thread.
     pub id: u32,

@@ -6,7 +6,6 @@
 #![deny(unsafe_code)]
 
 mod backup;
-mod compat;
 pub mod data_dirs;
 pub mod device;
 mod log;
@@ -19,7 +18,6 @@ mod retention;
 pub mod session_log;
 pub mod snapshot;
 
-pub use compat::ReleasedRing;
 pub use data_dirs::DataDirs;
 #[doc(hidden)]
 pub use device::space::Space;
@@ -27,7 +25,7 @@ pub use device::{DueWrite, LogDevice};
 pub use log::failure::{LogError, LogFailure};
 pub use log::gauges::LogGauges;
 pub use log::log_config::LogConfig;
-pub use log::txnlog::{Flushed, Overlap, Reserve, TxnLog};
+pub use log::txnlog::{Flushed, Reserve, TxnLog};
 
 // Other crates use these modules without their folders.
 pub use backup::{backup_file, restore};

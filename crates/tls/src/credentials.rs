@@ -143,12 +143,8 @@ impl Credentials {
         loaded.in_use().into_iter().map(days).collect()
     }
 
-    /// Why a peer with the same trust store would refuse this server's certificate, if it calls the server by one of `hosts`.
-    pub fn refusal_of_own(&self, hosts: &[&str]) -> Option<String> {
-        self.refusal_by(self, TlsRole::Server, hosts)
-    }
-
-    /// The same for a peer with the trust store of `peer`, to which this server presents its certificate in `role`.
+    /// Why a peer with the trust store of `peer` would refuse the certificate that this server presents in
+    /// `role`, if the peer calls this server by one of `hosts`.
     pub(crate) fn refusal_by(&self, peer: &Self, role: TlsRole, hosts: &[&str]) -> Option<String> {
         let (loaded, trust) = (self.loaded(), peer.loaded().trust.clone()?);
         let refusal = |key: &Arc<CertifiedKey>| {

@@ -178,7 +178,7 @@ impl TxnContext<'_> {
 }
 
 /// The changes of one transaction, in the order in which watches fire; most change one node.
-pub type Changes = SmallVec<[Change; 1]>;
+pub type Changes = SmallVec<Change, 1>;
 
 impl Tree {
     /// Applies one record: a `TxnHeader` and its body, as [`prepare`](Tree::prepare) wrote it here or on another server.

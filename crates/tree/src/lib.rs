@@ -19,7 +19,6 @@ pub mod acl;
 mod acl_table;
 pub mod apply;
 mod close;
-mod compat;
 mod continuity;
 mod digest;
 mod draft;
@@ -45,8 +44,6 @@ mod x500;
 mod znodes;
 
 pub use apply::{Answer, Applied, ApplyError, Change, ChangeKind, Changes, MultiAnswer};
-#[doc(hidden)]
-pub use compat::*;
 pub use continuity::Contradiction;
 pub use digest::{DIGEST_VERSION, DigestDifference, LoggedDigest};
 pub use draft::Draft;

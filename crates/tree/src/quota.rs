@@ -167,8 +167,6 @@ pub(crate) struct Quotas {
     exceeded: Option<Exceeded>,
     /// Refusals since they were taken, by namespace.
     refused: BTreeMap<String, u64>,
-    /// All refusals, taken or not.
-    pub(crate) refused_count: u64,
     /// See [`Tree::take_recount`].
     pub(crate) has_recount: bool,
 }
@@ -386,7 +384,6 @@ impl Tree {
                 self.quotas.exceeded = Some(exceeded);
                 if is_hard {
                     *self.quotas.refused.entry(namespace(quota).to_owned()).or_default() += 1;
-                    self.quotas.refused_count += 1;
                     return Err(ErrorCode::QUOTA_EXCEEDED);
                 }
             }

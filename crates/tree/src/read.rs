@@ -102,11 +102,6 @@ impl Reader {
         self.drafter.draft(op, body, identities)
     }
 
-    /// Number of nodes below `path`, system nodes included (T25): `None` if there is no such node.
-    pub fn all_children_number(&self, path: &str) -> Option<i32> {
-        self.node(path).map(|node| node.descendant_count())
-    }
-
     /// Keeps the tree readable at `view` through [`held_children`](Self::held_children) while this reader's view moves on. Old
     /// versions are not freed meanwhile. `None` ends that.
     ///

@@ -115,12 +115,7 @@ fn counted(tree: &Tree, path: &str) -> String {
         let Some(node) = tree.node(&path) else { continue };
         count += 1;
         bytes += node.data().map_or(0, <[u8]>::len);
-        let mut names = Vec::new();
-        node.put_children(&mut names);
-        let mut decoder = zkfast_wire::Decoder::new(&names);
-        for name in decoder.texts("names").unwrap() {
-            open.push(format!("{path}/{name}"));
-        }
+        open.extend(node.children().map(|name| format!("{path}/{name}")));
     }
     format!("count={count},bytes={bytes}")
 }
@@ -245,9 +240,6 @@ fn quotas_are_added_up_by_namespace() {
     assert_eq!(server.run(&create("/d/f", 0, 0)), Answer::Error(ErrorCode::QUOTA_EXCEEDED));
     assert_eq!(server.tree.take_quota_refusals(), [("d".to_owned(), 1)].into());
     assert!(server.tree.take_quota_refusals().is_empty(), "each is told once");
-    #[allow(deprecated)]
-    let total = server.tree.quota_refusals();
-    assert_eq!(total, 1, "the released counter is not reset");
 }
 
 /// Under an older leader, a client may write anything into the nodes: no transaction may fail for it.

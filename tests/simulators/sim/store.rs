@@ -231,9 +231,8 @@ impl Store {
 
     /// Takes a snapshot of what the tree shows, and purges what it makes needless; through which zxid.
     pub fn snapshot(&mut self) -> Zxid {
-        let written =
-            snapshot::write(self.tree.snapshot(), &self.dirs, SnapshotOptions::default()).expect("room");
-        assert!(written.digest_agrees, "a digest counted node by node is not the one that was kept");
+        let written = snapshot::write(self.tree.snapshot(), &self.dirs, SnapshotOptions::default())
+            .expect("room, and a digest that agrees with the nodes");
         if let Some(hidden) = self.hides.take_if(|hidden| *hidden < written.zxid) {
             let _ = fs::remove_file(self.dirs.snapshots.join(format!("snapshot.{:x}", hidden.0)));
         }

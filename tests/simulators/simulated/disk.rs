@@ -346,11 +346,7 @@ impl Flusher for SimulatedFlusher {
     fn start(&mut self, write: LogWrite<SimulatedFile>) -> Result<(), LogFailure> {
         let mut state = self.0.state();
         assert!(write.offset.is_multiple_of(BLOCK_BYTES as u64) && write.length.is_multiple_of(BLOCK_BYTES));
-        let end = |write: &LogWrite<SimulatedFile>| write.offset + write.length as u64;
-        for other in state.under_way() {
-            assert!(!other.is_alone && !write.is_alone, "it was to be alone");
-            assert!(end(other) <= write.offset || end(&write) <= other.offset, "two writes of one block");
-        }
+        assert!(state.under_way().next().is_none(), "the log has one write in flight");
         state.writes_started += 1;
         let count = state.writes_started;
         state.flights.push(InFlight { write, count, is_complete: false, outcome: None });

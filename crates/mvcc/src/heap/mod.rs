@@ -44,7 +44,6 @@ const READY_BYTES_MAX: usize = 8 << 10;
 
 /// The memory of a store's records, in bytes. These are counts, not estimates.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct HeapUsage {
     /// The blocks of all records, including old versions that are not freed yet.
     pub used_bytes: u64,
@@ -54,7 +53,6 @@ pub struct HeapUsage {
 
 /// Which free memory goes back to the kernel.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub enum Release {
     /// Only empty regions, so that no huge page is split.
     Regions,

@@ -30,8 +30,6 @@ use zkfast_config::file_system::{is_unsupported, sync_open_directory};
 /// One write of the log. Its memory belongs to the thread that has this.
 #[derive(Debug)]
 pub struct LogWrite<F = Arc<SegmentFile>> {
-    /// Counts the writes of a log. One that is made again keeps its number.
-    pub number: u64,
     /// The segment.
     pub file: F,
     /// Where in it, bytes; whole blocks.
@@ -40,8 +38,6 @@ pub struct LogWrite<F = Arc<SegmentFile>> {
     pub half: Half,
     /// How many of them; whole blocks.
     pub length: usize,
-    /// No other write is in flight, and none is started before this one is over.
-    pub is_alone: bool,
 }
 
 impl<F> LogWrite<F> {
@@ -59,16 +55,17 @@ pub trait Flusher: Send {
     /// An open segment.
     type File: Clone + Send + std::fmt::Debug;
 
-    /// Starts a write, durable when it has finished (unless the file was opened without sync).
+    /// Starts a write while no other is in flight. It is durable when it has finished, unless
+    /// `forceSync=no`.
     fn start(&mut self, write: LogWrite<Self::File>) -> Result<(), LogFailure>;
 
-    /// One of the writes that have finished. Makes no system call.
+    /// Returns the write if it has finished. Makes no system call.
     fn finished(&mut self) -> Result<Option<EndedWrite<Self::File>>, LogFailure>;
 
     /// Adds 1 to the eventfd that wakes when a write has finished, at once if one has.
     fn wake_when_finished(&mut self);
 
-    /// Waits until all writes have finished.
+    /// Waits until the write has finished.
     fn wait(&mut self) -> Result<(), LogFailure>;
 
     /// The time by which writes are tried again.
@@ -300,7 +297,7 @@ impl LogDirectory {
 
     /// Removes every prepared file that an earlier process left; they were never named, so nothing in them was
     /// reported durable.
-    pub(crate) fn remove_prepared_segments(&mut self) -> io::Result<()> {
+    fn remove_prepared_segments(&mut self) -> io::Result<()> {
         for entry in std::fs::read_dir(&self.path)? {
             let name = entry?.file_name();
             if let Some(name) = name.to_str().filter(|name| name.starts_with(PREPARED_PREFIX)) {

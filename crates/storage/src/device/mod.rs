@@ -24,10 +24,6 @@ mod write_back;
 mod write_map;
 pub(crate) mod writer;
 
-#[allow(deprecated)]
-#[doc(hidden)]
-pub use crate::compat::suits_mapping;
-
 use crate::log::{
     failure::{LogError, LogFailure},
     log_config::LogConfig,
@@ -53,11 +49,10 @@ pub const IN_PLACE_BYTES_MAX: usize = 16 * 1024;
 /// Performs the writes of a log. Its `Display` output describes the write method.
 pub struct LogDevice {
     engine: Engine,
-    /// The engine has a write that was not taken back.
+    /// The engine has a write in flight, or one that has ended and was not returned yet.
     is_busy: bool,
-    /// Writes that were waited for, and that the engine has given back. A caller of an earlier release may
-    /// start a second write, which waits for the first.
-    displaced: Vec<EndedWrite>,
+    /// The write of a mapped log that `wait` has completed, until `finished` returns it.
+    awaited: Option<EndedWrite>,
     /// See [`LogConfig::writes_in_place`].
     is_in_place: bool,
     /// Whether the batches stay in the page cache until a background flush.
@@ -202,7 +197,7 @@ impl LogDevice {
         Self {
             engine,
             is_busy: false,
-            displaced: Vec::new(),
+            awaited: None,
             is_in_place,
             is_buffered: false,
             refusal: None,
@@ -259,11 +254,8 @@ impl Flusher for LogDevice {
     type File = Arc<SegmentFile>;
 
     fn start(&mut self, write: LogWrite) -> Result<(), LogFailure> {
-        if self.is_busy {
-            let ended = self.wait().and_then(|()| self.finished())?;
-            self.displaced.extend(ended);
-        }
-        let is_in_place = self.is_in_place && write.is_alone && write.length <= IN_PLACE_BYTES_MAX;
+        assert!(!self.is_busy, "the log has one write in flight");
+        let is_in_place = self.is_in_place && write.length <= IN_PLACE_BYTES_MAX;
         match &mut self.engine {
             Engine::Ring(ring) => ring.queue(write)?,
             Engine::Threads(writer) | Engine::Mapped(MappedWriter { copies: writer, .. }) => {
@@ -287,12 +279,12 @@ impl Flusher for LogDevice {
         // Submit the flush of a copy, or a write that the kernel did not accept earlier.
         self.call();
         self.is_busy &= ended.is_none();
-        Ok(ended.or_else(|| self.displaced.pop()))
+        Ok(ended.or_else(|| self.awaited.take()))
     }
 
     fn wake_when_finished(&mut self) {
         match &mut self.engine {
-            _ if !self.displaced.is_empty() => _ = rustix::io::write(&*self.wake, &1_u64.to_ne_bytes()),
+            _ if self.awaited.is_some() => _ = rustix::io::write(&*self.wake, &1_u64.to_ne_bytes()),
             Engine::Ring(ring) => ring.wake_when_finished(),
             Engine::Threads(writer) => writer.wake_when_finished(),
             Engine::Mapped(mapped) => mapped.wake_when_finished(),
@@ -305,7 +297,7 @@ impl Flusher for LogDevice {
             Engine::Ring(ring) => ring.wait()?,
             Engine::Threads(writer) => writer.wait(),
             Engine::Mapped(mapped) => {
-                self.displaced.push(mapped.finish()?);
+                self.awaited = Some(mapped.finish()?);
                 self.is_busy = false;
             }
         }
@@ -316,30 +308,6 @@ impl Flusher for LogDevice {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Danger: a caller of an earlier release starts several writes, and one is lost.
-    #[test]
-    fn a_second_write_waits_for_the_first() {
-        use crate::device::disk::{Directory, LogDirectory};
-        use std::os::fd::AsRawFd;
-        let half = || Half::new(4096).unwrap();
-        let wake = rustix::event::eventfd(0, rustix::event::EventfdFlags::empty()).unwrap();
-        for writes_in_place in [false, true] {
-            let home = tempfile::tempdir().unwrap();
-            let file = LogDirectory::open(home.path(), Durability::Fsync).unwrap().create("a").unwrap();
-            let config = LogConfig { writes_in_place, ..LogConfig::new(home.path()) };
-            let mut device = LogDevice::open(&config, wake.as_raw_fd(), &mut [half(), half()]).unwrap();
-            for number in 0..3 {
-                let (file, offset) = (Arc::clone(&file), number * 4096);
-                device
-                    .start(LogWrite { number, file, offset, half: half(), length: 4096, is_alone: false })
-                    .unwrap();
-            }
-            device.wait().unwrap();
-            let ended = std::iter::from_fn(|| device.finished().unwrap());
-            assert_eq!(Vec::from_iter(ended.map(|(_, written)| written.unwrap())), [4096; 3]);
-        }
-    }
 
     /// Danger: the chosen write method is slow on this disk.
     #[test]

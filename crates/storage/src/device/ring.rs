@@ -284,14 +284,7 @@ mod tests {
         let check = |written, synced, expected, file_bytes| {
             let home = tempfile::tempdir().unwrap();
             let file = LogDirectory::open(home.path(), Durability::Fsync).unwrap().create("a").unwrap();
-            let write = LogWrite {
-                number: 0,
-                file,
-                offset: 0,
-                half: Half::new(4096).unwrap(),
-                length: 4096,
-                is_alone: true,
-            };
+            let write = LogWrite { file, offset: 0, half: Half::new(4096).unwrap(), length: 4096 };
             let (write, outcome) =
                 InFlightWrite { write, written: Some(written), synced: Some(synced) }.end();
             assert_eq!((outcome.ok(), write.file.batches.metadata().unwrap().len()), (expected, file_bytes));

@@ -258,14 +258,7 @@ mod tests {
     }
 
     fn job(file: &Arc<SegmentFile>, offset: u64) -> LogWrite {
-        LogWrite {
-            number: 0,
-            is_alone: true,
-            file: Arc::clone(file),
-            offset,
-            half: Half::new(8192).unwrap(),
-            length: 8192,
-        }
+        LogWrite { file: Arc::clone(file), offset, half: Half::new(8192).unwrap(), length: 8192 }
     }
 
     /// Danger: the pipeline sleeps and nobody tells it that its write is done. Armed before and after the end.

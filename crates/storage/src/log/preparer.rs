@@ -221,11 +221,6 @@ impl<F> Shared<F> {
         self.helper.get().inspect(|helper| helper.unpark());
     }
 
-    /// Says that the batches are single records of so many bytes.
-    pub fn note_batch(&self, bytes: u64) {
-        self.note_length(BatchLength::of(bytes, bytes));
-    }
-
     pub(super) fn note_length(&self, length: BatchLength) {
         match length {
             BatchLength::Short => {}

@@ -68,8 +68,6 @@ pub struct Written {
     pub bytes: u64,
     /// Time it took.
     pub elapsed: Duration,
-    /// Always true: a snapshot whose content does not match the running digest (P33) is an error.
-    pub digest_agrees: bool,
 }
 
 /// Why a snapshot could not be written. The log still has everything; the server goes on.
@@ -125,7 +123,7 @@ pub fn write_with(
         Ok(bytes)
     };
     match attempt() {
-        Ok(bytes) => Ok(Written { zxid, path, bytes, elapsed: started.elapsed(), digest_agrees: true }),
+        Ok(bytes) => Ok(Written { zxid, path, bytes, elapsed: started.elapsed() }),
         Err(source) => {
             let _ = fs::remove_file(&writing);
             Err(SnapshotError { action, path, source })

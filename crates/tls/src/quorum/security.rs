@@ -120,7 +120,6 @@ pub struct Errand {
 
 /// What an authenticated caller has sent.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Admitted {
     /// The identity that it claims; only on the election port.
     pub greeting: Option<Greeting>,

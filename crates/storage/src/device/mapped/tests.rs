@@ -103,7 +103,7 @@ fn plain_write_replaces_a_copy_that_faults() {
     let mut copier = Copier::new(AfterCopy::Flush);
     let mut is_copied = |lengths: &[usize]| {
         let (half, length, _) = file_of(lengths, lengths.len() - 1);
-        let write = LogWrite { number: 0, file: Arc::clone(&file), offset: 0, half, length, is_alone: true };
+        let write = LogWrite { file: Arc::clone(&file), offset: 0, half, length };
         assert_eq!(copier.write(&write).unwrap(), length);
         assert!(std::fs::read(home.path().join("log")).unwrap().starts_with(write.bytes()), "{lengths:?}");
         copier.segment.as_ref().unwrap().mapping.is_some()
@@ -147,7 +147,7 @@ impl MappedLog {
         self.offset = begin - half.filled_bytes() as u64;
         half.append(&vec![1; bytes]);
         let (length, file) = (half.seal(self.offset, begin, Zxid::ZERO), Arc::clone(&self.file));
-        let write = LogWrite { number: 0, file, offset: self.offset, half, length, is_alone: true };
+        let write = LogWrite { file, offset: self.offset, half, length };
         assert_eq!(self.copier.write(&write).unwrap(), length);
         self.half = write.half;
     }

@@ -19,8 +19,6 @@ mod rotation;
 mod watermarks;
 mod writer;
 
-#[doc(hidden)]
-pub use crate::compat::Overlap;
 pub use rotation::LogStart;
 pub use watermarks::Flushed;
 

@@ -35,8 +35,6 @@ pub(super) struct InFlightWrite {
 pub(super) struct SegmentWriter<F: Flusher> {
     flusher: F,
     in_flight: Option<InFlightWrite>,
-    /// The number of completed writes.
-    completed: u64,
     /// The write in flight and its error, between ENOSPC and the retry.
     starved: Option<(LogWrite<F::File>, LogFailure)>,
     /// When that write is retried.
@@ -47,14 +45,7 @@ pub(super) struct SegmentWriter<F: Flusher> {
 
 impl<F: Flusher> SegmentWriter<F> {
     pub(super) fn new(flusher: F) -> Self {
-        Self {
-            flusher,
-            in_flight: None,
-            completed: 0,
-            starved: None,
-            retry_at: Instant::now(),
-            lacks_space: false,
-        }
+        Self { flusher, in_flight: None, starved: None, retry_at: Instant::now(), lacks_space: false }
     }
 
     pub(super) fn flusher(&self) -> &F {
@@ -92,7 +83,7 @@ impl<F: Flusher> SegmentWriter<F> {
         let started = Instant::now();
         self.in_flight = Some(InFlightWrite { records, sequence, started });
         gauges.begin_write(started, length, current.written());
-        self.flusher.start(LogWrite { number: self.completed, file, offset, half, length, is_alone: true })
+        self.flusher.start(LogWrite { file, offset, half, length })
     }
 
     /// Records the outcome of the write to `file`. Returns the write with its buffer, or `None` after ENOSPC.
@@ -109,7 +100,6 @@ impl<F: Flusher> SegmentWriter<F> {
             Ok(written) if written == length => {
                 gauges.end_write();
                 self.lacks_space = false;
-                self.completed += 1;
                 return Ok(Some((self.in_flight.take().expect("the write was started"), write.half)));
             }
             Ok(written) => LogFailure::Short { file: file(), offset, length, written },
