@@ -5,7 +5,7 @@
 //! each batch, so that superseded versions are freed on the way. Times are the thread's CPU time: other processes on
 //! the machine should not count.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use std::{hint::black_box, time::Duration};
 use zkfast_tree::{Ask, Reader, Tree, TreeConfig, snapshot};
@@ -86,7 +86,7 @@ impl World {
     fn run(&mut self, requests: &[Request<'_>]) -> Duration {
         let start = cpu_time();
         self.tree.prefetch(requests.iter().map(path_of));
-        let mut records = Vec::with_capacity(requests.len() * 256);
+        let mut records = BytesMut::with_capacity(requests.len() * 256);
         let mut ends = Vec::with_capacity(requests.len());
         for request in requests {
             self.zxid += 1;

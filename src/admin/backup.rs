@@ -246,7 +246,7 @@ async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
     snapshot.make_optional();
     let (dirs, options) = (service.sources.dirs.clone(), service.sources.backup.snapshot);
     let writing = tokio::task::spawn_blocking(move || {
-        let written = snapshot::write(snapshot, &dirs, options).map_err(|error| error.to_string())?;
+        let written = snapshot::write(snapshot, &dirs, options, None).map_err(|error| error.to_string())?;
         let export = Export::open(&written).map_err(|error| error.to_string())?;
         Ok((written.zxid, export))
     });

@@ -66,7 +66,7 @@ pub fn restore(
     }
     end_sessions(&mut tree, Zxid::new(Epoch(highest.0 + 1), 1))?;
     let znodes = tree.node_count();
-    snapshot::write(tree.snapshot(), dirs, options).map_err(|error| {
+    snapshot::write(tree.snapshot(), dirs, options, None).map_err(|error| {
         // If only the sync of the directory failed, the file has its name. The next start would prefer it to all later writes.
         let _ = std::fs::remove_file(&error.path);
         format!("cannot {} {}: {}", error.action, error.path.display(), error.source)
@@ -77,7 +77,7 @@ pub fn restore(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
+    use bytes::{Bytes, BytesMut};
     use zkfast_storage::recovery::{self, RecoveryOptions};
     use zkfast_tree::{Ask, Tree};
     use zkfast_wire::{Acl, OpCode, Request, SessionId, request::CreateRequest};
@@ -86,7 +86,7 @@ mod tests {
         let zxid = tree.last_applied().next().expect("room");
         let ask =
             Ask { session: SessionId(session), cxid: 1, zxid, time_ms: 7, op, request, identities: &[] };
-        let mut record = Vec::new();
+        let mut record = BytesMut::new();
         tree.prepare(&ask, &mut record);
         tree.apply(&Bytes::from(record)).expect("applied");
     }
@@ -109,7 +109,7 @@ mod tests {
         create(&mut tree, "/app", 0);
         create(&mut tree, "/app/lock", 1);
         let options = SnapshotOptions { has_digest: true, ..SnapshotOptions::default() };
-        let written = snapshot::write(tree.snapshot(), &old, options).expect("a snapshot");
+        let written = snapshot::write(tree.snapshot(), &old, options, None).expect("a snapshot");
         let mut export = snapshot::Export::open(&written).expect("a file");
         let mut sent = Vec::new();
         loop {

@@ -132,7 +132,7 @@ impl Original {
         }
         let mut tree = Tree::new(TreeConfig::default());
         tree.set_last_applied(zxid);
-        snapshot::write(tree.snapshot(), &self.dirs, SnapshotOptions::default()).unwrap();
+        snapshot::write(tree.snapshot(), &self.dirs, SnapshotOptions::default(), None).unwrap();
         self.note_moment();
     }
 

@@ -22,11 +22,21 @@ use zkfast_storage::{
     LogFailure, Reserve,
     data_dirs::DataDirs,
     records::Records,
-    replay::{ReplayError, repair, replay},
+    recovery::read_rules::ReadRules,
+    replay::{self, Covered, Place, ReplayError, Replayed, repair},
     segment::{BLOCK_BYTES, MARK_BYTES, ProgressMark, RECORD_OVERHEAD_BYTES, SECTOR_BYTES, is_zero},
     tail,
 };
 use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
+
+/// Reads the logs as a start with the default settings does.
+fn replay(
+    dirs: &DataDirs,
+    after: Zxid,
+    apply: impl FnMut(Place<'_>) -> Result<(), ReplayError>,
+) -> Result<Replayed, ReplayError> {
+    Ok(replay::replay(dirs, after, Covered::Read, ReadRules::START, apply)?.0)
+}
 
 const SIZES: Sizes = Sizes { segment: 64 * 1024, half: 16 * 1024 };
 /// With room for long batches.
@@ -155,7 +165,7 @@ fn read_image(path: &Path) -> Image {
 /// Recovers the image in `path` and compares with the truth; returns the last zxid.
 fn recover(dirs: &DataDirs, truth: &Truth, random: &mut Random) -> i64 {
     let read = || {
-        replay::<ReplayError>(dirs, Zxid::ZERO, |place| {
+        replay(dirs, Zxid::ZERO, |place| {
             let expected = truth.appended.get(&place.zxid.0).expect("nothing is invented");
             assert!(expected == place.transaction, "zxid {} is not what was appended", place.zxid);
             Ok(())
@@ -217,7 +227,7 @@ fn damage(
     }
     tally.flipped_bits += 1;
     fs::write(&log.path, bad).unwrap();
-    let outcome = replay::<ReplayError>(dirs, Zxid(log.zxid.0 - 1), |_| Ok(()));
+    let outcome = replay(dirs, Zxid(log.zxid.0 - 1), |_| Ok(()));
     assert!(outcome.is_err(), "a start though {zxid} has a flipped bit: {outcome:?}");
     fs::write(&log.path, good).unwrap();
 }
@@ -332,7 +342,7 @@ fn log_with_a_progress_mark_is_recovered() {
         };
 
         write_without(&[(durable - 1) / SECTOR_BYTES]);
-        assert!(replay::<ReplayError>(&dirs, Zxid::ZERO, |_| Ok(())).is_err(), "seed {seed}");
+        assert!(replay(&dirs, Zxid::ZERO, |_| Ok(())).is_err(), "seed {seed}");
         let unsynced = durable.div_ceil(SECTOR_BYTES)..ends[29] / SECTOR_BYTES;
         write_without(&unsynced.filter(|_| random.below(30) == 0).collect::<Vec<_>>());
         recover(&dirs, &truth, &mut random);

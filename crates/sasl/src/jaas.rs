@@ -38,19 +38,11 @@ pub struct JaasError {
 }
 
 impl Jaas {
-    /// Reads a file whose values name no properties but [Java's own](crate::java_property).
-    ///
-    /// # Errors
-    /// As [`Self::parse_with`].
-    pub fn parse(text: &str) -> Result<Self, JaasError> {
-        Self::parse_with(text, &crate::java_property)
-    }
-
     /// Reads a file. `${name}` in a value stands for `property(name)`.
     ///
     /// # Errors
     /// For invalid syntax, a duplicate section, or an unset property.
-    pub fn parse_with(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<Self, JaasError> {
+    pub fn parse(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<Self, JaasError> {
         let jaas = Self::parse_by_section(text, property)?;
         let first = jaas.unusable.values().min_by_key(|error| error.line).cloned();
         first.map_or(Ok(jaas), Err)
@@ -300,7 +292,7 @@ mod tests {
             ("/* \n **/ \"\" // c\r", ""),
         ] {
             let text = format!("\u{feff}Empty {{}};\r\nServer {{ a.B REQUIRED user_bob = {written}; }};");
-            let jaas = Jaas::parse_with(&text, &|name| Some(name.to_uppercase())).expect(written);
+            let jaas = Jaas::parse(&text, &|name| Some(name.to_uppercase())).expect(written);
             assert_eq!(jaas.section("Server").unwrap().users()["bob"], meant);
             assert_eq!((jaas.section("Empty"), jaas.section("server")), (None, None));
         }
@@ -318,9 +310,12 @@ mod tests {
             ("S {};\nS {};", "line 2: expected a name that no"),
             ("\n/* secret\n", "line 2: expected '*/'"),
         ] {
-            let error = Jaas::parse(text).unwrap_err().to_string();
+            let error = Jaas::parse(text, &crate::java_property).unwrap_err().to_string();
             assert!(error.starts_with(expected) && !error.contains("secret"), "{error}");
         }
-        assert!(!format!("{:?}", Jaas::parse("S { c required u=secret; };").unwrap()).contains("secret"));
+        assert!(
+            !format!("{:?}", Jaas::parse("S { c required u=secret; };", &crate::java_property).unwrap())
+                .contains("secret")
+        );
     }
 }

@@ -12,7 +12,11 @@ const FILE: &str = "/* users */ Server { a.DigestLoginModule required // here\n 
                     'user_J\u{fc}r\\\"gen'='p\u{e4}ss' user_\u{4e2d}=\"\u{6587}\"; };";
 
 fn acceptor() -> Acceptor {
-    Acceptor::new(Jaas::parse(FILE).unwrap().section("Server").unwrap(), Audience::CLIENTS).unwrap()
+    Acceptor::new(
+        Jaas::parse(FILE, &zkfast_sasl::java_property).unwrap().section("Server").unwrap(),
+        Audience::CLIENTS,
+    )
+    .unwrap()
 }
 
 #[track_caller]
@@ -99,7 +103,7 @@ fn no_input_panics_or_takes_much_memory() {
             }
         }
         let mut text = |sound: &str| String::from_utf8_lossy(&mutated(&mut dice, sound.into())).into_owned();
-        taken[3] += u64::from(Jaas::parse(&text(FILE)).is_ok());
+        taken[3] += u64::from(Jaas::parse(&text(FILE), &zkfast_sasl::java_property).is_ok());
         if let Ok(naming) = Naming::new(&text("RULE:[2:$1@$0](.*@FAR)s/(a)@.*/$1/g DEFAULT")) {
             naming.identity(&text("kafka/host@FAR"));
             taken[4] += 1;

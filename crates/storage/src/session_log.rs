@@ -38,14 +38,8 @@ pub fn append(path: &Path, time: &str, clients: impl Iterator<Item = SessionClie
     private::append(path)?.write_all(lines.as_bytes())
 }
 
-/// Reads both files, and skips malformed lines.
-pub fn read(path: &Path) -> io::Result<Vec<SessionClient>> {
-    read_some(path, &|_| true)
-}
-
-/// The same, but keeps only the wanted sessions in memory.
-#[doc(hidden)]
-pub fn read_some(path: &Path, is_wanted: &dyn Fn(SessionId) -> bool) -> io::Result<Vec<SessionClient>> {
+/// Reads the lines of the wanted sessions from both files, and skips malformed lines.
+pub fn read(path: &Path, is_wanted: &dyn Fn(SessionId) -> bool) -> io::Result<Vec<SessionClient>> {
     let files = File::open(path.with_added_extension("1")).into_iter().chain([File::open(path)?]);
     let number = |text: &str| Some(u64::from_str_radix(text.strip_prefix("0x")?, 16).ok()?.cast_signed());
     let parse = |line: &str| {
@@ -82,6 +76,9 @@ mod tests {
             let client = SessionClient { session: SessionId(-number), zxid: Zxid(number), address, user };
             append(&path, "now", [client].into_iter()).unwrap();
         }
-        assert_eq!(Vec::from_iter(read(&path).unwrap().iter().map(|client| client.session.0)), [-5, -6, -7]);
+        assert_eq!(
+            Vec::from_iter(read(&path, &|_| true).unwrap().iter().map(|client| client.session.0)),
+            [-5, -6, -7]
+        );
     }
 }

@@ -76,16 +76,8 @@ fn sasl_id_is_valid(id: &str) -> bool {
 /// # Errors
 /// [`ErrorCode::INVALID_ACL`] for a null or empty list, an unknown scheme, an invalid id, `world` with another id than
 /// `anyone`, or `auth` without an authenticated identity.
-pub fn fix_up<'a>(
-    rules: &AclRules,
-    wanted: Option<&[Acl<'a>]>,
-    identities: &[Id<'a>],
-) -> Result<Vec<Acl<'a>>, ErrorCode> {
-    fix_up_within(rules, wanted, identities, usize::MAX)
-}
-
-/// The same; a list whose entries come to more than `bytes_max` in a record is invalid too.
-pub(crate) fn fix_up_within<'a>(
+/// Also for a list whose entries take more than `bytes_max` in a record.
+pub(crate) fn fix_up<'a>(
     rules: &AclRules,
     wanted: Option<&[Acl<'a>]>,
     identities: &[Id<'a>],
@@ -286,15 +278,15 @@ mod tests {
         let rules = AclRules { extra_schemes: vec!["sasl".into()], ..AclRules::default() };
         let me = [Id::new("ip", "10.0.0.1"), Id::new("digest", "u:h"), Id::new("sasl", "bob")];
         let check = |wanted: &[Acl<'static>], expected: Result<Vec<Acl<'static>>, ErrorCode>| {
-            assert_eq!(fix_up(&rules, Some(wanted), &me), expected, "{wanted:?}");
+            assert_eq!(fix_up(&rules, Some(wanted), &me, usize::MAX), expected, "{wanted:?}");
         };
         let refused = Err(ErrorCode::INVALID_ACL);
-        assert_eq!(fix_up(&rules, None, &me), refused);
+        assert_eq!(fix_up(&rules, None, &me, usize::MAX), refused);
         check(&[], refused.clone());
         check(&[Acl::OPEN, Acl::OPEN], Ok(vec![Acl::OPEN]));
         check(&[acl(1, "world", "somebody")], refused.clone());
         check(&[acl(3, "auth", "ignored")], Ok(vec![acl(3, "digest", "u:h"), acl(3, "sasl", "bob")]));
-        assert_eq!(fix_up(&rules, Some(&[acl(3, "auth", "")]), &me[..1]), refused);
+        assert_eq!(fix_up(&rules, Some(&[acl(3, "auth", "")]), &me[..1], usize::MAX), refused);
         check(&[acl(1, "digest", "u:h:more")], refused.clone());
         check(&[acl(1, "digest", "u")], refused.clone());
         check(&[acl(1, "digest", "u:")], refused.clone());
@@ -308,7 +300,7 @@ mod tests {
         // A9: where certificates prove identities, their names may stand in lists, and nothing else.
         let rules = AclRules { extra_schemes: vec!["x509".into()], ..AclRules::default() };
         let me = [Id::new("ip", "10.0.0.1"), Id::new("x509", "CN=me,C=DE")];
-        let fixed = |entry: Acl<'static>| fix_up(&rules, Some(&[entry]), &me);
+        let fixed = |entry: Acl<'static>| fix_up(&rules, Some(&[entry]), &me, usize::MAX);
         assert_eq!(fixed(acl(1, "x509", "CN=a")), Ok(vec![acl(1, "x509", "CN=a")]));
         assert_eq!(fixed(acl(1, "x509", "somebody")), refused);
         assert_eq!(fixed(acl(3, "auth", "")), Ok(vec![acl(3, "x509", "CN=me,C=DE")]));

@@ -243,6 +243,7 @@ pub(crate) fn is_lasting(znode: &str, owner: Owner) -> bool {
 mod tests {
     use super::{Contradiction::*, *};
     use crate::{Ask, TreeConfig};
+    use bytes::BytesMut;
     use proptest::prelude::*;
     use zkfast_wire::{
         Acl, OpCode, Request, SessionId,
@@ -275,7 +276,7 @@ mod tests {
                     request: &request,
                     identities: &[],
                 };
-                let mut record = Vec::new();
+                let mut record = BytesMut::new();
                 tree.prepare(&ask, &mut record);
                 tree.apply(&record.into()).expect("what was prepared");
             }

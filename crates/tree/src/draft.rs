@@ -449,7 +449,7 @@ impl Drafter {
         let is_open = matches!(wanted, Some([only]) if *only == Acl::OPEN);
         let bytes_max =
             if self.record_bytes_max == 0 || is_open { usize::MAX } else { self.record_bytes_max / 2 };
-        acl::fix_up_within(&self.acl_rules, wanted, identities, bytes_max)
+        acl::fix_up(&self.acl_rules, wanted, identities, bytes_max)
     }
 
     fn parent(&self, path: &str) -> Option<Parent> {

@@ -52,9 +52,6 @@ pub struct Prepared {
     pub error: ErrorCode,
 }
 
-/// Enough for most records.
-const RECORD_BYTES_USUAL: usize = 256;
-
 /// A node as a request finds it: prepared changes win over the applied state.
 enum Seen<'t> {
     Applied(NodeRef<'t>, Bookmark),
@@ -117,18 +114,7 @@ impl Tree {
     ///
     /// # Panics
     /// If zxids do not rise, or `ask.op` is not the operation of `ask.request`.
-    pub fn prepare(&mut self, ask: &Ask<'_>, out: &mut Vec<u8>) -> Prepared {
-        let mut record = BytesMut::with_capacity(RECORD_BYTES_USUAL);
-        let prepared = self.prepare_into(ask, &mut record);
-        out.extend_from_slice(&record);
-        prepared
-    }
-
-    /// The same into a buffer from which the record can be split off without a copy.
-    ///
-    /// # Panics
-    /// As [`prepare`](Self::prepare).
-    pub fn prepare_into(&mut self, ask: &Ask<'_>, out: &mut BytesMut) -> Prepared {
+    pub fn prepare(&mut self, ask: &Ask<'_>, out: &mut BytesMut) -> Prepared {
         self.drafter.set_wanted(true);
         self.write_record(&header(ask, ask.op), ask.identities, out, |tree, preparation, out| {
             tree.prepare_request(ask, preparation, out)
@@ -255,7 +241,7 @@ impl Tree {
         zxid: Zxid,
         time_ms: i64,
         error: ErrorCode,
-        out: &mut Vec<u8>,
+        out: &mut impl BufMut,
     ) -> Prepared {
         assert!(zxid > self.last_prepared, "each transaction has a zxid of its own");
         self.last_prepared = zxid;

@@ -2,6 +2,7 @@
 //!
 //! Each scene runs at two sizes. The CPU time of the larger is compared with that of the smaller, so a slow machine changes nothing.
 
+use bytes::BytesMut;
 use std::time::Duration;
 use zkfast_tree::{Answer, Ask, Changes, MultiAnswer, Tree, TreeConfig};
 use zkfast_wire::{
@@ -35,7 +36,7 @@ impl Server {
         let zxid = Zxid(self.tree.last_applied().0 + 1);
         let (session, identities) = (SessionId(1), &self.identities[..]);
         let ask = Ask { session, cxid: 0, zxid, time_ms: 0, op: request.op(), request, identities };
-        let mut record = Vec::new();
+        let mut record = BytesMut::new();
         self.tree.prepare(&ask, &mut record);
         if !self.tree.has_plan(zxid) {
             return self.tree.apply(&record.into()).unwrap().answer;

@@ -1,6 +1,6 @@
 //! Quotas: what subtrees hold is counted without drift, what they may hold is enforced (rows T39-T43).
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use zkfast_tree::{
     Answer, Ask, MultiAnswer, Tree, TreeConfig,
@@ -66,7 +66,7 @@ impl Server {
         let (zxid, time_ms) = (Zxid(self.zxid), 1_000 * self.zxid);
         let op = op_of(request);
         let ask = Ask { session: SESSION, cxid: 1, zxid, time_ms, op, request, identities: &[] };
-        let mut record = Vec::new();
+        let mut record = BytesMut::new();
         self.tree.prepare(&ask, &mut record);
         Bytes::from(record)
     }

@@ -6,7 +6,7 @@
 //! early, a torn record, a sibling lost from the list: each shows as a wrong byte, or under Miri as an error.
 //! To run it there: `cargo +nightly miri test -p zkfast-tree --test tree readers::`.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::{
     sync::atomic::{AtomicBool, AtomicI64, Ordering},
     thread,
@@ -80,7 +80,7 @@ fn write(tree: &mut Tree, zxid: i64) {
         request: &request,
         identities: &identities,
     };
-    let mut record = Vec::new();
+    let mut record = BytesMut::new();
     assert!(tree.prepare(&ask, &mut record).error.is_ok());
     tree.apply(&Bytes::from(record)).unwrap();
 }
@@ -264,7 +264,7 @@ fn reader_activated_after_a_scan_delays_reclamation() {
             let (op, zxid) = (request.op(), Zxid(zxid));
             let ask =
                 Ask { session: SESSION, cxid: 0, zxid, time_ms: 1, op, request: &request, identities: &[] };
-            let mut record = Vec::new();
+            let mut record = BytesMut::new();
             assert!(tree.prepare(&ask, &mut record).error.is_ok());
             tree.apply(&Bytes::from(record)).unwrap();
         };

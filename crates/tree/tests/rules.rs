@@ -1,7 +1,7 @@
 //! Rules that the random streams of `against_naive` do not reach or do not show: the end of a counter, events' ACLs, whom to
 //! wake, the reaper, records of old logs, damaged bytes.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use zkfast_tree::{
     Answer, Applied, ApplyError, Ask, ChangeKind, MultiAnswer, SnapshotDecodeError, Tree, TreeConfig,
@@ -40,7 +40,7 @@ impl Server {
             request,
             identities: &[Id::new("digest", "ann:h")],
         };
-        let mut record = Vec::new();
+        let mut record = BytesMut::new();
         self.tree.prepare(&ask, &mut record);
         Bytes::from(record)
     }

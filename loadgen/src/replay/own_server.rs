@@ -18,7 +18,7 @@ use std::{
 use zkfast_storage::{
     DataDirs,
     data_dirs::first_log_after,
-    log_scan::{self, LogEvent},
+    log_scan::{self, LogEvent, ScanOptions},
 };
 use zkfast_wire::{OpCode, SessionId, TxnHeader, Zxid};
 
@@ -76,7 +76,7 @@ impl<'a> Mark<'a> {
 fn scan(dirs: &DataDirs, after: Zxid, mut visit: impl FnMut(SessionId)) -> anyhow::Result<Zxid> {
     let (logs, mut last) = (dirs.logs()?, after);
     let newer = &logs[first_log_after(&logs, after)..];
-    log_scan::scan_with::<anyhow::Error>(newer, (after, Some(after)), false, &|_| {}, |event| {
+    log_scan::scan::<anyhow::Error>(newer, ScanOptions::after(after), &|_| {}, |event| {
         if let LogEvent::Record(record, _) = event
             && record.zxid > after
             && let Some(header) = TxnHeader::leading(record.transaction)

@@ -17,7 +17,7 @@ use zkfast_storage::{
     backup_file::{BackupItem, BackupReader, BackupSpan},
     data_dirs::{NamedFile, first_log_after},
     history,
-    log_scan::{self, LogEvent},
+    log_scan::{self, LogEvent, ScanOptions},
     snapshot::InvalidSnapshot,
     snapshot_scan::{self, SnapshotEntry},
 };
@@ -159,47 +159,42 @@ impl Source {
                 .with_context(|| format!("cannot decode transaction {zxid} in {}", self.path.display()))?;
             visit(&header, &txn, percent).continue_value().ok_or(None)
         };
-        let ended =
-            match &self.files {
-                Files::Directory { logs, .. } => {
-                    let sizes = logs.iter().filter_map(|log| fs::metadata(&log.path).ok());
-                    let (bytes, read) = (sizes.map(|facts| facts.len()).sum::<u64>().max(1), Cell::new(0));
-                    let on_read = |more| read.set(read.get() + more);
-                    // Checking the end of a log would map the whole file into memory.
-                    log_scan::scan_with(logs, (self.base, Some(self.base)), false, &on_read, |event| {
-                        match event {
-                            LogEvent::Record(record, _) => {
-                                take(record.zxid, record.transaction, read.get() * 100 / bytes)
-                            }
-                            LogEvent::Finding(finding) if finding.is_damage => {
-                                Err(Some(anyhow!("{finding}")))
-                            }
-                            LogEvent::Finding(finding) => {
-                                gaps.extend(finding.offset.is_none().then(|| format!("{finding}.")));
-                                Ok(())
+        let ended = match &self.files {
+            Files::Directory { logs, .. } => {
+                let sizes = logs.iter().filter_map(|log| fs::metadata(&log.path).ok());
+                let (bytes, read) = (sizes.map(|facts| facts.len()).sum::<u64>().max(1), Cell::new(0));
+                let on_read = |more| read.set(read.get() + more);
+                // Checking the end of a log would map the whole file into memory.
+                log_scan::scan(logs, ScanOptions::after(self.base), &on_read, |event| match event {
+                    LogEvent::Record(record, _) => {
+                        take(record.zxid, record.transaction, read.get() * 100 / bytes)
+                    }
+                    LogEvent::Finding(finding) if finding.is_damage => Err(Some(anyhow!("{finding}"))),
+                    LogEvent::Finding(finding) => {
+                        gaps.extend(finding.offset.is_none().then(|| format!("{finding}.")));
+                        Ok(())
+                    }
+                })
+                .map(drop)
+            }
+            Files::Backup(span) => {
+                let mut reader = BackupReader::open(&self.path)?;
+                reader.seek(span);
+                loop {
+                    let percent = reader.offset() * 100 / reader.length();
+                    match reader.next_item()? {
+                        Some(BackupItem::Transaction(record)) => {
+                            match take(record.zxid, record.transaction, percent) {
+                                Ok(()) if record.zxid < span.last => {}
+                                ended => break ended,
                             }
                         }
-                    })
-                    .map(drop)
-                }
-                Files::Backup(span) => {
-                    let mut reader = BackupReader::open(&self.path)?;
-                    reader.seek(span);
-                    loop {
-                        let percent = reader.offset() * 100 / reader.length();
-                        match reader.next_item()? {
-                            Some(BackupItem::Transaction(record)) => {
-                                match take(record.zxid, record.transaction, percent) {
-                                    Ok(()) if record.zxid < span.last => {}
-                                    ended => break ended,
-                                }
-                            }
-                            Some(_) => {}
-                            None => break Ok(()),
-                        }
+                        Some(_) => {}
+                        None => break Ok(()),
                     }
                 }
-            };
+            }
+        };
         ended.or_else(|error| error.map_or(Ok(()), Err))?;
         Ok(gaps)
     }

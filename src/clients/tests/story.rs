@@ -10,6 +10,7 @@ use crate::{
     metrics::four_letter::Word,
     runtime::clock::ManualTime,
 };
+use bytes::BytesMut;
 use zkfast_config::MemoryBudget;
 
 /// A core, and the pipeline that the test plays.
@@ -217,7 +218,7 @@ impl Story {
     ) -> Step {
         self.last = self.last.next().unwrap();
         let zxid = self.last;
-        let mut record = Vec::new();
+        let mut record = BytesMut::new();
         let ask = Ask { session, cxid: reply_to.xid.0, zxid, time_ms: 1, op, request, identities };
         self.tree.prepare(&ask, &mut record);
         let applied = self.tree.apply(&Bytes::from(record)).unwrap();

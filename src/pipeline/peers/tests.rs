@@ -58,7 +58,8 @@ fn only_uncommitted_cuts_are_purged_with_the_history() {
         let mut tree = zkfast_tree::Tree::new(TreeConfig::default());
         let is_kept = [6, 11, 12, 13].map(|counter| {
             tree.set_last_applied(zxid(counter));
-            snapshot::write(tree.snapshot(), &fixture.dirs, SnapshotOptions::default()).expect("a disk");
+            snapshot::write(tree.snapshot(), &fixture.dirs, SnapshotOptions::default(), None)
+                .expect("a disk");
             purge::purge(&fixture.dirs, 3, &purge::PurgeMark::default()).expect("a disk");
             fixture.dirs.logs.join("cut-10000000a").exists()
         });
@@ -71,7 +72,7 @@ fn only_uncommitted_cuts_are_purged_with_the_history() {
 fn truncation_removes_later_snapshots() {
     let mut fixture = Fixture::new(10);
     let snapshot = fixture.pipeline.owners.store.state.snapshot();
-    snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
+    snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default(), None).expect("a disk");
     // One that is good for nothing has to go as well: a purge counts it.
     let torn = format!("snapshot.{:x}", zxid(8).0);
     fs::write(fixture.dirs.snapshots.join(torn), b"torn").expect("a disk");
@@ -88,7 +89,7 @@ fn truncation_waits_for_snapshot_in_progress() {
     let file = fixture.dirs.snapshots.join(format!("snapshot.{:x}", zxid(10).0));
     let name = fixture.dirs.snapshots.join("written");
     let snapshot = fixture.pipeline.owners.store.state.snapshot();
-    let written = snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
+    let written = snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default(), None).expect("a disk");
     assert_eq!(written.path, file);
     fs::rename(&file, &name).expect("a name");
     fixture.pipeline.owners.store.state.snapshots_mut().begin_with(move || {
@@ -136,7 +137,7 @@ fn installed_snapshot_passes_on_its_tls_ports() {
 fn installed_snapshot_supersedes_old_files() {
     let mut fixture = Fixture::new(10);
     let snapshot = fixture.pipeline.owners.store.state.snapshot();
-    snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
+    snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default(), None).expect("a disk");
     assert_eq!(fixture.snapshots(), [Zxid::ZERO, zxid(10)]);
     let theirs = Zxid::new(Epoch(2), 1);
     let mut leader = author();
@@ -271,7 +272,7 @@ fn purge_raises_history_floor() {
         fixture.append(1);
         fixture.apply_next();
         let snapshot = fixture.pipeline.owners.store.state.snapshot();
-        snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default()).expect("a disk");
+        snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default(), None).expect("a disk");
     }
     fixture.pipeline.tick();
     assert_eq!(

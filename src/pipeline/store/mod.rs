@@ -77,9 +77,8 @@ impl ReplicatedStore {
                 let ask = Ask { session, cxid: cxid.0, zxid, time_ms, op, request, identities };
                 let header = TxnHeader { session, cxid: cxid.0, zxid, time_ms, kind: op };
                 let overhead = admission::overhead_of(tree, session, request);
-                let (record, is_refused) = self
-                    .state
-                    .prepare_refused(&header, proposal, |tree, out| _ = tree.prepare_into(&ask, out));
+                let (record, is_refused) =
+                    self.state.prepare_refused(&header, proposal, |tree, out| _ = tree.prepare(&ask, out));
                 self.memory.count_refusal(is_refused);
                 (record, overhead)
             }

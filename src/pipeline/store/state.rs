@@ -173,7 +173,7 @@ impl StateMachine {
         match request {
             Ok(request) => {
                 let ask = Ask { session, cxid, zxid, time_ms, op, request, identities };
-                self.tree.prepare_into(&ask, &mut self.arena);
+                self.tree.prepare(&ask, &mut self.arena);
             }
             Err(code) => {
                 let mut record = Vec::new();

@@ -52,6 +52,7 @@ pub(super) fn remedy(parent: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::BytesMut;
     use zkfast_tree::{Ask, TreeConfig};
     use zkfast_wire::{
         Acl, OpCode, Request, SessionId, Zxid, request::CreateRequest, restoring::counter_entry,
@@ -69,7 +70,7 @@ mod tests {
                 CreateRequest { path: "/n-".into(), data: None, acl: Some(acl), flags: 2, ttl_ms: None };
             let request = &Request::Create(op, create);
             let ask = Ask { session, cxid: 1, zxid, time_ms: 1, op, request, identities: &[] };
-            tree.prepare(&ask, &mut Vec::new());
+            tree.prepare(&ask, &mut BytesMut::new());
         };
         create(&mut tree, vec![Acl::OPEN, counter_entry(i32::MAX.cast_unsigned())]);
         let mut counters = UsedUpCounters::default();

@@ -17,7 +17,7 @@ use crate::{
         submission::{Submission, Touched},
     },
 };
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::{
     io::Write,
     net::{Ipv4Addr, TcpListener, TcpStream},
@@ -97,7 +97,7 @@ pub(in crate::pipeline) fn author() -> Tree {
 fn record(author: &mut Tree, zxid: Zxid, session: SessionId, request: &Request<'_>) -> Bytes {
     let op = request.op();
     let ask = Ask { session, cxid: 1, zxid, time_ms: 1, op, request, identities: &[] };
-    let mut record = Vec::new();
+    let mut record = BytesMut::new();
     author.prepare(&ask, &mut record);
     let record = record.into();
     author.apply(&record).expect("what was prepared");

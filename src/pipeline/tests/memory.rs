@@ -128,7 +128,7 @@ fn refusal_depends_only_on_the_tree_and_the_limit() {
 }
 
 fn write(tree: &mut Tree, request: &Request<'_>) {
-    let (zxid, mut record) = (tree.last_applied().next().expect("few"), Vec::new());
+    let (zxid, mut record) = (tree.last_applied().next().expect("few"), BytesMut::new());
     let ask =
         Ask { session: SessionId(9), cxid: 1, zxid, time_ms: 1, op: request.op(), request, identities: &[] };
     tree.prepare(&ask, &mut record);

@@ -345,7 +345,7 @@ impl Leader {
             request: &decoded,
             identities: &request.identities,
         };
-        let mut record = Vec::new();
+        let mut record = BytesMut::new();
         self.tree.prepare(&ask, &mut record);
         let record = Bytes::from(record);
         self.tree.apply(&record).expect("a transaction");

@@ -168,7 +168,7 @@ impl DamagedEnsemble {
                     self.dirs.snapshots().unwrap().iter().for_each(|old| fs::remove_file(&old.path).unwrap());
                 }
                 let options = snapshot::SnapshotOptions { has_digest: true, ..Default::default() };
-                snapshot::write(tree.snapshot(), &self.dirs, options).expect("a snapshot");
+                snapshot::write(tree.snapshot(), &self.dirs, options, None).expect("a snapshot");
             }
             self.start(&[2, 1]);
             self.write();

@@ -96,7 +96,7 @@ fn flags_of(script: &[u8]) -> JavaFlags {
 
 fn check_jaas(text: &str) -> bool {
     let property = |name: &str| (name.len() == 1).then(|| name.to_owned());
-    let strict = Jaas::parse_with(text, &property);
+    let strict = Jaas::parse(text, &property);
     let lenient = Jaas::parse_by_section(text, &property);
     assert!(strict.is_err() || lenient == strict);
     strict.is_ok()

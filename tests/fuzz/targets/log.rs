@@ -10,7 +10,7 @@ use zkfast_storage::{
     DataDirs,
     data_dirs::first_log_after,
     log_repair::{LogSurvey, LossPolicy},
-    log_scan::{self, Finding, LogEvent},
+    log_scan::{self, Finding, LogEvent, ScanOptions},
     records::Records,
     recovery::{self, Recovered, RecoveryError, RecoveryOptions},
     segment::{self, FlushMark, LOG_HEADER, MARK_BYTES, ProgressMark, SECTOR_BYTES},
@@ -126,7 +126,8 @@ fn scan_for_damage(dirs: &DataDirs) -> Vec<Finding> {
         }
         Ok::<_, Infallible>(())
     };
-    let Ok(_) = log_scan::scan_skipping(&logs, Zxid::ZERO, Some(Zxid::ZERO), &|_| {}, visit);
+    let options = ScanOptions { checks_ends: true, ..ScanOptions::after(Zxid::ZERO) };
+    let Ok(_) = log_scan::scan(&logs, options, &|_| {}, visit);
     damage
 }
 

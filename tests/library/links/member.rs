@@ -1,7 +1,7 @@
 //! A member of an ensemble in little: the order, the links, a tree, and a log in memory that is durable at once. It
 //! serves no clients; what it proves is that bytes and phases are those of Apache.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::{
     collections::{BTreeMap, VecDeque},
     io::Read,
@@ -291,7 +291,7 @@ impl Driver {
         let Some(zxid) = self.node.next_zxid() else { return };
         let time_ms = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_millis() as i64;
         let op = OpCode::from_i32(asked.op).expect("an operation");
-        let mut record = Vec::new();
+        let mut record = BytesMut::new();
         match Request::decode(op, &mut Decoder::new(&asked.body)) {
             Ok(request) => {
                 let ask = Ask {

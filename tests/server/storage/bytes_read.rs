@@ -218,7 +218,7 @@ fn member_checks_its_older_snapshot_in_the_background() {
     for zxid in 1..=LAST + 1 {
         tree.apply(&create_with(zxid, &vec![1; DATA_BYTES]).into()).unwrap();
         if zxid >= LAST {
-            snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default()).unwrap();
+            snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default(), None).unwrap();
         }
     }
     fs::write(dirs.logs.join(format!("log.{:x}", LAST + 1)), log_bytes(LAST + 1..=LAST + 1, DATA_BYTES))

@@ -74,7 +74,7 @@ impl DamagedSite {
     /// Writes a snapshot from the middle of a log, as a busy server does.
     fn snapshot_at(&self, zxid: Zxid) {
         let mut tree = Rebuild::from_newest(&self.dirs, zxid).unwrap().load(super::golden::config()).unwrap();
-        snapshot::write(tree.snapshot(), &self.dirs, Default::default()).unwrap();
+        snapshot::write(tree.snapshot(), &self.dirs, Default::default(), None).unwrap();
     }
 }
 

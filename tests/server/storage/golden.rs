@@ -148,7 +148,7 @@ fn a_snapshot_of_apaches_tree_reads_back_the_same() {
         let (_root, dirs) = copy(name);
         let mut recovered = opened(&dirs);
         let options = SnapshotOptions { compression, ..SnapshotOptions::default() };
-        let written = snapshot::write(recovered.tree.snapshot(), &dirs, options).unwrap();
+        let written = snapshot::write(recovered.tree.snapshot(), &dirs, options, None).unwrap();
         assert_eq!(written.zxid, recovered.last);
         assert!(written.path.to_str().unwrap().ends_with(&format!(
             "snapshot.{:x}{}",
@@ -184,7 +184,7 @@ fn snapshot_equals_apaches_file_node_by_node() {
         let dirs = DataDirs::new(target.path(), None);
         dirs.prepare(true).unwrap();
         let options = SnapshotOptions { has_digest: true, ..SnapshotOptions::default() };
-        let written = snapshot::write(tree.snapshot(), &dirs, options).unwrap();
+        let written = snapshot::write(tree.snapshot(), &dirs, options, None).unwrap();
         assert_eq!(written.path.file_name(), file.path.file_name());
         assert_eq!(written.bytes, fs::metadata(&written.path).unwrap().len());
         let ours = naive_snapshot::read(&written.path);
@@ -254,7 +254,7 @@ fn a_snapshot_may_end_in_every_way_that_apache_knows() {
     }
     let mut recovered = opened(&dirs);
     let options = SnapshotOptions { has_digest: false, ..SnapshotOptions::default() };
-    let written = snapshot::write(recovered.tree.snapshot(), &dirs, options).unwrap();
+    let written = snapshot::write(recovered.tree.snapshot(), &dirs, options, None).unwrap();
     let bare = fs::read(&written.path).unwrap();
     let (name, zxid) = (DIRECTORIES[0], written.zxid);
     for (digest, last_zxid) in [(None, None), (Some(()), None), (None, Some(())), (Some(()), Some(()))] {

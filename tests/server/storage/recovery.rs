@@ -171,7 +171,7 @@ fn a_server_finds_everything_again_after_each_restart() {
         log.settle().unwrap();
         if life % 3 == 1 {
             log.roll();
-            snapshot::write(recovered.tree.snapshot(), &dirs, SnapshotOptions::default()).unwrap();
+            snapshot::write(recovered.tree.snapshot(), &dirs, SnapshotOptions::default(), None).unwrap();
         }
         if life % 2 == 0 {
             log.close().unwrap();
@@ -449,7 +449,7 @@ fn purge_keeps_what_a_restart_from_any_kept_snapshot_needs() {
     let mut tree = Tree::new(config());
     let mut zxid = 0;
     for _ in 0..6 {
-        snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default()).unwrap();
+        snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default(), None).unwrap();
         // Two logs between snapshots; the second goes on behind the next one, as rolling is never exact.
         for _ in 0..2 {
             write_log(&dirs, zxid + 1..=zxid + 4, 0);
@@ -502,7 +502,7 @@ pub(super) fn write_snapshot(dirs: &DataDirs, zxids: impl IntoIterator<Item = i6
     for zxid in zxids {
         tree.apply(&Bytes::from(create(zxid))).unwrap();
     }
-    snapshot::write(tree.snapshot(), dirs, SnapshotOptions::default()).unwrap();
+    snapshot::write(tree.snapshot(), dirs, SnapshotOptions::default(), None).unwrap();
 }
 
 /// Danger: behind a damaged snapshot the server goes back to an older state that no log leads on from, as after a snapshot
@@ -616,7 +616,7 @@ fn a_lost_file_before_a_new_epoch_is_a_hole() {
     let lost = write_own_log(&dirs, 10, (11..=20).chain(epoch_2 + 1..=epoch_2 + 50));
     write_own_log(&dirs, epoch_2 + 50, epoch_3 + 1..=epoch_3 + 5);
     let mut tree = opened(&dirs).tree;
-    snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default()).unwrap();
+    snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default(), None).unwrap();
     let told = || {
         let mut reader = LogReader::new(&dirs, Zxid(5), Zxid(epoch_3 + 5)).unwrap();
         let mut count = 0;
@@ -716,7 +716,8 @@ fn large_files_recover_like_their_transactions_applied_one_by_one() {
         tree.apply(&create(zxid).into()).unwrap();
         if zxid == 40_000 {
             assert!(
-                snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default()).unwrap().bytes > 3 << 20
+                snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default(), None).unwrap().bytes
+                    > 3 << 20
             );
         }
     }

@@ -67,7 +67,7 @@ fn expect_small_files(data: &Path, tree: &Tree) {
             "neededLog" => assert_eq!(needed_log::read(directory), dirs.logs().unwrap().last().unwrap().zxid),
             "zkfast.origin" => assert!(origin::is_made_here(&dirs).unwrap()),
             "zkfast_sessions.log" => {
-                let clients = session_log::read(&path).unwrap();
+                let clients = session_log::read(&path, &|_| true).unwrap();
                 assert_eq!(clients.len(), fs::read_to_string(&path).unwrap().lines().count());
                 assert!(clients.iter().any(|client| tree.sessions().contains(client.session)));
             }

@@ -6,7 +6,7 @@ use super::{
     rng::{Rng, mix},
     world::World,
 };
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::borrow::Cow;
 use zkfast_tree::{Ask, Tree};
 use zkfast_wire::{
@@ -90,7 +90,7 @@ impl World {
 fn prepare(tree: &mut Tree, session: SessionId, payload: u64, zxid: Zxid, time_ms: i64) -> Bytes {
     let mut rng = Rng::new(payload);
     let cxid = payload as i32;
-    let mut out = Vec::new();
+    let mut out = BytesMut::new();
     let folder = format!("/n{}", rng.below(6));
     let data = vec![7; rng.below(40) as usize];
     let create = |path: String, flags: i32| {

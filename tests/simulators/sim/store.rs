@@ -231,7 +231,7 @@ impl Store {
 
     /// Takes a snapshot of what the tree shows, and purges what it makes needless; through which zxid.
     pub fn snapshot(&mut self) -> Zxid {
-        let written = snapshot::write(self.tree.snapshot(), &self.dirs, SnapshotOptions::default())
+        let written = snapshot::write(self.tree.snapshot(), &self.dirs, SnapshotOptions::default(), None)
             .expect("room, and a digest that agrees with the nodes");
         if let Some(hidden) = self.hides.take_if(|hidden| *hidden < written.zxid) {
             let _ = fs::remove_file(self.dirs.snapshots.join(format!("snapshot.{:x}", hidden.0)));

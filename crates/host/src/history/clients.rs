@@ -27,7 +27,9 @@ impl KnownClients {
     pub fn read(dirs: Option<&DataDirs>, files: &[PathBuf]) -> Result<Self, String> {
         let mut clients = Vec::new();
         for file in files {
-            clients.extend(session_log::read(file).map_err(|error| format!("{}: {error}", file.display()))?);
+            clients.extend(
+                session_log::read(file, &|_| true).map_err(|error| format!("{}: {error}", file.display()))?,
+            );
         }
         if let Some(dirs) = dirs {
             clients.extend(Self::of(dirs, |_| true).0.into_values());
@@ -38,7 +40,7 @@ impl KnownClients {
     /// The wanted sessions in the session log beside `dirs`.
     pub(super) fn of(dirs: &DataDirs, is_wanted: impl Fn(SessionId) -> bool) -> Self {
         let path = dirs.snapshots.join("..").join(session_log::NAME);
-        Self::index(session_log::read_some(&path, &is_wanted).unwrap_or_default())
+        Self::index(session_log::read(&path, &is_wanted).unwrap_or_default())
     }
 
     fn index(clients: Vec<SessionClient>) -> Self {

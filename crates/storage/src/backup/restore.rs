@@ -139,7 +139,7 @@ impl RestoreTarget {
             contents(&folder)?.iter().try_for_each(fs::remove_file)?;
             let (staged, last) =
                 (DataDirs { snapshots: folder.clone(), logs: folder.clone() }, tree.last_applied());
-            snapshot::write(tree.snapshot(), &staged, options).map_err(|error| error.source)?;
+            snapshot::write(tree.snapshot(), &staged, options, None).map_err(|error| error.source)?;
             for file in [EpochFile::Accepted, EpochFile::Current] {
                 epochs::write(&folder, file, last.epoch()).map_err(io::Error::other)?;
             }

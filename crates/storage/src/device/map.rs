@@ -35,12 +35,8 @@ impl FileMap {
     }
 
     /// Maps a log with [`UNREADABLE`] in place of its unreadable pages. Also returns whether all pages are readable.
-    pub(crate) fn with_gaps(file: &File) -> io::Result<(Self, bool)> {
-        Self::with_gaps_from(file, 0)
-    }
-
-    /// The same without reading the pages before the offset `from`, which the caller must not touch.
-    pub(crate) fn with_gaps_from(file: &File, from: usize) -> io::Result<(Self, bool)> {
+    /// Does not read the pages before the offset `from`, which the caller must not touch.
+    pub(crate) fn with_gaps(file: &File, from: usize) -> io::Result<(Self, bool)> {
         let (map, mut is_readable) = (Self::unchecked(file)?, true);
         let (start, bytes) = (map.as_ptr().cast_mut(), rustix::param::page_size());
         map.check(file, from, |offset, _| {

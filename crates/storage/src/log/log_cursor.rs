@@ -249,8 +249,7 @@ impl LogCursor {
     /// After the last record: classifies the rest of a file that nothing writes, and returns the file's bytes too. Only the last log
     /// in use may be torn, or one that Apache took over. Damage that is skipped counts as a clean end.
     pub(crate) fn judge(&mut self, ending: Ending, later: &[NamedFile]) -> io::Result<(Verdict, FileMap)> {
-        let ((bytes, is_readable), end) =
-            (FileMap::with_gaps_from(&self.file, self.unread_end)?, self.offset());
+        let ((bytes, is_readable), end) = (FileMap::with_gaps(&self.file, self.unread_end)?, self.offset());
         if end > bytes.len() {
             return Err(io::Error::other("it was cut while it was read"));
         }

@@ -73,38 +73,37 @@ pub enum LogEvent<'a> {
     Finding(Finding),
 }
 
-/// Reads `logs`, oldest first. The state at `base` is known from a snapshot, so holes up to there are only warnings.
+/// What a scan reports.
+#[derive(Clone, Copy, Debug)]
+pub struct ScanOptions {
+    /// The state at this zxid is known from a snapshot, so holes up to there are only warnings.
+    pub base: Zxid,
+    /// Damage among the transactions through this zxid is skipped, as in a recovery.
+    pub covered: Option<Zxid>,
+    /// If false, a file whose records end in the usual way is not mapped, so it takes no memory. Records that
+    /// are lost at its end then show only as a hole before the next file.
+    pub checks_ends: bool,
+}
+
+impl ScanOptions {
+    /// Reports all damage.
+    pub const fn thorough(base: Zxid) -> Self {
+        Self { base, covered: None, checks_ends: true }
+    }
+
+    /// For a reader that needs only the records after `base`.
+    pub const fn after(base: Zxid) -> Self {
+        Self { base, covered: Some(base), checks_ends: false }
+    }
+}
+
+/// Reads `logs`, oldest first. Returns a warning for each file in which it has skipped damage.
 ///
 /// # Errors
 /// That of `visit`, which ends the scan. A file that cannot be read is a [`Finding`].
 pub fn scan<E>(
     logs: &[NamedFile],
-    base: Zxid,
-    on_read: OnRead<'_>,
-    visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
-) -> Result<(), E> {
-    scan_skipping(logs, base, None, on_read, visit).map(drop)
-}
-
-/// The same, but skips damage among the transactions through `covered`, as a recovery does. Returns a warning for each such file.
-#[doc(hidden)]
-pub fn scan_skipping<E>(
-    logs: &[NamedFile],
-    base: Zxid,
-    covered: Option<Zxid>,
-    on_read: OnRead<'_>,
-    visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
-) -> Result<Vec<Finding>, E> {
-    scan_with(logs, (base, covered), true, on_read, visit)
-}
-
-/// The same. Without `checks_ends`, a file whose records end in the usual way is not mapped, so it takes no memory. Records that are
-/// lost there show only as a hole before the next file.
-#[doc(hidden)]
-pub fn scan_with<E>(
-    logs: &[NamedFile],
-    (base, covered): (Zxid, Option<Zxid>),
-    checks_ends: bool,
+    ScanOptions { base, covered, checks_ends }: ScanOptions,
     on_read: OnRead<'_>,
     mut visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
 ) -> Result<Vec<Finding>, E> {
@@ -309,7 +308,7 @@ mod tests {
     fn findings_when_rewritten(later: &[u8]) -> Vec<Finding> {
         let (file, mut findings) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
         file.as_file().write_all_at(&apache_log(1), 0).unwrap();
-        let scanned = scan(&[alone(file.path())], Zxid::ZERO, &|_| {}, |event| {
+        let scanned = scan(&[alone(file.path())], ScanOptions::thorough(Zxid::ZERO), &|_| {}, |event| {
             if let LogEvent::Finding(finding) = event {
                 findings.push(finding);
             }

@@ -81,7 +81,7 @@ pub fn last_trace(dirs: &DataDirs) -> Zxid {
         .flatten()
         .rev()
         .take(2)
-        .filter_map(|log| FileMap::with_gaps(&File::open(&log.path).ok()?).ok())
+        .filter_map(|log| FileMap::with_gaps(&File::open(&log.path).ok()?, 0).ok())
     {
         let mut from = 0;
         while let Some((at, end)) = tail::good_record_from(&bytes, from, Zxid::ZERO) {

@@ -67,7 +67,7 @@ pub(crate) fn start<'scope>(
         // A tool reports all damage. Records that learners may need are cached by now, and need their index.
         let covered = if rules.is_shared() || floor < after { Covered::Read } else { Covered::Skip };
         let mut batch = LogBatch::default();
-        let outcome = replay::replay_with::<RecoveryError>(dirs, (after, covered), rules, |place| {
+        let outcome = replay::replay::<RecoveryError>(dirs, after, covered, rules, |place| {
             if place.is_behind_hole {
                 // Transactions may be missing before this one, so the earlier history must not be sent to other servers.
                 history.clear();

@@ -272,7 +272,8 @@ pub fn check_logs(dirs: &DataDirs) -> Result<(), ReplayError> {
     let Some(base) = snapshots.iter().rfind(|file| snapshot_scan::is_whole(&file.path)) else {
         return Ok(());
     };
-    replay::replay::<ReplayError>(dirs, base.zxid, |_| Ok(())).map(drop)
+    replay::replay::<ReplayError>(dirs, base.zxid, replay::Covered::Read, ReadRules::START, |_| Ok(()))
+        .map(drop)
 }
 
 /// Whether any log holds a transaction.

@@ -141,7 +141,7 @@ impl RecoveryPlan {
             // Snapshot the initial tree even if the logs hold transactions: it is the state that was trusted,
             // it fits on a nearly full disk, and it survives when a leader truncates the log.
             let mut beginning = Tree::new(TreeConfig { growth: None, ..config.clone() });
-            snapshot::write(beginning.snapshot(), dirs, options.snapshot)?;
+            snapshot::write(beginning.snapshot(), dirs, options.snapshot, None)?;
         }
         recovered.elapsed += started.elapsed();
         Ok(recovered)

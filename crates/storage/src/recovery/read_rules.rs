@@ -24,7 +24,7 @@ pub struct ReadRules {
 
 impl ReadRules {
     /// For the start of a server with the default settings.
-    pub(super) const START: Self = Self { is_durable: true, access: FileAccess::Locked };
+    pub const START: Self = Self { is_durable: true, access: FileAccess::Locked };
 
     pub(super) fn is_shared(self) -> bool {
         self.access != FileAccess::Locked

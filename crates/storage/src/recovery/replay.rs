@@ -232,7 +232,7 @@ pub struct Replayed {
 
 /// The damage that has not stopped a replay.
 #[derive(Default)]
-pub(crate) struct SurvivedDamage {
+pub struct SurvivedDamage {
     /// The logs that are damaged only where the snapshot covers them, and the first such offset in each.
     pub(super) covered: Vec<(PathBuf, usize)>,
     pub(super) unsynced: Option<UnsyncedTail>,
@@ -264,30 +264,23 @@ impl UnsyncedTail {
     }
 }
 
-/// Hands every record above `after` to `apply`, in order.
+/// How a replay treats the records that the snapshot covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Covered {
+    /// They are read and checked.
+    Read,
+    /// Where the log's last flush mark allows it, they are left to `DeferredCheck`.
+    Skip,
+}
+
+/// Passes every record after `after` to `apply`, in order.
 ///
 /// # Errors
 /// `E` from [`ReplayError`] or from `apply`, which ends the reading.
 pub fn replay<E: From<ReplayError>>(
     dirs: &DataDirs,
     after: Zxid,
-    apply: impl FnMut(Place<'_>) -> Result<(), E>,
-) -> Result<Replayed, E> {
-    replay_with(dirs, (after, Covered::Read), ReadRules::START, apply).map(|(replayed, _)| replayed)
-}
-
-/// How a replay treats the records that the snapshot covers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Covered {
-    Read,
-    /// Where the log's last flush mark allows it, they are left to `DeferredCheck`.
-    Skip,
-}
-
-/// [`replay`] under other conditions than those of a usual start.
-pub(super) fn replay_with<E: From<ReplayError>>(
-    dirs: &DataDirs,
-    (after, covered): (Zxid, Covered),
+    covered: Covered,
     rules: ReadRules,
     mut apply: impl FnMut(Place<'_>) -> Result<(), E>,
 ) -> Result<(Replayed, SurvivedDamage), E> {

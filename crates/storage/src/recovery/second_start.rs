@@ -42,7 +42,7 @@ fn sector(index: usize) -> Range<usize> {
 fn write_files(dirs: &DataDirs, snapshot_at: i64, faults: &[(Range<usize>, u8)]) {
     let mut tree = Tree::new(TreeConfig::default());
     tree.set_last_applied(Zxid(snapshot_at));
-    snapshot::write(tree.snapshot(), dirs, SnapshotOptions::default()).unwrap();
+    snapshot::write(tree.snapshot(), dirs, SnapshotOptions::default(), None).unwrap();
     for (index, (range, byte)) in faults.iter().enumerate() {
         let first = index as i64 * RECORDS + 1;
         let mut log = log_of(first..first + RECORDS);
@@ -57,7 +57,9 @@ fn check(snapshot_at: i64, faults: &[(Range<usize>, u8)], last: i64) {
         let home = tempfile::tempdir().unwrap();
         let dirs = DataDirs { snapshots: home.path().to_owned(), logs: home.path().to_owned() };
         write_files(&dirs, snapshot_at, faults);
-        let planned = replay::replay::<ReplayError>(&dirs, Zxid(snapshot_at), |_| Ok(())).unwrap().repairs;
+        let (covered, rules) = (replay::Covered::Read, super::ReadRules::START);
+        let replayed = replay::replay::<ReplayError>(&dirs, Zxid(snapshot_at), covered, rules, |_| Ok(()));
+        let planned = replayed.unwrap().0.repairs;
         assert_eq!(planned.len(), faults.len(), "{planned:?}");
         replay::repair(&dirs, &Replayed { repairs: planned[..done].to_vec(), ..Replayed::default() })
             .unwrap();

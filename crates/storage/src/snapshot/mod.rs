@@ -82,29 +82,22 @@ pub struct SnapshotError {
     pub source: io::Error,
 }
 
+/// Runs a piece of work at a low priority and waits for it, or does not run it at all.
+type InBackground<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send));
+
 /// Writes `snapshot` as `snapshot.<zxid>`. Durable on return. Blocks: call it on a helper thread.
 ///
+/// `in_background` is offered the work until writes wait for the snapshot. The calling thread does the rest,
+/// because a thread cannot raise its priority again.
+///
 /// # Errors
-/// [`SnapshotError`]; no file of that name appears then.
+/// [`SnapshotError`], also if the content does not match the running digest (P33). No file of that name
+/// appears then.
 pub fn write(
     snapshot: SnapshotWriter,
     dirs: &DataDirs,
     options: SnapshotOptions,
-) -> Result<Written, SnapshotError> {
-    write_with(snapshot, dirs, options, &|_| {})
-}
-
-/// Runs a piece of work at a low priority and waits for it, or does not run it at all.
-type InBackground<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send));
-
-/// As [`write()`]. `in_background` is offered the work until writes wait for the snapshot. The calling thread
-/// does the rest, because a thread cannot raise its priority again.
-#[doc(hidden)]
-pub fn write_with(
-    snapshot: SnapshotWriter,
-    dirs: &DataDirs,
-    options: SnapshotOptions,
-    in_background: InBackground<'_>,
+    in_background: Option<InBackground<'_>>,
 ) -> Result<Written, SnapshotError> {
     let started = Instant::now();
     let zxid = snapshot.zxid();
@@ -115,7 +108,7 @@ pub fn write_with(
     let writing = dirs.snapshots.join(format!("{WRITING_PREFIX}{name}.{thread}"));
     let mut action = "write";
     let attempt = || {
-        let bytes = put(snapshot, &writing, options, in_background)?;
+        let bytes = put(snapshot, &writing, options, in_background.unwrap_or(&|_| {}))?;
         action = "rename";
         fs::rename(&writing, &path)?;
         action = "make durable the name of";

@@ -16,7 +16,7 @@ use zkfast_storage::{
     backup_file::{BackupBase, BackupWriter},
     data_dirs::{NamedFile, first_log_after},
     history,
-    log_scan::{self, LogEvent},
+    log_scan::{self, LogEvent, ScanOptions},
     misnamed,
     records::Record,
     snapshot::sealed,
@@ -172,7 +172,8 @@ impl FileCopy<'_> {
     fn copy_transactions(&mut self, logs: &[NamedFile], base: Zxid, end: Zxid) -> Result<Zxid, ToolError> {
         let Self { printer, writer, found, .. } = self;
         let mut last = base;
-        let scanned = log_scan::scan_skipping(logs, base, Some(base), &printer.on_read(), |event| {
+        let options = ScanOptions { checks_ends: true, ..ScanOptions::after(base) };
+        let scanned = log_scan::scan(logs, options, &printer.on_read(), |event| {
             match event {
                 _ if last >= end => return Err(CopyStop::PastEnd),
                 LogEvent::Record(Record { zxid, transaction, .. }, _) if zxid > last => {
@@ -232,7 +233,8 @@ fn no_snapshot(dirs: &DataDirs) -> ToolError {
 
 /// A time at which the server had the state at `zxid`, if the logs have that transaction or a later one.
 fn time_of_state(logs: &[NamedFile], zxid: Zxid) -> Option<i64> {
-    let found = log_scan::scan_skipping(logs, zxid, Some(zxid), &|_| {}, |event| match event {
+    let options = ScanOptions { checks_ends: true, ..ScanOptions::after(zxid) };
+    let found = log_scan::scan(logs, options, &|_| {}, |event| match event {
         LogEvent::Record(record, _) if record.zxid >= zxid => {
             Err(TxnHeader::time_of(record.transaction).map(|time_ms| time_ms - i64::from(record.zxid > zxid)))
         }

@@ -18,7 +18,7 @@ use std::{convert::Infallible, env, fs::Permissions, os::unix::fs::PermissionsEx
 use zkfast_storage::{
     DataDirs,
     backup_file::BackupWriter,
-    log_scan::{self, LogEvent},
+    log_scan::{self, LogEvent, ScanOptions},
     misnamed::FileKind,
 };
 use zkfast_tree::Tree;
@@ -78,7 +78,8 @@ fn zxid_at<'a>(
     let (mut crossings, mut found) = (TimeCrossings::after(point), None);
     for logs in parts.filter_map(|part| part.logs().ok()) {
         let mut last_early = None;
-        let Ok(_) = log_scan::scan::<Infallible>(&logs, Zxid::ZERO, &|_| {}, |event| {
+        let options = ScanOptions::thorough(Zxid::ZERO);
+        let Ok(_) = log_scan::scan::<Infallible>(&logs, options, &|_| {}, |event| {
             let previous = last_early.take();
             if let LogEvent::Record(record, _) = event
                 && let Some(time_ms) = TxnHeader::time_of(record.transaction)

@@ -92,7 +92,7 @@ fn set_acls(mut client: Client, owners: &[String]) -> Result<(), Box<dyn Error>>
 }
 
 fn first_login(translation: &Translation) -> Result<Initiator, Box<dyn Error>> {
-    let jaas = Jaas::parse(&translation.logins.first_user)?;
+    let jaas = Jaas::parse(&translation.logins.first_user, &zkfast_sasl::java_property)?;
     let section = jaas.section("Client").ok_or("there is no user")?;
     Ok(Initiator::new(section, Audience::CLIENTS).map_err(|unfit| unfit.what)?)
 }

@@ -21,7 +21,7 @@ use zkfast_storage::{
     data_dirs::first_log_after,
     lock::{DirectoryLock, LOCK_NAME, await_vacancy},
     log_repair::{LogSurvey, LossPolicy, LostStretch},
-    log_scan::{self, Finding, LogEvent},
+    log_scan::{self, Finding, LogEvent, ScanOptions},
     misnamed::FileKind,
     records::Record,
 };
@@ -87,16 +87,11 @@ pub(super) fn read(
     };
     let logs = &logs[after.map_or(0, |after| first_log_after(&logs, after))..];
     printer.stage("reading", Some(place::bytes(logs)));
-    log_scan::scan_with(
-        logs,
-        (after.unwrap_or(base), after),
-        after.is_none(),
-        &printer.on_read(),
-        |event| match event {
-            LogEvent::Record(record, path) => decode(printer, record, path),
-            LogEvent::Finding(finding) => printer.report(&finding),
-        },
-    )?;
+    let options = after.map_or(ScanOptions::thorough(base), ScanOptions::after);
+    log_scan::scan(logs, options, &printer.on_read(), |event| match event {
+        LogEvent::Record(record, path) => decode(printer, record, path),
+        LogEvent::Finding(finding) => printer.report(&finding),
+    })?;
     Ok(span)
 }
 

@@ -23,7 +23,7 @@ use zkfast_host::{
 };
 use zkfast_storage::{
     data_dirs::{NamedFile, first_log_after},
-    log_scan::{self, LogEvent},
+    log_scan::{self, LogEvent, ScanOptions},
     misnamed::FileKind,
     snapshot::InvalidSnapshot,
     snapshot_scan::{self, SnapshotEntry, SnapshotFacts, StoredNode},
@@ -59,7 +59,7 @@ fn find(path: &Path, printer: &Printer) -> Result<PathBuf, ToolError> {
 /// Stops at the first such transaction. Damage in the logs is left to `verify`.
 fn has_transaction_after(logs: &[NamedFile], zxid: Zxid) -> bool {
     let logs = &logs[first_log_after(logs, zxid)..];
-    let scanned = log_scan::scan_with(logs, (zxid, Some(zxid)), false, &|_| {}, |event| match event {
+    let scanned = log_scan::scan(logs, ScanOptions::after(zxid), &|_| {}, |event| match event {
         LogEvent::Record(record, _) if record.zxid > zxid => Err(()),
         LogEvent::Record(..) | LogEvent::Finding(_) => Ok(()),
     });

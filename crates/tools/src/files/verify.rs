@@ -26,7 +26,7 @@ use zkfast_storage::{
     data_dirs::NamedFile,
     epochs::{self, EpochFile},
     lock::has_writer,
-    log_scan::{self, Finding, LogEvent},
+    log_scan::{self, Finding, LogEvent, ScanOptions},
     member_state,
     misnamed::{self, FileKind},
     needed_log, proven,
@@ -203,7 +203,8 @@ impl Verifier {
     /// Decodes every record. A snapshot has the state at `base`.
     fn logs(&mut self, logs: &[NamedFile], base: Zxid) {
         let (mut count, mut range) = (0_u64, None);
-        let Ok(()) = log_scan::scan::<Infallible>(logs, base, &self.printer.on_read(), |event| {
+        let options = ScanOptions::thorough(base);
+        let Ok(_) = log_scan::scan::<Infallible>(logs, options, &self.printer.on_read(), |event| {
             let finding = match event {
                 LogEvent::Finding(finding) => Some(finding),
                 LogEvent::Record(record, path) => {

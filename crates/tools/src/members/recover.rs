@@ -102,7 +102,7 @@ pub(super) fn begin_history(cfg: &ZooCfg, dirs: &DataDirs, tree: &mut Tree, firs
         epochs::write(&dirs.snapshots, file, first.epoch()).map_err(io::Error::other)?;
         data_dirs::give_to_owner_of(&owner, &dirs.snapshots.join(file.name()))?;
     }
-    let written = snapshot::write(tree.snapshot(), dirs, directories::snapshot_options(cfg));
+    let written = snapshot::write(tree.snapshot(), dirs, directories::snapshot_options(cfg), None);
     data_dirs::give_to_owner_of(&owner, &written.map_err(|error| error.source)?.path)?;
     needed_log::clear(&dirs.snapshots)
 }

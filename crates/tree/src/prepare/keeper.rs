@@ -92,7 +92,7 @@ impl Tree {
         }
     }
 
-    /// As [`prepare_into`](Self::prepare_into), for the operations of a Keeper write. `header` is that of a multi. Also returns
+    /// As [`prepare`](Self::prepare), for the operations of a Keeper write. `header` is that of a multi. Also returns
     /// the number of steps that recursive removes took, whether they succeeded or not.
     ///
     /// # Panics

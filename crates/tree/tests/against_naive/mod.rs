@@ -261,7 +261,7 @@ impl World {
 
     fn prepare(&mut self, batch: &[(i64, usize, Op)]) -> Vec<(Bytes, NaiveAnswer, Events, NaiveTree)> {
         let mut naive = self.naive.clone();
-        let mut out = Vec::new();
+        let mut out = BytesMut::new();
         let mut prepared = Vec::new();
         for (position, (session, who, op)) in batch.iter().enumerate() {
             let zxid = (self.records.len() + 1 + position) as i64;
@@ -416,7 +416,7 @@ fn prepare_as_a_server(tree: &mut Tree, reader: &Reader, ask: &Ask<'_>) -> Vec<u
             identities,
             &mut out,
         ),
-        None => tree.prepare_into(ask, &mut out),
+        None => tree.prepare(ask, &mut out),
     };
     out["before".len()..].to_vec()
 }

@@ -53,7 +53,7 @@ impl BothPaths {
         let (session, kind, identities) = (SessionId(*session), request.op(), identities(*who));
         let (cxid, time_ms) = (7, 1_000 + zxid.0);
         let ask = Ask { session, cxid, zxid, time_ms, op: kind, request, identities: &identities };
-        let mut record = Vec::new();
+        let mut record = BytesMut::new();
         let expected = self.general.prepare(&ask, &mut record);
 
         let mut body = Vec::new();
@@ -75,7 +75,7 @@ impl BothPaths {
         let (header, mut out) = (TxnHeader { session, cxid, zxid, time_ms, kind }, BytesMut::from("before"));
         let prepared = match draft {
             Some(draft) => self.fast.prepare_draft(&header, draft, &body, &identities, &mut out),
-            None => self.fast.prepare_into(&ask, &mut out),
+            None => self.fast.prepare(&ask, &mut out),
         };
         assert_eq!(prepared, expected, "{request:?}");
         assert_eq!(out["before".len()..], record[..], "{request:?}");

@@ -219,6 +219,7 @@ impl Lists {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::BytesMut;
     use zkfast_tree::{Ask, Tree, TreeConfig};
     use zkfast_wire::{Acl, OpCode, Request, SessionId, request::CreateRequest, request::PathVersion};
 
@@ -240,7 +241,7 @@ mod tests {
                 request,
                 identities: &[],
             };
-            let mut record = Vec::new();
+            let mut record = BytesMut::new();
             assert!(self.tree.prepare(&ask, &mut record).error.is_ok());
             self.tree.apply(&record.into()).expect("just prepared");
         }

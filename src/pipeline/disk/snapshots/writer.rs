@@ -185,9 +185,9 @@ fn write(
     tasks: BackgroundTasks,
 ) -> Result<Written, SnapshotError> {
     if !options.is_paced {
-        return snapshot::write(snapshot, dirs, options);
+        return snapshot::write(snapshot, dirs, options, None);
     }
-    let outcome = snapshot::write_with(snapshot, dirs, options, &|work| tasks.try_in_background(work));
+    let outcome = snapshot::write(snapshot, dirs, options, Some(&|work| tasks.try_in_background(work)));
     tasks.lower_priority();
     outcome
 }
