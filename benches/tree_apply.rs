@@ -8,7 +8,7 @@
 use bytes::{Bytes, BytesMut};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use std::{hint::black_box, time::Duration};
-use zkfast_tree::{Ask, Reader, Tree, TreeConfig, snapshot};
+use zkfast_tree::{Reader, Tree, TreeConfig, WriteRequest, snapshot};
 use zkfast_wire::{
     Acl, Id, OpCode, Request, SessionId, Zxid,
     request::{CreateRequest, PathVersion, SetDataRequest},
@@ -90,7 +90,7 @@ impl World {
         let mut ends = Vec::with_capacity(requests.len());
         for request in requests {
             self.zxid += 1;
-            let ask = Ask {
+            let write = WriteRequest {
                 session: SESSION,
                 cxid: 1,
                 zxid: Zxid(self.zxid),
@@ -99,7 +99,7 @@ impl World {
                 request,
                 identities: &self.identities,
             };
-            assert!(self.tree.prepare(&ask, &mut records).error.is_ok());
+            assert!(self.tree.prepare(&write, &mut records).error.is_ok());
             ends.push(records.len());
         }
         let records = Bytes::from(records);

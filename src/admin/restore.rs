@@ -79,15 +79,22 @@ mod tests {
     use super::*;
     use bytes::{Bytes, BytesMut};
     use zkfast_storage::recovery::{self, RecoveryOptions};
-    use zkfast_tree::{Ask, Tree};
+    use zkfast_tree::{Tree, WriteRequest};
     use zkfast_wire::{Acl, OpCode, Request, SessionId, request::CreateRequest};
 
     fn write(tree: &mut Tree, session: i64, op: OpCode, request: &Request<'_>) {
         let zxid = tree.last_applied().next().expect("room");
-        let ask =
-            Ask { session: SessionId(session), cxid: 1, zxid, time_ms: 7, op, request, identities: &[] };
+        let write_request = WriteRequest {
+            session: SessionId(session),
+            cxid: 1,
+            zxid,
+            time_ms: 7,
+            op,
+            request,
+            identities: &[],
+        };
         let mut record = BytesMut::new();
-        tree.prepare(&ask, &mut record);
+        tree.prepare(&write_request, &mut record);
         tree.apply(&Bytes::from(record)).expect("applied");
     }
 
@@ -130,7 +137,7 @@ mod tests {
             doubts_empty: false,
             trusts_empty: false,
             snapshot: options,
-            told_bytes_max: 0,
+            history_bytes_max: 0,
         };
         let mut found = recovery::recover(&new, &TreeConfig::default(), &recovery).expect("recovered").tree;
         assert_eq!((found.last_applied(), found.sessions().len()), (restored.last, 0));

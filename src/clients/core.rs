@@ -79,7 +79,7 @@ impl Core {
     pub fn new(setup: CoreSetup) -> Self {
         let CoreSetup { index, config, shared, mut reader, submissions, touches, deliveries } = setup;
         let counters = shared.registry.core(index.into());
-        assert!(reader.rouse(), "no core is evicted before the first turn");
+        assert!(reader.activate(), "no core is evicted before the first turn");
         assert!(usize::from(index) < limits::CLIENT_CORES_MAX, "watch masks have a bit for each core");
         counters.disconnects.set_names(Disconnect::NAMES);
         let (ledger, budget) = (Arc::clone(&shared.ledger), config.buffers.budget);
@@ -442,21 +442,21 @@ impl Core {
 
     /// Publishes this core's view, so that the tree can free older versions. Call once per turn, with no node borrowed.
     pub fn publish(&mut self) {
-        if self.reader.is_awake() {
+        if self.reader.is_active() {
             self.reader.publish();
         }
     }
 
     /// Marks the reader as idle, so that the tree's writer does not wait for it. Call before sleeping.
     pub fn idle(&mut self) {
-        if self.reader.is_awake() {
-            self.reader.rest();
+        if self.reader.is_active() {
+            self.reader.idle();
         }
     }
 
     /// Activates the reader after a sleep. If it was evicted meanwhile, the core disconnects its clients.
     pub fn activate(&mut self) {
-        if !self.reader.rouse() && self.mode != ServingMode::Evicted {
+        if !self.reader.activate() && self.mode != ServingMode::Evicted {
             self.mode.enter(ServingMode::Evicted);
             self.start_over_evicted();
         }

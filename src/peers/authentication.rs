@@ -47,7 +47,7 @@ pub(super) struct Opened {
     pub(super) stream: Arc<SharedStream>,
     pub(super) address: SocketAddr,
     /// The bytes already read beyond the authentication exchange.
-    pub(super) heard: Vec<u8>,
+    pub(super) received: Vec<u8>,
     /// The name under which a caller has logged in.
     login: Option<String>,
 }
@@ -55,7 +55,7 @@ pub(super) struct Opened {
 impl Opened {
     /// Wraps a socket on which no bytes have been exchanged yet.
     pub(super) fn new(socket: TcpStream, address: SocketAddr) -> Self {
-        Self { stream: Arc::new(SharedStream::new(socket)), address, heard: Vec::new(), login: None }
+        Self { stream: Arc::new(SharedStream::new(socket)), address, received: Vec::new(), login: None }
     }
 
     /// Logs the caller's login, if it has one. That waits until the connection is used, so that a probe leaves no line.
@@ -215,12 +215,12 @@ impl PeerAuthenticator {
             let (id, found) = self.findings.1.try_recv().ok()?;
             if let Some((owner, call)) = self.calls.remove(&id) {
                 let found = found.map_err(|error| (call.address, error));
-                return Some(Proved::Call(owner, found.map(|(_, heard)| Opened { heard, ..call })));
+                return Some(Proved::Call(owner, found.map(|(_, received)| Opened { received, ..call })));
             }
             let Some((port, caller)) = self.callers.remove(&id) else { continue };
             match found {
-                Ok((Admitted { greeting, login, .. }, heard)) => {
-                    let opened = Opened { heard, login, ..caller };
+                Ok((Admitted { greeting, login, .. }, received)) => {
+                    let opened = Opened { received, login, ..caller };
                     return Some(match greeting {
                         Some(greeting) => Proved::Voter(greeting, opened),
                         None => Proved::Learner(port, opened),
@@ -275,7 +275,7 @@ impl Prover {
             // Without TCP_NODELAY the handshake is only slower.
             let _ = stream.socket().set_nodelay(true);
             let mut exchange =
-                Exchange { stream: &stream, deadline, heard: Vec::new(), scratch: &mut scratch };
+                Exchange { stream: &stream, deadline, received: Vec::new(), scratch: &mut scratch };
             let found = match task {
                 // A rejected peer may read the reason; its response is ignored.
                 Task::Accept { port, members } => self
@@ -286,7 +286,7 @@ impl Prover {
                     self.security.call(&mut exchange, &errand).map(|()| Admitted::default())
                 }
             };
-            let found = found.map(|peer| (peer, exchange.heard));
+            let found = found.map(|peer| (peer, exchange.received));
             // From here on the connection ends when the pipeline drops it.
             drop(stream);
             self.unfinished.fetch_sub(1, SeqCst);

@@ -45,7 +45,7 @@ impl QuorumCallers {
         };
         let mut opened = self.0.remove(&token)?.opened;
         context.unwatch(&opened.stream, token);
-        opened.heard.extend_from_slice(&context.scratch[..read]);
+        opened.received.extend_from_slice(&context.scratch[..read]);
         (read > 0).then_some(opened)
     }
 

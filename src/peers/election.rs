@@ -156,12 +156,12 @@ impl ElectionPort {
                 return self.hang_up(token, context);
             }
         };
-        caller.heard.extend_from_slice(&context.scratch[..read]);
-        match Greeting::decode(&caller.heard) {
+        caller.received.extend_from_slice(&context.scratch[..read]);
+        match Greeting::decode(&caller.received) {
             Ok(None) => {}
             Ok(Some((greeting, taken))) => {
                 let mut caller = self.callers.remove(&token).expect("looked up above").opened;
-                caller.heard.drain(..taken);
+                caller.received.drain(..taken);
                 context.unwatch(&caller.stream, token);
                 self.greeted(&greeting, caller, context);
             }
@@ -224,7 +224,7 @@ impl ElectionPort {
         context: &mut LinkContext,
     ) {
         let peer = self.peers.get_mut(&id).expect("only known peers are adopted");
-        let (address, heard) = (opened.address, std::mem::take(&mut opened.heard));
+        let (address, received) = (opened.address, std::mem::take(&mut opened.received));
         let token = match context.watch(&opened.stream, SocketOwner::Peer(id)) {
             Ok(token) => token,
             Err(error) => {
@@ -237,7 +237,7 @@ impl ElectionPort {
         peer.connect(opened, token, opener, first, context);
         context.events.push(Event::PeerUp { peer: id });
         self.mark_dirty(id);
-        self.feed(id, &heard, context);
+        self.feed(id, &received, context);
     }
 
     pub(super) fn peer_ready(&mut self, id: ServerId, ready: Ready, context: &mut LinkContext) {

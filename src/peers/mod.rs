@@ -320,7 +320,7 @@ impl Links {
 
     /// Takes an authenticated connection to a port for learners. A silent one may be a probe.
     fn take_learner(&mut self, port: Port, opened: Opened) {
-        if port == Port::Quorum && self.prober.is_some() && opened.heard.is_empty() {
+        if port == Port::Quorum && self.prober.is_some() && opened.received.is_empty() {
             self.callers.add(opened, &mut self.context);
         } else {
             self.quorum.accepted(port, opened, &mut self.context);

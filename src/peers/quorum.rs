@@ -184,7 +184,7 @@ impl QuorumPort {
         port: Port,
         context: &mut LinkContext,
     ) -> io::Result<()> {
-        let Opened { stream, address, heard, .. } = opened;
+        let Opened { stream, address, received, .. } = opened;
         if let Err(error) = tune(stream.socket(), context) {
             // The link works without these options, but is slower or takes longer to detect a dead peer.
             log::debug!("{address} refuses a socket option: {error}");
@@ -209,14 +209,14 @@ impl QuorumPort {
             is_dirty: false,
             is_receiving: false,
             read_bytes: 0,
-            traffic: Traffic { bytes_received: heard.len() as u64, ..Traffic::default() },
+            traffic: Traffic { bytes_received: received.len() as u64, ..Traffic::default() },
         };
         self.links.insert(id, link);
         context.events.push(match port {
             Port::Observers => Event::ObserverUp { link: id },
             Port::Quorum | Port::Election => Event::Up { link: id, dialled },
         });
-        self.feed(id, &heard, context);
+        self.feed(id, &received, context);
         Ok(())
     }
 

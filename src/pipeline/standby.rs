@@ -204,7 +204,7 @@ fn take_turns(
             if is_standby {
                 handoff.changed.notify_all();
             }
-            due.make();
+            due.perform();
             // The other thread may have parked the pipeline for a write of its own. That thread then becomes the
             // standby.
             let Some(back) = handoff.take_back() else { return Ok(None) };

@@ -49,7 +49,7 @@ fn prepare(cfg: &ZooCfg) -> Result<Logins, ConfigError> {
     let keys = &cfg.sasl;
     let file = keys.jaas.as_ref().map(|(path, _)| path.as_path());
     let acceptor = Acceptor::new(keys.section(&keys.server_section)?, Audience::CLIENTS)
-        .map_err(|unfit| ConfigError::new(unfit.what, unfit.cure).at(file, None))?;
+        .map_err(|unfit| ConfigError::new(unfit.what, unfit.fix).at(file, None))?;
     if !keys.has_scheme {
         log::warn!(
             "Access lists cannot name SASL users, as with Apache, without authProvider.sasl={SASL_PROVIDER}."

@@ -109,7 +109,7 @@ impl LiveConfig {
         // Last, because nothing may fail after the users are replaced.
         let replaced = match acceptor {
             Some(acceptor) => acceptor.replace_users(new.section(&new.server_section)?).map_err(|unfit| {
-                ConfigError::new(unfit.what, unfit.cure).at(new.jaas.as_ref().map(|(path, _)| &**path), None)
+                ConfigError::new(unfit.what, unfit.fix).at(new.jaas.as_ref().map(|(path, _)| &**path), None)
             })?,
             None => None,
         };

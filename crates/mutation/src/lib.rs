@@ -81,8 +81,8 @@ mutations! {
         CutBelowSnapshot,
         /// The leader sends records because they are cheap, whether it has all of them or not.
         CheapIsEnough,
-        /// A learner gives up what it knows to be committed at its leader's request.
-        CommittedGivenUp,
+        /// A learner truncates committed transactions at its leader's request.
+        CommittedTruncated,
         /// What a server knew to be committed is forgotten with each restart.
         ProvenForgotten,
         /// A learner that rejoins the same epoch sends its unanswered requests again.
@@ -146,7 +146,7 @@ mutations! {
         /// The pipeline takes no turn while its disk writes, and the client cores answer as if it did.
         DiskAwaited,
         /// A leader's snapshot replaces any history (P14).
-        ForeignImageTaken,
+        ForeignSnapshotAccepted,
         /// No session expires in a tick that is late, however often that happens.
         ExpiryPutOff,
         /// A client core that does not run is waited for.
@@ -156,7 +156,7 @@ mutations! {
         /// A snapshot holds on to whatever it could read, as long as it takes.
         SnapshotPins,
         /// Client cores answer after their lease has run out.
-        PulseUnheard,
+        LeaseIgnored,
         /// A session is resumed before the outcome of its earlier requests is known.
         WelcomedEarly,
         /// A new leader does not know when the sessions of its ensemble expire (S8).
@@ -172,13 +172,13 @@ mutations! {
         /// A message to a client core overtakes what did not fit into its lane.
         LaneOvertaken,
         /// A client learns that its session is over before that is committed.
-        EndToldEarly,
+        ExpiryReportedEarly,
         /// Only the server that owns a session can keep it alive.
-        OwnerAloneHeard,
+        OnlyOwnerTouches,
         /// A client core answers reads while its lane lacks what other cores have answered.
         BehindUnnoticed,
         /// A leader that was replaced reports an unknown session as expired.
-        UnknownToldEnded,
+        UnknownReportedExpired,
         /// Sessions expire while a client core has more touches than its lane took.
         TouchesUnawaited,
         /// A leader renews its lease with every turn, whether a quorum answers or not.

@@ -52,7 +52,7 @@ fn passwords(section: &Section) -> Result<Arc<Passwords>, UnfitSection> {
     let users = section.users();
     if users.is_empty() {
         let what = format!("section {} names no user", section.name);
-        return Err(UnfitSection { what, cure: "Add user_NAME=\"PASSWORD\", or use Krb5LoginModule." });
+        return Err(UnfitSection { what, fix: "Add user_NAME=\"PASSWORD\", or use Krb5LoginModule." });
     }
     Ok(users.into())
 }

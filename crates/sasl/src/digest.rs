@@ -59,30 +59,30 @@ pub(crate) fn verify(
     users: &BTreeMap<String, String>,
     token: &[u8],
 ) -> Result<LoginStep, Refusal> {
-    let said = Directives::parse(token)?;
-    let uri = said.required("digest-uri")?;
+    let directives = Directives::parse(token)?;
+    let uri = directives.required("digest-uri")?;
     for (name, value, expected) in [
-        ("realm", said.required("realm")?, audience.realm),
-        ("nonce", said.required("nonce")?, nonce),
-        ("nc", said.required("nc")?, FIRST_USE),
-        ("qop", said.optional("qop")?.unwrap_or(b"auth"), "auth"),
+        ("realm", directives.required("realm")?, audience.realm),
+        ("nonce", directives.required("nonce")?, nonce),
+        ("nc", directives.required("nc")?, FIRST_USE),
+        ("qop", directives.optional("qop")?.unwrap_or(b"auth"), "auth"),
         ("digest-uri", uri, audience.uri),
     ] {
         if !value.eq_ignore_ascii_case(expected.as_bytes()) {
             return Err(Refusal::new(format!("the {name} of DIGEST-MD5 is not {expected}")));
         }
     }
-    let name = said.required("username")?;
+    let name = directives.required("username")?;
     let name =
         String::from_utf8(name.to_vec()).unwrap_or_else(|_| name.iter().copied().map(char::from).collect());
     let exchange = Exchange {
         realm: audience.realm.as_bytes(),
         nonce: nonce.as_bytes(),
-        cnonce: said.required("cnonce")?,
+        cnonce: directives.required("cnonce")?,
         uri,
-        authzid: said.optional("authzid")?,
+        authzid: directives.optional("authzid")?,
     };
-    let response = said.required("response")?;
+    let response = directives.required("response")?;
     // Do the same work for an unknown user, so that timing does not reveal which users exist.
     let known = users.get(&name);
     let password = known.map_or("", String::as_str);
@@ -108,10 +108,10 @@ pub(crate) fn respond(
     password: &str,
     challenge: &[u8],
 ) -> Result<(Vec<u8>, String), Refusal> {
-    let (said, cnonce) = (Directives::parse(challenge)?, nonce()?);
+    let (directives, cnonce) = (Directives::parse(challenge)?, nonce()?);
     let exchange = Exchange {
         realm: audience.realm.as_bytes(),
-        nonce: said.required("nonce")?,
+        nonce: directives.required("nonce")?,
         cnonce: cnonce.as_bytes(),
         uri: audience.uri.as_bytes(),
         authzid: Some(user.as_bytes()),

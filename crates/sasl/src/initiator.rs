@@ -38,7 +38,7 @@ impl Initiator {
             (None, Some(user), Some(password)) => Ok(Self::with_password(user, password, audience)),
             (None, ..) => Err(UnfitSection {
                 what: format!("section {} does not say as whom to log in", section.name),
-                cure: "Add username=\"NAME\" and password=\"PASSWORD\", or use Krb5LoginModule.",
+                fix: "Add username=\"NAME\" and password=\"PASSWORD\", or use Krb5LoginModule.",
             }),
         }
     }
@@ -61,7 +61,9 @@ impl Initiator {
     /// If no ticket can be obtained.
     pub fn begin(&self, service_principal: &str) -> Result<(Initiating, Vec<u8>), Refusal> {
         match &self.0 {
-            Secret::Password(account) => Ok((Initiating(Stage::Asked(Arc::clone(account))), Vec::new())),
+            Secret::Password(account) => {
+                Ok((Initiating(Stage::AwaitsChallenge(Arc::clone(account))), Vec::new()))
+            }
             Secret::Kerberos(keys) => {
                 let (shown, token) = TicketShown::new(keys, service_principal)?;
                 Ok((Initiating(Stage::Ticket(shown)), token))
@@ -74,7 +76,7 @@ impl Initiator {
 pub struct Initiating(Stage);
 
 enum Stage {
-    Asked(Arc<Account>),
+    AwaitsChallenge(Arc<Account>),
     Responded { owed: String },
     Ticket(TicketShown),
     Complete,
@@ -89,7 +91,7 @@ impl Initiating {
     pub fn step(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
         let answer;
         (answer, self.0) = match std::mem::replace(&mut self.0, Stage::Failed) {
-            Stage::Asked(account) => {
+            Stage::AwaitsChallenge(account) => {
                 let (response, owed) =
                     digest::respond(account.audience, &account.user, &account.password, token)?;
                 (Some(response), Stage::Responded { owed })

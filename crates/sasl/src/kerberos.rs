@@ -33,10 +33,10 @@ impl KerberosKeys {
         usage: GssUsage,
     ) -> Result<Self, UnfitSection> {
         let unfit =
-            |what: String, cure| UnfitSection { what: format!("section {}: {what}", section.name), cure };
+            |what: String, fix| UnfitSection { what: format!("section {}: {what}", section.name), fix };
         gss::load().map_err(|error| {
-            let cure = "Install MIT Kerberos' library: libgssapi-krb5-2 on Debian, krb5-libs on Red Hat.";
-            unfit(format!("Kerberos cannot be loaded: {error}"), cure)
+            let fix = "Install MIT Kerberos' library: libgssapi-krb5-2 on Debian, krb5-libs on Red Hat.";
+            unfit(format!("Kerberos cannot be loaded: {error}"), fix)
         })?;
         let place = |key, value: &str| match CString::new(value) {
             Ok(value) => Ok((key, value)),
@@ -54,8 +54,8 @@ impl KerberosKeys {
         };
         let accepting = Self { principal, usage: GssUsage::Accept, places: vec![place(c"keytab", keytab)?] };
         accepting.acquire().map_err(|error| {
-            let cure = "The server's user must be able to read the keytab, and `klist -k` must list that principal in it.";
-            unfit(format!("no key of {name} in {keytab}: {error}"), cure)
+            let fix = "The server's user must be able to read the keytab, and `klist -k` must list that principal in it.";
+            unfit(format!("no key of {name} in {keytab}: {error}"), fix)
         })?;
         Ok(match usage {
             GssUsage::Accept => accepting,

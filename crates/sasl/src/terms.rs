@@ -51,10 +51,10 @@ impl Refusal {
 
 /// Why a section of a JAAS file cannot be used for logins.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{what}. {cure}")]
+#[error("{what}. {fix}")]
 pub struct UnfitSection {
     /// The problem, with the section's name.
     pub what: String,
     /// A suggested fix for the operator.
-    pub cure: &'static str,
+    pub fix: &'static str,
 }

@@ -58,9 +58,10 @@ fn only_the_password_proves_a_name() {
     assert_refused(with("nobody", "", Audience::CLIENTS), "the JAAS file has no such user");
     let bob = Initiator::with_password("bob", "bob/", Audience::CLIENTS);
     for (replayed, reason) in [(1, "nonce"), (2, "the server does not know")] {
-        let mut heard = None;
-        let mut wire =
-            |number, token| if number == replayed { Vec::clone(heard.get_or_insert(token)) } else { token };
+        let mut recorded = None;
+        let mut wire = |number, token| {
+            if number == replayed { Vec::clone(recorded.get_or_insert(token)) } else { token }
+        };
         assert!(log_in(&server, &bob, &mut wire).is_ok());
         assert!(log_in(&server, &bob, &mut wire).unwrap_err().to_string().contains(reason));
     }

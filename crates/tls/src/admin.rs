@@ -11,7 +11,7 @@ use zkfast_config::{
 /// against the clients' trust store, if there is one. The second credentials then hold the quorum's trust store, which also
 /// admits callers.
 pub fn credentials(cfg: &ZooCfg) -> Result<(Option<Credentials>, Option<Credentials>), ConfigError> {
-    let asker = match (&cfg.admin.server, cfg.admin.https) {
+    let key = match (&cfg.admin.server, cfg.admin.https) {
         (None, _) | (_, Https::Off) => return Ok((None, None)),
         (_, Https::Offered) => "admin.portUnification",
         (_, Https::Forced) => "admin.forceHttps",
@@ -26,9 +26,9 @@ pub fn credentials(cfg: &ZooCfg) -> Result<(Option<Credentials>, Option<Credenti
     };
     let clients = &cfg.tls.keys;
     if !(cfg.admin.needs_certificate && cfg.admin.accepts_clients && clients.trust_store.is_some()) {
-        return Ok((Some(load(cfg.member.tls.keys_for_admin(asker, client_auth)?)?), None));
+        return Ok((Some(load(cfg.member.tls.keys_for_admin(key, client_auth)?)?), None));
     }
-    let quorum = cfg.member.tls.keys_for_admin(asker, ClientAuth::None)?;
+    let quorum = cfg.member.tls.keys_for_admin(key, ClientAuth::None)?;
     let (trust_store, revocations) = (clients.trust_store.clone(), clients.revocations.clone());
     let first = load(TlsKeys { trust_store, revocations, ..quorum.clone() })?;
     Ok((Some(first), quorum.trust_store.is_some().then(|| load(quorum)).transpose()?))

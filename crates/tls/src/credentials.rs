@@ -387,14 +387,14 @@ pub(crate) fn own_keys(store: &StoreKeys) -> Result<OwnKeys, ConfigError> {
 }
 
 fn nobody_trusted(store: &StoreKeys, found: &Store) -> ConfigError {
-    let cure = match found.unmarked {
+    let fix = match found.unmarked {
         0 => "Import those of the authorities that made the other side's certificates.",
         _ => {
             "Java sees none either: OpenSSL does not mark those that are trusted. Import them with keytool -importcert, or name a \
              PEM file."
         }
     };
-    stores::unusable(store, "has no trusted certificate", cure)
+    stores::unusable(store, "has no trusted certificate", fix)
 }
 
 fn open(store: &StoreKeys) -> Result<Store, ConfigError> {
@@ -402,13 +402,13 @@ fn open(store: &StoreKeys) -> Result<Store, ConfigError> {
         None => store.password.reveal().to_owned(),
         Some(path) => password_in(path).map_err(StoreError::Unreadable).map_err(|error| {
             let what = format!("the file of {}.passwordPath {error}", store.name);
-            ConfigError::new(what, error.cure()).at(Some(path), None)
+            ConfigError::new(what, error.fix()).at(Some(path), None)
         })?,
     };
     stores::read(&store.location, &password).map_err(|error| match error {
         StoreError::WrongPassword if password.ends_with(char::is_whitespace) => {
-            let cure = "In the file of passwordPath all but the last line feed counts: remove a carriage return or an empty line.";
-            stores::unusable(store, &format!("{error}, which ends in white space"), cure)
+            let fix = "In the file of passwordPath all but the last line feed counts: remove a carriage return or an empty line.";
+            stores::unusable(store, &format!("{error}, which ends in white space"), fix)
         }
         _ => error.of(store),
     })

@@ -1,5 +1,5 @@
-//! Handshakes of TLS, on threads of their own: a signature takes a thousand times as long as a read of the tree, and threads
-//! that serve clients must not wait for it.
+//! Runs TLS handshakes on separate threads. A signature takes 1,000 times as long as a read of the tree, so
+//! the threads that serve clients must not wait for it.
 //!
 //! Each thread runs one step at a time and prefers handshakes in progress to new ones, so in a reconnect storm some clients
 //! finish early instead of all timing out. A client has 10 s, not counting time spent waiting for this server. Concurrent
@@ -39,10 +39,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Clients that one thread shakes hands with at once. Some KiB for each; more wait in the kernel's queue.
+/// Concurrent handshakes of one thread. Each takes a few KiB. Further clients wait in the kernel's queue.
 const HANDSHAKES_MAX: usize = 1024;
 
-/// Threads at most. One makes some 1,000 handshakes a second with a key of RSA, and many more with one of EC.
+/// One thread completes about 1,000 handshakes a second with an RSA key, and many more with an EC key.
 const THREADS_MAX: usize = 8;
 
 /// How long a client may leave this server waiting during its handshake, in all (Netty's default).
@@ -57,11 +57,11 @@ const SWEEP: Duration = Duration::from_millis(100);
 /// Gives a handshake thread a third of the scheduler weight of other threads, so that established clients have priority.
 const NICE: i32 = 5;
 
-/// Clients of one thread whose addresses are being looked up, each by a thread more. Further ones are refused.
+/// Concurrent reverse DNS lookups of one thread, each on an extra thread. Further clients are refused.
 const LOOKUPS_MAX: usize = 64;
 
 /// A token that no connection uses.
-const BELL: u64 = u64::MAX;
+const WAKE: u64 = u64::MAX;
 
 /// How a connection begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,7 +105,7 @@ pub enum HandshakeError {
 }
 
 /// A callback that receives the tag and the result of each handshake. It runs on the handshake threads and must not block.
-pub type Told<G> = Arc<dyn Fn(G, Result<Greeted, HandshakeError>) + Send + Sync>;
+pub type OnFinished<G> = Arc<dyn Fn(G, Result<Greeted, HandshakeError>) + Send + Sync>;
 
 /// The handshake thread pool. Dropping it stops the threads and closes their connections.
 #[derive(Debug)]
@@ -117,7 +117,7 @@ pub struct Handshakes<G> {
 #[derive(Debug)]
 struct WorkQueue<G> {
     waiting: ArrayQueue<(OwnedFd, Opening, G)>,
-    bell: OwnedFd,
+    wake_event: OwnedFd,
     /// The number of connections that are queued or in progress.
     callers: AtomicUsize,
     /// The number of connections that wait for a reverse DNS lookup.
@@ -130,24 +130,28 @@ impl<G: Send + 'static> Handshakes<G> {
     ///
     /// # Errors
     /// If the system has no thread or file descriptor left.
-    pub fn start(credentials: Credentials, detection: Duration, told: &Told<G>) -> io::Result<Self> {
+    pub fn start(
+        credentials: Credentials,
+        detection: Duration,
+        on_finished: &OnFinished<G>,
+    ) -> io::Result<Self> {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let mut queues = Vec::new();
         for index in 0..(cpus / 2).clamp(1, THREADS_MAX) {
             let queue = Arc::new(WorkQueue {
                 waiting: ArrayQueue::new(HANDSHAKES_MAX),
-                bell: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+                wake_event: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
                 callers: AtomicUsize::new(0),
                 lookups: AtomicUsize::new(0),
                 is_closed: AtomicBool::new(false),
             });
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-            epoll::add(&epoll, &queue.bell, EventData::new_u64(BELL), EventFlags::IN)?;
+            epoll::add(&epoll, &queue.wake_event, EventData::new_u64(WAKE), EventFlags::IN)?;
             let host = HandshakeThread {
                 queue: Arc::clone(&queue),
                 credentials: credentials.clone(),
                 detection,
-                told: Arc::clone(told),
+                on_finished: Arc::clone(on_finished),
                 epoll,
                 callers: HashMap::new(),
                 last_name: 0,
@@ -167,34 +171,34 @@ impl<G: Send + 'static> Handshakes<G> {
         self.queues.iter().map(|queue| queue.callers.load(SeqCst)).sum()
     }
 
-    /// Whether one more connection can be given.
+    /// Whether one more connection can be submitted.
     pub fn has_room(&self) -> bool {
         self.queues.iter().any(|queue| queue.callers.load(SeqCst) < HANDSHAKES_MAX)
     }
 
-    /// Gives a connection, whose socket must not block, to the thread that has the fewest.
+    /// Submits a connection, whose socket must not block, to the thread that has the fewest.
     ///
     /// # Panics
     /// If the pool is full: check [`Self::has_room`] first.
-    pub fn give(&self, socket: OwnedFd, opening: Opening, caller: G) {
+    pub fn submit(&self, socket: OwnedFd, opening: Opening, caller: G) {
         let queue =
             self.queues.iter().min_by_key(|queue| queue.callers.load(SeqCst)).expect("one thread at least");
         queue.callers.fetch_add(1, SeqCst);
         assert!(queue.waiting.push((socket, opening, caller)).is_ok(), "the caller has checked has_room");
-        queue.ring();
+        queue.wake();
     }
 }
 
 impl<G> WorkQueue<G> {
     /// Reports a handshake's result and releases its slot.
-    fn tell(&self, told: &Told<G>, tag: G, outcome: Result<Greeted, HandshakeError>) {
+    fn report(&self, on_finished: &OnFinished<G>, tag: G, outcome: Result<Greeted, HandshakeError>) {
         self.callers.fetch_sub(1, SeqCst);
-        told(tag, outcome);
+        on_finished(tag, outcome);
     }
 
-    fn ring(&self) {
+    fn wake(&self) {
         // An eventfd write fails only after 2^64 - 2 unread wakeups.
-        let _ = rustix::io::write(&self.bell, &1u64.to_ne_bytes());
+        let _ = rustix::io::write(&self.wake_event, &1u64.to_ne_bytes());
     }
 }
 
@@ -202,13 +206,13 @@ impl<G> Drop for Handshakes<G> {
     fn drop(&mut self) {
         for queue in &self.queues {
             queue.is_closed.store(true, SeqCst);
-            queue.ring();
+            queue.wake();
         }
     }
 }
 
 /// Maximum bytes received in a handshake: four times the maximum size of its two long messages.
-const SAID_BYTES_MAX: usize = 512 << 10;
+const RECEIVED_BYTES_MAX: usize = 512 << 10;
 
 /// A client with a handshake in progress.
 struct Caller<G> {
@@ -223,7 +227,7 @@ struct Caller<G> {
     timeout: Duration,
     awaited: Option<Instant>,
     is_gone: bool,
-    said_bytes: usize,
+    received_bytes: usize,
 }
 
 /// One thread.
@@ -231,7 +235,7 @@ struct HandshakeThread<G> {
     queue: Arc<WorkQueue<G>>,
     credentials: Credentials,
     detection: Duration,
-    told: Told<G>,
+    on_finished: OnFinished<G>,
     epoll: OwnedFd,
     callers: HashMap<u64, Caller<G>>,
     last_name: u64,
@@ -273,9 +277,9 @@ impl<G: Send + 'static> HandshakeThread<G> {
         };
         for event in events {
             let (name, flags) = (event.data.u64(), event.flags);
-            if name == BELL {
+            if name == WAKE {
                 // The waking thread has queued its work before it writes to the eventfd.
-                let _ = rustix::io::read(&self.queue.bell, &mut [0; 8]);
+                let _ = rustix::io::read(&self.queue.wake_event, &mut [0; 8]);
                 continue;
             }
             let Some(caller) = self.callers.get_mut(&name) else { continue };
@@ -293,7 +297,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
             self.last_name += 1;
             let name = EventData::new_u64(self.last_name);
             if let Err(error) = epoll::add(&self.epoll, &socket, name, WATCHED) {
-                self.queue.tell(&self.told, tag, Err(HandshakeError::System(error.into())));
+                self.queue.report(&self.on_finished, tag, Err(HandshakeError::System(error.into())));
                 continue;
             }
             let timeout = if opening == Opening::Either { self.detection } else { TIMEOUT };
@@ -306,7 +310,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
                 timeout,
                 awaited,
                 is_gone: false,
-                said_bytes: 0,
+                received_bytes: 0,
             };
             self.callers.insert(self.last_name, caller);
         }
@@ -316,12 +320,12 @@ impl<G: Send + 'static> HandshakeThread<G> {
         let Some(caller) = self.callers.get_mut(&name) else { return };
         match caller.step(&self.credentials, &mut self.buffer) {
             Ok(Poll::Pending) => caller.awaited = Some(Instant::now()),
-            result => self.part(name, result.map(drop)),
+            result => self.finish(name, result.map(drop)),
         }
     }
 
     /// Ends a handshake: hands the connection over, or rejects it.
-    fn part(&mut self, name: u64, result: Result<(), HandshakeError>) {
+    fn finish(&mut self, name: u64, result: Result<(), HandshakeError>) {
         let Some(mut caller) = self.callers.remove(&name) else { return };
         let Some(tag) = caller.tag.take() else {
             self.queue.callers.fetch_sub(1, SeqCst);
@@ -343,14 +347,14 @@ impl<G: Send + 'static> HandshakeThread<G> {
                 };
                 let greeted = Greeted { stream, subject };
                 match to_check {
-                    None => self.queue.tell(&self.told, tag, Ok(greeted)),
+                    None => self.queue.report(&self.on_finished, tag, Ok(greeted)),
                     Some(certificate) => self.check_host(tag, greeted, certificate),
                 }
             }
             Err(error) => {
                 // Closing a socket with unread input resets the connection, and the alert could be lost.
                 let may_read = matches!(error, HandshakeError::Refused(_));
-                (self.told)(tag, Err(error));
+                (self.on_finished)(tag, Err(error));
                 if may_read && shutdown(&caller.socket, Shutdown::Write).is_ok() {
                     (caller.timeout, caller.awaited) = (FAREWELL, Some(Instant::now()));
                     self.callers.insert(name, caller);
@@ -364,23 +368,23 @@ impl<G: Send + 'static> HandshakeThread<G> {
     /// Hands a connection over if its certificate names its address or its reverse DNS name.
     fn check_host(&self, tag: G, greeted: Greeted, certificate: Vec<u8>) {
         let Some(host) = host_check(&greeted.stream, &self.credentials) else {
-            return self.queue.tell(&self.told, tag, Err(HandshakeError::Gone));
+            return self.queue.report(&self.on_finished, tag, Err(HandshakeError::Gone));
         };
         match host.find(&certificate) {
-            Ok(()) => self.queue.tell(&self.told, tag, Ok(greeted)),
+            Ok(()) => self.queue.report(&self.on_finished, tag, Ok(greeted)),
             Err(_) => self.look_up(tag, greeted, certificate, HostCheck { looks_up: true, ..host }),
         }
     }
 
     /// On another thread: a resolver may hang for half a minute.
     fn look_up(&self, tag: G, greeted: Greeted, certificate: Vec<u8>, host: HostCheck) {
-        let (queue, told) = (Arc::clone(&self.queue), Arc::clone(&self.told));
+        let (queue, on_finished) = (Arc::clone(&self.queue), Arc::clone(&self.on_finished));
         // Send the tag only after the thread has started: if spawning fails, the tag is needed here to report the error.
         let (sender, tags) = std::sync::mpsc::channel();
         let work = move || {
             let checked = host.find(&certificate).map_err(HandshakeError::OtherHost);
             queue.lookups.fetch_sub(1, SeqCst);
-            queue.tell(&told, tags.recv().expect("it follows"), checked.map(|()| greeted));
+            queue.report(&on_finished, tags.recv().expect("it follows"), checked.map(|()| greeted));
         };
         let started = match self.queue.lookups.fetch_add(1, SeqCst) {
             ..LOOKUPS_MAX => std::thread::Builder::new().name("lookup".to_owned()).spawn(work),
@@ -390,7 +394,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
             Ok(_) => sender.send(tag).expect("the thread waits for it"),
             Err(error) => {
                 self.queue.lookups.fetch_sub(1, SeqCst);
-                self.queue.tell(&self.told, tag, Err(HandshakeError::System(error)));
+                self.queue.report(&self.on_finished, tag, Err(HandshakeError::System(error)));
             }
         }
     }
@@ -406,7 +410,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
         let late: Vec<u64> =
             self.callers.iter().filter(|(_, caller)| is_late(caller)).map(|(name, _)| *name).collect();
         for name in late {
-            self.part(name, Err(HandshakeError::Slow));
+            self.finish(name, Err(HandshakeError::Slow));
         }
     }
 }
@@ -453,8 +457,8 @@ impl<G> Caller<G> {
                 Err(_) => return Err(HandshakeError::Gone),
             };
             // Limit the input: while a client keeps sending, its timeout is paused and no other client is served.
-            self.said_bytes += count;
-            if self.said_bytes > SAID_BYTES_MAX {
+            self.received_bytes += count;
+            if self.received_bytes > RECEIVED_BYTES_MAX {
                 return Err(HandshakeError::Slow);
             }
             let Some(channel) = self.channel.as_mut().filter(|_| self.tag.is_some()) else {
@@ -462,10 +466,10 @@ impl<G> Caller<G> {
                 continue;
             };
             let state = channel.shake(&buffer[..count]);
-            let is_told = self.push();
+            let is_sent = self.push();
             match state {
                 Err(error) => return Err(HandshakeError::Refused(error)),
-                Ok(_) if !is_told => return Err(HandshakeError::Gone),
+                Ok(_) if !is_sent => return Err(HandshakeError::Gone),
                 Ok(ChannelState::Open | ChannelState::Over) => return Ok(Poll::Ready(())),
                 Ok(ChannelState::Shaking) => {}
             }

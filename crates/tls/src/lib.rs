@@ -7,11 +7,11 @@
 
 pub mod admin;
 mod algorithms;
-mod ask;
 mod channel;
 mod client;
 mod credentials;
 mod either;
+mod four_letter;
 #[doc(hidden)]
 pub mod fuzzing;
 mod handshakes;
@@ -32,10 +32,10 @@ mod suites;
 mod trust;
 mod verifier;
 
-pub use ask::ask;
 pub use client::{client_config, unverified_client_config};
 pub use credentials::Credentials;
-pub use handshakes::{Greeted, HandshakeError, Handshakes, Opening, Told};
+pub use four_letter::four_letter_command;
+pub use handshakes::{Greeted, HandshakeError, Handshakes, OnFinished, Opening};
 pub use provider::allow_groups;
 pub use reasons::io_reason;
 pub use shared::SharedStream;

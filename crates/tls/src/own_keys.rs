@@ -68,8 +68,8 @@ impl OwnKeys {
         }
         let keys = Self(keys);
         if keys.0.is_empty() || must_be_valid && !keys.has_valid() {
-            let cure = "Put the server's key and its certificate into it; a trust store has none.";
-            return Err(errors.next().unwrap_or_else(|| stores::unusable(store, "has no private key", cure)));
+            let fix = "Put the server's key and its certificate into it; a trust store has none.";
+            return Err(errors.next().unwrap_or_else(|| stores::unusable(store, "has no private key", fix)));
         }
         let outcome = match keys.has_valid() {
             true => "TLS uses another key of the store than this one",
@@ -137,8 +137,8 @@ impl OwnKey {
         let KeyEntry { alias, key, chain } = entry;
         let key = key.map_err(|error: StoreError| error.of(store))?;
         let Some(leaf) = chain.first() else {
-            let cure = "Add the certificate that its authority has made of it: to the same PEM file, or under the same alias.";
-            return Err(ConfigError::new(format!("the key '{alias}' has no certificate"), cure));
+            let fix = "Add the certificate that its authority has made of it: to the same PEM file, or under the same alias.";
+            return Err(ConfigError::new(format!("the key '{alias}' has no certificate"), fix));
         };
         let Some(certificate) = Certificate::parse(leaf) else {
             return Err(ConfigError::new(
@@ -159,15 +159,15 @@ impl OwnKey {
             ConfigError::new(what, format!("Make a new key: {GOOD_KEYS}."))
         })?;
         let Some(key) = signing_key(&key, public) else {
-            let cure = "Put both together again: in a PEM file the server's own certificate stands before those of authorities.";
+            let fix = "Put both together again: in a PEM file the server's own certificate stands before those of authorities.";
             return Err(ConfigError::new(
                 format!("the key '{alias}' does not belong to the certificate {subject}"),
-                cure,
+                fix,
             ));
         };
         let Certificate { begin, end, .. } = certificate;
-        let invalid = |dates: String, cure| {
-            ConfigError::new(format!("the certificate {subject} ('{alias}') {dates}"), cure)
+        let invalid = |dates: String, fix| {
+            ConfigError::new(format!("the certificate {subject} ('{alias}') {dates}"), fix)
         };
         let untimely = if now > end {
             Some(invalid(

@@ -69,14 +69,14 @@ impl Revocations {
     /// The lists in the file that `<prefix>crl.location` names: one at least.
     pub(crate) fn read(path: &Path, prefix: &str) -> Result<Self, ConfigError> {
         let key = format!("{prefix}crl.location");
-        let refused = |what: String, cure| {
-            ConfigError::new(format!("the file of {key} {what}"), cure).at(Some(path), None)
+        let refused = |what: String, fix| {
+            ConfigError::new(format!("the file of {key} {what}"), fix).at(Some(path), None)
         };
         let mut bytes = Vec::new();
         let read = File::open(path).and_then(|file| file.take(STORE_BYTES_MAX + 1).read_to_end(&mut bytes));
-        read.map_err(StoreError::Unreadable).map_err(|error| refused(error.to_string(), error.cure()))?;
-        let cure = "Put the newest full list of each authority into it, in PEM, or one list in DER.";
-        Ok(Self { lists: parse(&bytes).map_err(|what| refused(what, cure))?, key })
+        read.map_err(StoreError::Unreadable).map_err(|error| refused(error.to_string(), error.fix()))?;
+        let fix = "Put the newest full list of each authority into it, in PEM, or one list in DER.";
+        Ok(Self { lists: parse(&bytes).map_err(|what| refused(what, fix))?, key })
     }
 
     /// A current list that one of `signers` has signed must cover the certificate, and no list of its issuer may revoke it.

@@ -204,13 +204,13 @@ pub(crate) fn open(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, bu
             taken += bytes.len();
         });
         // Send any pending alert or response to a key update.
-        let is_told = channel.unsent.is_empty() || push(socket, channel);
+        let is_sent = channel.unsent.is_empty() || push(socket, channel);
         if let Err(error) = opened {
             log::debug!("a TLS connection ends: {}", reason(&error));
             channel.failure = Some(error);
             return Received::End;
         }
-        if !is_told {
+        if !is_sent {
             return Received::End;
         }
         if taken > 0 {

@@ -210,7 +210,7 @@ impl ConnectionOptions {
             eprintln!("zkfast: warning: continuing without SASL: {error}");
         } else if let Some(section) = keys.section()? {
             kerberos::prepare_client_environment(&keys.sasl)?;
-            let unfit = |unfit: zkfast_sasl::UnfitSection| StartError::configuration(unfit.what, unfit.cure);
+            let unfit = |unfit: zkfast_sasl::UnfitSection| StartError::configuration(unfit.what, unfit.fix);
             sasl = Some(Initiator::new(section, Audience::CLIENTS).map_err(unfit)?);
         }
         let tls = tls(&keys)?;

@@ -242,7 +242,7 @@ pub(crate) fn is_lasting(znode: &str, owner: Owner) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Contradiction::*, *};
-    use crate::{Ask, TreeConfig};
+    use crate::{TreeConfig, WriteRequest};
     use bytes::BytesMut;
     use proptest::prelude::*;
     use zkfast_wire::{
@@ -267,7 +267,7 @@ mod tests {
                     _ => Request::Delete(PathVersion { path, version: -1 }),
                 };
                 let (zxid, op) = (Zxid(tree.last_applied().0 + 1), request.op());
-                let ask = Ask {
+                let write_request = WriteRequest {
                     session: SessionId(1),
                     cxid: 1,
                     zxid,
@@ -277,7 +277,7 @@ mod tests {
                     identities: &[],
                 };
                 let mut record = BytesMut::new();
-                tree.prepare(&ask, &mut record);
+                tree.prepare(&write_request, &mut record);
                 tree.apply(&record.into()).expect("what was prepared");
             }
         }

@@ -53,7 +53,7 @@ pub use ephemeral_limit::RefusedEphemerals;
 pub use load::{NodeBatch, NodeDecoder, TreeLoader};
 #[doc(hidden)]
 pub use memory::TreeCounts;
-pub use prepare::{Ask, Prepared};
+pub use prepare::{Prepared, WriteRequest};
 pub use read::Reader;
 #[doc(hidden)]
 pub use replay::ReplayBatch;
@@ -208,21 +208,21 @@ impl Tree {
         )
     }
 
-    /// The same for a client core that may be [forsaken](Self::forsake).
+    /// The same for a client core that may be [evicted](Self::evict).
     pub fn reader_of(&mut self, core: u16) -> Reader {
         let mut reading = self.znodes.reading(false, Some(core));
         reading.idle();
         Reader::new(reading, InterestBooks::new(self.interest.clone()), self.drafter.clone())
     }
 
-    /// Keeps no old versions any more for a core that does not run: its reader [rests](Reader::rest), and will not wake up.
-    /// False if it does not rest: then it may be reading, and everything that it may need is kept.
-    pub fn forsake(&self, core: u16) -> bool {
+    /// Stops keeping old versions for a stalled core. Its [idle](Reader::idle) reader cannot be activated
+    /// again. Returns false and changes nothing if the reader is active, because it may be reading.
+    pub fn evict(&self, core: u16) -> bool {
         self.znodes.evict(core)
     }
 
-    /// Where the slowest of the snapshots and of the readers that are no core's stands; `None` if all of them rest. While the number
-    /// stays the same, nothing that is replaced is freed.
+    /// The oldest epoch of the snapshots and of the readers that belong to no core; `None` if all are idle.
+    /// No replaced version is freed until this epoch advances.
     pub fn helpers_epoch(&self) -> Option<u64> {
         self.znodes.helpers_epoch()
     }

@@ -27,7 +27,7 @@ use zkfast_wire::{
 
 /// A request that is to become a transaction.
 #[derive(Clone, Copy, Debug)]
-pub struct Ask<'a> {
+pub struct WriteRequest<'a> {
     /// The requesting session; the session to close for closeSession, the new id for createSession, 0 for the
     /// reaper.
     pub session: SessionId,
@@ -45,7 +45,7 @@ pub struct Ask<'a> {
     pub identities: &'a [Id<'static>],
 }
 
-/// The result of preparing an [`Ask`]. The record is in the caller's buffer either way.
+/// The result of preparing a [`WriteRequest`]. The record is in the caller's buffer either way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Prepared {
     /// OK, or why the record is an ErrorTxn. A failed multi counts as OK here: its parts say what failed (T31, T34).
@@ -113,11 +113,11 @@ impl Tree {
     /// Turns a request into the record of a transaction, appended to `out`.
     ///
     /// # Panics
-    /// If zxids do not rise, or `ask.op` is not the operation of `ask.request`.
-    pub fn prepare(&mut self, ask: &Ask<'_>, out: &mut BytesMut) -> Prepared {
+    /// If zxids do not rise, or `write.op` is not the operation of `write.request`.
+    pub fn prepare(&mut self, write: &WriteRequest<'_>, out: &mut BytesMut) -> Prepared {
         self.drafter.set_wanted(true);
-        self.write_record(&header(ask, ask.op), ask.identities, out, |tree, preparation, out| {
-            tree.prepare_request(ask, preparation, out)
+        self.write_record(&header(write, write.op), write.identities, out, |tree, preparation, out| {
+            tree.prepare_request(write, preparation, out)
         })
     }
 
@@ -129,20 +129,21 @@ impl Tree {
     #[cold]
     pub fn prepare_reconfig(
         &mut self,
-        ask: &Ask<'_>,
+        write: &WriteRequest<'_>,
         decided: Result<&str, ErrorCode>,
         out: &mut BytesMut,
     ) -> Prepared {
-        self.write_record(&header(ask, OpCode::Reconfig), ask.identities, out, |tree, _, out| {
-            tree.require_session(ask.session)?;
+        self.write_record(&header(write, OpCode::Reconfig), write.identities, out, |tree, _, out| {
+            tree.require_session(write.session)?;
             let text = decided?;
             let key = tree.znodes.key(path::CONFIG);
             let node = look(&tree.znodes, &tree.overlay, key).ok_or(ErrorCode::NO_NODE)?;
-            tree.require_permission(node.acl(), Perms::WRITE, ask.identities)?;
+            tree.require_permission(node.acl(), Perms::WRITE, write.identities)?;
             // It does not count for the digest.
             let mut pending = PendingZnode { data_bytes: text.len(), ..node.pending() };
-            (pending.stat.version, pending.stat.mzxid, pending.stat.mtime_ms) = (-1, ask.zxid, ask.time_ms);
-            tree.overlay.put(key, ask.zxid, pending);
+            (pending.stat.version, pending.stat.mzxid, pending.stat.mtime_ms) =
+                (-1, write.zxid, write.time_ms);
+            tree.overlay.put(key, write.zxid, pending);
             jute::put_text(out, path::CONFIG);
             jute::put_text(out, text);
             out.put_i32(-1);
@@ -229,7 +230,7 @@ impl Tree {
         }
     }
 
-    /// Writes the ErrorTxn of a request that never became an [`Ask`]: one that could not be decoded (C27), or that the
+    /// Writes the ErrorTxn of a request that never became a [`WriteRequest`]: one that could not be decoded (C27), or that the
     /// pipeline refuses.
     ///
     /// # Panics
@@ -292,13 +293,13 @@ impl Tree {
     /// Writes the body for a request that has no draft.
     fn prepare_request(
         &mut self,
-        ask: &Ask<'_>,
+        write: &WriteRequest<'_>,
         preparation: &mut Preparation<'_>,
         out: &mut BytesMut,
     ) -> Result<(), ErrorCode> {
-        match ask.request {
+        match write.request {
             request @ (Request::Create(..) | Request::Delete(_) | Request::SetData(_)) => {
-                let part = self.drafter.part(request.op(), request, ask.identities, None);
+                let part = self.drafter.part(request.op(), request, write.identities, None);
                 self.prepare_part(preparation, part, PartData::of(request), out)
             }
             Request::Multi(parts) => {
@@ -308,20 +309,20 @@ impl Tree {
                 )?;
                 let draft = |drafter: &Drafter, part| {
                     let op = draft::op_in_multi(part).expect("checked above");
-                    (drafter.part(op, part, ask.identities, None), PartData::of(part))
+                    (drafter.part(op, part, write.identities, None), PartData::of(part))
                 };
                 self.prepare_multi(preparation, parts.iter(), draft, out);
                 Ok(())
             }
-            Request::SetAcl(set) => self.prepare_set_acl(ask, set, out),
-            Request::DeleteContainer(path) => self.prepare_delete_container(ask, path, out),
+            Request::SetAcl(set) => self.prepare_set_acl(write, set, out),
+            Request::DeleteContainer(path) => self.prepare_delete_container(write, path, out),
             Request::CreateSession(timeout_ms) => {
-                self.overlay.put_session(ask.session, ask.zxid, true);
+                self.overlay.put_session(write.session, write.zxid, true);
                 out.put_i32(*timeout_ms);
                 Ok(())
             }
             Request::CloseSession => {
-                self.prepare_close_session(ask, out);
+                self.prepare_close_session(write, out);
                 Ok(())
             }
             // A member with `reconfigEnabled` calls `prepare_reconfig`; a standalone server has no members (OP19).
@@ -335,7 +336,7 @@ impl Tree {
     /// T23: the reaper's request is checked again, without session and ACL.
     fn prepare_delete_container(
         &mut self,
-        ask: &Ask<'_>,
+        write: &WriteRequest<'_>,
         path: &[u8],
         out: &mut BytesMut,
     ) -> Result<(), ErrorCode> {
@@ -350,7 +351,7 @@ impl Tree {
         let parent_key = znodes.key(parent_path);
         let parent = look(znodes, overlay, parent_key).ok_or(ErrorCode::NO_NODE)?;
         let (parent, node) = (parent.pending(), node.pending());
-        self.put_delete(ask.zxid, (parent_key, parent), (key, node));
+        self.put_delete(write.zxid, (parent_key, parent), (key, node));
         jute::put_text(out, path);
         Ok(())
     }
@@ -390,24 +391,24 @@ impl Tree {
     /// T30.
     fn prepare_set_acl(
         &mut self,
-        ask: &Ask<'_>,
+        write: &WriteRequest<'_>,
         set: &SetAclRequest<'_>,
         out: &mut BytesMut,
     ) -> Result<(), ErrorCode> {
-        self.require_session(ask.session)?;
+        self.require_session(write.session)?;
         require(path::is_valid(&set.path), ErrorCode::BAD_ARGUMENTS)?;
-        let fixed = self.drafter.fix_up(set.acl.as_deref(), ask.identities)?;
+        let fixed = self.drafter.fix_up(set.acl.as_deref(), write.identities)?;
         let Self { znodes, overlay, .. } = &*self;
         let key = znodes.key(&set.path);
         let node = look(znodes, overlay, key).ok_or(ErrorCode::NO_NODE)?;
-        self.require_permission(node.acl(), Perms::ADMIN, ask.identities)?;
+        self.require_permission(node.acl(), Perms::ADMIN, write.identities)?;
         let mut pending = node.pending();
         let before = pending.stat;
         let aversion = next_version(before.aversion, set.version)?;
         pending.stat.aversion = aversion;
         pending.acl = Some(self.acls.intern(&fixed));
         self.count_stat(key.path, &before, &mut pending);
-        self.overlay.put(key, ask.zxid, pending);
+        self.overlay.put(key, write.zxid, pending);
         jute::put_text(out, &set.path);
         Acl::encode_list(&fixed, out);
         out.put_i32(aversion);
@@ -415,9 +416,9 @@ impl Tree {
     }
 
     /// S7: the leader decides which ephemerals go, those of prepared transactions included.
-    fn prepare_close_session(&mut self, ask: &Ask<'_>, out: &mut BytesMut) {
-        let mut paths: Vec<String> = self.still_owned(ask.session).map(str::to_owned).collect();
-        paths.extend(self.overlay.ephemerals_of(ask.session).into_iter().map(str::to_owned));
+    fn prepare_close_session(&mut self, write: &WriteRequest<'_>, out: &mut BytesMut) {
+        let mut paths: Vec<String> = self.still_owned(write.session).map(str::to_owned).collect();
+        paths.extend(self.overlay.ephemerals_of(write.session).into_iter().map(str::to_owned));
         paths.sort_unstable();
         paths.dedup();
         // J6: what does not fit into a readable record is left out; whoever applies it removes what the session still
@@ -438,10 +439,10 @@ impl Tree {
             let node = look(znodes, overlay, key).map(|node| node.pending());
             let parent = look(znodes, overlay, parent_key).map(|parent| parent.pending());
             if let (Some(node), Some(parent)) = (node, parent) {
-                self.put_delete(ask.zxid, (parent_key, parent), (key, node));
+                self.put_delete(write.zxid, (parent_key, parent), (key, node));
             }
         }
-        self.overlay.put_session(ask.session, ask.zxid, false);
+        self.overlay.put_session(write.session, write.zxid, false);
     }
 
     /// S6, E21: a session that is gone or about to be closed may not write.
@@ -476,8 +477,8 @@ impl Tree {
     }
 }
 
-fn header(ask: &Ask<'_>, kind: OpCode) -> TxnHeader {
-    TxnHeader { session: ask.session, cxid: ask.cxid, zxid: ask.zxid, time_ms: ask.time_ms, kind }
+fn header(write: &WriteRequest<'_>, kind: OpCode) -> TxnHeader {
+    TxnHeader { session: write.session, cxid: write.cxid, zxid: write.zxid, time_ms: write.time_ms, kind }
 }
 
 fn write_error(header: &TxnHeader, error: ErrorCode, out: &mut impl BufMut) {

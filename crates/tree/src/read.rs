@@ -44,19 +44,19 @@ impl Reader {
         self.reading.publish();
     }
 
-    /// The same before the core sleeps, for however long: it reads nothing before [`rouse`](Self::rouse).
-    pub fn rest(&mut self) {
+    /// Publishes the view before the core sleeps. It must not read until [`activate`](Self::activate).
+    pub fn idle(&mut self) {
         self.reading.idle();
     }
 
     /// Whether it may read.
-    pub fn is_awake(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.reading.is_active()
     }
 
-    /// When the core has slept. False if the tree has given it up meanwhile ([`Tree::forsake`](crate::Tree::forsake)): it
-    /// needs another reader.
-    pub fn rouse(&mut self) -> bool {
+    /// Ends the idle state. False if the tree has [evicted](crate::Tree::evict) this reader meanwhile; the
+    /// core then needs a new one.
+    pub fn activate(&mut self) -> bool {
         self.reading.activate()
     }
 

@@ -4,7 +4,7 @@
 
 use bytes::BytesMut;
 use std::time::Duration;
-use zkfast_tree::{Answer, Ask, Changes, MultiAnswer, Tree, TreeConfig};
+use zkfast_tree::{Answer, Changes, MultiAnswer, Tree, TreeConfig, WriteRequest};
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, Zxid,
     request::{CreateRequest, PathVersion, SetDataRequest},
@@ -35,9 +35,10 @@ impl Server {
     fn write(&mut self, request: &Request<'_>) -> Answer {
         let zxid = Zxid(self.tree.last_applied().0 + 1);
         let (session, identities) = (SessionId(1), &self.identities[..]);
-        let ask = Ask { session, cxid: 0, zxid, time_ms: 0, op: request.op(), request, identities };
+        let write_request =
+            WriteRequest { session, cxid: 0, zxid, time_ms: 0, op: request.op(), request, identities };
         let mut record = BytesMut::new();
-        self.tree.prepare(&ask, &mut record);
+        self.tree.prepare(&write_request, &mut record);
         if !self.tree.has_plan(zxid) {
             return self.tree.apply(&record.into()).unwrap().answer;
         }

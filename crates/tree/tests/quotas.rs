@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use zkfast_tree::{
-    Answer, Ask, MultiAnswer, Tree, TreeConfig,
+    Answer, MultiAnswer, Tree, TreeConfig, WriteRequest,
     quota::{NamespaceQuota, Track},
     snapshot,
 };
@@ -65,9 +65,9 @@ impl Server {
         self.zxid += 1;
         let (zxid, time_ms) = (Zxid(self.zxid), 1_000 * self.zxid);
         let op = op_of(request);
-        let ask = Ask { session: SESSION, cxid: 1, zxid, time_ms, op, request, identities: &[] };
+        let write = WriteRequest { session: SESSION, cxid: 1, zxid, time_ms, op, request, identities: &[] };
         let mut record = BytesMut::new();
-        self.tree.prepare(&ask, &mut record);
+        self.tree.prepare(&write, &mut record);
         Bytes::from(record)
     }
 

@@ -11,7 +11,7 @@ use std::{
     sync::atomic::{AtomicBool, AtomicI64, Ordering},
     thread,
 };
-use zkfast_tree::{Ask, NodeRef, Reader, SnapshotWriter, Tree, TreeConfig, snapshot};
+use zkfast_tree::{NodeRef, Reader, SnapshotWriter, Tree, TreeConfig, WriteRequest, snapshot};
 use zkfast_wire::{
     Acl, Id, OpCode, Perms, Request, SessionId, Zxid,
     request::{CreateRequest, PathVersion, SetDataRequest},
@@ -71,7 +71,7 @@ fn write(tree: &mut Tree, zxid: i64) {
         Request::SetData(_) => OpCode::SetData,
         _ => OpCode::Delete,
     };
-    let ask = Ask {
+    let write_request = WriteRequest {
         session: SESSION,
         cxid: 0,
         zxid: Zxid(zxid),
@@ -81,7 +81,7 @@ fn write(tree: &mut Tree, zxid: i64) {
         identities: &identities,
     };
     let mut record = BytesMut::new();
-    assert!(tree.prepare(&ask, &mut record).error.is_ok());
+    assert!(tree.prepare(&write_request, &mut record).error.is_ok());
     tree.apply(&Bytes::from(record)).unwrap();
 }
 
@@ -228,18 +228,18 @@ fn idle_reader_retains_only_the_versions_it_sees() {
 
     let mut reader = tree.reader_of(3);
     let view = reader.view();
-    assert!(reader.rouse());
-    assert!(!tree.forsake(3), "it may be reading");
-    reader.rest();
+    assert!(reader.activate());
+    assert!(!tree.evict(3), "it may be reading");
+    reader.idle();
     write_until(&mut tree, LAST + 8 * NODES);
-    assert!(reader.rouse() && reader.node("/parent").is_some());
+    assert!(reader.activate() && reader.node("/parent").is_some());
     assert_eq!(reader.view(), view);
-    reader.rest();
-    assert!(tree.forsake(3) && tree.forsake(3));
+    reader.idle();
+    assert!(tree.evict(3) && tree.evict(3));
     write_until(&mut tree, LAST + 12 * NODES);
     tree.settle();
     assert_eq!(tree.waiting_count(), 0, "nothing is kept for who was forsaken");
-    assert!(!reader.rouse(), "and it does not read again");
+    assert!(!reader.activate(), "and it does not read again");
 }
 
 /// Danger: the writer finds every reader resting, with nothing unlinked yet. Then one wakes up, and what it may be walking
@@ -247,7 +247,7 @@ fn idle_reader_retains_only_the_versions_it_sees() {
 #[test]
 fn reader_activated_after_a_scan_delays_reclamation() {
     const OLD: i64 = 12_000;
-    let waiting = |rests: bool| {
+    let waiting = |idles: bool| {
         let mut tree = Tree::new(TreeConfig::default());
         let create = |tree: &mut Tree, zxid: i64| {
             let create = CreateRequest {
@@ -262,19 +262,26 @@ fn reader_activated_after_a_scan_delays_reclamation() {
                 _ => Request::Create(OpCode::Create, create),
             };
             let (op, zxid) = (request.op(), Zxid(zxid));
-            let ask =
-                Ask { session: SESSION, cxid: 0, zxid, time_ms: 1, op, request: &request, identities: &[] };
+            let write_request = WriteRequest {
+                session: SESSION,
+                cxid: 0,
+                zxid,
+                time_ms: 1,
+                op,
+                request: &request,
+                identities: &[],
+            };
             let mut record = BytesMut::new();
-            assert!(tree.prepare(&ask, &mut record).error.is_ok());
+            assert!(tree.prepare(&write_request, &mut record).error.is_ok());
             tree.apply(&Bytes::from(record)).unwrap();
         };
         (1..=OLD).for_each(|zxid| create(&mut tree, zxid));
         let mut reader = tree.reader();
-        if rests {
-            reader.rest();
+        if idles {
+            reader.idle();
         }
         tree.settle();
-        assert!(reader.rouse());
+        assert!(reader.activate());
         assert_eq!(tree.waiting_count(), 0);
         (OLD + 1..OLD + 30).for_each(|zxid| create(&mut tree, zxid));
         tree.waiting_count()

@@ -4,8 +4,8 @@
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use zkfast_tree::{
-    Answer, Applied, ApplyError, Ask, ChangeKind, MultiAnswer, SnapshotDecodeError, Tree, TreeConfig,
-    snapshot,
+    Answer, Applied, ApplyError, ChangeKind, MultiAnswer, SnapshotDecodeError, Tree, TreeConfig,
+    WriteRequest, snapshot,
 };
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, Txn, TxnHeader, Zxid,
@@ -31,7 +31,7 @@ impl Server {
 
     fn record(&mut self, op: OpCode, request: &Request<'_>) -> Bytes {
         self.zxid += 1;
-        let ask = Ask {
+        let write = WriteRequest {
             session: SESSION,
             cxid: 1,
             zxid: Zxid(self.zxid),
@@ -41,7 +41,7 @@ impl Server {
             identities: &[Id::new("digest", "ann:h")],
         };
         let mut record = BytesMut::new();
-        self.tree.prepare(&ask, &mut record);
+        self.tree.prepare(&write, &mut record);
         Bytes::from(record)
     }
 

@@ -34,14 +34,14 @@ pub(in crate::admin) async fn visitor(call: HttpCall<'_>) -> Result<Visitor, (St
     let identities = call.client_identities().map_err(|(status, words)| (status, words.to_owned()))?;
     let mut reader = call.service.reader().await.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error))?;
     // It may have to wait for a thread.
-    reader.rest();
+    reader.idle();
     Ok(Visitor { reader, rights: VisitorRights { identities, skip_acl: call.service.sources.skip_acl } })
 }
 
 impl Visitor {
     /// Called before the first read, and often after it: the pipeline waits for a reader that seems stalled.
     pub(in crate::admin) fn proceed(&mut self) -> Result<(), Denial> {
-        if self.reader.is_cancelled() || !self.reader.rouse() {
+        if self.reader.is_cancelled() || !self.reader.activate() {
             return Err((StatusCode::SERVICE_UNAVAILABLE, CANCELLED));
         }
         self.reader.publish();

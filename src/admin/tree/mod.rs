@@ -116,7 +116,7 @@ impl Visitor {
         self.proceed()?;
         let node = self.reader.node(&look.page.path).filter(|node| self.may(*node, Perms::READ));
         let bytes = node.filter(|node| data_tag(*node) != look.known).map_or(0, |node| node.data_bytes());
-        self.reader.rest();
+        self.reader.idle();
         Ok(bytes)
     }
 

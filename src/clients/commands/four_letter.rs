@@ -68,7 +68,7 @@ impl CommandRunner<'_> {
             return self.begin_gather(Arc::new(gather));
         }
         let mut status = self.context.registry().status(word);
-        if is_allowed && word == Word::Mntr && status.serving && self.reader.is_awake() {
+        if is_allowed && word == Word::Mntr && status.serving && self.reader.is_active() {
             status.quotas = quotas(self.reader);
         }
         if is_allowed && word.act() == Act::ResetServer {
@@ -86,7 +86,7 @@ impl CommandRunner<'_> {
         if gather.word().needs_cores() {
             return self.begin_gather(gather);
         }
-        if gather.word() == Word::Mntr && self.reader.is_awake() {
+        if gather.word() == Word::Mntr && self.reader.is_active() {
             gather.add_quotas(quotas(self.reader));
         }
         if let Inquirer::Thread(wake) = gather.inquirer() {

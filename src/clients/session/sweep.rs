@@ -14,7 +14,7 @@ use zkfast_wire::keeper::Features;
 
 /// Whether no other server may expire a session with this timeout before its client has been disconnected.
 pub(crate) fn has_lease(lease: &Lease, now_ms: u64, timeout_ms: i32) -> bool {
-    !lease.is_over(now_ms, timeout_ms) || Mutation::PulseUnheard.is_on() || Mutation::DiskAwaited.is_on()
+    !lease.is_over(now_ms, timeout_ms) || Mutation::LeaseIgnored.is_on() || Mutation::DiskAwaited.is_on()
 }
 
 /// A session cannot expire within its first timeout, so its creation counts as a lease. The server's own

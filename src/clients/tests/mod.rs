@@ -15,7 +15,7 @@ use bytes::Bytes;
 use std::{path::Path, sync::Arc};
 use story::*;
 use zkfast_config::{JavaFlags, ZooCfg, limits};
-use zkfast_tree::{Answer, Ask, Tree, TreeConfig, session};
+use zkfast_tree::{Answer, Tree, TreeConfig, WriteRequest, session};
 use zkfast_wire::{
     Acl, ConnectRequest, ConnectResponse, Decoder, ErrorCode, EventKind, Id, OpCode, Perms, Reply,
     ReplyHeader, Request, SessionId, WatcherEvent, Xid, Zxid, frame,
@@ -415,7 +415,7 @@ fn a_core_that_is_evicted_twice_starts_over_twice() {
         story.deliver(Delivery::Serve(reader));
         story.core.drain();
         story.core.idle();
-        assert!(story.tree.forsake(0));
+        assert!(story.tree.evict(0));
         story.core.activate();
         assert!(!story.core.mode.is_serving(), "it has no reader");
     }

@@ -219,8 +219,8 @@ impl Story {
         self.last = self.last.next().unwrap();
         let zxid = self.last;
         let mut record = BytesMut::new();
-        let ask = Ask { session, cxid: reply_to.xid.0, zxid, time_ms: 1, op, request, identities };
-        self.tree.prepare(&ask, &mut record);
+        let write = WriteRequest { session, cxid: reply_to.xid.0, zxid, time_ms: 1, op, request, identities };
+        self.tree.prepare(&write, &mut record);
         let applied = self.tree.apply(&Bytes::from(record)).unwrap();
         Step {
             zxid,

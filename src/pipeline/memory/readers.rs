@@ -183,7 +183,7 @@ mod tests {
         check(&tree, KEPT_BYTES - CHECK_BYTES, false);
         check(&tree, CHECK_BYTES, true);
         check(&tree, 0, true);
-        reader.rest();
+        reader.idle();
         check(&tree, 0, false);
     }
 }

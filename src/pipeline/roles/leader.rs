@@ -533,7 +533,7 @@ impl<F: LogDisk> Orderer<'_, F> {
                 self.learners.note_touch(session, link);
                 self.sessions.track(session, timeout_ms, now_ms);
             } else if let Some(timeout_ms) = self.learners.timeout_ms(session)
-                && !Mutation::OwnerAloneHeard.is_on()
+                && !Mutation::OnlyOwnerTouches.is_on()
             {
                 self.sessions.track(session, timeout_ms, now_ms);
             }

@@ -512,7 +512,7 @@ impl ServingRole {
         // A local session that is being upgraded is in no table for a moment.
         let is_certain =
             !may_be_newer && !store.state.tree().sessions().contains(session) && clients.local.is_none();
-        if is_certain || Mutation::EndToldEarly.is_on() {
+        if is_certain || Mutation::ExpiryReportedEarly.is_on() {
             clients.answer_now(context, &store.state, answer);
         } else {
             self.answer_after_own(owners, session, answer);

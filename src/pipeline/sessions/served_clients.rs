@@ -178,7 +178,7 @@ impl ServedClients {
                 Delivery::Resumed { connection, session, timeout_ms }
             }
             LaterAnswer::Ended { connection, session }
-                if self.is_known(state, session) && !Mutation::EndToldEarly.is_on() =>
+                if self.is_known(state, session) && !Mutation::ExpiryReportedEarly.is_on() =>
             {
                 Delivery::Close { connection, reason: CloseReason::Undecided }
             }
@@ -222,7 +222,7 @@ pub(in crate::pipeline) fn may_be_of_later_epoch(
     context.is_member()
         && !state.tree().sessions().contains(session)
         && !sessions.has_ended(session)
-        && !Mutation::UnknownToldEnded.is_on()
+        && !Mutation::UnknownReportedExpired.is_on()
 }
 
 /// The timeout for a client that resumes its session and requests `timeout_ms`. A member grants at most the logged timeout, because

@@ -25,7 +25,7 @@ use crate::runtime::reply_address::ReplyAddress;
 use bytes::Bytes;
 use state::{Proposal, StateMachine};
 use std::sync::atomic::Ordering::Relaxed;
-use zkfast_tree::{Ask, Draft};
+use zkfast_tree::{Draft, WriteRequest};
 use zkfast_wire::{Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Zxid};
 use zkfast_zab::Event;
 
@@ -74,11 +74,11 @@ impl ReplicatedStore {
         let (record, overhead) = match proposal.request {
             Ok(request) if self.memory.lacks_room_for(tree, request) => {
                 let Proposal { session, cxid, op, identities, .. } = *proposal;
-                let ask = Ask { session, cxid: cxid.0, zxid, time_ms, op, request, identities };
+                let write = WriteRequest { session, cxid: cxid.0, zxid, time_ms, op, request, identities };
                 let header = TxnHeader { session, cxid: cxid.0, zxid, time_ms, kind: op };
                 let overhead = admission::overhead_of(tree, session, request);
                 let (record, is_refused) =
-                    self.state.prepare_refused(&header, proposal, |tree, out| _ = tree.prepare(&ask, out));
+                    self.state.prepare_refused(&header, proposal, |tree, out| _ = tree.prepare(&write, out));
                 self.memory.count_refusal(is_refused);
                 (record, overhead)
             }

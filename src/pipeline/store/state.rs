@@ -23,8 +23,8 @@ use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
 use zkfast_config::limits;
 use zkfast_tree::{
-    Answer, Applied, ApplyError, Ask, Changes, Draft, Reader, SnapshotWriter, Tree, prefetch_next_read,
-    prefetch_next_write, quota::Exceeded,
+    Answer, Applied, ApplyError, Changes, Draft, Reader, SnapshotWriter, Tree, WriteRequest,
+    prefetch_next_read, prefetch_next_write, quota::Exceeded,
 };
 use zkfast_wire::{
     Ensemble, ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid,
@@ -172,8 +172,8 @@ impl StateMachine {
         self.reserve(0);
         match request {
             Ok(request) => {
-                let ask = Ask { session, cxid, zxid, time_ms, op, request, identities };
-                self.tree.prepare(&ask, &mut self.arena);
+                let write = WriteRequest { session, cxid, zxid, time_ms, op, request, identities };
+                self.tree.prepare(&write, &mut self.arena);
             }
             Err(code) => {
                 let mut record = Vec::new();
@@ -208,8 +208,8 @@ impl StateMachine {
     ) -> Bytes {
         let Proposal { session, cxid: Xid(cxid), op, request, identities, .. } = *proposal;
         let request = request.expect("it was decoded as a reconfig");
-        let ask = Ask { session, cxid, zxid, time_ms, op, request, identities };
-        self.tree.prepare_reconfig(&ask, decided, &mut self.arena);
+        let write = WriteRequest { session, cxid, zxid, time_ms, op, request, identities };
+        self.tree.prepare_reconfig(&write, decided, &mut self.arena);
         self.propose(zxid, proposal)
     }
 

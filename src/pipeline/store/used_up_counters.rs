@@ -53,7 +53,7 @@ pub(super) fn remedy(parent: &str) -> String {
 mod tests {
     use super::*;
     use bytes::BytesMut;
-    use zkfast_tree::{Ask, TreeConfig};
+    use zkfast_tree::{TreeConfig, WriteRequest};
     use zkfast_wire::{
         Acl, OpCode, Request, SessionId, Zxid, request::CreateRequest, restoring::counter_entry,
     };
@@ -69,8 +69,8 @@ mod tests {
             let create =
                 CreateRequest { path: "/n-".into(), data: None, acl: Some(acl), flags: 2, ttl_ms: None };
             let request = &Request::Create(op, create);
-            let ask = Ask { session, cxid: 1, zxid, time_ms: 1, op, request, identities: &[] };
-            tree.prepare(&ask, &mut BytesMut::new());
+            let write = WriteRequest { session, cxid: 1, zxid, time_ms: 1, op, request, identities: &[] };
+            tree.prepare(&write, &mut BytesMut::new());
         };
         create(&mut tree, vec![Acl::OPEN, counter_entry(i32::MAX.cast_unsigned())]);
         let mut counters = UsedUpCounters::default();

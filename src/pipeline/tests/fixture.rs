@@ -37,7 +37,7 @@ use zkfast_storage::{
     recovery::{RecoveryOptions, recover},
     window::Half,
 };
-use zkfast_tree::{Applied, Ask, Tree, TreeConfig};
+use zkfast_tree::{Applied, Tree, TreeConfig, WriteRequest};
 use zkfast_wire::{
     Acl, Ensemble, Epoch, OpCode, Packet, Request, ServerId, SessionId, Xid, Zxid, jute,
     quorum::SNAPSHOT_SIGNATURE, request::CreateRequest,
@@ -96,9 +96,9 @@ pub(in crate::pipeline) fn author() -> Tree {
 
 fn record(author: &mut Tree, zxid: Zxid, session: SessionId, request: &Request<'_>) -> Bytes {
     let op = request.op();
-    let ask = Ask { session, cxid: 1, zxid, time_ms: 1, op, request, identities: &[] };
+    let write = WriteRequest { session, cxid: 1, zxid, time_ms: 1, op, request, identities: &[] };
     let mut record = BytesMut::new();
-    author.prepare(&ask, &mut record);
+    author.prepare(&write, &mut record);
     let record = record.into();
     author.apply(&record).expect("what was prepared");
     record

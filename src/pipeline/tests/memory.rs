@@ -16,7 +16,7 @@ use fastrand::Rng;
 use std::sync::Arc;
 use zkfast_config::MemoryBudget;
 use zkfast_storage::snapshot::verify_content;
-use zkfast_tree::{Answer, Ask, SnapshotWriter, Tree, snapshot};
+use zkfast_tree::{Answer, SnapshotWriter, Tree, WriteRequest, snapshot};
 use zkfast_wire::{
     Acl, Id, OpCode, Perms, Request, ServerId, SessionId,
     quorum::put_touch,
@@ -129,9 +129,16 @@ fn refusal_depends_only_on_the_tree_and_the_limit() {
 
 fn write(tree: &mut Tree, request: &Request<'_>) {
     let (zxid, mut record) = (tree.last_applied().next().expect("few"), BytesMut::new());
-    let ask =
-        Ask { session: SessionId(9), cxid: 1, zxid, time_ms: 1, op: request.op(), request, identities: &[] };
-    tree.prepare(&ask, &mut record);
+    let write_request = WriteRequest {
+        session: SessionId(9),
+        cxid: 1,
+        zxid,
+        time_ms: 1,
+        op: request.op(),
+        request,
+        identities: &[],
+    };
+    tree.prepare(&write_request, &mut record);
     tree.apply(&record.into()).expect("what was prepared");
 }
 

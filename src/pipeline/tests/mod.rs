@@ -208,7 +208,7 @@ fn pipeline_takes_no_requests_while_waiting_for_core() {
     let (time, stop) = (fixture.stop_time(1000), StopFlag::default());
     let pipeline = fixture.alone();
     let mut reader = pipeline.owners.store.state.reader_of(0);
-    assert!(reader.rouse());
+    assert!(reader.activate());
     pipeline.owners.clients.fanout.send_to_core(0, Delivery::View(Zxid(1)));
     pipeline.owners.store.state.add_applied_bytes(KEPT_BYTES);
     while !pipeline.owners.clients.fanout.is_evicted(0) {

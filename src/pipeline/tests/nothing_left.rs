@@ -62,7 +62,7 @@ impl Server {
     fn turn(&mut self) -> Work {
         let work = self.fixture.pipeline.work(&StopFlag::default()).expect("a disk");
         if let Some(due) = self.fixture.pipeline.owners.log.take_due() {
-            due.make();
+            due.perform();
         }
         self.fixture.take_deliveries();
         work

@@ -70,7 +70,7 @@ fn stalled_snapshot_writer_counts_as_stalled_helper() {
     }
     fixture.submissions.push(write(OpCode::SetData)).expect("room");
     assert_eq!(run(&mut fixture, time, 200), [("stalled_helper", 200)]);
-    reader.rest();
+    reader.idle();
     assert_eq!(run(&mut fixture, time, 200), []);
 }
 

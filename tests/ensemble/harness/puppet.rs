@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::DEADLINE;
-use zkfast_tree::{Ask, Tree, TreeConfig};
+use zkfast_tree::{Tree, TreeConfig, WriteRequest};
 use zkfast_wire::{
     Decoder, Epoch, Notification, OpCode, Packet, Request, ServerId, Zxid,
     quorum::{Direction, ForwardedRequest, LearnerInfo},
@@ -336,7 +336,7 @@ impl Leader {
         let zxid = self.last.next().expect("a short test");
         let op = OpCode::from_i32(request.op).expect("an operation");
         let decoded = Request::decode(op, &mut Decoder::new(&request.body)).expect("a request");
-        let ask = Ask {
+        let write = WriteRequest {
             session: request.session,
             cxid: request.cxid,
             zxid,
@@ -346,7 +346,7 @@ impl Leader {
             identities: &request.identities,
         };
         let mut record = BytesMut::new();
-        self.tree.prepare(&ask, &mut record);
+        self.tree.prepare(&write, &mut record);
         let record = Bytes::from(record);
         self.tree.apply(&record).expect("a transaction");
         self.last = zxid;

@@ -1,7 +1,7 @@
 //! A short history with every kind of write for the seeds, and the properties of a tree that input has built.
 
 use bytes::{Bytes, BytesMut};
-use zkfast_tree::{Ask, Tree, TreeConfig, snapshot};
+use zkfast_tree::{Tree, TreeConfig, WriteRequest, snapshot};
 use zkfast_wire::{Acl, Decoder, Id, OpCode, Perms, Request, SessionId, Zxid, jute, request::MultiHeader};
 
 pub fn config() -> TreeConfig {
@@ -70,9 +70,9 @@ pub fn writes() -> Vec<(OpCode, Vec<u8>)> {
 pub fn commit(tree: &mut Tree, op: OpCode, request: &Request<'_>) -> Bytes {
     let zxid = Zxid(tree.last_applied().0 + 1);
     let identities = &[Id::new("digest", "user:aGFzaA=="), Id::new("ip", "10.0.0.1")];
-    let ask = Ask { session: SessionId(5), cxid: 1, zxid, time_ms: 7, op, request, identities };
+    let write = WriteRequest { session: SessionId(5), cxid: 1, zxid, time_ms: 7, op, request, identities };
     let mut record = BytesMut::new();
-    tree.prepare(&ask, &mut record);
+    tree.prepare(&write, &mut record);
     let record = Bytes::from(record);
     tree.apply(&record).expect("a leader can apply its own transaction");
     record

@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 use zkfast::peers::{LinkOptions, Links, PeerLinks, SnapshotEnd};
-use zkfast_tree::{Ask, Tree, TreeConfig, snapshot};
+use zkfast_tree::{Tree, TreeConfig, WriteRequest, snapshot};
 use zkfast_wire::{
     Decoder, Epoch, ErrorCode, OpCode, Packet, Request, Zxid, jute,
     quorum::{ForwardedRequest, SNAPSHOT_SIGNATURE},
@@ -294,7 +294,7 @@ impl Driver {
         let mut record = BytesMut::new();
         match Request::decode(op, &mut Decoder::new(&asked.body)) {
             Ok(request) => {
-                let ask = Ask {
+                let write = WriteRequest {
                     session: asked.session,
                     cxid: asked.cxid,
                     zxid,
@@ -303,7 +303,7 @@ impl Driver {
                     request: &request,
                     identities: &asked.identities,
                 };
-                self.tree.prepare(&ask, &mut record);
+                self.tree.prepare(&write, &mut record);
             }
             Err(_) => {
                 let code = ErrorCode::MARSHALLING_ERROR;

@@ -225,7 +225,7 @@ fn member_checks_its_older_snapshot_in_the_background() {
         .unwrap();
     let older = dirs.snapshots().unwrap().remove(0).path;
     Damage::FlippedBit.apply(&older, 1 << 20);
-    let options = RecoveryOptions { told_bytes_max: u64::MAX, ..RecoveryOptions::default() };
+    let options = RecoveryOptions { history_bytes_max: u64::MAX, ..RecoveryOptions::default() };
     let recovered = recover(&dirs, &config(), &options).unwrap();
     assert_eq!(recovered.floor, Zxid(LAST), "the start has read the older snapshot");
     let check = DeferredCheck::after(&recovered, &dirs).expect("a check");

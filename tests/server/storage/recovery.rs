@@ -272,7 +272,7 @@ fn zxids_that_were_never_used_are_no_hole() {
     opened(&dirs);
     write_log(&dirs, [1, 2, 4, 5, 8], 100);
     write_own_log(&dirs, 8, [10, 11, 14]);
-    let options = RecoveryOptions { told_bytes_max: u64::MAX, ..RecoveryOptions::default() };
+    let options = RecoveryOptions { history_bytes_max: u64::MAX, ..RecoveryOptions::default() };
     let found = recover(&dirs, &config(), &options).unwrap();
     assert_eq!((found.last, found.replayed.records, found.floor), (Zxid(14), 8, Zxid::ZERO));
     let runs = [(1, 2), (4, 5), (8, 8), (10, 11), (14, 14)].map(|(first, last)| (Zxid(first), Zxid(last)));
@@ -561,7 +561,7 @@ fn damaged_snapshot_is_skipped_only_if_logs_cover_it() {
 fn history_is_not_served_across_a_received_snapshot() {
     const EPOCH_3: i64 = 3 << 32;
     let (_root, dirs) = empty();
-    let options = RecoveryOptions { told_bytes_max: u64::MAX, ..RecoveryOptions::default() };
+    let options = RecoveryOptions { history_bytes_max: u64::MAX, ..RecoveryOptions::default() };
     write_snapshot(&dirs, []);
     write_log(&dirs, 1..=5, 0);
     write_snapshot(&dirs, 1..=2);
@@ -633,7 +633,7 @@ fn a_lost_file_before_a_new_epoch_is_a_hole() {
         "{:?}",
         told()
     );
-    let options = RecoveryOptions { told_bytes_max: u64::MAX, ..RecoveryOptions::default() };
+    let options = RecoveryOptions { history_bytes_max: u64::MAX, ..RecoveryOptions::default() };
     let recovered = recover(&dirs, &config(), &options).unwrap();
     assert_eq!(
         recovered.floor,

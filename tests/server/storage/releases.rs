@@ -65,7 +65,7 @@ fn expect_small_files(data: &Path, tree: &Tree) {
             "committedZxid" => assert!((Zxid(1)..=last).contains(&proven::read(directory))),
             "memberLines" => assert_eq!(member_lines::read(directory).unwrap(), tree.members().unwrap()),
             "neededLog" => assert_eq!(needed_log::read(directory), dirs.logs().unwrap().last().unwrap().zxid),
-            "zkfast.origin" => assert!(origin::is_made_here(&dirs).unwrap()),
+            "zkfast.origin" => assert!(origin::is_created_here(&dirs).unwrap()),
             "zkfast_sessions.log" => {
                 let clients = session_log::read(&path, &|_| true).unwrap();
                 assert_eq!(clients.len(), fs::read_to_string(&path).unwrap().lines().count());

@@ -34,7 +34,7 @@ impl Fixture {
     /// Sleeps until something is reported, as the pipeline does.
     fn await_report(&mut self) {
         if let Some(due) = self.log.take_due() {
-            due.make();
+            due.perform();
         }
         while self.log.poll().unwrap().is_none() {
             self.log.arm_wake().unwrap();

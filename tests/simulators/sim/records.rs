@@ -8,7 +8,7 @@ use super::{
 };
 use bytes::{Bytes, BytesMut};
 use std::borrow::Cow;
-use zkfast_tree::{Ask, Tree};
+use zkfast_tree::{Tree, WriteRequest};
 use zkfast_wire::{
     Acl, ErrorCode, OpCode, Request, SessionId, Zxid,
     request::{CreateRequest, PathVersion, SetAclRequest, SetDataRequest},
@@ -136,7 +136,8 @@ fn prepare(tree: &mut Tree, session: SessionId, payload: u64, zxid: Zxid, time_m
             (OpCode::SetAcl, Request::SetAcl(SetAclRequest { path: folder.into(), acl, version: -1 }))
         }
     };
-    let ask = Ask { session: asks_as, cxid, zxid, time_ms, op, request: &request, identities: &[] };
-    tree.prepare(&ask, &mut out);
+    let write =
+        WriteRequest { session: asks_as, cxid, zxid, time_ms, op, request: &request, identities: &[] };
+    tree.prepare(&write, &mut out);
     out.into()
 }

@@ -55,7 +55,7 @@ fn every_mutation_is_caught() {
         let from = match mutation {
             Mutation::EpochBeforeHistory => 22_007,
             Mutation::AcceptedEpochNotSaved => 10_905,
-            Mutation::CommittedGivenUp => 18_727,
+            Mutation::CommittedTruncated => 18_727,
             Mutation::AcksOutliveLink => 2_687,
             Mutation::EpochNotCompared => 3_735,
             Mutation::ProvenForgotten => 18_987,
@@ -63,7 +63,7 @@ fn every_mutation_is_caught() {
             _ => 0,
         };
         // Only the loss of most disks shows these.
-        let needs_loss = matches!(mutation, Mutation::CommittedGivenUp | Mutation::ProvenForgotten);
+        let needs_loss = matches!(mutation, Mutation::CommittedTruncated | Mutation::ProvenForgotten);
         let seeds =
             (from..from + 100_000).filter(|seed| !needs_loss || Plan::from_seed(*seed).loss == Loss::Any);
         let caught = seeds.take(2000).find_map(|seed| {

@@ -175,7 +175,7 @@ impl Store {
 
     /// What the next start finds; the log is open behind it, and the tree shows it.
     pub fn recover(&mut self) -> Found {
-        let options = RecoveryOptions { told_bytes_max: u64::MAX, ..RecoveryOptions::default() };
+        let options = RecoveryOptions { history_bytes_max: u64::MAX, ..RecoveryOptions::default() };
         let recovered = recover(&self.dirs, &config(), &options).unwrap_or_else(|error| {
             panic!("a crash is never damage: {error}");
         });

@@ -43,12 +43,12 @@ const FOCUSED: &[(&str, Focus, u64)] = &[
     ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 877),
     ("LeaseWithoutReceipt", Plan::with_slow_links, 347),
     ("HeartbeatsByTick", Plan::calm, 1),
-    ("PulseUnheard", |plan| plan.with_resets(5), 126),
+    ("LeaseIgnored", |plan| plan.with_resets(5), 126),
     ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
     ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
     ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 279),
-    ("EndToldEarly", Plan::with_lasting_resets, 1021),
-    ("UnknownToldEnded", Plan::with_lasting_resets, 675),
+    ("ExpiryReportedEarly", Plan::with_lasting_resets, 1021),
+    ("UnknownReportedExpired", Plan::with_lasting_resets, 675),
     ("ReplayedUnclaimed", Plan::with_leader_changes, 1),
     ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 598),
     ("SyncUnconfirmed", Plan::with_deposed_leaders, 94),
@@ -57,7 +57,7 @@ const FOCUSED: &[(&str, Focus, u64)] = &[
 
 /// The same for those that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
-    &[("ForeignImageTaken", 21), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
+    &[("ForeignSnapshotAccepted", 21), ("CommittedTruncated", 2), ("ProvenForgotten", 0)];
 
 /// The same for those that keep a damaged server from voting.
 const OF_DAMAGE: &[(&str, u64)] =
@@ -65,7 +65,7 @@ const OF_DAMAGE: &[(&str, u64)] =
 const OF_JOINING: &[(&str, u64)] = &[("EqualZxidsTrusted", 0)];
 
 /// The same for a resumption that comes late.
-const OF_RESUMING: &[(&str, u64)] = &[("OwnerAloneHeard", 0)];
+const OF_RESUMING: &[(&str, u64)] = &[("OnlyOwnerTouches", 0)];
 
 /// A fixed sequence of faults. The seed decides only the order of turns.
 type Scenario = fn(u64, Option<Mutation>);

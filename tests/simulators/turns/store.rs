@@ -125,7 +125,7 @@ pub fn tree_config() -> TreeConfig {
 }
 
 pub fn recovery() -> RecoveryOptions {
-    RecoveryOptions { told_bytes_max: u64::MAX, ..RecoveryOptions::default() }
+    RecoveryOptions { history_bytes_max: u64::MAX, ..RecoveryOptions::default() }
 }
 
 /// What a start finds in these directories.

@@ -112,7 +112,7 @@ pub(super) fn handshake(security: &LinkSecurity, socket: TcpStream, member: &Mem
     let hosts: Vec<_> = member.addresses.iter().map(|address| address.host.clone()).collect();
     let (stream, scratch) = (&SharedStream::new(socket), &mut vec![0; SharedStream::READ_BYTES_MIN]);
     let mut exchange =
-        Exchange { stream, deadline: Instant::now() + HANDSHAKE_TIMEOUT, heard: Vec::new(), scratch };
+        Exchange { stream, deadline: Instant::now() + HANDSHAKE_TIMEOUT, received: Vec::new(), scratch };
     let error =
         stream.socket().set_nonblocking(true).and_then(|()| security.probe(&mut exchange, &hosts)).err()?;
     Some(Diagnosis::warning(

@@ -50,7 +50,7 @@ pub(super) fn absent_apache(cfg: &ZooCfg) -> Option<Diagnosis> {
     let dirs = data::dirs(cfg);
     let is_apache_s = !dirs.snapshots().ok()?.is_empty()
         && lock::last_holder(&dirs.snapshots).is_none()
-        && !origin::is_made_here(&dirs).ok()?;
+        && !origin::is_created_here(&dirs).ok()?;
     let what = "no running Apache was found, so neither its settings nor its data were compared";
     let cure = "If you are migrating, start Apache and check again on its host, as its user or as root.";
     is_apache_s.then(|| Diagnosis::unknown(TOPIC, what, cure))

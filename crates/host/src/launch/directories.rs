@@ -136,7 +136,7 @@ pub fn recovery_options(cfg: &ZooCfg, is_member: bool, is_vouched: bool) -> Reco
         trusts_empty: cfg.trust_empty_snapshot,
         is_only_copy: !has_other_voters(cfg),
         snapshot: snapshot_options(cfg),
-        told_bytes_max: if is_member { limits::TOLD_LOG_BYTES } else { 0 },
+        history_bytes_max: if is_member { limits::TOLD_LOG_BYTES } else { 0 },
     }
 }
 

@@ -185,15 +185,15 @@ impl RestoreTarget {
         for path in contents(&staged)? {
             fs::rename(&path, self.dirs.snapshots.join(path.file_name().unwrap_or_default()))?;
         }
-        let mut made = self.contents()?;
+        let mut created = self.contents()?;
         if let Some(id) = id {
             let path = self.dirs.snapshots.with_file_name("myid");
             fs::write(&path, format!("{id}\n"))?;
             fs::File::open(&path)?.sync_all()?;
             sync_names(&std::path::absolute(&path)?.with_file_name(""))?;
-            made.push(path);
+            created.push(path);
         }
-        made.iter().try_for_each(|path| give_to_owner_of(&self.owner, path))?;
+        created.iter().try_for_each(|path| give_to_owner_of(&self.owner, path))?;
         sync_names(&self.dirs.snapshots)?;
         fs::remove_dir(staged)?;
         sync_names(&self.dirs.snapshots)?;

@@ -272,10 +272,10 @@ impl LogDirectory {
 
     /// Disables copy-on-write for a new file (`chattr +C`), which btrfs allows while the file is empty. This disables btrfs
     /// checksums too, but the log has its own. After a snapshot of the volume, btrfs still copies each shared block once.
-    fn ask_for_place(&mut self, file: &File) {
-        let asked = rustix::fs::ioctl_getflags(file)
+    fn disable_copy_on_write(&mut self, file: &File) {
+        let outcome = rustix::fs::ioctl_getflags(file)
             .and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
-        self.copies_logs = asked.is_err();
+        self.copies_logs = outcome.is_err();
     }
 
     /// Opens the directory again if another program has deleted or moved it.
@@ -339,7 +339,7 @@ impl Directory for LogDirectory {
             opened => opened?,
         };
         if self.copies_on_write {
-            self.ask_for_place(&zeros);
+            self.disable_copy_on_write(&zeros);
         }
         Ok(Arc::new(SegmentFile { batches, durability: self.durability, zeros }))
     }

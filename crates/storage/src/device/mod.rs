@@ -88,10 +88,10 @@ impl DueWrite {
     }
 
     /// Takes a tenth of a millisecond, or as long as the disk hangs. The log may be used by another thread meanwhile.
-    pub fn make(self) {
+    pub fn perform(self) {
         match self.0 {
-            Due::Call(call) => call.make(),
-            Due::Write(write) => write.make(),
+            Due::Call(call) => call.perform(),
+            Due::Write(write) => write.perform(),
         }
     }
 }
@@ -223,7 +223,7 @@ impl LogDevice {
         if !self.is_in_place
             && let Some(due) = self.take_due()
         {
-            due.make();
+            due.perform();
         }
     }
 }
@@ -261,7 +261,7 @@ impl Flusher for LogDevice {
             Engine::Threads(writer) | Engine::Mapped(MappedWriter { copies: writer, .. }) => {
                 match is_in_place && writer.is_fast() {
                     true => writer.leave(write),
-                    false => writer.ask(write),
+                    false => writer.submit(write),
                 }
             }
         }

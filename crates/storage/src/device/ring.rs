@@ -65,7 +65,7 @@ impl Kernel {
 pub(crate) struct RingCall(Arc<Kernel>);
 
 impl RingCall {
-    pub(crate) fn make(self) {
+    pub(crate) fn perform(self) {
         self.0.enter(0);
         self.0.is_called.store(false, Ordering::Release);
     }
@@ -88,15 +88,15 @@ impl InFlightWrite {
     /// A failed or short write cancels the fsync, and it is the write that tells why.
     fn end(self) -> EndedWrite {
         let (written, synced) = (self.written.expect("it is over"), self.synced.expect("it is over"));
-        let was_not_made = |result: i32| matches!(-result, libc::ECANCELED | libc::EAGAIN | libc::EINTR);
+        let was_not_started = |result: i32| matches!(-result, libc::ECANCELED | libc::EAGAIN | libc::EINTR);
         let outcome = match usize::try_from(written) {
             // The kernel had no worker for it, at a limit on threads for example. That says nothing of the disk.
-            Err(_) if was_not_made(written) => write_from(&self.write, 0),
+            Err(_) if was_not_started(written) => write_from(&self.write, 0),
             Err(_) => Err(io::Error::from_raw_os_error(-written)),
             // Write the remainder to get the error code. Blocking this thread is acceptable: short writes occur only on a full
             // or broken disk.
             Ok(done) if done < self.write.length => write_from(&self.write, done),
-            Ok(done) if was_not_made(synced) => self.write.file.batches.sync_data().map(|()| done),
+            Ok(done) if was_not_started(synced) => self.write.file.batches.sync_data().map(|()| done),
             Ok(_) if synced < 0 => Err(io::Error::from_raw_os_error(-synced)),
             Ok(done) => Ok(done),
         };

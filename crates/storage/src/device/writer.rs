@@ -36,15 +36,15 @@ pub(crate) struct ShortWrite(LogWrite, Arc<Shared>);
 
 impl ShortWrite {
     /// Writes, and waits until it is durable.
-    pub(crate) fn make(self) {
-        self.1.make(self.0);
+    pub(crate) fn perform(self) {
+        self.1.perform(self.0);
     }
 }
 
 /// Passes the write between the pipeline and the log thread.
 #[derive(Debug, Default)]
 struct Handoff {
-    asked: Option<LogWrite>,
+    submitted: Option<LogWrite>,
     ended: Option<EndedWrite>,
     /// Somebody is in [`Writer::wait`].
     is_awaited: bool,
@@ -54,7 +54,7 @@ struct Handoff {
 #[derive(Debug)]
 struct Shared {
     handoff: Mutex<Handoff>,
-    asked: Condvar,
+    submitted: Condvar,
     ended: Condvar,
     /// The write is over.
     finished: AtomicBool,
@@ -73,13 +73,14 @@ impl Shared {
 
     /// The next write to be made; `None` when there are no more.
     fn next(&self) -> Option<LogWrite> {
-        let handoff =
-            self.asked.wait_while(self.handoff(), |handoff| handoff.asked.is_none() && !handoff.stops);
-        handoff.expect("no thread panics with this lock").asked.take()
+        let handoff = self
+            .submitted
+            .wait_while(self.handoff(), |handoff| handoff.submitted.is_none() && !handoff.stops);
+        handoff.expect("no thread panics with this lock").submitted.take()
     }
 
     /// Makes a write and hands it back.
-    fn make(&self, write: LogWrite) {
+    fn perform(&self, write: LogWrite) {
         let begun = Instant::now();
         let outcome = match &self.copier {
             Some(copier) => copier.lock().expect("no thread panics with this lock").write(&write),
@@ -121,7 +122,7 @@ impl Writer {
     pub(super) fn start(wake: Arc<OwnedFd>, copier: Option<Box<dyn BlockingWrite>>) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             handoff: Mutex::default(),
-            asked: Condvar::new(),
+            submitted: Condvar::new(),
             ended: Condvar::new(),
             finished: AtomicBool::new(false),
             slow_writes: AtomicU16::new(0),
@@ -132,7 +133,7 @@ impl Writer {
         let of_thread = Arc::clone(&shared);
         let run = move || {
             while let Some(write) = of_thread.next() {
-                of_thread.make(write);
+                of_thread.perform(write);
             }
         };
         let thread = std::thread::Builder::new().name("log-writer".to_owned()).spawn(run)?;
@@ -145,9 +146,9 @@ impl Writer {
     }
 
     /// Hands a write to a thread.
-    pub(crate) fn ask(&mut self, write: LogWrite) {
-        self.shared.handoff().asked = Some(write);
-        self.shared.asked.notify_one();
+    pub(crate) fn submit(&mut self, write: LogWrite) {
+        self.shared.handoff().submitted = Some(write);
+        self.shared.submitted.notify_one();
     }
 
     /// Keeps a write for [`take_due`](Self::take_due).
@@ -185,7 +186,7 @@ impl Writer {
     /// Waits until the write is over. There must be one.
     pub(crate) fn wait(&mut self) {
         if let Some(due) = self.take_due() {
-            due.make();
+            due.perform();
         }
         let waited = self.shared.ended.wait_while(self.shared.handoff(), |handoff| {
             handoff.is_awaited = handoff.ended.is_none();
@@ -198,7 +199,7 @@ impl Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         self.shared.handoff().stops = true;
-        self.shared.asked.notify_all();
+        self.shared.submitted.notify_all();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -266,7 +267,7 @@ mod tests {
     fn write_completion_wakes_the_waiter() {
         let (_directory, file, mut writer, wake) = writer();
         for round in 0..200 {
-            writer.ask(job(&file, round * 8192));
+            writer.submit(job(&file, round * 8192));
             if round % 2 == 0 {
                 writer.wait();
             }
@@ -288,7 +289,7 @@ mod tests {
     fn failed_write_returns_an_error() {
         let (_directory, file, mut writer, _wake) = writer();
         // No file has such an offset.
-        writer.ask(job(&file, 1 << 63));
+        writer.submit(job(&file, 1 << 63));
         writer.wait();
         assert_eq!(writer.take().unwrap().1.unwrap_err().raw_os_error(), Some(libc::EINVAL));
     }
@@ -297,7 +298,7 @@ mod tests {
     #[test]
     fn the_thread_ends_with_its_owner() {
         let (_directory, file, mut writer, _wake) = writer();
-        writer.ask(job(&file, 0));
+        writer.submit(job(&file, 0));
         writer.wait();
         let started = Instant::now();
         drop(writer);

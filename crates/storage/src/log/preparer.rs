@@ -172,7 +172,7 @@ pub struct Shared<F> {
     helper: OnceLock<Thread>,
     /// The number of checks that report no space, regardless of the helper's state.
     #[cfg(feature = "test-hooks")]
-    low_looks: std::sync::atomic::AtomicU32,
+    low_checks: std::sync::atomic::AtomicU32,
 }
 
 impl<F> Shared<F> {
@@ -194,14 +194,14 @@ impl<F> Shared<F> {
             wake,
             helper: OnceLock::new(),
             #[cfg(feature = "test-hooks")]
-            low_looks: 0.into(),
+            low_checks: 0.into(),
         })
     }
 
-    /// A helper that finds space for the next segment after so many looks of the writer.
+    /// Makes the next `checks` calls of [`Self::space_is_low`] return true.
     #[cfg(feature = "test-hooks")]
-    pub fn find_space_after(&self, looks: u32) {
-        self.low_looks.store(looks, Ordering::Relaxed);
+    pub fn find_space_after(&self, checks: u32) {
+        self.low_checks.store(checks, Ordering::Relaxed);
     }
 
     /// The next answer, without a system call.
@@ -238,8 +238,8 @@ impl<F> Shared<F> {
     pub fn space_is_low(&self) -> bool {
         #[cfg(feature = "test-hooks")]
         {
-            let left = self.low_looks.load(Ordering::Relaxed);
-            self.low_looks.store(left.saturating_sub(1), Ordering::Relaxed);
+            let left = self.low_checks.load(Ordering::Relaxed);
+            self.low_checks.store(left.saturating_sub(1), Ordering::Relaxed);
             if left > 0 {
                 return true;
             }
@@ -316,7 +316,7 @@ pub struct Preparer<D: Directory> {
     grows_to: Option<u64>,
     /// The sizes of the newest segment with a name, and of the one that was made last.
     named_bytes: u64,
-    made_bytes: u64,
+    created_bytes: u64,
     /// No zeros are written before this time.
     zeros_from: Option<Instant>,
     next_sequence: u64,
@@ -379,7 +379,7 @@ impl<D: Directory> Preparer<D> {
             segment_bytes,
             grows_to: None,
             named_bytes: 0,
-            made_bytes: 0,
+            created_bytes: 0,
             zeros_from: None,
             next_sequence: 0,
             has_free_space: false,
@@ -404,7 +404,7 @@ impl<D: Directory> Preparer<D> {
                 self.shared.space_is_low.store(true, Ordering::Relaxed);
                 self.create_sized(BLOCK_BYTES as u64)?
             }
-            made => made?,
+            created => created?,
         };
         while segment.zeroed_bytes < zeroed_bytes.min(segment.reserved_bytes) {
             self.zero_chunk(&mut segment)?;
@@ -443,7 +443,7 @@ impl<D: Directory> Preparer<D> {
         let sequence = self.next_sequence;
         let file = self.create_file(sequence, bytes)?;
         self.next_sequence += 1;
-        self.made_bytes = bytes;
+        self.created_bytes = bytes;
         Ok(Segment { file, sequence, reserved_bytes: bytes, zeroed_bytes: BLOCK_BYTES as u64 })
     }
 
@@ -499,7 +499,7 @@ impl<D: Directory> Preparer<D> {
                 if let Some(most) = self.grows_to.filter(|_| before_bytes > 0) {
                     self.segment_bytes = self.next_size(before_bytes, most);
                 }
-                self.named_bytes = if sequence == 0 { self.segment_bytes } else { self.made_bytes };
+                self.named_bytes = if sequence == 0 { self.segment_bytes } else { self.created_bytes };
                 self.name(Unnamed { sequence, first, is_renamed: false, not_before: None });
                 if matches!(self.stage, Stage::HandedOver { sequence: ready } if ready == sequence) {
                     self.shared.may_grow.store(false, Ordering::Relaxed);

@@ -31,7 +31,7 @@ impl EpochFile {
 
     /// A hint on the value to write into a damaged file. A promise must not be taken back, so an accepted epoch may be
     /// too high but not too low; the leader to whom it was made has accepted it too.
-    const fn cure(self) -> &'static str {
+    const fn fix(self) -> &'static str {
         match self {
             Self::Current => "write the epoch of the newest zxid into it",
             Self::Accepted => {
@@ -46,7 +46,7 @@ impl EpochFile {
 #[derive(Debug, thiserror::Error)]
 pub enum EpochError {
     /// Not a decimal number, or one that no zxid has room for.
-    #[error("{} does not hold an epoch but {found:?}: {}; or check with `zkfast status` that the other servers have a leader and that your data is there, then move this server's version-2 directory aside and let it copy their state", path.display(), file.cure())]
+    #[error("{} does not hold an epoch but {found:?}: {}; or check with `zkfast status` that the other servers have a leader and that your data is there, then move this server's version-2 directory aside and let it copy their state", path.display(), file.fix())]
     NotANumber {
         /// Which number.
         file: EpochFile,

@@ -126,8 +126,8 @@ impl DirectoryLock {
             if is_foreign {
                 // Replace the lock file while the old one is locked, so that no other server can take the lock in between.
                 fs::remove_file(&path).map_err(io_error)?;
-                let made = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
-                match made {
+                let created = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
+                match created {
                     Ok(own) if !has_flock || own.try_lock().is_ok() => file = own,
                     Ok(_) => continue,
                     Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,

@@ -40,7 +40,8 @@ fn is_unused(directory: &Path) -> io::Result<bool> {
 /// Whether a server with this configuration uses default purging. Changes nothing, so it may be called before [`note`].
 #[doc(hidden)]
 pub fn purges_by_default(cfg: &zkfast_config::ZooCfg, dirs: &DataDirs) -> io::Result<bool> {
-    Ok(!cfg.is_set.purging && (is_made_here(dirs)? || is_unused(&dirs.snapshots)? && is_unused(&dirs.logs)?))
+    Ok(!cfg.is_set.purging
+        && (is_created_here(dirs)? || is_unused(&dirs.snapshots)? && is_unused(&dirs.logs)?))
 }
 
 /// Leaves the file in one directory, durably.
@@ -55,7 +56,7 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// What the system says.
-pub fn is_made_here(dirs: &DataDirs) -> io::Result<bool> {
+pub fn is_created_here(dirs: &DataDirs) -> io::Result<bool> {
     if ![&dirs.snapshots, &dirs.logs].iter().all(|directory| directory.join(NAME).exists()) {
         return Ok(false);
     }
@@ -88,21 +89,21 @@ mod tests {
             dirs
         };
         let own = dirs("own");
-        assert!(!is_made_here(&own).unwrap(), "nobody has said so");
+        assert!(!is_created_here(&own).unwrap(), "nobody has said so");
         fs::write(own.snapshots.join(LOCK_NAME), "").unwrap();
         note(&own).unwrap();
-        assert!(is_made_here(&own).unwrap());
+        assert!(is_created_here(&own).unwrap());
         fs::write(own.snapshots.join("snapshot.0"), "").unwrap();
         fs::write(own.logs.join("log.1"), LOG_HEADER).unwrap();
         fs::write(own.logs.join("log.5"), "").unwrap();
         note(&own).unwrap();
-        assert!(is_made_here(&own).unwrap(), "at each start");
+        assert!(is_created_here(&own).unwrap(), "at each start");
         fs::write(own.logs.join("log.9"), b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0").unwrap();
-        assert!(!is_made_here(&own).unwrap(), "Apache has used it since");
+        assert!(!is_created_here(&own).unwrap(), "Apache has used it since");
 
         let taken = dirs("taken");
         fs::write(taken.logs.join("log.1"), LOG_HEADER).unwrap();
         note(&taken).unwrap();
-        assert!(!is_made_here(&taken).unwrap(), "only one of the two was empty");
+        assert!(!is_created_here(&taken).unwrap(), "only one of the two was empty");
     }
 }

@@ -50,25 +50,25 @@ impl LogBatch {
     }
 }
 
-/// Begins to read the transactions after `after`, and up to `told_bytes_max` of the history before them. The returned function
+/// Begins to read the transactions after `after`, and up to `history_bytes_max` of the history before them. The returned function
 /// applies those transactions. If the tree outgrows its room, that function frees it and reads on.
 pub(crate) fn start<'scope>(
     scope: &'scope Scope<'scope, '_>,
     dirs: &'scope DataDirs,
     config: &'scope TreeConfig,
     after: Zxid,
-    told_bytes_max: u64,
+    history_bytes_max: u64,
     rules: ReadRules,
 ) -> impl FnOnce(&mut Option<Tree>) -> Result<LogsRead, RecoveryError> {
     let read = move |feed: Feed<'_, LogBatch>| {
         let before = if rules.is_shared() { history::before } else { history::before_start };
-        let told = if told_bytes_max > 0 { before(dirs, after, told_bytes_max) } else { Ok(None) };
-        let (mut floor, mut history) = told.map_err(reading(&dirs.logs))?.unwrap_or((after, Vec::new()));
+        let earlier = if history_bytes_max > 0 { before(dirs, after, history_bytes_max) } else { Ok(None) };
+        let (mut floor, mut history) = earlier.map_err(reading(&dirs.logs))?.unwrap_or((after, Vec::new()));
         // A tool reports all damage. Records that learners may need are cached by now, and need their index.
         let covered = if rules.is_shared() || floor < after { Covered::Read } else { Covered::Skip };
         let mut batch = LogBatch::default();
         let outcome = replay::replay::<RecoveryError>(dirs, after, covered, rules, |place| {
-            if place.is_behind_hole {
+            if place.is_after_hole {
                 // Transactions may be missing before this one, so the earlier history must not be sent to other servers.
                 history.clear();
                 floor = place.zxid;

@@ -86,8 +86,8 @@ pub fn find(dirs: &DataDirs) -> io::Result<Vec<Finding>> {
                 let mut files = files
                     .filter(|file| file.path.is_file() && matches!(FileKind::of(&file.path), Ok(Some(_))));
                 found.extend(files.next().map(|file| {
-                    let cure = format!("servers read only {}, which has no data. Move the snapshots and logs there, or elsewhere", directory.display());
-                    Finding::damage(&file.path, cure)
+                    let fix = format!("servers read only {}, which has no data. Move the snapshots and logs there, or elsewhere", directory.display());
+                    Finding::damage(&file.path, fix)
                 }));
             }
         }

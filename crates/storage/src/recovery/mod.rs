@@ -147,7 +147,7 @@ pub struct RecoveryOptions {
     pub snapshot: SnapshotOptions,
     /// The maximum bytes of log before the snapshot that are read to find how much history can be sent to learners; 0 on a
     /// standalone server.
-    pub told_bytes_max: u64,
+    pub history_bytes_max: u64,
 }
 
 /// The snapshot that the tree was built from.

@@ -240,7 +240,7 @@ impl<'a> RecoverySource<'a> {
             let started = Instant::now();
             // The logs are read up to the snapshot's zxid while it loads.
             let loaded = self.open(&path).and_then(|file| {
-                let replay = log_batches::start(scope, dirs, config, zxid, options.told_bytes_max, rules);
+                let replay = log_batches::start(scope, dirs, config, zxid, options.history_bytes_max, rules);
                 let tree = file.as_ref().map(|file| file.load(config.clone(), zxid)).transpose()?;
                 Ok((tree, file.map_or(0, |file| file.len() as u64), replay))
             });

@@ -455,8 +455,8 @@ impl ReplayProgress {
             let is_next = zxid.0 == self.outcome.last.0 + 1;
             let continuity =
                 if is_next { Continuity::Unbroken } else { self.note_jump(zxid, rank, path, offset)? };
-            let is_behind_hole = matches!(continuity, Continuity::AfterHole);
-            apply(Place { zxid, transaction, path, offset, is_behind_hole })?;
+            let is_after_hole = matches!(continuity, Continuity::AfterHole);
+            apply(Place { zxid, transaction, path, offset, is_after_hole })?;
             self.outcome.last = zxid;
             self.outcome.records += 1;
         }
@@ -597,7 +597,7 @@ pub struct Place<'a> {
     /// Byte offset in it.
     pub offset: u64,
     /// Earlier transactions may be gone ([`GapCause::Unknown`]).
-    pub is_behind_hole: bool,
+    pub is_after_hole: bool,
 }
 
 /// Carries out the repairs and makes durable what was read: records that nobody was told of yet are about to be

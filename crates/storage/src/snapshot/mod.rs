@@ -540,7 +540,7 @@ pub enum InvalidSnapshot {
     },
     /// The snapshot does not parse.
     #[error("{0}")]
-    Image(#[from] SnapshotDecodeError),
+    Content(#[from] SnapshotDecodeError),
     /// There is something else where the seal belongs.
     #[error("no checksum after the nodes")]
     Seal,
@@ -668,7 +668,7 @@ impl SnapshotFile {
     /// Builds the tree. `zxid` comes from the file's name.
     ///
     /// # Errors
-    /// [`InvalidSnapshot::Image`], [`InvalidSnapshot::Seal`], [`InvalidSnapshot::Checksum`].
+    /// [`InvalidSnapshot::Content`], [`InvalidSnapshot::Seal`], [`InvalidSnapshot::Checksum`].
     pub fn load(&self, config: TreeConfig, zxid: Zxid) -> Result<Tree, InvalidSnapshot> {
         self.load_as(config, Some(zxid))
     }
@@ -696,7 +696,7 @@ impl SnapshotFile {
         if !(Zxid::ZERO..=ZXID_MAX).contains(&zxid) {
             let offset = seal_at + SEAL_BYTES;
             let error = DecodeError { expected: "its last zxid", offset, reason: Reason::Value(zxid.0) };
-            return Err(InvalidSnapshot::Image(error.into()));
+            return Err(InvalidSnapshot::Content(error.into()));
         }
         tree.set_last_applied(zxid);
         match digest {

@@ -273,7 +273,7 @@ impl<R: Read> Input<R> {
         match i32::from_be_bytes(self.array()?) {
             -1 => Ok(None),
             length @ 0.. => Ok(Some(length as u64)),
-            length => Err(InvalidSnapshot::Image(
+            length => Err(InvalidSnapshot::Content(
                 DecodeError { expected, offset, reason: Reason::Length(length) }.into(),
             )),
         }

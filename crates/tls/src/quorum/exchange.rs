@@ -15,29 +15,29 @@ pub struct Exchange<'a> {
     pub stream: &'a SharedStream,
     pub deadline: Instant,
     /// Read and not yet decoded. What is left at the end belongs to the owner that gets the connection.
-    pub heard: Vec<u8>,
+    pub received: Vec<u8>,
     /// A read buffer of at least [`SharedStream::READ_BYTES_MIN`].
     pub scratch: &'a mut [u8],
 }
 
 impl Exchange<'_> {
-    pub(crate) fn say(&self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn send(&self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_by(bytes, self.deadline)
     }
 
     /// Reads until `decode` returns a value and the number of bytes consumed. `decode` must limit how much input it waits for.
-    pub(crate) fn hear<T>(
+    pub(crate) fn receive<T>(
         &mut self,
         decode: impl Fn(&[u8]) -> Result<Option<(T, usize)>, DecodeError>,
     ) -> io::Result<T> {
         loop {
-            if let Some((value, taken)) = decode(&self.heard).map_err(io::Error::other)? {
-                self.heard.drain(..taken);
+            if let Some((value, taken)) = decode(&self.received).map_err(io::Error::other)? {
+                self.received.drain(..taken);
                 return Ok(value);
             }
             match self.stream.read_by(self.scratch, self.deadline)? {
                 0 => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection")),
-                count => self.heard.extend_from_slice(&self.scratch[..count]),
+                count => self.received.extend_from_slice(&self.scratch[..count]),
             }
         }
     }

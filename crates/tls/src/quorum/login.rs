@@ -30,7 +30,7 @@ impl PeerLogins {
     /// Loads the JAAS sections that `keys` name.
     pub(crate) fn load(keys: &QuorumSasl, files: &SaslKeys) -> Result<Self, ConfigError> {
         let path = files.jaas.as_ref().map(|(path, _)| path.as_path());
-        let unfit = |unfit: UnfitSection| ConfigError::new(unfit.what, unfit.cure).at(path, None);
+        let unfit = |unfit: UnfitSection| ConfigError::new(unfit.what, unfit.fix).at(path, None);
         let acceptor =
             Acceptor::new(files.section(&keys.server_section)?, Audience::QUORUM).map_err(unfit)?;
         let initiator =
@@ -55,7 +55,7 @@ impl PeerLogins {
         members: &[String],
     ) -> io::Result<Option<String>> {
         let begins =
-            exchange.hear(|bytes| Ok(bytes.first_chunk().map(|first| (*first == LoginPacket::MAGIC, 0))));
+            exchange.receive(|bytes| Ok(bytes.first_chunk().map(|first| (*first == LoginPacket::MAGIC, 0))));
         let begins = match begins {
             // The peer connected only to request a connection back, or has no vote to send.
             Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::TimedOut) => false,
@@ -68,7 +68,7 @@ impl PeerLogins {
             }
             (true, _) => self.judge(exchange, members).map(Some).map_err(|error| {
                 // If sending fails, the peer has already disconnected.
-                let _ = say(exchange, LoginStatus::Failure, &[]);
+                let _ = send(exchange, LoginStatus::Failure, &[]);
                 io::Error::other(format!("its login failed: {error}"))
             }),
         }
@@ -77,9 +77,9 @@ impl PeerLogins {
     fn judge(&self, exchange: &mut Exchange<'_>, members: &[String]) -> io::Result<String> {
         let mut accepting = self.acceptor.begin();
         for _ in 0..STEPS_MAX {
-            let (_, token) = hear(exchange)?;
+            let (_, token) = receive(exchange)?;
             match accepting.step(&token).map_err(io::Error::other)? {
-                LoginStep::Challenge(token) => say(exchange, LoginStatus::InProgress, &token)?,
+                LoginStep::Challenge(token) => send(exchange, LoginStatus::InProgress, &token)?,
                 LoginStep::Proven { name, .. }
                     if self.acceptor.is_kerberos()
                         && !is_of_member(&name, members)
@@ -90,7 +90,7 @@ impl PeerLogins {
                     )));
                 }
                 LoginStep::Proven { token, name } => {
-                    return say(exchange, LoginStatus::Success, &token.unwrap_or_default()).map(|()| name);
+                    return send(exchange, LoginStatus::Success, &token.unwrap_or_default()).map(|()| name);
                 }
             }
         }
@@ -108,8 +108,8 @@ impl PeerLogins {
 fn prove(initiator: &Initiator, service: &str, exchange: &mut Exchange<'_>) -> io::Result<()> {
     let (mut initiating, mut token) = initiator.begin(service).map_err(io::Error::other)?;
     for _ in 0..STEPS_MAX {
-        say(exchange, LoginStatus::InProgress, &token)?;
-        let (status, answer) = hear(exchange)?;
+        send(exchange, LoginStatus::InProgress, &token)?;
+        let (status, answer) = receive(exchange)?;
         if status == LoginStatus::Failure {
             return Err(io::Error::other("it was refused; that server's log says why"));
         }
@@ -126,14 +126,14 @@ fn prove(initiator: &Initiator, service: &str, exchange: &mut Exchange<'_>) -> i
     Err(io::Error::other("that server did not authenticate"))
 }
 
-fn say(exchange: &Exchange<'_>, status: LoginStatus, token: &[u8]) -> io::Result<()> {
+fn send(exchange: &Exchange<'_>, status: LoginStatus, token: &[u8]) -> io::Result<()> {
     let mut bytes = Vec::new();
     LoginPacket { status, token }.encode(&mut bytes);
-    exchange.say(&bytes)
+    exchange.send(&bytes)
 }
 
-fn hear(exchange: &mut Exchange<'_>) -> io::Result<(LoginStatus, Vec<u8>)> {
-    exchange.hear(|bytes| {
+fn receive(exchange: &mut Exchange<'_>) -> io::Result<(LoginStatus, Vec<u8>)> {
+    exchange.receive(|bytes| {
         Ok(LoginPacket::decode(bytes)?.map(|(packet, taken)| ((packet.status, packet.token.to_vec()), taken)))
     })
 }

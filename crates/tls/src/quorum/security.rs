@@ -92,7 +92,7 @@ impl LinkTls {
     fn call(&self, exchange: &mut Exchange<'_>, hosts: &[String]) -> io::Result<()> {
         // A shared certificate often names the one host on which it was created.
         let credentials = self.for_peer(&self.outgoing, &self.own_names);
-        exchange.heard = exchange.stream.call_tls(&credentials, hosts, exchange.deadline)?;
+        exchange.received = exchange.stream.call_tls(&credentials, hosts, exchange.deadline)?;
         Ok(())
     }
 }
@@ -186,8 +186,8 @@ impl LinkSecurity {
     pub fn refusal(&self) -> Option<String> {
         let tls @ LinkTls { credentials, outgoing, own_hosts, .. } = self.tls.as_ref()?;
         let hosts: Vec<_> = own_hosts.iter().map(String::as_str).filter(|_| !tls.is_lenient).collect();
-        let is_asked = credentials.keys().client_auth != ClientAuth::None;
-        let as_client = || outgoing.refusal_by(credentials, TlsRole::Client, &[]).filter(|_| is_asked);
+        let is_requested = credentials.keys().client_auth != ClientAuth::None;
+        let as_client = || outgoing.refusal_by(credentials, TlsRole::Client, &[]).filter(|_| is_requested);
         credentials.refusal_by(outgoing, TlsRole::Server, &hosts).or_else(as_client)
     }
 
@@ -235,7 +235,7 @@ impl LinkSecurity {
         match (exchange.stream.begins_with_tls(first_by)?.ok_or(io::ErrorKind::NotConnected)?, &self.tls) {
             (true, Some(tls)) => {
                 let credentials = tls.for_peer(&tls.credentials, members);
-                exchange.heard = exchange.stream.accept_tls(&credentials, exchange.deadline)?
+                exchange.received = exchange.stream.accept_tls(&credentials, exchange.deadline)?
             }
             (true, None) => {
                 return Err(io::Error::other(
@@ -248,9 +248,11 @@ impl LinkSecurity {
             (false, _) => {}
         }
         let greeting = match port {
-            Port::Election => match exchange.hear(Greeting::decode) {
+            Port::Election => match exchange.receive(Greeting::decode) {
                 // `zkfast check` disconnects after the TLS handshake.
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && exchange.heard.is_empty() => {
+                Err(error)
+                    if error.kind() == io::ErrorKind::UnexpectedEof && exchange.received.is_empty() =>
+                {
                     return Err(io::ErrorKind::NotConnected.into());
                 }
                 greeting => Some(greeting?),
@@ -269,7 +271,7 @@ impl LinkSecurity {
         if let Some(tls) = self.tls.as_ref().filter(|tls| tls.calls) {
             tls.call(exchange, &errand.hosts)?;
         }
-        exchange.say(&errand.greeting)?;
+        exchange.send(&errand.greeting)?;
         if let Some(logins) = &self.logins {
             logins.log_in(exchange, errand.hosts.first().map_or("", String::as_str))?;
         }

@@ -94,11 +94,11 @@ pub(crate) enum StoreError {
 impl StoreError {
     /// Converts to a configuration error with the store's file, its configuration key and the fix.
     pub(crate) fn of(&self, store: &StoreKeys) -> ConfigError {
-        unusable(store, &self.to_string(), self.cure())
+        unusable(store, &self.to_string(), self.fix())
     }
 
     /// A suggested fix for the operator.
-    pub(crate) fn cure(&self) -> &'static str {
+    pub(crate) fn fix(&self) -> &'static str {
         match self {
             Self::Unreadable(_) => "Check the path, and that the user of the server may read it.",
             Self::TooLarge | Self::UnknownKind | Self::Malformed(_) => {
@@ -121,9 +121,9 @@ impl StoreError {
 }
 
 /// An error with the store's file. `rest` continues a sentence that begins with the store.
-pub(crate) fn unusable(store: &StoreKeys, rest: &str, cure: &'static str) -> ConfigError {
+pub(crate) fn unusable(store: &StoreKeys, rest: &str, fix: &'static str) -> ConfigError {
     let what = format!("the store of {}.location {rest}", store.name);
-    ConfigError::new(what, cure).at(Some(&store.location), None)
+    ConfigError::new(what, fix).at(Some(&store.location), None)
 }
 
 /// Reads the store at `path`.

@@ -71,7 +71,9 @@ impl Identity {
 
     fn ask(&self, mut socket: TcpStream) -> io::Result<String> {
         let config = match self {
-            Self::AsServer(keys) => return zkfast_tls::ask(&mut socket, keys, "srvr", ANSWER_BYTES_MAX),
+            Self::AsServer(keys) => {
+                return zkfast_tls::four_letter_command(&mut socket, keys, "srvr", ANSWER_BYTES_MAX);
+            }
             Self::AsClient(config) => Arc::clone(config),
         };
         let tls = ClientConnection::new(config, ServerName::from(socket.peer_addr()?.ip()))

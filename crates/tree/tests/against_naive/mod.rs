@@ -11,8 +11,8 @@ use naive::{Caller, Events, NaiveAnswer, NaiveTree};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_tree::{
-    Answer, Applied, Ask, ChangeKind, Changes, DIGEST_VERSION, MultiAnswer, NodeRef, Reader, SnapshotWriter,
-    Tree, TreeConfig, snapshot,
+    Answer, Applied, ChangeKind, Changes, DIGEST_VERSION, MultiAnswer, NodeRef, Reader, SnapshotWriter, Tree,
+    TreeConfig, WriteRequest, snapshot,
 };
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, TxnHeader, Zxid,
@@ -269,7 +269,7 @@ impl World {
             let session = SessionId(*session);
             let time_ms = 1_000 + zxid;
             let request = op.request();
-            let ask = Ask {
+            let write = WriteRequest {
                 session,
                 cxid: zxid as i32,
                 zxid: Zxid(zxid),
@@ -279,8 +279,8 @@ impl World {
                 identities: &identities,
             };
             out.clear();
-            self.plain.prepare(&ask, &mut out);
-            assert_eq!(prepare_as_a_server(&mut self.tree, &self.drafter, &ask), out, "{op:?}");
+            self.plain.prepare(&write, &mut out);
+            assert_eq!(prepare_as_a_server(&mut self.tree, &self.drafter, &write), out, "{op:?}");
             let caller = Caller { session, zxid, time_ms, identities: &identities };
             let (answer, events) = naive.run(&caller, &request);
             prepared.push((Bytes::copy_from_slice(&out), answer, events, naive.clone()));
@@ -403,11 +403,11 @@ impl World {
 }
 
 /// From a draft, if the reader makes one. The record begins in the middle of its buffer.
-fn prepare_as_a_server(tree: &mut Tree, reader: &Reader, ask: &Ask<'_>) -> Vec<u8> {
+fn prepare_as_a_server(tree: &mut Tree, reader: &Reader, write: &WriteRequest<'_>) -> Vec<u8> {
     let (mut body, mut out) = (Vec::new(), BytesMut::from("before"));
-    ask.request.encode(&mut body);
+    write.request.encode(&mut body);
     let body = Bytes::from(body);
-    let Ask { session, cxid, zxid, time_ms, op: kind, identities, .. } = *ask;
+    let WriteRequest { session, cxid, zxid, time_ms, op: kind, identities, .. } = *write;
     match reader.draft(kind, &body, identities) {
         Some(draft) => tree.prepare_draft(
             &TxnHeader { session, cxid, zxid, time_ms, kind },
@@ -416,7 +416,7 @@ fn prepare_as_a_server(tree: &mut Tree, reader: &Reader, ask: &Ask<'_>) -> Vec<u
             identities,
             &mut out,
         ),
-        None => tree.prepare(ask, &mut out),
+        None => tree.prepare(write, &mut out),
     };
     out["before".len()..].to_vec()
 }

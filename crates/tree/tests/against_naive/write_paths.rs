@@ -52,9 +52,10 @@ impl BothPaths {
     fn prepare(&mut self, (session, who, request): &Write<'_>, zxid: Zxid) -> (Bytes, bool) {
         let (session, kind, identities) = (SessionId(*session), request.op(), identities(*who));
         let (cxid, time_ms) = (7, 1_000 + zxid.0);
-        let ask = Ask { session, cxid, zxid, time_ms, op: kind, request, identities: &identities };
+        let write_request =
+            WriteRequest { session, cxid, zxid, time_ms, op: kind, request, identities: &identities };
         let mut record = BytesMut::new();
-        let expected = self.general.prepare(&ask, &mut record);
+        let expected = self.general.prepare(&write_request, &mut record);
 
         let mut body = Vec::new();
         request.encode(&mut body);
@@ -75,7 +76,7 @@ impl BothPaths {
         let (header, mut out) = (TxnHeader { session, cxid, zxid, time_ms, kind }, BytesMut::from("before"));
         let prepared = match draft {
             Some(draft) => self.fast.prepare_draft(&header, draft, &body, &identities, &mut out),
-            None => self.fast.prepare(&ask, &mut out),
+            None => self.fast.prepare(&write_request, &mut out),
         };
         assert_eq!(prepared, expected, "{request:?}");
         assert_eq!(out["before".len()..], record[..], "{request:?}");

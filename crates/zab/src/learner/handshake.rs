@@ -323,7 +323,7 @@ impl Learner {
             // Every leader has all committed transactions, unless disks were lost. In that case this server may hold the last
             // copy.
             Packet::Trunc { zxid } | Packet::Snap { zxid } | Packet::Ping { zxid, .. }
-                if member.history.would_lose_commits(zxid) && !Mutation::CommittedGivenUp.is_on() =>
+                if member.history.would_lose_commits(zxid) && !Mutation::CommittedTruncated.is_on() =>
             {
                 return Err(self.refuse(member, self.epoch, zxid, step));
             }

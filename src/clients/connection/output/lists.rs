@@ -220,7 +220,7 @@ impl Lists {
 mod tests {
     use super::*;
     use bytes::BytesMut;
-    use zkfast_tree::{Ask, Tree, TreeConfig};
+    use zkfast_tree::{Tree, TreeConfig, WriteRequest};
     use zkfast_wire::{Acl, OpCode, Request, SessionId, request::CreateRequest, request::PathVersion};
 
     struct World {
@@ -232,7 +232,7 @@ mod tests {
     impl World {
         fn change(&mut self, request: &Request<'_>) {
             self.zxid += 1;
-            let ask = Ask {
+            let write = WriteRequest {
                 session: SessionId(0),
                 cxid: 0,
                 zxid: Zxid(self.zxid),
@@ -242,7 +242,7 @@ mod tests {
                 identities: &[],
             };
             let mut record = BytesMut::new();
-            assert!(self.tree.prepare(&ask, &mut record).error.is_ok());
+            assert!(self.tree.prepare(&write, &mut record).error.is_ok());
             self.tree.apply(&record.into()).expect("just prepared");
         }
 

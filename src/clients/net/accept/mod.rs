@@ -35,7 +35,7 @@ use std::{
     time::Duration,
 };
 use zkfast_config::limits;
-use zkfast_tls::{Credentials, Greeted, HandshakeError, Handshakes, Opening, Stream, Told};
+use zkfast_tls::{Credentials, Greeted, HandshakeError, Handshakes, OnFinished, Opening, Stream};
 
 /// How long a core may leave its new connections where they are, milliseconds. Then others get them.
 const STALL_MS: u64 = 1000;
@@ -96,7 +96,7 @@ impl PendingHandshakes {
     fn open(credentials: Credentials, config: &CoreConfig) -> io::Result<Self> {
         let over = Arc::new(FinishedHandshakes::new());
         let bell = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
-        let on_finished: Told<(SocketAddr, IpAddr)> = {
+        let on_finished: OnFinished<(SocketAddr, IpAddr)> = {
             let (over, bell) = (Arc::clone(&over), Arc::clone(&bell));
             Arc::new(move |sender, result| {
                 over.push((sender, result));
@@ -217,7 +217,7 @@ impl AcceptThread {
                 AcceptOutcome::Failed => return std::thread::sleep(Duration::from_millis(ACCEPT_PAUSE_MS)),
             };
             match (port.opening, &self.pending) {
-                (Some(opening), Some(pending)) => pending.handshakes.give(socket, opening, (peer, host)),
+                (Some(opening), Some(pending)) => pending.handshakes.submit(socket, opening, (peer, host)),
                 _ => {
                     let (stream, proved) = (Stream::plain(socket), Vec::new());
                     self.hand_out(Accepted { stream, peer, host, proved }, now_ms);

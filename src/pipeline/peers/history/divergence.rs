@@ -111,7 +111,7 @@ impl Divergence {
                 "Not repairing this server from the leader: {objection}. The leader may have lost data: compare the members"
             );
         }
-        let is_accepted = objection.is_none() || Mutation::ForeignImageTaken.is_on();
+        let is_accepted = objection.is_none() || Mutation::ForeignSnapshotAccepted.is_on();
         self.rejected = objection.map(|objection| (zxid, objection));
         is_accepted
     }

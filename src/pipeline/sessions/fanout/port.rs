@@ -195,7 +195,7 @@ impl CorePort {
     /// Evicts core `index`; returns the deliveries that it will never see.
     #[cold]
     pub(super) fn evict(&mut self, index: u16, tree: &Tree, applied_bytes: u64) -> VecDeque<Delivery> {
-        let is_idle = tree.forsake(index);
+        let is_idle = tree.evict(index);
         let mut undelivered = std::mem::take(&mut self.overflow);
         if is_idle {
             // Take back the unread deliveries. A core in the middle of a turn may still read them, and gets the
@@ -232,7 +232,7 @@ impl CorePort {
         if applied_bytes - eviction.keeps_since_bytes? < kept_bytes_max {
             return None;
         }
-        let is_idle = tree.forsake(index);
+        let is_idle = tree.evict(index);
         if is_idle {
             *eviction = Eviction { is_notified: false, keeps_since_bytes: None };
         }

@@ -24,7 +24,12 @@ use zkfast_config::tls::TlsKeys;
 ///
 /// # Panics
 /// If `keys` have no key store: a configuration that speaks TLS has one.
-pub fn ask(stream: &mut TcpStream, keys: &TlsKeys, word: &str, bytes_max: u64) -> io::Result<String> {
+pub fn four_letter_command(
+    stream: &mut TcpStream,
+    keys: &TlsKeys,
+    word: &str,
+    bytes_max: u64,
+) -> io::Result<String> {
     let provider = Arc::new(provider());
     let store = keys.key_store.as_ref().expect("the configuration is checked: TLS has a key store");
     let own = Arc::new(own_keys(store).map_err(io::Error::other)?);
@@ -36,9 +41,9 @@ pub fn ask(stream: &mut TcpStream, keys: &TlsKeys, word: &str, bytes_max: u64) -
     let mut connection = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
     let mut stream = Stream::new(&mut connection, stream);
     let mut text = String::new();
-    let asked =
+    let outcome =
         stream.write_all(word.as_bytes()).and_then(|()| stream.take(bytes_max).read_to_string(&mut text));
-    asked.map_err(|error| io::Error::new(error.kind(), io_reason(&error)))?;
+    outcome.map_err(|error| io::Error::new(error.kind(), io_reason(&error)))?;
     Ok(text)
 }
 
