@@ -2,7 +2,7 @@
 //! full. Nothing here depends on what has filled the memory, so an unforeseen cause is covered too.
 
 use super::{Mark, facts::SharedFacts};
-use std::{fs::File, os::unix::fs::FileExt, sync::atomic::Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use zkfast_config::MemoryBudget;
 
 /// The mark `Return` is logged again after this long below it, milliseconds.
@@ -240,14 +240,14 @@ pub(crate) fn address_space_limit() -> Option<u64> {
 /// Measures the process. Each measurement is one system call of some microseconds.
 #[derive(Debug)]
 pub(crate) struct ProcessSize {
-    statm: File,
+    statm: zkfast_procfs::Statm,
     address_space_limit: Option<u64>,
 }
 
 impl ProcessSize {
     /// `None` without `/proc`.
     pub(crate) fn open() -> Option<Self> {
-        Some(Self { statm: File::open("/proc/self/statm").ok()?, address_space_limit: address_space_limit() })
+        Some(Self { statm: zkfast_procfs::Statm::open().ok()?, address_space_limit: address_space_limit() })
     }
 
     /// The memory that the kernel cannot take back: what is resident and no page of a file.
@@ -263,11 +263,7 @@ impl ProcessSize {
 
     /// The first three fields, in bytes.
     fn read(&self) -> [u64; 3] {
-        let mut text = [0; 160];
-        let length = self.statm.read_at(&mut text, 0).unwrap_or(0);
-        let mut fields = std::str::from_utf8(&text[..length]).unwrap_or_default().split(' ');
-        let mut next_pages = || fields.next().and_then(|field| field.parse().ok()).unwrap_or(0_u64);
-        [(); 3].map(|()| next_pages() * rustix::param::page_size() as u64)
+        self.statm.pages().map(|pages| pages * rustix::param::page_size() as u64)
     }
 }
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use zkfast_config::version;
-use zkfast_procfs::ProcessStat;
+use zkfast_procfs::{Fields, ProcessStat};
 
 /// Java's word for a property that has no value (its own `java.compiler` shows it).
 const NOT_APPLICABLE: &str = "<NA>";
@@ -14,8 +14,8 @@ const NOT_APPLICABLE: &str = "<NA>";
 /// The lines of `envi` after its title, in Apache's order (row O80). kazoo reads `zookeeper.version` here.
 pub fn entries() -> Vec<(&'static str, String)> {
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
-    let memory = read("/proc/meminfo");
-    let megabytes = |name: &str| format!("{}MB", kib(&memory, name) / 1024);
+    let memory = Fields::read("/proc/meminfo").unwrap_or_default();
+    let megabytes = |name: &str| format!("{}MB", memory.bytes(name).unwrap_or(0) >> 20);
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         other => other,
@@ -36,37 +36,27 @@ pub fn entries() -> Vec<(&'static str, String)> {
         ("user.name", user_name()),
         ("user.home", variable("HOME")),
         ("user.dir", std::env::current_dir().map_or(String::new(), |dir| dir.display().to_string())),
-        ("os.memory.free", megabytes("MemAvailable:")),
-        ("os.memory.max", megabytes("MemTotal:")),
-        ("os.memory.total", megabytes("MemTotal:")),
+        ("os.memory.free", megabytes("MemAvailable")),
+        ("os.memory.max", megabytes("MemTotal")),
+        ("os.memory.total", megabytes("MemTotal")),
         // Apache 3.10 has renamed the three keys above.
-        ("jvm.memory.free", megabytes("MemAvailable:")),
-        ("jvm.memory.max", megabytes("MemTotal:")),
-        ("jvm.memory.total", megabytes("MemTotal:")),
+        ("jvm.memory.free", megabytes("MemAvailable")),
+        ("jvm.memory.max", megabytes("MemTotal")),
+        ("jvm.memory.total", megabytes("MemTotal")),
     ]
 }
 
 /// The value of the sysctl `kernel.NAME`; empty if it cannot be read.
 pub(crate) fn kernel(name: &str) -> String {
-    read(&format!("/proc/sys/kernel/{name}")).trim().to_owned()
-}
-
-fn read(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default()
-}
-
-/// The number in a line such as `MemTotal: 1024 kB`, or 0.
-fn kib(text: &str, name: &str) -> u64 {
-    text.lines()
-        .find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
-        .unwrap_or(0)
+    zkfast_procfs::sysctl(&format!("kernel/{name}")).unwrap_or_default()
 }
 
 /// The name of the account that runs the server: `USER`, or else from /etc/passwd, as services and containers often lack it.
 /// `?`, as in Java, for a user without a name.
 pub(crate) fn user_name() -> String {
     let user = rustix::process::geteuid().as_raw();
-    std::env::var("USER").unwrap_or_else(|_| name_of(user, &read("/etc/passwd")).unwrap_or("?").to_owned())
+    let accounts = || fs::read_to_string("/etc/passwd").unwrap_or_default();
+    std::env::var("USER").unwrap_or_else(|_| name_of(user, &accounts()).unwrap_or("?").to_owned())
 }
 
 /// The name of a user in the text of /etc/passwd.
@@ -88,7 +78,7 @@ pub fn open_files() -> u64 {
 
 /// Memory of this process, bytes; 0 if the kernel does not tell.
 pub fn resident_bytes() -> u64 {
-    kib(&read("/proc/self/status"), "VmRSS:") * 1024
+    Fields::read("/proc/self/status").unwrap_or_default().bytes("VmRSS").unwrap_or(0)
 }
 
 /// Name and CPU time in milliseconds of each thread but the first, which bears the name of the program.

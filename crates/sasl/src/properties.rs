@@ -4,13 +4,12 @@ use std::{env, fs, os::unix::fs::MetadataExt};
 
 /// The value that Java would give `name` in this process; `None` for those that describe a JVM, and for any other name.
 pub fn java_property(name: &str) -> Option<String> {
-    let kernel = |file| Some(fs::read_to_string(format!("/proc/sys/kernel/{file}")).ok()?.trim().to_owned());
     let constant = match name {
         "user.name" => return account_name().or_else(|| env::var("USER").ok()),
         "user.home" => return Some(env::home_dir()?.display().to_string()),
         "user.dir" => return Some(env::current_dir().ok()?.display().to_string()),
         "java.home" => return env::var("JAVA_HOME").ok(),
-        "os.version" => return kernel("osrelease"),
+        "os.version" => return zkfast_procfs::sysctl("kernel/osrelease"),
         "os.name" => "Linux",
         "os.arch" if env::consts::ARCH == "x86_64" => "amd64",
         "os.arch" => env::consts::ARCH,

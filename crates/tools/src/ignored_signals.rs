@@ -1,16 +1,15 @@
 //! The signals that this process was started to ignore, as under `nohup`. A handler would end that.
 
-use std::{fs, io};
+use std::io;
+use zkfast_procfs::Fields;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct IgnoredSignals(u64);
 
 impl IgnoredSignals {
     pub(crate) fn read() -> io::Result<Self> {
-        let status = fs::read("/proc/self/status")?;
-        let status = String::from_utf8_lossy(&status);
-        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        Ok(Self(mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)))
+        let status = Fields::read("/proc/self/status")?;
+        Ok(Self(status.text("SigIgn").and_then(|mask| u64::from_str_radix(mask, 16).ok()).unwrap_or(0)))
     }
 
     pub(crate) fn contains(self, signal: i32) -> bool {

@@ -2,8 +2,8 @@
 
 use crate::connection::{client::four_letter_word, hosts::Hosts};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fs, path::Path};
-use zkfast_procfs::Mount;
+use std::{collections::BTreeMap, path::Path};
+use zkfast_procfs::{Fields, Mount};
 
 /// The generator's machine.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
@@ -25,16 +25,13 @@ pub struct Machine {
 impl Machine {
     /// This machine, now. What cannot be found out is empty.
     pub fn here() -> Self {
-        let cpu_info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        let cpu_info = Fields::read("/proc/cpuinfo").unwrap_or_default();
+        let memory = Fields::read("/proc/meminfo").unwrap_or_default();
         let name = rustix::system::uname();
         Self {
-            cpu: field(&cpu_info, "model name").unwrap_or_default(),
+            cpu: cpu_info.text("model name").unwrap_or_default().to_owned(),
             cpus: std::thread::available_parallelism().map_or(1, usize::from),
-            memory_bytes: field(&memory, "MemTotal")
-                .and_then(|text| text.split_ascii_whitespace().next()?.parse::<u64>().ok())
-                .unwrap_or(0)
-                * 1024,
+            memory_bytes: memory.bytes("MemTotal").unwrap_or(0),
             kernel: format!("{} {}", name.sysname().to_string_lossy(), name.release().to_string_lossy()),
             disk: disk().unwrap_or_default(),
             unix_time: std::time::SystemTime::now()
@@ -42,12 +39,6 @@ impl Machine {
                 .map_or(0, |since| since.as_secs()),
         }
     }
-}
-
-/// The value after `name` and a colon.
-fn field(text: &str, name: &str) -> Option<String> {
-    let line = text.lines().find(|line| line.starts_with(name))?;
-    Some(line.split_once(':')?.1.trim().to_owned())
 }
 
 /// Device and file system type of the longest mount point above the working directory.

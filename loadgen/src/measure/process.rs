@@ -6,8 +6,7 @@ use rustix::{
     process::{Resource, Rlimit, getrlimit, setrlimit},
     time::{ClockId, clock_gettime},
 };
-use std::{fs, io};
-use zkfast_procfs::ProcessStat;
+use zkfast_procfs::{Fields, ProcessStat};
 
 /// A moment in the life of a local process.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,11 +31,11 @@ pub fn usage(pid: u32) -> anyhow::Result<Usage> {
         )
     };
     let stat = ProcessStat::read(format!("/proc/{pid}")).with_context(no_process)?;
-    let status = status(pid).with_context(no_process)?;
+    let status = Fields::read(format!("/proc/{pid}/status")).with_context(no_process)?;
     Ok(Usage {
         cpu: stat.cpu_time().as_nanos() as Nanos,
-        resident_bytes: status_field(&status, "VmRSS:").unwrap_or(0) * 1024,
-        threads: status_field(&status, "Threads:").unwrap_or(0),
+        resident_bytes: status.bytes("VmRSS").unwrap_or(0),
+        threads: status.number("Threads").unwrap_or(0),
     })
 }
 
@@ -68,16 +67,7 @@ pub fn cpu_of_threads(pid: u32, name: &str) -> Nanos {
 /// # Errors
 /// If there is no such process.
 pub fn resident_bytes_max(pid: u32) -> anyhow::Result<u64> {
-    Ok(status_field(&status(pid)?, "VmHWM:").unwrap_or(0) * 1024)
-}
-
-/// The process's name in this file need not be UTF-8.
-fn status(pid: u32) -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/status"))?).into_owned())
-}
-
-fn status_field(status: &str, name: &str) -> Option<u64> {
-    status.lines().find_map(|line| line.strip_prefix(name))?.split_ascii_whitespace().next()?.parse().ok()
+    Ok(Fields::read(format!("/proc/{pid}/status"))?.bytes("VmHWM").unwrap_or(0))
 }
 
 /// CPU time of this process so far, in nanoseconds.
@@ -109,12 +99,6 @@ pub fn raise_open_files_limit() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Danger: the report shows another field as the server's memory.
-    #[test]
-    fn status_field_is_found_by_its_name() {
-        assert_eq!(status_field("Name:\tx\nVmRSS:\t  2048 kB\n", "VmRSS:"), Some(2048));
-    }
 
     #[test]
     fn this_process_is_seen() {

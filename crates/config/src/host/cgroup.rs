@@ -1,11 +1,10 @@
 //! How much memory the kernel lets this process use: the limits of its cgroup and of those above it, and the machine's memory.
 
 use std::{
-    fs::{self, File},
-    io::{self, Read},
+    io,
     path::{Path, PathBuf},
 };
-use zkfast_procfs::Mount;
+use zkfast_procfs::{Cgroup, Fields, Mount, read_text};
 
 /// Version 1 writes a larger number than this for no limit.
 const LIMIT_BYTES_MAX: u64 = 1 << 60;
@@ -29,7 +28,7 @@ impl ContainerMemory {
 
     /// `None` if the group has no limit. Above `memory.high` the kernel slows a process to a crawl.
     fn of_group(group: &Group) -> Option<Self> {
-        let read = |name: &str| read_text(&group.directory.join(name)).ok();
+        let read = |name: &str| read_text(group.directory.join(name)).ok();
         let names: &[&str] =
             if group.is_version_2 { &["memory.max", "memory.high"] } else { &["memory.limit_in_bytes"] };
         // Version 2 writes "max" for no limit.
@@ -40,20 +39,19 @@ impl ContainerMemory {
         if own.is_none_or(|bytes| bytes > LIMIT_BYTES_MAX) && !may_inherit {
             return None;
         }
-        let stat = read("memory.stat").unwrap_or_default();
-        let inherited = value_after(&stat, "hierarchical_memory_limit ");
+        let stat = Fields::read(group.directory.join("memory.stat")).unwrap_or_default();
+        let inherited = stat.number("hierarchical_memory_limit");
         let limit_bytes = own.into_iter().chain(inherited).min().filter(|bytes| *bytes <= LIMIT_BYTES_MAX)?;
         // The two versions have different names, and only version 2 charges sockets.
-        let parts: [&[&str]; 3] = [&["total_rss ", "anon "], &["total_shmem ", "shmem "], &["sock "]];
+        let parts: [&[&str]; 3] = [&["total_rss", "anon"], &["total_shmem", "shmem"], &["sock"]];
         let [anonymous, tmpfs_bytes, sockets] =
-            parts.map(|names| names.iter().find_map(|name| value_after(&stat, name)).unwrap_or(0));
+            parts.map(|names| names.iter().find_map(|name| stat.number(name)).unwrap_or(0));
         Some(Self { limit_bytes, used_bytes: anonymous + tmpfs_bytes + sockets, tmpfs_bytes })
     }
 
     /// The anonymous memory of this process, which is a part of `used_bytes`.
     pub fn process_bytes() -> u64 {
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        value_after(&status, "RssAnon:").unwrap_or(0) << 10
+        Fields::read("/proc/self/status").unwrap_or_default().bytes("RssAnon").unwrap_or(0)
     }
 
     const fn room_bytes(self) -> u64 {
@@ -86,7 +84,7 @@ impl ContainerWatch {
     /// If the list of the process's cgroups cannot be read, as without a free file descriptor.
     pub fn read(&mut self) -> io::Result<Option<ContainerMemory>> {
         let root = Path::new("/");
-        let memberships = read_text(&root.join("proc/self/cgroup"))?;
+        let memberships = read_text(root.join("proc/self/cgroup"))?;
         if memberships != self.memberships {
             self.groups = find_groups(root, &memberships, &Mount::read_all(root)?);
             self.memberships = memberships;
@@ -100,13 +98,6 @@ fn smallest(groups: impl IntoIterator<Item = ContainerMemory>) -> Option<Contain
     groups.into_iter().min_by_key(|group| (group.limit_bytes, group.room_bytes()))
 }
 
-/// A file of the kernel has no size, so `fs::read_to_string` would read it in many small pieces.
-fn read_text(path: &Path) -> io::Result<String> {
-    let mut text = String::with_capacity(4096);
-    File::open(path)?.take(u64::MAX).read_to_string(&mut text)?;
-    Ok(text)
-}
-
 /// The smallest memory limit of this process's cgroups, in bytes.
 pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
     smallest(groups(root)).map(|group| group.limit_bytes)
@@ -116,12 +107,12 @@ pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
 /// its cgroups. `None` if the system does not say.
 pub fn available_memory() -> Option<u64> {
     let root = Path::new("/");
-    groups(root).into_iter().map(ContainerMemory::room_bytes).chain(meminfo(root, "MemAvailable:")).min()
+    groups(root).into_iter().map(ContainerMemory::room_bytes).chain(meminfo(root, "MemAvailable")).min()
 }
 
 /// This process's cgroups and those above them, if they have a limit.
 fn groups(root: &Path) -> Vec<ContainerMemory> {
-    let memberships = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
+    let memberships = read_text(root.join("proc/self/cgroup")).unwrap_or_default();
     let mounts = Mount::read_all(root).unwrap_or_default();
     find_groups(root, &memberships, &mounts).iter().filter_map(ContainerMemory::of_group).collect()
 }
@@ -143,12 +134,11 @@ fn find_groups(root: &Path, memberships: &str, mounts: &[Mount]) -> Vec<Group> {
 
 /// `MemTotal`, bytes.
 pub(crate) fn machine_memory(root: &Path) -> Option<u64> {
-    meminfo(root, "MemTotal:")
+    meminfo(root, "MemTotal")
 }
 
 fn meminfo(root: &Path, name: &str) -> Option<u64> {
-    let text = read_text(&root.join("proc/meminfo")).ok()?;
-    value_after(&text, name)?.checked_mul(1024)
+    Fields::read(root.join("proc/meminfo")).ok()?.bytes(name)
 }
 
 /// This process's group, from `/proc/self/cgroup`. `None` unless the mount is a hierarchy that may have the
@@ -159,24 +149,15 @@ fn own_group<'a>(mount: &Mount, memberships: &'a str) -> Option<&'a Path> {
         "cgroup" if mount.options.iter().any(|option| option == "memory") => false,
         _ => return None,
     };
-    memberships.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let is_it = if is_version_2 { controllers.is_empty() } else { has_memory(controllers) };
-        is_it.then(|| Path::new(group))
-    })
-}
-
-fn has_memory(controllers: &str) -> bool {
-    controllers.split(',').any(|controller| controller == "memory")
-}
-
-fn value_after(text: &str, name: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
+    let is_wanted =
+        |group: &Cgroup<'_>| if is_version_2 { group.is_version_2() } else { group.has("memory") };
+    Cgroup::parse_all(memberships).find(is_wanted).map(|group| Path::new(group.path))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     const V2: &str = "30 25 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
 

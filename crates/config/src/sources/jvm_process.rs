@@ -29,15 +29,14 @@ impl JvmProcess {
     }
 
     pub fn is_jvm(pid: i32) -> bool {
-        fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|program| program.trim_end() == "java")
+        zkfast_procfs::command_name(pid).is_some_and(|program| program == "java")
     }
 
     /// # Errors
     /// The reason, if the process cannot be read.
     pub fn read(pid: i32) -> Result<Self, String> {
         let words = |part: &str| -> io::Result<Vec<String>> {
-            let bytes = fs::read(format!("/proc/{pid}/{part}"))?;
-            Ok(String::from_utf8_lossy(&bytes).split_terminator('\0').map(str::to_owned).collect())
+            Ok(zkfast_procfs::words(pid, part)?.iter().map(|word| word.to_string_lossy().into()).collect())
         };
         let read = || -> io::Result<Self> {
             let (arguments, variables) = (words("cmdline")?, words("environ")?);

@@ -4,19 +4,15 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
-    io::{self, BufRead, BufReader},
-    net::{IpAddr, SocketAddr},
+    fs, io,
+    net::SocketAddr,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
 
 use zkfast_config::{JavaFlags, switch::JvmProcess};
-use zkfast_procfs::ProcessStat;
-
-/// `TCP_LISTEN`, as `/proc/net/tcp` writes it.
-const LISTENING: &str = "0A";
+use zkfast_procfs::{ProcessStat, descriptors, listening_sockets};
 
 /// More than the error of a process's start time, and less than a JVM takes to reach its configuration.
 const START_PRECISION: Duration = Duration::from_millis(50);
@@ -77,18 +73,13 @@ impl ApacheProcess {
     /// The transaction logs that it has open although they are deleted: the descriptor in `/proc`, and the
     /// name.
     pub(super) fn removed_logs(&self) -> Vec<(PathBuf, String)> {
-        let removed_log = |entry: fs::DirEntry| {
-            let target = fs::read_link(entry.path()).ok()?;
+        let removed_log = |link: PathBuf| {
+            let target = fs::read_link(&link).ok()?;
             let name = target.file_name()?.to_str()?.strip_suffix(" (deleted)")?;
             let is_log = name.starts_with("log.") && target.parent()?.ends_with("version-2");
-            is_log.then(|| (entry.path(), name.to_owned()))
+            is_log.then(|| (link, name.to_owned()))
         };
-        fs::read_dir(format!("/proc/{}/fd", self.pid))
-            .into_iter()
-            .flatten()
-            .flatten()
-            .filter_map(removed_log)
-            .collect()
+        descriptors(self.pid).into_iter().flatten().filter_map(removed_log).collect()
     }
 
     /// Whether the name of a jar on its class path contains `word`.
@@ -140,7 +131,7 @@ fn java_release(pid: i32) -> Option<u32> {
 fn start_time(pid: i32) -> Option<SystemTime> {
     let started = ProcessStat::read(format!("/proc/{pid}"))?.started_after_boot;
     let now = SystemTime::now();
-    let uptime: f64 = fs::read_to_string("/proc/uptime").ok()?.split(' ').next()?.parse().ok()?;
+    let uptime = zkfast_procfs::uptime_seconds()?;
     now.checked_sub(Duration::try_from_secs_f64(uptime - started.as_secs_f64()).ok()?)
 }
 
@@ -161,8 +152,7 @@ fn open_files(
     sockets: &BTreeMap<u64, SocketAddr>,
 ) -> io::Result<(Vec<SocketAddr>, Option<String>)> {
     let (mut listeners, mut version) = (Vec::<SocketAddr>::new(), None);
-    for entry in fs::read_dir(format!("/proc/{pid}/fd"))?.flatten() {
-        let Ok(target) = fs::read_link(entry.path()) else { continue };
+    for target in descriptors(pid)?.flat_map(fs::read_link) {
         let name = target.file_name().unwrap_or_default().to_string_lossy();
         if let Some(inode) = name.strip_prefix("socket:[").and_then(|rest| rest.strip_suffix(']')) {
             listeners.extend(inode.parse::<u64>().ok().and_then(|inode| sockets.get(&inode).copied()));
@@ -176,29 +166,6 @@ fn open_files(
     listeners.sort();
     listeners.dedup();
     Ok((listeners, version))
-}
-
-/// The listening TCP sockets of this network namespace, by inode.
-fn listening_sockets() -> BTreeMap<u64, SocketAddr> {
-    let files = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(File::open);
-    let lines = files.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok));
-    lines.filter_map(|line| listening_socket(&line)).collect()
-}
-
-/// Parses a line of `/proc/net/tcp` or `tcp6`. An address consists of 32-bit words in host byte order.
-fn listening_socket(line: &str) -> Option<(u64, SocketAddr)> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let [_, local, _, LISTENING, _, _, _, _, _, inode, ..] = fields[..] else { return None };
-    let (host, port) = local.split_once(':')?;
-    let mut bytes = Vec::<u8>::new();
-    for start in (0..host.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(host.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
-    }
-    let ip = match <[u8; 4]>::try_from(&bytes[..]) {
-        Ok(short) => IpAddr::from(short),
-        Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?),
-    };
-    Some((inode.parse().ok()?, SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?)))
 }
 
 #[cfg(test)]

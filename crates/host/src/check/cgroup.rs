@@ -4,6 +4,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
+use zkfast_procfs::{Cgroup, read_text};
 
 /// The CPUs' worth of time that the process may use; `None` without a quota.
 pub(super) fn cpu_quota() -> Option<f64> {
@@ -22,15 +23,11 @@ pub(super) fn cpu_quota() -> Option<f64> {
 /// The process's groups, with their ancestors. In a container the mount's root is its own group.
 fn directories() -> Vec<PathBuf> {
     let root = Path::new("/sys/fs/cgroup");
+    let text = read_text("/proc/self/cgroup").unwrap_or_default();
     let mut all = Vec::new();
-    for line in fs::read_to_string("/proc/self/cgroup").unwrap_or_default().lines() {
-        let [_, controllers, path] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
-        let mount = match controllers {
-            "" => root.to_owned(),
-            _ if controllers.split(',').any(|name| name == "cpu") => root.join("cpu"),
-            _ => continue,
-        };
-        all.extend(Path::new(path.trim_start_matches('/')).ancestors().map(|group| mount.join(group)));
+    for own in Cgroup::parse_all(&text).filter(|own| own.is_version_2() || own.has("cpu")) {
+        let mount = if own.is_version_2() { root.to_owned() } else { root.join("cpu") };
+        all.extend(Path::new(own.path.trim_start_matches('/')).ancestors().map(|group| mount.join(group)));
     }
     all
 }

@@ -1,6 +1,6 @@
 //! Compares the sockets on which Apache listens with those that zkfast would open.
 
-use std::{fs, net::SocketAddr};
+use std::net::SocketAddr;
 
 use super::apache_process::overlap;
 use crate::launch::{address, options::ServeOptions};
@@ -75,7 +75,7 @@ pub(super) fn changes(
     let mut quorum_ports: Vec<u16> = lines.flat_map(|peer| [peer.quorum_port, peer.election_port]).collect();
     quorum_ports
         .extend(own.text(member::OBSERVER_MASTER_PORT.name).and_then(|port| port.parse::<u16>().ok()));
-    let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    let range = zkfast_procfs::sysctl("net/ipv4/ip_local_port_range").unwrap_or_default();
     let ephemeral_min = range.split_whitespace().next().and_then(|port| port.parse::<u16>().ok());
     // Local JMX, which Apache's scripts enable, listens on a port that the kernel chooses. If the kernel may
     // choose almost any port, a needless warning is better than a missing one.

@@ -241,7 +241,7 @@ impl Drop for Ring {
 pub fn check_seccomp() -> io::Result<()> {
     static IS_SAFE: OnceLock<bool> = OnceLock::new();
     let is_filtered =
-        || std::fs::read_to_string("/proc/self/status").is_ok_and(|status| status.contains("Seccomp:\t2"));
+        || zkfast_procfs::Fields::read("/proc/self/status").is_ok_and(|own| own.number("Seccomp") == Some(2));
     let is_safe = *IS_SAFE.get_or_init(|| !is_filtered() || child_survives_calls());
     if is_safe { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EPERM)) }
 }

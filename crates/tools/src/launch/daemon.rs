@@ -4,10 +4,9 @@
 //! either program stops what the other has started. Output goes to `zookeeper-<user>-server-<host>.out` in
 //! `$ZOO_LOG_DIR`, or in `dataDir` if that is not set.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
@@ -371,14 +370,13 @@ fn terminate(shown: i32) -> io::Result<()> {
 
 /// A zombie keeps its ports and locks until its last thread has ended.
 fn has_exited(pid: i32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok();
-    status.is_none_or(|status| status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n"))
+    let Ok(status) = zkfast_procfs::Fields::read(format!("/proc/{pid}/status")) else { return true };
+    status.text("State").is_some_and(|state| state.starts_with('Z')) && status.number("Threads") == Some(1)
 }
 
 /// The command line of a process; empty if there is none.
 fn words_of(pid: i32) -> Vec<PathBuf> {
-    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    line.split(|byte| *byte == 0).map(|word| OsStr::from_bytes(word).into()).collect()
+    zkfast_procfs::words(pid, "cmdline").into_iter().flatten().map(PathBuf::from).collect()
 }
 
 /// Waits until the child says that it has all its ports, or ends.

@@ -1,14 +1,14 @@
 //! Finds the service manager of a server that runs in the foreground.
 
-use std::fs;
 use zkfast_host::text::shell_word;
+use zkfast_procfs::{Cgroup, Fields, command_name, read_text};
 
 /// Explains how to `stop` or `restart` the server with this process id.
 pub(super) fn advice(pid: i32, action: &str) -> String {
-    let read = |path: String| fs::read_to_string(path).unwrap_or_default();
-    let status = read(format!("/proc/{pid}/status"));
-    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap_or_default().trim();
-    match systemctl(&read(format!("/proc/{parent}/comm")), &read(format!("/proc/{pid}/cgroup")), action) {
+    let status = Fields::read(format!("/proc/{pid}/status")).unwrap_or_default();
+    let parent = status.text("PPid").and_then(|parent| command_name(parent.parse().ok()?));
+    let cgroups = read_text(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+    match systemctl(&parent.unwrap_or_default(), &cgroups, action) {
         Some(command) => format!("systemd runs this server as process {pid}. Run: {command}"),
         None => format!(
             "this server runs in the foreground as process {pid}. Use its service manager or terminal to {action} it."
@@ -19,8 +19,8 @@ pub(super) fn advice(pid: i32, action: &str) -> String {
 /// The command for a child of systemd. Any other process may be in an unrelated unit, such as `ssh.service`.
 fn systemctl(parent_name: &str, cgroups: &str, action: &str) -> Option<String> {
     let mut hierarchies =
-        cgroups.lines().filter(|line| line.starts_with("0::") || line.contains(":name=systemd:"));
-    let (slice, unit) = hierarchies.find(|line| line.ends_with(".service"))?.rsplit_once('/')?;
+        Cgroup::parse_all(cgroups).filter(|group| group.is_version_2() || group.has("name=systemd"));
+    let (slice, unit) = hierarchies.find(|group| group.path.ends_with(".service"))?.path.rsplit_once('/')?;
     let scope = if slice.contains("/user@") { " --user" } else { "" };
     (parent_name.trim() == "systemd").then(|| format!("systemctl{scope} {action} {}", shell_word(unit)))
 }

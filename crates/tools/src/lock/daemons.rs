@@ -96,8 +96,7 @@ pub(super) fn looks_like_daemon(child: Pid, guard: Pid) -> bool {
 }
 
 fn open_files(pid: Pid) -> impl Iterator<Item = PathBuf> {
-    let entries = fs::read_dir(format!("/proc/{}/fd", pid.as_raw_pid())).into_iter().flatten().flatten();
-    entries.filter_map(|entry| fs::read_link(entry.path()).ok())
+    zkfast_procfs::descriptors(pid.as_raw_pid()).into_iter().flatten().flat_map(fs::read_link)
 }
 
 /// 0 if the session's leader is outside this PID namespace, which rustix's `getsid` cannot return.

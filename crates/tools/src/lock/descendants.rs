@@ -155,8 +155,8 @@ impl Descendants {
 }
 
 fn hides_descriptors(pid: Pid) -> bool {
-    let Ok(entries) = fs::read_dir(format!("/proc/{}/fd", pid.as_raw_pid())) else { return true };
-    let mut errors = entries.flatten().filter_map(|entry| fs::read_link(entry.path()).err());
+    let Ok(links) = zkfast_procfs::descriptors(pid.as_raw_pid()) else { return true };
+    let mut errors = links.filter_map(|link| fs::read_link(link).err());
     errors.any(|error| error.kind() == io::ErrorKind::PermissionDenied)
 }
 

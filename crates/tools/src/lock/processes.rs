@@ -14,7 +14,7 @@ use rustix::{
     io::Errno,
     process::{self, Pid, Signal, WaitOptions, WaitStatus},
 };
-use std::{collections::HashMap, fs, io, iter, sync::Arc, time::Duration};
+use std::{collections::HashMap, io, iter, sync::Arc, time::Duration};
 use zkfast_procfs::ProcessStat;
 
 /// SIGKILL is repeated at this interval, for processes that were forked during the search.
@@ -72,12 +72,12 @@ pub(super) fn signal_children_in_other_groups(parent: Pid, signal: Signal) {
 
 /// Reads all of `/proc`, because not every kernel has the `children` files.
 pub(super) fn children_by_parent() -> HashMap<Pid, Vec<Pid>> {
-    let with_parent = |entry: fs::DirEntry| {
-        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        Some((pid, Pid::from_raw(ProcessStat::read(entry.path())?.parent.cast_signed())?))
+    let with_parent = |pid| {
+        let parent = ProcessStat::read(format!("/proc/{pid}"))?.parent;
+        Some((Pid::from_raw(pid)?, Pid::from_raw(parent.cast_signed())?))
     };
     let mut children = HashMap::<_, Vec<_>>::new();
-    for (pid, parent) in fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(with_parent) {
+    for (pid, parent) in zkfast_procfs::pids().filter_map(with_parent) {
         children.entry(parent).or_default().push(pid);
     }
     children

@@ -8,7 +8,7 @@ use rustix::{
     io::Errno,
     process::{Pid, test_kill_process},
 };
-use std::{collections::HashSet, fs, thread, time::Duration};
+use std::{collections::HashSet, thread, time::Duration};
 
 /// The time between two updates. A PID is tried in two of them, because its fork may be unfinished at first.
 pub(super) const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,8 +54,8 @@ pub(super) fn all_pids() -> impl Iterator<Item = Pid> {
 
 /// Excludes `end`. If that equals `start`, the result is the full circle.
 fn between(start: i32, end: i32) -> impl Iterator<Item = Pid> {
-    let limit = fs::read_to_string("/proc/sys/kernel/pid_max").ok();
-    let limit: i32 = limit.and_then(|text| text.trim().parse().ok()).unwrap_or(PID_LIMIT);
+    let limit = zkfast_procfs::sysctl("kernel/pid_max");
+    let limit: i32 = limit.and_then(|text| text.parse().ok()).unwrap_or(PID_LIMIT);
     let (first_end, wrapped_end) = if end > start { (end, 1) } else { (limit, end) };
     (start..first_end).chain(1..wrapped_end).filter_map(Pid::from_raw)
 }
@@ -64,10 +64,7 @@ fn between(start: i32, end: i32) -> impl Iterator<Item = Pid> {
 fn next_pid() -> Option<i32> {
     match thread::Builder::new().spawn(rustix::thread::gettid) {
         Ok(thread) => thread.join().ok().map(Pid::as_raw_pid),
-        Err(_) => {
-            let load = fs::read_to_string("/proc/loadavg").ok()?;
-            load.split_whitespace().last()?.parse::<i32>().ok()?.checked_add(1)
-        }
+        Err(_) => zkfast_procfs::newest_pid()?.checked_add(1),
     }
 }
 

@@ -199,9 +199,8 @@ impl MeteredGroup {
     /// CPU nanoseconds so far, and bytes written to storage (`write_bytes` in proc_pid_io(5)).
     fn usage(&self) -> anyhow::Result<(u64, u64)> {
         let written = |pid: u32| {
-            let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-            let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok());
-            bytes.with_context(|| format!("cannot read write_bytes from /proc/{pid}/io"))
+            let io = zkfast_procfs::Fields::read(format!("/proc/{pid}/io")).unwrap_or_default();
+            io.number("write_bytes").with_context(|| format!("cannot read write_bytes from /proc/{pid}/io"))
         };
         let [.., cpu] = self.group.cpu()?;
         Ok((cpu, self.group.pids().into_iter().map(written).sum::<anyhow::Result<_>>()?))

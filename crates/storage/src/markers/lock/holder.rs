@@ -12,7 +12,7 @@
 
 use super::{
     LOCK_NAME,
-    open_files::{descriptors, leads_to, own_process},
+    open_files::{leads_to, own_process},
 };
 use std::{
     fs::{self, File},
@@ -20,7 +20,7 @@ use std::{
     os::unix::fs::MetadataExt,
     path::Path,
 };
-use zkfast_procfs::ProcessStat;
+use zkfast_procfs::{ProcessStat, descriptors};
 
 const FIRST_LINE: &str = "zkfast, process ";
 const SECOND_LINE: &str = "without flock, in inode ";

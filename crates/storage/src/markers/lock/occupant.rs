@@ -9,7 +9,7 @@
 use super::{
     has_writer_lock,
     holder::{is_held_by, last_holder},
-    open_files::{descriptors, find_writer, identity, is_for_writing},
+    open_files::{find_writer, identity, is_for_writing},
 };
 use crate::{
     data_dirs::{log_zxid, logs_in},
@@ -122,7 +122,8 @@ fn directories_of(pid: i32) -> Option<Vec<PathBuf>> {
         let used = jvm.locate(log.parent()?);
         Some(!directories.iter().any(|directory| is_same(directory, &used)))
     };
-    (!descriptors(pid).ok()?.filter_map(writes_elsewhere).any(|is_so| is_so)).then_some(directories)
+    (!zkfast_procfs::descriptors(pid).ok()?.filter_map(writes_elsewhere).any(|is_so| is_so))
+        .then_some(directories)
 }
 
 /// Whether two paths lead to one `version-2`, which may not exist yet.

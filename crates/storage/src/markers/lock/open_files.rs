@@ -1,20 +1,12 @@
 //! Which processes have a file open, according to `/proc`. That shows only the processes of this host and
 //! container, and only those of this user unless it is root.
 
-use std::{
-    fs, io,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-};
+use std::{fs, os::unix::fs::MetadataExt, path::Path};
+use zkfast_procfs::descriptors;
 
 /// The device and the inode, which tell whether two paths lead to one file.
 pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
-}
-
-/// The links to the open files of a process.
-pub(super) fn descriptors(process: i32) -> io::Result<impl Iterator<Item = PathBuf>> {
-    Ok(fs::read_dir(format!("/proc/{process}/fd"))?.flatten().map(|entry| entry.path()))
 }
 
 /// Whether the file was opened for writing. The mode of the link is the mode of access (proc_pid_fd(5)).
