@@ -155,13 +155,11 @@ impl Client {
     }
 
     /// When the latest handshake began. The value changes with each connection.
-    #[doc(hidden)]
     pub fn handshake_at(&self) -> Instant {
         self.handshake_at
     }
 
     /// Replaces two of the [`SessionOptions`], for a caller that derives them from the negotiated timeout.
-    #[doc(hidden)]
     pub fn set_timeouts(&mut self, connect_timeout: Duration, reply_timeout: Duration) {
         self.options.session.connect_timeout = connect_timeout;
         self.options.session.reply_timeout = Some(reply_timeout);
@@ -169,7 +167,6 @@ impl Client {
     }
 
     /// Lowers the memory for the names of one parent that [`crate::ChildNames`] holds at a time.
-    #[doc(hidden)]
     pub fn set_page_bytes(&mut self, bytes: usize) {
         self.page_bytes = bytes.min(PAGE_BYTES_MAX);
     }

@@ -20,7 +20,6 @@ impl Client {
     /// Asks the connected server for Keeper's feature flags, once for each connection, and lets [`crate::Walk`] use them.
     ///
     /// A zkfast server then answers this connection's multiRead in Keeper's form, which this client cannot decode.
-    #[doc(hidden)]
     pub fn enable_keeper_operations(&mut self) {
         if self.state().is_connected() && self.keeper_features.is_none() {
             let choice = Request::Exists(PathWatch { path: ZOOKEEPER_ERRORS_PATH.into(), watch: false });
@@ -48,7 +47,6 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::wait`].
-    #[doc(hidden)]
     pub fn try_delete_subtree(&mut self, path: &str) -> Result<bool, ClientError> {
         self.enable_keeper_operations();
         if !self.offers(Features::LIST_RECURSIVE.with(Features::REMOVE_RECURSIVE)) {

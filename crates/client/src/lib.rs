@@ -61,7 +61,6 @@ mod watches;
 
 pub use addresses::AddressPreference;
 pub use blocking::{Client, ClientOptions};
-#[doc(hidden)]
 pub use children::ChildNames;
 pub use connect_string::{ConnectString, InvalidConnectString, ServerAddress};
 pub use error::{ClientError, ConnectionError};

@@ -173,7 +173,6 @@ impl Walk {
 
     /// The same, but [`WalkedNode::children`] stays empty. That copy takes several times the memory of the
     /// walk.
-    #[doc(hidden)]
     pub fn without_names(root: &str, options: WalkOptions) -> Self {
         let mut walk = Self::new(root, options);
         walk.reads.copies_names = false;
@@ -182,13 +181,11 @@ impl Walk {
 
     /// A name on the first page of the children of the node that was just visited, if the walk goes that
     /// deep.
-    #[doc(hidden)]
     pub fn child_name(&self, visit: &Visit, index: usize) -> Option<String> {
         Some(self.levels.get(visit.depth)?.names.name(index)?.into_owned())
     }
 
     /// The names that follow the last [`Self::child_name`].
-    #[doc(hidden)]
     pub fn later_child_names(&self, visit: &Visit) -> ChildNames {
         let level = self.levels.get(visit.depth);
         level.map(|level| level.names.later_names(&level.parent)).unwrap_or_default()

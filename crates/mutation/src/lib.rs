@@ -3,7 +3,6 @@
 //! Code asks `Mutation::X.is_on()` where the precaution stands. Only the tests of `tests/simulators` enable
 //! the feature `mutations`, for all that is built with them. In every other build the answer is the constant
 //! `false`, and the compiler removes the fault.
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod client_core;

@@ -13,13 +13,10 @@ use zkfast_wire::Acl;
 #[derive(Debug)]
 pub struct AclList {
     /// Number of the list in this server's snapshots (P21): 1 and up; -1 for [`Acl::OPEN`] alone.
-    #[doc(hidden)]
     pub id: i64,
     /// The entries.
-    #[doc(hidden)]
     pub entries: Arc<[Acl<'static>]>,
     /// Whether everybody may read.
-    #[doc(hidden)]
     pub is_public: bool,
     bytes: u64,
     /// The znodes that have this list in the newest state. Only the writer uses it.
@@ -38,7 +35,6 @@ impl Drop for AclList {
 
 impl AclList {
     /// A list that no znode has yet. It takes `bytes` of memory.
-    #[doc(hidden)]
     pub fn new(id: i64, entries: Arc<[Acl<'static>]>, is_public: bool, bytes: u64) -> Self {
         let (znodes, copy, has_original) = Default::default();
         Self { id, entries, is_public, bytes, znodes, copy, has_original }
@@ -71,7 +67,6 @@ impl AclList {
     }
 
     /// The number of znodes that have this list in the newest state. For the writer.
-    #[doc(hidden)]
     #[inline]
     pub fn znode_count(&self) -> usize {
         self.counter().load(Ordering::Relaxed)

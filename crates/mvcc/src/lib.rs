@@ -13,7 +13,6 @@
 //! A general-purpose map is too slow: a set costs 6-12 us in a persistent map and 2-3 us in a lock-free map with a chain per
 //! key. The goal here is well below 1.5 us.
 #![allow(unsafe_code)]
-#![doc(hidden)]
 
 mod acl;
 mod cache_lines;

@@ -80,7 +80,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The shared list behind [`acl`](Self::acl); `None` is the open list.
-    #[doc(hidden)]
     #[inline]
     pub fn acl_list(&self) -> Option<&'a AclList> {
         // SAFETY: guaranteed by the caller of `new`.
@@ -154,21 +153,18 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The node's term in the digest of the newest state, regardless of this view.
-    #[doc(hidden)]
     #[inline]
     pub fn crc(&self) -> u32 {
         self.slot().crc()
     }
 
     /// Stores the node's term in the digest. For the writer only.
-    #[doc(hidden)]
     #[inline]
     pub fn set_crc(&self, crc: u32) {
         self.slot().set_crc(crc);
     }
 
     /// Raw cversion and pzxid.
-    #[doc(hidden)]
     #[inline]
     pub fn children_state(&self) -> Children {
         // SAFETY: guaranteed by the caller of `new`.
@@ -179,7 +175,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// Number of children.
-    #[doc(hidden)]
     #[inline]
     pub fn child_count(&self) -> i32 {
         // SAFETY: guaranteed by the caller of `new`.
@@ -187,7 +182,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The parent at the same view; `None` for the root.
-    #[doc(hidden)]
     #[inline]
     pub fn parent(&self) -> Option<Self> {
         // SAFETY: a parent lives as long as its child is visible.
@@ -195,7 +189,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The children at this view, oldest first (T26).
-    #[doc(hidden)]
     #[inline]
     pub fn child_nodes(&self) -> impl Iterator<Item = Self> + use<'a> {
         let view = self.view;
@@ -248,7 +241,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The node after this one in a walk that visits each parent before its children, below and including `top`.
-    #[doc(hidden)]
     #[inline]
     pub fn next_in_walk(&self, top: Self) -> Option<Self> {
         // SAFETY: what a reader reaches between two quiescent points is valid until the second.
@@ -259,7 +251,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The node after this one and its descendants, in the same walk.
-    #[doc(hidden)]
     #[inline]
     pub fn next_after_subtree(&self, top: Self) -> Option<Self> {
         let view = self.view;

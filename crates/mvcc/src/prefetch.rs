@@ -115,7 +115,6 @@ impl Znodes {
 
 impl NodeRef<'_> {
     /// Prefetches the data of the next siblings, for a walk. Returns their number.
-    #[doc(hidden)]
     #[inline]
     pub fn prefetch_siblings(&self) -> usize {
         // SAFETY: what a reader reaches between two quiescent points is valid until the second.

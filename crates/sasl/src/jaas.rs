@@ -120,7 +120,6 @@ impl Section {
     }
 
     /// The users who may log in with a password.
-    #[doc(hidden)]
     pub fn user_names(&self) -> Vec<String> {
         if self.kerberos().is_some() { Vec::new() } else { self.users().into_keys().collect() }
     }

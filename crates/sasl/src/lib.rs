@@ -5,7 +5,6 @@
 //!
 //! This crate handles no sockets. DIGEST-MD5 does no I/O. Kerberos uses the system's library, which is loaded at first use, reads
 //! files and contacts the KDC: do not run its steps on a thread that serves requests.
-#![doc(hidden)]
 #![deny(unsafe_code)]
 
 mod acceptor;
@@ -13,7 +12,6 @@ mod digest;
 mod directives;
 #[allow(unsafe_code)]
 mod gss;
-#[doc(hidden)]
 pub mod hosts;
 mod initiator;
 mod jaas;
@@ -28,6 +26,6 @@ pub use hosts::canonical_host;
 pub use initiator::{Initiating, Initiator};
 pub use jaas::{Jaas, JaasError, Section};
 pub use kerberos::default_realm;
-pub use naming::{Naming, Principal};
+pub use naming::Naming;
 pub use properties::java_property;
 pub use terms::{Audience, LoginStep, Refusal, TOKEN_BYTES_MAX, UnfitSection};

@@ -5,18 +5,18 @@ use fancy_regex::{Captures, Regex};
 
 /// `primary[/host]@REALM`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Principal<'a> {
+pub(crate) struct Principal<'a> {
     /// The user or the service.
-    pub primary: &'a str,
+    pub(crate) primary: &'a str,
     /// Its instance.
-    pub host: Option<&'a str>,
+    pub(crate) host: Option<&'a str>,
     /// The Kerberos realm.
-    pub realm: &'a str,
+    pub(crate) realm: &'a str,
 }
 
 impl<'a> Principal<'a> {
     /// `None` if the name has no realm, too many components, or a backslash (which escapes `/` and `@`).
-    pub fn parse(name: &'a str) -> Option<Self> {
+    pub(crate) fn parse(name: &'a str) -> Option<Self> {
         let (own, realm) = name.split_once('@')?;
         let (primary, host) =
             own.split_once('/').map_or((own, None), |(primary, host)| (primary, Some(host)));

@@ -115,7 +115,6 @@ impl DataDirs {
     ///
     /// # Errors
     /// [`DirsError`].
-    #[doc(hidden)]
     pub fn check(&self, may_create: bool) -> Result<(), DirsError> {
         self.refuse_dangling_link()?;
         if may_create { self.refuse_mix_up() } else { self.prepare(false) }
@@ -245,10 +244,12 @@ pub(crate) fn hex(text: &str) -> Option<Zxid> {
     is_plain.then(|| u64::from_str_radix(text, 16).ok().map(|number| Zxid(number as i64)))?
 }
 
+/// The zxid in a name such as `log.1f`; `None` for any other name.
 pub fn log_zxid(name: &str) -> Option<Zxid> {
     hex(name.strip_prefix("log.")?)
 }
 
+/// The zxid in a name such as `snapshot.1f` or `snapshot.1f.gz`; `None` for any other name.
 pub fn snapshot_zxid(name: &str) -> Option<Zxid> {
     let rest = name.strip_prefix("snapshot.")?;
     hex(rest.strip_suffix(".gz").or_else(|| rest.strip_suffix(".snappy")).unwrap_or(rest))

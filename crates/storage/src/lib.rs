@@ -2,7 +2,6 @@
 //! Nothing is reported durable before its bytes and the name of its file are. A failed write is never retried, unless
 //! the disk was full. zkfast reads Apache ZooKeeper's files, and Apache reads zkfast's. The log is appended to on the
 //! pipeline core; all else runs on helper threads, before serving, or in the tools.
-#![doc(hidden)]
 #![deny(unsafe_code)]
 
 mod backup;
@@ -14,12 +13,10 @@ pub mod private;
 mod read_ahead;
 pub mod recovery;
 mod retention;
-#[doc(hidden)]
 pub mod session_log;
 pub mod snapshot;
 
 pub use data_dirs::DataDirs;
-#[doc(hidden)]
 pub use device::space::Space;
 pub use device::{DueWrite, LogDevice};
 pub use log::failure::{LogError, LogFailure};
@@ -30,7 +27,7 @@ pub use log::txnlog::{Flushed, Reserve, TxnLog};
 // Other crates use these modules without their folders.
 pub use backup::{backup_file, restore};
 pub use device::{disk, map, ring};
-pub use log::{failure, gauges, history, log_scan, preparer, records, segment, tail, txnlog, window};
+pub use log::{failure, history, log_scan, preparer, records, segment, tail, txnlog, window};
 pub use markers::{
     diverged, epochs, helper_files, lock, member_lines, member_mark, member_state, needed_log, origin, proven,
 };

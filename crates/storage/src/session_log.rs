@@ -11,6 +11,7 @@ use std::{
 };
 use zkfast_wire::{SessionId, Zxid};
 
+/// The file's name in `dataDir`.
 pub const NAME: &str = "zkfast_sessions.log";
 
 /// The limit for each of the two files: about 80,000 lines.
@@ -19,8 +20,11 @@ const FILE_BYTES_MAX: u64 = 8 << 20;
 /// The client that sent a session's writes after `zxid`.
 #[derive(Debug)]
 pub struct SessionClient {
+    /// The session.
     pub session: SessionId,
+    /// The line applies to the transactions after this one.
     pub zxid: Zxid,
+    /// The client's network address.
     pub address: String,
     /// Has no white space.
     pub user: String,

@@ -26,11 +26,15 @@ pub fn load_store(bytes: &[u8], password: &str) -> Result<Vec<Vec<u8>>, String> 
 
 /// The certificates that a peer presents, and the settings against which they are verified.
 pub struct PresentedChain<'a> {
+    /// The peer's own certificate, in DER.
     pub leaf: &'a [u8],
+    /// The other certificates that it sends, in DER.
     pub intermediates: &'a [&'a [u8]],
+    /// Whether the peer is the server of the connection.
     pub is_server: bool,
     /// The only certificate in the trust store.
     pub anchor: &'a [u8],
+    /// A file with lists of revoked certificates.
     pub crl_file: Option<&'a Path>,
 }
 

@@ -2,7 +2,6 @@
 //! is an accepted connection, which [`Handshakes`] secures on its own threads with the configured [`Credentials`].
 //! [`SharedStream`] connects two servers, and `quorum` authenticates them. The crate does not decode requests or decide
 //! on permissions.
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod admin;
@@ -12,7 +11,6 @@ mod client;
 mod credentials;
 mod either;
 mod four_letter;
-#[doc(hidden)]
 pub mod fuzzing;
 mod handshakes;
 mod hello;

@@ -33,7 +33,6 @@ static GROUPS: [&dyn SupportedKxGroup; 4] = [X25519, SECP256R1, SECP384R1, &P521
 static ALLOWED_GROUPS: OnceLock<Vec<&dyn SupportedKxGroup>> = OnceLock::new();
 
 /// Allows only the groups with these names of Java's. Call it before any credentials are loaded.
-#[doc(hidden)]
 pub fn allow_groups(names: &[String]) {
     let is_named = |group: &&dyn SupportedKxGroup| {
         names.iter().any(|name| name.eq_ignore_ascii_case(group.name().as_str().unwrap_or_default()))

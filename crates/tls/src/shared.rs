@@ -125,7 +125,7 @@ impl SharedStream {
     ///
     /// # Errors
     /// As [`Self::read_by`].
-    pub fn begins_with_tls(&self, deadline: Instant) -> io::Result<Option<bool>> {
+    pub(crate) fn begins_with_tls(&self, deadline: Instant) -> io::Result<Option<bool>> {
         let mut first = [0];
         let count = self.insist(PollFlags::IN, deadline, || self.socket.peek(&mut first))?;
         Ok((count > 0).then_some(first == [HANDSHAKE]))

@@ -95,7 +95,6 @@ impl Stream {
     /// unchanged. Call this before the first send.
     ///
     /// kazoo and the C client read one message and then wait on the socket, while OpenSSL holds the rest of the record.
-    #[doc(hidden)]
     pub fn end_records_at_messages(&mut self) {
         if let Some(channel) = &mut self.channel {
             channel.messages.get_or_insert_default();
@@ -128,7 +127,6 @@ impl Stream {
     }
 
     /// Asks the kernel whether the socket is writable. If not, it is full, and the kernel will report when that ends.
-    #[doc(hidden)]
     pub fn poll_writable(&mut self) -> bool {
         let mut polled = [PollFd::new(&self.socket.socket, PollFlags::OUT)];
         let is_full = poll(&mut polled, Some(&Timespec::default())) == Ok(0);
@@ -137,7 +135,6 @@ impl Stream {
     }
 
     /// The memory of TLS records that are partly sent or received, bytes.
-    #[doc(hidden)]
     pub fn buffered_bytes(&self) -> usize {
         self.channel.as_ref().map_or(0, |channel| channel.buffered_bytes())
     }
@@ -162,7 +159,6 @@ impl Stream {
     }
 
     /// Writes several slices at once. `None` with TLS, which needs its bytes in one piece.
-    #[doc(hidden)]
     pub fn send_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<Sent> {
         let bytes = slices.iter().map(|slice| slice.len()).sum();
         let write =

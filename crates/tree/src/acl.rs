@@ -10,11 +10,11 @@ use std::{
     net::IpAddr,
 };
 use subtle::ConstantTimeEq;
-pub use zkfast_mvcc::{AclList, NodeAcl, OPEN_LIST};
+pub(crate) use zkfast_mvcc::{AclList, NodeAcl, OPEN_LIST};
 use zkfast_wire::{Acl, ErrorCode, Id, Perms};
 
 /// Number of [`OPEN_LIST`] in snapshots (`OPEN_UNSAFE_ACL_ID`); never written to the map of lists (P21).
-pub const OPEN_ID: i64 = -1;
+pub(crate) const OPEN_ID: i64 = -1;
 
 /// Up to so many entries or identities are simply compared one by one.
 pub(crate) const FEW: usize = 8;

@@ -126,7 +126,6 @@ pub enum ApplyError {
 }
 
 /// Beyond any epoch that an ensemble will see; the numbers above have a meaning of their own in the version store.
-#[doc(hidden)]
 pub const ZXID_MAX: Zxid = Zxid(i64::MAX - 16);
 
 /// In a tree of so few znodes, hashing the paths of a multi twice costs more than the cache misses that it saves.
@@ -192,7 +191,6 @@ impl Tree {
 
     /// The same for a [validated](Txn::validate_record) record that is a slice of `buffer`. A multi that is not valid may be applied
     /// in part.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn apply_within(&mut self, buffer: &Bytes, record: &[u8]) -> Result<Applied, ApplyError> {
         let (mut answer, mut changes) = (Answer::Empty, Changes::new());
@@ -201,7 +199,6 @@ impl Tree {
     }
 
     /// The same with the outcome written in place, as by [`apply_plan`](Self::apply_plan).
-    #[doc(hidden)]
     #[inline(always)]
     pub fn apply_into(
         &mut self,

@@ -46,14 +46,12 @@ impl Tree {
     }
 
     /// Whether a znode records a transaction after `after` and before `before`.
-    #[doc(hidden)]
     pub fn shows_write_between(&self, after: Zxid, before: Zxid) -> bool {
         shows_write_between(self, after, before)
     }
 
     /// The first create or set that a znode records after the transaction `after`, and after all those that
     /// are not later than `time_ms`. So a write by a leader whose clock was ahead does not count.
-    #[doc(hidden)]
     pub fn first_write_after(&self, after: Zxid, time_ms: i64) -> Option<Zxid> {
         let writes = || {
             let lasting = subtree(Some(self.root())).filter(|node| is_lasting(node.path(), node.owner()));

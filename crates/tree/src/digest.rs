@@ -172,7 +172,6 @@ pub struct LoggedDigest {
 }
 
 /// The running digest does not match the digest in the last applied transaction.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DigestDifference {
     /// The last transaction before the digests began to differ.
@@ -415,7 +414,6 @@ impl Tree {
     }
 
     /// Whether another server with an equal tree can have this digest. Use it in place of a comparison with [`Tree::digest`].
-    #[doc(hidden)]
     pub fn has_digest(&self, digest: i64) -> bool {
         if self.digests.is_enabled {
             self.digests.matches(digest, &self.znodes)
@@ -431,7 +429,6 @@ impl Tree {
     }
 
     /// The number of transactions whose digest was compared with this tree's, unless this tree prepared them.
-    #[doc(hidden)]
     #[inline]
     pub const fn digests_compared(&self) -> u64 {
         self.digests.comparisons
@@ -467,20 +464,17 @@ impl Tree {
 
     /// For a snapshot without a digest, such as a leader's. Apache writes it while transactions are applied, so it may contain
     /// parts of the next ones. Until [`Tree::settle_digest`], a mismatch is forgotten if a later digest matches.
-    #[doc(hidden)]
     pub fn expect_fuzzy(&mut self) {
         (self.digests.is_fuzzy, self.digests.compared) = (true, self.last_applied);
     }
 
     /// The last transaction whose digest was compared with this tree's, and the difference if there was one.
-    #[doc(hidden)]
     #[inline]
     pub fn digest_comparison(&self) -> (Zxid, Option<DigestDifference>) {
         (self.digests.compared, self.digests.difference.filter(|_| !self.digests.is_fuzzy))
     }
 
     /// Whether a snapshot of this tree has found znodes that do not match the running digest: damaged memory.
-    #[doc(hidden)]
     #[inline]
     pub fn is_damaged(&self) -> bool {
         self.digests.is_damaged.load(Ordering::Relaxed)

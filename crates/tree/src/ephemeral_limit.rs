@@ -71,7 +71,6 @@ impl EphemeralChanges {
 
 impl Tree {
     /// The limit, for a reload. Creates that were prepared without a limit count only once they are applied.
-    #[doc(hidden)]
     pub fn session_ephemerals_max(&mut self) -> &mut Option<std::num::NonZeroU32> {
         &mut self.config.session_ephemerals_max
     }
@@ -103,7 +102,6 @@ impl Tree {
     }
 
     /// The creates that `maxSessionEphemerals` has refused since the last call.
-    #[doc(hidden)]
     pub fn take_refused_ephemerals(&mut self) -> Vec<RefusedEphemerals> {
         std::mem::take(&mut self.ephemeral_changes.refused)
     }

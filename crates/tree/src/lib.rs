@@ -12,7 +12,6 @@
 //! automatically; `draft` work done ahead of `prepare`; `overlay` prepared changes; `plan` how they are applied; `prepare`,
 //! `apply`, `read`; `watch` which core to wake; `snapshot` snapshots; `load` and `replay` recovery; `digest`;
 //! `continuity` whether one tree can be a later state of another; `quota` subtree usage; `znodes` the version store (`zkfast-mvcc`).
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod acl;
@@ -29,13 +28,12 @@ mod overlay;
 pub mod owned;
 pub mod path;
 mod plan;
-pub mod prepare;
+mod prepare;
 pub mod quota;
 pub mod read;
 mod replay;
 mod sequence_limit;
 pub mod session;
-#[doc(hidden)]
 pub mod sharded;
 pub mod snapshot;
 mod snapshot_index;
@@ -47,22 +45,16 @@ pub use apply::{Answer, Applied, ApplyError, Change, ChangeKind, Changes, MultiA
 pub use continuity::Contradiction;
 pub use digest::{DIGEST_VERSION, DigestDifference, LoggedDigest};
 pub use draft::Draft;
-#[doc(hidden)]
 pub use ephemeral_limit::RefusedEphemerals;
-#[doc(hidden)]
 pub use load::{NodeBatch, NodeDecoder, TreeLoader};
-#[doc(hidden)]
 pub use memory::TreeCounts;
 pub use prepare::{Prepared, WriteRequest};
 pub use read::Reader;
-#[doc(hidden)]
 pub use replay::ReplayBatch;
 pub use session::{ExpiryQueue, Sessions};
 pub use snapshot::{EphemeralParent, SnapshotDecodeError, SnapshotWriter};
 pub use snapshot_index::SnapshotIndex;
-#[doc(hidden)]
 pub use watch::PrefixHasher;
-#[doc(hidden)]
 pub use zkfast_mvcc::{
     Block, HeapUsage, Pin, Release, prefetch_bytes, prefetch_next_read, prefetch_next_write,
 };
@@ -99,7 +91,6 @@ pub struct TreeConfig {
     /// `enforceQuota`: hard limits refuse (T42); without it they are only counted against.
     pub enforces_quotas: bool,
     /// `maxSessionEphemerals`.
-    #[doc(hidden)]
     pub session_ephemerals_max: Option<std::num::NonZeroU32>,
     /// Bytes of the longest transaction to be made; 0 for any. Who reads the log refuses longer ones: with Apache's
     /// defaults above 2 MiB (J6).
@@ -159,7 +150,6 @@ impl Tree {
     }
 
     /// As [`Self::shows_members`], and compares the TLS ports too.
-    #[doc(hidden)]
     pub fn shows_lines(&self, lines: &Ensemble) -> bool {
         self.shows_members(lines) && self.members().is_none_or(|shown| shown.to_string() == lines.to_string())
     }

@@ -25,13 +25,15 @@ const SESSION_BYTES: u64 = 160;
 const RECORDS_PER_STEP: usize = 3;
 
 /// The counts from which the memory of a tree is estimated, apart from its ACLs.
-#[doc(hidden)]
 #[derive(Clone, Copy, Default, Debug)]
 pub struct TreeCounts {
+    /// All znodes.
     pub znodes: u64,
     /// Ephemerals, containers and TTL nodes.
     pub owned: u64,
+    /// Ephemeral znodes.
     pub ephemerals: u64,
+    /// Open sessions.
     pub sessions: u64,
     /// All paths and data, and the paths of the owned znodes once more.
     pub content_bytes: u64,
@@ -71,7 +73,6 @@ impl Tree {
     }
 
     /// An optional reader that stays at the last applied transaction. Only the versions that it sees are kept for it.
-    #[doc(hidden)]
     pub fn pinned_reader(&mut self) -> Reader {
         let reading = self.znodes.reading(true, None);
         reading.make_optional();
@@ -79,13 +80,11 @@ impl Tree {
     }
 
     /// The snapshots and pinned readers that are in progress, with the memory that each retains.
-    #[doc(hidden)]
     pub fn pins(&self) -> impl Iterator<Item = Pin<'_>> {
         self.znodes.pins()
     }
 
     /// Copies the records for which `is_misplaced` holds to new memory, in about `steps_max` short steps. Readers notice nothing.
-    #[doc(hidden)]
     pub fn compact(&mut self, steps_max: usize, is_misplaced: impl FnMut(Block<'_>) -> bool) -> Compacted {
         let done = self
             .znodes
@@ -96,7 +95,6 @@ impl Tree {
     }
 
     /// Begins a pass of [`defragment`](Self::defragment), if that can free at least `bytes_min` bytes.
-    #[doc(hidden)]
     pub fn begin_defragment(&mut self, bytes_min: u64) -> bool {
         // Moving the ACLs copies every znode that has one.
         let acl_gain = Some(self.acls.gap_bytes()).filter(|bytes| *bytes > bytes_min / 2);
@@ -109,26 +107,22 @@ impl Tree {
     }
 
     /// The memory of all ACLs if the current pass copies them, else 0.
-    #[doc(hidden)]
     pub fn moving_acl_bytes(&self) -> u64 {
         if self.znodes.is_moving_acls() { self.znodes.acl_bytes() } else { 0 }
     }
 
     /// The rest of the current pass leaves the ACLs in place.
-    #[doc(hidden)]
     pub fn stop_moving_acls(&mut self) {
         self.znodes.stop_moving_acls();
     }
 
     /// The free memory among the ACLs that [`defragment`](Self::defragment) can gather, as an estimate in
     /// bytes.
-    #[doc(hidden)]
     pub fn acl_gap_bytes(&self) -> u64 {
         self.acls.gap_bytes()
     }
 
     /// As [`compact`](Self::compact), for the records in the sparsest parts of the heap.
-    #[doc(hidden)]
     pub fn defragment(&mut self, steps_max: usize) -> Compacted {
         let done = self.znodes.defragment(steps_max, |node| self.owned.reallocate(node.owner(), node.path()));
         self.znodes.take_moved_acls().for_each(|copy| self.acls.replace(copy));
@@ -137,13 +131,11 @@ impl Tree {
     }
 
     /// The memory that this server's znodes and their old versions take. ACLs and sessions are not included.
-    #[doc(hidden)]
     pub fn heap_usage(&self) -> HeapUsage {
         self.znodes.heap_usage()
     }
 
     /// Returns the free memory of at most `regions_max` regions of 2 MiB to the kernel. Returns their number.
-    #[doc(hidden)]
     pub fn release_memory(&mut self, release: Release, regions_max: usize) -> usize {
         self.znodes.release_memory(release, regions_max)
     }
@@ -194,7 +186,6 @@ impl Tree {
     }
 
     /// As [`Self::would_grow`], assuming that every operation succeeds.
-    #[doc(hidden)]
     pub fn grows_on_success(&self, request: &Request<'_>) -> bool {
         match request {
             Request::Multi(parts) => {
@@ -219,7 +210,6 @@ impl Tree {
 
     /// Whether the request needs memory outside the tree's heap, whatever it frees: for an ACL that no znode
     /// has, or for the path of an ephemeral, container or TTL node.
-    #[doc(hidden)]
     pub fn allocates_outside_heap(&self, request: &Request<'_>) -> bool {
         let is_new = |list: Option<&[Acl<'_>]>| self.new_acl_bytes(list.unwrap_or_default()) > 0;
         match request {

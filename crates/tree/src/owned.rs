@@ -5,7 +5,8 @@
 
 use hashbrown::HashMap;
 use std::collections::BTreeSet;
-pub use zkfast_mvcc::{CONTAINER_OWNER, Owner, TTL_MS_MAX};
+pub use zkfast_mvcc::Owner;
+pub(crate) use zkfast_mvcc::TTL_MS_MAX;
 use zkfast_wire::SessionId;
 
 /// The paths by who owns them.

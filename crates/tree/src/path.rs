@@ -3,11 +3,11 @@
 //! Pure functions over text; they know no tree.
 
 /// The root, spelled as clients spell it. In files and digests it is the empty string (P22, P33).
-pub const ROOT: &str = "/";
+pub(crate) const ROOT: &str = "/";
 /// Parent of everything that the server keeps for itself.
 pub const ZOOKEEPER: &str = "/zookeeper";
 /// Parent of the quota nodes (T39).
-pub const QUOTA: &str = "/zookeeper/quota";
+pub(crate) const QUOTA: &str = "/zookeeper/quota";
 /// The membership (T44).
 pub const CONFIG: &str = "/zookeeper/config";
 
@@ -15,7 +15,7 @@ pub const CONFIG: &str = "/zookeeper/config";
 pub(crate) const SEQUENCE_BYTES: usize = 10;
 
 /// Whether `path` is a full, valid path of a znode (T1, Java's `PathUtils.validatePath`).
-pub fn is_valid(path: &str) -> bool {
+pub(crate) fn is_valid(path: &str) -> bool {
     let bytes = path.as_bytes();
     match bytes {
         [] => return false,
@@ -61,13 +61,13 @@ fn last_slash(path: &str) -> Option<usize> {
 }
 
 /// Whether `path` may not be deleted (T3).
-pub fn is_protected(path: &str) -> bool {
+pub(crate) fn is_protected(path: &str) -> bool {
     matches!(path, ROOT | ZOOKEEPER | QUOTA | CONFIG)
 }
 
 /// Appends the sequence number that follows from the parent's raw cversion: Java's `%010d`, sign inside the width
 /// (T6, T7).
-pub fn push_sequence(path: &mut String, parent_cversion: i32) {
+pub(crate) fn push_sequence(path: &mut String, parent_cversion: i32) {
     let mut digits = [b'0'; SEQUENCE_BYTES];
     let mut rest = parent_cversion.unsigned_abs();
     for digit in digits.iter_mut().rev() {
@@ -83,7 +83,7 @@ pub fn push_sequence(path: &mut String, parent_cversion: i32) {
 }
 
 /// Every proper ancestor of `path`, nearest first, ending with the root; none for the root itself.
-pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     let first = if path == ROOT { None } else { parent(path) };
     // Not `parent`, which would search all of the path for a NUL again at each level.
     std::iter::successors(first, |&this| {

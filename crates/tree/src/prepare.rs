@@ -152,7 +152,6 @@ impl Tree {
     }
 
     /// As [`Reader::draft`](crate::Reader::draft), for a write that comes from another server.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn draft(&self, op: OpCode, body: &Bytes, identities: &[Id<'static>]) -> Option<Draft> {
         self.drafter.draft(op, body, identities)
@@ -252,7 +251,6 @@ impl Tree {
 
     /// Runs `prepare`, which prepares one write of znodes. If that write passes validation and changes a znode, it is undone, and its
     /// record is replaced by an ErrorTxn with `error`. Returns whether it was.
-    #[doc(hidden)]
     #[cold]
     pub fn refuse_if_valid(
         &mut self,

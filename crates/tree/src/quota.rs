@@ -20,7 +20,7 @@ use zkfast_wire::{ErrorCode, Zxid};
 /// The node that makes a quota: its data says how much is allowed.
 pub const LIMITS: &str = "zookeeper_limits";
 /// The node in which the server counts.
-pub const STATS: &str = "zookeeper_stats";
+pub(crate) const STATS: &str = "zookeeper_stats";
 
 /// Nodes and bytes of data; -1 for no limit.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -115,7 +115,7 @@ pub struct NamespaceQuota {
 }
 
 /// The first name of a path.
-pub fn namespace(path: &str) -> &str {
+pub(crate) fn namespace(path: &str) -> &str {
     path.split('/').nth(1).unwrap_or_default()
 }
 
@@ -402,7 +402,6 @@ impl Tree {
     }
 
     /// Whether the creation of a stats node was prepared since the last call. Applying it walks the quota's whole subtree.
-    #[doc(hidden)]
     #[inline]
     pub fn take_recount(&mut self) -> bool {
         std::mem::take(&mut self.quotas.has_recount)

@@ -61,7 +61,6 @@ impl Reader {
     }
 
     /// Whether the writer has cancelled this [pinned reader](crate::Tree::pinned_reader). It should stop and be dropped.
-    #[doc(hidden)]
     pub fn is_cancelled(&self) -> bool {
         self.reading.is_cancelled()
     }
@@ -82,7 +81,6 @@ impl Reader {
 
     /// An upper bound for the bytes of data at `path`, at most 1 KiB too high. It is usually cheaper than
     /// [`Self::node`].
-    #[doc(hidden)]
     #[inline]
     pub fn data_bytes_max(&self, path: &[u8]) -> usize {
         self.reading.data_bytes_max(if path.is_empty() { path::ROOT.as_bytes() } else { path })
@@ -107,7 +105,6 @@ impl Reader {
     ///
     /// # Panics
     /// Unless `view` lies between the view that was held so far, or else this reader's view, and this reader's view.
-    #[doc(hidden)]
     pub fn hold_view(&mut self, view: Option<Zxid>) {
         self.reading.hold(view);
     }
@@ -116,7 +113,6 @@ impl Reader {
     ///
     /// # Panics
     /// If no view is held.
-    #[doc(hidden)]
     pub fn held_children(
         &self,
         parent: &str,
@@ -129,7 +125,6 @@ impl Reader {
     ///
     /// # Panics
     /// Unless `view` lies between the held view and this reader's view.
-    #[doc(hidden)]
     pub fn children_at(
         &self,
         view: Zxid,
@@ -146,7 +141,6 @@ impl Reader {
     }
 
     /// False if `core` surely has no interest in this change.
-    #[doc(hidden)]
     #[inline]
     pub fn may_interest(&self, change: &crate::Change, core: u32) -> bool {
         let interest = &self.books.interest;

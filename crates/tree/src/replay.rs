@@ -107,7 +107,6 @@ impl Tree {
     ///
     /// # Errors
     /// The index of the first record that was not applied, and the reason.
-    #[doc(hidden)]
     pub fn replay(&mut self, batch: &ReplayBatch) -> Result<(), (usize, ApplyError)> {
         let (mut prefetched, mut changes) = (0, Changes::new());
         for (index, record) in batch.records.iter().enumerate() {

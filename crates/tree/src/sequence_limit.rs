@@ -33,7 +33,6 @@ impl Tree {
     }
 
     /// The parents whose used-up counters have refused creates since the last call, and how many each.
-    #[doc(hidden)]
     pub fn take_refused_sequentials(&mut self) -> Vec<(String, u64)> {
         std::mem::take(&mut self.refused_sequentials)
     }

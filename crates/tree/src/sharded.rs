@@ -22,11 +22,12 @@ fn shard_of(hash: u64) -> usize {
 }
 
 impl<T> ShardedTable<T> {
+    /// The entry with this hash for which `is_it` returns true.
     pub fn find(&self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<&T> {
         self.0[shard_of(hash)].find(hash, is_it)
     }
 
-    pub fn find_mut(&mut self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<&mut T> {
+    pub(crate) fn find_mut(&mut self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<&mut T> {
         self.0[shard_of(hash)].find_mut(hash, is_it)
     }
 

@@ -96,19 +96,16 @@ impl SnapshotWriter {
     }
 
     /// Declares that the server can do without this snapshot, so it is cancelled instead of slowing writes.
-    #[doc(hidden)]
     pub fn make_optional(&self) {
         self.reading.make_optional();
     }
 
     /// Whether writes wait for this snapshot, so that it must not pause.
-    #[doc(hidden)]
     pub fn is_hurried(&self) -> bool {
         self.reading.is_hurried()
     }
 
     /// Whether the chunks have ended early, because the writer has cancelled the snapshot: see [`Tree::pins`].
-    #[doc(hidden)]
     pub fn is_cancelled(&self) -> bool {
         matches!(self.stage, Stage::Cancelled)
     }

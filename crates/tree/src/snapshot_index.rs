@@ -90,7 +90,6 @@ impl<'a> SnapshotIndex<'a> {
     }
 
     /// As [`Tree::shows_write_between`] on the loaded snapshot.
-    #[doc(hidden)]
     pub fn shows_write_between(&self, after: Zxid, before: Zxid) -> bool {
         continuity::shows_write_between(self, after, before)
     }

@@ -26,7 +26,7 @@ const BUCKETS: usize = if cfg!(loom) { 2 } else { 1 << 16 };
 /// Buckets for recursive watches, which are few.
 const RECURSIVE_BUCKETS: usize = if cfg!(loom) { 2 } else { 1 << 12 };
 /// Cores that a mask can name.
-pub const CORES_MAX: u32 = 64;
+pub(crate) const CORES_MAX: u32 = 64;
 
 /// Hashes paths so that the hashes of all ancestors of a path cost time linear in its length, not the square of its depth.
 ///

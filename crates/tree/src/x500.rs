@@ -27,7 +27,7 @@ const KEYWORDS: [&str; 21] = [
 ];
 
 /// Whether `text` is a name: pairs such as `CN=kafka` with commas, semicolons or plus signs between them. An empty one is one.
-pub fn is_name(text: &str) -> bool {
+pub(crate) fn is_name(text: &str) -> bool {
     text.is_empty() || parts(text).is_some_and(|parts| parts.into_iter().all(is_pair))
 }
 

@@ -53,11 +53,15 @@ const TRANSACTIONS: u8 = b'T';
 #[derive(Debug, thiserror::Error)]
 #[error("{} {fault}", path.display())]
 pub struct BackupError {
+    /// The backup file.
     pub path: PathBuf,
+    /// The cause.
     pub fault: BackupFault,
 }
 
+/// The cause of a [`BackupError`].
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum BackupFault {
     #[error("is not a zkfast backup")]
     Foreign,
@@ -96,6 +100,7 @@ pub struct BackupBase {
     pub exact_from: Zxid,
     /// When the server had that state, milliseconds since 1970.
     pub time_ms: i64,
+    /// The number of znodes in the snapshot.
     pub znodes: u64,
 }
 
@@ -103,8 +108,11 @@ pub struct BackupBase {
 #[derive(Clone, Copy, Debug)]
 pub struct BackupSpan {
     offset: u64,
+    /// The state in the snapshot.
     pub base: BackupBase,
+    /// The number of transactions after the snapshot.
     pub transactions: u64,
+    /// The zxid at which the span ends.
     pub last: Zxid,
     /// Adler-32 of the last transaction, if there is any.
     pub last_checksum: Option<u32>,
@@ -115,7 +123,9 @@ pub struct BackupSpan {
 /// An index of the intact part of a backup.
 #[derive(Debug, Default)]
 pub struct BackupIndex {
+    /// The text of the description frame.
     pub description: String,
+    /// The spans, in file order.
     pub spans: Vec<BackupSpan>,
     /// The error that ended the reading early. Without it there is at least one span.
     pub damage: Option<BackupError>,
@@ -123,13 +133,18 @@ pub struct BackupIndex {
 
 /// An item returned by a [`BackupReader`].
 pub enum BackupItem<'a> {
+    /// The payload of the description frame.
     Description(&'a [u8]),
+    /// The next bytes of a snapshot file.
     SnapshotPiece(&'a [u8]),
     /// The snapshot is complete. The span before was current until `previous_end_ms`.
     Base {
+        /// The state in the snapshot.
         base: BackupBase,
+        /// Milliseconds since 1970.
         previous_end_ms: i64,
     },
+    /// A transaction of the current span.
     Transaction(Record<'a>),
 }
 
@@ -163,6 +178,7 @@ pub struct BackupReader {
 }
 
 impl BackupReader {
+    /// Opens a backup and validates its header.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
         let file = File::open(path).map_err(|error| BackupFault::Read(error).of(path))?;
         // A read may meet the writer in the middle of the header.
@@ -197,6 +213,7 @@ impl BackupReader {
         BackupFault::Damaged { offset: self.offset, what }.of(&self.path)
     }
 
+    /// The next item in file order; `None` at the end.
     pub fn next_item(&mut self) -> Result<Option<BackupItem<'_>>, BackupError> {
         if self.kind != TRANSACTIONS || self.at == self.payload.len() {
             if self.offset == self.length {
@@ -384,7 +401,6 @@ impl BackupWriter {
     }
 
     /// Begins a backup in an empty file that has no name. Errors call it `label`.
-    #[doc(hidden)]
     pub fn create_unnamed(file: File, label: &Path, description: &str) -> Result<Self, BackupError> {
         Self { is_unnamed: true, ..Self::of(file, label) }.start(description)
     }
@@ -479,11 +495,13 @@ impl BackupWriter {
         tee.failure.map_or(Ok(facts), Err)
     }
 
+    /// Completes a snapshot, which begins a new span.
     pub fn put_base(&mut self, base: BackupBase) -> Result<(), BackupError> {
         let fields = [base.zxid.0, base.exact_from.0, base.time_ms, base.znodes as i64, self.committed.1];
         self.put(BASE, &fields.map(i64::to_be_bytes).concat())
     }
 
+    /// Appends a transaction to the current span.
     pub fn put_transaction(&mut self, transaction: &[u8]) -> Result<(), BackupError> {
         self.begin(TRANSACTIONS)?;
         push_record(&mut self.payload, transaction);

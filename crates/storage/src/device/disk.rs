@@ -96,7 +96,6 @@ pub trait Directory: Send + 'static {
     /// Writes zeros; not durable before `sync`. Whole blocks, at most [`ZERO_CHUNK_BYTES`].
     fn write_zeros(&mut self, file: &Self::File, offset: u64, bytes: u64) -> io::Result<()>;
     /// Copies a range of whole blocks, as far as `source` has them; not durable before `sync`.
-    #[doc(hidden)]
     fn copy(&mut self, _source: &Self::File, _target: &Self::File, _range: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -113,7 +112,7 @@ pub trait Directory: Send + 'static {
 }
 
 /// Name of a segment that has none yet. Neither `log.` nor `snapshot.`: other readers of the directory pass it over.
-pub const PREPARED_PREFIX: &str = "prepared-";
+pub(crate) const PREPARED_PREFIX: &str = "prepared-";
 
 /// Whether a segment with reserved space lies unused in `directory`: a log that is opened there gets that space.
 pub fn has_prepared(directory: &Path) -> bool {
@@ -252,7 +251,7 @@ impl LogDirectory {
     }
 
     /// Whether batches bypass the page cache here.
-    pub fn is_direct(&self) -> bool {
+    pub(crate) fn is_direct(&self) -> bool {
         self.direct && !self.buffers_batches
     }
 
@@ -288,7 +287,7 @@ impl LogDirectory {
     }
 
     /// Bytes of the newest log file, 0 if there is none.
-    pub fn last_log_bytes(&self) -> io::Result<u64> {
+    pub(crate) fn last_log_bytes(&self) -> io::Result<u64> {
         match data_dirs::logs_in(&self.path)?.last() {
             Some(log) => Ok(std::fs::metadata(&log.path)?.len()),
             None => Ok(0),

@@ -20,11 +20,11 @@ pub(crate) const UNREADABLE: u8 = 0xff;
 
 /// A whole file as bytes.
 #[derive(Debug)]
-pub struct FileMap(Option<Mmap>);
+pub(crate) struct FileMap(Option<Mmap>);
 
 impl FileMap {
     /// Maps the file at `path`, to be read once from front to back. Fails if a block is unreadable.
-    pub fn open(path: &Path) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
         Self::of(&File::open(path)?)
     }
 

@@ -16,7 +16,6 @@ pub mod disk;
 pub mod map;
 mod mapped;
 #[allow(unsafe_code)]
-#[doc(hidden)]
 pub mod ring;
 pub(crate) mod space;
 mod write_back;
@@ -210,6 +209,7 @@ impl LogDevice {
         matches!(self.engine, Engine::Mapped(_))
     }
 
+    /// The system call that the caller must perform, if there is one.
     pub fn take_due(&mut self) -> Option<DueWrite> {
         match &mut self.engine {
             Engine::Ring(ring) => ring.take_due().map(DueWrite::of_call),

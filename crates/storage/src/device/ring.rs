@@ -237,7 +237,6 @@ impl Drop for Ring {
 ///
 /// # Errors
 /// EPERM if it would not, or if that cannot be determined.
-#[doc(hidden)]
 pub fn check_seccomp() -> io::Result<()> {
     static IS_SAFE: OnceLock<bool> = OnceLock::new();
     let is_filtered =

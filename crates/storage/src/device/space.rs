@@ -52,13 +52,11 @@ impl Space {
     }
 
     /// From now on, the files in both of these directories count as this process's own.
-    #[doc(hidden)]
     pub fn claim(dirs: &DataDirs) {
         OWN_DIRS.get_or_init(|| dirs.clone());
     }
 
     /// The part of the container's tmpfs files that is in the [claimed](Self::claim) directories.
-    #[doc(hidden)]
     pub fn own_tmpfs_bytes(container: ContainerMemory) -> u64 {
         let Some(dirs) = OWN_DIRS.get() else { return container.tmpfs_bytes };
         let mut files = BTreeMap::new();

@@ -170,7 +170,7 @@ impl LogReader {
 pub type Run = (Zxid, Zxid);
 
 /// Adds a zxid to runs in rising order.
-pub fn add_to_runs(runs: &mut Vec<Run>, zxid: Zxid) {
+pub(crate) fn add_to_runs(runs: &mut Vec<Run>, zxid: Zxid) {
     match runs.last_mut() {
         Some((_, last)) if last.next() == Some(zxid) => *last = zxid,
         _ => runs.push((zxid, zxid)),

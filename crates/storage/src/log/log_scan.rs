@@ -29,28 +29,34 @@ use zkfast_wire::Zxid;
 /// The header of each log that Apache writes.
 const APACHE_HEADER: [u8; LOG_HEADER.len()] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
 
-/// Is told the number of bytes of each read, for a progress bar.
+/// Receives the number of bytes of each read, for a progress bar.
 pub(crate) type OnRead<'a> = &'a dyn Fn(u64);
 
 /// Something that is wrong with a file.
 #[derive(Clone, Debug)]
 pub struct Finding {
+    /// The file.
     pub path: PathBuf,
     /// Data may be lost. Otherwise it is a warning: a server starts, and has all that it acknowledged.
     pub is_damage: bool,
+    /// The position in bytes, unless the finding concerns the whole file.
     pub offset: Option<u64>,
+    /// The text for the operator, without the path and the offset.
     pub message: String,
 }
 
 impl Finding {
+    /// A finding that data may be lost.
     pub fn damage(path: &Path, message: impl fmt::Display) -> Self {
         Self { path: path.to_owned(), is_damage: true, offset: None, message: message.to_string() }
     }
 
+    /// A finding without loss of data.
     pub fn warning(path: &Path, message: impl fmt::Display) -> Self {
         Self { is_damage: false, ..Self::damage(path, message) }
     }
 
+    /// Adds the position in bytes.
     pub fn at(self, offset: usize) -> Self {
         Self { offset: Some(offset as u64), ..self }
     }
@@ -70,6 +76,7 @@ impl fmt::Display for Finding {
 pub enum LogEvent<'a> {
     /// A record with a good checksum, and its file.
     Record(Record<'a>, &'a Path),
+    /// Damage or a warning.
     Finding(Finding),
 }
 
@@ -170,7 +177,6 @@ pub fn scan<E>(
 ///
 /// # Errors
 /// The file is unreadable or damaged, or `deadline` has passed.
-#[doc(hidden)]
 pub fn scan_stretch(
     log: &NamedFile,
     zxids: RangeInclusive<Zxid>,
@@ -199,7 +205,6 @@ pub fn scan_stretch(
 }
 
 /// Whether transactions may be missing between `reached` and the start of `log`.
-#[doc(hidden)]
 pub fn may_follow_hole(log: &NamedFile, reached: Zxid) -> bool {
     let boundary = LogBoundary::before_file(&log.path, reached, log.zxid);
     matches!(boundary, Err(_) | Ok(LogBoundary::Missing { .. } | LogBoundary::UnexplainedGap))

@@ -3,7 +3,7 @@
 mod batch_lengths;
 pub(crate) mod boundary;
 pub mod failure;
-pub mod gauges;
+pub(crate) mod gauges;
 pub mod history;
 pub(crate) mod log_config;
 pub(crate) mod log_cursor;

@@ -40,12 +40,12 @@ pub const REQUESTS_MAX: usize = 8;
 const ANSWERS_MAX: usize = 16;
 
 /// Least size of a segment where its size is set: one that cannot hold a few batches would be rolled at every flush.
-pub const SEGMENT_BYTES_MIN: u64 = 8 << 20;
+pub(crate) const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 const _: () = assert!(SEGMENT_BYTES_MIN <= crate::device::space::NEEDED_BYTES_MAX);
 
 /// Size of the first segments where it is not set: what an idle server takes of the disk is twice that. It holds three of
 /// the longest batches.
-pub const SEGMENT_BYTES_FIRST: u64 = 4 << 20;
+pub(crate) const SEGMENT_BYTES_FIRST: u64 = 4 << 20;
 
 /// After a segment that was full, the next is so many times as large: a busy server has its large ones after
 /// the third.
@@ -96,7 +96,6 @@ pub enum Request<F> {
         bytes: u64,
     },
     /// After [`Answer::Deleted`]: no write is in flight any more. Copy the segment and name the copy.
-    #[doc(hidden)]
     Replace {
         /// The deleted segment.
         segment: Segment<F>,
@@ -118,10 +117,8 @@ pub enum Answer<F> {
     /// The name of this segment is durable.
     Named(u64),
     /// Another program has deleted the segment that was to be named.
-    #[doc(hidden)]
     Deleted,
     /// The copy that takes its place. `Named` follows.
-    #[doc(hidden)]
     Replaced(F),
     /// Fatal.
     Failed(LogFailure),
@@ -137,7 +134,7 @@ pub struct Segment<F> {
     /// Bytes for which there is space on the disk.
     pub reserved_bytes: u64,
     /// Bytes from the start that are zero-written.
-    pub zeroed_bytes: u64,
+    pub(crate) zeroed_bytes: u64,
 }
 
 /// The state shared by the log and the helper.
@@ -210,7 +207,7 @@ impl<F> Shared<F> {
     }
 
     /// Says that the next segment is needed as it is.
-    pub fn want(&self) {
+    pub(crate) fn want(&self) {
         if !self.wanted.swap(true, Ordering::Relaxed) {
             self.wake_helper();
         }
@@ -230,7 +227,7 @@ impl<F> Shared<F> {
     }
 
     /// Cancels `want`: the writer has received a segment.
-    pub fn have(&self) {
+    pub(crate) fn have(&self) {
         self.wanted.store(false, Ordering::Relaxed);
     }
 
@@ -391,7 +388,7 @@ impl<D: Directory> Preparer<D> {
     }
 
     /// The same, with segments that become larger with use, up to `bytes`, and smaller without.
-    pub fn growing_to(self, bytes: u64) -> Self {
+    pub(crate) fn growing_to(self, bytes: u64) -> Self {
         assert!(bytes.is_multiple_of(BLOCK_BYTES as u64) && bytes >= SEGMENT_BYTES_FIRST);
         Self { grows_to: Some(bytes), ..self }
     }

@@ -61,7 +61,8 @@ impl<'a> Records<'a> {
     ///
     /// # Panics
     /// If there is one.
-    pub fn ending(&self) -> Ending {
+    #[cfg(test)]
+    pub(crate) fn ending(&self) -> Ending {
         read(self.bytes, self.offset).expect_err("asked at the end")
     }
 }

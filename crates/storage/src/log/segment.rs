@@ -38,13 +38,13 @@ pub fn is_own(file: &[u8]) -> bool {
 pub const RECORD_OVERHEAD_BYTES: usize = 8 + 4 + 1;
 
 /// Last byte of each record.
-pub const RECORD_END: u8 = b'B';
+pub(crate) const RECORD_END: u8 = b'B';
 
 /// Bytes of a flush mark.
 pub const MARK_BYTES: usize = 32;
 
 /// Zero bytes between the last record and a mark: a checksum and a length field for readers that stop at length 0.
-pub const MARK_GAP_BYTES: usize = 12;
+pub(crate) const MARK_GAP_BYTES: usize = 12;
 
 const MARK_MAGIC: [u8; 4] = *b"zkM2";
 const PROGRESS_MAGIC: [u8; 4] = *b"zkP1";
@@ -117,7 +117,7 @@ pub fn push_record(out: &mut Vec<u8>, transaction: &[u8]) {
 
 /// Rounds up to whole blocks.
 #[inline]
-pub const fn block_ceiling(bytes: u64) -> u64 {
+pub(crate) const fn block_ceiling(bytes: u64) -> u64 {
     bytes.next_multiple_of(BLOCK_BYTES as u64)
 }
 
@@ -143,7 +143,7 @@ pub struct FlushMark {
 impl FlushMark {
     /// File offset at which the mark of a flush that ends at `end` lies: the last bytes of a block.
     #[inline]
-    pub const fn offset(end: u64) -> u64 {
+    pub(crate) const fn offset(end: u64) -> u64 {
         Self::file_end(end) - MARK_BYTES as u64
     }
 
@@ -173,7 +173,7 @@ impl FlushMark {
 
     /// Reads the mark at the end of the block that ends at file offset `block_end`; `None` if there is none, or one
     /// that does not belong there.
-    pub fn decode(bytes: &[u8; MARK_BYTES], block_end: u64) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8; MARK_BYTES], block_end: u64) -> Option<Self> {
         Self::decode_as(MARK_MAGIC, bytes).filter(|mark| Self::file_end(mark.end) == block_end)
     }
 
@@ -211,14 +211,14 @@ impl ProgressMark {
     }
 
     /// As [`FlushMark::decode`].
-    pub fn decode(bytes: &[u8; MARK_BYTES], block_end: u64) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8; MARK_BYTES], block_end: u64) -> Option<Self> {
         let fields = FlushMark::decode_as(PROGRESS_MAGIC, bytes).filter(|fields| fields.end == block_end)?;
         Some(Self { durable: fields.begin, previous: fields.previous })
     }
 }
 
 /// The portions of what lies from file offset `begin` up to `end`: the offsets of each.
-pub fn portions(begin: usize, end: usize) -> impl Iterator<Item = std::ops::Range<usize>> {
+pub(crate) fn portions(begin: usize, end: usize) -> impl Iterator<Item = std::ops::Range<usize>> {
     let mut from = begin;
     std::iter::from_fn(move || {
         let until = ((from / SECTOR_BYTES + 1) * SECTOR_BYTES).min(end);

@@ -143,21 +143,17 @@ fn is_whole_but_for_its_length(bytes: &[u8], at: usize) -> bool {
         })
 }
 
-/// The last transaction in the log before this file's first, if the file is ours and has a mark to say so.
-pub fn previous(bytes: &[u8]) -> Option<Zxid> {
-    if is_own(bytes) { previous_of_blocks(bytes, 0) } else { None }
-}
-
-/// The same of whole blocks that begin at `offset` of a file of ours; what is after the last whole one counts for nothing.
-pub fn previous_of_blocks(bytes: &[u8], offset: u64) -> Option<Zxid> {
+/// The last transaction before this file's first, according to the marks in `bytes`. They begin at `offset` of
+/// a log of zkfast. An incomplete last block is ignored.
+pub(crate) fn previous_of_blocks(bytes: &[u8], offset: u64) -> Option<Zxid> {
     let blocks = bytes.as_chunks::<BLOCK_BYTES>().0.iter().enumerate();
-    // All marks of a file say the same, and lie near its end.
+    // All marks of a file have the same value, and lie near its end.
     blocks
         .rev()
         .find_map(|(block, bytes)| previous_of_mark(bytes, offset + ((block + 1) * BLOCK_BYTES) as u64))
 }
 
-/// The same of a mark of either kind with which `bytes` end, at file offset `end`.
+/// The field `previous` of a flush or progress mark at the end of `bytes`, which is file offset `end`.
 fn previous_of_mark(bytes: &[u8], end: u64) -> Option<Zxid> {
     let bytes = bytes.last_chunk::<MARK_BYTES>()?;
     let of_flush = FlushMark::decode(bytes, end).map(|mark| mark.previous);

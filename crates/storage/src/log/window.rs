@@ -49,7 +49,7 @@ impl Half {
 
     /// Bytes that a batch of one record of `transaction_bytes` can need, wherever in a block it starts.
     #[inline]
-    pub const fn bytes_for(transaction_bytes: usize) -> usize {
+    pub(crate) const fn bytes_for(transaction_bytes: usize) -> usize {
         BLOCK_BYTES + RECORD_OVERHEAD_BYTES + transaction_bytes + MARK_GAP_BYTES + MARK_BYTES
     }
 
@@ -60,12 +60,12 @@ impl Half {
     }
 
     /// Index in the ring's table of registered buffers, if it is there.
-    pub fn registered(&self) -> Option<u16> {
+    pub(crate) fn registered(&self) -> Option<u16> {
         self.registered
     }
 
     /// Remembers the index under which the ring registered this memory.
-    pub fn set_registered(&mut self, index: u16) {
+    pub(crate) fn set_registered(&mut self, index: u16) {
         self.registered = Some(index);
     }
 
@@ -85,7 +85,7 @@ impl Half {
     }
 
     /// Starts a new file: the header alone.
-    pub fn begin_file(&mut self) {
+    pub(crate) fn begin_file(&mut self) {
         self.map[..LOG_HEADER.len()].copy_from_slice(&LOG_HEADER);
         self.filled_bytes = LOG_HEADER.len();
     }
@@ -103,7 +103,7 @@ impl Half {
     }
 
     /// Takes over what `other`, which this half replaces, has laid out.
-    pub fn begin_like(&mut self, other: &Half) {
+    pub(crate) fn begin_like(&mut self, other: &Half) {
         self.map[..other.filled_bytes].copy_from_slice(&other.map[..other.filled_bytes]);
         self.filled_bytes = other.filled_bytes;
     }

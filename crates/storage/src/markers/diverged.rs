@@ -12,7 +12,6 @@ use std::{
 };
 
 /// Why a diverged member does not serve.
-#[doc(hidden)]
 pub const REASON: &str = "it has diverged: it has committed writes that the leader lacks. See docs/runbooks.md, \"Diverged members\"";
 
 /// The name of the file.

@@ -49,7 +49,7 @@ pub fn accept_loss(directory: &Path) -> io::Result<()> {
     file.write_all(ACCEPTED.as_bytes()).and_then(|()| file.sync_all())
 }
 
-pub fn is_loss_accepted(directory: &Path) -> bool {
+pub(crate) fn is_loss_accepted(directory: &Path) -> bool {
     read(directory).is_some_and(|text| text.ends_with(ACCEPTED))
 }
 

@@ -15,7 +15,7 @@ use std::{
 };
 
 /// Name of the file.
-pub const NAME: &str = "zkfast.origin";
+pub(crate) const NAME: &str = "zkfast.origin";
 
 const WORDS: &str = "zkfast made this directory, and removes old snapshots and logs from it unless zoo.cfg sets autopurge.*\n";
 
@@ -38,7 +38,6 @@ fn is_unused(directory: &Path) -> io::Result<bool> {
 }
 
 /// Whether a server with this configuration uses default purging. Changes nothing, so it may be called before [`note`].
-#[doc(hidden)]
 pub fn purges_by_default(cfg: &zkfast_config::ZooCfg, dirs: &DataDirs) -> io::Result<bool> {
     Ok(!cfg.is_set.purging
         && (is_created_here(dirs)? || is_unused(&dirs.snapshots)? && is_unused(&dirs.logs)?))

@@ -81,8 +81,7 @@ pub(crate) fn is_uncommitted(folder: &Path) -> bool {
 }
 
 /// Whether the damage at `offset` of a log is what a power cut leaves with `forceSync=no`: an unwritten sector in the last log.
-#[doc(hidden)]
-pub fn is_unsynced_tail(dirs: &DataDirs, path: &Path, offset: usize) -> bool {
+pub(crate) fn is_unsynced_tail(dirs: &DataDirs, path: &Path, offset: usize) -> bool {
     let logs = dirs.logs().unwrap_or_default();
     let index = logs.iter().position(|log| log.path == path);
     index.is_some_and(|index| are_unused(&logs[index + 1..]).unwrap_or(false))

@@ -53,6 +53,7 @@ enum Stretch {
 /// Bytes in which transactions were lost.
 #[derive(Clone, Debug)]
 pub struct LostStretch {
+    /// The position of the first byte in the log.
     pub offset: usize,
     /// The transaction before.
     pub after: Zxid,
@@ -80,7 +81,9 @@ pub struct RepairedLog {
     pub originals: PathBuf,
     /// Transactions that the new log has of the old one.
     pub kept: u64,
+    /// The last transaction in the new log.
     pub last: Option<Zxid>,
+    /// The number of later logs that were moved to `originals`.
     pub later_logs_moved: usize,
 }
 
@@ -167,6 +170,7 @@ impl LogSurvey {
         !self.has_bad_header || self.bytes.is_empty() || self.kept(LossPolicy::Skip).0 > 0
     }
 
+    /// The stretches that cannot be repaired, in file order.
     pub fn lost(&self) -> impl Iterator<Item = &LostStretch> {
         self.stretches.iter().filter_map(|stretch| match stretch {
             Stretch::Lost(lost) => Some(lost),
@@ -174,6 +178,7 @@ impl LogSurvey {
         })
     }
 
+    /// The number of records that can be repaired without loss.
     pub fn mended(&self) -> usize {
         self.stretches.iter().filter(|stretch| matches!(stretch, Stretch::Mended { .. })).count()
     }
@@ -266,7 +271,6 @@ impl LogSurvey {
 }
 
 /// Moves the log at `path` and all later ones into a new folder, durably, and returns that folder.
-#[doc(hidden)]
 pub fn set_aside_from(path: &Path) -> io::Result<PathBuf> {
     let (directory, first) = (path.with_file_name(""), alone(path).zxid);
     let originals = create_aside(&directory, "before-repair")?;

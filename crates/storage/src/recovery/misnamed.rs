@@ -28,8 +28,11 @@ const TEMPORARY: [&str; 4] = [PREPARED_PREFIX, "writing-snapshot.", "probe-direc
 /// The type of a file's content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileKind {
+    /// A transaction log.
     Log,
+    /// A snapshot.
     Snapshot,
+    /// A file of `zkfast backup`.
     Backup,
 }
 

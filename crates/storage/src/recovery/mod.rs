@@ -225,7 +225,6 @@ pub fn recover(
 }
 
 /// [`recover`] for a server with `forceSync=no`, whose log ends at the first sector that a power cut has left unwritten.
-#[doc(hidden)]
 pub fn recover_unsynced(
     dirs: &DataDirs,
     config: &TreeConfig,
@@ -253,7 +252,6 @@ pub(crate) fn reading(path: &Path) -> impl FnOnce(io::Error) -> RecoveryError {
 ///
 /// # Errors
 /// [`RecoveryError::NoSnapshot`] if they do not, or [`RecoveryError::Io`].
-#[doc(hidden)]
 pub fn check_without_snapshot(dirs: &DataDirs, trusts_empty: bool) -> Result<(), RecoveryError> {
     if !trusts_empty && has_records(dirs).map_err(reading(&dirs.logs))? {
         return Err(RecoveryError::NoSnapshot { path: dirs.logs.clone() });
@@ -266,7 +264,6 @@ pub fn check_without_snapshot(dirs: &DataDirs, trusts_empty: bool) -> Result<(),
 ///
 /// # Errors
 /// The error for which a start would refuse these logs.
-#[doc(hidden)]
 pub fn check_logs(dirs: &DataDirs) -> Result<(), ReplayError> {
     let snapshots = dirs.snapshots().unwrap_or_default();
     let Some(base) = snapshots.iter().rfind(|file| snapshot_scan::is_whole(&file.path)) else {

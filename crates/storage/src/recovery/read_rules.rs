@@ -19,6 +19,7 @@ pub enum FileAccess {
 pub struct ReadRules {
     /// `forceSync`. Without it, the last log ends at the first sector that a power cut has left unwritten.
     pub is_durable: bool,
+    /// Whether a server may be writing meanwhile.
     pub access: FileAccess,
 }
 

@@ -42,6 +42,7 @@ impl Rebuild {
         Ok(Self { snapshot, zxid: file.zxid, log: LogReader::new(dirs, file.zxid, through)? })
     }
 
+    /// Loads the snapshot and applies the logs.
     pub fn load(mut self, config: TreeConfig) -> io::Result<Tree> {
         let mut tree = self.snapshot.load(config, self.zxid).map_err(io::Error::other)?;
         let mut upkeep = super::upkeep::Upkeep::default();

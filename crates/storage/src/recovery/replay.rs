@@ -221,7 +221,7 @@ pub struct Replayed {
     /// Records handed out.
     pub records: u64,
     /// Records that were not above the one before, and skipped.
-    pub repeated: u64,
+    pub(crate) repeated: u64,
     /// Zxids without a transaction: to be told in the server's log.
     pub gaps: Vec<Gap>,
     /// To be carried out with [`repair`], in this order.
@@ -597,7 +597,7 @@ pub struct Place<'a> {
     /// Byte offset in it.
     pub offset: u64,
     /// Earlier transactions may be gone ([`GapCause::Unknown`]).
-    pub is_after_hole: bool,
+    pub(crate) is_after_hole: bool,
 }
 
 /// Carries out the repairs and makes durable what was read: records that nobody was told of yet are about to be

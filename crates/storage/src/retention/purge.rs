@@ -73,13 +73,12 @@ impl PurgeMark {
     }
 
     /// The age up to which history is kept. `None` while `autopurge.*` decides, and a [`Purger`] does nothing.
-    #[doc(hidden)]
     pub fn default_purging(&self) -> Option<Duration> {
         let (is_default, history) = *locked(&self.rule);
         is_default.then_some(history)
     }
 
-    #[doc(hidden)]
+    /// Sets the result of [`Self::default_purging`].
     pub fn set_rule(&self, is_default: bool, history: Duration) {
         *locked(&self.rule) = (is_default, history);
     }
@@ -142,7 +141,6 @@ impl Purger {
 
     /// Removes old history while a disk lacks space for the next snapshot and the logs until then. The newest verified snapshot and
     /// its logs always stay, and so do the [`OnlyCopies`](crate::OnlyCopies). Returns what was removed.
-    #[doc(hidden)]
     pub fn make_room(&mut self) -> Result<Vec<PathBuf>, PurgeError> {
         let (dirs, mut removed) = (self.dirs.clone(), Vec::new());
         if self.mark.default_purging().is_none() {
@@ -332,7 +330,6 @@ impl HistoryAllowance {
 
 impl DataDirs {
     /// The folders of the files that a leader's snapshot has replaced, oldest first, each with that snapshot's zxid.
-    #[doc(hidden)]
     pub fn superseded(&self) -> Vec<(Zxid, Self)> {
         let folders =
             list(&self.snapshots, |name| hex(name.strip_prefix(SUPERSEDED_PREFIX)?)).unwrap_or_default();

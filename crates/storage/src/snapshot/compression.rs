@@ -51,7 +51,7 @@ impl Compression {
     }
 
     /// Apache's quick test of a file before it is read (P27).
-    pub fn looks_valid(self, file: &[u8]) -> bool {
+    pub(crate) fn looks_valid(self, file: &[u8]) -> bool {
         match self {
             Self::Plain => file.len() >= 10 && file.ends_with(b"\x00\x00\x00\x01/"),
             Self::Gzip => file.starts_with(b"\x1f\x8b"),
@@ -98,8 +98,11 @@ impl From<SnapshotMethod> for Compression {
 
 /// Unpacks what is read from it.
 pub enum Unpacker<R> {
+    /// No compression.
     Plain(R),
+    /// A `.gz` file.
     Gzip(Box<MultiGzDecoder<R>>),
+    /// A `.snappy` file.
     Snappy(XerialReader<R>),
 }
 

@@ -153,7 +153,6 @@ fn put(
 }
 
 /// The error of a reader that the server has cancelled.
-#[doc(hidden)]
 pub const CANCELLED: &str = "the server cancelled this read, because the znodes that changed during it took too much memory. \
                              Try again with fewer writes or a faster connection, or raise the server's memory limit";
 
@@ -240,7 +239,6 @@ impl Output {
 }
 
 /// The plain snapshot file, without a digest, that has this body.
-#[doc(hidden)]
 pub fn sealed(mut body: Vec<u8>) -> Vec<u8> {
     body.splice(..0, SNAPSHOT_HEADER);
     let mut sum = Adler32::new();
@@ -327,7 +325,6 @@ impl StoredSnapshot {
     }
 
     /// The file under its temporary name.
-    #[doc(hidden)]
     pub fn path(&self) -> &Path {
         &self.writing.path
     }
@@ -384,7 +381,7 @@ pub fn remove_superseded(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
 }
 
 /// With which the name of a folder of superseded files begins; the snapshot's zxid follows, in hex. Nobody reads in there.
-pub const SUPERSEDED_PREFIX: &str = "superseded-";
+pub(crate) const SUPERSEDED_PREFIX: &str = "superseded-";
 
 /// The same for an operator who counts on old files, as Apache keeps them: they are moved into a folder beside the new ones.
 ///
@@ -426,7 +423,7 @@ fn supersede(dirs: &DataDirs, zxid: Zxid, take_away: impl Fn(&Path) -> io::Resul
 }
 
 /// Removes what a killed process was writing.
-pub fn remove_unfinished(dirs: &DataDirs) -> io::Result<()> {
+pub(crate) fn remove_unfinished(dirs: &DataDirs) -> io::Result<()> {
     for entry in fs::read_dir(&dirs.snapshots)? {
         let entry = entry?;
         let is_ours =
@@ -469,7 +466,6 @@ impl Export {
     }
 
     /// The same into an empty buffer.
-    #[doc(hidden)]
     pub fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
         Read::by_ref(&mut self.file).take(EXPORT_BYTES as u64).read_to_end(chunk)?;
         if !chunk.is_empty() {
@@ -490,6 +486,7 @@ pub struct SnapshotStream {
 }
 
 impl SnapshotStream {
+    /// Starts at the file header.
     pub fn new(snapshot: SnapshotWriter) -> Self {
         Self { snapshot: Some(snapshot), sum: None }
     }

@@ -36,7 +36,14 @@ const PIECE_BYTES: usize = 256 << 10;
 
 /// An entry of a snapshot, in file order: sessions, then znodes, each after its parent.
 pub enum SnapshotEntry<'a> {
-    Session { session: SessionId, timeout_ms: i32 },
+    /// An open session.
+    Session {
+        /// Its ID.
+        session: SessionId,
+        /// Its negotiated timeout.
+        timeout_ms: i32,
+    },
+    /// A znode.
     Node(StoredNode<'a>),
 }
 
@@ -53,10 +60,13 @@ enum RawEntry<'a> {
 
 /// A znode as a snapshot has it.
 pub struct StoredNode<'a> {
+    /// The absolute path.
     pub path: &'a str,
+    /// `None` for null data, which differs from empty data.
     pub data: Option<&'a [u8]>,
     /// Empty if the snapshot lacks its list (ZOOKEEPER-4846).
     pub acl: Arc<[Acl<'static>]>,
+    /// The stored part of the stat.
     pub stat: StatPersisted,
 }
 
@@ -65,7 +75,9 @@ pub struct StoredNode<'a> {
 pub struct SnapshotFacts {
     /// Plain bytes.
     pub bytes: u64,
+    /// The number of sessions.
     pub sessions: u64,
+    /// The number of znodes.
     pub znodes: u64,
     /// The newest transaction that left a trace in it. Apache writes snapshots while it applies transactions, so this may be
     /// later than the zxid in the name.
@@ -152,7 +164,6 @@ pub fn check(plain: impl Read) -> Result<SnapshotFacts, InvalidSnapshot> {
 }
 
 /// Hands the znode `path` in a snapshot file to `visit`, if it exists. Fails at `deadline`.
-#[doc(hidden)]
 pub fn scan_znode(
     file: &Path,
     path: &str,

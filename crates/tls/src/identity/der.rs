@@ -6,29 +6,29 @@
 /// Tags of the elements that are read here.
 pub mod tag {
     /// BOOLEAN.
-    pub const BOOLEAN: u8 = 0x01;
+    pub(crate) const BOOLEAN: u8 = 0x01;
     /// INTEGER.
-    pub const INTEGER: u8 = 0x02;
+    pub(crate) const INTEGER: u8 = 0x02;
     /// BIT STRING.
     pub const BIT_STRING: u8 = 0x03;
     /// OCTET STRING.
     pub const OCTET_STRING: u8 = 0x04;
     /// OBJECT IDENTIFIER.
-    pub const OID: u8 = 0x06;
+    pub(crate) const OID: u8 = 0x06;
     /// UTCTime.
-    pub const UTC_TIME: u8 = 0x17;
+    pub(crate) const UTC_TIME: u8 = 0x17;
     /// GeneralizedTime.
-    pub const GENERALIZED_TIME: u8 = 0x18;
+    pub(crate) const GENERALIZED_TIME: u8 = 0x18;
     /// SEQUENCE, and SEQUENCE OF.
     pub const SEQUENCE: u8 = 0x30;
     /// SET, and SET OF.
-    pub const SET: u8 = 0x31;
+    pub(crate) const SET: u8 = 0x31;
     /// `[0]` with an element in it.
     pub const CONTEXT_0: u8 = 0xa0;
     /// `[3]` with an element in it.
-    pub const CONTEXT_3: u8 = 0xa3;
+    pub(crate) const CONTEXT_3: u8 = 0xa3;
     /// `[0]` in the place of an OCTET STRING's own tag.
-    pub const IMPLICIT_0: u8 = 0x80;
+    pub(crate) const IMPLICIT_0: u8 = 0x80;
 }
 
 /// One element.
@@ -121,7 +121,7 @@ pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// An object identifier as people write it, `2.5.4.3`; `None` if it is malformed.
-pub fn dotted(oid: &[u8]) -> Option<String> {
+pub(crate) fn dotted(oid: &[u8]) -> Option<String> {
     let mut arcs = Vec::new();
     let mut arc: u64 = 0;
     for byte in oid {

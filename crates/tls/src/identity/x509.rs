@@ -16,9 +16,9 @@ pub struct Certificate<'a> {
     /// The bytes that the issuer signed.
     pub signed: &'a [u8],
     /// The signature algorithm: the content of an AlgorithmIdentifier.
-    pub signature_algorithm: &'a [u8],
+    pub(crate) signature_algorithm: &'a [u8],
     /// The signature.
-    pub signature: &'a [u8],
+    pub(crate) signature: &'a [u8],
     /// The issuer's name, as a sequence of parts.
     pub issuer: &'a [u8],
     /// The start of the validity period.
@@ -27,10 +27,8 @@ pub struct Certificate<'a> {
     pub end: OffsetDateTime,
     /// The subject's name, as a sequence of parts.
     pub subject: &'a [u8],
-    /// The public key with its algorithm: a whole SubjectPublicKeyInfo.
-    pub key_info: &'a [u8],
     /// The content of the key's AlgorithmIdentifier.
-    pub key_algorithm: &'a [u8],
+    pub(crate) key_algorithm: &'a [u8],
     /// The public key.
     pub key: &'a [u8],
     /// The content of its serial number.
@@ -66,7 +64,7 @@ pub struct Uses {
     /// self-signed.
     pub issues: bool,
     /// It says `CA:true`.
-    pub is_authority: bool,
+    pub(crate) is_authority: bool,
     /// The certificate may authenticate a client (keyUsage and extendedKeyUsage), and has no unknown critical extension.
     pub identifies_clients: bool,
     /// The same for authenticating a server.
@@ -105,7 +103,6 @@ impl<'a> Certificate<'a> {
             }
         }
         let signed = signed.whole;
-        let key_info = key_info.whole;
         Some(Self {
             version,
             signed,
@@ -115,7 +112,6 @@ impl<'a> Certificate<'a> {
             begin,
             end,
             subject,
-            key_info,
             key_algorithm,
             key,
             serial,

@@ -11,8 +11,11 @@ use zkfast_wire::DecodeError;
 /// How long the peer has to read the final message.
 const FAREWELL: Duration = Duration::from_secs(1);
 
+/// A connection, and the buffers for its first messages.
 pub struct Exchange<'a> {
+    /// The connection.
     pub stream: &'a SharedStream,
+    /// Reads and writes fail after this time.
     pub deadline: Instant,
     /// Read and not yet decoded. What is left at the end belongs to the owner that gets the connection.
     pub received: Vec<u8>,

@@ -3,13 +3,16 @@
 /// The port on which a connection is accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Port {
+    /// The second port of a `server.N` line.
     Election,
+    /// The first port of a `server.N` line.
     Quorum,
     /// `observerMasterPort`.
     Observers,
 }
 
 impl Port {
+    /// What the port accepts, for messages.
     pub const fn purpose(self) -> &'static str {
         match self {
             Self::Election => "election connections",

@@ -132,33 +132,28 @@ impl<F: Flusher> TxnLog<F> {
     }
 
     /// Lets files that grow with use reach this size, if it is above their usual limit.
-    #[doc(hidden)]
     pub fn let_files_grow_to(&self, bytes: u64) {
         self.helper.shared().large_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Makes new files leave `bytes.end` of the disk free, unless less than `bytes.start` is free already.
-    #[doc(hidden)]
     pub fn keep_free(&self, bytes: std::ops::Range<u64>) {
         self.helper.shared().useful_free_bytes.store(bytes.start, Ordering::Relaxed);
         self.helper.shared().kept_free_bytes.store(bytes.end, Ordering::Relaxed);
     }
 
     /// The free space of a disk that has none for the next file, bytes. `None` if it has.
-    #[doc(hidden)]
     pub fn left_on_full_disk(&self) -> Option<u64> {
         self.space_is_low().then(|| self.helper.shared().left_bytes.load(Ordering::Relaxed))
     }
 
     /// After `count` more files, the last one grows past its reserved size, as far as the disk allows. A [`roll`](Self::roll) and
     /// `txnLogSizeLimitInKb` still end it.
-    #[doc(hidden)]
     pub fn limit_new_files(&mut self, count: usize) {
         self.rotation.limit_new_files(count);
     }
 
     /// How far that file may grow. It is 0 on a disk with little free space.
-    #[doc(hidden)]
     pub fn spare_bytes(&self) -> u64 {
         self.helper.shared().spare_bytes.load(Ordering::Relaxed)
     }
@@ -455,7 +450,6 @@ impl<F: Flusher> TxnLog<F> {
 
     /// Whether further records may still go to the file that a [`roll`](Self::roll) ends. Asks the helper for
     /// the next segment if that is missing. A full disk has none to wait for.
-    #[doc(hidden)]
     pub fn is_rolling(&mut self) -> bool {
         if !self.rotation.is_requested() || self.space_is_low() {
             return false;

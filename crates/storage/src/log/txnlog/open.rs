@@ -53,7 +53,6 @@ impl TxnLog {
     ///
     /// # Errors
     /// As [`TxnLog::open`].
-    #[doc(hidden)]
     pub fn open_mapped(config: LogConfig, last: Zxid, wake: RawFd) -> Result<Self, LogError> {
         Self::open_device(config, None, last, |config, halves| LogDevice::open_mapped(config, wake, halves))
     }
