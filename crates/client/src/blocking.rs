@@ -1,4 +1,4 @@
-//! The blocking front: drives a [`ClientSession`] over a socket on the caller's thread.
+//! The blocking client: drives a [`ClientSession`] over a socket on the caller's thread.
 //!
 //! The socket is non-blocking and polled in both directions, so any number of requests can be in flight without both ends waiting
 //! to write.

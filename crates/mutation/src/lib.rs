@@ -1,7 +1,7 @@
 //! Injected faults. A simulator leaves out one precaution of the server at a time, to prove that it notices.
 //!
-//! Code asks `Mutation::X.is_on()` where the precaution stands. Only the tests of `tests/simulators` enable
-//! the feature `mutations`, for all that is built with them. In every other build the answer is the constant
+//! The code of a precaution checks `Mutation::X.is_on()`. Only the tests of `tests/simulators` enable
+//! the feature `mutations`, for all that is built with them. In every other build the result is the constant
 //! `false`, and the compiler removes the fault.
 #![forbid(unsafe_code)]
 

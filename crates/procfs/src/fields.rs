@@ -1,4 +1,4 @@
-//! Files with a name and a value in each line: `status`, `io`, `meminfo`, `cpuinfo`, a cgroup's `memory.stat`.
+//! Files with a name and a value in each line, such as `status`, `meminfo` and a cgroup's `memory.stat`.
 
 use std::{io, path::Path};
 

@@ -1,6 +1,6 @@
-//! MIT Kerberos' library, loaded at first use, behind types that free what they hold (RFC 2744).
+//! Loads MIT Kerberos' library at first use, and wraps its handles in types that free them (RFC 2744).
 //!
-//! Loaded and not linked, so that a server without Kerberos needs none of it; the crates for GSSAPI all link.
+//! The library is not linked, so a server without Kerberos does not need it. All crates for GSSAPI link it.
 //!
 //! *The promise of this file*: each function is called with the signature of `gssapi.h`; every handle that is passed was made by
 //! the library, is owned by one value here and is released once, when that is dropped; input buffers borrow slices that outlive

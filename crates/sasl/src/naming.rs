@@ -1,4 +1,4 @@
-//! From a principal to the name that access lists know it by (A22, O63: `KerberosName`, `SaslServerCallbackHandler`).
+//! Maps a Kerberos principal to its name in ACLs (A22, O63: `KerberosName`, `SaslServerCallbackHandler`).
 
 use crate::java_regex;
 use fancy_regex::{Captures, Regex};

@@ -1,4 +1,4 @@
-//! The system properties that every JVM sets by itself, as far as they mean anything without one.
+//! The system properties that every JVM sets by itself, except those that describe the JVM.
 
 use std::{env, fs, os::unix::fs::MetadataExt};
 

@@ -1,4 +1,4 @@
-//! The only place where state changes (rows T9-T18, T34, T35, S7, P17, P18, P30, W10-W15).
+//! Applies transactions to the tree (rows T9-T18, T34, T35, S7, P17, P18, P30, W10-W15).
 //!
 //! Runs on the pipeline core, in zxid order, on every replica, over the same bytes. A transaction's content was decided
 //! when it was prepared; here nothing is checked, so that each replica arrives at the same state. Over a snapshot that

@@ -1,4 +1,4 @@
-//! The end of a session with very many ephemerals.
+//! Closes a session that has very many ephemerals.
 //!
 //! It stays one transaction. If the ephemerals went in several, a leader that failed in between would leave a live session without
 //! some of its locks. So the one transaction is made cheap: nothing is prepared for each znode, and applying it copies no path.

@@ -1,4 +1,5 @@
-//! A number that two equal trees share (rows P33, P34; Java's `DigestCalculator`, version 2, and `AdHash`).
+//! The tree's digest, which is the same for equal trees (rows P33, P34; Java's `DigestCalculator`, version 2,
+//! and `AdHash`).
 //!
 //! The digest of a tree is the sum of its nodes' digests, so a change of one node costs the hash of that node and not
 //! a walk: its old digest is subtracted and its new digest is added. Each node keeps its own part beside its record,

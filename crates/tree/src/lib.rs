@@ -1,4 +1,4 @@
-//! The replicated state: znodes, sessions, ACLs, and the three things one can do with them.
+//! The replicated state: znodes, sessions and ACLs. It has three operations.
 //!
 //! * [`Tree::prepare`] turns a request into a transaction: it checks the request against the applied state with what is
 //!   under way on top, and writes one record, always (a refusal is a record too, T27).
@@ -6,7 +6,7 @@
 //! * [`Reader`] reads, on any core, at a view of its own, without a lock and without waiting for the writer.
 //!
 //! Pure: no clock, no randomness, no file, no socket, no thread. Time, session ids and zxids come in as arguments. The
-//! crate has never heard of an epoch's meaning, a peer or a connection. Nothing depends on the order of a hash table.
+//! crate does not deal with epochs, peers or connections. Nothing depends on the order of a hash table.
 //!
 //! Modules: `path` names; `acl` lists and checks; `session` ids, passwords, deadlines; `owned` nodes that are deleted
 //! automatically; `draft` work done ahead of `prepare`; `overlay` prepared changes; `plan` how they are applied; `prepare`,

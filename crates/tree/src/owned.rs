@@ -1,4 +1,4 @@
-//! Nodes that somebody or something will take away: ephemerals by session, containers, TTL nodes (rows T16-T24).
+//! Znodes that are deleted automatically: ephemerals by session, containers and TTL nodes (rows T16-T24).
 //!
 //! Lists of paths beside the tree, kept by the apply step. Ordered, so that results derived from them do not depend
 //! on a hash.

@@ -46,7 +46,7 @@ fn is_valid_character(character: char) -> bool {
 }
 
 /// The text before the last slash, which is where Java looks for the parent (T8): `None` without any slash or with a
-/// NUL in the path. The empty text is the root and is returned as [`ROOT`].
+/// NUL in the path. The empty text is the root and is returned as `/`.
 pub fn parent(path: &str) -> Option<&str> {
     let slash = last_slash(path)?;
     if path.as_bytes().iter().fold(false, |found, &byte| found | (byte == 0)) {

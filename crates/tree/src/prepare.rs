@@ -229,8 +229,8 @@ impl Tree {
         }
     }
 
-    /// Writes the ErrorTxn of a request that never became a [`WriteRequest`]: one that could not be decoded (C27), or that the
-    /// pipeline refuses.
+    /// Writes the ErrorTxn of a request that never became a [`WriteRequest`]: one that could not be decoded
+    /// (C27), or that the pipeline refuses.
     ///
     /// # Panics
     /// If zxids do not rise.

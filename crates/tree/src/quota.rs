@@ -1,4 +1,4 @@
-//! How much a subtree holds and may hold (rows T39-T43; Java's `Quotas`, `StatsTrack`, `PathTrie`).
+//! Quotas: the usage and the limits of subtrees (rows T39-T43; Java's `Quotas`, `StatsTrack`, `PathTrie`).
 //!
 //! A quota is two ordinary nodes that clients create: `/zookeeper/quota<path>/zookeeper_limits` holds the limits and
 //! switches the quota on, `.../zookeeper_stats` is where the server writes the current usage. The apply step rewrites

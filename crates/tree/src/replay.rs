@@ -1,4 +1,5 @@
-//! Replays a log in two halves that can run on different threads: what needs no tree, and the changes themselves.
+//! Replays a log in two stages that can run on different threads: decoding, which needs no tree, and
+//! applying.
 //!
 //! The first half validates a record, and computes the hashes and content digests of the znodes that it creates or sets. The
 //! changes are made by the functions of [`apply`](crate::apply), without answers or events.

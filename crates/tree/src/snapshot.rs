@@ -1,7 +1,8 @@
 //! A snapshot's body: sessions, ACL map, nodes, end mark (rows P20-P23, P30, P32, S8).
 //!
-//! Writing runs on a helper thread beside the writer: an [`SnapshotWriter`] is a reader pinned at one zxid, so the snapshot is
-//! exact, not fuzzy, and nothing waits for it. Loading builds a tree from bytes, Apache's fuzzy snapshots included.
+//! Writing runs on a helper thread beside the writer: a [`SnapshotWriter`] is a reader pinned at one zxid, so
+//! the snapshot is exact, not fuzzy, and nothing waits for it. Loading builds a tree from bytes, Apache's
+//! fuzzy snapshots included.
 
 use crate::{
     NodeBatch, Tree, TreeConfig, TreeLoader,

@@ -1,7 +1,8 @@
-//! Which cores want to hear of a path: the masks that decide whom the pipeline wakes, and which changes a core skips.
+//! The interest masks: for each path, the client cores that may have a watch on it. The pipeline wakes only
+//! those cores, and a core skips the other changes.
 //!
-//! Not the watches themselves: those live in the client core that owns the connection. A mask bit may be set for
-//! nothing (two paths share a bucket), which costs one needless wake-up; it is never missing.
+//! The watches themselves are in the client core that owns the connection. A bit may be set needlessly if two
+//! paths share a bucket, which costs one wake-up. A needed bit is never missing.
 //!
 //! The promise: a core sets its bit *before* it reads the node on which it leaves a watch; the pipeline reads the masks
 //! *after* it pushed the batch. With a sequentially consistent fence on both sides, either the pipeline sees the bit,

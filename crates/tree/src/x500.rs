@@ -1,5 +1,5 @@
-//! Which texts are names of certificate subjects, as Java's `X500Principal` takes them: an access list with another one is
-//! refused (A9).
+//! Validates the name of a certificate's subject as Java's `X500Principal` does. An ACL with an invalid name
+//! is refused (A9).
 
 /// Types that have a name (`AVAKeyword` of Java 17); the others are written as numbers.
 const KEYWORDS: [&str; 21] = [

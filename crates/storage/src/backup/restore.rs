@@ -1,4 +1,4 @@
-//! Makes a data directory of a tree.
+//! Writes a tree into a data directory, in place of the existing data.
 //!
 //! The new files are written into `version-2/restoring`, and moved up after the old ones were moved aside. A server does not start
 //! while that folder is there (`misnamed`), so an interrupted restore never passes for an empty or an older state. `version-2`

@@ -131,7 +131,7 @@ pub const ZERO_CHUNK_BYTES: u64 = 256 * 1024;
 /// An open log segment: the same file twice, since O_DSYNC is a property of the opening and zeros need none.
 #[derive(Debug)]
 pub struct SegmentFile {
-    /// For batches: O_DIRECT where [`LogDirectory::is_direct`], and O_DSYNC with [`Durability::Dsync`].
+    /// For batches: O_DIRECT where the file system allows it, and O_DSYNC with [`Durability::Dsync`].
     pub batches: File,
     /// The way a batch is made durable.
     pub durability: Durability,

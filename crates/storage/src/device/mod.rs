@@ -1,4 +1,4 @@
-//! The real disk under the log: the write method. Chosen when the log is opened.
+//! Chooses how the log is written to a real disk when the log is opened, and performs those writes.
 //!
 //! | device | pipeline | who writes |
 //! |---|---|---|

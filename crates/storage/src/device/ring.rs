@@ -1,4 +1,4 @@
-//! io_uring for the log: the write in flight, which wakes the thread that sleeps when it ends.
+//! Writes the log through io_uring, one write at a time. A completion wakes the pipeline.
 //!
 //! Lives on the pipeline core. Named module for `unsafe`: the kernel reads memory that Rust must not free or change
 //! meanwhile. The promise rests on ownership: a [`Half`] that is being written belongs to the ring, is given back only

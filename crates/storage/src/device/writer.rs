@@ -1,9 +1,9 @@
-//! The log thread: it makes one write at a time and waits for it, so that the pipeline goes on meanwhile.
+//! The log thread. It performs one blocking write at a time, while the pipeline continues.
 //!
-//! Why not the ring: on a disk with a write-back cache a synchronous write cannot be made without blocking, so the ring hands
-//! it to a worker of the kernel's all the same, which may be bound to a busy CPU (see [`super::disk::Durability`]). This thread
-//! runs wherever there is room. Why not always: to wake a thread and be woken by it costs some 10 us of CPU, so short
-//! writes, which belong to few requests, are left to the pipeline's own thread ([`Writer::take_due`]) while the disk is fast.
+//! io_uring does not help on a disk with a write-back cache: a synchronous write must block, so the kernel
+//! passes it to a worker, which may be bound to a busy CPU (see [`super::disk::Durability`]). This thread
+//! runs on any free CPU. Waking it and being woken by it costs about 10 us of CPU time. So while the disk is
+//! fast, the pipeline performs short writes itself ([`Writer::take_due`]).
 //!
 //! No wake-up is lost: the pipeline (1) raises `wake_wanted`, (2) fences, (3) reads `finished`; the writer (a) raises
 //! `finished`, (b) fences, (c) reads `wake_wanted`. The thread that comes second sees the other's flag.

@@ -1,5 +1,5 @@
-//! The log read back while the server runs: for learners that missed a part of it, and at the start, to find how far
-//! back this server can serve its history (rows Q49-Q51).
+//! Reads the log of a running server: for learners that missed transactions, and at the start, to find the
+//! oldest transaction that this server can send (rows Q49-Q51).
 //!
 //! Read with plain reads, not through a map: a log may be trimmed, cut or purged meanwhile, which makes a read come
 //! back short and a map a fault. Only durable records may be requested; newer bytes of the same file may still be in

@@ -367,7 +367,8 @@ fn was_taken_over(bytes: &[u8], next: &NamedFile) -> io::Result<bool> {
     Ok(is_own(bytes) && is_unfinished && !is_own(&LogCursor::open(next, None)?.header))
 }
 
-/// The last transaction before this log's first, if zkfast wrote the log. Reads backwards until it finds a mark.
+/// The last transaction before this log's first, if zkfast wrote the log. Reads backwards until it finds a
+/// mark.
 pub(crate) fn previous_log(path: &Path) -> io::Result<Option<Zxid>> {
     let log = NamedFile { zxid: Zxid::ZERO, path: path.to_owned() };
     let mut cursor = LogCursor::of(File::open(path)?, &log, None, Advice::Random)?;

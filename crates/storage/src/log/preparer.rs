@@ -1,4 +1,4 @@
-//! Makes segments ahead of need, gives them their names, and trims them when they are full.
+//! Creates log segments in advance, renames them when they are used, and truncates them when they are full.
 //!
 //! Lives on a helper thread, so that none of it delays a flush: `fallocate` at once, zeros ahead of use (a write into
 //! zero-written space needs no journal commit: 65 us against 99 us for 4 KiB on ext4; docs/internals/design-decisions.md, "Log

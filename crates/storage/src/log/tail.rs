@@ -143,8 +143,8 @@ fn is_whole_but_for_its_length(bytes: &[u8], at: usize) -> bool {
         })
 }
 
-/// The last transaction before this file's first, according to the marks in `bytes`. They begin at `offset` of
-/// a log of zkfast. An incomplete last block is ignored.
+/// The last transaction before this file's first, according to the marks in `bytes`. They begin at `offset`
+/// of a log of zkfast. An incomplete last block is ignored.
 pub(crate) fn previous_of_blocks(bytes: &[u8], offset: u64) -> Option<Zxid> {
     let blocks = bytes.as_chunks::<BLOCK_BYTES>().0.iter().enumerate();
     // All marks of a file have the same value, and lie near its end.

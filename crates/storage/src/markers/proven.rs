@@ -1,4 +1,4 @@
-//! `committedZxid`: through which transaction a member of an ensemble knows its history to be committed.
+//! `committedZxid`: the last transaction in a member's history that is known to be committed.
 //!
 //! It lies beside the epoch files in `dataDir/version-2`, in hexadecimal; Apache's server ignores it. An outdated value is
 //! still a valid lower bound, so it is stored only occasionally, and a missing value counts as none. Its

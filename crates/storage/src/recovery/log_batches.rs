@@ -50,8 +50,9 @@ impl LogBatch {
     }
 }
 
-/// Begins to read the transactions after `after`, and up to `history_bytes_max` of the history before them. The returned function
-/// applies those transactions. If the tree outgrows its room, that function frees it and reads on.
+/// Begins to read the transactions after `after`, and up to `history_bytes_max` of the history before them.
+/// The returned function applies those transactions. If the tree outgrows its room, that function frees it
+/// and reads on.
 pub(crate) fn start<'scope>(
     scope: &'scope Scope<'scope, '_>,
     dirs: &'scope DataDirs,

@@ -1,4 +1,4 @@
-//! The files' part in repairing a wrong tree: rebuilding it from a snapshot and the logs, and keeping the evidence.
+//! Repairs a corrupt tree: rebuilds it from a snapshot and the logs, and keeps the faulty files as evidence.
 
 use crate::{
     data_dirs::{DataDirs, NamedFile, link_or_copy, naming, sync_names},

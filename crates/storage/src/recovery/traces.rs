@@ -1,7 +1,7 @@
-//! Finds traces of transactions that readable files lack: in the markers, and in the digests after a gap.
+//! Detects transactions that the readable files lack, from the markers and from the digests after a gap.
 //!
-//! To an application, an empty or shortened tree is an answer. So these traces fail a recovery, although
-//! the files lead to a state.
+//! An application cannot tell an empty or shortened tree from a correct one. So these traces fail a recovery,
+//! even if the remaining files are consistent.
 
 use super::{
     Recovered,

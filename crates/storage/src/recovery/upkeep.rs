@@ -1,4 +1,5 @@
-//! Lets the server compact a tree while logs are replayed into it. The writes fragment its memory as they did the first time.
+//! Lets the server compact a tree during a replay, because replayed writes fragment its memory as live ones
+//! do.
 
 use std::sync::OnceLock;
 use zkfast_tree::Tree;

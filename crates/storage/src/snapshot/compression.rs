@@ -1,4 +1,4 @@
-//! The three shapes of a snapshot file: plain, gzip, and snappy in xerial framing (rows P27, P28).
+//! The compression formats of a snapshot file: none, gzip, and snappy in xerial framing (rows P27, P28).
 //!
 //! Chosen by the file's extension, as Apache does. The checksum in the file is over the plain bytes.
 //!

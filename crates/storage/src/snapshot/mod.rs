@@ -1,4 +1,4 @@
-//! Snapshot files: written from a snapshot, found again, verified (rows P3, P5, P19-P29).
+//! Writes, verifies and loads snapshot files (rows P3, P5, P19-P29).
 //!
 //! Written on a helper thread, beside running traffic: the snapshot is a view pinned at one zxid, so the writer of the
 //! tree never waits for it. The bytes go out in bounded chunks, each made durable before the next, so that they never

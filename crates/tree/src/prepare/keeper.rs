@@ -92,8 +92,8 @@ impl Tree {
         }
     }
 
-    /// As [`prepare`](Self::prepare), for the operations of a Keeper write. `header` is that of a multi. Also returns
-    /// the number of steps that recursive removes took, whether they succeeded or not.
+    /// As [`prepare`](Self::prepare), for the operations of a Keeper write. `header` is that of a multi. Also
+    /// returns the number of steps that recursive removes took, whether they succeeded or not.
     ///
     /// # Panics
     /// If zxids do not rise.
