@@ -5,10 +5,10 @@
 //! each batch, so that superseded versions are freed on the way. Times are the thread's CPU time: other processes on
 //! the machine should not count.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use std::{hint::black_box, time::Duration};
-use zkfast_tree::{Ask, Reader, Tree, TreeConfig, snapshot};
+use zkfast_tree::{Reader, Tree, TreeConfig, WriteRequest, snapshot};
 use zkfast_wire::{
     Acl, Id, OpCode, Request, SessionId, Zxid,
     request::{CreateRequest, PathVersion, SetDataRequest},
@@ -86,11 +86,11 @@ impl World {
     fn run(&mut self, requests: &[Request<'_>]) -> Duration {
         let start = cpu_time();
         self.tree.prefetch(requests.iter().map(path_of));
-        let mut records = Vec::with_capacity(requests.len() * 256);
+        let mut records = BytesMut::with_capacity(requests.len() * 256);
         let mut ends = Vec::with_capacity(requests.len());
         for request in requests {
             self.zxid += 1;
-            let ask = Ask {
+            let write = WriteRequest {
                 session: SESSION,
                 cxid: 1,
                 zxid: Zxid(self.zxid),
@@ -99,7 +99,7 @@ impl World {
                 request,
                 identities: &self.identities,
             };
-            assert!(self.tree.prepare(&ask, &mut records).error.is_ok());
+            assert!(self.tree.prepare(&write, &mut records).error.is_ok());
             ends.push(records.len());
         }
         let records = Bytes::from(records);
@@ -155,7 +155,7 @@ impl World {
             let node = self.reader.node("/wide").expect("created above");
             let start = cpu_time();
             names.clear();
-            node.put_children(&mut names);
+            zkfast_wire::multi::put_children(&mut names, node.children());
             let list = cpu_time() - start;
             let root = self.reader.node("/").expect("the root");
             let start = cpu_time();

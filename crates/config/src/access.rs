@@ -48,7 +48,7 @@ pub fn logins(cfg: &Config) -> Result<Option<Logins>, ConfigError> {
 fn prepare(keys: &SaslKeys) -> Result<Logins, ConfigError> {
     let file = keys.jaas.as_ref().map(|(path, _)| path.as_path());
     let acceptor = Acceptor::new(keys.section(&keys.server_section)?, Audience::CLIENTS)
-        .map_err(|unfit| ConfigError::new(unfit.what, unfit.cure).at(file, None))?;
+        .map_err(|unfit| ConfigError::new(unfit.what, unfit.fix).at(file, None))?;
     if !keys.has_scheme {
         log::warn!(
             "Access lists cannot name SASL users, as with Apache, without authProvider.sasl={SASL_PROVIDER}."

@@ -5,7 +5,6 @@ use crate::{
     records::{self, ChildStat, Slot},
     version::Version,
 };
-use bytes::BufMut;
 use std::{marker::PhantomData, ptr::NonNull};
 use zkfast_wire::{Acl, Stat, StatPersisted, Zxid};
 
@@ -81,7 +80,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The shared list behind [`acl`](Self::acl); `None` is the open list.
-    #[doc(hidden)]
     #[inline]
     pub fn acl_list(&self) -> Option<&'a AclList> {
         // SAFETY: guaranteed by the caller of `new`.
@@ -155,21 +153,18 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The node's term in the digest of the newest state, regardless of this view.
-    #[doc(hidden)]
     #[inline]
     pub fn crc(&self) -> u32 {
         self.slot().crc()
     }
 
     /// Stores the node's term in the digest. For the writer only.
-    #[doc(hidden)]
     #[inline]
     pub fn set_crc(&self, crc: u32) {
         self.slot().set_crc(crc);
     }
 
     /// Raw cversion and pzxid.
-    #[doc(hidden)]
     #[inline]
     pub fn children_state(&self) -> Children {
         // SAFETY: guaranteed by the caller of `new`.
@@ -180,7 +175,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// Number of children.
-    #[doc(hidden)]
     #[inline]
     pub fn child_count(&self) -> i32 {
         // SAFETY: guaranteed by the caller of `new`.
@@ -188,7 +182,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The parent at the same view; `None` for the root.
-    #[doc(hidden)]
     #[inline]
     pub fn parent(&self) -> Option<Self> {
         // SAFETY: a parent lives as long as its child is visible.
@@ -196,7 +189,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The children at this view, oldest first (T26).
-    #[doc(hidden)]
     #[inline]
     pub fn child_nodes(&self) -> impl Iterator<Item = Self> + use<'a> {
         let view = self.view;
@@ -249,7 +241,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The node after this one in a walk that visits each parent before its children, below and including `top`.
-    #[doc(hidden)]
     #[inline]
     pub fn next_in_walk(&self, top: Self) -> Option<Self> {
         // SAFETY: what a reader reaches between two quiescent points is valid until the second.
@@ -260,7 +251,6 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The node after this one and its descendants, in the same walk.
-    #[doc(hidden)]
     #[inline]
     pub fn next_after_subtree(&self, top: Self) -> Option<Self> {
         let view = self.view;
@@ -276,20 +266,6 @@ impl<'a> NodeRef<'a> {
             }
         }
         None
-    }
-
-    /// Writes the names of the children as a jute vector and returns their number: the body of getChildren, without a
-    /// copy in between.
-    pub fn put_children(&self, out: &mut impl BufMut) -> usize {
-        let count = self.child_count();
-        out.put_i32(count);
-        let mut written = 0;
-        for name in self.children() {
-            zkfast_wire::jute::put_text(out, name);
-            written += 1;
-        }
-        assert!(written == count as usize, "a node has as many children as it counts");
-        written
     }
 }
 

@@ -111,17 +111,10 @@ impl Znodes {
             None => self.shared.table.prefetch_entry(hash),
         }
     }
-
-    /// Fetches the stat in the newest version of a node.
-    #[inline]
-    pub fn prefetch_version(&self, bookmark: Bookmark) {
-        self.prefetch_marked([(0, Some(bookmark))].into_iter());
-    }
 }
 
 impl NodeRef<'_> {
     /// Prefetches the data of the next siblings, for a walk. Returns their number.
-    #[doc(hidden)]
     #[inline]
     pub fn prefetch_siblings(&self) -> usize {
         // SAFETY: what a reader reaches between two quiescent points is valid until the second.

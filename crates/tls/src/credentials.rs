@@ -143,12 +143,8 @@ impl Credentials {
         loaded.in_use().into_iter().map(days).collect()
     }
 
-    /// Why a peer with the same trust store would refuse this server's certificate, if it calls the server by one of `hosts`.
-    pub fn refusal_of_own(&self, hosts: &[&str]) -> Option<String> {
-        self.refusal_by(self, TlsRole::Server, hosts)
-    }
-
-    /// The same for a peer with the trust store of `peer`, to which this server presents its certificate in `role`.
+    /// Why a peer with the trust store of `peer` would refuse the certificate that this server presents in
+    /// `role`, if the peer calls this server by one of `hosts`.
     pub(crate) fn refusal_by(&self, peer: &Self, role: TlsRole, hosts: &[&str]) -> Option<String> {
         let (loaded, trust) = (self.loaded(), peer.loaded().trust.clone()?);
         let refusal = |key: &Arc<CertifiedKey>| {
@@ -391,14 +387,14 @@ pub(crate) fn own_keys(store: &StoreKeys) -> Result<OwnKeys, ConfigError> {
 }
 
 fn nobody_trusted(store: &StoreKeys, found: &Store) -> ConfigError {
-    let cure = match found.unmarked {
+    let fix = match found.unmarked {
         0 => "Import those of the authorities that made the other side's certificates.",
         _ => {
             "Java sees none either: OpenSSL does not mark those that are trusted. Import them with keytool -importcert, or name a \
              PEM file."
         }
     };
-    stores::unusable(store, "has no trusted certificate", cure)
+    stores::unusable(store, "has no trusted certificate", fix)
 }
 
 fn open(store: &StoreKeys) -> Result<Store, ConfigError> {
@@ -406,13 +402,13 @@ fn open(store: &StoreKeys) -> Result<Store, ConfigError> {
         None => store.password.reveal().to_owned(),
         Some(path) => password_in(path).map_err(StoreError::Unreadable).map_err(|error| {
             let what = format!("the file of {}.passwordPath {error}", store.name);
-            ConfigError::new(what, error.cure()).at(Some(path), None)
+            ConfigError::new(what, error.fix()).at(Some(path), None)
         })?,
     };
     stores::read(&store.location, &password).map_err(|error| match error {
         StoreError::WrongPassword if password.ends_with(char::is_whitespace) => {
-            let cure = "In the file of passwordPath all but the last line feed counts: remove a carriage return or an empty line.";
-            stores::unusable(store, &format!("{error}, which ends in white space"), cure)
+            let fix = "In the file of passwordPath all but the last line feed counts: remove a carriage return or an empty line.";
+            stores::unusable(store, &format!("{error}, which ends in white space"), fix)
         }
         _ => error.of(store),
     })

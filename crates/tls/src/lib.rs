@@ -2,17 +2,15 @@
 //! is an accepted connection, which [`Handshakes`] secures on its own threads with the configured [`Credentials`].
 //! [`SharedStream`] connects two servers, and `quorum` authenticates them. The crate does not decode requests or decide
 //! on permissions.
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod admin;
 mod algorithms;
-mod ask;
 mod channel;
 mod client;
 mod credentials;
 mod either;
-#[doc(hidden)]
+mod four_letter;
 pub mod fuzzing;
 mod handshakes;
 mod hello;
@@ -32,10 +30,10 @@ mod suites;
 mod trust;
 mod verifier;
 
-pub use ask::ask;
 pub use client::{client_config, unverified_client_config};
 pub use credentials::Credentials;
-pub use handshakes::{Greeted, HandshakeError, Handshakes, Opening, Told};
+pub use four_letter::four_letter_command;
+pub use handshakes::{Greeted, HandshakeError, Handshakes, OnFinished, Opening};
 pub use provider::allow_groups;
 pub use reasons::io_reason;
 pub use shared::SharedStream;

@@ -1,4 +1,4 @@
-//! The only place where state changes (rows T9-T18, T34, T35, S7, P17, P18, P30, W10-W15).
+//! Applies transactions to the tree (rows T9-T18, T34, T35, S7, P17, P18, P30, W10-W15).
 //!
 //! Runs on the pipeline core, in zxid order, on every replica, over the same bytes. A transaction's content was decided
 //! when it was prepared; here nothing is checked, so that each replica arrives at the same state. Over a snapshot that
@@ -126,7 +126,6 @@ pub enum ApplyError {
 }
 
 /// Beyond any epoch that an ensemble will see; the numbers above have a meaning of their own in the version store.
-#[doc(hidden)]
 pub const ZXID_MAX: Zxid = Zxid(i64::MAX - 16);
 
 /// In a tree of so few znodes, hashing the paths of a multi twice costs more than the cache misses that it saves.
@@ -178,7 +177,7 @@ impl TxnContext<'_> {
 }
 
 /// The changes of one transaction, in the order in which watches fire; most change one node.
-pub type Changes = SmallVec<[Change; 1]>;
+pub type Changes = SmallVec<Change, 1>;
 
 impl Tree {
     /// Applies one record: a `TxnHeader` and its body, as [`prepare`](Tree::prepare) wrote it here or on another server.
@@ -192,7 +191,6 @@ impl Tree {
 
     /// The same for a [validated](Txn::validate_record) record that is a slice of `buffer`. A multi that is not valid may be applied
     /// in part.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn apply_within(&mut self, buffer: &Bytes, record: &[u8]) -> Result<Applied, ApplyError> {
         let (mut answer, mut changes) = (Answer::Empty, Changes::new());
@@ -201,7 +199,6 @@ impl Tree {
     }
 
     /// The same with the outcome written in place, as by [`apply_plan`](Self::apply_plan).
-    #[doc(hidden)]
     #[inline(always)]
     pub fn apply_into(
         &mut self,

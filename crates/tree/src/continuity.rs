@@ -46,14 +46,12 @@ impl Tree {
     }
 
     /// Whether a znode records a transaction after `after` and before `before`.
-    #[doc(hidden)]
     pub fn shows_write_between(&self, after: Zxid, before: Zxid) -> bool {
         shows_write_between(self, after, before)
     }
 
     /// The first create or set that a znode records after the transaction `after`, and after all those that
     /// are not later than `time_ms`. So a write by a leader whose clock was ahead does not count.
-    #[doc(hidden)]
     pub fn first_write_after(&self, after: Zxid, time_ms: i64) -> Option<Zxid> {
         let writes = || {
             let lasting = subtree(Some(self.root())).filter(|node| is_lasting(node.path(), node.owner()));
@@ -242,7 +240,8 @@ pub(crate) fn is_lasting(znode: &str, owner: Owner) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{Contradiction::*, *};
-    use crate::{Ask, TreeConfig};
+    use crate::{TreeConfig, WriteRequest};
+    use bytes::BytesMut;
     use proptest::prelude::*;
     use zkfast_wire::{
         Acl, OpCode, Request, SessionId,
@@ -266,7 +265,7 @@ mod tests {
                     _ => Request::Delete(PathVersion { path, version: -1 }),
                 };
                 let (zxid, op) = (Zxid(tree.last_applied().0 + 1), request.op());
-                let ask = Ask {
+                let write_request = WriteRequest {
                     session: SessionId(1),
                     cxid: 1,
                     zxid,
@@ -275,8 +274,8 @@ mod tests {
                     request: &request,
                     identities: &[],
                 };
-                let mut record = Vec::new();
-                tree.prepare(&ask, &mut record);
+                let mut record = BytesMut::new();
+                tree.prepare(&write_request, &mut record);
                 tree.apply(&record.into()).expect("what was prepared");
             }
         }

@@ -1,4 +1,4 @@
-//! The replicated state: znodes, sessions, ACLs, and the three things one can do with them.
+//! The replicated state: znodes, sessions and ACLs. It has three operations.
 //!
 //! * [`Tree::prepare`] turns a request into a transaction: it checks the request against the applied state with what is
 //!   under way on top, and writes one record, always (a refusal is a record too, T27).
@@ -6,20 +6,18 @@
 //! * [`Reader`] reads, on any core, at a view of its own, without a lock and without waiting for the writer.
 //!
 //! Pure: no clock, no randomness, no file, no socket, no thread. Time, session ids and zxids come in as arguments. The
-//! crate has never heard of an epoch's meaning, a peer or a connection. Nothing depends on the order of a hash table.
+//! crate does not deal with epochs, peers or connections. Nothing depends on the order of a hash table.
 //!
 //! Modules: `path` names; `acl` lists and checks; `session` ids, passwords, deadlines; `owned` nodes that are deleted
 //! automatically; `draft` work done ahead of `prepare`; `overlay` prepared changes; `plan` how they are applied; `prepare`,
 //! `apply`, `read`; `watch` which core to wake; `snapshot` snapshots; `load` and `replay` recovery; `digest`;
 //! `continuity` whether one tree can be a later state of another; `quota` subtree usage; `znodes` the version store (`zkfast-mvcc`).
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod acl;
 mod acl_table;
 pub mod apply;
 mod close;
-mod compat;
 mod continuity;
 mod digest;
 mod draft;
@@ -30,13 +28,12 @@ mod overlay;
 pub mod owned;
 pub mod path;
 mod plan;
-pub mod prepare;
+mod prepare;
 pub mod quota;
 pub mod read;
 mod replay;
 mod sequence_limit;
 pub mod session;
-#[doc(hidden)]
 pub mod sharded;
 pub mod snapshot;
 mod snapshot_index;
@@ -45,27 +42,19 @@ mod x500;
 mod znodes;
 
 pub use apply::{Answer, Applied, ApplyError, Change, ChangeKind, Changes, MultiAnswer};
-#[doc(hidden)]
-pub use compat::*;
 pub use continuity::Contradiction;
 pub use digest::{DIGEST_VERSION, DigestDifference, LoggedDigest};
 pub use draft::Draft;
-#[doc(hidden)]
 pub use ephemeral_limit::RefusedEphemerals;
-#[doc(hidden)]
 pub use load::{NodeBatch, NodeDecoder, TreeLoader};
-#[doc(hidden)]
 pub use memory::TreeCounts;
-pub use prepare::{Ask, Prepared};
+pub use prepare::{Prepared, WriteRequest};
 pub use read::Reader;
-#[doc(hidden)]
 pub use replay::ReplayBatch;
 pub use session::{ExpiryQueue, Sessions};
 pub use snapshot::{EphemeralParent, SnapshotDecodeError, SnapshotWriter};
 pub use snapshot_index::SnapshotIndex;
-#[doc(hidden)]
 pub use watch::PrefixHasher;
-#[doc(hidden)]
 pub use zkfast_mvcc::{
     Block, HeapUsage, Pin, Release, prefetch_bytes, prefetch_next_read, prefetch_next_write,
 };
@@ -102,7 +91,6 @@ pub struct TreeConfig {
     /// `enforceQuota`: hard limits refuse (T42); without it they are only counted against.
     pub enforces_quotas: bool,
     /// `maxSessionEphemerals`.
-    #[doc(hidden)]
     pub session_ephemerals_max: Option<std::num::NonZeroU32>,
     /// Bytes of the longest transaction to be made; 0 for any. Who reads the log refuses longer ones: with Apache's
     /// defaults above 2 MiB (J6).
@@ -162,7 +150,6 @@ impl Tree {
     }
 
     /// As [`Self::shows_members`], and compares the TLS ports too.
-    #[doc(hidden)]
     pub fn shows_lines(&self, lines: &Ensemble) -> bool {
         self.shows_members(lines) && self.members().is_none_or(|shown| shown.to_string() == lines.to_string())
     }
@@ -211,21 +198,21 @@ impl Tree {
         )
     }
 
-    /// The same for a client core that may be [forsaken](Self::forsake).
+    /// The same for a client core that may be [evicted](Self::evict).
     pub fn reader_of(&mut self, core: u16) -> Reader {
         let mut reading = self.znodes.reading(false, Some(core));
         reading.idle();
         Reader::new(reading, InterestBooks::new(self.interest.clone()), self.drafter.clone())
     }
 
-    /// Keeps no old versions any more for a core that does not run: its reader [rests](Reader::rest), and will not wake up.
-    /// False if it does not rest: then it may be reading, and everything that it may need is kept.
-    pub fn forsake(&self, core: u16) -> bool {
+    /// Stops keeping old versions for a stalled core. Its [idle](Reader::idle) reader cannot be activated
+    /// again. Returns false and changes nothing if the reader is active, because it may be reading.
+    pub fn evict(&self, core: u16) -> bool {
         self.znodes.evict(core)
     }
 
-    /// Where the slowest of the snapshots and of the readers that are no core's stands; `None` if all of them rest. While the number
-    /// stays the same, nothing that is replaced is freed.
+    /// The oldest epoch of the snapshots and of the readers that belong to no core; `None` if all are idle.
+    /// No replaced version is freed until this epoch advances.
     pub fn helpers_epoch(&self) -> Option<u64> {
         self.znodes.helpers_epoch()
     }

@@ -1,11 +1,12 @@
-//! Nodes that somebody or something will take away: ephemerals by session, containers, TTL nodes (rows T16-T24).
+//! Znodes that are deleted automatically: ephemerals by session, containers and TTL nodes (rows T16-T24).
 //!
 //! Lists of paths beside the tree, kept by the apply step. Ordered, so that results derived from them do not depend
 //! on a hash.
 
 use hashbrown::HashMap;
 use std::collections::BTreeSet;
-pub use zkfast_mvcc::{CONTAINER_OWNER, Owner, TTL_MS_MAX};
+pub use zkfast_mvcc::Owner;
+pub(crate) use zkfast_mvcc::TTL_MS_MAX;
 use zkfast_wire::SessionId;
 
 /// The paths by who owns them.

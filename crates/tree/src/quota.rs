@@ -1,4 +1,4 @@
-//! How much a subtree holds and may hold (rows T39-T43; Java's `Quotas`, `StatsTrack`, `PathTrie`).
+//! Quotas: the usage and the limits of subtrees (rows T39-T43; Java's `Quotas`, `StatsTrack`, `PathTrie`).
 //!
 //! A quota is two ordinary nodes that clients create: `/zookeeper/quota<path>/zookeeper_limits` holds the limits and
 //! switches the quota on, `.../zookeeper_stats` is where the server writes the current usage. The apply step rewrites
@@ -20,7 +20,7 @@ use zkfast_wire::{ErrorCode, Zxid};
 /// The node that makes a quota: its data says how much is allowed.
 pub const LIMITS: &str = "zookeeper_limits";
 /// The node in which the server counts.
-pub const STATS: &str = "zookeeper_stats";
+pub(crate) const STATS: &str = "zookeeper_stats";
 
 /// Nodes and bytes of data; -1 for no limit.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -115,7 +115,7 @@ pub struct NamespaceQuota {
 }
 
 /// The first name of a path.
-pub fn namespace(path: &str) -> &str {
+pub(crate) fn namespace(path: &str) -> &str {
     path.split('/').nth(1).unwrap_or_default()
 }
 
@@ -167,8 +167,6 @@ pub(crate) struct Quotas {
     exceeded: Option<Exceeded>,
     /// Refusals since they were taken, by namespace.
     refused: BTreeMap<String, u64>,
-    /// All refusals, taken or not.
-    pub(crate) refused_count: u64,
     /// See [`Tree::take_recount`].
     pub(crate) has_recount: bool,
 }
@@ -386,7 +384,6 @@ impl Tree {
                 self.quotas.exceeded = Some(exceeded);
                 if is_hard {
                     *self.quotas.refused.entry(namespace(quota).to_owned()).or_default() += 1;
-                    self.quotas.refused_count += 1;
                     return Err(ErrorCode::QUOTA_EXCEEDED);
                 }
             }
@@ -405,7 +402,6 @@ impl Tree {
     }
 
     /// Whether the creation of a stats node was prepared since the last call. Applying it walks the quota's whole subtree.
-    #[doc(hidden)]
     #[inline]
     pub fn take_recount(&mut self) -> bool {
         std::mem::take(&mut self.quotas.has_recount)

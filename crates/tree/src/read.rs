@@ -44,24 +44,23 @@ impl Reader {
         self.reading.publish();
     }
 
-    /// The same before the core sleeps, for however long: it reads nothing before [`rouse`](Self::rouse).
-    pub fn rest(&mut self) {
+    /// Publishes the view before the core sleeps. It must not read until [`activate`](Self::activate).
+    pub fn idle(&mut self) {
         self.reading.idle();
     }
 
     /// Whether it may read.
-    pub fn is_awake(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.reading.is_active()
     }
 
-    /// When the core has slept. False if the tree has given it up meanwhile ([`Tree::forsake`](crate::Tree::forsake)): it
-    /// needs another reader.
-    pub fn rouse(&mut self) -> bool {
+    /// Ends the idle state. False if the tree has [evicted](crate::Tree::evict) this reader meanwhile; the
+    /// core then needs a new one.
+    pub fn activate(&mut self) -> bool {
         self.reading.activate()
     }
 
     /// Whether the writer has cancelled this [pinned reader](crate::Tree::pinned_reader). It should stop and be dropped.
-    #[doc(hidden)]
     pub fn is_cancelled(&self) -> bool {
         self.reading.is_cancelled()
     }
@@ -82,7 +81,6 @@ impl Reader {
 
     /// An upper bound for the bytes of data at `path`, at most 1 KiB too high. It is usually cheaper than
     /// [`Self::node`].
-    #[doc(hidden)]
     #[inline]
     pub fn data_bytes_max(&self, path: &[u8]) -> usize {
         self.reading.data_bytes_max(if path.is_empty() { path::ROOT.as_bytes() } else { path })
@@ -102,17 +100,11 @@ impl Reader {
         self.drafter.draft(op, body, identities)
     }
 
-    /// Number of nodes below `path`, system nodes included (T25): `None` if there is no such node.
-    pub fn all_children_number(&self, path: &str) -> Option<i32> {
-        self.node(path).map(|node| node.descendant_count())
-    }
-
     /// Keeps the tree readable at `view` through [`held_children`](Self::held_children) while this reader's view moves on. Old
     /// versions are not freed meanwhile. `None` ends that.
     ///
     /// # Panics
     /// Unless `view` lies between the view that was held so far, or else this reader's view, and this reader's view.
-    #[doc(hidden)]
     pub fn hold_view(&mut self, view: Option<Zxid>) {
         self.reading.hold(view);
     }
@@ -121,7 +113,6 @@ impl Reader {
     ///
     /// # Panics
     /// If no view is held.
-    #[doc(hidden)]
     pub fn held_children(
         &self,
         parent: &str,
@@ -134,7 +125,6 @@ impl Reader {
     ///
     /// # Panics
     /// Unless `view` lies between the held view and this reader's view.
-    #[doc(hidden)]
     pub fn children_at(
         &self,
         view: Zxid,
@@ -151,7 +141,6 @@ impl Reader {
     }
 
     /// False if `core` surely has no interest in this change.
-    #[doc(hidden)]
     #[inline]
     pub fn may_interest(&self, change: &crate::Change, core: u32) -> bool {
         let interest = &self.books.interest;

@@ -1,4 +1,5 @@
-//! Replays a log in two halves that can run on different threads: what needs no tree, and the changes themselves.
+//! Replays a log in two stages that can run on different threads: decoding, which needs no tree, and
+//! applying.
 //!
 //! The first half validates a record, and computes the hashes and content digests of the znodes that it creates or sets. The
 //! changes are made by the functions of [`apply`](crate::apply), without answers or events.
@@ -107,7 +108,6 @@ impl Tree {
     ///
     /// # Errors
     /// The index of the first record that was not applied, and the reason.
-    #[doc(hidden)]
     pub fn replay(&mut self, batch: &ReplayBatch) -> Result<(), (usize, ApplyError)> {
         let (mut prefetched, mut changes) = (0, Changes::new());
         for (index, record) in batch.records.iter().enumerate() {

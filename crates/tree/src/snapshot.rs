@@ -1,7 +1,8 @@
 //! A snapshot's body: sessions, ACL map, nodes, end mark (rows P20-P23, P30, P32, S8).
 //!
-//! Writing runs on a helper thread beside the writer: an [`SnapshotWriter`] is a reader pinned at one zxid, so the snapshot is
-//! exact, not fuzzy, and nothing waits for it. Loading builds a tree from bytes, Apache's fuzzy snapshots included.
+//! Writing runs on a helper thread beside the writer: a [`SnapshotWriter`] is a reader pinned at one zxid, so
+//! the snapshot is exact, not fuzzy, and nothing waits for it. Loading builds a tree from bytes, Apache's
+//! fuzzy snapshots included.
 
 use crate::{
     NodeBatch, Tree, TreeConfig, TreeLoader,
@@ -96,19 +97,16 @@ impl SnapshotWriter {
     }
 
     /// Declares that the server can do without this snapshot, so it is cancelled instead of slowing writes.
-    #[doc(hidden)]
     pub fn make_optional(&self) {
         self.reading.make_optional();
     }
 
     /// Whether writes wait for this snapshot, so that it must not pause.
-    #[doc(hidden)]
     pub fn is_hurried(&self) -> bool {
         self.reading.is_hurried()
     }
 
     /// Whether the chunks have ended early, because the writer has cancelled the snapshot: see [`Tree::pins`].
-    #[doc(hidden)]
     pub fn is_cancelled(&self) -> bool {
         matches!(self.stage, Stage::Cancelled)
     }

@@ -1,5 +1,5 @@
-//! Which texts are names of certificate subjects, as Java's `X500Principal` takes them: an access list with another one is
-//! refused (A9).
+//! Validates the name of a certificate's subject as Java's `X500Principal` does. An ACL with an invalid name
+//! is refused (A9).
 
 /// Types that have a name (`AVAKeyword` of Java 17); the others are written as numbers.
 const KEYWORDS: [&str; 21] = [
@@ -27,7 +27,7 @@ const KEYWORDS: [&str; 21] = [
 ];
 
 /// Whether `text` is a name: pairs such as `CN=kafka` with commas, semicolons or plus signs between them. An empty one is one.
-pub fn is_name(text: &str) -> bool {
+pub(crate) fn is_name(text: &str) -> bool {
     text.is_empty() || parts(text).is_some_and(|parts| parts.into_iter().all(is_pair))
 }
 

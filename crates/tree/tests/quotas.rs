@@ -1,9 +1,9 @@
 //! Quotas: what subtrees hold is counted without drift, what they may hold is enforced (rows T39-T43).
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use zkfast_tree::{
-    Answer, Ask, MultiAnswer, Tree, TreeConfig,
+    Answer, MultiAnswer, Tree, TreeConfig, WriteRequest,
     quota::{NamespaceQuota, Track},
     snapshot,
 };
@@ -65,9 +65,9 @@ impl Server {
         self.zxid += 1;
         let (zxid, time_ms) = (Zxid(self.zxid), 1_000 * self.zxid);
         let op = op_of(request);
-        let ask = Ask { session: SESSION, cxid: 1, zxid, time_ms, op, request, identities: &[] };
-        let mut record = Vec::new();
-        self.tree.prepare(&ask, &mut record);
+        let write = WriteRequest { session: SESSION, cxid: 1, zxid, time_ms, op, request, identities: &[] };
+        let mut record = BytesMut::new();
+        self.tree.prepare(&write, &mut record);
         Bytes::from(record)
     }
 
@@ -115,12 +115,7 @@ fn counted(tree: &Tree, path: &str) -> String {
         let Some(node) = tree.node(&path) else { continue };
         count += 1;
         bytes += node.data().map_or(0, <[u8]>::len);
-        let mut names = Vec::new();
-        node.put_children(&mut names);
-        let mut decoder = zkfast_wire::Decoder::new(&names);
-        for name in decoder.texts("names").unwrap() {
-            open.push(format!("{path}/{name}"));
-        }
+        open.extend(node.children().map(|name| format!("{path}/{name}")));
     }
     format!("count={count},bytes={bytes}")
 }
@@ -245,9 +240,6 @@ fn quotas_are_added_up_by_namespace() {
     assert_eq!(server.run(&create("/d/f", 0, 0)), Answer::Error(ErrorCode::QUOTA_EXCEEDED));
     assert_eq!(server.tree.take_quota_refusals(), [("d".to_owned(), 1)].into());
     assert!(server.tree.take_quota_refusals().is_empty(), "each is told once");
-    #[allow(deprecated)]
-    let total = server.tree.quota_refusals();
-    assert_eq!(total, 1, "the released counter is not reset");
 }
 
 /// Under an older leader, a client may write anything into the nodes: no transaction may fail for it.

@@ -1,11 +1,11 @@
 //! Rules that the random streams of `against_naive` do not reach or do not show: the end of a counter, events' ACLs, whom to
 //! wake, the reaper, records of old logs, damaged bytes.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use zkfast_tree::{
-    Answer, Applied, ApplyError, Ask, ChangeKind, MultiAnswer, SnapshotDecodeError, Tree, TreeConfig,
-    snapshot,
+    Answer, Applied, ApplyError, ChangeKind, MultiAnswer, SnapshotDecodeError, Tree, TreeConfig,
+    WriteRequest, snapshot,
 };
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, Txn, TxnHeader, Zxid,
@@ -31,7 +31,7 @@ impl Server {
 
     fn record(&mut self, op: OpCode, request: &Request<'_>) -> Bytes {
         self.zxid += 1;
-        let ask = Ask {
+        let write = WriteRequest {
             session: SESSION,
             cxid: 1,
             zxid: Zxid(self.zxid),
@@ -40,8 +40,8 @@ impl Server {
             request,
             identities: &[Id::new("digest", "ann:h")],
         };
-        let mut record = Vec::new();
-        self.tree.prepare(&ask, &mut record);
+        let mut record = BytesMut::new();
+        self.tree.prepare(&write, &mut record);
         Bytes::from(record)
     }
 

@@ -218,14 +218,14 @@ fn member_checks_its_older_snapshot_in_the_background() {
     for zxid in 1..=LAST + 1 {
         tree.apply(&create_with(zxid, &vec![1; DATA_BYTES]).into()).unwrap();
         if zxid >= LAST {
-            snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default()).unwrap();
+            snapshot::write(tree.snapshot(), &dirs, SnapshotOptions::default(), None).unwrap();
         }
     }
     fs::write(dirs.logs.join(format!("log.{:x}", LAST + 1)), log_bytes(LAST + 1..=LAST + 1, DATA_BYTES))
         .unwrap();
     let older = dirs.snapshots().unwrap().remove(0).path;
     Damage::FlippedBit.apply(&older, 1 << 20);
-    let options = RecoveryOptions { told_bytes_max: u64::MAX, ..RecoveryOptions::default() };
+    let options = RecoveryOptions { history_bytes_max: u64::MAX, ..RecoveryOptions::default() };
     let recovered = recover(&dirs, &config(), &options).unwrap();
     assert_eq!(recovered.floor, Zxid(LAST), "the start has read the older snapshot");
     let check = DeferredCheck::after(&recovered, &dirs).expect("a check");

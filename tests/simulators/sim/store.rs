@@ -175,7 +175,7 @@ impl Store {
 
     /// What the next start finds; the log is open behind it, and the tree shows it.
     pub fn recover(&mut self) -> Found {
-        let options = RecoveryOptions { told_bytes_max: u64::MAX, ..RecoveryOptions::default() };
+        let options = RecoveryOptions { history_bytes_max: u64::MAX, ..RecoveryOptions::default() };
         let recovered = recover(&self.dirs, &config(), &options).unwrap_or_else(|error| {
             panic!("a crash is never damage: {error}");
         });
@@ -231,9 +231,8 @@ impl Store {
 
     /// Takes a snapshot of what the tree shows, and purges what it makes needless; through which zxid.
     pub fn snapshot(&mut self) -> Zxid {
-        let written =
-            snapshot::write(self.tree.snapshot(), &self.dirs, SnapshotOptions::default()).expect("room");
-        assert!(written.digest_agrees, "a digest counted node by node is not the one that was kept");
+        let written = snapshot::write(self.tree.snapshot(), &self.dirs, SnapshotOptions::default(), None)
+            .expect("room, and a digest that agrees with the nodes");
         if let Some(hidden) = self.hides.take_if(|hidden| *hidden < written.zxid) {
             let _ = fs::remove_file(self.dirs.snapshots.join(format!("snapshot.{:x}", hidden.0)));
         }

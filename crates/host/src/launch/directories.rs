@@ -133,7 +133,7 @@ pub fn recovery_options(cfg: &Config, is_member: bool, is_vouched: bool) -> Reco
         trusts_empty: cfg.storage.trust_empty_snapshot,
         is_only_copy: !has_other_voters(cfg),
         snapshot: snapshot_options(&cfg.storage),
-        told_bytes_max: if is_member { limits::TOLD_LOG_BYTES } else { 0 },
+        history_bytes_max: if is_member { limits::TOLD_LOG_BYTES } else { 0 },
     }
 }
 

@@ -1,4 +1,4 @@
-//! Makes a data directory of a tree.
+//! Writes a tree into a data directory, in place of the existing data.
 //!
 //! The new files are written into `version-2/restoring`, and moved up after the old ones were moved aside. A server does not start
 //! while that folder is there (`misnamed`), so an interrupted restore never passes for an empty or an older state. `version-2`
@@ -139,7 +139,7 @@ impl RestoreTarget {
             contents(&folder)?.iter().try_for_each(fs::remove_file)?;
             let (staged, last) =
                 (DataDirs { snapshots: folder.clone(), logs: folder.clone() }, tree.last_applied());
-            snapshot::write(tree.snapshot(), &staged, options).map_err(|error| error.source)?;
+            snapshot::write(tree.snapshot(), &staged, options, None).map_err(|error| error.source)?;
             for file in [EpochFile::Accepted, EpochFile::Current] {
                 epochs::write(&folder, file, last.epoch()).map_err(io::Error::other)?;
             }
@@ -185,15 +185,15 @@ impl RestoreTarget {
         for path in contents(&staged)? {
             fs::rename(&path, self.dirs.snapshots.join(path.file_name().unwrap_or_default()))?;
         }
-        let mut made = self.contents()?;
+        let mut created = self.contents()?;
         if let Some(id) = id {
             let path = self.dirs.snapshots.with_file_name("myid");
             fs::write(&path, format!("{id}\n"))?;
             fs::File::open(&path)?.sync_all()?;
             sync_names(&std::path::absolute(&path)?.with_file_name(""))?;
-            made.push(path);
+            created.push(path);
         }
-        made.iter().try_for_each(|path| give_to_owner_of(&self.owner, path))?;
+        created.iter().try_for_each(|path| give_to_owner_of(&self.owner, path))?;
         sync_names(&self.dirs.snapshots)?;
         fs::remove_dir(staged)?;
         sync_names(&self.dirs.snapshots)?;

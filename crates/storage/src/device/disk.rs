@@ -30,8 +30,6 @@ use zkfast_config::file_system::{is_unsupported, sync_open_directory};
 /// One write of the log. Its memory belongs to the thread that has this.
 #[derive(Debug)]
 pub struct LogWrite<F = Arc<SegmentFile>> {
-    /// Counts the writes of a log. One that is made again keeps its number.
-    pub number: u64,
     /// The segment.
     pub file: F,
     /// Where in it, bytes; whole blocks.
@@ -40,8 +38,6 @@ pub struct LogWrite<F = Arc<SegmentFile>> {
     pub half: Half,
     /// How many of them; whole blocks.
     pub length: usize,
-    /// No other write is in flight, and none is started before this one is over.
-    pub is_alone: bool,
 }
 
 impl<F> LogWrite<F> {
@@ -59,16 +55,17 @@ pub trait Flusher: Send {
     /// An open segment.
     type File: Clone + Send + std::fmt::Debug;
 
-    /// Starts a write, durable when it has finished (unless the file was opened without sync).
+    /// Starts a write while no other is in flight. It is durable when it has finished, unless
+    /// `forceSync=no`.
     fn start(&mut self, write: LogWrite<Self::File>) -> Result<(), LogFailure>;
 
-    /// One of the writes that have finished. Makes no system call.
+    /// Returns the write if it has finished. Makes no system call.
     fn finished(&mut self) -> Result<Option<EndedWrite<Self::File>>, LogFailure>;
 
     /// Adds 1 to the eventfd that wakes when a write has finished, at once if one has.
     fn wake_when_finished(&mut self);
 
-    /// Waits until all writes have finished.
+    /// Waits until the write has finished.
     fn wait(&mut self) -> Result<(), LogFailure>;
 
     /// The time by which writes are tried again.
@@ -99,7 +96,6 @@ pub trait Directory: Send + 'static {
     /// Writes zeros; not durable before `sync`. Whole blocks, at most [`ZERO_CHUNK_BYTES`].
     fn write_zeros(&mut self, file: &Self::File, offset: u64, bytes: u64) -> io::Result<()>;
     /// Copies a range of whole blocks, as far as `source` has them; not durable before `sync`.
-    #[doc(hidden)]
     fn copy(&mut self, _source: &Self::File, _target: &Self::File, _range: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -116,7 +112,7 @@ pub trait Directory: Send + 'static {
 }
 
 /// Name of a segment that has none yet. Neither `log.` nor `snapshot.`: other readers of the directory pass it over.
-pub const PREPARED_PREFIX: &str = "prepared-";
+pub(crate) const PREPARED_PREFIX: &str = "prepared-";
 
 /// Whether a segment with reserved space lies unused in `directory`: a log that is opened there gets that space.
 pub fn has_prepared(directory: &Path) -> bool {
@@ -135,7 +131,7 @@ pub const ZERO_CHUNK_BYTES: u64 = 256 * 1024;
 /// An open log segment: the same file twice, since O_DSYNC is a property of the opening and zeros need none.
 #[derive(Debug)]
 pub struct SegmentFile {
-    /// For batches: O_DIRECT where [`LogDirectory::is_direct`], and O_DSYNC with [`Durability::Dsync`].
+    /// For batches: O_DIRECT where the file system allows it, and O_DSYNC with [`Durability::Dsync`].
     pub batches: File,
     /// The way a batch is made durable.
     pub durability: Durability,
@@ -255,7 +251,7 @@ impl LogDirectory {
     }
 
     /// Whether batches bypass the page cache here.
-    pub fn is_direct(&self) -> bool {
+    pub(crate) fn is_direct(&self) -> bool {
         self.direct && !self.buffers_batches
     }
 
@@ -275,10 +271,10 @@ impl LogDirectory {
 
     /// Disables copy-on-write for a new file (`chattr +C`), which btrfs allows while the file is empty. This disables btrfs
     /// checksums too, but the log has its own. After a snapshot of the volume, btrfs still copies each shared block once.
-    fn ask_for_place(&mut self, file: &File) {
-        let asked = rustix::fs::ioctl_getflags(file)
+    fn disable_copy_on_write(&mut self, file: &File) {
+        let outcome = rustix::fs::ioctl_getflags(file)
             .and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
-        self.copies_logs = asked.is_err();
+        self.copies_logs = outcome.is_err();
     }
 
     /// Opens the directory again if another program has deleted or moved it.
@@ -291,7 +287,7 @@ impl LogDirectory {
     }
 
     /// Bytes of the newest log file, 0 if there is none.
-    pub fn last_log_bytes(&self) -> io::Result<u64> {
+    pub(crate) fn last_log_bytes(&self) -> io::Result<u64> {
         match data_dirs::logs_in(&self.path)?.last() {
             Some(log) => Ok(std::fs::metadata(&log.path)?.len()),
             None => Ok(0),
@@ -300,7 +296,7 @@ impl LogDirectory {
 
     /// Removes every prepared file that an earlier process left; they were never named, so nothing in them was
     /// reported durable.
-    pub(crate) fn remove_prepared_segments(&mut self) -> io::Result<()> {
+    fn remove_prepared_segments(&mut self) -> io::Result<()> {
         for entry in std::fs::read_dir(&self.path)? {
             let name = entry?.file_name();
             if let Some(name) = name.to_str().filter(|name| name.starts_with(PREPARED_PREFIX)) {
@@ -342,7 +338,7 @@ impl Directory for LogDirectory {
             opened => opened?,
         };
         if self.copies_on_write {
-            self.ask_for_place(&zeros);
+            self.disable_copy_on_write(&zeros);
         }
         Ok(Arc::new(SegmentFile { batches, durability: self.durability, zeros }))
     }

@@ -1,4 +1,4 @@
-//! io_uring for the log: the write in flight, which wakes the thread that sleeps when it ends.
+//! Writes the log through io_uring, one write at a time. A completion wakes the pipeline.
 //!
 //! Lives on the pipeline core. Named module for `unsafe`: the kernel reads memory that Rust must not free or change
 //! meanwhile. The promise rests on ownership: a [`Half`] that is being written belongs to the ring, is given back only
@@ -65,7 +65,7 @@ impl Kernel {
 pub(crate) struct RingCall(Arc<Kernel>);
 
 impl RingCall {
-    pub(crate) fn make(self) {
+    pub(crate) fn perform(self) {
         self.0.enter(0);
         self.0.is_called.store(false, Ordering::Release);
     }
@@ -88,15 +88,15 @@ impl InFlightWrite {
     /// A failed or short write cancels the fsync, and it is the write that tells why.
     fn end(self) -> EndedWrite {
         let (written, synced) = (self.written.expect("it is over"), self.synced.expect("it is over"));
-        let was_not_made = |result: i32| matches!(-result, libc::ECANCELED | libc::EAGAIN | libc::EINTR);
+        let was_not_started = |result: i32| matches!(-result, libc::ECANCELED | libc::EAGAIN | libc::EINTR);
         let outcome = match usize::try_from(written) {
             // The kernel had no worker for it, at a limit on threads for example. That says nothing of the disk.
-            Err(_) if was_not_made(written) => write_from(&self.write, 0),
+            Err(_) if was_not_started(written) => write_from(&self.write, 0),
             Err(_) => Err(io::Error::from_raw_os_error(-written)),
             // Write the remainder to get the error code. Blocking this thread is acceptable: short writes occur only on a full
             // or broken disk.
             Ok(done) if done < self.write.length => write_from(&self.write, done),
-            Ok(done) if was_not_made(synced) => self.write.file.batches.sync_data().map(|()| done),
+            Ok(done) if was_not_started(synced) => self.write.file.batches.sync_data().map(|()| done),
             Ok(_) if synced < 0 => Err(io::Error::from_raw_os_error(-synced)),
             Ok(done) => Ok(done),
         };
@@ -237,11 +237,10 @@ impl Drop for Ring {
 ///
 /// # Errors
 /// EPERM if it would not, or if that cannot be determined.
-#[doc(hidden)]
 pub fn check_seccomp() -> io::Result<()> {
     static IS_SAFE: OnceLock<bool> = OnceLock::new();
     let is_filtered =
-        || std::fs::read_to_string("/proc/self/status").is_ok_and(|status| status.contains("Seccomp:\t2"));
+        || zkfast_procfs::Fields::read("/proc/self/status").is_ok_and(|own| own.number("Seccomp") == Some(2));
     let is_safe = *IS_SAFE.get_or_init(|| !is_filtered() || child_survives_calls());
     if is_safe { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EPERM)) }
 }
@@ -284,14 +283,7 @@ mod tests {
         let check = |written, synced, expected, file_bytes| {
             let home = tempfile::tempdir().unwrap();
             let file = LogDirectory::open(home.path(), Durability::Fsync).unwrap().create("a").unwrap();
-            let write = LogWrite {
-                number: 0,
-                file,
-                offset: 0,
-                half: Half::new(4096).unwrap(),
-                length: 4096,
-                is_alone: true,
-            };
+            let write = LogWrite { file, offset: 0, half: Half::new(4096).unwrap(), length: 4096 };
             let (write, outcome) =
                 InFlightWrite { write, written: Some(written), synced: Some(synced) }.end();
             assert_eq!((outcome.ok(), write.file.batches.metadata().unwrap().len()), (expected, file_bytes));

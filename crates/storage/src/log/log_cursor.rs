@@ -249,8 +249,7 @@ impl LogCursor {
     /// After the last record: classifies the rest of a file that nothing writes, and returns the file's bytes too. Only the last log
     /// in use may be torn, or one that Apache took over. Damage that is skipped counts as a clean end.
     pub(crate) fn judge(&mut self, ending: Ending, later: &[NamedFile]) -> io::Result<(Verdict, FileMap)> {
-        let ((bytes, is_readable), end) =
-            (FileMap::with_gaps_from(&self.file, self.unread_end)?, self.offset());
+        let ((bytes, is_readable), end) = (FileMap::with_gaps(&self.file, self.unread_end)?, self.offset());
         if end > bytes.len() {
             return Err(io::Error::other("it was cut while it was read"));
         }
@@ -368,7 +367,8 @@ fn was_taken_over(bytes: &[u8], next: &NamedFile) -> io::Result<bool> {
     Ok(is_own(bytes) && is_unfinished && !is_own(&LogCursor::open(next, None)?.header))
 }
 
-/// [`tail::previous`] of a file, which is read from its end until a mark is found: it may have any size.
+/// The last transaction before this log's first, if zkfast wrote the log. Reads backwards until it finds a
+/// mark.
 pub(crate) fn previous_log(path: &Path) -> io::Result<Option<Zxid>> {
     let log = NamedFile { zxid: Zxid::ZERO, path: path.to_owned() };
     let mut cursor = LogCursor::of(File::open(path)?, &log, None, Advice::Random)?;

@@ -29,28 +29,34 @@ use zkfast_wire::Zxid;
 /// The header of each log that Apache writes.
 const APACHE_HEADER: [u8; LOG_HEADER.len()] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
 
-/// Is told the number of bytes of each read, for a progress bar.
+/// Receives the number of bytes of each read, for a progress bar.
 pub(crate) type OnRead<'a> = &'a dyn Fn(u64);
 
 /// Something that is wrong with a file.
 #[derive(Clone, Debug)]
 pub struct Finding {
+    /// The file.
     pub path: PathBuf,
     /// Data may be lost. Otherwise it is a warning: a server starts, and has all that it acknowledged.
     pub is_damage: bool,
+    /// The position in bytes, unless the finding concerns the whole file.
     pub offset: Option<u64>,
+    /// The text for the operator, without the path and the offset.
     pub message: String,
 }
 
 impl Finding {
+    /// A finding that data may be lost.
     pub fn damage(path: &Path, message: impl fmt::Display) -> Self {
         Self { path: path.to_owned(), is_damage: true, offset: None, message: message.to_string() }
     }
 
+    /// A finding without loss of data.
     pub fn warning(path: &Path, message: impl fmt::Display) -> Self {
         Self { is_damage: false, ..Self::damage(path, message) }
     }
 
+    /// Adds the position in bytes.
     pub fn at(self, offset: usize) -> Self {
         Self { offset: Some(offset as u64), ..self }
     }
@@ -70,41 +76,41 @@ impl fmt::Display for Finding {
 pub enum LogEvent<'a> {
     /// A record with a good checksum, and its file.
     Record(Record<'a>, &'a Path),
+    /// Damage or a warning.
     Finding(Finding),
 }
 
-/// Reads `logs`, oldest first. The state at `base` is known from a snapshot, so holes up to there are only warnings.
+/// What a scan reports.
+#[derive(Clone, Copy, Debug)]
+pub struct ScanOptions {
+    /// The state at this zxid is known from a snapshot, so holes up to there are only warnings.
+    pub base: Zxid,
+    /// Damage among the transactions through this zxid is skipped, as in a recovery.
+    pub covered: Option<Zxid>,
+    /// If false, a file whose records end in the usual way is not mapped, so it takes no memory. Records that
+    /// are lost at its end then show only as a hole before the next file.
+    pub checks_ends: bool,
+}
+
+impl ScanOptions {
+    /// Reports all damage.
+    pub const fn thorough(base: Zxid) -> Self {
+        Self { base, covered: None, checks_ends: true }
+    }
+
+    /// For a reader that needs only the records after `base`.
+    pub const fn after(base: Zxid) -> Self {
+        Self { base, covered: Some(base), checks_ends: false }
+    }
+}
+
+/// Reads `logs`, oldest first. Returns a warning for each file in which it has skipped damage.
 ///
 /// # Errors
 /// That of `visit`, which ends the scan. A file that cannot be read is a [`Finding`].
 pub fn scan<E>(
     logs: &[NamedFile],
-    base: Zxid,
-    on_read: OnRead<'_>,
-    visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
-) -> Result<(), E> {
-    scan_skipping(logs, base, None, on_read, visit).map(drop)
-}
-
-/// The same, but skips damage among the transactions through `covered`, as a recovery does. Returns a warning for each such file.
-#[doc(hidden)]
-pub fn scan_skipping<E>(
-    logs: &[NamedFile],
-    base: Zxid,
-    covered: Option<Zxid>,
-    on_read: OnRead<'_>,
-    visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
-) -> Result<Vec<Finding>, E> {
-    scan_with(logs, (base, covered), true, on_read, visit)
-}
-
-/// The same. Without `checks_ends`, a file whose records end in the usual way is not mapped, so it takes no memory. Records that are
-/// lost there show only as a hole before the next file.
-#[doc(hidden)]
-pub fn scan_with<E>(
-    logs: &[NamedFile],
-    (base, covered): (Zxid, Option<Zxid>),
-    checks_ends: bool,
+    ScanOptions { base, covered, checks_ends }: ScanOptions,
     on_read: OnRead<'_>,
     mut visit: impl FnMut(LogEvent<'_>) -> Result<(), E>,
 ) -> Result<Vec<Finding>, E> {
@@ -171,7 +177,6 @@ pub fn scan_with<E>(
 ///
 /// # Errors
 /// The file is unreadable or damaged, or `deadline` has passed.
-#[doc(hidden)]
 pub fn scan_stretch(
     log: &NamedFile,
     zxids: RangeInclusive<Zxid>,
@@ -200,7 +205,6 @@ pub fn scan_stretch(
 }
 
 /// Whether transactions may be missing between `reached` and the start of `log`.
-#[doc(hidden)]
 pub fn may_follow_hole(log: &NamedFile, reached: Zxid) -> bool {
     let boundary = LogBoundary::before_file(&log.path, reached, log.zxid);
     matches!(boundary, Err(_) | Ok(LogBoundary::Missing { .. } | LogBoundary::UnexplainedGap))
@@ -309,7 +313,7 @@ mod tests {
     fn findings_when_rewritten(later: &[u8]) -> Vec<Finding> {
         let (file, mut findings) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
         file.as_file().write_all_at(&apache_log(1), 0).unwrap();
-        let scanned = scan(&[alone(file.path())], Zxid::ZERO, &|_| {}, |event| {
+        let scanned = scan(&[alone(file.path())], ScanOptions::thorough(Zxid::ZERO), &|_| {}, |event| {
             if let LogEvent::Finding(finding) = event {
                 findings.push(finding);
             }

@@ -1,4 +1,4 @@
-//! Makes segments ahead of need, gives them their names, and trims them when they are full.
+//! Creates log segments in advance, renames them when they are used, and truncates them when they are full.
 //!
 //! Lives on a helper thread, so that none of it delays a flush: `fallocate` at once, zeros ahead of use (a write into
 //! zero-written space needs no journal commit: 65 us against 99 us for 4 KiB on ext4; docs/internals/design-decisions.md, "Log
@@ -40,12 +40,12 @@ pub const REQUESTS_MAX: usize = 8;
 const ANSWERS_MAX: usize = 16;
 
 /// Least size of a segment where its size is set: one that cannot hold a few batches would be rolled at every flush.
-pub const SEGMENT_BYTES_MIN: u64 = 8 << 20;
+pub(crate) const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 const _: () = assert!(SEGMENT_BYTES_MIN <= crate::device::space::NEEDED_BYTES_MAX);
 
 /// Size of the first segments where it is not set: what an idle server takes of the disk is twice that. It holds three of
 /// the longest batches.
-pub const SEGMENT_BYTES_FIRST: u64 = 4 << 20;
+pub(crate) const SEGMENT_BYTES_FIRST: u64 = 4 << 20;
 
 /// After a segment that was full, the next is so many times as large: a busy server has its large ones after
 /// the third.
@@ -96,7 +96,6 @@ pub enum Request<F> {
         bytes: u64,
     },
     /// After [`Answer::Deleted`]: no write is in flight any more. Copy the segment and name the copy.
-    #[doc(hidden)]
     Replace {
         /// The deleted segment.
         segment: Segment<F>,
@@ -118,10 +117,8 @@ pub enum Answer<F> {
     /// The name of this segment is durable.
     Named(u64),
     /// Another program has deleted the segment that was to be named.
-    #[doc(hidden)]
     Deleted,
     /// The copy that takes its place. `Named` follows.
-    #[doc(hidden)]
     Replaced(F),
     /// Fatal.
     Failed(LogFailure),
@@ -137,7 +134,7 @@ pub struct Segment<F> {
     /// Bytes for which there is space on the disk.
     pub reserved_bytes: u64,
     /// Bytes from the start that are zero-written.
-    pub zeroed_bytes: u64,
+    pub(crate) zeroed_bytes: u64,
 }
 
 /// The state shared by the log and the helper.
@@ -172,7 +169,7 @@ pub struct Shared<F> {
     helper: OnceLock<Thread>,
     /// The number of checks that report no space, regardless of the helper's state.
     #[cfg(feature = "test-hooks")]
-    low_looks: std::sync::atomic::AtomicU32,
+    low_checks: std::sync::atomic::AtomicU32,
 }
 
 impl<F> Shared<F> {
@@ -194,14 +191,14 @@ impl<F> Shared<F> {
             wake,
             helper: OnceLock::new(),
             #[cfg(feature = "test-hooks")]
-            low_looks: 0.into(),
+            low_checks: 0.into(),
         })
     }
 
-    /// A helper that finds space for the next segment after so many looks of the writer.
+    /// Makes the next `checks` calls of [`Self::space_is_low`] return true.
     #[cfg(feature = "test-hooks")]
-    pub fn find_space_after(&self, looks: u32) {
-        self.low_looks.store(looks, Ordering::Relaxed);
+    pub fn find_space_after(&self, checks: u32) {
+        self.low_checks.store(checks, Ordering::Relaxed);
     }
 
     /// The next answer, without a system call.
@@ -210,7 +207,7 @@ impl<F> Shared<F> {
     }
 
     /// Says that the next segment is needed as it is.
-    pub fn want(&self) {
+    pub(crate) fn want(&self) {
         if !self.wanted.swap(true, Ordering::Relaxed) {
             self.wake_helper();
         }
@@ -219,11 +216,6 @@ impl<F> Shared<F> {
     /// Ends the helper's pause between two steps.
     pub(super) fn wake_helper(&self) {
         self.helper.get().inspect(|helper| helper.unpark());
-    }
-
-    /// Says that the batches are single records of so many bytes.
-    pub fn note_batch(&self, bytes: u64) {
-        self.note_length(BatchLength::of(bytes, bytes));
     }
 
     pub(super) fn note_length(&self, length: BatchLength) {
@@ -235,7 +227,7 @@ impl<F> Shared<F> {
     }
 
     /// Cancels `want`: the writer has received a segment.
-    pub fn have(&self) {
+    pub(crate) fn have(&self) {
         self.wanted.store(false, Ordering::Relaxed);
     }
 
@@ -243,8 +235,8 @@ impl<F> Shared<F> {
     pub fn space_is_low(&self) -> bool {
         #[cfg(feature = "test-hooks")]
         {
-            let left = self.low_looks.load(Ordering::Relaxed);
-            self.low_looks.store(left.saturating_sub(1), Ordering::Relaxed);
+            let left = self.low_checks.load(Ordering::Relaxed);
+            self.low_checks.store(left.saturating_sub(1), Ordering::Relaxed);
             if left > 0 {
                 return true;
             }
@@ -321,7 +313,7 @@ pub struct Preparer<D: Directory> {
     grows_to: Option<u64>,
     /// The sizes of the newest segment with a name, and of the one that was made last.
     named_bytes: u64,
-    made_bytes: u64,
+    created_bytes: u64,
     /// No zeros are written before this time.
     zeros_from: Option<Instant>,
     next_sequence: u64,
@@ -384,7 +376,7 @@ impl<D: Directory> Preparer<D> {
             segment_bytes,
             grows_to: None,
             named_bytes: 0,
-            made_bytes: 0,
+            created_bytes: 0,
             zeros_from: None,
             next_sequence: 0,
             has_free_space: false,
@@ -396,7 +388,7 @@ impl<D: Directory> Preparer<D> {
     }
 
     /// The same, with segments that become larger with use, up to `bytes`, and smaller without.
-    pub fn growing_to(self, bytes: u64) -> Self {
+    pub(crate) fn growing_to(self, bytes: u64) -> Self {
         assert!(bytes.is_multiple_of(BLOCK_BYTES as u64) && bytes >= SEGMENT_BYTES_FIRST);
         Self { grows_to: Some(bytes), ..self }
     }
@@ -409,7 +401,7 @@ impl<D: Directory> Preparer<D> {
                 self.shared.space_is_low.store(true, Ordering::Relaxed);
                 self.create_sized(BLOCK_BYTES as u64)?
             }
-            made => made?,
+            created => created?,
         };
         while segment.zeroed_bytes < zeroed_bytes.min(segment.reserved_bytes) {
             self.zero_chunk(&mut segment)?;
@@ -448,7 +440,7 @@ impl<D: Directory> Preparer<D> {
         let sequence = self.next_sequence;
         let file = self.create_file(sequence, bytes)?;
         self.next_sequence += 1;
-        self.made_bytes = bytes;
+        self.created_bytes = bytes;
         Ok(Segment { file, sequence, reserved_bytes: bytes, zeroed_bytes: BLOCK_BYTES as u64 })
     }
 
@@ -504,7 +496,7 @@ impl<D: Directory> Preparer<D> {
                 if let Some(most) = self.grows_to.filter(|_| before_bytes > 0) {
                     self.segment_bytes = self.next_size(before_bytes, most);
                 }
-                self.named_bytes = if sequence == 0 { self.segment_bytes } else { self.made_bytes };
+                self.named_bytes = if sequence == 0 { self.segment_bytes } else { self.created_bytes };
                 self.name(Unnamed { sequence, first, is_renamed: false, not_before: None });
                 if matches!(self.stage, Stage::HandedOver { sequence: ready } if ready == sequence) {
                     self.shared.may_grow.store(false, Ordering::Relaxed);

@@ -49,7 +49,7 @@ pub fn accept_loss(directory: &Path) -> io::Result<()> {
     file.write_all(ACCEPTED.as_bytes()).and_then(|()| file.sync_all())
 }
 
-pub fn is_loss_accepted(directory: &Path) -> bool {
+pub(crate) fn is_loss_accepted(directory: &Path) -> bool {
     read(directory).is_some_and(|text| text.ends_with(ACCEPTED))
 }
 
@@ -81,7 +81,7 @@ pub fn last_trace(dirs: &DataDirs) -> Zxid {
         .flatten()
         .rev()
         .take(2)
-        .filter_map(|log| FileMap::with_gaps(&File::open(&log.path).ok()?).ok())
+        .filter_map(|log| FileMap::with_gaps(&File::open(&log.path).ok()?, 0).ok())
     {
         let mut from = 0;
         while let Some((at, end)) = tail::good_record_from(&bytes, from, Zxid::ZERO) {

@@ -28,8 +28,11 @@ const TEMPORARY: [&str; 4] = [PREPARED_PREFIX, "writing-snapshot.", "probe-direc
 /// The type of a file's content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileKind {
+    /// A transaction log.
     Log,
+    /// A snapshot.
     Snapshot,
+    /// A file of `zkfast backup`.
     Backup,
 }
 
@@ -86,8 +89,8 @@ pub fn find(dirs: &DataDirs) -> io::Result<Vec<Finding>> {
                 let mut files = files
                     .filter(|file| file.path.is_file() && matches!(FileKind::of(&file.path), Ok(Some(_))));
                 found.extend(files.next().map(|file| {
-                    let cure = format!("servers read only {}, which has no data. Move the snapshots and logs there, or elsewhere", directory.display());
-                    Finding::damage(&file.path, cure)
+                    let fix = format!("servers read only {}, which has no data. Move the snapshots and logs there, or elsewhere", directory.display());
+                    Finding::damage(&file.path, fix)
                 }));
             }
         }

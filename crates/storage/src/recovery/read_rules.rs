@@ -19,12 +19,13 @@ pub enum FileAccess {
 pub struct ReadRules {
     /// `forceSync`. Without it, the last log ends at the first sector that a power cut has left unwritten.
     pub is_durable: bool,
+    /// Whether a server may be writing meanwhile.
     pub access: FileAccess,
 }
 
 impl ReadRules {
     /// For the start of a server with the default settings.
-    pub(super) const START: Self = Self { is_durable: true, access: FileAccess::Locked };
+    pub const START: Self = Self { is_durable: true, access: FileAccess::Locked };
 
     pub(super) fn is_shared(self) -> bool {
         self.access != FileAccess::Locked

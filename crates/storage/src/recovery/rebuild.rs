@@ -1,4 +1,4 @@
-//! The files' part in repairing a wrong tree: rebuilding it from a snapshot and the logs, and keeping the evidence.
+//! Repairs a corrupt tree: rebuilds it from a snapshot and the logs, and keeps the faulty files as evidence.
 
 use crate::{
     data_dirs::{DataDirs, NamedFile, link_or_copy, naming, sync_names},
@@ -42,6 +42,7 @@ impl Rebuild {
         Ok(Self { snapshot, zxid: file.zxid, log: LogReader::new(dirs, file.zxid, through)? })
     }
 
+    /// Loads the snapshot and applies the logs.
     pub fn load(mut self, config: TreeConfig) -> io::Result<Tree> {
         let mut tree = self.snapshot.load(config, self.zxid).map_err(io::Error::other)?;
         let mut upkeep = super::upkeep::Upkeep::default();

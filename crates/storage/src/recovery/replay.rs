@@ -221,7 +221,7 @@ pub struct Replayed {
     /// Records handed out.
     pub records: u64,
     /// Records that were not above the one before, and skipped.
-    pub repeated: u64,
+    pub(crate) repeated: u64,
     /// Zxids without a transaction: to be told in the server's log.
     pub gaps: Vec<Gap>,
     /// To be carried out with [`repair`], in this order.
@@ -232,7 +232,7 @@ pub struct Replayed {
 
 /// The damage that has not stopped a replay.
 #[derive(Default)]
-pub(crate) struct SurvivedDamage {
+pub struct SurvivedDamage {
     /// The logs that are damaged only where the snapshot covers them, and the first such offset in each.
     pub(super) covered: Vec<(PathBuf, usize)>,
     pub(super) unsynced: Option<UnsyncedTail>,
@@ -264,30 +264,23 @@ impl UnsyncedTail {
     }
 }
 
-/// Hands every record above `after` to `apply`, in order.
+/// How a replay treats the records that the snapshot covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Covered {
+    /// They are read and checked.
+    Read,
+    /// Where the log's last flush mark allows it, they are left to `DeferredCheck`.
+    Skip,
+}
+
+/// Passes every record after `after` to `apply`, in order.
 ///
 /// # Errors
 /// `E` from [`ReplayError`] or from `apply`, which ends the reading.
 pub fn replay<E: From<ReplayError>>(
     dirs: &DataDirs,
     after: Zxid,
-    apply: impl FnMut(Place<'_>) -> Result<(), E>,
-) -> Result<Replayed, E> {
-    replay_with(dirs, (after, Covered::Read), ReadRules::START, apply).map(|(replayed, _)| replayed)
-}
-
-/// How a replay treats the records that the snapshot covers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Covered {
-    Read,
-    /// Where the log's last flush mark allows it, they are left to `DeferredCheck`.
-    Skip,
-}
-
-/// [`replay`] under other conditions than those of a usual start.
-pub(super) fn replay_with<E: From<ReplayError>>(
-    dirs: &DataDirs,
-    (after, covered): (Zxid, Covered),
+    covered: Covered,
     rules: ReadRules,
     mut apply: impl FnMut(Place<'_>) -> Result<(), E>,
 ) -> Result<(Replayed, SurvivedDamage), E> {
@@ -462,8 +455,8 @@ impl ReplayProgress {
             let is_next = zxid.0 == self.outcome.last.0 + 1;
             let continuity =
                 if is_next { Continuity::Unbroken } else { self.note_jump(zxid, rank, path, offset)? };
-            let is_behind_hole = matches!(continuity, Continuity::AfterHole);
-            apply(Place { zxid, transaction, path, offset, is_behind_hole })?;
+            let is_after_hole = matches!(continuity, Continuity::AfterHole);
+            apply(Place { zxid, transaction, path, offset, is_after_hole })?;
             self.outcome.last = zxid;
             self.outcome.records += 1;
         }
@@ -604,7 +597,7 @@ pub struct Place<'a> {
     /// Byte offset in it.
     pub offset: u64,
     /// Earlier transactions may be gone ([`GapCause::Unknown`]).
-    pub is_behind_hole: bool,
+    pub(crate) is_after_hole: bool,
 }
 
 /// Carries out the repairs and makes durable what was read: records that nobody was told of yet are about to be

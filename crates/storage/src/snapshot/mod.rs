@@ -1,4 +1,4 @@
-//! Snapshot files: written from a snapshot, found again, verified (rows P3, P5, P19-P29).
+//! Writes, verifies and loads snapshot files (rows P3, P5, P19-P29).
 //!
 //! Written on a helper thread, beside running traffic: the snapshot is a view pinned at one zxid, so the writer of the
 //! tree never waits for it. The bytes go out in bounded chunks, each made durable before the next, so that they never
@@ -68,8 +68,6 @@ pub struct Written {
     pub bytes: u64,
     /// Time it took.
     pub elapsed: Duration,
-    /// Always true: a snapshot whose content does not match the running digest (P33) is an error.
-    pub digest_agrees: bool,
 }
 
 /// Why a snapshot could not be written. The log still has everything; the server goes on.
@@ -84,29 +82,22 @@ pub struct SnapshotError {
     pub source: io::Error,
 }
 
+/// Runs a piece of work at a low priority and waits for it, or does not run it at all.
+type InBackground<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send));
+
 /// Writes `snapshot` as `snapshot.<zxid>`. Durable on return. Blocks: call it on a helper thread.
 ///
+/// `in_background` is offered the work until writes wait for the snapshot. The calling thread does the rest,
+/// because a thread cannot raise its priority again.
+///
 /// # Errors
-/// [`SnapshotError`]; no file of that name appears then.
+/// [`SnapshotError`], also if the content does not match the running digest (P33). No file of that name
+/// appears then.
 pub fn write(
     snapshot: SnapshotWriter,
     dirs: &DataDirs,
     options: SnapshotOptions,
-) -> Result<Written, SnapshotError> {
-    write_with(snapshot, dirs, options, &|_| {})
-}
-
-/// Runs a piece of work at a low priority and waits for it, or does not run it at all.
-type InBackground<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send));
-
-/// As [`write()`]. `in_background` is offered the work until writes wait for the snapshot. The calling thread
-/// does the rest, because a thread cannot raise its priority again.
-#[doc(hidden)]
-pub fn write_with(
-    snapshot: SnapshotWriter,
-    dirs: &DataDirs,
-    options: SnapshotOptions,
-    in_background: InBackground<'_>,
+    in_background: Option<InBackground<'_>>,
 ) -> Result<Written, SnapshotError> {
     let started = Instant::now();
     let zxid = snapshot.zxid();
@@ -117,7 +108,7 @@ pub fn write_with(
     let writing = dirs.snapshots.join(format!("{WRITING_PREFIX}{name}.{thread}"));
     let mut action = "write";
     let attempt = || {
-        let bytes = put(snapshot, &writing, options, in_background)?;
+        let bytes = put(snapshot, &writing, options, in_background.unwrap_or(&|_| {}))?;
         action = "rename";
         fs::rename(&writing, &path)?;
         action = "make durable the name of";
@@ -125,7 +116,7 @@ pub fn write_with(
         Ok(bytes)
     };
     match attempt() {
-        Ok(bytes) => Ok(Written { zxid, path, bytes, elapsed: started.elapsed(), digest_agrees: true }),
+        Ok(bytes) => Ok(Written { zxid, path, bytes, elapsed: started.elapsed() }),
         Err(source) => {
             let _ = fs::remove_file(&writing);
             Err(SnapshotError { action, path, source })
@@ -162,7 +153,6 @@ fn put(
 }
 
 /// The error of a reader that the server has cancelled.
-#[doc(hidden)]
 pub const CANCELLED: &str = "the server cancelled this read, because the znodes that changed during it took too much memory. \
                              Try again with fewer writes or a faster connection, or raise the server's memory limit";
 
@@ -249,7 +239,6 @@ impl Output {
 }
 
 /// The plain snapshot file, without a digest, that has this body.
-#[doc(hidden)]
 pub fn sealed(mut body: Vec<u8>) -> Vec<u8> {
     body.splice(..0, SNAPSHOT_HEADER);
     let mut sum = Adler32::new();
@@ -336,7 +325,6 @@ impl StoredSnapshot {
     }
 
     /// The file under its temporary name.
-    #[doc(hidden)]
     pub fn path(&self) -> &Path {
         &self.writing.path
     }
@@ -393,7 +381,7 @@ pub fn remove_superseded(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
 }
 
 /// With which the name of a folder of superseded files begins; the snapshot's zxid follows, in hex. Nobody reads in there.
-pub const SUPERSEDED_PREFIX: &str = "superseded-";
+pub(crate) const SUPERSEDED_PREFIX: &str = "superseded-";
 
 /// The same for an operator who counts on old files, as Apache keeps them: they are moved into a folder beside the new ones.
 ///
@@ -435,7 +423,7 @@ fn supersede(dirs: &DataDirs, zxid: Zxid, take_away: impl Fn(&Path) -> io::Resul
 }
 
 /// Removes what a killed process was writing.
-pub fn remove_unfinished(dirs: &DataDirs) -> io::Result<()> {
+pub(crate) fn remove_unfinished(dirs: &DataDirs) -> io::Result<()> {
     for entry in fs::read_dir(&dirs.snapshots)? {
         let entry = entry?;
         let is_ours =
@@ -478,7 +466,6 @@ impl Export {
     }
 
     /// The same into an empty buffer.
-    #[doc(hidden)]
     pub fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
         Read::by_ref(&mut self.file).take(EXPORT_BYTES as u64).read_to_end(chunk)?;
         if !chunk.is_empty() {
@@ -499,6 +486,7 @@ pub struct SnapshotStream {
 }
 
 impl SnapshotStream {
+    /// Starts at the file header.
     pub fn new(snapshot: SnapshotWriter) -> Self {
         Self { snapshot: Some(snapshot), sum: None }
     }
@@ -549,7 +537,7 @@ pub enum InvalidSnapshot {
     },
     /// The snapshot does not parse.
     #[error("{0}")]
-    Image(#[from] SnapshotDecodeError),
+    Content(#[from] SnapshotDecodeError),
     /// There is something else where the seal belongs.
     #[error("no checksum after the nodes")]
     Seal,
@@ -677,7 +665,7 @@ impl SnapshotFile {
     /// Builds the tree. `zxid` comes from the file's name.
     ///
     /// # Errors
-    /// [`InvalidSnapshot::Image`], [`InvalidSnapshot::Seal`], [`InvalidSnapshot::Checksum`].
+    /// [`InvalidSnapshot::Content`], [`InvalidSnapshot::Seal`], [`InvalidSnapshot::Checksum`].
     pub fn load(&self, config: TreeConfig, zxid: Zxid) -> Result<Tree, InvalidSnapshot> {
         self.load_as(config, Some(zxid))
     }
@@ -705,7 +693,7 @@ impl SnapshotFile {
         if !(Zxid::ZERO..=ZXID_MAX).contains(&zxid) {
             let offset = seal_at + SEAL_BYTES;
             let error = DecodeError { expected: "its last zxid", offset, reason: Reason::Value(zxid.0) };
-            return Err(InvalidSnapshot::Image(error.into()));
+            return Err(InvalidSnapshot::Content(error.into()));
         }
         tree.set_last_applied(zxid);
         match digest {

@@ -219,7 +219,8 @@ impl Lists {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zkfast_tree::{Ask, Tree, TreeConfig};
+    use bytes::BytesMut;
+    use zkfast_tree::{Tree, TreeConfig, WriteRequest};
     use zkfast_wire::{Acl, OpCode, Request, SessionId, request::CreateRequest, request::PathVersion};
 
     struct World {
@@ -231,7 +232,7 @@ mod tests {
     impl World {
         fn change(&mut self, request: &Request<'_>) {
             self.zxid += 1;
-            let ask = Ask {
+            let write = WriteRequest {
                 session: SessionId(0),
                 cxid: 0,
                 zxid: Zxid(self.zxid),
@@ -240,8 +241,8 @@ mod tests {
                 request,
                 identities: &[],
             };
-            let mut record = Vec::new();
-            assert!(self.tree.prepare(&ask, &mut record).error.is_ok());
+            let mut record = BytesMut::new();
+            assert!(self.tree.prepare(&write, &mut record).error.is_ok());
             self.tree.apply(&record.into()).expect("just prepared");
         }
 
