@@ -1,16 +1,14 @@
 //! A load generator for servers that speak the ZooKeeper protocol.
 //!
-//! The map: `args` is the command line, `run` one measured run from the first connection to the report. On
-//! each core an [`engine`] moves bytes for many [`link`]s and asks a load what to send: `mix` sends weighted
-//! operations at a rate or in a closed loop. [`record`] holds what was measured. `replay` is another load,
-//! which sends the writes of a transaction log. The generator must measure any server, so it talks to one
-//! through the client protocol alone.
-#![doc(hidden)]
+//! `args` is the command line, and `run` is one measured run, from the first connection to the report. On
+//! each core, a [`connection::engine`] moves the bytes of many connections, and takes its requests from a
+//! load. `workload` sends weighted operations at a rate or in a closed loop. `replay` sends the writes of a
+//! transaction log. `measure` holds the results, and `output` prints them. The generator must measure any
+//! server, so it uses only the client protocol.
 #![forbid(unsafe_code)]
 
 pub mod args;
 pub mod command;
-mod compat;
 pub mod connection;
 pub mod find_max;
 pub mod measure;
@@ -20,6 +18,3 @@ pub mod run;
 pub mod scenario;
 pub mod units;
 pub mod workload;
-
-#[doc(hidden)]
-pub use compat::moved::*;

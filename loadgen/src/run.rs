@@ -1,7 +1,5 @@
 //! One measured run: probe, lay out, load, read back, tidy up.
 
-#[doc(hidden)]
-pub use crate::compat::run::*;
 use crate::{
     connection::{client::Client, engine::Engine, hosts::Hosts, link::Link},
     measure::{

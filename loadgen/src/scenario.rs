@@ -1,7 +1,5 @@
 //! Loads by name: published mixes, and what people use ZooKeeper for.
 
-#[doc(hidden)]
-pub use crate::compat::scenario::*;
 use crate::{
     args::{CONNECTIONS_LIMIT, ScenarioArgs},
     connection::hosts::Hosts,

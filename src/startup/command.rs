@@ -3,15 +3,12 @@
 use super::run_server;
 use std::process::ExitCode;
 use zkfast_config::StartError;
-use zkfast_tools::{arguments::CommandLine, verbs};
+use zkfast_tools::arguments::CommandLine;
 
 /// Runs the command that the command line names, or else the server.
 ///
 /// # Errors
 /// Why the server did not start.
 pub fn run(line: &CommandLine) -> Result<ExitCode, StartError> {
-    match &line.verb {
-        None => run_server(&line.serve),
-        Some(verb) => verbs::run(verb, run_server),
-    }
+    zkfast_tools::run(line, run_server)
 }

@@ -1,4 +1,4 @@
-//! The words on the command line.
+//! The command line of `zkfast`: its commands, and the arguments of those that have no folder of their own.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,10 @@ use crate::{
     manual, shell,
     text::{format::FormatOption, spelling::closest},
 };
-use zkfast_host::installation::scripts::{MAIN_CLASS, Script};
-
-pub use zkfast_host::launch::arguments::Arguments;
+use zkfast_host::{
+    installation::scripts::{MAIN_CLASS, Script},
+    launch::arguments::Arguments,
+};
 
 /// A ZooKeeper server: Apache ZooKeeper's protocols, files and operations.
 ///
@@ -26,11 +27,11 @@ pub use zkfast_host::launch::arguments::Arguments;
 pub struct CommandLine {
     /// A verb; without one the server runs in the foreground.
     #[command(subcommand)]
-    pub verb: Option<Verb>,
+    pub(crate) verb: Option<Verb>,
 
     /// What to serve, without a verb.
     #[command(flatten)]
-    pub serve: Arguments,
+    pub(crate) serve: Arguments,
 }
 
 /// The verbs of `zkServer.sh`, with its outputs and exit codes (row O106).
@@ -38,7 +39,7 @@ pub struct CommandLine {
 /// A ZOO_CFG without a slash is looked for in $ZOOCFGDIR if that is set, else in the working directory, in ../conf
 /// beside the program, in /etc/zookeeper/conf and in /etc/zkfast. Without ZOO_CFG it is $ZOOCFG, or zoo.cfg.
 #[derive(Clone, Debug, Subcommand)]
-pub enum Verb {
+pub(crate) enum Verb {
     /// Start the server in the background. Its process id is written to dataDir/zookeeper_server.pid.
     Start(Arguments),
     /// Run the server in the foreground.
@@ -49,41 +50,18 @@ pub enum Verb {
     /// Stop the server and start it again.
     Restart(Arguments),
     /// Show the role of a server, or of all members: leader, follower, observer or standalone.
-    #[command(args = flags_of::<StatusOptions>(), mut_args = hiding(&[CPU_OPTIONS]))]
-    Status(Arguments),
-    /// `status` with options of its own, as [`CommandLine::read`] returns it.
-    #[command(skip)]
-    #[non_exhaustive]
-    StatusReport {
-        /// Which server.
-        arguments: Arguments,
-        /// How to reach it.
-        connection: ConnectionOptions,
-        /// All members, not only this one.
-        cluster: bool,
-        /// JSON in place of text.
-        json: bool,
-    },
+    #[command(mut_args = hiding(&[CPU_OPTIONS]))]
+    Status(StatusArguments),
     /// Show the effective settings, and check this host for problems. Each finding comes with a fix.
     Check(CheckArguments),
     /// Set up, start, stop or restart all servers of an ensemble, on this machine or over ssh.
     Ensemble(crate::deploy::arguments::EnsembleArguments),
     /// Print the version.
-    #[command(args = flags_of::<FormatOption>())]
-    Version,
-    /// `version` with JSON output.
-    #[command(skip)]
-    #[doc(hidden)]
-    VersionJson,
+    Version(FormatOption),
     /// Print the command line that start would use.
     PrintCmd(Arguments),
     /// Create TLS certificates for the servers and a client. Prints the zoo.cfg lines that enable TLS.
-    #[command(args = flags_of::<FormatOption>())]
     Secure(SecureArguments),
-    /// `secure` with JSON output.
-    #[command(skip)]
-    #[doc(hidden)]
-    SecureJson(SecureArguments),
     /// A shell for the tree, with the commands of zkCli.sh.
     #[command(disable_help_flag = true, override_help = shell::HELP)]
     Cli {
@@ -106,7 +84,6 @@ pub enum Verb {
     },
     /// Create the data directories of a new server, as zkServer-initialize.sh does.
     #[command(hide = true)]
-    #[doc(hidden)]
     Initialize(InitializeArguments),
     /// Write the manual pages, for a package.
     #[command(hide = true)]
@@ -114,14 +91,49 @@ pub enum Verb {
         /// Where they go.
         directory: PathBuf,
     },
-    /// The verbs that work on logs, snapshots and backups.
+    /// Print or repair transaction logs.
+    #[command(subcommand)]
+    Log(LogVerb),
+    /// Print, compare or summarize snapshots.
+    #[command(subcommand)]
+    Snapshot(SnapshotVerb),
+    /// Check a data directory, a log, a snapshot or a backup. Exit code 1: damage; 3: warnings only.
+    Verify(VerifyArguments),
+    /// Write a backup from a running server or from a data directory, and keep it current.
+    Backup(BackupArguments),
+    /// Create data directories from a backup or a snapshot, for one server or an ensemble.
+    Restore(RestoreArguments),
+    /// Show who changed or deleted a znode or a subtree, and how to undo each change.
+    History(HistoryArguments),
+    /// Apply changes in zoo.cfg to the running server. Prints which changes need a restart.
+    #[command(mut_args = hiding(&[CPU_OPTIONS, CLIENT_PORT_OPTIONS]))]
+    Reload(ReloadArguments),
+    /// Reverse the changes that you select. Prints its plan first. Exit code 3: a conflict remains.
+    Undo(Box<UndoArguments>),
+    /// Run a command while holding a lock. The command is ended before the lock can pass to another client.
+    Lock(Box<crate::lock::arguments::LockArguments>),
+}
+
+/// The arguments of `zkfast status`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct StatusArguments {
     #[command(flatten)]
-    Files(FileVerb),
+    pub(crate) local: Arguments,
+
+    /// Show each member's role, version, zxid, lag and clients, and how many more members may fail.
+    #[arg(long)]
+    pub(crate) cluster: bool,
+
+    #[command(flatten)]
+    pub(crate) format: FormatOption,
+
+    #[command(flatten)]
+    pub(crate) connection: ConnectionOptions,
 }
 
 /// The arguments of `zkfast check`.
 #[derive(Clone, Debug, Args)]
-pub struct CheckArguments {
+pub(crate) struct CheckArguments {
     /// What the server would be started with.
     #[command(flatten)]
     pub(crate) server: Arguments,
@@ -144,7 +156,7 @@ pub struct CheckArguments {
 
 /// The arguments of `zkfast reload`.
 #[derive(Clone, Debug, Args)]
-pub struct ReloadArguments {
+pub(crate) struct ReloadArguments {
     #[command(flatten)]
     pub(crate) server: Arguments,
 
@@ -152,21 +164,20 @@ pub struct ReloadArguments {
     pub(crate) format: FormatOption,
 }
 
-/// The words of `zkfast cleanup`.
+/// The arguments of `zkfast cleanup`.
 #[derive(Clone, Debug, Args)]
-#[non_exhaustive]
-pub struct CleanupArguments {
+pub(crate) struct CleanupArguments {
     /// The server's configuration.
     #[arg(value_name = "ZOO_CFG")]
-    pub config_file: Option<PathBuf>,
+    pub(crate) config_file: Option<PathBuf>,
 
     /// The configuration file, or the directory that contains zoo.cfg.
     #[arg(long, value_name = "ZOO_CFG")]
-    pub config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
 
     /// How many snapshots to keep, at least 3. The logs that continue them are kept too.
     #[arg(short = 'n', long, value_parser = clap::value_parser!(u32).range(3..))]
-    pub count: u32,
+    pub(crate) count: u32,
 
     #[command(flatten)]
     pub(crate) format: FormatOption,
@@ -174,8 +185,7 @@ pub struct CleanupArguments {
 
 /// The arguments of `zkServer-initialize.sh`.
 #[derive(Clone, Debug, Args)]
-#[doc(hidden)]
-pub struct InitializeArguments {
+pub(crate) struct InitializeArguments {
     /// The server's configuration.
     #[arg(long, visible_alias = "config", value_name = "ZOO_CFG")]
     pub(crate) configfile: Option<PathBuf>,
@@ -189,32 +199,35 @@ pub struct InitializeArguments {
     pub(crate) force: bool,
 }
 
-/// The words of `zkfast secure`.
+/// The arguments of `zkfast secure`.
 #[derive(Clone, Debug, Args)]
-pub struct SecureArguments {
+pub(crate) struct SecureArguments {
     /// The configuration whose servers get a certificate. It is not changed.
     #[arg(value_name = "ZOO_CFG")]
-    pub config_file: Option<PathBuf>,
+    pub(crate) config_file: Option<PathBuf>,
 
     /// The configuration file, or the directory that contains zoo.cfg.
     #[arg(long, value_name = "ZOO_CFG")]
-    pub config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
 
     /// The output directory. Existing files are kept. [default: tls, beside ZOO_CFG]
     #[arg(long, value_name = "DIR")]
-    pub out: Option<PathBuf>,
+    pub(crate) out: Option<PathBuf>,
 
     /// An additional host name or address for the servers' certificates. May be repeated. Certificates that lack it are renewed.
     #[arg(long, value_name = "HOST")]
-    pub name: Vec<String>,
+    pub(crate) name: Vec<String>,
 
     /// The client's name: its file is NAME.pem, and its identity in ACLs is x509:CN=NAME.
     #[arg(long, value_name = "NAME", default_value = "client", value_parser = client_name)]
-    pub client: String,
+    pub(crate) client: String,
 
     /// The validity of new certificates, in days.
     #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u16).range(1..=7300))]
-    pub days: u16,
+    pub(crate) days: u16,
+
+    #[command(flatten)]
+    pub(crate) format: FormatOption,
 }
 
 /// A name that fits a file and a certificate (RFC 5280, `ub-common-name`), and is nobody else's.
@@ -230,7 +243,7 @@ fn client_name(name: &str) -> Result<String, &'static str> {
 }
 
 impl CommandLine {
-    /// Reads the words of a command line; on a wrong one (or `--help`) prints what is due and ends the process.
+    /// Parses a command line. On an error or `--help`, prints the message and ends the process.
     pub fn read(words: impl IntoIterator<Item = OsString>) -> Self {
         let mut words: Vec<OsString> = words.into_iter().collect();
         if words.get(1).is_some_and(|word| word == MAIN_CLASS) {
@@ -240,7 +253,7 @@ impl CommandLine {
         if let Some(verb) = script.and_then(Script::verb) {
             words.insert(1, verb.into());
         }
-        let words = with_long_undo_options(verb_first(words));
+        let words = with_long_counter_option(verb_first(words));
         let first = words.get(1).map(|word| word.to_string_lossy()).unwrap_or_default();
         let complaint = match script {
             _ if is_verb(&first) => None,
@@ -253,44 +266,8 @@ impl CommandLine {
             std::process::exit(2);
         }
         let matches = manual::with_grouped_help(Self::command()).get_matches_from(words);
-        let mut line = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-        if let (Some(Verb::Status(arguments)), Some((_, flags))) = (&line.verb, matches.subcommand()) {
-            let StatusOptions { cluster, format, connection } =
-                StatusOptions::from_arg_matches(flags).unwrap_or_else(|error| error.exit());
-            let json = format.is_json();
-            if cluster || json || connection != ConnectionOptions::default() {
-                line.verb =
-                    Some(Verb::StatusReport { arguments: arguments.clone(), connection, cluster, json });
-            }
-        }
-        let is_json = || {
-            matches.subcommand().is_some_and(|(_, flags)| {
-                FormatOption::from_arg_matches(flags).is_ok_and(FormatOption::is_json)
-            })
-        };
-        line.verb = match line.verb {
-            Some(Verb::Version) if is_json() => Some(Verb::VersionJson),
-            Some(Verb::Secure(arguments)) if is_json() => Some(Verb::SecureJson(arguments)),
-            other => other,
-        };
-        line
+        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
-}
-
-/// The flags that only `status` has. They are no fields, because callers build and match [`Verb::Status`] as it is.
-#[derive(Args)]
-struct StatusOptions {
-    /// Show each member's role, version, zxid, lag and clients, and how many more members may fail.
-    #[arg(long)]
-    cluster: bool,
-    #[command(flatten)]
-    format: FormatOption,
-    #[command(flatten)]
-    connection: ConnectionOptions,
-}
-
-fn flags_of<T: Args>() -> Vec<Arg> {
-    T::augment_args(Command::new("flags")).get_arguments().cloned().collect()
 }
 
 const CPU_OPTIONS: &[&str] = &["cores", "overprovisioned", "pinned"];
@@ -318,7 +295,7 @@ pub(crate) fn is_verb(word: &str) -> bool {
     verbs().any(|verb| verb == word)
 }
 
-/// What to say if the first word, which is no verb, does not look like a configuration file either.
+/// The error message for a first word that is no command and does not look like a configuration file.
 fn mistyped_verb(word: &str) -> Option<String> {
     if word.is_empty() || word.starts_with('-') || word.contains(['/', '.']) || Path::new(word).exists() {
         return None;
@@ -355,44 +332,14 @@ fn verb_first(mut words: Vec<OsString>) -> Vec<OsString> {
     words
 }
 
-/// Scripts append options to the command that `history` prints, and may spell them as the shell does.
-fn with_long_undo_options(mut words: Vec<OsString>) -> Vec<OsString> {
-    const NAMES: [&str; 6] = ["-force", "-missing", "-counter-max", "-only", "-by", "-data-log-dir"];
+/// `zkfast undo` shares the shell's warning, which says to add `-counter-max` with one hyphen.
+fn with_long_counter_option(mut words: Vec<OsString>) -> Vec<OsString> {
     if words.get(1).is_some_and(|verb| verb == "undo") {
-        for word in words.iter_mut().filter(|word| NAMES.iter().any(|name| word == name)) {
-            *word = format!("-{}", word.display()).into();
+        for word in words.iter_mut().filter(|word| *word == "-counter-max") {
+            *word = "--counter-max".into();
         }
     }
     words
-}
-
-/// The verbs that work on logs, snapshots and backups, and newer ones: [`Verb`] can get no more variants.
-#[derive(Clone, Debug, Subcommand)]
-#[non_exhaustive]
-pub enum FileVerb {
-    /// Print or repair transaction logs.
-    #[command(subcommand)]
-    Log(LogVerb),
-    /// Print, compare or summarize snapshots.
-    #[command(subcommand)]
-    Snapshot(SnapshotVerb),
-    /// Check a data directory, a log, a snapshot or a backup. Exit code 1: damage; 3: warnings only.
-    Verify(VerifyArguments),
-    /// Write a backup from a running server or from a data directory, and keep it current.
-    Backup(BackupArguments),
-    /// Create data directories from a backup or a snapshot, for one server or an ensemble.
-    Restore(RestoreArguments),
-    /// Show who changed or deleted a znode or a subtree, and how to undo each change.
-    History(HistoryArguments),
-    /// Apply changes in zoo.cfg to the running server. Prints which changes need a restart.
-    #[command(mut_args = hiding(&[CPU_OPTIONS, CLIENT_PORT_OPTIONS]))]
-    Reload(ReloadArguments),
-    /// Reverse the changes that you select. Prints its plan first. Exit code 3: a conflict remains.
-    #[doc(hidden)]
-    Undo(Box<UndoArguments>),
-    /// Run a command while holding a lock. The command is ended before the lock can pass to another client.
-    #[doc(hidden)]
-    Lock(Box<crate::lock::arguments::LockArguments>),
 }
 
 #[cfg(test)]
@@ -439,15 +386,12 @@ mod tests {
         let verb = |words: &str| parse(words).expect(words).verb;
         assert!(matches!(verb("zkfast start"), Some(Verb::Start(_))));
         assert!(matches!(verb("zkfast start-foreground"), Some(Verb::StartForeground(_))));
-        assert!(matches!(verb("zkfast version"), Some(Verb::Version)));
+        assert!(matches!(verb("zkfast version"), Some(Verb::Version(_))));
         assert!(matches!(verb("zkfast print-cmd"), Some(Verb::PrintCmd(_))));
         assert!(verb("zkfast ./start").is_none());
         for words in ["zkfast --config /etc/z status zoo1.cfg", "zkfast status --config /etc/z zoo1.cfg"] {
-            let Some(Verb::Status(arguments)) = verb(words) else { panic!("{words}") };
-            assert_eq!(
-                (arguments.config, arguments.config_file),
-                (Some("/etc/z".into()), Some("zoo1.cfg".into()))
-            );
+            let Some(Verb::Status(StatusArguments { local, .. })) = verb(words) else { panic!("{words}") };
+            assert_eq!((local.config, local.config_file), (Some("/etc/z".into()), Some("zoo1.cfg".into())));
         }
     }
 }

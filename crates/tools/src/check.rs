@@ -10,8 +10,6 @@ use zkfast_host::{
     text::printable,
 };
 
-pub use crate::compat::check::*;
-
 /// Prints the settings of `config` and the findings. Exit code 1 if there is an error.
 pub(crate) fn run(arguments: &CheckArguments, config: &Path) -> ExitCode {
     let server = Arguments { config: Some(config.to_owned()), config_file: None, ..arguments.server.clone() };

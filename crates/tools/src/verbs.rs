@@ -1,15 +1,13 @@
-//! The commands of `zkServer.sh` (row O106). Scripts depend on their output and exit codes.
+//! Runs the command that the command line names.
 //!
-//! Messages on standard output and standard error match Apache's. Those that do not apply are omitted: a server without a JVM has
-//! no JMX.
+//! Scripts depend on the output and the exit codes of the commands of `zkServer.sh` (row O106), so these match
+//! Apache's. Messages that do not apply are omitted: a server without a JVM has no JMX.
 
 use clap::CommandFactory;
 
 use crate::{
-    arguments::{CommandLine, FileVerb, Verb, is_verb},
-    backup, check,
-    connection::ConnectionOptions,
-    deploy,
+    arguments::{CommandLine, StatusArguments, Verb, is_verb},
+    backup, check, deploy,
     error::finish,
     files::{
         arguments::{HistoryFiles, LogVerb, SnapshotVerb},
@@ -24,27 +22,28 @@ use std::{net::ToSocketAddrs, os::unix::process::CommandExt, path::PathBuf, proc
 use zkfast_config::{JavaFlags, StartError, ZooCfg, version};
 use zkfast_host::{
     installation::{
+        known_members,
         lines::Lines,
         scripts::{self, MAIN_CLASS, Script},
     },
     launch::{arguments::Arguments, program::this_program},
 };
 
-/// Runs the command. `start-foreground` calls `run_server`.
+/// Runs the command of `line`. Without a command, and for `start-foreground`, it calls `run_server`.
 ///
 /// # Errors
-/// No configuration file, or, of `start-foreground`, why the server did not start.
+/// Why the command failed, or why the server did not start.
 pub fn run(
-    verb: &Verb,
+    line: &CommandLine,
     run_server: fn(&Arguments) -> Result<ExitCode, StartError>,
 ) -> Result<ExitCode, StartError> {
+    let Some(verb) = &line.verb else { return run_server(&line.serve) };
     match verb {
-        Verb::Version => {
-            println!("zkfast, version {}", *version::FULL);
-            Ok(ExitCode::SUCCESS)
-        }
-        Verb::VersionJson => {
-            println!("{}", serde_json::json!({ "version": *version::FULL }));
+        Verb::Version(format) => {
+            match format.is_json() {
+                true => println!("{}", serde_json::json!({ "version": *version::FULL })),
+                false => println!("zkfast, version {}", *version::FULL),
+            }
             Ok(ExitCode::SUCCESS)
         }
         Verb::StartForeground(arguments) => {
@@ -55,16 +54,13 @@ pub fn run(
         Verb::Start(arguments) => Ok(daemon(arguments)?.start()),
         Verb::Stop(arguments) => Ok(daemon(arguments)?.stop()),
         Verb::Restart(arguments) => Ok(daemon(arguments)?.restart()),
-        Verb::Status(arguments) => status(arguments, &ConnectionOptions::default(), false, false),
-        Verb::StatusReport { arguments, connection, cluster, json } => {
-            status(arguments, connection, *cluster, *json)
-        }
+        Verb::Status(arguments) => status(arguments),
         Verb::Check(arguments) => Ok(check::run(arguments, &find_config(&arguments.server)?)),
         Verb::Ensemble(arguments) => deploy::run(arguments),
-        Verb::Secure(arguments) | Verb::SecureJson(arguments) => {
+        Verb::Secure(arguments) => {
             let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
             let config = find_config(&Arguments { config, config_file, ..Arguments::default() })?;
-            secure::run(arguments, &config, matches!(verb, Verb::SecureJson(_)))?;
+            secure::run(arguments, &config)?;
             Ok(ExitCode::SUCCESS)
         }
         Verb::Cli { words } => shell::run(words, is_verb),
@@ -86,20 +82,34 @@ pub fn run(
         Verb::Manual { directory } => {
             manual::pages(CommandLine::command(), directory).map(|()| ExitCode::SUCCESS)
         }
-        Verb::Files(verb) => run_on_files(verb),
         Verb::PrintCmd(arguments) => {
             println!("{}", daemon(arguments)?.command_line());
             Ok(ExitCode::SUCCESS)
         }
+        Verb::Log(LogVerb::Dump(arguments)) => finish(log::dump(arguments)),
+        Verb::Log(LogVerb::Repair(arguments)) => finish(log::repair(arguments)),
+        Verb::Snapshot(SnapshotVerb::Dump(arguments)) => finish(snapshot::dump(arguments)),
+        Verb::Snapshot(SnapshotVerb::Diff(arguments)) => finish(snapshot::diff(arguments)),
+        Verb::Snapshot(SnapshotVerb::Summary(arguments)) => finish(snapshot::summary(arguments)),
+        Verb::Verify(arguments) => finish(verify::run(arguments)),
+        Verb::Backup(arguments) => finish(backup::create::run(arguments)),
+        Verb::Restore(arguments) => finish(backup::restore::run(arguments)),
+        Verb::History(arguments) => finish(history::run(arguments, &source_path(&arguments.source)?)),
+        Verb::Reload(arguments) => {
+            let server = daemon(&arguments.server)?;
+            finish(reload::run(&server.config, &server.data_dir, arguments.format))
+        }
+        Verb::Undo(arguments) => {
+            arguments.require_selection()?;
+            finish(shell::run_undo(arguments, &source_path(&arguments.source)?))
+        }
+        Verb::Lock(arguments) => crate::lock::run(arguments),
     }
 }
 
-fn status(
-    arguments: &Arguments,
-    connection: &ConnectionOptions,
-    cluster: bool,
-    json: bool,
-) -> Result<ExitCode, StartError> {
+fn status(status: &StatusArguments) -> Result<ExitCode, StartError> {
+    let StatusArguments { local: arguments, cluster, format, connection } = status;
+    let (cluster, json) = (*cluster, format.is_json());
     // A server that the command line describes wins over ZKFAST_SERVER.
     let is_local =
         arguments.config.is_some() || arguments.config_file.is_some() || !arguments.options().is_empty();
@@ -124,9 +134,10 @@ fn status(
     let environment = scripts::environment(&config);
     let cfg = ZooCfg::load(&config, &scripts::server_flags(&config), arguments.data_dir.as_deref());
     // The client port may have moved since the files were written.
-    let moved = cfg.as_ref().ok().and_then(|cfg| {
-        crate::installation::known_members::stored_if_newer(cfg)?.member(cfg.server_id?)?.client.clone()
-    });
+    let moved = cfg
+        .as_ref()
+        .ok()
+        .and_then(|cfg| known_members::stored_if_newer(cfg)?.member(cfg.server_id?)?.client.clone());
     let mut arguments = arguments.clone();
     if let (Some(moved), None) = (moved, arguments.client_port) {
         arguments.client_port = Some(moved.port);
@@ -173,28 +184,4 @@ fn source_path(named: &HistoryFiles) -> Result<PathBuf, StartError> {
         Some(source) => Ok(source.clone()),
         None => find_config(&Arguments { config: named.config.clone(), ..Arguments::default() }),
     }
-}
-
-fn run_on_files(verb: &FileVerb) -> Result<ExitCode, StartError> {
-    let outcome = match verb {
-        FileVerb::Log(LogVerb::Dump(arguments)) => log::dump(arguments),
-        FileVerb::Log(LogVerb::Repair(arguments)) => log::repair(arguments),
-        FileVerb::Snapshot(SnapshotVerb::Dump(arguments)) => snapshot::dump(arguments),
-        FileVerb::Snapshot(SnapshotVerb::Diff(arguments)) => snapshot::diff(arguments),
-        FileVerb::Snapshot(SnapshotVerb::Summary(arguments)) => snapshot::summary(arguments),
-        FileVerb::Verify(arguments) => verify::run(arguments),
-        FileVerb::Backup(arguments) => backup::create::run(arguments),
-        FileVerb::Restore(arguments) => backup::restore::run(arguments),
-        FileVerb::History(arguments) => history::run(arguments, &source_path(&arguments.source)?),
-        FileVerb::Undo(arguments) => {
-            arguments.require_selection()?;
-            shell::run_undo(arguments, &source_path(&arguments.source)?)
-        }
-        FileVerb::Lock(arguments) => return crate::lock::run(arguments),
-        FileVerb::Reload(arguments) => {
-            let server = daemon(&arguments.server)?;
-            reload::run(&server.config, &server.data_dir, arguments.format)
-        }
-    };
-    finish(outcome)
 }

@@ -160,7 +160,6 @@ fn certificates(option: &str, file: &Path) -> anyhow::Result<Vec<CertificateDer<
 
 impl Access {
     /// Makes a load start a TLS record for each request. By default, requests that are sent together share a record.
-    #[doc(hidden)]
     pub fn use_record_per_message(&mut self) {
         if let Some(tls) = &mut self.tls {
             tls.record_per_message = true;

@@ -180,7 +180,6 @@ pub fn draw(series: &[Series], axes: &Axes<'_>) -> Option<Markup> {
 }
 
 /// A chart with a title and a legend, as SVG elements for [`stack`].
-#[doc(hidden)]
 pub fn panel(title: &str, series: &[Series], axes: &Axes<'_>) -> String {
     let x_max = series.iter().flat_map(|line| &line.points).map(|(x, _)| *x).fold(1.0, f64::max);
     let mut svg = String::new();
@@ -198,7 +197,6 @@ pub fn panel(title: &str, series: &[Series], axes: &Axes<'_>) -> String {
 }
 
 /// An SVG file with the panels from top to bottom. Its white background keeps it legible on a dark page.
-#[doc(hidden)]
 pub fn stack(panels: &[String]) -> String {
     let top = |index: usize| index as u32 * (HEADING + SIZE.1);
     let file = html! {

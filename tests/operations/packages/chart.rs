@@ -181,12 +181,12 @@ fn curator_clients_survive_an_update() {
     run_pods("curator.sh", &["fresh"]);
 }
 
-/// Danger: with `reconfigEnabled`, the ensemble keeps publishing the client ports of the released chart.
+/// Danger: with `reconfigEnabled`, a restart brings back the client ports that a reconfig has removed.
 #[test]
 #[ignore = "needs curl, helm, iproute2, java, jq, namespaces, openssl, root"]
-fn curator_clients_survive_an_update_of_an_upgraded_installation() {
+fn curator_clients_survive_an_update_of_a_reconfigured_ensemble() {
     tools::require("apache/lib");
-    run_pods("curator.sh", &["upgraded"]);
+    run_pods("curator.sh", &["reconfigured"]);
 }
 
 /// Danger: no update can replace a broken single server; or a drain evicts a second member of an ensemble.

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Replaces all pods under Curator clients in another namespace.
-# $1 is "fresh", with a TLS client, a certificate renewal and an assigned user, or "upgraded", for an ensemble with reconfigEnabled
-# whose server lines had client ports.
+# $1 is "fresh", with a TLS client, a certificate renewal and an assigned user, or "reconfigured", for an ensemble with
+# reconfigEnabled from whose server lines an operator removes the client ports.
 set -euxo pipefail
 
 set=zkfast service=zkfast-members
@@ -34,14 +34,16 @@ else
     start_clients zkfast.zoo:2181
     create_administrator
     render pod --set admin.enabled=true
-    sed 's/:3888/&;2181/g; s/clientPort=2181 //' pod.json > released.json
-    serve released.json 0 1 2
+    sed 's/:3888/&;2181/g; s/clientPort=2181 //' pod.json > ports.json
+    serve ports.json 0 1 2
     replace pod.json 2 1 0
-    # The rest of the update job, after its loop of evictions.
-    jq '.containers[0].command[2] |= split("\ndone\n")[1]' pod-update.json > job.json
-    create 9 job.json
-    is_updated() { enter zkfast-9 && enter zkfast-9 zkfast cli config | grep 'participant$'; }
-    retry is_updated
+    remove_ports() {
+        local lines
+        mapfile -t lines < <(enter zkfast-0 zkfast cli -waitforconnection config | sed -n 's/;.*//p')
+        [ ${#lines[@]} = 0 ] || enter zkfast-0 zkfast members add --force "${lines[@]}"
+        enter zkfast-0 zkfast cli config | grep 'participant$'
+    }
+    retry remove_ports
     # A container that restarts keeps the zoo.cfg that the reconfig wrote.
     stop_container 1
     start_container 1

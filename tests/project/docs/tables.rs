@@ -11,7 +11,7 @@ use zkfast_config::{
     keys::{self, Treatment, Way},
     limits,
 };
-use zkfast_tools::{arguments::Arguments, launch::options::ServeOptions};
+use zkfast_host::launch::{arguments::Arguments, options::ServeOptions};
 
 const KEYS: &str = "crates/config/src/keys/";
 const CONFIGURATION: &str = "docs/reference/configuration.md";

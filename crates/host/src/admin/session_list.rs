@@ -152,7 +152,6 @@ pub enum SessionOrder {
     /// By the client's address.
     Address,
     /// By identities, those without any last. Only for sessions.
-    #[value(alias = "identity")]
     Identities,
     /// By session id. Only for sessions.
     Session,

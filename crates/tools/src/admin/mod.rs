@@ -7,5 +7,3 @@ mod discovery;
 pub(crate) mod handover;
 pub(crate) mod remote;
 pub(crate) mod sessions;
-
-pub use crate::compat::admin::*;

@@ -19,7 +19,6 @@ use crate::{
         place::{self, ToolInput},
     },
 };
-use hyper::StatusCode;
 use serde_json::json;
 use std::{
     io::{self, IsTerminal, Write},
@@ -123,12 +122,10 @@ fn refuse_foreign_partial(path: &Path) -> Result<(), ToolError> {
 
 /// Reports the stored backup to its server, which cannot tell from a complete download that the file was written.
 fn confirm(remote: &Remote, printer: &Printer) {
-    match remote.query(&format!("{}?stored=true", routes::LOG_PATH)) {
-        // An older server rejects the request, and has counted the download.
-        Ok(_) | Err((Some(StatusCode::BAD_REQUEST), _)) => {}
-        Err((_, error)) => printer.note(format_args!(
+    if let Err((_, error)) = remote.query(&format!("{}?stored=true", routes::LOG_PATH)) {
+        printer.note(format_args!(
             "warning: the backup is complete, but last_backup_timestamp_seconds may not show it: {error}"
-        )),
+        ));
     }
 }
 

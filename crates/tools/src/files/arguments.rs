@@ -150,12 +150,6 @@ pub struct UndoArguments {
     /// Raise no sequence counter above this value. [default: 10000000 where that takes many transactions]
     #[arg(long, value_name = "N")]
     pub(crate) counter_max: Option<u32>,
-    /// As in the shell's restore, for scripts that append it to the command that history prints.
-    #[arg(long, hide = true)]
-    pub(crate) force: bool,
-    /// The same.
-    #[arg(long, hide = true)]
-    pub(crate) missing: bool,
     #[command(flatten)]
     pub(crate) format: FormatOption,
     #[command(flatten)]

@@ -45,10 +45,6 @@ pub(crate) enum OverwrittenNodes {
 }
 
 impl OverwrittenNodes {
-    pub(crate) fn new(is_forced: bool, named: impl Iterator<Item = String>) -> Self {
-        if is_forced { Self::All } else { Self::Named(named.collect()) }
-    }
-
     fn includes(&self, path: &str, node: &NodeInverse) -> bool {
         match self {
             Self::Named(paths) => paths.contains(path),

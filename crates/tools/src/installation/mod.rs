@@ -2,5 +2,3 @@
 
 pub(crate) mod config_text;
 pub(crate) mod search;
-
-pub use crate::compat::installation::*;

@@ -26,8 +26,6 @@ use zkfast_host::{
 };
 use zkfast_storage::{DataDirs, lock};
 
-pub use crate::compat::daemon::*;
-
 /// How long `start` waits for a server that loads its data. After that it returns, and says that the server is still starting.
 pub(crate) const LOAD_WAIT: Duration = Duration::from_secs(120);
 

@@ -1,8 +1,6 @@
 //! The commands that act on the server of this machine: `start`, `stop`, `reload` and `initialize`.
 
-pub mod daemon;
+pub(crate) mod daemon;
 pub(crate) mod initialize;
-pub mod reload;
+pub(crate) mod reload;
 mod supervisor;
-
-pub use crate::compat::launch::*;

@@ -4,8 +4,6 @@ use crate::{error::ToolError, files::output::Printer, text::format::FormatOption
 use std::{path::Path, process::ExitCode};
 use zkfast_host::{launch::reload, text::printable};
 
-pub use crate::compat::reload::*;
-
 pub(crate) fn run(config: &Path, data_dir: &Path, format: FormatOption) -> Result<ExitCode, ToolError> {
     let reply = reload::ask(data_dir, "reload").map_err(ToolError::Failed)?;
     if let Some(error) = reply["error"].as_str() {

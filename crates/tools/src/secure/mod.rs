@@ -35,7 +35,7 @@ struct Holder {
 ///
 /// # Errors
 /// If a file cannot be written, a name fits no certificate, or the directory has an authority that was not made here.
-pub(crate) fn run(arguments: &SecureArguments, config: &Path, is_json: bool) -> Result<(), StartError> {
+pub(crate) fn run(arguments: &SecureArguments, config: &Path) -> Result<(), StartError> {
     // The configuration may already enable TLS, and lack only the files that this command creates.
     let mut flags = scripts::server_flags(config);
     for store in ["keyStore", "trustStore", "quorum.keyStore", "quorum.trustStore"] {
@@ -54,7 +54,7 @@ pub(crate) fn run(arguments: &SecureArguments, config: &Path, is_json: bool) -> 
     folder.provide(&client, true, || clients.issue(&arguments.client, &[], arguments.days))?;
     let (ca, cert) = (folder.path("ca.pem"), folder.path(&client));
     let lines = |holder: &Holder| server_lines(holder, cfg, &folder);
-    let text = if is_json {
+    let text = if arguments.format.is_json() {
         let server = |holder: &Holder| json!({ "name": holder.name, "hosts": holder.hosts, "port": holder.secure_port, "config": lines(holder) });
         let servers: Vec<_> = holders.iter().map(server).collect();
         format!("{}\n", json!({ "servers": servers, "ca": ca, "cert": cert }))

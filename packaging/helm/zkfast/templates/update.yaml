@@ -1,6 +1,5 @@
 {{- if .Values.update.enabled }}
 {{- $name := include "zkfast.name" . -}}
-{{- $logsIn := and .Values.admin.enabled (.Values.sasl).secretName -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -68,30 +67,13 @@ spec:
             - -c
             - |
               {{- .Files.Get "files/update.sh" | trim | nindent 14 }}
-          {{- if .Values.admin.enabled }}
-              {{- .Files.Get "files/client-ports.sh" | trim | nindent 14 }}
-          envFrom:
-            - secretRef: {name: {{ include "zkfast.adminSecret" . }}}
-          {{- end }}
           env:
-            # Not the Service, which may still lead to a removed member.
-            - name: ZKFAST_SERVER
-              value: {{ range until (int .Values.replicas) }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.{{ include "zkfast.members" $ }}:2181{{ end }}
             - {name: STATEFULSET, value: {{ $name }}}
             - {name: SELECTOR, value: {{ include "zkfast.selector" . | replace ":" "=" | replace "\"" "" | nospace | quote }}}
             - {name: TIMEOUT, value: "{{ int .Values.update.podTimeoutSeconds }}"}
             - {name: ZKFAST_SERVICE_ACCOUNT_DIR, value: /var/run/secrets/kubernetes.io/serviceaccount}
-            {{- if $logsIn }}
-            {{- include "zkfast.saslVariable" . | nindent 12 }}
-            {{- end }}
           resources:
             requests: {cpu: 50m, memory: 64Mi}
             limits: {cpu: 500m, memory: 64Mi}
           {{- include "zkfast.container" . | nindent 10 }}
-      {{- if $logsIn }}
-          volumeMounts:
-            {{- include "zkfast.saslMount" . | nindent 12 }}
-      volumes:
-        {{- include "zkfast.saslVolume" . | nindent 8 }}
-      {{- end }}
 {{- end }}

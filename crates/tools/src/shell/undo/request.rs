@@ -54,7 +54,7 @@ impl<'a> UndoRequest<'a> {
             zxids: arguments.zxid.clone().unwrap_or(Zxid::ZERO..=Zxid(i64::MAX)),
             sessions: arguments.selection.by.clone(),
             kind: arguments.selection.only.as_deref(),
-            only_deletes: arguments.missing,
+            only_deletes: false,
         };
         if arguments.zxid.is_none() {
             accident.zxids = undo::zxids_within(&accident, &arguments.range, source, log_dir)?;
@@ -70,7 +70,7 @@ impl<'a> UndoRequest<'a> {
             accident,
             source,
             log_dir,
-            overwrites: OverwrittenNodes::new(arguments.force, arguments.overwrite.iter().cloned()),
+            overwrites: OverwrittenNodes::Named(arguments.overwrite.iter().cloned().collect()),
             counter_max: arguments.counter_max,
             clients: Some(input.clients(&arguments.source.sessions)?),
             detail: if arguments.diff { PlanDetail::Values } else { PlanDetail::Writes },
@@ -110,7 +110,10 @@ impl<'a> UndoRequest<'a> {
             accident,
             source,
             log_dir: invocation.value("data-log-dir").map(Path::new),
-            overwrites: OverwrittenNodes::new(invocation.has("force"), named),
+            overwrites: match invocation.has("force") {
+                true => OverwrittenNodes::All,
+                false => OverwrittenNodes::Named(named.collect()),
+            },
             counter_max: sequence::named_limit(invocation)?,
             clients: None,
             detail: if is_preview { PlanDetail::Writes } else { PlanDetail::Conflicts },

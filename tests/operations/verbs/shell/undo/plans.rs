@@ -52,8 +52,8 @@ fn overwrite_changes_only_the_named_znode() {
         format!("change  /app (data)\n    /app data: \"new\" -> \"old\"\n{conflicts}")
     );
     assert_eq!(bench.script("get /app\nget /app/offset\nls /app").ok(), "old\n103\n[offset]\n");
-    // A script may append the shell's options.
-    let forced = run(&bench, &format!("{undo} -force -n --json")).json_lines();
+    let overwrites = "--overwrite /app --overwrite /app/job --overwrite /app/offset";
+    let forced = run(&bench, &format!("{undo} {overwrites} -n --json")).json_lines();
     assert_eq!([&forced[0]["count"], &forced[3]["created"], &forced[3]["changed"]], [3, 1, 1]);
 }
 
