@@ -1,7 +1,12 @@
 //! `zkfast check`: prints a configuration's effective settings, and the findings about this host.
 
-use crate::{arguments::CheckArguments, launch::daemon::Daemon, text::table};
-use serde_json::{Value, json};
+use crate::{
+    arguments::CheckArguments,
+    launch::daemon::Daemon,
+    text::{json, table},
+};
+use serde::Serialize;
+use serde_json::Value;
 use std::{path::Path, process::ExitCode};
 use zkfast_config::{Environment, effective::EffectiveValue};
 use zkfast_host::{
@@ -57,10 +62,24 @@ fn as_text(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
     text + &format!("{}, {}\n", count(Severity::Error), count(Severity::Warning))
 }
 
+#[derive(Serialize)]
+struct CheckJson<'a> {
+    settings: Vec<SettingJson<'a>>,
+    findings: Vec<Value>,
+}
+
+#[derive(Serialize)]
+struct SettingJson<'a> {
+    key: &'a str,
+    value: &'a str,
+    source: &'a str,
+}
+
 fn as_json(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
-    let setting =
-        |value: &EffectiveValue| json!({ "key": value.key, "value": value.value, "source": value.source });
-    let (settings, findings): (Value, Value) =
-        (values.iter().map(setting).collect(), findings.iter().map(Diagnosis::to_json).collect());
-    format!("{:#}\n", json!({ "settings": settings, "findings": findings }))
+    let settings =
+        values.iter().map(|EffectiveValue { key, value, source, .. }| SettingJson { key, value, source });
+    json::indented(&CheckJson {
+        settings: settings.collect(),
+        findings: findings.iter().map(Diagnosis::to_json).collect(),
+    })
 }

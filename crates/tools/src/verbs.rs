@@ -4,6 +4,7 @@
 //! Apache's. Messages that do not apply are omitted: a server without a JVM has no JMX.
 
 use clap::CommandFactory;
+use serde::Serialize;
 
 use crate::{
     arguments::{CommandLine, StatusArguments, Verb, is_verb},
@@ -17,6 +18,7 @@ use crate::{
     launch::{daemon::Daemon, reload},
     manual, secure, shell,
     status::{cluster_status, named_servers, probe},
+    text::json::compact,
 };
 use std::{net::ToSocketAddrs, os::unix::process::CommandExt, path::PathBuf, process::ExitCode};
 use zkfast_config::{JavaFlags, StartError, ZooCfg, version};
@@ -28,6 +30,11 @@ use zkfast_host::{
     },
     launch::{arguments::Arguments, program::this_program},
 };
+
+#[derive(Serialize)]
+struct VersionJson {
+    version: &'static str,
+}
 
 /// Runs the command of `line`. Without a command, and for `start-foreground`, it calls `run_server`.
 ///
@@ -41,7 +48,7 @@ pub fn run(
     match verb {
         Verb::Version(format) => {
             match format.is_json() {
-                true => println!("{}", serde_json::json!({ "version": *version::FULL })),
+                true => println!("{}", compact(&VersionJson { version: &version::FULL })),
                 false => println!("zkfast, version {}", *version::FULL),
             }
             Ok(ExitCode::SUCCESS)

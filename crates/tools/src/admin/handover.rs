@@ -9,6 +9,7 @@ use crate::{
     connection::ConnectionOptions, error::ToolError, files::output::Printer, status::cluster_status,
 };
 use hyper::StatusCode;
+use serde::Serialize;
 use std::process::ExitCode;
 use zkfast_host::admin::routes::HANDOVER;
 
@@ -30,6 +31,11 @@ fn find_leader(connection: &ConnectionOptions) -> Option<String> {
     members.iter().find(|member| member.role() == "leader").map(cluster_status::address)
 }
 
+#[derive(Serialize)]
+struct NewLeader {
+    leader: i64,
+}
+
 fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, ToolError> {
     let mut remote = Remote::new(&arguments.connection)?;
     let target = arguments.path_of(HANDOVER);
@@ -37,8 +43,8 @@ fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, Tool
     for _ in 0..remote.len() {
         match remote.post(&target).map(|fields| fields["leader_id"].as_i64()) {
             Ok(Some(leader)) => {
-                let fields = serde_json::json!({"leader": leader});
-                Printer::new(arguments.format).result(&format!("Server {leader} leads now."), &fields)?;
+                Printer::new(arguments.format)
+                    .result(&format!("Server {leader} leads now."), &NewLeader { leader })?;
                 return Ok(ExitCode::SUCCESS);
             }
             Ok(None) => reasons.push("a server's answer names no leader: it is no AdminServer".to_owned()),

@@ -10,7 +10,8 @@ use crate::{
     text::table::render,
 };
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::{collections::BTreeSet, net::IpAddr, process::ExitCode};
 use zkfast_host::{
     admin::{
@@ -54,6 +55,33 @@ fn explain((status, reason): CommandFailure) -> String {
     } else {
         reason
     }
+}
+
+#[derive(Serialize)]
+struct ListJson<'a> {
+    #[serde(flatten)]
+    rows: ListedRows,
+    is_cut: bool,
+    missing_servers: &'a [i64],
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum ListedRows {
+    Sessions(Vec<Value>),
+    Addresses(Vec<Value>),
+}
+
+#[derive(Serialize)]
+struct CloseJson<'a> {
+    closed: &'a [String],
+    failed: &'a [FailedClose],
+}
+
+#[derive(Serialize)]
+struct FailedClose {
+    session: String,
+    errors: Vec<String>,
 }
 
 /// The replies of the members, merged.
@@ -144,15 +172,16 @@ fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, Too
     }
     let (name, text, rows, is_cut) = if let Some(addresses) = listing.addresses {
         let (rows, is_cut) = addresses.finish(order, limit);
-        let values = Value::from_iter(rows.iter().map(|(address, load)| load.to_json(*address)));
-        ("addresses", address_table(&rows), values, is_cut)
+        let values = rows.iter().map(|(address, load)| load.to_json(*address)).collect();
+        ("addresses", address_table(&rows), ListedRows::Addresses(values), is_cut)
     } else {
         let (rows, is_cut) = listing.sessions.finish();
-        ("sessions", session_table(&rows), rows.iter().map(ListedSession::to_json).collect(), is_cut)
+        let values = rows.iter().map(ListedSession::to_json).collect();
+        ("sessions", session_table(&rows), ListedRows::Sessions(values), is_cut)
     };
     let is_cut = is_cut || listing.is_cut;
     let mut printer = Printer::new(access.format);
-    printer.result(text.trim_end(), &json!({ name: rows, "is_cut": is_cut, "missing_servers": missing }))?;
+    printer.result(text.trim_end(), &ListJson { rows, is_cut, missing_servers: &missing })?;
     if is_cut {
         printer
             .note(format_args!("these are the first {limit} {name} by {}; --limit shows more", order.name()));
@@ -233,12 +262,12 @@ fn close(access: &AdminAccess, ids: &[SessionId]) -> Result<ExitCode, ToolError>
             closed.push(id.to_string());
         } else {
             printer.note(format_args!("session {id} was not closed.\n{}", with_advice(&failures, "\n")));
-            failed.push(json!({ "session": id.to_string(), "errors": failures }));
+            failed.push(FailedClose { session: id.to_string(), errors: failures });
         }
     }
     if !closed.is_empty() || access.format.is_json() {
         let lines: Vec<String> = closed.iter().map(|id| format!("Closed session {id}.")).collect();
-        printer.result(&lines.join("\n"), &json!({ "closed": closed, "failed": failed }))?;
+        printer.result(&lines.join("\n"), &CloseJson { closed: &closed, failed: &failed })?;
     }
     Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -18,8 +18,9 @@ use crate::{
         output::Printer,
         place::{self, ToolInput},
     },
+    text::json::compact,
 };
-use serde_json::json;
+use serde::Serialize;
 use std::{
     io::{self, IsTerminal, Write},
     path::Path,
@@ -94,13 +95,13 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
     };
     let name = if is_piped { "to standard output".into() } else { path.to_string_lossy() };
     let text = format!("Wrote {name}: {} bytes, through {last}.", writer.length());
-    let fields = json!({"file": path.to_string_lossy(), "bytes": writer.length(), "last": last.to_string()});
+    let json =
+        BackupJson { file: path.display().to_string(), bytes: writer.length(), last: last.to_string() };
     if is_piped {
         printer.end_bar();
-        let _ =
-            writeln!(io::stderr(), "{}", if arguments.format.is_json() { fields.to_string() } else { text });
+        let _ = writeln!(io::stderr(), "{}", if arguments.format.is_json() { compact(&json) } else { text });
     } else {
-        printer.result(&text, &fields)?;
+        printer.result(&text, &json)?;
     }
     Ok(code)
 }
@@ -129,6 +130,21 @@ fn confirm(remote: &Remote, printer: &Printer) {
     }
 }
 
+#[derive(Serialize)]
+struct BackupJson {
+    file: String,
+    bytes: u64,
+    last: String,
+}
+
+/// The first item of a backup.
+#[derive(Serialize)]
+struct Description<'a> {
+    program: String,
+    source: &'a str,
+    created: String,
+}
+
 /// Makes a new backup at `path`, which `fill` writes and commits.
 fn create<T>(
     path: &Path,
@@ -136,12 +152,11 @@ fn create<T>(
     fill: impl FnOnce(&mut BackupWriter) -> Result<T, ToolError>,
 ) -> Result<(BackupWriter, T), ToolError> {
     let program = format!("zkfast {}", *version::FULL);
-    let description =
-        json!({"program": program, "source": source, "created": time_text(calendar::wall_ms())});
+    let description = compact(&Description { program, source, created: time_text(calendar::wall_ms()) });
     if path == Path::new("-") {
         let (mut file, label) = place::temporary_file()?;
         let handle = file.try_clone().map_err(ToolError::at(&label))?;
-        let mut writer = BackupWriter::create_unnamed(handle, &label, &description.to_string())?;
+        let mut writer = BackupWriter::create_unnamed(handle, &label, &description)?;
         let filled = fill(&mut writer)?;
         // The writer does not move the file's position.
         io::copy(&mut file, &mut io::stdout())
@@ -151,7 +166,7 @@ fn create<T>(
     }
     let _replaced = BackupWriter::exclude_writers(path)?;
     let partial = path.with_added_extension("partial");
-    let mut writer = BackupWriter::create(&partial, &description.to_string())?;
+    let mut writer = BackupWriter::create(&partial, &description)?;
     let finished = fill(&mut writer).and_then(|filled| {
         replacement::check(path, &partial)?;
         writer.rename(path)?;

@@ -16,9 +16,11 @@ use crate::{
         point::{HistoryPoint, TimeCrossings},
         tree_config,
     },
+    text::json::AsText,
 };
-use serde_json::json;
+use serde::Serialize;
 use std::{
+    borrow::Cow,
     io::Read,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -66,6 +68,19 @@ pub(super) fn check_digest(
 ) -> Result<(), ToolError> {
     tree.settle_digest();
     digest_finding(tree, source).map_or(Ok(()), |finding| salvage.accept(finding, printer))
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RestoreJson<'a> {
+    restored: AsText<Zxid>,
+    time: Option<String>,
+    zxid: AsText<Zxid>,
+    epoch: i64,
+    znodes: usize,
+    sessions_closed: usize,
+    directories: Vec<Cow<'a, str>>,
+    replaced: Vec<Cow<'a, str>>,
 }
 
 pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
@@ -134,11 +149,17 @@ pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
     lines.extend(has_members.then(|| {
         "Servers of a reconfigured ensemble keep its members, even with an older zoo.cfg. To go by zoo.cfg alone, restore with --new-members.".to_owned()
     }));
-    let fields = json!({
-        "restored": restored.to_string(), "time": time, "zxid": zxid.to_string(), "epoch": epoch.0, "znodes": znodes,
-        "sessionsClosed": sessions, "directories": directories, "replaced": replaced,
-    });
-    printer.result(&lines.join("\n"), &fields)?;
+    let json = RestoreJson {
+        restored: AsText(restored),
+        time,
+        zxid: AsText(zxid),
+        epoch: epoch.0,
+        znodes,
+        sessions_closed: sessions,
+        directories,
+        replaced,
+    };
+    printer.result(&lines.join("\n"), &json)?;
     Ok(salvage.exit_code())
 }
 

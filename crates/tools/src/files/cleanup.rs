@@ -1,6 +1,7 @@
 //! `zkfast cleanup`, which is `zkCleanup.sh`: removes old snapshots and logs, also beside a running zkfast server.
 
-use crate::text::local_time;
+use crate::text::{json::compact, local_time};
+use serde::Serialize;
 use std::{
     collections::HashMap,
     fs,
@@ -14,6 +15,11 @@ use zkfast_storage::{
     data_dirs::DataDirs,
     purge::{PurgeMark, purge},
 };
+
+#[derive(Serialize)]
+struct RemovedFile<'a> {
+    removed: &'a str,
+}
 
 /// Keeps the `count` newest valid snapshots of the server that `config` describes. `named_dir` is a data directory from the command
 /// line, which Apache's script accepts: it must be that server's.
@@ -56,7 +62,7 @@ pub(crate) fn run(
         let date = local_time::medium_date(modified.get(path).copied().unwrap_or_default());
         // Ignore output errors: the files are already deleted.
         let _ = match json {
-            true => writeln!(out, "{}", serde_json::json!({"removed": path.to_string_lossy()})),
+            true => writeln!(out, "{}", compact(&RemovedFile { removed: &path.to_string_lossy() })),
             false => writeln!(out, "Removing file: {date}\t{}", path.display()),
         };
     }

@@ -2,13 +2,14 @@
 
 use super::{
     arguments::HistoryArguments,
-    diff, log,
+    diff::{self, FieldDiff},
+    log,
     output::Printer,
     place::ToolInput,
     replay::{FollowedNodes, HistoryPart, PastState},
 };
-use crate::error::ToolError;
-use serde_json::{Value, json};
+use crate::{error::ToolError, text::json::AsText};
+use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, IsTerminal},
@@ -29,7 +30,43 @@ use zkfast_host::{
     text::escaped,
 };
 use zkfast_storage::session_log::{self, SessionClient};
-use zkfast_wire::SessionId;
+use zkfast_wire::{SessionId, Zxid};
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct HistoryJson<'a> {
+    changes: Vec<ChangeJson<'a>>,
+    left_out: usize,
+    searched: Vec<SpanJson>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ChangeJson<'a> {
+    time: String,
+    zxid: AsText<Zxid>,
+    last_zxid: AsText<Zxid>,
+    action: &'static str,
+    path: &'a str,
+    children: bool,
+    count: u64,
+    session: AsText<SessionId>,
+    server: u8,
+    address: Option<&'a str>,
+    user: Option<&'a str>,
+    undo: Option<String>,
+    undo_group: Option<String>,
+    diff: Option<Vec<FieldDiff>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SpanJson {
+    first_zxid: AsText<Zxid>,
+    first_time: String,
+    last_zxid: AsText<Zxid>,
+    last_time: String,
+}
 
 pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCode, ToolError> {
     let mut printer = Printer::new(arguments.format);
@@ -103,12 +140,22 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
             );
             text.push(as_text(line, client));
             let diff = arguments.diff.then(|| describe_diff(diff, &mut text));
-            rows.push(json!({
-                "time": time_text(line.first.1), "zxid": line.first.0.to_string(), "lastZxid": line.last.0.to_string(),
-                "action": action(line), "path": line.path, "children": line.is_children, "count": line.count,
-                "session": line.session.to_string(), "server": server_of(line.session), "address": client.map(|client| &client.address),
-                "user": client.map(|client| &client.user), "undo": command(line), "undoGroup": whole, "diff": diff,
-            }));
+            rows.push(ChangeJson {
+                time: time_text(line.first.1),
+                zxid: AsText(line.first.0),
+                last_zxid: AsText(line.last.0),
+                action: action(line),
+                path: &line.path,
+                children: line.is_children,
+                count: line.count,
+                session: AsText(line.session),
+                server: server_of(line.session),
+                address: client.map(|client| &*client.address),
+                user: client.map(|client| &*client.user),
+                undo: command(line),
+                undo_group: whole.clone(),
+                diff,
+            });
         }
         text.extend(
             (whole.is_some() && count > 1).then(|| {
@@ -142,9 +189,14 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
     text.extend(spans.is_empty().then(|| {
         "There are no transactions here. If the server has a dataLogDir, name its zoo.cfg. A backup needs --follow or --history.".to_owned()
     }));
-    let searched = |LogSpan { first, last }: &LogSpan| json!({ "firstZxid": first.0.to_string(), "firstTime": time_text(first.1), "lastZxid": last.0.to_string(), "lastTime": time_text(last.1) });
-    let fields = json!({ "changes": rows, "leftOut": dropped, "searched": spans.iter().map(searched).collect::<Value>() });
-    printer.result(&text.join("\n"), &fields)?;
+    let searched = spans.iter().map(|LogSpan { first, last }| SpanJson {
+        first_zxid: AsText(first.0),
+        first_time: time_text(first.1),
+        last_zxid: AsText(last.0),
+        last_time: time_text(last.1),
+    });
+    let json = HistoryJson { changes: rows, left_out: dropped, searched: searched.collect() };
+    printer.result(&text.join("\n"), &json)?;
     printer.finish()
 }
 
@@ -194,7 +246,7 @@ fn fill_diffs(
 }
 
 /// Adds the lines of `diff` to `text`, and returns it as JSON.
-fn describe_diff(diff: &LineDiff, text: &mut Vec<String>) -> Vec<Value> {
+fn describe_diff(diff: &LineDiff, text: &mut Vec<String>) -> Vec<FieldDiff> {
     let mut rows = Vec::new();
     for (path, states) in diff {
         rows.extend(diff::describe(path, states.each_ref(), text));

@@ -5,8 +5,8 @@ use super::{
     output::{JsonFields, Printer, data_text, put, put_data},
     place::{self, ToolInput},
 };
-use crate::error::ToolError;
-use serde_json::{Value, json};
+use crate::{error::ToolError, text::json::AsText};
+use serde::Serialize;
 use std::{path::Path, process::ExitCode};
 use zkfast_host::{
     admin::export_format::acl_json,
@@ -161,7 +161,7 @@ fn print(
     if let Some(digest) = digest {
         put(&mut fields, "digest", format!("{:#x}", digest.digest));
     }
-    printer.line(Value::Object(fields))
+    printer.json(&fields)
 }
 
 fn touches(txn: &Txn<'_>, is_wanted: &dyn Fn(&str) -> bool) -> bool {
@@ -254,7 +254,7 @@ fn put_txn(fields: &mut JsonFields, txn: &Txn<'_>, with_data: bool) {
         }
         Txn::Delete { .. } | Txn::DeleteContainer { .. } | Txn::Check { .. } => {}
         Txn::CreateSession { timeout_ms } => put(fields, "timeoutMs", *timeout_ms),
-        Txn::CloseSession { paths } => put(fields, "paths", json!(paths)),
+        Txn::CloseSession { paths } => put(fields, "paths", paths),
         Txn::Multi(parts) => {
             let part = |part| {
                 let mut fields = JsonFields::new();
@@ -262,13 +262,40 @@ fn put_txn(fields: &mut JsonFields, txn: &Txn<'_>, with_data: bool) {
                 fields
             };
             put(fields, "failed", has_failed(parts));
-            put(fields, "ops", parts.iter().map(part).collect::<Value>());
+            put(fields, "ops", Vec::from_iter(parts.iter().map(part)));
         }
         Txn::Error(code) => {
             put(fields, "code", code.0);
             put(fields, "error", code.name());
         }
     }
+}
+
+#[derive(Serialize)]
+struct RepairJson {
+    repaired: bool,
+    #[serde(flatten)]
+    details: Option<RepairDetails>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RepairDetails {
+    transactions: u64,
+    last: Option<String>,
+    mended: usize,
+    torn: bool,
+    lost: Vec<LossJson>,
+    cut_transactions: u64,
+    cut_logs: usize,
+    originals: String,
+}
+
+#[derive(Serialize)]
+struct LossJson {
+    offset: usize,
+    after: AsText<Zxid>,
+    through: Option<AsText<Zxid>>,
 }
 
 /// Repairs one log. Transactions are discarded only if an option selects how.
@@ -292,7 +319,8 @@ pub(crate) fn repair(arguments: &LogRepairArguments) -> Result<ExitCode, ToolErr
         )));
     }
     if survey.is_whole() {
-        printer.result(&format!("{name} needs no repair."), &json!({"repaired": false}))?;
+        printer
+            .result(&format!("{name} needs no repair."), &RepairJson { repaired: false, details: None })?;
         return Ok(ExitCode::SUCCESS);
     }
     let lost: Vec<String> = survey.lost().map(loss_text).collect();
@@ -329,13 +357,22 @@ pub(crate) fn repair(arguments: &LogRepairArguments) -> Result<ExitCode, ToolErr
         ));
     }
     lines.push(format!("The originals are in {}.", repaired.originals.display()));
-    let loss = |lost: &LostStretch| json!({"offset": lost.offset, "after": lost.after.to_string(), "through": lost.through.map(|zxid| zxid.to_string())});
-    let fields = json!({
-        "repaired": true, "transactions": repaired.kept, "last": last, "mended": survey.mended(), "torn": survey.is_torn,
-        "lost": survey.lost().map(loss).collect::<Value>(), "cutTransactions": dropped, "cutLogs": repaired.later_logs_moved,
-        "originals": repaired.originals.to_string_lossy(),
-    });
-    printer.result(&lines.join("\n"), &fields)?;
+    let loss = |lost: &LostStretch| LossJson {
+        offset: lost.offset,
+        after: AsText(lost.after),
+        through: lost.through.map(AsText),
+    };
+    let details = RepairDetails {
+        transactions: repaired.kept,
+        last,
+        mended: survey.mended(),
+        torn: survey.is_torn,
+        lost: survey.lost().map(loss).collect(),
+        cut_transactions: dropped,
+        cut_logs: repaired.later_logs_moved,
+        originals: repaired.originals.display().to_string(),
+    };
+    printer.result(&lines.join("\n"), &RepairJson { repaired: true, details: Some(details) })?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,9 +1,13 @@
 //! What the tools print: results on standard output, as text or JSON; warnings and a progress bar on standard error.
 
 use super::WARNINGS;
-use crate::{error::ToolError, text::format::FormatOption};
+use crate::{
+    error::ToolError,
+    text::{format::FormatOption, json::compact},
+};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+use serde::Serialize;
 use serde_json::{Map, Value};
 use std::{
     fmt::Display,
@@ -25,7 +29,7 @@ use zkfast_storage::{
 /// The progress bar appears only after this delay.
 const BAR_DELAY: Duration = Duration::from_secs(1);
 
-/// The fields of a JSON object, in their order.
+/// A JSON object whose fields depend on what a file contains. They keep their order.
 pub(super) type JsonFields = Map<String, Value>;
 
 /// Standard output and standard error of one run.
@@ -114,10 +118,14 @@ impl Printer {
         writeln!(self.out, "{line}").map_err(ToolError::Output)
     }
 
+    pub(super) fn json(&mut self, json: &impl Serialize) -> Result<(), ToolError> {
+        self.line(compact(json))
+    }
+
     /// Prints the result of the run in the format that was asked for.
-    pub(crate) fn result(&mut self, text: &str, fields: &Value) -> Result<(), ToolError> {
+    pub(crate) fn result(&mut self, text: &str, json: &impl Serialize) -> Result<(), ToolError> {
         self.end_bar();
-        if self.is_json { self.line(fields) } else { self.line(text) }?;
+        if self.is_json { self.json(json) } else { self.line(text) }?;
         self.flush()
     }
 
@@ -185,6 +193,6 @@ pub(super) fn put_data(fields: &mut JsonFields, data: Option<&[u8]>, is_wanted: 
     }
 }
 
-pub(super) fn put(fields: &mut JsonFields, name: &str, value: impl Into<Value>) {
-    fields.insert(name.to_owned(), value.into());
+pub(super) fn put(fields: &mut JsonFields, name: &str, value: impl Serialize) {
+    fields.insert(name.to_owned(), serde_json::to_value(value).expect("all keys are strings"));
 }

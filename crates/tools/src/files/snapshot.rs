@@ -6,8 +6,8 @@ use super::{
     output::{JsonFields, Printer, data_text, put, put_data},
     place::{self, ToolInput},
 };
-use crate::error::ToolError;
-use serde_json::{Value, json};
+use crate::{error::ToolError, text::json::AsText};
+use serde::Serialize;
 use sha2::{Digest, Sha256};
 use std::{
     cmp::Reverse,
@@ -29,7 +29,7 @@ use zkfast_storage::{
     snapshot_scan::{self, SnapshotEntry, SnapshotFacts, StoredNode},
 };
 use zkfast_tree::owned::Owner;
-use zkfast_wire::{Acl, StatPersisted, Zxid};
+use zkfast_wire::{Acl, SessionId, StatPersisted, Zxid};
 
 /// The snapshot that `path` stands for. If that may not be the server's current tree, a note goes to standard
 /// error, so that the results and the exit code stay the same for scripts.
@@ -120,19 +120,26 @@ fn owner(node: &StoredNode<'_>) -> Owner {
     Owner::decode(node.stat.ephemeral_owner, true)
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SessionJson {
+    session: AsText<SessionId>,
+    timeout_ms: i32,
+}
+
 pub(crate) fn dump(arguments: &SnapshotDumpArguments) -> Result<ExitCode, ToolError> {
     let mut printer = Printer::streaming(arguments.format);
     let path = find(&arguments.snapshot, &printer)?;
     scan(&path, &mut printer, |printer, entry| match entry {
         SnapshotEntry::Session { .. } if arguments.subtree.path != "/" => Ok(()),
         SnapshotEntry::Session { session, timeout_ms } if printer.is_json => {
-            printer.line(json!({"session": session.to_string(), "timeoutMs": timeout_ms}))
+            printer.json(&SessionJson { session: AsText(session), timeout_ms })
         }
         SnapshotEntry::Session { session, timeout_ms } => {
             printer.line(format_args!("session {session} timeout {timeout_ms} ms"))
         }
         SnapshotEntry::Node(node) if !arguments.subtree.holds(node.path) => Ok(()),
-        SnapshotEntry::Node(node) if printer.is_json => printer.line(node_json(&node, arguments.data)),
+        SnapshotEntry::Node(node) if printer.is_json => printer.json(&node_json(&node, arguments.data)),
         SnapshotEntry::Node(node) => printer.line(node_text(&node, arguments.data)),
     })?;
     printer.finish()
@@ -155,7 +162,7 @@ fn node_text(node: &StoredNode<'_>, with_data: bool) -> String {
     )
 }
 
-fn node_json(node: &StoredNode<'_>, with_data: bool) -> Value {
+fn node_json(node: &StoredNode<'_>, with_data: bool) -> JsonFields {
     let (stat, mut fields) = (node.stat, JsonFields::new());
     put(&mut fields, "path", node.path);
     put_data(&mut fields, node.data, with_data);
@@ -178,7 +185,14 @@ fn node_json(node: &StoredNode<'_>, with_data: bool) -> Value {
         Owner::Container => put(&mut fields, "container", true),
         Owner::Ttl(ttl_ms) => put(&mut fields, "ttlMs", ttl_ms),
     }
-    Value::Object(fields)
+    fields
+}
+
+#[derive(Serialize)]
+struct ChangeJson<'a> {
+    change: &'a str,
+    path: &'a str,
+    differs: &'a [&'a str],
 }
 
 /// What a znode is compared by.
@@ -238,7 +252,7 @@ fn compare(arguments: &SnapshotDiffArguments) -> Result<ExitCode, ToolError> {
     printer.end_bar();
     for (path, (change, parts)) in &changes {
         match (printer.is_json, parts.is_empty()) {
-            (true, _) => printer.line(json!({"change": change, "path": path, "differs": parts})),
+            (true, _) => printer.json(&ChangeJson { change, path, differs: parts }),
             (false, true) => printer.line(format_args!("{change:7} {}", escaped(path))),
             (false, false) => {
                 printer.line(format_args!("{change:7} {} ({})", escaped(path), parts.join(", ")))
@@ -249,27 +263,54 @@ fn compare(arguments: &SnapshotDiffArguments) -> Result<ExitCode, ToolError> {
     Ok(ExitCode::from(u8::from(!changes.is_empty())))
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Serialize)]
 struct Totals {
-    znodes: u64,
-    ephemerals: u64,
     /// The size of paths and data, counted as in `zk_approximate_data_size`.
     bytes: u64,
+    znodes: u64,
+    ephemerals: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SummaryJson<'a> {
+    file: String,
+    zxid: AsText<Zxid>,
+    znodes: u64,
+    sessions: u64,
+    plain_bytes: u64,
+    largest: LargestZnode,
+    subtrees: Vec<SubtreeJson<'a>>,
+    subtrees_left_out: usize,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct LargestZnode {
+    path: String,
+    data_length: usize,
+}
+
+#[derive(Serialize)]
+struct SubtreeJson<'a> {
+    path: &'a str,
+    #[serde(flatten)]
+    totals: &'a Totals,
 }
 
 pub(crate) fn summary(arguments: &SnapshotSummaryArguments) -> Result<ExitCode, ToolError> {
     let mut printer = Printer::new(arguments.format);
     let (path, root) = (find(&arguments.snapshot, &printer)?, &*arguments.subtree.path);
     let mut subtrees: HashMap<String, Totals> = HashMap::new();
-    let mut largest = (0, root.to_owned());
+    let mut largest = LargestZnode { path: root.to_owned(), data_length: 0 };
     let facts = scan(&path, &mut printer, |_, entry| {
         let SnapshotEntry::Node(node) = entry else { return Ok(()) };
         if !arguments.subtree.holds(node.path) {
             return Ok(());
         }
         let data_bytes = node.data.map_or(0, <[u8]>::len);
-        if data_bytes > largest.0 {
-            largest = (data_bytes, node.path.to_owned());
+        if data_bytes > largest.data_length {
+            largest = LargestZnode { path: node.path.to_owned(), data_length: data_bytes };
         }
         let ends = node
             .path
@@ -301,19 +342,23 @@ pub(crate) fn summary(arguments: &SnapshotSummaryArguments) -> Result<ExitCode, 
     let zxid = place::named_zxid(&path).unwrap_or(facts.newest);
     let mut lines = vec![
         format!("{}: zxid {zxid}, {} znodes, {} sessions", path.display(), facts.znodes, facts.sessions),
-        format!("largest znode: {}, {} bytes\n", escaped(&largest.1), largest.0),
+        format!("largest znode: {}, {} bytes\n", escaped(&largest.path), largest.data_length),
         format!("{:>14} {:>10} {:>10}  subtree", "bytes", "znodes", "ephemerals"),
     ];
     lines.extend(rows.iter().map(|(path, row)| {
         format!("{:14} {:10} {:10}  {}", row.bytes, row.znodes, row.ephemerals, escaped(path))
     }));
     lines.extend((left_out > 0).then(|| format!("and {left_out} smaller ones; --top 0 prints all")));
-    let row = |(path, row): &(String, Totals)| json!({"path": path, "bytes": row.bytes, "znodes": row.znodes, "ephemerals": row.ephemerals});
-    let fields = json!({
-        "file": path.to_string_lossy(), "zxid": zxid.to_string(), "znodes": facts.znodes, "sessions": facts.sessions,
-        "plainBytes": facts.bytes, "largest": {"path": largest.1, "dataLength": largest.0},
-        "subtrees": rows.iter().map(row).collect::<Value>(), "subtreesLeftOut": left_out,
-    });
-    printer.result(&lines.join("\n"), &fields)?;
+    let json = SummaryJson {
+        file: path.display().to_string(),
+        zxid: AsText(zxid),
+        znodes: facts.znodes,
+        sessions: facts.sessions,
+        plain_bytes: facts.bytes,
+        largest,
+        subtrees: rows.iter().map(|(path, totals)| SubtreeJson { path, totals }).collect(),
+        subtrees_left_out: left_out,
+    };
+    printer.result(&lines.join("\n"), &json)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -10,8 +10,9 @@ use super::{
     place::{self, ToolInput},
     tree_config,
 };
-use crate::error::ToolError;
-use serde_json::{Value, json};
+use crate::{error::ToolError, text::json::AsText};
+use serde::Serialize;
+use serde_json::Value;
 use std::{convert::Infallible, io, path::Path, process::ExitCode};
 use zkfast_config::{LiveConfig, StartError, ZooCfg};
 use zkfast_host::{
@@ -44,6 +45,25 @@ struct Verifier {
     /// The summary of the contents, as text lines and as JSON fields.
     lines: Vec<String>,
     fields: JsonFields,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SpanJson {
+    from: AsText<Zxid>,
+    from_time: String,
+    through: AsText<Zxid>,
+    through_time: String,
+    znodes: u64,
+    transactions: u64,
+}
+
+#[derive(Serialize)]
+struct FindingJson<'a> {
+    severity: &'static str,
+    file: String,
+    offset: Option<u64>,
+    message: &'a str,
 }
 
 pub(crate) fn run(arguments: &VerifyArguments) -> Result<ExitCode, ToolError> {
@@ -244,13 +264,15 @@ impl Verifier {
         put(&mut self.fields, "description", description);
         put(&mut self.fields, "last", index.spans.last().map(|span| span.last.to_string()));
         put(&mut self.fields, "current", index.spans.last().map(|span| time_text(span.end_ms)));
-        let span = |span: &BackupSpan| {
-            json!({
-                "from": span.base.exact_from.to_string(), "fromTime": time_text(span.base.time_ms), "through": span.last.to_string(),
-                "throughTime": time_text(span.end_ms), "znodes": span.base.znodes, "transactions": span.transactions,
-            })
-        };
-        put(&mut self.fields, "spans", index.spans.iter().map(span).collect::<Value>());
+        let spans = index.spans.iter().map(|span| SpanJson {
+            from: AsText(span.base.exact_from),
+            from_time: time_text(span.base.time_ms),
+            through: AsText(span.last),
+            through_time: time_text(span.end_ms),
+            znodes: span.base.znodes,
+            transactions: span.transactions,
+        });
+        put(&mut self.fields, "spans", Vec::from_iter(spans));
         match index.damage {
             Some(error) => self.findings.push(damage(error)),
             None => index.spans.iter().for_each(|span| self.replay_span(path, span)),
@@ -283,10 +305,15 @@ impl Verifier {
             (false, true) => "ok",
         };
         self.lines.push(format!("result: {result}"));
-        let finding = |finding: &Finding| json!({"severity": severity(finding), "file": finding.path.to_string_lossy(), "offset": finding.offset, "message": finding.message});
-        put(&mut self.fields, "findings", self.findings.iter().map(finding).collect::<Value>());
+        let findings = self.findings.iter().map(|finding| FindingJson {
+            severity: severity(finding),
+            file: finding.path.display().to_string(),
+            offset: finding.offset,
+            message: &finding.message,
+        });
+        put(&mut self.fields, "findings", Vec::from_iter(findings));
         put(&mut self.fields, "result", result);
-        self.printer.result(&self.lines.join("\n"), &Value::Object(self.fields))?;
+        self.printer.result(&self.lines.join("\n"), &self.fields)?;
         self.printer.finish()
     }
 }

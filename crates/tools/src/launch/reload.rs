@@ -16,6 +16,6 @@ pub(crate) fn run(config: &Path, data_dir: &Path, format: FormatOption) -> Resul
             "warning: the server has reread the file that it was started with, which is {own:?}"
         ));
     }
-    printer.result(&lines(&reply).join("\n"), &reply)?;
+    printer.result(&reload::lines(&reply).join("\n"), &reply)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -5,10 +5,13 @@
 
 mod authority;
 
-use crate::{arguments::SecureArguments, text::table};
+use crate::{
+    arguments::SecureArguments,
+    text::{json, table},
+};
 use authority::{Authority, Folder};
 use rustls::pki_types::ServerName;
-use serde_json::json;
+use serde::Serialize;
 use std::{
     collections::BTreeSet,
     net::{IpAddr, ToSocketAddrs},
@@ -29,6 +32,21 @@ struct Holder {
     /// The address on which the server accepts clients; `None` if it listens on all addresses.
     address: Option<String>,
     secure_port: u16,
+}
+
+#[derive(Serialize)]
+struct SecureJson<'a> {
+    servers: Vec<ServerJson<'a>>,
+    ca: &'a str,
+    cert: &'a str,
+}
+
+#[derive(Serialize)]
+struct ServerJson<'a> {
+    name: &'a str,
+    hosts: &'a [String],
+    port: u16,
+    config: String,
 }
 
 /// Makes the files for the servers of `config`, and prints what to do with them.
@@ -55,9 +73,13 @@ pub(crate) fn run(arguments: &SecureArguments, config: &Path) -> Result<(), Star
     let (ca, cert) = (folder.path("ca.pem"), folder.path(&client));
     let lines = |holder: &Holder| server_lines(holder, cfg, &folder);
     let text = if arguments.format.is_json() {
-        let server = |holder: &Holder| json!({ "name": holder.name, "hosts": holder.hosts, "port": holder.secure_port, "config": lines(holder) });
-        let servers: Vec<_> = holders.iter().map(server).collect();
-        format!("{}\n", json!({ "servers": servers, "ca": ca, "cert": cert }))
+        let servers = holders.iter().map(|holder| ServerJson {
+            name: &holder.name,
+            hosts: &holder.hosts,
+            port: holder.secure_port,
+            config: lines(holder),
+        });
+        json::compact(&SecureJson { servers: servers.collect(), ca: &ca, cert: &cert }) + "\n"
     } else {
         holders.iter().map(lines).collect::<String>() + &client_lines(&holders, cfg, &ca, &cert)
     };

@@ -2,12 +2,12 @@
 
 use super::{
     error::{AtPath, CommandError, CommandResult},
-    output::stat_json,
+    json::{IdentityJson, JsonLine},
     state::Shell,
     syntax::Invocation,
 };
 pub(super) use crate::inherited_acl::open_if_empty;
-use serde_json::{Value, json};
+use serde_json::Value;
 use zkfast_client::{ChildNames, path};
 use zkfast_host::admin::export_format::acl_json;
 use zkfast_wire::{Acl, ErrorCode, Id, Perms, Request, request::SetAclRequest};
@@ -77,7 +77,7 @@ pub(super) fn get(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
             perms.letters()
         ))?;
     }
-    shell.output.json(|| json!({ "path": path, "acl": acl_json(&acl), "stat": stat_json(&stat) }))?;
+    shell.output.json(&JsonLine::Acl { path, acl: acl_json(&acl), stat: (&stat).into() })?;
     shell.output.stat(&stat, invocation.has("s"))
 }
 
@@ -169,7 +169,6 @@ pub(super) fn add_auth(shell: &mut Shell, invocation: &Invocation) -> CommandRes
 pub(super) fn who_am_i(shell: &mut Shell, _: &Invocation) -> CommandResult {
     let ids = shell.client().who_am_i().at("")?;
     let lines: String = ids.iter().map(|id| format!("\n{}: {}", id.scheme, id.id)).collect();
-    shell.output.result(&format!("Auth scheme: User{lines}"), || {
-        json!({ "identities": ids.iter().map(|id| json!({ "scheme": id.scheme, "user": id.id })).collect::<Value>() })
-    })
+    let identities = ids.iter().map(|id| IdentityJson { scheme: &id.scheme, user: &id.id }).collect();
+    shell.output.result(&format!("Auth scheme: User{lines}"), &JsonLine::Identities { identities })
 }

@@ -3,14 +3,15 @@
 use super::{
     acl,
     error::{CommandError, CommandResult},
-    export, find, import, is_zk_cli, members, nodes, quota, restore,
+    export, find, import, is_zk_cli,
+    json::JsonLine,
+    members, nodes, quota, restore,
     state::Shell,
     subtree,
     syntax::{self, Invocation},
     transaction, watches,
 };
 use crate::text::spelling::closest;
-use serde_json::json;
 use zkfast_client::ConnectString;
 use zkfast_config::version;
 
@@ -257,7 +258,7 @@ fn help(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
             format!("{}.\n{}{}", command.summary, command.usage().trim_end(), command.more_help)
         }
     };
-    shell.output.result(&text, || json!({ "help": text }))
+    shell.output.result(&text, &JsonLine::Help { help: &text })
 }
 
 fn close(shell: &mut Shell, _: &Invocation) -> CommandResult {
@@ -295,7 +296,7 @@ fn history(shell: &mut Shell, _: &Invocation) -> CommandResult {
         if let Some(line) = shell.history.get(number) {
             shell
                 .output
-                .result(&format!("{number} - {line}"), || json!({ "number": number, "command": line }))?;
+                .result(&format!("{number} - {line}"), &JsonLine::History { number, command: &line })?;
         }
     }
     Ok(())
@@ -323,7 +324,7 @@ fn print_watches(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     }
     let is_on = shell.prints_watches;
     let text = format!("printwatches is {}", if is_on { "on" } else { "off" });
-    shell.output.result(&text, || json!({ "printwatches": is_on }))
+    shell.output.result(&text, &JsonLine::PrintWatches { printwatches: is_on })
 }
 
 fn print_version(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
@@ -331,7 +332,7 @@ fn print_version(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         return Err(CommandError::Usage);
     }
     let version = version::FULL.as_str();
-    shell.output.result(&format!("ZooKeeper CLI version: {version}"), || json!({ "version": version }))
+    shell.output.result(&format!("ZooKeeper CLI version: {version}"), &JsonLine::Version { version })
 }
 
 #[cfg(test)]

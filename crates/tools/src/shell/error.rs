@@ -1,7 +1,6 @@
 //! Why a command failed, in zkCli's words (`CliWrapperException`, `KeeperException`).
 
 use crate::{error::ToolError, inherited_acl::InheritError};
-use serde_json::{Value, json};
 use std::io;
 use zkfast_client::{ClientError, ConnectionError};
 use zkfast_wire::ErrorCode;
@@ -79,19 +78,6 @@ impl CommandError {
     /// Whether no error message needs to be printed.
     pub(super) fn is_silent(&self) -> bool {
         matches!(self, Self::Reported | Self::Partial | Self::Interrupted) || self.exit_code() == 141
-    }
-
-    pub(super) fn json(&self) -> Value {
-        let mut object = json!({ "error": self.to_string() });
-        if let Self::Request(error, path) = self {
-            if let Some(code) = error.code() {
-                object["code"] = code.name().into();
-            }
-            if !path.is_empty() {
-                object["path"] = path.as_str().into();
-            }
-        }
-        object
     }
 }
 

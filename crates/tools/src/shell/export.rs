@@ -6,12 +6,13 @@ use super::{
     acl,
     error::{AtPath, CommandError, CommandResult},
     identity::login_hint,
+    json::JsonLine,
     output::counted,
     snapshot::SnapshotBuilder,
     state::Shell,
     syntax::Invocation,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::{
     fs::File,
     io::{self, BufWriter, Seek, Write},
@@ -45,7 +46,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
                     write_lines(shell, root, |_, line| writeln!(out, "{line}").map_err(unwritable(file)))
                 }
             })?;
-            shell.output.json(|| json!({ "path": root, "nodes": counts.0, "ephemerals": counts.1 }))?;
+            shell.output.json(&JsonLine::Exported { path: root, nodes: counts.0, ephemerals: counts.1 })?;
             counts
         }
     };

@@ -7,6 +7,7 @@ use super::{
     error::{AtPath, CommandError, CommandResult},
     export::KEEPER_WARNING,
     identity::ShellIdentity,
+    json::JsonLine,
     output::counted,
     sequence, signals,
     state::Shell,
@@ -18,7 +19,7 @@ use super::{
     },
 };
 use base64::prelude::{BASE64_STANDARD, Engine};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -274,7 +275,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     })?;
     let written = writer.written;
     shell.output.text_note(&format!("Imported {} into {root}.", counted(written, "node")));
-    shell.output.json(|| json!({ "path": root, "nodes": written }))
+    shell.output.json(&JsonLine::Imported { path: root, nodes: written })
 }
 
 /// A node that exists on the server. An unreadable one has the default values.

@@ -2,11 +2,10 @@
 
 use super::{
     error::{AtPath, CommandError, CommandResult},
-    output::stat_json,
+    json::JsonLine,
     state::Shell,
     syntax::Invocation,
 };
-use serde_json::json;
 use std::{borrow::Cow, fs};
 use zkfast_config::encoding;
 use zkfast_wire::{Ensemble, request::ReconfigRequest};
@@ -19,9 +18,8 @@ pub(super) fn config(shell: &mut Shell, invocation: &Invocation) -> CommandResul
     let clients: Vec<_> =
         members.iter().filter_map(|member| Some(member.client.as_ref()?.to_string())).collect();
     let short = format!("{version} {}", clients.join(","));
-    shell.output.result(if invocation.has("c") { &short } else { &text }, || {
-        json!({ "config": text, "version": version, "clientAddresses": clients, "stat": stat_json(&stat) })
-    })?;
+    let json = JsonLine::Config { config: &text, version, client_addresses: &clients, stat: (&stat).into() };
+    shell.output.result(if invocation.has("c") { &short } else { &text }, &json)?;
     shell.output.stat(&stat, invocation.has("s"))
 }
 
@@ -56,7 +54,7 @@ pub(super) fn reconfig(shell: &mut Shell, invocation: &Invocation) -> CommandRes
         shell.client().reconfig(ReconfigRequest { joining, leaving, members, config_id }).at("")?;
     let text = String::from_utf8_lossy(data.as_deref().unwrap_or_default());
     let committed = format!("Committed new configuration:\n{text}");
-    shell.output.result(&committed, || json!({ "config": text, "stat": stat_json(&stat) }))?;
+    shell.output.result(&committed, &JsonLine::NewConfig { config: &text, stat: (&stat).into() })?;
     shell.output.stat(&stat, invocation.has("s"))
 }
 

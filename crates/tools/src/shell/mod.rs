@@ -12,6 +12,7 @@ mod export;
 mod find;
 mod identity;
 mod import;
+mod json;
 mod members;
 mod nodes;
 mod options;

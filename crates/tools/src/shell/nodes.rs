@@ -3,24 +3,23 @@
 use super::{
     acl,
     error::{AtPath, CommandError, CommandResult, keeper_message},
-    output::{hex_dump, stat_json},
+    json::JsonLine,
+    output::hex_dump,
     queued::QueuedOperation,
     state::Shell,
     subtree,
     syntax::Invocation,
 };
-use crate::inherited_acl;
+use crate::{inherited_acl, text::json::compact};
 use base64::{
     Engine, alphabet,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
-use serde_json::json;
 use std::{
     fs::File,
     io::{self, Read},
 };
 use zkfast_client::{ChildNames, ClientError, CreateMode};
-use zkfast_host::admin::export_format::node_json;
 use zkfast_wire::{Acl, ErrorCode};
 
 /// The longest time to live, which has 40 bits in a node's `ephemeralOwner` (`EphemeralType`).
@@ -113,7 +112,7 @@ pub(super) fn report_created(shell: &mut Shell, created: &str, mode: CreateMode)
     shell.session.has_made_ephemerals |=
         matches!(mode, CreateMode::Ephemeral | CreateMode::EphemeralSequential);
     shell.output.text_note(&format!("Created {created}"));
-    shell.output.json(|| json!({ "path": created }))
+    shell.output.json(&JsonLine::Path { path: created })
 }
 
 pub(super) fn delete(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
@@ -164,14 +163,14 @@ pub(super) fn get(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         (false, true) => BASE64.encode(bytes).into(),
         (false, false) => String::from_utf8_lossy(bytes),
     };
-    shell.output.result(&text, || {
-        let mut node = match data.as_ref().filter(|_| invocation.has("b")) {
-            Some(data) => json!({ "path": path, "dataBase64": BASE64.encode(data) }),
-            None => node_json(path, data.as_deref()),
-        };
-        node["stat"] = stat_json(&stat);
-        node
-    })?;
+    let json = match data.as_deref().map(str::from_utf8) {
+        None => JsonLine::Data { path, data: None, stat: (&stat).into() },
+        Some(Ok(data)) if !invocation.has("b") => {
+            JsonLine::Data { path, data: Some(data), stat: (&stat).into() }
+        }
+        Some(_) => JsonLine::Base64Data { path, data_base64: BASE64.encode(bytes), stat: (&stat).into() },
+    };
+    shell.output.result(&text, &json)?;
     shell.output.stat(&stat, invocation.has("s"))
 }
 
@@ -202,7 +201,7 @@ pub(super) fn ls(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let is_json = shell.output.is_json;
     let opening = if is_json { r#""children":["# } else { "[" };
     let empty = match is_json {
-        true => json!({ "path": path, "children": [], "stat": stat_json(&stat) }).to_string(),
+        true => compact(&JsonLine::Children { path, children: [], stat: (&stat).into() }),
         false => "[]".to_owned(),
     };
     let (start, end) = empty.split_at(empty.find(opening).map_or(0, |at| at + opening.len()));
@@ -210,7 +209,7 @@ pub(super) fn ls(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let mut separator = "";
     while let Some(name) = shell.next_name(&mut names)? {
         shell.output.part(separator)?;
-        shell.output.part(&if is_json { json!(name).to_string() } else { name })?;
+        shell.output.part(&if is_json { compact(&name) } else { name })?;
         separator = if is_json { "," } else { ", " };
     }
     shell.output.line(end)?;
@@ -227,16 +226,16 @@ pub(super) fn stat(shell: &mut Shell, invocation: &Invocation) -> CommandResult 
 pub(super) fn sync(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let path = invocation.path();
     shell.client().sync(path).at(path)?;
-    shell.output.result("Sync is OK", || json!({ "path": path }))
+    shell.output.result("Sync is OK", &JsonLine::Path { path })
 }
 
 pub(super) fn count(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let path = invocation.path();
     let count = shell.client().descendant_count(path).at(path)?;
-    shell.output.result(&count.to_string(), || json!({ "path": path, "descendants": count }))
+    shell.output.result(&count.to_string(), &JsonLine::Descendants { path, descendants: count })
 }
 
 pub(super) fn ephemerals(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let paths = shell.client().ephemerals(invocation.path()).at("")?;
-    shell.output.result(&format!("[{}]", paths.join(", ")), || json!({ "ephemerals": paths }))
+    shell.output.result(&format!("[{}]", paths.join(", ")), &JsonLine::Ephemerals { ephemerals: &paths })
 }

@@ -2,16 +2,19 @@
 
 use super::{
     error::{CommandError, CommandResult},
+    json::JsonLine,
     progress::WalkProgress,
 };
-use crate::text::local_time::java_date;
-use serde_json::{Value, json};
+use crate::text::{
+    json::{AsText, compact},
+    local_time::java_date,
+};
 use std::{
     borrow::Cow,
     io::{self, BufWriter, IsTerminal, Stdout, Write},
 };
 use zkfast_client::{ClientEvent, ClientState, RemovedWatch};
-use zkfast_wire::{EventKind, Stat, Zxid};
+use zkfast_wire::{ErrorCode, EventKind, Stat, Zxid};
 
 pub(super) struct ShellOutput {
     pub(super) is_json: bool,
@@ -53,14 +56,14 @@ impl ShellOutput {
     }
 
     /// A line on standard output in JSON format; nothing in text format.
-    pub(super) fn json(&mut self, value: impl FnOnce() -> Value) -> CommandResult {
-        if self.is_json { self.line(&value().to_string()) } else { Ok(()) }
+    pub(super) fn json(&mut self, json: &JsonLine<'_>) -> CommandResult {
+        if self.is_json { self.line(&compact(json)) } else { Ok(()) }
     }
 
     /// A result in whichever format was asked for.
-    pub(super) fn result(&mut self, text: &str, value: impl FnOnce() -> Value) -> CommandResult {
+    pub(super) fn result(&mut self, text: &str, json: &JsonLine<'_>) -> CommandResult {
         self.text(text)?;
-        self.json(value)
+        self.json(json)
     }
 
     /// A line on standard output, whatever the format.
@@ -93,18 +96,18 @@ impl ShellOutput {
 
     /// A match of `find`.
     pub(super) fn found(&mut self, path: &str, stat: Option<&Stat>) -> CommandResult {
-        self.result(path, || json!({ "path": path, "stat": stat.map(stat_json) }))
+        self.result(path, &JsonLine::Stat { path, stat: stat.map(Into::into) })
     }
 
     /// A result that is only a stat. JSON format always has it.
     pub(super) fn node_stat(&mut self, path: &str, stat: &Stat, is_wanted: bool) -> CommandResult {
-        self.json(|| json!({ "path": path, "stat": stat_json(stat) }))?;
+        self.json(&JsonLine::Stat { path, stat: Some(stat.into()) })?;
         self.stat(stat, is_wanted)
     }
 
     /// A remark on standard error, after all output so far.
     pub(super) fn note(&mut self, text: &str) {
-        self.note_with(text, || json!({ "note": text }));
+        self.remark(text, &JsonLine::Note { note: text });
     }
 
     /// A note that JSON output leaves out.
@@ -115,15 +118,20 @@ impl ShellOutput {
     }
 
     pub(super) fn error(&mut self, error: &CommandError) {
-        self.note_with(&error.to_string(), || error.json());
+        let (code, path) = match error {
+            CommandError::Request(error, path) => (error.code().map(ErrorCode::name), path.as_str()),
+            _ => (None, ""),
+        };
+        let text = error.to_string();
+        self.remark(&text, &JsonLine::Error { error: &text, code, path });
     }
 
     /// A note with its own object in JSON format.
-    pub(super) fn note_with(&mut self, text: &str, value: impl FnOnce() -> Value) {
+    pub(super) fn remark(&mut self, text: &str, json: &JsonLine<'_>) {
         self.progress.hide();
         // A failure shows at the flush that ends the command.
         let _ = self.out.flush();
-        let text = if self.is_json { value().to_string().into() } else { printable(text) };
+        let text = if self.is_json { compact(json).into() } else { printable(text) };
         let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
     }
 
@@ -136,27 +144,29 @@ impl ShellOutput {
         let (state, kind, path, zxid) = match event {
             ClientEvent::State(state) => (state_name(*state), "None", None, Zxid(-1)),
             ClientEvent::LoggedIn => ("SaslAuthenticated", "None", None, Zxid(-1)),
-            ClientEvent::Node { kind, path, zxid } => ("SyncConnected", event_name(*kind), Some(path), *zxid),
+            ClientEvent::Node { kind, path, zxid } => {
+                ("SyncConnected", event_name(*kind), Some(path.as_str()), *zxid)
+            }
             ClientEvent::WatchRemoved(watch, path) => {
                 let kind = match watch {
                     RemovedWatch::Data => "DataWatchRemoved",
                     RemovedWatch::Children => "ChildWatchRemoved",
                     RemovedWatch::Persistent => "PersistentWatchRemoved",
                 };
-                ("SyncConnected", kind, Some(path), Zxid(-1))
+                ("SyncConnected", kind, Some(path.as_str()), Zxid(-1))
             }
             ClientEvent::Dropped(count) if self.is_json => {
-                return json!({ "droppedEvents": count }).to_string();
+                return compact(&JsonLine::DroppedEvents { dropped_events: *count });
             }
             ClientEvent::Dropped(count) => {
                 return format!("{count} watch events came too fast and were dropped.");
             }
         };
         if self.is_json {
-            let zxid = (zxid.0 >= 0).then(|| zxid.to_string());
-            return json!({ "event": kind, "state": state, "path": path, "zxid": zxid }).to_string();
+            let zxid = (zxid.0 >= 0).then_some(AsText(zxid));
+            return compact(&JsonLine::Event { event: kind, state, path, zxid });
         }
-        let path = printable(path.map_or("null", String::as_str));
+        let path = printable(path.unwrap_or("null"));
         format!("\nWATCHER::\n\nWatchedEvent state:{state} type:{kind} path:{path} zxid: {}", zxid.0)
     }
 }
@@ -211,23 +221,6 @@ fn stat_text(stat: &Stat) -> String {
          dataVersion = {version}\naclVersion = {aversion}\nephemeralOwner = {ephemeral_owner}\ndataLength = {data_length}\n\
          numChildren = {num_children}"
     )
-}
-
-/// Ids are hexadecimal text, because many readers of JSON round numbers of 64 bits. Times are milliseconds since 1970.
-pub(super) fn stat_json(stat: &Stat) -> Value {
-    json!({
-        "cZxid": stat.czxid.to_string(),
-        "ctime": stat.ctime_ms,
-        "mZxid": stat.mzxid.to_string(),
-        "mtime": stat.mtime_ms,
-        "pZxid": stat.pzxid.to_string(),
-        "cversion": stat.cversion,
-        "dataVersion": stat.version,
-        "aclVersion": stat.aversion,
-        "ephemeralOwner": stat.ephemeral_owner.to_string(),
-        "dataLength": stat.data_length,
-        "numChildren": stat.num_children,
-    })
 }
 
 /// The table that `get -x` prints (Netty's `ByteBufUtil.prettyHexDump`).

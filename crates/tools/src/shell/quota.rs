@@ -2,11 +2,11 @@
 
 use super::{
     error::{AtPath, CommandError, CommandResult},
+    json::JsonLine,
     state::Shell,
     syntax::Invocation,
 };
 use crate::inherited_acl;
-use serde_json::json;
 use std::{collections::BTreeMap, fmt};
 use zkfast_client::{Walk, WalkOptions, path};
 use zkfast_wire::ErrorCode;
@@ -83,12 +83,12 @@ pub(super) fn list(shell: &mut Shell, invocation: &Invocation) -> CommandResult 
     match Amounts::read(shell, &limits).and_then(|limits| Ok((limits, Amounts::read(shell, &stats)?))) {
         Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {
             shell.output.note(&format!("quota for {path} does not exist."));
-            shell.output.json(|| json!({ "path": path, "quota": null }))
+            shell.output.json(&JsonLine::NoQuota { path, quota: () })
         }
         read => {
             let (limits, stats) = read?;
             let text = format!("Output quota for {path} {limits}\nOutput stat for {path} {stats}");
-            shell.output.result(&text, || json!({ "path": path, "quota": limits.0, "used": stats.0 }))
+            shell.output.result(&text, &JsonLine::Quota { path, quota: &limits.0, used: &stats.0 })
         }
     }
 }
@@ -136,7 +136,7 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         if [soft, hard].iter().any(|key| (0..used).contains(&limits.get(key))) {
             let warning =
                 format!("[Warning]: the {soft} quota you create is less than the existing {soft}:{used}");
-            shell.output.result(&warning, || json!({ "warning": warning }))?;
+            shell.output.result(&warning, &JsonLine::Warning { warning: &warning })?;
         }
     }
     Ok(())
@@ -172,7 +172,7 @@ pub(super) fn delete(shell: &mut Shell, invocation: &Invocation) -> CommandResul
     if !exists(shell, &limits_node)? {
         return shell
             .output
-            .result(&format!("Quota does not exist for {path}"), || json!({ "path": path, "quota": null }));
+            .result(&format!("Quota does not exist for {path}"), &JsonLine::NoQuota { path, quota: () });
     }
     if let Some(option) = option {
         let mut limits = Amounts::read(shell, &limits_node)?;

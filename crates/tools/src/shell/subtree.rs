@@ -2,13 +2,12 @@
 
 use super::{
     error::{AtPath, CommandError, CommandResult},
-    output::stat_json,
+    json::JsonLine,
     signals,
     state::Shell,
     syntax::Invocation,
     undo_advice::UndoAdvice,
 };
-use serde_json::json;
 use std::io::{self, IsTerminal};
 use zkfast_client::{ClientError, Visit, Walk, WalkOptions, WalkedNode, path};
 use zkfast_wire::{ErrorCode, Request, SessionId, request::PathVersion};
@@ -25,13 +24,13 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 /// `ls -R`. As zkCli does, prints all children of a node before it descends into the first.
 pub(super) fn list(shell: &mut Shell, root: &str, watch: bool) -> CommandResult {
     shell.client().get(root, watch).at(root)?;
-    shell.output.result(root, || json!({ "path": root }))?;
+    shell.output.result(root, &JsonLine::Path { path: root })?;
     let mut walk = Walk::without_names(root, WalkOptions { watch, ..WalkOptions::default() });
     while let Some(visit) = shell.step(&mut walk)? {
         visit.node.as_ref().map_err(Clone::clone).at(&visit.path)?;
         let print = |shell: &mut Shell, name: String| {
             let path = path::child(&visit.path, &name);
-            shell.output.result(&path, || json!({ "path": path }))
+            shell.output.result(&path, &JsonLine::Path { path: &path })
         };
         (0..).map_while(|index| walk.child_name(&visit, index)).try_for_each(|name| print(shell, name))?;
         let mut later_names = walk.later_child_names(&visit);
@@ -230,11 +229,8 @@ pub(super) fn tree(shell: &mut Shell, invocation: &Invocation) -> CommandResult 
             }
             _ => {}
         }
-        let stat = node.map(|node| &node.stat);
-        shell.output.result(
-            &line,
-            || json!({ "path": visit.path, "depth": visit.depth, "stat": stat.map(stat_json) }),
-        )
+        let stat = node.map(|node| (&node.stat).into());
+        shell.output.result(&line, &JsonLine::TreeNode { path: &visit.path, depth: visit.depth, stat })
     })
 }
 
@@ -251,7 +247,7 @@ pub(super) fn du(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let close_to = |shell: &mut Shell, open: &mut Vec<Usage>, depth: usize| {
         open.drain(depth.min(open.len())..).rev().try_for_each(|Usage { path, bytes, nodes }| {
             let line = format!("{bytes}\t{nodes}\t{path}");
-            shell.output.result(&line, || json!({ "path": path, "bytes": bytes, "nodes": nodes }))
+            shell.output.result(&line, &JsonLine::Usage { path: &path, bytes, nodes })
         })
     };
     let outcome = survey(shell, single_path(invocation)?, WalkOptions::default(), |shell, visit, node| {

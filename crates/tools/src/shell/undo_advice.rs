@@ -5,9 +5,9 @@
 
 use super::{
     error::{AtPath, CommandError},
+    json::JsonLine,
     state::{RECONNECT_WAIT, Shell},
 };
-use serde_json::json;
 use zkfast_client::path;
 use zkfast_host::{
     history::undo_command::{BulkDeletion, settled_zxid},
@@ -53,6 +53,6 @@ impl UndoAdvice {
         let server = shell_word(&servers);
         let command = format!("{} --server {server}{}", deletion.command(), shell.credential_options);
         let text = format!("To undo this deletion, on a server's host run: {command}");
-        shell.output.note_with(&text, || json!({ "note": text, "undo": command }));
+        shell.output.remark(&text, &JsonLine::UndoAdvice { note: &text, undo: &command });
     }
 }

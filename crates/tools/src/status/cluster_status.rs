@@ -1,13 +1,17 @@
 //! `zkfast status --cluster`: every member's role, version, zxid, lag and clients, and how many more may fail.
 
+use serde::Serialize;
 use std::{path::Path, process::ExitCode, sync::Arc, time::Duration};
 
 use rustls::ClientConfig;
-use serde_json::{Value, json};
+use serde_json::Value;
 pub(crate) use zkfast_storage::diverged::REASON as DIVERGED;
 use zkfast_wire::{Ensemble, ServerId};
 
-use crate::{connection::ConnectionOptions, text::table};
+use crate::{
+    connection::ConnectionOptions,
+    text::{json, table},
+};
 use zkfast_config::{JavaFlags, Member, PeerAddress, StartError, ZooCfg, sasl::JAAS_KEY, tls::TlsKeys};
 use zkfast_host::{
     installation::{known_members, scripts},
@@ -118,7 +122,7 @@ pub(crate) fn print(
     obstacles: &[Obstacle],
 ) -> ExitCode {
     table::print(&if json {
-        format!("{:#}\n", as_json(cluster, diverged, obstacles))
+        as_json(cluster, diverged, obstacles)
     } else {
         as_text(cluster, diverged, obstacles)
     });
@@ -207,50 +211,85 @@ fn summary(cluster: &Cluster) -> String {
     }
 }
 
-fn as_json(cluster: &Cluster, diverged: &[ServerId], obstacles: &[Obstacle]) -> Value {
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ClusterJson<'a> {
+    configuration_version: String,
+    healthy: bool,
+    quorum: bool,
+    failure_tolerance: Option<usize>,
+    leader: Option<i64>,
+    members: Vec<MemberJson<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MemberJson<'a> {
+    id: i64,
+    address: String,
+    voter: bool,
+    #[serde(flatten)]
+    state: StateJson<'a>,
+    line: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    cannot_lead: Vec<&'a str>,
+    lag: Option<u64>,
+}
+
+fn as_json(cluster: &Cluster, diverged: &[ServerId], obstacles: &[Obstacle]) -> String {
     let sentences = sentences(obstacles);
-    let member = |member: &MemberStatus| {
-        let mut fields = json!({ "id": member.target.id.0, "address": address(member), "voter": !member.target.is_observer });
-        for (name, value) in state_json(&member.state).as_object().into_iter().flatten() {
-            fields[name] = value.clone();
+    let members = cluster.members.iter().map(|member| {
+        let (id, mut state) = (member.target.id, state_json(&member.state));
+        if diverged.contains(&id) {
+            state.error = Some(DIVERGED);
+        } else if let Some(reason) = cluster.reasons.get(&id) {
+            state.error = Some(reason);
         }
-        fields["line"] = cluster.ensemble.member(member.target.id).map(|line| line.to_string()).into();
-        if diverged.contains(&member.target.id) {
-            fields["error"] = DIVERGED.into();
-        } else if let Some(reason) = cluster.reasons.get(&member.target.id) {
-            fields["error"] = reason.as_str().into();
+        let own = sentences.iter().filter(|(server, _)| *server == id);
+        MemberJson {
+            id: id.0,
+            address: address(member),
+            voter: !member.target.is_observer,
+            state,
+            line: cluster.ensemble.member(id).map(|line| line.to_string()),
+            cannot_lead: own.map(|(_, sentence)| sentence.as_str()).collect(),
+            lag: cluster.lag(member),
         }
-        let own = sentences.iter().filter(|(server, _)| *server == member.target.id);
-        let own = Vec::from_iter(own.map(|(_, sentence)| sentence.as_str()));
-        if !own.is_empty() {
-            fields["cannotLead"] = own.into();
-        }
-        fields["lag"] = cluster.lag(member).into();
-        fields
-    };
+    });
     let tolerance = if is_standalone(cluster) { Some(0) } else { cluster.failure_tolerance() };
-    json!({
-        "configurationVersion": format!("{:x}", cluster.ensemble.version),
-        "healthy": is_healthy(cluster),
-        "quorum": tolerance.is_some(),
-        "failureTolerance": tolerance.filter(|_| cluster.leaders().len() < 2),
-        "leader": cluster.leader().map(|leader| leader.target.id.0),
-        "members": cluster.members.iter().map(member).collect::<Value>(),
+    json::indented(&ClusterJson {
+        configuration_version: format!("{:x}", cluster.ensemble.version),
+        healthy: is_healthy(cluster),
+        quorum: tolerance.is_some(),
+        failure_tolerance: tolerance.filter(|_| cluster.leaders().len() < 2),
+        leader: cluster.leader().map(|leader| leader.target.id.0),
+        members: members.collect(),
     })
 }
 
-/// What one server reports of itself. The zxid is text: JSON's numbers cannot hold it in most readers.
-pub(crate) fn state_json(state: &State) -> Value {
+/// The state that one server reports.
+#[derive(Serialize)]
+pub(super) struct StateJson<'a> {
+    role: &'a str,
+    version: Option<&'a str>,
+    zxid: Option<String>,
+    clients: Option<u64>,
+    outstanding: Option<u64>,
+    znodes: Option<u64>,
+    error: Option<&'a str>,
+}
+
+pub(super) fn state_json(state: &State) -> StateJson<'_> {
     let serving = state.serving();
-    json!({
-        "role": state.role(),
-        "version": serving.map(|serving| &serving.version),
-        "zxid": serving.map(|serving| format!("{:#x}", serving.zxid)),
-        "clients": serving.map(|serving| serving.clients),
-        "outstanding": serving.map(|serving| serving.outstanding),
-        "znodes": serving.map(|serving| serving.znodes),
-        "error": state.problem(),
-    })
+    StateJson {
+        role: state.role(),
+        version: serving.map(|serving| &*serving.version),
+        zxid: serving.map(|serving| format!("{:#x}", serving.zxid)),
+        clients: serving.map(|serving| serving.clients),
+        outstanding: serving.map(|serving| serving.outstanding),
+        znodes: serving.map(|serving| serving.znodes),
+        error: state.problem(),
+    }
 }
 
 /// Reads what [`state_json`] wrote.

@@ -1,7 +1,12 @@
 //! `zkfast status --server`: the state of servers whose configuration files are not on this machine.
 
 use super::cluster_status;
-use crate::{connection::ConnectionOptions, error::ToolError, text::table};
+use crate::{
+    connection::ConnectionOptions,
+    error::ToolError,
+    text::{json::compact, table},
+};
+use serde::Serialize;
 use std::process::ExitCode;
 use zkfast_client::ServerAddress;
 use zkfast_host::status::{
@@ -49,13 +54,18 @@ fn probe(connection: &ConnectionOptions) -> Result<Cluster, ToolError> {
     Ok(cluster::probe_members(&Ensemble::default(), targets, tls.as_ref(), cluster_status::TIMEOUT))
 }
 
+#[derive(Serialize)]
+struct ServerJson<'a> {
+    #[serde(flatten)]
+    state: cluster_status::StateJson<'a>,
+    address: String,
+}
+
 fn print(named: &Cluster, json: bool) {
     for server in &named.members {
         let address = cluster_status::address(server);
         table::print(&if json {
-            let mut fields = cluster_status::state_json(&server.state);
-            fields["address"] = address.into();
-            format!("{fields}\n")
+            compact(&ServerJson { state: cluster_status::state_json(&server.state), address }) + "\n"
         } else if server.serving().is_some() {
             format!("{address} Mode: {}\n", server.role())
         } else {

@@ -11,7 +11,7 @@ use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
 use zkfast_client::four_letter_command_over;
 
 use super::cluster_status;
-use crate::text::table;
+use crate::text::{json, table};
 use zkfast_config::{ConfigError, JavaFlags, ZooCfg, my_id, tls::TlsKeys};
 use zkfast_host::{
     admin::local_login::LocalLogin,
@@ -146,7 +146,7 @@ pub fn status_json(server: &LocalServer) -> ExitCode {
         }
         Some((Err(reason), _)) => State::Unknown(reason),
     };
-    table::print(&format!("{:#}\n", cluster_status::state_json(&state)));
+    table::print(&json::indented(&cluster_status::state_json(&state)));
     if state.serving().is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

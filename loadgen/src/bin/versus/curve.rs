@@ -45,7 +45,7 @@ pub fn measure(run: &LongRun<'_>, svg: &Path) -> anyhow::Result<bool> {
         let closed = format!("{data} --closed --in-flight 4");
         let sides = run.start(&closed)?;
         let warmups = [sides[0].warm(&closed, run.lengths)?, sides[1].warm(&closed, run.lengths)?];
-        records::write(serde_json::json!({ "warmups": warmups.map(|end| end.to_string()) }));
+        records::write(&records::Record::Warmups { warmups: warmups.map(|end| end.to_string()) });
         let (title, [a, b]) = (format!("3 servers, sets of {size}"), run.names);
         println!("\n| {title}: offered/s | {a} ops/s | p99 ms | {b} ops/s | p99 ms | p99 not far higher |");
         println!("|---|---|---|---|---|---|\n| warm-up | {} | | {} | | |", warmups[0], warmups[1]);
@@ -94,7 +94,7 @@ fn climb(first: u64, pairs: usize, mut load: impl FnMut(usize, u64, usize) -> (f
             let shown = p99.map_or("not sustained".to_owned(), |p99| p99.show());
             cells[at] = format!("{} | {shown}", show_count(rate as u64));
         }
-        records::write(serde_json::json!({ "offered": offered, "cells": cells }));
+        records::write(&records::Record::Step { offered, cells: &cells });
         let goal = if step < curves[0].len() { verdict(is_not_higher(&curves, step)) } else { "" };
         println!("| {} | {} | {goal} |", show_count(offered), cells.join(" | "));
     }

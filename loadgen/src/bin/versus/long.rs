@@ -145,7 +145,7 @@ impl LongRun<'_> {
         }
         let compared = Compared { samples, warmups };
         table::record(self.names, &compared);
-        records::write(serde_json::json!({ "overall": costs.map(WriteCost::to_json) }));
+        records::write(&records::Record::Overall { overall: costs.map(WriteCost::summary) });
         *kept = Some(sides);
         let znodes = show_count(settings_of(&arguments)?.plan.keys.count);
         let title = format!("{}, {znodes} znodes, {:?}", table::title(&row), self.lengths.measure);

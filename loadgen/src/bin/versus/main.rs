@@ -305,9 +305,7 @@ fn is_tmpfs(directory: &Path) -> bool {
 /// Prints one line of a row about size; `goal` limits the median of the second server.
 fn line(what: &str, names: [&str; 2], values: &[Vec<f64>; 2], unit: &str, goal: f64) -> bool {
     let spreads = [0, 1].map(|at| Spread::of(values[at].iter().copied()));
-    records::write(
-        serde_json::json!({ "what": what, "medians": spreads.map(|spread| spread.median), "unit": unit }),
-    );
+    records::write(&records::Record::Medians { what, medians: spreads.map(|spread| spread.median), unit });
     let holds = goal == 0.0 || spreads[1].median <= goal;
     let verdict = match goal {
         0.0 => String::new(),

@@ -23,6 +23,7 @@ use loadgen::{
         operation::{Mode, put_create},
     },
 };
+use serde::Serialize;
 use std::{
     fs, thread,
     time::{Duration, Instant},
@@ -62,6 +63,16 @@ pub struct WriteCost {
     servers: usize,
 }
 
+/// A [`WriteCost`] in the file of `--json`.
+#[derive(Serialize)]
+pub struct CostSummary {
+    rate: f64,
+    cpu_us: f64,
+    seconds: f64,
+    snapshots: f64,
+    snapshot_ratio: f64,
+}
+
 impl WriteCost {
     /// Heading of the lines of [`Self::show`].
     pub const HEAD: &str = "\
@@ -84,15 +95,10 @@ impl WriteCost {
     }
 
     /// For the file of `--json`.
-    pub fn to_json(self) -> serde_json::Value {
+    pub fn summary(self) -> CostSummary {
         let [rate, cpu_us] = self.overall();
-        serde_json::json!({
-            "rate": rate,
-            "cpu_us": cpu_us,
-            "seconds": self.seconds,
-            "snapshots": self.snapshots_per_server(),
-            "snapshot_ratio": self.snapshot_ratio(),
-        })
+        let (snapshots, snapshot_ratio) = (self.snapshots_per_server(), self.snapshot_ratio());
+        CostSummary { rate, cpu_us, seconds: self.seconds, snapshots, snapshot_ratio }
     }
 
     /// Snapshot bytes per log byte.

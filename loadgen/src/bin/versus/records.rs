@@ -2,8 +2,9 @@
 //!
 //! The logs are outside the data directories, which are deleted before the outcome of a row is known.
 
+use crate::{metered::CostSummary, table::Sample};
 use anyhow::Context;
-use serde_json::Value;
+use serde::Serialize;
 use std::{
     fs::{self, File},
     io::Write,
@@ -59,10 +60,30 @@ pub fn log_of(server: &str, port: u16) -> PathBuf {
         .expect("the records are open")
 }
 
-/// Appends an object to the file of `--json`, with the row's id.
-pub fn write(mut object: Value) {
+/// A line in the file of `--json`. `benches/results` reads them.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub enum Record<'a> {
+    /// The measurements of a load on both sides.
+    Samples { names: [&'a str; 2], samples: &'a [Vec<Sample>; 2], warmups: [String; 2] },
+    /// The sum of all measurements of a long row.
+    Overall { overall: [CostSummary; 2] },
+    /// A line of a row about size.
+    Medians { what: &'a str, medians: [f64; 2], unit: &'a str },
+    /// The start of a latency curve.
+    Warmups { warmups: [String; 2] },
+    /// A step of a latency curve.
+    Step { offered: u64, cells: &'a [String] },
+    /// An error after which the run continued.
+    Error { error: String },
+}
+
+/// Appends a record to the file of `--json`, with the row's id. Its keys are sorted.
+pub fn write(record: &Record<'_>) {
+    let mut object = serde_json::to_value(record).expect("all keys are strings");
     with(|records| {
         object["row"] = records.row.as_str().into();
+        object.sort_all_objects();
         if let Some(Err(error)) =
             records.json.as_mut().map(|file| file.write_all(format!("{object}\n").as_bytes()))
         {
@@ -73,7 +94,7 @@ pub fn write(mut object: Value) {
 
 /// Prints an error after which the run continues, and keeps the logs.
 pub fn report(error: &anyhow::Error) {
-    write(serde_json::json!({ "error": format!("{error:#}") }));
+    write(&Record::Error { error: format!("{error:#}") });
     with(|records| {
         eprintln!("versus: {}: {error:#}", records.row);
         records.keeps_logs = true;

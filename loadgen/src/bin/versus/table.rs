@@ -93,9 +93,7 @@ pub fn title(row: &Row) -> String {
 
 /// Writes the measurements of a load to the file of `--json`.
 pub fn record(names: [&str; 2], Compared { samples, warmups }: &Compared<Sample>) {
-    records::write(
-        serde_json::json!({ "names": names, "samples": samples, "warmups": warmups.map(|end| end.to_string()) }),
-    );
+    records::write(&records::Record::Samples { names, samples, warmups: warmups.map(|end| end.to_string()) });
 }
 
 /// The lines of one row: each server's medians, then the ratios and the goal.

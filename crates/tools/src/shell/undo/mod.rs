@@ -9,6 +9,7 @@ use super::{
     confirmation,
     error::{AtPath, CommandError, CommandResult},
     identity::ShellIdentity,
+    json::JsonLine,
     output::counted,
     state::Shell,
     writer::{
@@ -18,11 +19,13 @@ use super::{
         target::NodeChange,
     },
 };
-use crate::files::undo::{self, AccidentInverse};
+use crate::{
+    files::undo::{self, AccidentInverse},
+    text::json::AsText,
+};
 use plan::{PlanDetail, UndoConflict, UndoPlan};
 use planner::UndoPlanner;
 use request::{UndoMode, UndoRequest};
-use serde_json::json;
 use std::collections::BTreeMap;
 use zkfast_client::path;
 use zkfast_host::{
@@ -119,13 +122,15 @@ fn print_authors(shell: &mut Shell, inverse: &AccidentInverse, clients: &KnownCl
         let client = clients.during(session, author.span);
         let who = KnownClients::describe(client, session, 0);
         let changes = counted(author.change_count, "change");
-        shell.output.result(&format!("Reversing {changes} by {who}: {}", author.span), || {
-            json!({
-                "session": session.to_string(), "count": author.change_count,
-                "user": client.map(|client| &client.user), "address": client.map(|client| &client.address),
-                "firstTime": time_text(author.span.first.1), "lastTime": time_text(author.span.last.1),
-            })
-        })?;
+        let json = JsonLine::Author {
+            session: AsText(session),
+            count: author.change_count,
+            user: client.map(|client| &*client.user),
+            address: client.map(|client| &*client.address),
+            first_time: time_text(author.span.first.1),
+            last_time: time_text(author.span.last.1),
+        };
+        shell.output.result(&format!("Reversing {changes} by {who}: {}", author.span), &json)?;
     }
     match inverse.authors.len().saturating_sub(listed) {
         0 => Ok(()),

@@ -4,6 +4,7 @@ use crate::{
     files::{diff, replay::PastState},
     shell::{
         error::CommandResult,
+        json::JsonLine,
         sequence,
         state::Shell,
         writer::{
@@ -12,7 +13,6 @@ use crate::{
         },
     },
 };
-use serde_json::json;
 
 /// Why an undo leaves a znode, or a part of it, as it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,8 +91,8 @@ impl UndoPlan<'_> {
             print_write(shell, &entry.write)?;
             if detail == PlanDetail::Values && entry.write.change != NodeChange::NONE {
                 let mut lines = Vec::new();
-                let rows = diff::describe(&entry.write.path, entry.states, &mut lines);
-                shell.output.result(&lines.join("\n"), || json!({ "diff": rows }))?;
+                let diff = diff::describe(&entry.write.path, entry.states, &mut lines);
+                shell.output.result(&lines.join("\n"), &JsonLine::Diff { diff })?;
             }
         }
         for (path, conflict) in self.conflicts() {

@@ -4,15 +4,19 @@ use super::{
     BATCH_NODES, SubtreeWriter,
     target::{NodeChange, TargetNode, difference},
 };
-use crate::shell::{
-    error::{AtPath, CommandError, CommandResult},
-    identity::ShellIdentity,
-    output::counted,
-    signals,
-    state::Shell,
-    subtree,
+use crate::{
+    shell::{
+        error::{AtPath, CommandError, CommandResult},
+        identity::ShellIdentity,
+        json::JsonLine,
+        output::counted,
+        signals,
+        state::Shell,
+        subtree,
+    },
+    text::json::AsText,
 };
-use serde_json::json;
+use serde::Serialize;
 use zkfast_client::CreateMode;
 use zkfast_wire::{Acl, ErrorCode, Zxid};
 
@@ -20,15 +24,15 @@ use zkfast_wire::{Acl, ErrorCode, Zxid};
 const REPORT_BATCHES: usize = 40;
 
 /// The numbers of nodes in the summary of a command.
-#[derive(Default)]
+#[derive(Default, Serialize)]
 pub(in crate::shell) struct WriteTotals {
     pub(in crate::shell) created: usize,
     pub(in crate::shell) changed: usize,
     pub(in crate::shell) deleted: usize,
     pub(in crate::shell) kept: usize,
-    pub(in crate::shell) conflicts: usize,
-    pub(in crate::shell) unreadable: usize,
     pub(in crate::shell) ephemerals: u64,
+    pub(in crate::shell) unreadable: usize,
+    pub(in crate::shell) conflicts: usize,
 }
 
 impl WriteTotals {
@@ -61,12 +65,12 @@ impl WriteTotals {
             "{verb} {root} {state}: {created} created, {changed} changed, {deleted} deleted, {kept} newer \
              kept; left out {ephemerals}."
         ));
-        shell.output.json(|| {
-            json!({
-                "path": root, "zxid": zxid.to_string(), "time": time, "preview": is_preview,
-                "created": created, "changed": changed, "deleted": deleted, "kept": kept,
-                "ephemerals": self.ephemerals, "unreadable": self.unreadable, "conflicts": self.conflicts,
-            })
+        shell.output.json(&JsonLine::Restored {
+            path: root,
+            zxid: AsText(zxid),
+            time,
+            preview: is_preview,
+            totals: self,
         })
     }
 }
@@ -80,7 +84,7 @@ pub(in crate::shell) fn print_change(
     shell.check_interrupt()?;
     let suffix = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
     let line = format!("{change:7} {path}{suffix}");
-    shell.output.result(&line, || json!({ "change": change, "path": path, "detail": detail }))
+    shell.output.result(&line, &JsonLine::Change { change, path, detail })
 }
 
 pub(in crate::shell) fn print_write(shell: &mut Shell, node: &TargetNode<'_>) -> CommandResult {
