@@ -21,15 +21,11 @@ const IN_TESTS: &[(&str, &str, &str)] = &[
     ("getrandom", "sys_rng", "a type for that generator"),
     ("getrandom", "wasm-bindgen", "random numbers in a browser"),
     ("libc", "extra_traits", "comparisons of structures"),
-    ("memchr", "default", "a name for what it has anyway"),
     ("num-traits", "default", "a name for the next one"),
     ("num-traits", "std", "functions of floats, which the big integers of TLS do not call"),
     ("once_cell", "default", "a name for what it has anyway"),
     ("regex-syntax", "default", "a name for what it has anyway"),
     ("rustix", "param", "functions that the load generator calls"),
-    ("serde_core", "result", "a type that it does not write"),
-    ("serde_json", "float_roundtrip", "how numbers are read: it reads none"),
-    ("syn", "extra-traits", "comparisons of syntax trees, in macros"),
     ("syn", "visit-mut", "walks of syntax trees, in macros"),
     ("zkfast", "mutations", "fault hooks that only a simulator's thread can turn on"),
     ("zkfast-mutation", "mutations", "the same"),
@@ -71,6 +67,25 @@ fn the_tested_server_is_the_one_that_users_build() {
             };
             let wrong = more.find(|feature| !is_known(feature));
             assert_eq!(wrong, None, "{name} has this feature in tests alone (IN_TESTS)");
+        }
+    }
+}
+
+/// Danger: after the server, `cargo build --release -p loadgen` compiles a crate again with other features, and
+/// every crate that depends on it.
+#[test]
+fn loadgen_reuses_the_crates_of_the_server() {
+    let server = features(&["normal,build"]);
+    for (name, own) in features(&["normal,build", "--package", "loadgen"]) {
+        // In loadgen, only crates that the server lacks depend on it.
+        if name.starts_with("num-traits ") {
+            continue;
+        }
+        if let Some(shared) = server.get(&name) {
+            assert_eq!(
+                &own, shared,
+                "{name} in loadgen and in the server: enable the missing features in Cargo.toml"
+            );
         }
     }
 }
