@@ -11,7 +11,7 @@ use crate::{
     output::{
         compare,
         hdr_log::interval_log,
-        live::{Live, tell},
+        live::{Live, print_note},
         page::page,
         report::Report,
     },
@@ -142,14 +142,14 @@ fn conclude(arguments: &RunArgs, outcome: &Outcome, report: &Report) -> anyhow::
     }
     let failed = compare::exceeded_alone(report, &arguments.fail_if)?;
     for budget in &failed {
-        tell(&format!("loadgen: over budget: {budget}"));
+        print_note(&format!("loadgen: over budget: {budget}"));
     }
     if let Some(why) = report.failed() {
-        tell(&format!("loadgen: the run has failed: {why}"));
+        print_note(&format!("loadgen: the run has failed: {why}"));
     }
     written.into_iter().collect::<anyhow::Result<()>>()?;
     let good = report.failed().is_none() && report.verified();
-    Ok(good && failed.is_empty() && outcome.troubles.is_empty())
+    Ok(good && failed.is_empty() && outcome.errors.is_empty())
 }
 
 fn find(SearchArgs { search: mut arguments, replay, part }: SearchArgs) -> anyhow::Result<bool> {
@@ -269,7 +269,7 @@ fn compare_runs(arguments: &CompareArgs) -> anyhow::Result<bool> {
     }
     let dead = compare::dead(&before, &after);
     for run in &dead {
-        tell(&format!("loadgen: nothing to compare: {run}"));
+        print_note(&format!("loadgen: nothing to compare: {run}"));
     }
     if !dead.is_empty() && !arguments.fail_if.is_empty() {
         return Ok(false);
@@ -278,7 +278,7 @@ fn compare_runs(arguments: &CompareArgs) -> anyhow::Result<bool> {
     compare::check_power(&lines, &arguments.fail_if)?;
     let failed = compare::exceeded(&lines, &arguments.fail_if);
     for budget in &failed {
-        tell(&format!("loadgen: over budget: {budget}"));
+        print_note(&format!("loadgen: over budget: {budget}"));
     }
     Ok(failed.is_empty())
 }

@@ -1,7 +1,7 @@
 //! The command `loadgen`.
 
 use clap::Parser;
-use loadgen::{args::Invocation, command, output::live::tell};
+use loadgen::{args::Invocation, command, output::live::print_note};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -9,7 +9,7 @@ fn main() -> ExitCode {
     match command::invoke(line) {
         Ok(code) => code,
         Err(error) => {
-            tell(&format!("loadgen: {error:#}"));
+            print_note(&format!("loadgen: {error:#}"));
             ExitCode::from(2)
         }
     }

@@ -175,7 +175,7 @@ impl Recording {
             Some(left) => anyhow!("{error:#}\n{left}"),
             None => error,
         })?;
-        outcome.troubles.extend(left);
+        outcome.errors.extend(left);
         let report = self.report(settings, speed, &outcome, facts);
         Ok((outcome, report))
     }
@@ -195,9 +195,10 @@ impl Recording {
         let mut links: Vec<Link> =
             (0..=connections).map(|index| Link::new(index, index as u64, index % hosts.list.len())).collect();
         links[0].claim = Some(Claim::of(&settings.plan.root));
-        let patience = Nanos::from(settings.timeout_ms.unsigned_abs()) * MILLISECOND;
+        let stall_timeout = Nanos::from(settings.timeout_ms.unsigned_abs()) * MILLISECOND;
         let (both, recorder) = ((shared.clone(), signals.clone()), Recorder::new(0, speed.is_some(), lines));
-        let sender = CueSender::new(both, top(settings), speed, patience, links.len(), batches, recorder);
+        let sender =
+            CueSender::new(both, top(settings), speed, stall_timeout, links.len(), batches, recorder);
         let engine = Engine::new(clock, hosts.clone(), settings.timeout_ms, links, sender)?;
         let fail = |error: &anyhow::Error| shared.fail(format!("{error:#}"));
         thread::scope(|scope| {
@@ -231,7 +232,7 @@ impl Recording {
                 progress.step("reading back the nodes");
                 match read_back(settings, outline) {
                     Ok(findings) => outcome.findings = Some(findings),
-                    Err(error) => outcome.troubles.push(format!("The nodes cannot be read back: {error:#}.")),
+                    Err(error) => outcome.errors.push(format!("The nodes cannot be read back: {error:#}.")),
                 }
             }
             signals.may_leave.store(true, Ordering::Release);
@@ -246,7 +247,7 @@ impl Recording {
             outcome.without_server = shared.presence.without(outcome.measured.window);
             outcome.interrupted = !is_complete && stop.load(Ordering::Relaxed);
             if !is_complete && !outcome.interrupted {
-                outcome.troubles.push("Only a part of the log was replayed.".to_owned());
+                outcome.errors.push("Only a part of the log was replayed.".to_owned());
             }
             Ok((outcome, written?.1))
         })

@@ -98,8 +98,8 @@ pub struct Outcome {
     pub server_gone: bool,
     /// Ended by Ctrl-C.
     pub interrupted: bool,
-    /// What could not be done after the load; whole sentences.
-    pub troubles: Vec<String>,
+    /// The steps after the load that failed, as whole sentences.
+    pub errors: Vec<String>,
 }
 
 impl Default for Outcome {
@@ -115,7 +115,7 @@ impl Default for Outcome {
             without_server: 0,
             server_gone: false,
             interrupted: false,
-            troubles: Vec::new(),
+            errors: Vec::new(),
         }
     }
 }
@@ -234,14 +234,14 @@ pub fn run_laid_out(
     // The connections may be on their way back.
     let server_gone = shared.presence.is_none_up()
         && connect_any(&settings.hosts, settings.timeout_ms).map(Client::close).is_err();
-    let mut troubles = Vec::new();
+    let mut errors = Vec::new();
     let findings = match witness {
         None => None,
         Some(witness) => {
             watcher.step("reading back what was acknowledged");
             read_back(settings, *witness)
                 .map_err(|error| {
-                    troubles.push(format!("What was acknowledged cannot be read back: {error:#}."))
+                    errors.push(format!("What was acknowledged cannot be read back: {error:#}."))
                 })
                 .ok()
         }
@@ -249,7 +249,7 @@ pub fn run_laid_out(
     if !settings.keep {
         watcher.step("deleting the nodes");
         if let Err(error) = remove(settings) {
-            troubles.push(format!("The nodes of the load are left on the server: {error:#}."));
+            errors.push(format!("The nodes of the load are left on the server: {error:#}."));
         }
     }
     let interrupted = stop.load(Ordering::Relaxed);
@@ -264,7 +264,7 @@ pub fn run_laid_out(
         without_server,
         server_gone,
         interrupted,
-        troubles,
+        errors,
     })
 }
 

@@ -234,12 +234,12 @@ impl Client {
     }
 
     fn wait(&mut self, op: OpCode, pending: PendingReply) -> anyhow::Result<(ErrorCode, Vec<u8>)> {
-        let reply = self.session.wait(pending).map_err(|error| self.told(op, &error))?;
+        let reply = self.session.wait(pending).map_err(|error| self.explain(op, &error))?;
         Ok((reply.code, reply.body))
     }
 
     /// Which server it was, and what was asked of it.
-    fn told(&self, op: OpCode, error: &ClientError) -> anyhow::Error {
+    fn explain(&self, op: OpCode, error: &ClientError) -> anyhow::Error {
         let name = &self.name;
         let lost = match error {
             ClientError::Connection(ConnectionError::Timeout { .. }) => {
@@ -341,7 +341,7 @@ mod tests {
         assert!(words.contains(&host.name) && words.contains("GetData"), "{words}");
         assert!(!words.contains("jute.maxbuffer"), "{words}");
         client.largest = REQUEST_BYTES_USUAL + 1;
-        let words = client.told(OpCode::SetData, &ClientError::Connection(ConnectionError::Closed));
+        let words = client.explain(OpCode::SetData, &ClientError::Connection(ConnectionError::Closed));
         assert!(words.to_string().contains("jute.maxbuffer"), "{words}");
         server.join().unwrap();
     }

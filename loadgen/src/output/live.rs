@@ -46,8 +46,8 @@ impl Live {
     }
 }
 
-/// A line on standard error. One that nobody takes is no reason to end.
-pub fn tell(line: &str) {
+/// Prints a line on standard error. A closed standard error does not end the run.
+pub fn print_note(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
@@ -66,7 +66,7 @@ impl Watcher for Live {
         );
         match self {
             Self::Quiet => {}
-            Self::Lines => tell(&format!("{:>4} s  {text}", second.index + 1)),
+            Self::Lines => print_note(&format!("{:>4} s  {text}", second.index + 1)),
             Self::Bar(bar) => {
                 bar.set_position(second.index + 1);
                 bar.set_message(text);
@@ -77,7 +77,7 @@ impl Watcher for Live {
     fn step(&mut self, text: &str) {
         match self {
             Self::Quiet => {}
-            Self::Lines => tell(text),
+            Self::Lines => print_note(text),
             Self::Bar(bar) => bar.set_message(text.to_owned()),
         }
     }

@@ -360,7 +360,7 @@ mod tests {
         points.map(|points| points.split_whitespace().count()).max().unwrap()
     }
 
-    /// Danger: the errors of the last second, when timeout ends, are not in the picture; throughput seems to fall where
+    /// Danger: the errors of the last second, when timeout ends, are not in the chart; throughput seems to fall where
     /// only the run ends.
     #[test]
     fn each_chart_has_the_seconds_that_it_can_show() {

@@ -1,4 +1,4 @@
-//! The results of a run as values: what the table, the JSON and the pictures show.
+//! The results of a run as values: what the table, the JSON and the charts show.
 
 use crate::{
     connection::client::{REQUEST_BYTES_USUAL, too_large},
@@ -286,7 +286,7 @@ impl Report {
                     .collect(),
             }),
             interrupted: outcome.interrupted,
-            remarks: outcome.troubles.iter().chain(&measured.notes).cloned().collect(),
+            remarks: outcome.errors.iter().chain(&measured.notes).cloned().collect(),
         };
         report.remark(settings);
         report

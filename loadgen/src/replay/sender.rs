@@ -98,7 +98,7 @@ pub(super) struct CueSender {
     /// A multiple of the recorded pace; `None` admits every cue at once.
     speed: Option<f64>,
     /// The replay ends if cues wait for so long without any answer.
-    patience: Nanos,
+    stall_timeout: Nanos,
     stage: Stage,
     batches: Receiver<Vec<Cue>>,
     batch: VecDeque<Cue>,
@@ -121,7 +121,7 @@ impl CueSender {
         (shared, signals): (Arc<Shared>, Arc<Signals>),
         top: String,
         speed: Option<f64>,
-        patience: Nanos,
+        stall_timeout: Nanos,
         links: usize,
         batches: Receiver<Vec<Cue>>,
         recorder: Recorder,
@@ -131,7 +131,7 @@ impl CueSender {
             signals,
             top,
             speed,
-            patience,
+            stall_timeout,
             stage: Stage::LayingOut(recorder),
             batches,
             batch: VecDeque::new(),
@@ -306,7 +306,7 @@ impl CueSender {
             recorder.tick(now, || self.in_flight);
         }
         let is_complete = next.is_none() && self.queued_bytes == 0 && !is_stopped;
-        let is_stalled = self.queued_bytes > 0 && now.saturating_sub(self.progress_at) > self.patience;
+        let is_stalled = self.queued_bytes > 0 && now.saturating_sub(self.progress_at) > self.stall_timeout;
         if is_stalled {
             self.give_up();
         }
@@ -326,7 +326,7 @@ impl CueSender {
         let why = format!(
             "no server has answered for {} s. Check that the servers run, and that their maxClientCnxns is above \
              --connections",
-            self.patience / SECOND
+            self.stall_timeout / SECOND
         );
         let Stage::Playing(recorder) = &mut self.stage else { return self.shared.fail(why) };
         for queued in self.backlogs.iter().flat_map(|backlog| &backlog.queue) {

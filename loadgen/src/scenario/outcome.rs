@@ -18,7 +18,7 @@ pub struct ScenarioOutcome {
     about: &'static str,
     sessions: usize,
     /// Single measurements, such as the number of locks a second.
-    figures: Vec<Figure>,
+    figures: Vec<Measurement>,
     /// Distributions.
     latencies: Vec<Distribution>,
     /// Whole runs.
@@ -30,7 +30,7 @@ pub struct ScenarioOutcome {
 }
 
 #[derive(Debug, Serialize)]
-struct Figure {
+struct Measurement {
     name: &'static str,
     value: f64,
     unit: &'static str,
@@ -65,8 +65,8 @@ impl ScenarioOutcome {
     }
 
     /// A single measurement.
-    pub(super) fn figure(&mut self, name: &'static str, value: f64, unit: &'static str) {
-        self.figures.push(Figure { name, value, unit });
+    pub(super) fn measurement(&mut self, name: &'static str, value: f64, unit: &'static str) {
+        self.figures.push(Measurement { name, value, unit });
     }
 
     /// A distribution.
@@ -136,7 +136,7 @@ impl ScenarioOutcome {
                 show_nanos(latency_ns.max)
             );
         }
-        for Figure { name, value, unit } in &self.figures {
+        for Measurement { name, value, unit } in &self.figures {
             let _ = writeln!(out, "{name}: {} {unit}", three_digits(*value));
         }
         for failure in &self.failures {

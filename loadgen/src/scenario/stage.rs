@@ -95,7 +95,7 @@ impl Stage<'_> {
         if load.rounds.is_empty() {
             return Ok(());
         }
-        outcome.figure("rounds", load.rounds.len() as f64, "");
+        outcome.measurement("rounds", load.rounds.len() as f64, "");
         outcome.latency("from the change to an event", &load.event_times);
         let (mut last_events, mut last_reads) = (histogram(), histogram());
         for round in &load.rounds {
@@ -105,7 +105,7 @@ impl Stage<'_> {
         outcome.latency("from the change to the last event", &last_events);
         outcome.latency("from the change until all have read it", &last_reads);
         let connects = self.sessions as f64 / took.lock().expect("nobody panics with it").as_secs_f64();
-        outcome.figure("sessions opened", connects, "a second");
+        outcome.measurement("sessions opened", connects, "a second");
         Ok(())
     }
 
@@ -125,7 +125,7 @@ impl Stage<'_> {
         let seconds = load.ran.max(1) as f64 / SECOND as f64;
         outcome.latency("from the wish to the hold", &load.waits);
         outcome.latency("from the release to the next hold", &load.hand_overs);
-        outcome.figure("held", load.waits.len() as f64 / seconds, "times a second");
+        outcome.measurement("held", load.waits.len() as f64 / seconds, "times a second");
         if load.overlaps > 0 {
             outcome.fail([format!("two held one lock at the same time, {} times", load.overlaps)]);
         }
@@ -143,7 +143,7 @@ impl Stage<'_> {
             outcome.latency("from the cut to the return of a session", &load.returns);
         }
         if load.failure.is_none() && !self.stop.load(Ordering::Relaxed) {
-            outcome.figure("all were back after", load.returns.max() as f64 / 1e6, "ms");
+            outcome.measurement("all were back after", load.returns.max() as f64 / 1e6, "ms");
         }
         if load.expired > 0 {
             outcome.fail([format!("{} sessions were lost", load.expired)]);
@@ -189,8 +189,8 @@ impl Stage<'_> {
         outcome.run("the others", report);
         match gone.join().map_err(|_| anyhow!("the thread that counts panicked"))?? {
             Some((first, last)) => {
-                outcome.figure("the first expired after", first.as_secs_f64(), "s");
-                outcome.figure("the last expired after", last.as_secs_f64(), "s");
+                outcome.measurement("the first expired after", first.as_secs_f64(), "s");
+                outcome.measurement("the last expired after", last.as_secs_f64(), "s");
             }
             None if self.stop.load(Ordering::Relaxed) => {}
             None => outcome.fail(["ephemeral nodes of dead sessions were there after a minute".to_owned()]),

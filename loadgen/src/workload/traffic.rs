@@ -39,7 +39,6 @@ mod arrivals;
 mod issue;
 mod watching;
 
-pub use super::mix::cycles_of;
 use arrivals::Schedule;
 use watching::{WATCHED_FROM, Watches};
 
@@ -238,7 +237,7 @@ impl Traffic {
             blocked: false,
             value,
             written: 0,
-            watches: Watches::new(regular, cycles_of(&plan)),
+            watches: Watches::new(regular, super::mix::cycles_of(&plan)),
             waiting_sessions: VecDeque::new(),
             recorder,
             plan,

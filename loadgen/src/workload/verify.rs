@@ -328,7 +328,7 @@ impl Witness {
         let path = |link, number| {
             let mut out = Vec::new();
             put_created_path(root, link, number, &mut out);
-            String::from_utf8_lossy(&out).into_owned()
+            String::from_utf8_lossy_owned(out)
         };
         let nodes: Vec<(u64, u64, Fate)> = self
             .created
@@ -381,7 +381,7 @@ impl Witness {
     ) -> anyhow::Result<()> {
         let mut prefix = Vec::new();
         put_sequence_path(root, &mut prefix);
-        let prefix = String::from_utf8_lossy(&prefix).into_owned();
+        let prefix = String::from_utf8_lossy_owned(prefix);
         let path = |number: u64| format!("{prefix}{number:010}");
         let sequences = &mut self.sequences;
         sequences.sort_unstable_by_key(|node| (node.number, node.zxid));
@@ -436,7 +436,7 @@ impl Witness {
     fn look_for_ephemerals(&mut self, client: &mut Client, root: &str) -> anyhow::Result<()> {
         let mut parent = Vec::new();
         put_ephemeral_directory(root, &mut parent);
-        let parent = String::from_utf8_lossy(&parent).into_owned();
+        let parent = String::from_utf8_lossy_owned(parent);
         for name in client.children(&parent)?.unwrap_or_default() {
             let path = format!("{parent}/{name}");
             let Some((_, stat)) = client.get(&path)? else { continue };

@@ -17,7 +17,8 @@ use super::{
     steps, survey,
     transport::{Failure, Transport},
 };
-use crate::{status::cluster_status::DIVERGED, text::table::print};
+use crate::text::table::print;
+use zkfast_storage::diverged::REASON as DIVERGED;
 
 /// The interval at which all servers are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

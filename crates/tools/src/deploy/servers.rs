@@ -168,7 +168,7 @@ fn parse(text: &str, dir: &str) -> Result<Vec<Server>, (String, &'static str)> {
 
 /// A name or an address, without brackets.
 fn host(text: &str) -> Option<&str> {
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    let bare = text.strip_circumfix('[', ']').unwrap_or(text);
     (bare.parse::<Ipv6Addr>().is_ok() || is_name(text, "")).then_some(bare)
 }
 

@@ -260,7 +260,8 @@ impl Verifier {
             self.lines.push(format!("backup of {}, by {}", escaped(source), escaped(program)));
         }
         self.lines.extend(index.spans.iter().map(|span| format!("restores {}", span_text(span))));
-        self.findings.extend(index.spans.windows(2).map(|pair| gap(path, pair[0].last, pair[1].base.zxid)));
+        self.findings
+            .extend(index.spans.array_windows().map(|[span, next]| gap(path, span.last, next.base.zxid)));
         put(&mut self.fields, "description", description);
         put(&mut self.fields, "last", index.spans.last().map(|span| span.last.to_string()));
         put(&mut self.fields, "current", index.spans.last().map(|span| time_text(span.end_ms)));

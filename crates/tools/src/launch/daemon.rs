@@ -283,8 +283,11 @@ impl Daemon {
     pub(crate) fn running(&self) -> Option<i32> {
         let text = fs::read_to_string(&self.pid_file).unwrap_or_default();
         let locked = DataDirs::new(&self.data_dir, self.log_dir.as_deref()).snapshots;
-        let told = [text.trim().parse().ok(), lock::last_holder(&locked)];
-        told.into_iter().flatten().find(|pid| lock::is_held_by(&locked, *pid) || self.is_command_of(*pid))
+        let candidates = [text.trim().parse().ok(), lock::last_holder(&locked)];
+        candidates
+            .into_iter()
+            .flatten()
+            .find(|pid| lock::is_held_by(&locked, *pid) || self.is_command_of(*pid))
     }
 
     /// Whether process `pid` was started to serve this configuration. This identifies a server without its directory lock: an
@@ -341,7 +344,7 @@ fn read_end(mut file: &File, offset: u64) -> io::Result<String> {
     file.seek(SeekFrom::Start(offset.max(length.saturating_sub(START_LOG_BYTES_MAX))))?;
     let mut bytes = Vec::new();
     file.take(START_LOG_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(String::from_utf8_lossy_owned(bytes))
 }
 
 /// Sends SIGTERM and waits for the process to exit. Fails if it has not exited in time.

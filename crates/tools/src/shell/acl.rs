@@ -6,7 +6,6 @@ use super::{
     state::Shell,
     syntax::Invocation,
 };
-pub(super) use crate::inherited_acl::open_if_empty;
 use serde_json::Value;
 use zkfast_client::{ChildNames, path};
 use zkfast_host::admin::export_format::acl_json;

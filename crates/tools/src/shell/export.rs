@@ -3,7 +3,6 @@
 //! With `-snapshot`, the same nodes form a snapshot file instead.
 
 use super::{
-    acl,
     error::{AtPath, CommandError, CommandResult},
     identity::login_hint,
     json::JsonLine,
@@ -12,6 +11,7 @@ use super::{
     state::Shell,
     syntax::Invocation,
 };
+use crate::inherited_acl::open_if_empty;
 use serde_json::Value;
 use std::{
     fs::File,
@@ -103,7 +103,7 @@ fn write_lines(
     let (nodes, ephemerals) = read_nodes(shell, root, |shell, path, node| {
         header.take().map_or(Ok(()), |header| put(shell, header))?;
         is_keeper |= node.acl.is_empty();
-        put(shell, export_format::node(path, node.data.as_deref(), &acl::open_if_empty(node.acl)))
+        put(shell, export_format::node(path, node.data.as_deref(), &open_if_empty(node.acl)))
     })?;
     header.map_or(Ok(()), |header| put(shell, header))?;
     put(shell, export_format::trailer(nodes, ephemerals))?;
@@ -127,7 +127,7 @@ fn write_snapshot(
                 i32::MAX
             ));
         }
-        snapshot.add(path, WalkedNode { acl: acl::open_if_empty(node.acl), ..node });
+        snapshot.add(path, WalkedNode { acl: open_if_empty(node.acl), ..node });
         Ok(())
     })?;
     put(&snapshot.finish())?;

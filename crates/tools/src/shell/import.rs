@@ -18,6 +18,7 @@ use super::{
         target::{NodeChange, TargetNode},
     },
 };
+use crate::inherited_acl::open_if_empty;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 use std::{
@@ -308,7 +309,7 @@ impl Importer<'_> {
                 bytes += entry.data.as_ref().map_or(0, Vec::len);
                 let has_children = next.as_ref().is_some_and(|next| next.depth > entry.depth);
                 let path = path::under(self.root, &entry.path);
-                batch.push((Entry { path, acl: acl::open_if_empty(entry.acl), ..entry }, has_children));
+                batch.push((Entry { path, acl: open_if_empty(entry.acl), ..entry }, has_children));
             }
             let existing = self.existing(shell, &batch)?;
             for ((Entry { path, data, acl, .. }, has_children), live) in batch.into_iter().zip(existing) {

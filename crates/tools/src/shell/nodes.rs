@@ -109,7 +109,7 @@ pub(super) fn create(shell: &mut Shell, invocation: &Invocation) -> CommandResul
 }
 
 pub(super) fn report_created(shell: &mut Shell, created: &str, mode: CreateMode) -> CommandResult {
-    shell.session.has_made_ephemerals |=
+    shell.session.has_created_ephemerals |=
         matches!(mode, CreateMode::Ephemeral | CreateMode::EphemeralSequential);
     shell.output.text_note(&format!("Created {created}"));
     shell.output.json(&JsonLine::Path { path: created })

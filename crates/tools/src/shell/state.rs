@@ -74,7 +74,7 @@ impl CommandHistory {
 pub(super) struct SessionFacts {
     /// The `user:password` of each digest login.
     pub(super) passwords: Vec<String>,
-    pub(super) has_made_ephemerals: bool,
+    pub(super) has_created_ephemerals: bool,
     has_been_disconnected: bool,
     has_sent_digest: bool,
 }
@@ -233,7 +233,7 @@ impl Shell {
             self.output.error(&CommandError::invalid("The transaction was discarded without 'commit'."));
             self.exit_code = self.exit_code.max(1);
         }
-        if !self.session.has_made_ephemerals {
+        if !self.session.has_created_ephemerals {
             self.client().close();
         }
     }

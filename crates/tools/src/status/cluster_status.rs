@@ -5,7 +5,7 @@ use std::{path::Path, process::ExitCode, sync::Arc, time::Duration};
 
 use rustls::ClientConfig;
 use serde_json::Value;
-pub(crate) use zkfast_storage::diverged::REASON as DIVERGED;
+use zkfast_storage::diverged::REASON as DIVERGED;
 use zkfast_wire::{Ensemble, ServerId};
 
 use crate::{

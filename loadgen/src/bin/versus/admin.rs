@@ -40,7 +40,7 @@ pub fn measure(
         let lines = format!(
             "admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin_port}\n"
         );
-        Server::start_with(make, &directory.join(name), port, lines)
+        Server::start(make, &directory.join(name), port, lines)
     };
     let (server, _neighbour) = (start("a", ports[0], ports[1])?, start("b", ports[2], ports[3])?);
     let hosts = server.hosts.clone();

@@ -235,7 +235,7 @@ impl FloorServer {
         let record = [&[self.id][..], &FILLER, request].concat();
         match self.id {
             LEADER => self.append(&record)?,
-            _ => self.tell_peers(RECORD, &record),
+            _ => self.send_to_peers(RECORD, &record),
         }
         Ok(())
     }
@@ -246,7 +246,7 @@ impl FloorServer {
             self.own_records.push_back(self.log.appended);
         }
         if self.id == LEADER {
-            self.tell_peers(RECORD, record);
+            self.send_to_peers(RECORD, record);
         }
         Ok(())
     }
@@ -259,7 +259,7 @@ impl FloorServer {
         unsent
     }
 
-    fn tell_peers(&mut self, kind: u8, body: &[u8]) {
+    fn send_to_peers(&mut self, kind: u8, body: &[u8]) {
         for index in 0..self.peers {
             let out = self.output(index);
             let start = frame::begin(out);
@@ -279,7 +279,7 @@ impl FloorServer {
         };
         let count = if self.id == LEADER { committed } else { durable };
         if std::mem::replace(&mut self.announced, count) < count {
-            self.tell_peers(COUNT, &count.to_be_bytes());
+            self.send_to_peers(COUNT, &count.to_be_bytes());
         }
         while self.own_records.pop_front_if(|number| *number <= committed).is_some() {
             let (index, reply) = self.replies.pop_front().expect("each own record has a reply");

@@ -50,23 +50,19 @@ impl Group {
         Self { make, hosts, members, loads: Cell::new(0), keys: Cell::new(None) }
     }
 
-    /// Starts `count` servers beneath `directory` and waits until each opens sessions.
+    /// Starts `count` servers beneath `directory` and waits until each opens sessions. `lines` are added to
+    /// each `zoo.cfg`.
     ///
     /// # Errors
     /// If one does not; the end of its log is in the error.
-    pub fn start(make: &Make, directory: &Path, count: usize) -> anyhow::Result<Self> {
-        Self::start_with(make, directory, count, "")
-    }
-
-    /// As [`Self::start`], with further lines of `zoo.cfg`.
-    pub fn start_with(make: &Make, directory: &Path, count: usize, lines: &str) -> anyhow::Result<Self> {
+    pub fn start(make: &Make, directory: &Path, count: usize, lines: &str) -> anyhow::Result<Self> {
         let mut ports = free_ports(3 * count)?;
         let peer_ports = ports.split_off(count);
         let hosts: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let hosts = Hosts::parse(&hosts.join(","))?;
         let mut members = Vec::new();
         if let [port] = ports[..] {
-            members.push(Server::start_with(make, directory, port, lines.to_owned())?);
+            members.push(Server::start(make, directory, port, lines.to_owned())?);
             return Ok(Self::new(make.clone(), hosts, members));
         }
         for (index, port) in ports.into_iter().enumerate() {
@@ -87,11 +83,11 @@ impl Group {
     ///
     /// # Errors
     /// If one does not serve again.
-    pub fn restart_with(&mut self, lines: &[String]) -> anyhow::Result<()> {
+    pub fn restart(&mut self, lines: &[String]) -> anyhow::Result<()> {
         assert_eq!(lines.len(), self.members.len());
         self.members.iter_mut().for_each(Server::kill);
         for (member, lines) in std::mem::take(&mut self.members).into_iter().zip(lines) {
-            self.members.push(member.spawn_again_with(lines)?);
+            self.members.push(member.spawn_again(lines)?);
         }
         self.members.iter_mut().try_for_each(Server::wait)
     }
@@ -195,7 +191,7 @@ impl Group {
     /// If it does not.
     pub fn revive(&mut self, member: usize) -> anyhow::Result<()> {
         let dead = self.members.remove(member);
-        self.members.insert(member, dead.spawn_again()?);
+        self.members.insert(member, dead.spawn_again("")?);
         self.members[member].wait()
     }
 

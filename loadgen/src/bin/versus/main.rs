@@ -375,7 +375,7 @@ fn beside_saturation(
     println!("\n| one set at a time, beside clients that saturate writes | | | goal |\n|---|---|---|---|");
     let mut reached = true;
     let directory = scratch(&arguments.directory)?;
-    let start = |at: usize, name| Group::start(&makes[at], &directory.path().join(name), 1);
+    let start = |at: usize, name| Group::start(&makes[at], &directory.path().join(name), 1, "");
     let mut groups = [start(0, "a")?, start(1, "b")?];
     for (clients, in_flight) in bystander::LOADS {
         let Compared { samples: all, warmups } =
@@ -436,12 +436,12 @@ fn sessions(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyho
         ("set to last event, sessions read and watch again at once", |s| s.with_rereads, 0.0),
     ];
     for (what, of, goal) in kinds {
-        let figures = |pick: fn(scale::LastEvent) -> f64| {
+        let measurements = |pick: fn(scale::LastEvent) -> f64| {
             [0, 1].map(|at| all[at].iter().map(|s| pick(of(s))).collect::<Vec<f64>>())
         };
-        reached &= line(what, names, &figures(|e| e.median_ms), "ms", goal);
-        line("- fastest round", names, &figures(|e| e.least_ms), "ms", 0.0);
-        line("- slowest round", names, &figures(|e| e.most_ms), "ms", 0.0);
+        reached &= line(what, names, &measurements(|e| e.median_ms), "ms", goal);
+        line("- fastest round", names, &measurements(|e| e.least_ms), "ms", 0.0);
+        line("- slowest round", names, &measurements(|e| e.most_ms), "ms", 0.0);
     }
     reached &= line("memory per idle session", names, &pick(|s| s.idle_kb), "KB", 8.0);
     line("sessions opened a second", names, &pick(|s| s.connects_per_s), "/s", 0.0);
@@ -456,7 +456,7 @@ fn by_turns<T>(
     act: impl Fn(&mut Group, usize) -> anyhow::Result<T>,
 ) -> anyhow::Result<([Vec<T>; 2], Memory)> {
     let directories = [scratch(&arguments.directory)?, scratch(&arguments.directory)?];
-    let start = |at: usize| Group::start(&makes[at], directories[at].path(), 3);
+    let start = |at: usize| Group::start(&makes[at], directories[at].path(), 3, "");
     let (mut groups, mut all) = ([start(0)?, start(1)?], [Vec::new(), Vec::new()]);
     let resident = |[a, b]: &[Group; 2]| anyhow::Ok([vec![a.resident_mb()?], vec![b.resident_mb()?]]);
     let at_start = resident(&groups)?;

@@ -146,7 +146,7 @@ impl MeteredGroup {
             *heap_mb =
                 Some(1500 + 2 * znodes * (600 + values.least.midpoint(values.most) as u64) / 1_000_000);
         }
-        let group = Group::start_with(&make, directory.path(), count, LIMITS)?;
+        let group = Group::start(&make, directory.path(), count, LIMITS)?;
         let files = FileMeter::start(group.data_directories(), matches!(make, Make::Apache { .. }));
         let side = Self { group, files, is_secure: false, directory };
         fill(&settings, &side.group)?;

@@ -42,11 +42,11 @@ pub fn load(recording: &Recording, group: &Group, length: Duration) -> anyhow::R
     while seconds < length.as_secs_f64() {
         let (outcome, report) = recording.run(&settings, None, &Arc::default(), &mut Live::new(true, 0))?;
         ensure!(
-            report.failures.is_empty() && outcome.troubles.is_empty(),
+            report.failures.is_empty() && outcome.errors.is_empty(),
             "the replay has failed on {}: {} {}; see {}",
             group.make.name(),
             show_failures(&report.failures, &report.losses.reasons),
-            outcome.troubles.join(" "),
+            outcome.errors.join(" "),
             group.logs()
         );
         seconds += report.seconds;

@@ -324,7 +324,7 @@ fn start(
 ) -> anyhow::Result<Option<Sides>> {
     let start = |make, name| match row.tls {
         true => secure::start(make, &directory.path().join(name)),
-        false => Group::start(make, &directory.path().join(name), row.servers),
+        false => Group::start(make, &directory.path().join(name), row.servers, ""),
     };
     let (first, second) = (start(&makes[0], "a"), start(&makes[1], "b")?);
     let first = match first {
@@ -391,7 +391,7 @@ fn measure_replay(
     lengths: Lengths,
 ) -> anyhow::Result<Compared<Sample>> {
     let recording = replay::open(application, directory)?;
-    let start = |make, name| Group::start(make, &directory.join(name), servers);
+    let start = |make, name| Group::start(make, &directory.join(name), servers, "");
     let groups = [start(&makes[0], "a")?, start(&makes[1], "b")?];
     let warm = |group| warm_by(group, lengths, || replay::load(&recording, group, ROUND));
     let warmups = [warm(&groups[0])?, warm(&groups[1])?];

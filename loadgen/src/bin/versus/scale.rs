@@ -46,7 +46,7 @@ pub struct Nodes {
 /// # Errors
 /// If the server fails.
 pub fn nodes(make: &Make, directory: &Path, count: u64) -> anyhow::Result<Nodes> {
-    let server = Server::start(make, directory, free_port()?)?;
+    let server = Server::start(make, directory, free_port()?, String::new())?;
     let empty_mb = megabytes(process::usage(server.pid())?.resident_bytes);
     let keys = KeySpace { root: "/loadgen/keys".to_owned(), count, depth: 1 };
     let mut client = Client::connect(&server.hosts.list[0], 30_000)?;
@@ -111,7 +111,7 @@ impl LastEvent {
 /// # Errors
 /// If the server fails or drops a session.
 pub fn sessions(make: &Make, directory: &Path, count: usize, rounds: usize) -> anyhow::Result<Sessions> {
-    let server = Server::start(make, directory, free_port()?)?;
+    let server = Server::start(make, directory, free_port()?, String::new())?;
     let mut client = Client::connect(&server.hosts.list[0], 30_000)?;
     client.ensure_node("/watched")?;
     client.close();

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub fn start(make: &Make, directory: &Path) -> anyhow::Result<Group> {
     let ports = free_ports(2)?;
     let (lines, hosts) = configure(directory, &ports[1..])?;
-    let server = Server::start_with(make, &std::path::absolute(directory)?, ports[0], lines.concat())?;
+    let server = Server::start(make, &std::path::absolute(directory)?, ports[0], lines.concat())?;
     wait(&hosts)?;
     Ok(Group::of(server, hosts))
 }
@@ -36,7 +36,7 @@ pub fn start(make: &Make, directory: &Path) -> anyhow::Result<Group> {
 pub fn restart(group: &mut Group, directory: &Path) -> anyhow::Result<()> {
     let (lines, mut hosts) = configure(directory, &free_ports(group.hosts.list.len())?)?;
     hosts.list.iter_mut().for_each(|host| host.access.use_record_per_message());
-    group.restart_with(&lines)?;
+    group.restart(&lines)?;
     group.hosts = hosts;
     wait(&group.hosts)
 }

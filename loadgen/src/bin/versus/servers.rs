@@ -184,19 +184,11 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server on `directory` and waits until it opens sessions.
+    /// Starts a server on `directory` and waits until it opens sessions. `lines` are added to its `zoo.cfg`.
     ///
     /// # Errors
     /// If it does not within two minutes; the end of its log is in the error.
-    pub fn start(make: &Make, directory: &Path, port: u16) -> anyhow::Result<Self> {
-        Self::start_with(make, directory, port, String::new())
-    }
-
-    /// The same with further lines of `zoo.cfg`.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
-    pub fn start_with(make: &Make, directory: &Path, port: u16, lines: String) -> anyhow::Result<Self> {
+    pub fn start(make: &Make, directory: &Path, port: u16, lines: String) -> anyhow::Result<Self> {
         let mut server =
             Self::spawn(make, Place { directory: directory.to_owned(), port, member: None, lines })?;
         server.wait()?;
@@ -223,7 +215,7 @@ impl Server {
         Ok(Self { make: make.clone(), hosts, start_time: Duration::ZERO, log, place, began, child })
     }
 
-    /// Waits until it opens sessions.
+    /// Waits until it opens sessions. `lines` are added to its `zoo.cfg`.
     ///
     /// # Errors
     /// If it does not within two minutes; the end of its log is in the error.
@@ -249,11 +241,13 @@ impl Server {
         }
     }
 
-    /// `kill -9`, and a new process on the same data, which is not waited for.
+    /// Kills the process and starts another on the same data, without waiting for it. `lines` are added to its
+    /// `zoo.cfg`.
     ///
     /// # Errors
     /// If it cannot be started.
-    pub fn spawn_again(mut self) -> anyhow::Result<Self> {
+    pub fn spawn_again(mut self, lines: &str) -> anyhow::Result<Self> {
+        self.place.lines += lines;
         self.kill();
         Self::spawn(&self.make.clone(), self.place.clone())
     }
@@ -279,15 +273,6 @@ impl Server {
         let mut again = Self::spawn(&self.make.clone(), self.place.clone())?;
         again.wait()?;
         Ok(again)
-    }
-
-    /// Starts a stopped server on its data with further lines of `zoo.cfg`, and does not wait for it.
-    ///
-    /// # Errors
-    /// If it cannot be started.
-    pub fn spawn_again_with(mut self, lines: &str) -> anyhow::Result<Self> {
-        self.place.lines += lines;
-        self.spawn_again()
     }
 
     /// The directory of its snapshots and transaction logs.

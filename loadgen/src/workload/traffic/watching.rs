@@ -89,7 +89,7 @@ impl Traffic {
         let mut path = Vec::new();
         let number = (self.core + at / per_link * self.shared.cores) as u64;
         put_watched_path(&self.plan.root, number, (at % per_link) as u64, &mut path);
-        String::from_utf8_lossy(&path).into_owned()
+        String::from_utf8_lossy_owned(path)
     }
 
     /// Begins a cycle on a connection that has a place for it.
