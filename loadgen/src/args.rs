@@ -197,7 +197,7 @@ pub struct FindMaxArgs {
     pub most: f64,
     /// Stop when the answer is known to this many percent
     #[arg(long, default_value_t = 5.0, value_name = "PERCENT", help_heading = "Objective")]
-    pub precision: f64,
+    pub(crate) precision: f64,
     /// What to load; rates are taken as proportions. Without one: setData.
     #[command(flatten)]
     pub run: RunArgs,
@@ -228,13 +228,13 @@ pub struct ScenarioArgs {
     pub seed: Option<u64>,
     /// Process ids of local servers, separated by commas, to report their CPU time and memory together
     #[arg(long, value_name = "PID", value_delimiter = ',')]
-    pub pid: Vec<u32>,
+    pub(crate) pid: Vec<u32>,
     /// Write the results as JSON to this file
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
     /// No lines while it runs
     #[arg(long, short)]
-    pub quiet: bool,
+    pub(crate) quiet: bool,
     /// TLS and SASL.
     #[command(flatten)]
     pub access: AccessArgs,
@@ -249,10 +249,10 @@ pub struct CompareArgs {
     pub after: String,
     /// Exit with 1 on a significant change such as p99>+10% or ops/s<-5%, or a measurement such as errors>0; may be repeated
     #[arg(long, value_name = "BUDGET", value_parser = budget)]
-    pub fail_if: Vec<Budget>,
+    pub(crate) fail_if: Vec<Budget>,
     /// Let --fail-if compare changes of fewer than 4 runs a side by blocks of 5 s; identical servers may fail it
     #[arg(long)]
-    pub by_blocks: bool,
+    pub(crate) by_blocks: bool,
 }
 
 /// What to load, how and for how long.
@@ -324,13 +324,13 @@ pub struct RunArgs {
     pub cores: usize,
     /// Wanted session timeout
     #[arg(long, default_value = "30s", value_name = "TIME", value_parser = duration, help_heading = "Run")]
-    pub session_timeout: Duration,
+    pub(crate) session_timeout: Duration,
     /// Start of the random numbers [default: from the clock]
     #[arg(long, allow_hyphen_values = true, value_parser = seed, help_heading = "Run")]
     pub seed: Option<u64>,
     /// Process ids of local servers, separated by commas, to report their CPU time and memory together
     #[arg(long, value_name = "PID", value_delimiter = ',', help_heading = "Run")]
-    pub pid: Vec<u32>,
+    pub(crate) pid: Vec<u32>,
     /// Check that what is acknowledged is so and stays so
     #[arg(long, help_heading = "Run")]
     pub verify: bool,
@@ -339,16 +339,16 @@ pub struct RunArgs {
     pub json: Option<PathBuf>,
     /// Write a report with charts to this file
     #[arg(long, value_name = "FILE", help_heading = "Output")]
-    pub html: Option<PathBuf>,
+    pub(crate) html: Option<PathBuf>,
     /// Write response times per second as an HdrHistogram log to this file
     #[arg(long, value_name = "FILE", help_heading = "Output")]
-    pub hlog: Option<PathBuf>,
+    pub(crate) hlog: Option<PathBuf>,
     /// Exit with 1 if a measurement of this run is beyond a limit, such as errors>0, p99>5ms or ops/s<40k; may be repeated
     #[arg(long, value_name = "BUDGET", value_parser = budget, help_heading = "Output")]
-    pub fail_if: Vec<Budget>,
+    pub(crate) fail_if: Vec<Budget>,
     /// No lines while it runs
     #[arg(long, short, help_heading = "Output")]
-    pub quiet: bool,
+    pub(crate) quiet: bool,
     /// TLS and SASL.
     #[command(flatten)]
     pub access: AccessArgs,

@@ -20,22 +20,22 @@ use std::{
 
 /// What must hold.
 #[derive(Clone, Copy, Debug)]
-pub struct Objective {
+pub(crate) struct Objective {
     /// Which quantile, such as 0.99.
-    pub quantile: f64,
+    pub(crate) quantile: f64,
     /// Response time at it, at most.
-    pub limit: Nanos,
+    pub(crate) limit: Nanos,
 }
 
 /// How the search goes.
 #[derive(Clone, Copy, Debug)]
-pub struct Search {
+pub(crate) struct Search {
     /// First rate tried, operations a second.
-    pub from: f64,
+    pub(crate) from: f64,
     /// Never more than this.
-    pub most: f64,
+    pub(crate) most: f64,
     /// Stop when the bounds are this close, such as 0.05 for 5%.
-    pub precision: f64,
+    pub(crate) precision: f64,
 }
 
 /// Runs that a search may take.
@@ -72,7 +72,7 @@ pub struct Step {
     /// Wanted operations a second.
     pub rate: f64,
     /// Response time at the objective's quantile.
-    pub at_quantile: Nanos,
+    pub(crate) at_quantile: Nanos,
     /// How it went.
     pub verdict: Verdict,
     /// The run.
@@ -83,7 +83,7 @@ pub struct Step {
 ///
 /// # Errors
 /// If a run cannot be done.
-pub fn find_max(
+pub(crate) fn find_max(
     settings: &Settings,
     objective: Objective,
     search: Search,
@@ -155,7 +155,7 @@ fn length(asked: Nanos, quantile: f64, rate: f64) -> Nanos {
 }
 
 /// The rate at which nothing but the generator ended the search, if it did.
-pub fn bounded_by_generator(steps: &[Step]) -> Option<&Step> {
+pub(crate) fn bounded_by_generator(steps: &[Step]) -> Option<&Step> {
     let knee = steps.iter().rposition(|step| step.verdict == Verdict::Holds)?;
     let next = steps.get(knee + 1)?;
     let mut tries = steps[knee + 1..].iter().filter(|step| step.rate == next.rate);
@@ -215,7 +215,7 @@ impl Watcher for Quiet<'_> {
 }
 
 /// The tried rates as a table, with the knee and what to know before quoting it.
-pub fn show(steps: &[Step], objective: Objective) -> String {
+pub(crate) fn show(steps: &[Step], objective: Objective) -> String {
     let mut out = String::new();
     let name = format!("p{}", objective.quantile * 100.0);
     let _ =

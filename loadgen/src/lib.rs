@@ -10,7 +10,7 @@
 pub mod args;
 pub mod command;
 pub mod connection;
-pub mod find_max;
+mod find_max;
 pub mod measure;
 pub mod output;
 pub mod replay;

@@ -70,7 +70,7 @@ pub struct Spent {
     /// Of the server, if it was named; nanoseconds.
     pub server_cpu: Option<Nanos>,
     /// Resident memory of the server at the end, bytes.
-    pub server_resident_bytes: Option<u64>,
+    pub(crate) server_resident_bytes: Option<u64>,
     /// Wall time between the two looks at the clocks, nanoseconds.
     pub elapsed: Nanos,
 }
@@ -87,13 +87,13 @@ pub struct Outcome {
     /// With `--verify`: what was checked.
     pub findings: Option<Findings>,
     /// `mntr` of the servers before the load.
-    pub server_before: ServerFacts,
+    pub(crate) server_before: ServerFacts,
     /// `mntr` of the servers after it.
     pub server_after: ServerFacts,
     /// When the load began.
     pub began: SystemTime,
     /// Of the counted part, nanoseconds without a connection to any server.
-    pub without_server: Nanos,
+    pub(crate) without_server: Nanos,
     /// No connection was left at the end, and no server could be reached.
     pub server_gone: bool,
     /// Ended by Ctrl-C.

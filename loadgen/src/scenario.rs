@@ -18,9 +18,9 @@ pub mod fan_out;
 mod outcome;
 pub mod recipe;
 mod stage;
-pub mod storm;
+pub(crate) mod storm;
 
-pub use outcome::{SCHEMA, ScenarioOutcome};
+pub use outcome::ScenarioOutcome;
 use stage::{Stage, plain_run};
 
 /// Wanted by every session that is not to expire.

@@ -20,7 +20,7 @@ fn thousands(suffix: &str) -> Option<f64> {
 }
 
 /// A rate such as `50k/s`, `1.5M/s` or `200/s`, in operations a second.
-pub fn rate(text: &str) -> Result<f64, String> {
+pub(crate) fn rate(text: &str) -> Result<f64, String> {
     let wrong = || {
         format!("`{text}` is not a rate; write a number, k or M if you like, and /s, such as 50k/s or 1.5M/s")
     };
@@ -86,10 +86,10 @@ impl ByteRange {
 }
 
 /// Largest value that may be asked for: what `jute.maxbuffer` lets through by default, less room for the request.
-pub const VALUE_BYTES_LIMIT: usize = 1_000_000;
+pub(crate) const VALUE_BYTES_LIMIT: usize = 1_000_000;
 
 /// A size such as `100` or `1k`, or a range such as `100..1k`.
-pub fn byte_range(text: &str) -> Result<ByteRange, String> {
+pub(crate) fn byte_range(text: &str) -> Result<ByteRange, String> {
     let (least, most) = text.split_once("..").unwrap_or((text, text));
     let one =
         |text: &str| count(text.trim_end_matches(['b', 'B'])).ok().and_then(|n| usize::try_from(n).ok());
@@ -144,7 +144,7 @@ pub fn seconds(value: Nanos) -> f64 {
 }
 
 /// A parsed duration in nanoseconds.
-pub fn duration_nanos(duration: Duration) -> Nanos {
+pub(crate) fn duration_nanos(duration: Duration) -> Nanos {
     nanos(duration)
 }
 

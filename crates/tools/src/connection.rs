@@ -31,7 +31,7 @@ pub(crate) const NAMES: [&str; 6] =
 
 /// The options as they were typed. The methods add the environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
-pub struct ConnectionOptions {
+pub(crate) struct ConnectionOptions {
     /// Client addresses, separated by commas. [env: ZKFAST_SERVER] [default: this machine]
     #[arg(long, value_name = "HOST:PORT", help_heading = HEADING)]
     pub(crate) server: Vec<String>,

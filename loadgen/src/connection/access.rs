@@ -67,7 +67,7 @@ impl AccessArgs {
     ///
     /// # Errors
     /// That name the option, the file and what it should hold.
-    pub fn access(&self, host: &str) -> anyhow::Result<Access> {
+    pub(crate) fn access(&self, host: &str) -> anyhow::Result<Access> {
         let mut access = Access::default();
         if let Some(authorities) = &self.tls_ca {
             let name = self.tls_name.as_deref().unwrap_or(host);

@@ -10,7 +10,7 @@ use zkfast_client::{ClientError, ConnectionError, PendingReply, SessionOptions, 
 use zkfast_wire::{ErrorCode, OpCode, RequestHeader, Stat, frame, handshake::ConnectResponse, jute::Decoder};
 
 /// Largest request that a server takes unless it was told otherwise: jute.maxbuffer.
-pub const REQUEST_BYTES_USUAL: usize = 0xF_FFFF;
+pub(crate) const REQUEST_BYTES_USUAL: usize = 0xF_FFFF;
 /// How long a server may take to answer a request before it counts as dead.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long it may take to accept and to answer the handshake.
@@ -29,7 +29,7 @@ pub struct Client {
     /// Size of the largest request so far in bytes.
     largest: usize,
     /// What the server negotiated.
-    pub welcome: ConnectResponse,
+    pub(crate) welcome: ConnectResponse,
 }
 
 impl Client {
@@ -292,7 +292,7 @@ fn no_session(name: &str, is_secure: bool, error: ConnectionError) -> anyhow::Er
 }
 
 /// What to say of requests above [`REQUEST_BYTES_USUAL`].
-pub fn too_large() -> &'static str {
+pub(crate) fn too_large() -> &'static str {
     "and a server refuses those above its jute.maxbuffer, which is 1 MiB unless it was raised: raise it there, or use \
      smaller values (--value, --multi-parts)"
 }

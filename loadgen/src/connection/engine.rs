@@ -71,7 +71,7 @@ impl Loss {
     }
 
     /// What is known of it.
-    pub fn description(&self) -> Cow<'static, str> {
+    pub(crate) fn description(&self) -> Cow<'static, str> {
         match self {
             Self::Protocol(what) => format!("protocol error: {what}").into(),
             _ => self.name().into(),
@@ -122,7 +122,7 @@ pub struct Links {
 
 impl Links {
     /// The link to write requests to; it is flushed at the end of the turn.
-    pub fn to_write(&mut self, index: usize) -> &mut Link {
+    pub(crate) fn to_write(&mut self, index: usize) -> &mut Link {
         let link = &mut self.all[index];
         if !link.dirty {
             link.dirty = true;
@@ -139,7 +139,7 @@ impl Links {
     }
 
     /// Asks for connections of those links in `range` that are idle.
-    pub fn connect_idle(&mut self, range: RangeTo<usize>) {
+    pub(crate) fn connect_idle(&mut self, range: RangeTo<usize>) {
         for index in 0..range.end {
             if self.all[index].phase == Phase::Idle {
                 self.connect(index);
@@ -159,7 +159,7 @@ impl Links {
     }
 
     /// Whether no session is up any more.
-    pub fn are_closed(&self) -> bool {
+    pub(crate) fn are_closed(&self) -> bool {
         self.all.iter().all(|link| !link.is_ready())
     }
 
@@ -203,7 +203,7 @@ pub struct Engine<L> {
     buffer: Vec<u8>,
     connecting: usize,
     /// TCP handshakes under way at once.
-    pub connecting_limit: usize,
+    pub(crate) connecting_limit: usize,
     next_scan: Nanos,
 }
 

@@ -31,7 +31,7 @@ pub struct InFlight {
     /// A second number for the load, such as the stamp of the value written.
     pub note: u64,
     /// When it was meant to be sent.
-    pub intended: Nanos,
+    pub(crate) intended: Nanos,
     /// When it was written to the out-buffer.
     pub sent: Nanos,
     /// To compare with the reply's.
@@ -50,7 +50,7 @@ pub struct Ask {
     /// See [`InFlight::note`].
     pub note: u64,
     /// When it was meant to be sent.
-    pub intended: Nanos,
+    pub(crate) intended: Nanos,
 }
 
 /// Where a connection is in its life.
@@ -175,7 +175,7 @@ impl Link {
     ///
     /// # Panics
     /// If the link is not ready.
-    pub fn close_session(&mut self, intended: Nanos, began: Nanos, now: Nanos) {
+    pub(crate) fn close_session(&mut self, intended: Nanos, began: Nanos, now: Nanos) {
         let ask = Ask { op: OpCode::CloseSession, operation: Operation::Session, key: 0, note: 0, intended };
         self.request(began, ask, |_| {});
         self.last_sent = now;
@@ -196,7 +196,7 @@ impl Link {
     }
 
     /// Appends a keep-alive ping; its reply is not waited for.
-    pub fn keep_alive(&mut self, now: Nanos) {
+    pub(crate) fn keep_alive(&mut self, now: Nanos) {
         self.frame(Xid::PING, OpCode::Ping, |_| {});
         self.last_sent = now;
     }

@@ -5,7 +5,7 @@ pub mod client;
 pub mod engine;
 pub mod hosts;
 pub mod link;
-pub mod presence;
+pub(crate) mod presence;
 pub mod reply;
 pub mod startup;
 mod transport;

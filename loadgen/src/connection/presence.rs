@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 /// Connections of all cores that are up, and how long there was none.
 #[derive(Debug, Default)]
-pub struct Presence(Mutex<State>);
+pub(crate) struct Presence(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -30,12 +30,12 @@ impl Presence {
     }
 
     /// The part of the run that counts.
-    pub fn begin(&self, window: Window) {
+    pub(crate) fn begin(&self, window: Window) {
         self.with(|state| state.window = Some(window));
     }
 
     /// A connection is up.
-    pub fn came(&self, now: Nanos) {
+    pub(crate) fn came(&self, now: Nanos) {
         self.with(|state| {
             state.up += 1;
             if let Some(since) = state.since.take() {
@@ -45,7 +45,7 @@ impl Presence {
     }
 
     /// One that was up is lost.
-    pub fn lost(&self, now: Nanos) {
+    pub(crate) fn lost(&self, now: Nanos) {
         self.with(|state| {
             state.up -= 1;
             if state.up == 0 {
@@ -55,12 +55,12 @@ impl Presence {
     }
 
     /// Whether all that were up are lost.
-    pub fn is_none_up(&self) -> bool {
+    pub(crate) fn is_none_up(&self) -> bool {
         self.with(|state| state.since.is_some())
     }
 
     /// Nanoseconds of `window` (which may have been cut short) without any connection.
-    pub fn without(&self, window: Window) -> Nanos {
+    pub(crate) fn without(&self, window: Window) -> Nanos {
         let still = |state: &mut State| state.since.map_or(0, |since| state.of_window(since, window.until));
         self.with(|state| state.without + still(state)).min(window.until.saturating_sub(window.from))
     }

@@ -29,14 +29,14 @@ impl<'a> RawReply<'a> {
     }
 
     /// What a getData reply says; `None` if it does not decode.
-    pub fn data_and_stat(&self) -> Option<(&'a [u8], Stat)> {
+    pub(crate) fn data_and_stat(&self) -> Option<(&'a [u8], Stat)> {
         let mut decoder = Decoder::new(self.body);
         let data = decoder.buffer("GetDataResponse.data").ok()?.unwrap_or_default();
         Some((data, Stat::decode(&mut decoder).ok()?))
     }
 
     /// The transaction that wrote the data of a getData reply.
-    pub fn data_mzxid(&self) -> Option<Zxid> {
+    pub(crate) fn data_mzxid(&self) -> Option<Zxid> {
         self.data_and_stat().map(|(_, stat)| stat.mzxid)
     }
 

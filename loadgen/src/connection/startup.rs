@@ -12,7 +12,7 @@ const STANDSTILL: Nanos = 5 * SECOND;
 
 /// Counts the sessions that are up before a load begins.
 #[derive(Debug, Default)]
-pub struct Startup {
+pub(crate) struct Startup {
     ready: usize,
     progress_at: Nanos,
     turned_away: u64,
@@ -21,18 +21,18 @@ pub struct Startup {
 
 impl Startup {
     /// Sessions that are up.
-    pub fn ready(&self) -> usize {
+    pub(crate) fn ready(&self) -> usize {
         self.ready
     }
 
     /// One more is up.
-    pub fn came(&mut self, now: Nanos) {
+    pub(crate) fn came(&mut self, now: Nanos) {
         self.ready += 1;
         self.progress_at = now;
     }
 
     /// A connection ended; `was_ready` if a session was on it.
-    pub fn lost(&mut self, was_ready: bool, why: &Loss) {
+    pub(crate) fn lost(&mut self, was_ready: bool, why: &Loss) {
         if was_ready {
             self.ready -= 1;
         } else {
@@ -42,7 +42,7 @@ impl Startup {
     }
 
     /// Why there is no point in waiting for the rest of `all`, if there is none.
-    pub fn hopeless(&self, all: usize, now: Nanos) -> Option<String> {
+    pub(crate) fn hopeless(&self, all: usize, now: Nanos) -> Option<String> {
         let stands_still = self.turned_away > 0 && now.saturating_sub(self.progress_at) > STANDSTILL;
         if self.ready == all || !(stands_still || now > TIMEOUT) {
             return None;

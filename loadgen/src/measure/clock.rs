@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 pub type Nanos = u64;
 
 /// One second.
-pub const SECOND: Nanos = 1_000_000_000;
+pub(crate) const SECOND: Nanos = 1_000_000_000;
 /// One millisecond.
-pub const MILLISECOND: Nanos = 1_000_000;
+pub(crate) const MILLISECOND: Nanos = 1_000_000;
 
 /// The zero point that all cores of a run share.
 #[derive(Clone, Copy, Debug)]

@@ -7,24 +7,24 @@ use zkfast_procfs::Mount;
 
 /// The generator's machine.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct Machine {
+pub(crate) struct Machine {
     /// Model of the first CPU.
-    pub cpu: String,
+    pub(crate) cpu: String,
     /// CPUs that this process may use.
-    pub cpus: usize,
+    pub(crate) cpus: usize,
     /// Memory in bytes.
-    pub memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
     /// Kernel name and release.
-    pub kernel: String,
+    pub(crate) kernel: String,
     /// Disk and file system that hold the working directory, as the kernel names them.
-    pub disk: String,
+    pub(crate) disk: String,
     /// Seconds since 1970 when the run began.
-    pub unix_time: u64,
+    pub(crate) unix_time: u64,
 }
 
 impl Machine {
     /// This machine, now. What cannot be found out is empty.
-    pub fn here() -> Self {
+    pub(crate) fn here() -> Self {
         let cpu_info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let name = rustix::system::uname();

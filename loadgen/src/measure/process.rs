@@ -67,7 +67,7 @@ pub fn cpu_of_threads(pid: u32, name: &str) -> Nanos {
 ///
 /// # Errors
 /// If there is no such process.
-pub fn resident_bytes_max(pid: u32) -> anyhow::Result<u64> {
+pub(crate) fn resident_bytes_max(pid: u32) -> anyhow::Result<u64> {
     Ok(status_field(&status(pid)?, "VmHWM:").unwrap_or(0) * 1024)
 }
 
@@ -81,12 +81,12 @@ fn status_field(status: &str, name: &str) -> Option<u64> {
 }
 
 /// CPU time of this process so far, in nanoseconds.
-pub fn own_cpu() -> Nanos {
+pub(crate) fn own_cpu() -> Nanos {
     cpu_time(ClockId::ProcessCPUTime)
 }
 
 /// CPU time of this thread so far, in nanoseconds.
-pub fn own_thread_cpu() -> Nanos {
+pub(crate) fn own_thread_cpu() -> Nanos {
     cpu_time(ClockId::ThreadCPUTime)
 }
 

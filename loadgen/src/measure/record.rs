@@ -49,7 +49,7 @@ impl Window {
     }
 
     /// Length in seconds.
-    pub fn seconds(&self) -> f64 {
+    pub(crate) fn seconds(&self) -> f64 {
         (self.until - self.from) as f64 / SECOND as f64
     }
 }
@@ -68,7 +68,7 @@ pub struct OperationRecord {
     /// answered, the successes that were sent within it.
     pub answered: u64,
     /// Answers within the window to whatever was sent, be it in the warm-up: what CPU time is divided by.
-    pub handled: u64,
+    pub(crate) handled: u64,
 }
 
 impl Default for OperationRecord {
@@ -88,7 +88,7 @@ impl OperationRecord {
     }
 
     /// Answered successfully.
-    pub fn succeeded(&self) -> u64 {
+    pub(crate) fn succeeded(&self) -> u64 {
         self.service.len()
     }
 }
@@ -117,7 +117,7 @@ pub struct Recorder {
     /// Failures by operation and name.
     errors: BTreeMap<(Operation, String), u64>,
     /// How late requests left, where the server was not the reason.
-    pub lag: Histogram<u64>,
+    pub(crate) lag: Histogram<u64>,
     losses: BTreeMap<&'static str, u64>,
     notes: Vec<String>,
     interval: Interval,
@@ -153,12 +153,12 @@ impl Recorder {
     }
 
     /// The part of the run that counts.
-    pub fn window(&self) -> Window {
+    pub(crate) fn window(&self) -> Window {
         self.window
     }
 
     /// Cuts the window at `now`, for a run that is ended early.
-    pub fn end_now(&mut self, now: Nanos) {
+    pub(crate) fn end_now(&mut self, now: Nanos) {
         self.window.end_at(now);
     }
 
@@ -208,7 +208,7 @@ impl Recorder {
 
     /// A failure because no answer will come, known at `now`. In a closed loop, where one that is never answered keeps
     /// its place from others, it counts also if it was sent in the warm-up.
-    pub fn unanswered(&mut self, operation: Operation, name: &str, intended: Nanos, now: Nanos) {
+    pub(crate) fn unanswered(&mut self, operation: Operation, name: &str, intended: Nanos, now: Nanos) {
         let counted = if self.open_loop { intended } else { intended.max(self.window.from.min(now)) };
         self.failure(operation, name, counted);
     }
@@ -271,7 +271,7 @@ pub struct Measured {
     /// Failures by operation and name.
     pub errors: BTreeMap<(Operation, String), u64>,
     /// How late requests left the generator for reasons of its own.
-    pub lag: Histogram<u64>,
+    pub(crate) lag: Histogram<u64>,
     /// Established connections that were lost after the warm-up, by reason.
     pub losses: BTreeMap<&'static str, u64>,
     /// What went wrong, by name: the first few.
@@ -325,7 +325,7 @@ impl Measured {
     }
 
     /// The operations that happened.
-    pub fn seen(&self) -> impl Iterator<Item = (Operation, &OperationRecord)> {
+    pub(crate) fn seen(&self) -> impl Iterator<Item = (Operation, &OperationRecord)> {
         Operation::ALL.iter().zip(&self.operations).filter_map(|(op, record)| Some((*op, record.as_deref()?)))
     }
 }

@@ -10,7 +10,7 @@ use hdrhistogram::{
 };
 
 /// Entries of a timeline: two hours of seconds, some 20 MB.
-pub const ENTRIES_LIMIT: usize = 7_200;
+pub(crate) const ENTRIES_LIMIT: usize = 7_200;
 
 /// One second of the whole run.
 #[derive(Clone, Debug)]

@@ -58,7 +58,7 @@ pub struct Axes<'a> {
 }
 
 /// A step of 1, 2 or 5 times a power of ten, whole, that divides `most` into at most `marks` parts.
-pub fn whole_step(most: f64, marks: usize) -> f64 {
+pub(crate) fn whole_step(most: f64, marks: usize) -> f64 {
     let wanted = (most / marks as f64).max(1.0);
     let decade = 10_f64.powf(wanted.log10().floor());
     [1.0, 2.0, 5.0, 10.0]

@@ -19,10 +19,10 @@ use std::{
 
 mod ranks;
 
-pub use ranks::mann_whitney;
+pub(crate) use ranks::mann_whitney;
 
 /// Below this probability of equal distributions a difference counts as one.
-pub const SIGNIFICANT: f64 = 0.05;
+pub(crate) const SIGNIFICANT: f64 = 0.05;
 /// Runs on each side from which on runs are the samples: with three no difference, however large, is significant.
 const RUNS_ENOUGH: usize = 4;
 /// Seconds that make one sample where runs are too few: neighbours share what one second has met.
@@ -194,7 +194,7 @@ pub struct Line {
     /// Samples on each side: runs, or blocks of seconds where the runs are too few.
     pub samples: (usize, usize),
     /// Probability that a difference like this is noise; `None` with too few samples, or where nothing is tested.
-    pub p: Option<f64>,
+    pub(crate) p: Option<f64>,
 }
 
 impl Line {
@@ -220,7 +220,7 @@ impl Line {
 
 /// The probabilities of `lines` corrected by Holm's method: the least is multiplied by the number of tested metrics, the
 /// next by one less, and so on, each at least as large as the one before.
-pub fn holm(lines: &[&Line]) -> Vec<Option<f64>> {
+pub(crate) fn holm(lines: &[&Line]) -> Vec<Option<f64>> {
     let mut order: Vec<(usize, f64)> =
         lines.iter().enumerate().filter_map(|(at, line)| Some((at, line.p?))).collect();
     order.sort_by(|a, b| a.1.total_cmp(&b.1));
@@ -270,7 +270,7 @@ fn read(files: &str) -> anyhow::Result<Vec<(PathBuf, Report)>> {
 ///
 /// # Errors
 /// If a file is not a run of this schema, or is named twice: a run is no second sample of itself.
-pub fn read_both(before: &str, after: &str) -> anyhow::Result<(Vec<Report>, Vec<Report>)> {
+pub(crate) fn read_both(before: &str, after: &str) -> anyhow::Result<(Vec<Report>, Vec<Report>)> {
     let (before, after) = (read(before)?, read(after)?);
     let mut seen = HashSet::new();
     for (path, _) in before.iter().chain(&after) {
@@ -326,7 +326,7 @@ pub fn compare(before: &[Report], after: &[Report]) -> anyhow::Result<Vec<Line>>
 }
 
 /// Whether the loads of all runs of two sets are alike; the differences if not.
-pub fn unlike(before: &[Report], after: &[Report]) -> Vec<String> {
+pub(crate) fn unlike(before: &[Report], after: &[Report]) -> Vec<String> {
     type Aspect = (&'static str, fn(&Report) -> String);
     let aspects: [Aspect; 14] = [
         ("security", |run| format!("{:?}", run.load.security)),
@@ -358,7 +358,7 @@ pub fn unlike(before: &[Report], after: &[Report]) -> Vec<String> {
 }
 
 /// The lines as a table.
-pub fn show(lines: &[Line], runs: (usize, usize)) -> String {
+pub(crate) fn show(lines: &[Line], runs: (usize, usize)) -> String {
     let mut out = String::new();
     let all: Vec<&Line> = lines.iter().collect();
     let corrected = holm(&all);
@@ -430,7 +430,11 @@ fn family<'a>(lines: &'a [Line], budgets: &[Budget]) -> Vec<&'a Line> {
 /// # Errors
 /// If the samples would be blocks of seconds, which find differences between runs of one server, and nobody has asked for
 /// that.
-pub fn check_runs(runs: (usize, usize), budgets: &[Budget], blocks_are_enough: bool) -> anyhow::Result<()> {
+pub(crate) fn check_runs(
+    runs: (usize, usize),
+    budgets: &[Budget],
+    blocks_are_enough: bool,
+) -> anyhow::Result<()> {
     let change = budgets
         .iter()
         .find(|budget| budget.relative && !matches!(budget.metric, Metric::Errors | Metric::Reconnects));
@@ -451,7 +455,7 @@ pub fn check_runs(runs: (usize, usize), budgets: &[Budget], blocks_are_enough: b
 ///
 /// # Errors
 /// If there are too few samples for any difference to be significant: a budget that nothing can exceed guards nothing.
-pub fn check_power(lines: &[Line], budgets: &[Budget]) -> anyhow::Result<()> {
+pub(crate) fn check_power(lines: &[Line], budgets: &[Budget]) -> anyhow::Result<()> {
     let family = family(lines, budgets);
     for line in &family {
         let (n, m) = line.samples;
@@ -472,7 +476,7 @@ pub fn check_power(lines: &[Line], budgets: &[Budget]) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// If a budget compares two runs, or needs a measurement that the run will not have.
-pub fn check_alone(budgets: &[Budget], server_is_named: bool) -> anyhow::Result<()> {
+pub(crate) fn check_alone(budgets: &[Budget], server_is_named: bool) -> anyhow::Result<()> {
     for budget in budgets {
         ensure!(
             !budget.relative,
@@ -528,7 +532,7 @@ pub fn dead(before: &[Report], after: &[Report]) -> Vec<String> {
 
 /// The budgets that are exceeded: changes by a significant difference (Holm's method over the metrics that budgets
 /// limit) or by any where significance cannot be told, measurements and failures by any.
-pub fn exceeded(lines: &[Line], budgets: &[Budget]) -> Vec<String> {
+pub(crate) fn exceeded(lines: &[Line], budgets: &[Budget]) -> Vec<String> {
     let family = family(lines, budgets);
     let corrected = holm(&family);
     let mut failed = Vec::new();

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 ///
 /// # Errors
 /// If a histogram cannot be encoded.
-pub fn interval_log(timeline: &Timeline, begin: SystemTime) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn interval_log(timeline: &Timeline, begin: SystemTime) -> anyhow::Result<Vec<u8>> {
     let mut out = Vec::new();
     let mut serializer = V2DeflateSerializer::new();
     let mut writer = IntervalLogWriterBuilder::new()

@@ -2,7 +2,7 @@
 
 pub mod chart;
 pub mod compare;
-pub mod hdr_log;
+pub(crate) mod hdr_log;
 pub mod live;
 pub mod page;
 pub mod report;

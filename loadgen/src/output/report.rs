@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt::Write};
 
 /// Name and version of the JSON's schema.
-pub const SCHEMA: &str = "loadgen-run/1";
+pub(crate) const SCHEMA: &str = "loadgen-run/1";
 
 /// [`LoadFacts::keys`] of a replay.
 pub(crate) const RECORDED: &str = "recorded";
@@ -43,7 +43,7 @@ pub struct Latency {
     /// 99.9th percentile.
     pub p999: Nanos,
     /// 99.99th percentile.
-    pub p9999: Nanos,
+    pub(crate) p9999: Nanos,
     /// Largest.
     pub max: Nanos,
 }
@@ -79,9 +79,9 @@ pub struct OperationResult {
     /// From the actual send.
     pub service_ns: Latency,
     /// Response time by quantile, for drawing.
-    pub response_curve: Vec<(f64, Nanos)>,
+    pub(crate) response_curve: Vec<(f64, Nanos)>,
     /// Service time by quantile.
-    pub service_curve: Vec<(f64, Nanos)>,
+    pub(crate) service_curve: Vec<(f64, Nanos)>,
 }
 
 /// A kind of failure.
@@ -145,15 +145,15 @@ pub struct Losses {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
     /// [`SCHEMA`].
-    pub schema: String,
+    pub(crate) schema: String,
     /// Version of this program.
-    pub loadgen_version: String,
+    pub(crate) loadgen_version: String,
     /// What was asked for.
     pub load: LoadFacts,
     /// Where the generator ran.
-    pub machine: Machine,
+    pub(crate) machine: Machine,
     /// `mntr` of the servers before the run.
-    pub server_before: ServerFacts,
+    pub(crate) server_before: ServerFacts,
     /// `mntr` of the servers after it.
     pub server_after: ServerFacts,
     /// Counted seconds.
@@ -172,13 +172,13 @@ pub struct Report {
     /// CPU time of the server per operation in nanoseconds, if its process was named.
     pub server_cpu_ns_per_operation: Option<f64>,
     /// Resident memory of the server at the end, in bytes.
-    pub server_resident_bytes: Option<u64>,
+    pub(crate) server_resident_bytes: Option<u64>,
     /// CPU time of the generator per operation in nanoseconds.
     pub client_cpu_ns_per_operation: f64,
     /// CPU seconds of the generator per second and sending thread: above 0.8 it is the bottleneck.
     pub client_utilisation: f64,
     /// How late requests left for reasons of the generator.
-    pub schedule_lag_ns: Latency,
+    pub(crate) schedule_lag_ns: Latency,
     /// What `--verify` found.
     pub verification: Option<Verification>,
     /// Ended early.
@@ -196,14 +196,14 @@ pub struct LoadFacts {
     #[serde(default)]
     pub security: Vec<String>,
     /// `open` or `closed`.
-    pub loop_kind: String,
+    pub(crate) loop_kind: String,
     /// Mixes, each with its rate in an open loop.
-    pub mixes: Vec<(String, Option<f64>)>,
+    pub(crate) mixes: Vec<(String, Option<f64>)>,
     /// Poisson arrivals.
     pub poisson: bool,
     /// Length of the warm-up.
     #[serde(default)]
-    pub warmup_seconds: f64,
+    pub(crate) warmup_seconds: f64,
     /// Sessions.
     pub connections: usize,
     /// In flight on each: number (closed) or limit (open).
@@ -300,7 +300,7 @@ impl Report {
     }
 
     /// When a second of the timeline ends, in seconds from the begin of the warm-up, whose first may be short.
-    pub fn end_of(&self, second: &SecondResult) -> f64 {
+    pub(crate) fn end_of(&self, second: &SecondResult) -> f64 {
         let warmup = self.load.warmup_seconds;
         (second.second + second.width) as f64 - (warmup.ceil() - warmup)
     }
@@ -322,7 +322,7 @@ impl Report {
     }
 
     /// Whether the generator was too busy, or too late, for its measurements to be the server's.
-    pub fn generator_was_the_limit(&self) -> bool {
+    pub(crate) fn generator_was_the_limit(&self) -> bool {
         self.client_utilisation > UTILISATION_MOST || self.schedule_lag_ns.p99 > LAG_MOST
     }
 

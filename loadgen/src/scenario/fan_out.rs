@@ -79,7 +79,7 @@ pub struct Round {
     /// Until the last event arrived.
     pub last_event: Nanos,
     /// Until the last session had read the new data.
-    pub last_data: Nanos,
+    pub(crate) last_data: Nanos,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -123,7 +123,7 @@ pub struct FanOut {
     on_connected: Option<Box<dyn FnOnce() + Send>>,
     stop: Arc<AtomicBool>,
     /// From the set to each event, without the warm-up.
-    pub event_times: Histogram<u64>,
+    pub(crate) event_times: Histogram<u64>,
     /// One entry a round, without the warm-up.
     pub rounds: Vec<Round>,
     /// Events that never came; their sessions have read again without them.

@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 
 /// Name and version of the JSON's schema.
-pub const SCHEMA: &str = "loadgen-scenario/1";
+const SCHEMA: &str = "loadgen-scenario/1";
 
 /// What came of one.
 #[derive(Debug, Serialize)]

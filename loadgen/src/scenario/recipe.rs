@@ -92,9 +92,9 @@ pub struct Recipe {
     /// From the wish to the lock.
     pub waits: Histogram<u64>,
     /// From the send of the release to the next holder's knowing.
-    pub hand_overs: Histogram<u64>,
+    pub(crate) hand_overs: Histogram<u64>,
     /// Two held one lock at the same time.
-    pub overlaps: u64,
+    pub(crate) overlaps: u64,
     /// Events that never came; their sessions have looked again without them.
     pub missing: MissingEvents,
     next_check: Nanos,
@@ -126,7 +126,7 @@ impl Recipe {
     }
 
     /// The parent of group `group`.
-    pub fn group_path(root: &str, group: usize) -> String {
+    pub(crate) fn group_path(root: &str, group: usize) -> String {
         format!("{root}/g{group:05}")
     }
 

@@ -25,7 +25,7 @@ const TIMEOUT: Nanos = 120 * SECOND;
 
 /// What follows the cut.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Aftermath {
+pub(crate) enum Aftermath {
     /// Every session comes back on a new connection.
     Reconnect,
     /// No session comes back; each leaves an ephemeral node beneath this path.
@@ -51,7 +51,7 @@ enum Stage {
 
 /// The storm over all links.
 #[derive(Debug)]
-pub struct Storm {
+pub(crate) struct Storm {
     aftermath: Aftermath,
     stage: Stage,
     before: Vec<SessionId>,
@@ -59,18 +59,18 @@ pub struct Storm {
     owned: usize,
     stop: Arc<AtomicBool>,
     /// From the first connect to the last session, nanoseconds.
-    pub connected_after: Nanos,
+    pub(crate) connected_after: Nanos,
     /// From the cut to each session's return.
-    pub returns: Histogram<u64>,
+    pub(crate) returns: Histogram<u64>,
     /// Sessions that came back as another one.
-    pub expired: u64,
+    pub(crate) expired: u64,
     /// Why it ended early.
-    pub failure: Option<String>,
+    pub(crate) failure: Option<String>,
 }
 
 impl Storm {
     /// A storm over `links` sessions, which end in an orderly way if `stop` is set.
-    pub fn new(links: usize, aftermath: Aftermath, stop: Arc<AtomicBool>) -> Self {
+    pub(crate) fn new(links: usize, aftermath: Aftermath, stop: Arc<AtomicBool>) -> Self {
         Self {
             aftermath,
             stage: Stage::Connecting,

@@ -23,7 +23,7 @@ impl Popularity {
 }
 
 /// Reads `uniform`, `zipf` or `zipf:0.99`.
-pub fn popularity(text: &str) -> Result<Popularity, String> {
+pub(crate) fn popularity(text: &str) -> Result<Popularity, String> {
     let wrong = || format!("`{text}` is not a way to choose keys; write uniform, zipf or zipf:1.2");
     match text.split_once(':') {
         None if text == "uniform" => Ok(Popularity::Uniform),
@@ -37,7 +37,7 @@ pub fn popularity(text: &str) -> Result<Popularity, String> {
 }
 
 /// Deepest tree that may be asked for.
-pub const DEPTH_LIMIT: u32 = 8;
+pub(crate) const DEPTH_LIMIT: u32 = 8;
 /// Directories beneath a directory of a deep tree.
 const FANOUT: u64 = 16;
 
@@ -98,7 +98,7 @@ fn parents_of(path: &str) -> Vec<String> {
 }
 
 /// Appends `value` in decimal with at least `digits` digits.
-pub fn put_digits(value: u64, digits: usize, out: &mut Vec<u8>) {
+pub(crate) fn put_digits(value: u64, digits: usize, out: &mut Vec<u8>) {
     let mut text = [b'0'; 20];
     let mut at = text.len();
     let mut rest = value;
@@ -112,7 +112,7 @@ pub fn put_digits(value: u64, digits: usize, out: &mut Vec<u8>) {
 
 /// Chooses keys; one per core, each with its own random numbers.
 #[derive(Clone, Debug)]
-pub struct Chooser {
+pub(crate) struct Chooser {
     count: u64,
     zipf: Option<Zipf>,
 }
@@ -122,7 +122,7 @@ impl Chooser {
     ///
     /// # Panics
     /// If there is no key.
-    pub fn new(count: u64, popularity: Popularity) -> Self {
+    pub(crate) fn new(count: u64, popularity: Popularity) -> Self {
         assert!(count > 0, "a load needs a key to choose");
         let zipf = match popularity {
             Popularity::Uniform => None,
@@ -132,7 +132,7 @@ impl Chooser {
     }
 
     /// The next key, below the count.
-    pub fn next(&self, random: &mut fastrand::Rng) -> u64 {
+    pub(crate) fn next(&self, random: &mut fastrand::Rng) -> u64 {
         match &self.zipf {
             None => random.u64(0..self.count),
             Some(zipf) => zipf.next(random) - 1,

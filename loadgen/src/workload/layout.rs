@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use zkfast_wire::{ErrorCode, OpCode, Stat, jute::Decoder};
 
 /// What the root of a load holds, so that nothing that belongs to somebody else is taken for one and deleted.
-pub const MARK: &[u8] = b"made by loadgen, which deletes it with all that is beneath";
+pub(crate) const MARK: &[u8] = b"made by loadgen, which deletes it with all that is beneath";
 
 /// Nodes that are made between two looks at Ctrl-C.
 const NODES_AT_ONCE: u64 = 10_000;
@@ -126,7 +126,7 @@ fn ensure_all(client: &mut Client, paths: &[String]) -> anyhow::Result<()> {
 }
 
 /// What the first values are made of.
-pub const FIRST_BYTE: u8 = b'.';
+pub(crate) const FIRST_BYTE: u8 = b'.';
 
 /// The first value of each node: its size comes from the range, by the number of the node and the seed.
 #[derive(Debug)]
@@ -145,7 +145,7 @@ impl Values {
     }
 
     /// The same, for a run that must know what is in every node.
-    pub fn renewing(self, renews: bool) -> Self {
+    pub(crate) fn renewing(self, renews: bool) -> Self {
         Self { renews, ..self }
     }
 

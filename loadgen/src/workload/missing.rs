@@ -4,7 +4,7 @@ use crate::measure::clock::{Nanos, SECOND};
 use zkfast_wire::SessionId;
 
 /// How long an event may take after the answer to the change that causes it. A server that lags may need some of it.
-pub const EVENT_TIMEOUT: Nanos = 5 * SECOND;
+pub(crate) const EVENT_TIMEOUT: Nanos = 5 * SECOND;
 /// Events that are named.
 const NAMED_LIMIT: usize = 5;
 

@@ -17,7 +17,7 @@ pub struct Mix {
 
 impl Mix {
     /// One operation only.
-    pub fn only(operation: Operation) -> Self {
+    pub(crate) fn only(operation: Operation) -> Self {
         Self { parts: vec![(operation, 1.0)], total: 1.0 }
     }
 
@@ -120,7 +120,7 @@ pub enum Pace {
 
 impl Pace {
     /// Every mix in it.
-    pub fn mixes(&self) -> impl Iterator<Item = &Mix> {
+    pub(crate) fn mixes(&self) -> impl Iterator<Item = &Mix> {
         let (streams, one): (&[Stream], Option<&Mix>) = match self {
             Self::Open { streams, .. } => (streams, None),
             Self::Closed { mix, .. } => (&[], Some(mix)),
@@ -163,7 +163,7 @@ const CYCLES_LIMIT: usize = 100;
 const CYCLES_OF_OPEN_LOOP: usize = 16;
 
 /// Watch cycles that a connection may have under way.
-pub fn cycles_of(plan: &Plan) -> usize {
+pub(crate) fn cycles_of(plan: &Plan) -> usize {
     match &plan.pace {
         _ if !plan.pace.has(Operation::Watch) => 0,
         Pace::Closed { in_flight, .. } => (*in_flight).min(CYCLES_LIMIT),

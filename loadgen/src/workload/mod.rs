@@ -3,10 +3,10 @@
 pub mod claim;
 pub mod keys;
 pub mod layout;
-pub mod missing;
+pub(crate) mod missing;
 pub mod mix;
 pub mod operation;
-pub mod paths;
-pub mod stamp;
+pub(crate) mod paths;
+pub(crate) mod stamp;
 pub mod traffic;
-pub mod verify;
+pub(crate) mod verify;

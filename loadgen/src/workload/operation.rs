@@ -71,10 +71,10 @@ operations! {
 
 impl Operation {
     /// How many there are.
-    pub const COUNT: usize = Self::ALL.len();
+    pub(crate) const COUNT: usize = Self::ALL.len();
 
     /// The operation of this name, if it may appear in a mix.
-    pub fn in_mix(name: &str) -> Option<Self> {
+    pub(crate) fn in_mix(name: &str) -> Option<Self> {
         let no_part = |operation| matches!(operation, Self::Event | Self::Step | Self::Check | Self::Claim);
         Self::ALL.iter().copied().find(|operation| operation.name() == name && !no_part(*operation))
     }
@@ -119,43 +119,43 @@ pub fn put_create(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>), data: &[u8
 }
 
 /// Body of setData with any version.
-pub fn put_set(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>), data: &[u8]) {
+pub(crate) fn put_set(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>), data: &[u8]) {
     put_path(out, path);
     put_buffer(out, Some(data));
     out.put_i32(-1);
 }
 
 /// Body of getData, exists and the two getChildren.
-pub fn put_read(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>), watch: bool) {
+pub(crate) fn put_read(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>), watch: bool) {
     put_path(out, path);
     put_bool(out, watch);
 }
 
 /// Body of delete with any version.
-pub fn put_delete(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn put_delete(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>)) {
     put_path(out, path);
     out.put_i32(-1);
 }
 
 /// Body of addWatch: mode 0 is persistent, 1 persistent recursive.
-pub fn put_add_watch(out: &mut Vec<u8>, path: &str, mode: i32) {
+pub(crate) fn put_add_watch(out: &mut Vec<u8>, path: &str, mode: i32) {
     put_text(out, path);
     out.put_i32(mode);
 }
 
 /// One part of a multi: its header, then whatever `body` writes.
-pub fn put_multi_part(out: &mut Vec<u8>, op: OpCode, body: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn put_multi_part(out: &mut Vec<u8>, op: OpCode, body: impl FnOnce(&mut Vec<u8>)) {
     MultiHeader { kind: op.to_i32(), done: false, err: -1 }.encode(out);
     body(out);
 }
 
 /// The end of a multi.
-pub fn put_multi_end(out: &mut Vec<u8>) {
+pub(crate) fn put_multi_end(out: &mut Vec<u8>) {
     MultiHeader::END.encode(out);
 }
 
 /// A string that `path` appends, with its length patched in front.
-pub fn put_path(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn put_path(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>)) {
     let at = out.len();
     out.put_i32(0);
     path(out);

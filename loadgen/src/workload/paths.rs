@@ -3,35 +3,35 @@
 use crate::workload::keys::put_digits;
 
 /// Appends the path of node `number` that connection `link` creates.
-pub fn put_created_path(root: &str, link: u64, number: u64, out: &mut Vec<u8>) {
+pub(crate) fn put_created_path(root: &str, link: u64, number: u64, out: &mut Vec<u8>) {
     put_below(root, "/created/c", out);
     put_numbers(link, number, 9, out);
 }
 
 /// Appends the path of a sequential node, without its number.
-pub fn put_sequence_path(root: &str, out: &mut Vec<u8>) {
+pub(crate) fn put_sequence_path(root: &str, out: &mut Vec<u8>) {
     put_below(root, "/sequence/s-", out);
 }
 
 /// Appends the path of the parent of all ephemeral nodes.
-pub fn put_ephemeral_directory(root: &str, out: &mut Vec<u8>) {
+pub(crate) fn put_ephemeral_directory(root: &str, out: &mut Vec<u8>) {
     put_below(root, "/ephemeral", out);
 }
 
 /// Appends the path of the ephemeral node `number` of connection `link`.
-pub fn put_ephemeral_path(root: &str, link: u64, number: u64, out: &mut Vec<u8>) {
+pub(crate) fn put_ephemeral_path(root: &str, link: u64, number: u64, out: &mut Vec<u8>) {
     put_below(root, "/ephemeral/e", out);
     put_numbers(link, number, 9, out);
 }
 
 /// Appends the path of node `place` of those that connection `link` alone watches.
-pub fn put_watched_path(root: &str, link: u64, place: u64, out: &mut Vec<u8>) {
+pub(crate) fn put_watched_path(root: &str, link: u64, place: u64, out: &mut Vec<u8>) {
     put_below(root, "/watched/w", out);
     put_numbers(link, place, 3, out);
 }
 
 /// Appends the path of the node whose children are listed.
-pub fn put_list_path(root: &str, out: &mut Vec<u8>) {
+pub(crate) fn put_list_path(root: &str, out: &mut Vec<u8>) {
     put_below(root, "/list", out);
 }
 

@@ -43,7 +43,7 @@ impl Stamp {
 }
 
 /// The random bytes of core `core`, `most` of them.
-pub fn template(seed: u64, core: usize, most: usize) -> Vec<u8> {
+pub(crate) fn template(seed: u64, core: usize, most: usize) -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(seed.wrapping_add((core as u64).wrapping_mul(0x9E37_79B9)));
     std::iter::repeat_with(|| random.u8(..)).take(most).collect()
 }

@@ -66,7 +66,7 @@ pub struct Shared {
     /// Why the run cannot be done.
     pub failure: Mutex<Option<String>>,
     /// Connections that are up.
-    pub presence: Presence,
+    pub(crate) presence: Presence,
 }
 
 impl Shared {

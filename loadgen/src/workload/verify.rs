@@ -76,7 +76,7 @@ pub struct Findings {
 
 impl Findings {
     /// Notes a violation.
-    pub fn violation(&mut self, kind: &'static str, example: impl FnOnce() -> String) {
+    pub(crate) fn violation(&mut self, kind: &'static str, example: impl FnOnce() -> String) {
         let (count, examples) = self.violations.entry(kind).or_default();
         *count += 1;
         if examples.len() < EXAMPLES {
@@ -155,7 +155,7 @@ impl Witness {
     }
 
     /// A set was sent and its answer never came.
-    pub fn set_in_doubt(&mut self, key: u64) {
+    pub(crate) fn set_in_doubt(&mut self, key: u64) {
         self.sets.entry(key).or_default().in_doubt += 1;
     }
 
@@ -195,7 +195,7 @@ impl Witness {
     }
 
     /// A sequential node got the name `path`, where `asked` and a number were wanted.
-    pub fn sequence(&mut self, path: &str, asked: &[u8], stamp: Stamp, zxid: Zxid) {
+    pub(crate) fn sequence(&mut self, path: &str, asked: &[u8], stamp: Stamp, zxid: Zxid) {
         let digits = path.as_bytes().strip_prefix(asked).and_then(|digits| std::str::from_utf8(digits).ok());
         match digits.filter(|digits| digits.len() == 10).and_then(|digits| digits.parse().ok()) {
             Some(number) => self.sequences.push(Sequential { number, stamp, zxid }),
@@ -206,22 +206,22 @@ impl Witness {
     }
 
     /// A sequential create was sent and its answer never came.
-    pub fn sequence_in_doubt(&mut self, stamp: Stamp) {
+    pub(crate) fn sequence_in_doubt(&mut self, stamp: Stamp) {
         self.sequences_in_doubt.insert(stamp);
     }
 
     /// Node `number` of `link` was created, by the transaction `zxid`.
-    pub fn created(&mut self, link: u64, number: u64, stamp: Stamp, zxid: Zxid) {
+    pub(crate) fn created(&mut self, link: u64, number: u64, stamp: Stamp, zxid: Zxid) {
         self.fate(link, number, Fate::Created(stamp, zxid));
     }
 
     /// Node `number` of `link` was deleted.
-    pub fn deleted(&mut self, link: u64, number: u64) {
+    pub(crate) fn deleted(&mut self, link: u64, number: u64) {
         self.fate(link, number, Fate::Deleted);
     }
 
     /// A create or delete of it was sent and its answer never came.
-    pub fn node_in_doubt(&mut self, link: u64, number: u64) {
+    pub(crate) fn node_in_doubt(&mut self, link: u64, number: u64) {
         self.fate(link, number, Fate::Unknown);
     }
 
@@ -246,7 +246,7 @@ impl Witness {
 
     /// A session looked at its ephemeral node: `owner` is whose it is, `None` if there is none. `must_be` says that
     /// nobody had asked to delete it by then.
-    pub fn ephemeral(
+    pub(crate) fn ephemeral(
         &mut self,
         link: u64,
         number: u64,
@@ -290,7 +290,7 @@ impl Witness {
     ///
     /// # Errors
     /// If the connection is lost.
-    pub fn read_back(
+    pub(crate) fn read_back(
         &mut self,
         client: &mut Client,
         root: &str,

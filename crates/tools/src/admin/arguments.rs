@@ -7,7 +7,7 @@ use zkfast_wire::SessionId;
 
 /// The words of `zkfast handover`.
 #[derive(Clone, Debug, Args)]
-pub struct HandoverArguments {
+pub(crate) struct HandoverArguments {
     #[command(flatten)]
     pub(super) access: AdminAccess,
 }
@@ -35,7 +35,7 @@ impl AdminAccess {
 
 /// The arguments of `zkfast sessions`.
 #[derive(Clone, Debug, Args)]
-pub struct SessionsArguments {
+pub(crate) struct SessionsArguments {
     #[command(subcommand)]
     pub(super) verb: SessionsVerb,
 }

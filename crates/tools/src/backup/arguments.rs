@@ -11,7 +11,7 @@ use zkfast_wire::{Epoch, Zxid};
 
 #[derive(Clone, Debug, Args)]
 #[command(mut_args = crate::connection::offer_admin_server)]
-pub struct BackupArguments {
+pub(crate) struct BackupArguments {
     /// The file to write, or - for standard output.
     pub(crate) backup: PathBuf,
     #[command(flatten)]
@@ -44,7 +44,7 @@ pub struct BackupArguments {
 
 #[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("target").required(true).args(["config", "data_dir", "out"]))]
-pub struct RestoreArguments {
+pub(crate) struct RestoreArguments {
     /// A backup, or a snapshot such as the AdminServer's command `snapshot` sends; - for standard input.
     pub(crate) backup: PathBuf,
     /// Restore into the dataDir and dataLogDir of this configuration. May be repeated.

@@ -34,7 +34,7 @@ pub(super) struct Ports {
 /// The arguments of `zkfast ensemble`.
 #[derive(Clone, Debug, Args)]
 #[command(mut_args = with_status_only)]
-pub struct EnsembleArguments {
+pub(crate) struct EnsembleArguments {
     /// What to do.
     #[arg(value_enum, default_value_t)]
     pub(super) action: Action,

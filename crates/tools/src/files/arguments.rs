@@ -9,7 +9,7 @@ use zkfast_host::history::selection::{KINDS, session_range, zxid_range};
 use zkfast_wire::{SessionId, TxnHeader, Zxid};
 
 #[derive(Clone, Debug, Subcommand)]
-pub enum LogVerb {
+pub(crate) enum LogVerb {
     /// Print the transactions of a log, a data directory or a backup, one on each line.
     Dump(LogDumpArguments),
     /// Make a damaged log readable. The original is kept in a folder beside it.
@@ -17,7 +17,7 @@ pub enum LogVerb {
 }
 
 #[derive(Clone, Debug, Subcommand)]
-pub enum SnapshotVerb {
+pub(crate) enum SnapshotVerb {
     /// Print sessions and znodes, one on each line.
     Dump(SnapshotDumpArguments),
     /// Print the znodes in which two snapshots differ. Exit code 1 if there are any.
@@ -96,7 +96,7 @@ pub(crate) struct HistoryFiles {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct HistoryArguments {
+pub(crate) struct HistoryArguments {
     /// The znode. Changes below it are shown too.
     #[arg(value_name = "ZNODE", value_parser = znode)]
     pub(super) path: String,
@@ -121,7 +121,7 @@ pub struct HistoryArguments {
 
 #[derive(Clone, Debug, Args)]
 #[command(args_override_self = true)]
-pub struct UndoArguments {
+pub(crate) struct UndoArguments {
     /// The znode. Changes below it are reversed too.
     #[arg(value_name = "ZNODE", value_parser = znode, default_value = "/")]
     pub(crate) path: String,
@@ -170,7 +170,7 @@ impl UndoArguments {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct LogDumpArguments {
+pub(crate) struct LogDumpArguments {
     /// A log, a backup, a data directory, or the zoo.cfg that names one.
     pub(super) source: PathBuf,
     #[command(flatten)]
@@ -185,7 +185,7 @@ pub struct LogDumpArguments {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct LogRepairArguments {
+pub(crate) struct LogRepairArguments {
     /// The log. Its server must be stopped.
     pub(super) log: PathBuf,
     /// If transactions are damaged, discard the first damaged one and all later ones.
@@ -202,7 +202,7 @@ pub struct LogRepairArguments {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct SnapshotDumpArguments {
+pub(crate) struct SnapshotDumpArguments {
     /// A snapshot; or a data directory or zoo.cfg, for the newest one.
     pub(super) snapshot: PathBuf,
     #[command(flatten)]
@@ -215,7 +215,7 @@ pub struct SnapshotDumpArguments {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct SnapshotDiffArguments {
+pub(crate) struct SnapshotDiffArguments {
     /// A snapshot; or a data directory or zoo.cfg, for the newest one.
     pub(super) old: PathBuf,
     /// The snapshot to compare it with.
@@ -230,7 +230,7 @@ pub struct SnapshotDiffArguments {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct SnapshotSummaryArguments {
+pub(crate) struct SnapshotSummaryArguments {
     /// A snapshot; or a data directory or zoo.cfg, for the newest one.
     pub(super) snapshot: PathBuf,
     #[command(flatten)]
@@ -246,7 +246,7 @@ pub struct SnapshotSummaryArguments {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct VerifyArguments {
+pub(crate) struct VerifyArguments {
     /// A data directory or the zoo.cfg that names one; or a log, a snapshot or a backup; - for standard input.
     pub(super) source: PathBuf,
     /// dataLogDir, if the logs are not in the data directory.

@@ -85,7 +85,7 @@ impl Daemon {
     }
 
     /// The command line of the background process, as a shell would read it.
-    pub fn command_line(&self) -> String {
+    pub(crate) fn command_line(&self) -> String {
         let command = self.command();
         let words = std::iter::once(command.get_program()).chain(command.get_args());
         let quoted: Vec<String> = words.map(|word| format!("\"{}\"", word.to_string_lossy())).collect();

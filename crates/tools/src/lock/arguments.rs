@@ -13,7 +13,7 @@ The exit code is the command's, or: 123 the lock was lost, 124 the lock stayed b
 /// The arguments of `zkfast lock`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = AFTER_HELP)]
-pub struct LockArguments {
+pub(crate) struct LockArguments {
     /// The znode of the lock. It is created if it is missing.
     #[arg(value_name = "PATH", value_parser = znode)]
     pub(super) path: String,

@@ -10,7 +10,7 @@ use zkfast_wire::{
 
 /// The arguments of `zkfast members`.
 #[derive(Clone, Debug, Args)]
-pub struct MembersArguments {
+pub(crate) struct MembersArguments {
     #[command(subcommand)]
     pub(super) verb: MembersVerb,
 }

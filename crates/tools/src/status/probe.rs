@@ -137,7 +137,7 @@ fn show_console(server: &LocalServer) {
 }
 
 /// As [`status`], but prints one JSON object.
-pub fn status_json(server: &LocalServer) -> ExitCode {
+pub(crate) fn status_json(server: &LocalServer) -> ExitCode {
     let state = match find(&server.lines, &server.arguments).1.map(|port| (contact(&port, server), port)) {
         None => State::Down("its configuration names no client port".to_owned()),
         Some((Ok(Some(answer)), _)) => cluster::parse(&answer),

@@ -4,7 +4,7 @@
 const EXACT_LIMIT: usize = 20;
 
 /// Two-sided probability of a difference like this between equal distributions; `None` below three samples a side.
-pub fn mann_whitney(one: &[f64], two: &[f64]) -> Option<f64> {
+pub(crate) fn mann_whitney(one: &[f64], two: &[f64]) -> Option<f64> {
     let (n, m) = (one.len(), two.len());
     if n < 3 || m < 3 {
         return None;

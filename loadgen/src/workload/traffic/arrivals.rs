@@ -68,7 +68,7 @@ impl Schedule {
     }
 
     /// Nothing is due from `until` on.
-    pub fn end_at(&mut self, until: Nanos) {
+    pub(crate) fn end_at(&mut self, until: Nanos) {
         self.until = until as f64;
     }
 

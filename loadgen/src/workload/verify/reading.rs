@@ -66,7 +66,7 @@ impl Witness {
     }
 
     /// A list of children with its stat, of the node that nobody changes while the run lasts.
-    pub fn listed(&mut self, link: u64, body: &[u8]) {
+    pub(crate) fn listed(&mut self, link: u64, body: &[u8]) {
         let Some(list) = self.listed_under_churn(link, body) else { return };
         let first = *self.list.get_or_insert(list);
         self.findings.check(first == list, "a list that nobody changes has changed", || {
