@@ -1,6 +1,6 @@
 //! Line charts as SVG.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use plotters::{
     coord::ranged1d::{DefaultFormatting, KeyPointHint, Ranged},
     prelude::*,
@@ -153,7 +153,7 @@ impl Height {
 }
 
 /// Which colour is which line, above the chart and not in it, where it would lie on the lines.
-fn legend(series: &[Series]) -> Markup {
+fn legend(series: &[Series]) -> Html {
     let lines = series.iter().zip(COLOURS.iter().cycle());
     html! {
         p.legend {
@@ -165,7 +165,7 @@ fn legend(series: &[Series]) -> Markup {
 }
 
 /// Draws the series, with a legend if there are several; `None` if there is nothing to draw.
-pub fn draw(series: &[Series], axes: &Axes<'_>) -> Option<Markup> {
+pub fn draw(series: &[Series], axes: &Axes<'_>) -> Option<Html> {
     let x_max = series.iter().flat_map(|line| line.points.iter()).map(|(x, _)| *x).fold(0.0, f64::max);
     if x_max <= 0.0 {
         return None;
@@ -175,7 +175,7 @@ pub fn draw(series: &[Series], axes: &Axes<'_>) -> Option<Markup> {
     let svg = draw_in(&mut svg, series, axes, x_max).map(|()| svg).unwrap_or_default();
     Some(html! {
         @if series.len() > 1 { (legend(series)) }
-        div.chart { (PreEscaped(svg)) }
+        div.chart { (Html::from_already_escaped(svg)) }
     })
 }
 
@@ -191,7 +191,7 @@ pub fn panel(title: &str, series: &[Series], axes: &Axes<'_>) -> String {
                 tspan dx="24" font-weight="bold" fill={ "rgb(" (red) "," (green) "," (blue) ")" } { "— " (line.name) }
             }
         }
-        g transform={ "translate(0 " (HEADING) ")" } { (PreEscaped(svg)) }
+        g transform={ "translate(0 " (HEADING) ")" } { (Html::from_already_escaped(svg)) }
     };
     panel.into_string()
 }
@@ -203,7 +203,7 @@ pub fn stack(panels: &[String]) -> String {
         svg xmlns="http://www.w3.org/2000/svg" viewBox={ "0 0 " (SIZE.0) " " (top(panels.len())) } {
             rect width="100%" height="100%" fill="white" {}
             @for (index, panel) in panels.iter().enumerate() {
-                g transform={ "translate(0 " (top(index)) ")" } { (PreEscaped(panel)) }
+                g transform={ "translate(0 " (top(index)) ")" } { (Html::from_already_escaped(panel.clone())) }
             }
         }
     };

@@ -8,7 +8,7 @@ use crate::{
     },
     units::{show_count, show_nanos, three_digits},
 };
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 /// Longest text of a mix that makes a heading.
 const TITLE_CHARS: usize = 48;
@@ -40,7 +40,7 @@ pub fn page(report: &Report) -> String {
                 meta charset="utf-8";
                 title { (title) }
                 meta name="viewport" content="width=device-width,initial-scale=1";
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 h1 { (title) }
@@ -88,7 +88,7 @@ fn mix_text(report: &Report) -> String {
     parts.join(" + ")
 }
 
-fn about(report: &Report) -> Markup {
+fn about(report: &Report) -> Html {
     let load = &report.load;
     let loop_text = match (load.loop_kind.as_str(), load.poisson) {
         _ if load.keys == RECORDED => "recorded writes".to_owned(),
@@ -122,7 +122,7 @@ fn about(report: &Report) -> Markup {
     }
 }
 
-fn cards(report: &Report) -> Markup {
+fn cards(report: &Report) -> Html {
     let latency = &report.total.response_ns;
     let mut cards = vec![
         (show_count(report.total.rate.round() as u64), "operations a second"),
@@ -149,8 +149,8 @@ fn cards(report: &Report) -> Markup {
     }
 }
 
-fn verification(report: &Report) -> Markup {
-    let Some(found) = &report.verification else { return Markup::default() };
+fn verification(report: &Report) -> Html {
+    let Some(found) = &report.verification else { return Html::default() };
     html! {
         @if found.violations.is_empty() {
             p { "Verified: " (show_count(found.checks)) " facts compared, none violated." }
@@ -161,7 +161,7 @@ fn verification(report: &Report) -> Markup {
     }
 }
 
-fn charts(report: &Report) -> Markup {
+fn charts(report: &Report) -> Html {
     let line = |name: &str, seconds: &[&SecondResult], of: &dyn Fn(&SecondResult) -> f64| Series {
         name: name.to_owned(),
         points: seconds.iter().map(|second| (report.end_of(second), of(second))).collect(),
@@ -209,7 +209,7 @@ fn charts(report: &Report) -> Markup {
 }
 
 /// A heading and what is beneath it; without anything beneath it, a sentence.
-fn section(heading: &str, chart: Option<Markup>) -> Markup {
+fn section(heading: &str, chart: Option<Html>) -> Html {
     html! {
         h2 { (heading) }
         @match chart {
@@ -223,7 +223,7 @@ fn section(heading: &str, chart: Option<Markup>) -> Markup {
 const CURVES_LIMIT: usize = 5;
 
 /// Percentile curves: x counts nines, so that the tail has as much room as the rest.
-fn curves(report: &Report) -> Markup {
+fn curves(report: &Report) -> Html {
     let line = |name: &str, curve: &[(f64, u64)]| Series {
         name: name.to_owned(),
         points: curve.iter().map(|(q, nanos)| (-(1.0 - q).log10(), *nanos as f64)).collect(),
@@ -269,7 +269,7 @@ fn three_nines(nines: f64) -> String {
 }
 
 /// A table that is as wide as it needs to be.
-fn table(heading: &str, columns: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Markup {
+fn table(heading: &str, columns: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Html {
     html! {
         h2 { (heading) }
         div.wide {
@@ -281,7 +281,7 @@ fn table(heading: &str, columns: &[&str], rows: impl IntoIterator<Item = Vec<Str
     }
 }
 
-fn operations(report: &Report) -> Markup {
+fn operations(report: &Report) -> Html {
     let row = |name: &str, result: &OperationResult, latency: &Latency| {
         let counts = [result.succeeded, result.rate.round() as u64, result.failed].map(show_count);
         let times = [latency.p50, latency.p90, latency.p99, latency.p999, latency.p9999, latency.max];
@@ -297,16 +297,16 @@ fn operations(report: &Report) -> Markup {
     table("Operations", &columns, rows)
 }
 
-fn failures(report: &Report) -> Markup {
+fn failures(report: &Report) -> Html {
     if report.failures.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let row =
         |failure: &Failure| vec![failure.operation.clone(), failure.name.clone(), show_count(failure.count)];
     table("Errors by code", &["operation", "code", "count"], report.failures.iter().map(row))
 }
 
-fn server(report: &Report) -> Markup {
+fn server(report: &Report) -> Html {
     let rows = changes(&report.server_before, &report.server_after);
     if rows.is_empty() {
         return html! {
