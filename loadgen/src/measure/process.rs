@@ -63,14 +63,6 @@ pub fn cpu_of_threads(pid: u32, name: &str) -> Nanos {
     named.map(|thread| thread.cpu_time().as_nanos() as Nanos).sum()
 }
 
-/// Largest resident memory so far, in bytes.
-///
-/// # Errors
-/// If there is no such process.
-pub(crate) fn resident_bytes_max(pid: u32) -> anyhow::Result<u64> {
-    Ok(status_field(&status(pid)?, "VmHWM:").unwrap_or(0) * 1024)
-}
-
 /// The process's name in this file need not be UTF-8.
 fn status(pid: u32) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/status"))?).into_owned())
@@ -82,16 +74,7 @@ fn status_field(status: &str, name: &str) -> Option<u64> {
 
 /// CPU time of this process so far, in nanoseconds.
 pub(crate) fn own_cpu() -> Nanos {
-    cpu_time(ClockId::ProcessCPUTime)
-}
-
-/// CPU time of this thread so far, in nanoseconds.
-pub(crate) fn own_thread_cpu() -> Nanos {
-    cpu_time(ClockId::ThreadCPUTime)
-}
-
-fn cpu_time(clock: ClockId) -> Nanos {
-    let time = clock_gettime(clock);
+    let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec.cast_unsigned() * SECOND + time.tv_nsec.cast_unsigned()
 }
 

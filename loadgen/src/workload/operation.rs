@@ -137,12 +137,6 @@ pub(crate) fn put_delete(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>)) {
     out.put_i32(-1);
 }
 
-/// Body of addWatch: mode 0 is persistent, 1 persistent recursive.
-pub(crate) fn put_add_watch(out: &mut Vec<u8>, path: &str, mode: i32) {
-    put_text(out, path);
-    out.put_i32(mode);
-}
-
 /// One part of a multi: its header, then whatever `body` writes.
 pub(crate) fn put_multi_part(out: &mut Vec<u8>, op: OpCode, body: impl FnOnce(&mut Vec<u8>)) {
     MultiHeader { kind: op.to_i32(), done: false, err: -1 }.encode(out);
