@@ -5,8 +5,12 @@ use super::{
     plan::{self, MemberRequest},
     session::{EnsembleSession, POLL_INTERVAL},
 };
-use crate::{error::ToolError, status::cluster_status::indented_lines, text::table::print};
-use serde_json::{Value, json};
+use crate::{
+    error::ToolError,
+    status::cluster_status::indented_lines,
+    text::{json::compact, table::print},
+};
+use serde::Serialize;
 use std::{
     io::{self, Write},
     thread,
@@ -49,14 +53,28 @@ fn report(options: &ChangeOptions, text: &str) {
     }
 }
 
+#[derive(Serialize)]
+struct ChangeJson {
+    outcome: &'static str,
+    members: Vec<MemberJson>,
+}
+
+#[derive(Serialize)]
+struct MemberJson {
+    id: i64,
+    voter: bool,
+    line: String,
+}
+
 pub(super) fn run(request: MemberRequest<'_>, options: &ChangeOptions) -> Result<(), ToolError> {
     let (outcome, ensemble) = carry_out(request, options)?;
     if options.format.is_json() {
-        let members = ensemble
-            .members
-            .iter()
-            .map(|member| json!({"id": member.id.0, "voter": !member.observer, "line": member.to_string()}));
-        print(&format!("{}\n", json!({"outcome": outcome, "members": members.collect::<Value>()})));
+        let members = ensemble.members.iter().map(|member| MemberJson {
+            id: member.id.0,
+            voter: !member.observer,
+            line: member.to_string(),
+        });
+        print(&(compact(&ChangeJson { outcome, members: members.collect() }) + "\n"));
     }
     Ok(())
 }
