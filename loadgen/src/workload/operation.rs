@@ -5,7 +5,7 @@
 use bytes::BufMut;
 use zkfast_wire::{
     Acl, OpCode,
-    jute::{put_bool, put_buffer, put_text},
+    jute::{put_bool, put_buffer},
     request::MultiHeader,
 };
 
