@@ -12,7 +12,6 @@ use std::{
 
 /// Features that the server has in tests alone, and why it is the same server with them.
 const IN_TESTS: &[(&str, &str, &str)] = &[
-    ("crossbeam-channel", "default", "a name for what it has anyway"),
     ("getrandom", "default", "no function of its own"),
     ("getrandom", "js", "random numbers in a browser"),
     ("getrandom", "js-sys", "random numbers in a browser"),

@@ -1,6 +1,5 @@
 //! Every object that the shell prints in JSON format (docs/reference/shell.md), except the lines of an export.
 
-use super::writer::run::WriteTotals;
 use crate::{files::diff::FieldDiff, text::json::AsText};
 use serde::Serialize;
 use serde_json::Value;
@@ -66,8 +65,13 @@ pub(super) enum JsonLine<'a> {
         zxid: AsText<Zxid>,
         time: Option<String>,
         preview: bool,
-        #[serde(flatten)]
-        totals: &'a WriteTotals,
+        created: usize,
+        changed: usize,
+        deleted: usize,
+        kept: usize,
+        ephemerals: u64,
+        unreadable: usize,
+        conflicts: usize,
     },
     /// `help`.
     Help { help: &'a str },

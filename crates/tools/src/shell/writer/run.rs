@@ -16,7 +16,6 @@ use crate::{
     },
     text::json::AsText,
 };
-use serde::Serialize;
 use zkfast_client::CreateMode;
 use zkfast_wire::{Acl, ErrorCode, Zxid};
 
@@ -24,7 +23,7 @@ use zkfast_wire::{Acl, ErrorCode, Zxid};
 const REPORT_BATCHES: usize = 40;
 
 /// The numbers of nodes in the summary of a command.
-#[derive(Default, Serialize)]
+#[derive(Default)]
 pub(in crate::shell) struct WriteTotals {
     pub(in crate::shell) created: usize,
     pub(in crate::shell) changed: usize,
@@ -59,7 +58,7 @@ impl WriteTotals {
         is_preview: bool,
     ) -> CommandResult {
         let verb = if is_preview { "Would restore" } else { "Restored" };
-        let Self { created, changed, deleted, kept, .. } = self;
+        let Self { created, changed, deleted, kept, unreadable, conflicts, .. } = *self;
         let ephemerals = counted(self.ephemerals, "ephemeral node");
         shell.output.text_note(&format!(
             "{verb} {root} {state}: {created} created, {changed} changed, {deleted} deleted, {kept} newer \
@@ -70,7 +69,13 @@ impl WriteTotals {
             zxid: AsText(zxid),
             time,
             preview: is_preview,
-            totals: self,
+            created,
+            changed,
+            deleted,
+            kept,
+            ephemerals: self.ephemerals,
+            unreadable,
+            conflicts,
         })
     }
 }
