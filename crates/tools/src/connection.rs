@@ -103,9 +103,9 @@ impl ConnectionOptions {
     pub(crate) fn servers(&self) -> Result<ConnectString, StartError> {
         let text = self.server_text();
         if text.contains("://") {
-            let cure =
+            let fix =
                 "Write client addresses as HOST:PORT. The URLs of AdminServers belong in --admin-server.";
-            return Err(StartError::configuration("--server or ZKFAST_SERVER has a URL", cure));
+            return Err(StartError::configuration("--server or ZKFAST_SERVER has a URL", fix));
         }
         text.parse().map_err(|error| StartError::configuration(format!("{error}").trim_end_matches('.'), ""))
     }

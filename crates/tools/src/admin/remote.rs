@@ -114,12 +114,12 @@ impl Remote {
         let needs_https =
             options.ca.is_some() && !options.server.is_empty() && options.admin_server.is_empty();
         for url in &urls {
-            let cure = match url.is_secure {
+            let fix = match url.is_secure {
                 Some(true) if tls.is_none() => "needs --ca, the authority that has signed its certificate",
                 Some(false) if needs_https => "is not https, which --ca is for",
                 _ => continue,
             };
-            return Err(ToolError::Usage(format!("{url} {cure}")));
+            return Err(ToolError::Usage(format!("{url} {fix}")));
         }
         let authorization = match options.admin_digest()? {
             Some(digest) => format!("digest {digest}"),

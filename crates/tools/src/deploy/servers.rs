@@ -56,7 +56,7 @@ pub(super) fn of(arguments: &EnsembleArguments) -> Result<Vec<Server>, StartErro
     // The remote shell starts in the home directory.
     let dir = arguments.dir.strip_prefix("~/").unwrap_or(&arguments.dir);
     parse(&text, dir)
-        .map_err(|(place, cure)| StartError::configuration(format!("{}{place}", list.display()), cure))
+        .map_err(|(place, fix)| StartError::configuration(format!("{}{place}", list.display()), fix))
 }
 
 fn on_this_machine(arguments: &EnsembleArguments) -> Result<Vec<Server>, StartError> {
@@ -103,7 +103,7 @@ fn parse(text: &str, dir: &str) -> Result<Vec<Server>, (String, &'static str)> {
     let mut servers: Vec<Server> = Vec::new();
     for (number, line) in (1..).zip(text.replace("\r\n", "\n").split(['\n', '\r'])) {
         let shown: String = printable(line.trim()).chars().take(80).collect();
-        let wrong = |what: &str, cure| (format!(":{number}: '{shown}' {what}"), cure);
+        let wrong = |what: &str, fix| (format!(":{number}: '{shown}' {what}"), fix);
         let form =
             "Write [USER@]HOST, and after a space the address for the other servers if that is another one.";
         let mut words: Vec<_> = line.split('#').next().unwrap_or_default().split_whitespace().collect();

@@ -105,11 +105,11 @@ pub(super) fn stage(transport: &Transport, change: &HostPlan<'_>) -> Result<Vec<
     })?;
     let of = |severity: &str| -> Vec<String> {
         let text = |finding: &Value| {
-            let [message, cure] = ["message", "cure"].map(|name| finding[name].as_str().unwrap_or_default());
+            let [message, fix] = ["message", "cure"].map(|name| finding[name].as_str().unwrap_or_default());
             let stop = if message.ends_with(['.', '?']) { "" } else { "." };
             // The hint names the option of a single server; this command uses a different option.
-            let cure = cure.replace("--client-port or clientPort", "--ports");
-            printable(format!("{message}{stop} {cure}").trim_end())
+            let fix = fix.replace("--client-port or clientPort", "--ports");
+            printable(format!("{message}{stop} {fix}").trim_end())
         };
         findings
             .iter()

@@ -198,8 +198,8 @@ impl Transport {
         // In a process group of its own it does not get the terminal's Ctrl-C.
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| {
-            let cure = if server.ssh.is_some() { " Install OpenSSH's client." } else { "" };
-            Failure::Failed(format!("cannot run {}: {error}.{cure}", command.get_program().display()))
+            let fix = if server.ssh.is_some() { " Install OpenSSH's client." } else { "" };
+            Failure::Failed(format!("cannot run {}: {error}.{fix}", command.get_program().display()))
         })?;
         let outcome = self.converse(&mut child, input, self.timeout + job.extra_time, job.must_finish);
         if outcome.is_err() {
@@ -362,7 +362,7 @@ fn message(output: &[u8]) -> String {
 /// ssh's error message, with a hint for cases in which interactive ssh would have prompted.
 fn ssh_reason(server: &Server, message: &str) -> String {
     let destination = server.ssh.as_deref().unwrap_or_default();
-    let cure = match message {
+    let fix = match message {
         NO_MESSAGE => return "the connection was lost".to_owned(),
         _ if message.contains("Host key verification failed") => {
             format!(". Run ssh {destination} once, and check its host key")
@@ -378,5 +378,5 @@ fn ssh_reason(server: &Server, message: &str) -> String {
         }
         _ => String::new(),
     };
-    format!("{}{cure}", message.trim_end_matches('.'))
+    format!("{}{fix}", message.trim_end_matches('.'))
 }

@@ -66,7 +66,7 @@ impl ToolInput {
 
     /// The error for an input of the wrong kind; the tool expects `wanted`.
     pub(crate) fn refuse(&self, path: &Path, wanted: &str) -> ToolError {
-        let (what, cure) = match self {
+        let (what, fix) = match self {
             Self::Directories(_) => {
                 ("names a data directory", "zkfast verify names the files that are damaged")
             }
@@ -74,7 +74,7 @@ impl ToolInput {
             Self::File(FileKind::Snapshot) => ("is a snapshot", "zkfast snapshot dump prints it"),
             Self::File(FileKind::Backup) => ("is a backup", "zkfast restore makes a data directory of it"),
         };
-        ToolError::Usage(format!("{} {what}, and {wanted} is needed; {cure}", path.display()))
+        ToolError::Usage(format!("{} {what}, and {wanted} is needed; {fix}", path.display()))
     }
 }
 

@@ -218,8 +218,8 @@ fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
 fn described(name: &str, hosts: &[String], days: u16) -> Result<CertificateParams, StartError> {
     if let Some(host) = hosts.iter().find(|host| ServerName::try_from(host.trim_start_matches("*.")).is_err())
     {
-        let cure = "Write a host's name in ASCII, or an address, without a port.";
-        return Err(StartError::configuration(format!("a certificate cannot name {host:?}"), cure));
+        let fix = "Write a host's name in ASCII, or an address, without a port.";
+        return Err(StartError::configuration(format!("a certificate cannot name {host:?}"), fix));
     }
     let mut described = CertificateParams::new(hosts).map_err(unmade)?;
     described.distinguished_name = DistinguishedName::new();

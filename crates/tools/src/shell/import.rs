@@ -86,14 +86,14 @@ impl<'a> ExportReader<'a> {
             lineage: Vec::new(),
             skipped: Vec::new(),
         };
-        let cure = match reader.input.fill_buf().map_err(|error| CommandError::unreadable(name, &error))? {
+        let fix = match reader.input.fill_buf().map_err(|error| CommandError::unreadable(name, &error))? {
             [] => Some("is empty"),
             [0x1f, 0x8b, ..] => Some("is compressed with gzip. Unpack it first"),
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("is in UTF-16. Save it as UTF-8"),
             _ => None,
         };
-        if let Some(cure) = cure {
-            return Err(CommandError::invalid(format!("{name} {cure}.")));
+        if let Some(fix) = fix {
+            return Err(CommandError::invalid(format!("{name} {fix}.")));
         }
         let header = reader.line().ok().flatten().filter(|header| header["format"] == FORMAT);
         match header.ok_or_else(|| CommandError::invalid(format!("{name} was not written by 'export'.")))? {
