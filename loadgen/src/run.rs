@@ -1,7 +1,5 @@
 //! One measured run: probe, lay out, load, read back, tidy up.
 
-#[doc(hidden)]
-pub use crate::compat::run::*;
 use crate::{
     connection::{client::Client, engine::Engine, hosts::Hosts, link::Link},
     measure::{
@@ -72,7 +70,7 @@ pub struct Spent {
     /// Of the server, if it was named; nanoseconds.
     pub server_cpu: Option<Nanos>,
     /// Resident memory of the server at the end, bytes.
-    pub server_resident_bytes: Option<u64>,
+    pub(crate) server_resident_bytes: Option<u64>,
     /// Wall time between the two looks at the clocks, nanoseconds.
     pub elapsed: Nanos,
 }
@@ -89,19 +87,19 @@ pub struct Outcome {
     /// With `--verify`: what was checked.
     pub findings: Option<Findings>,
     /// `mntr` of the servers before the load.
-    pub server_before: ServerFacts,
+    pub(crate) server_before: ServerFacts,
     /// `mntr` of the servers after it.
     pub server_after: ServerFacts,
     /// When the load began.
     pub began: SystemTime,
     /// Of the counted part, nanoseconds without a connection to any server.
-    pub without_server: Nanos,
+    pub(crate) without_server: Nanos,
     /// No connection was left at the end, and no server could be reached.
     pub server_gone: bool,
     /// Ended by Ctrl-C.
     pub interrupted: bool,
-    /// What could not be done after the load; whole sentences.
-    pub troubles: Vec<String>,
+    /// The steps after the load that failed, as whole sentences.
+    pub errors: Vec<String>,
 }
 
 impl Default for Outcome {
@@ -117,7 +115,7 @@ impl Default for Outcome {
             without_server: 0,
             server_gone: false,
             interrupted: false,
-            troubles: Vec::new(),
+            errors: Vec::new(),
         }
     }
 }
@@ -236,14 +234,14 @@ pub fn run_laid_out(
     // The connections may be on their way back.
     let server_gone = shared.presence.is_none_up()
         && connect_any(&settings.hosts, settings.timeout_ms).map(Client::close).is_err();
-    let mut troubles = Vec::new();
+    let mut errors = Vec::new();
     let findings = match witness {
         None => None,
         Some(witness) => {
             watcher.step("reading back what was acknowledged");
             read_back(settings, *witness)
                 .map_err(|error| {
-                    troubles.push(format!("What was acknowledged cannot be read back: {error:#}."))
+                    errors.push(format!("What was acknowledged cannot be read back: {error:#}."))
                 })
                 .ok()
         }
@@ -251,7 +249,7 @@ pub fn run_laid_out(
     if !settings.keep {
         watcher.step("deleting the nodes");
         if let Err(error) = remove(settings) {
-            troubles.push(format!("The nodes of the load are left on the server: {error:#}."));
+            errors.push(format!("The nodes of the load are left on the server: {error:#}."));
         }
     }
     let interrupted = stop.load(Ordering::Relaxed);
@@ -266,7 +264,7 @@ pub fn run_laid_out(
         without_server,
         server_gone,
         interrupted,
-        troubles,
+        errors,
     })
 }
 

@@ -1,7 +1,12 @@
 //! `zkfast check`: prints a configuration's effective settings, and the findings about this host.
 
-use crate::{arguments::CheckArguments, launch::daemon::Daemon, text::table};
-use serde_json::{Value, json};
+use crate::{
+    arguments::CheckArguments,
+    launch::daemon::Daemon,
+    text::{json, table},
+};
+use serde::Serialize;
+use serde_json::Value;
 use std::{path::Path, process::ExitCode};
 use zkfast_config::{Environment, effective::EffectiveValue};
 use zkfast_host::{
@@ -9,8 +14,6 @@ use zkfast_host::{
     launch::arguments::Arguments,
     text::printable,
 };
-
-pub use crate::compat::check::*;
 
 /// Prints the settings of `config` and the findings. Exit code 1 if there is an error.
 pub(crate) fn run(arguments: &CheckArguments, config: &Path) -> ExitCode {
@@ -59,9 +62,21 @@ fn as_text(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
     text + &format!("{}, {}\n", count(Severity::Error), count(Severity::Warning))
 }
 
+#[derive(Serialize)]
+struct CheckJson<'a> {
+    settings: Vec<SettingJson<'a>>,
+    findings: &'a [Diagnosis],
+}
+
+#[derive(Serialize)]
+struct SettingJson<'a> {
+    key: &'a str,
+    value: &'a str,
+    source: &'a str,
+}
+
 fn as_json(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
-    let setting =
-        |value: &EffectiveValue| json!({ "key": value.key, "value": value.value, "source": value.source });
-    let settings: Value = values.iter().map(setting).collect();
-    format!("{:#}\n", json!({ "settings": settings, "findings": findings }))
+    let settings =
+        values.iter().map(|EffectiveValue { key, value, source, .. }| SettingJson { key, value, source });
+    json::indented(&CheckJson { settings: settings.collect(), findings })
 }

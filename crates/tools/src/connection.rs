@@ -31,7 +31,7 @@ pub(crate) const NAMES: [&str; 6] =
 
 /// The options as they were typed. The methods add the environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
-pub struct ConnectionOptions {
+pub(crate) struct ConnectionOptions {
     /// Client addresses, separated by commas. [env: ZKFAST_SERVER] [default: this machine]
     #[arg(long, value_name = "HOST:PORT", help_heading = HEADING)]
     pub(crate) server: Vec<String>,
@@ -103,9 +103,9 @@ impl ConnectionOptions {
     pub(crate) fn servers(&self) -> Result<ConnectString, StartError> {
         let text = self.server_text();
         if text.contains("://") {
-            let cure =
+            let fix =
                 "Write client addresses as HOST:PORT. The URLs of AdminServers belong in --admin-server.";
-            return Err(StartError::configuration("--server or ZKFAST_SERVER has a URL", cure));
+            return Err(StartError::configuration("--server or ZKFAST_SERVER has a URL", fix));
         }
         text.parse().map_err(|error| StartError::configuration(format!("{error}").trim_end_matches('.'), ""))
     }

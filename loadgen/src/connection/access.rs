@@ -67,7 +67,7 @@ impl AccessArgs {
     ///
     /// # Errors
     /// That name the option, the file and what it should hold.
-    pub fn access(&self, host: &str) -> anyhow::Result<Access> {
+    pub(crate) fn access(&self, host: &str) -> anyhow::Result<Access> {
         let mut access = Access::default();
         if let Some(authorities) = &self.tls_ca {
             let name = self.tls_name.as_deref().unwrap_or(host);
@@ -163,7 +163,6 @@ fn certificates(option: &str, file: &Path) -> anyhow::Result<Vec<CertificateDer<
 
 impl Access {
     /// Makes a load start a TLS record for each request. By default, requests that are sent together share a record.
-    #[doc(hidden)]
     pub fn use_record_per_message(&mut self) {
         if let Some(tls) = &mut self.tls {
             tls.record_per_message = true;

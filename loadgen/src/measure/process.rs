@@ -62,26 +62,11 @@ pub fn cpu_of_threads(pid: u32, name: &str) -> Nanos {
     named.map(|thread| thread.cpu_time().as_nanos() as Nanos).sum()
 }
 
-/// Largest resident memory so far, in bytes.
-///
-/// # Errors
-/// If there is no such process.
-pub fn resident_bytes_max(pid: u32) -> anyhow::Result<u64> {
-    Ok(Fields::read(format!("/proc/{pid}/status"))?.bytes("VmHWM").unwrap_or(0))
 }
 
 /// CPU time of this process so far, in nanoseconds.
-pub fn own_cpu() -> Nanos {
-    cpu_time(ClockId::ProcessCPUTime)
-}
-
-/// CPU time of this thread so far, in nanoseconds.
-pub fn own_thread_cpu() -> Nanos {
-    cpu_time(ClockId::ThreadCPUTime)
-}
-
-fn cpu_time(clock: ClockId) -> Nanos {
-    let time = clock_gettime(clock);
+pub(crate) fn own_cpu() -> Nanos {
+    let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec.cast_unsigned() * SECOND + time.tv_nsec.cast_unsigned()
 }
 

@@ -1,6 +1,6 @@
 //! Line charts as SVG.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use plotters::{
     coord::ranged1d::{DefaultFormatting, KeyPointHint, Ranged},
     prelude::*,
@@ -58,7 +58,7 @@ pub struct Axes<'a> {
 }
 
 /// A step of 1, 2 or 5 times a power of ten, whole, that divides `most` into at most `marks` parts.
-pub fn whole_step(most: f64, marks: usize) -> f64 {
+pub(crate) fn whole_step(most: f64, marks: usize) -> f64 {
     let wanted = (most / marks as f64).max(1.0);
     let decade = 10_f64.powf(wanted.log10().floor());
     [1.0, 2.0, 5.0, 10.0]
@@ -153,7 +153,7 @@ impl Height {
 }
 
 /// Which colour is which line, above the chart and not in it, where it would lie on the lines.
-fn legend(series: &[Series]) -> Markup {
+fn legend(series: &[Series]) -> Html {
     let lines = series.iter().zip(COLOURS.iter().cycle());
     html! {
         p.legend {
@@ -165,7 +165,7 @@ fn legend(series: &[Series]) -> Markup {
 }
 
 /// Draws the series, with a legend if there are several; `None` if there is nothing to draw.
-pub fn draw(series: &[Series], axes: &Axes<'_>) -> Option<Markup> {
+pub fn draw(series: &[Series], axes: &Axes<'_>) -> Option<Html> {
     let x_max = series.iter().flat_map(|line| line.points.iter()).map(|(x, _)| *x).fold(0.0, f64::max);
     if x_max <= 0.0 {
         return None;
@@ -175,12 +175,11 @@ pub fn draw(series: &[Series], axes: &Axes<'_>) -> Option<Markup> {
     let svg = draw_in(&mut svg, series, axes, x_max).map(|()| svg).unwrap_or_default();
     Some(html! {
         @if series.len() > 1 { (legend(series)) }
-        div.chart { (PreEscaped(svg)) }
+        div.chart { (Html::from_already_escaped(svg)) }
     })
 }
 
 /// A chart with a title and a legend, as SVG elements for [`stack`].
-#[doc(hidden)]
 pub fn panel(title: &str, series: &[Series], axes: &Axes<'_>) -> String {
     let x_max = series.iter().flat_map(|line| &line.points).map(|(x, _)| *x).fold(1.0, f64::max);
     let mut svg = String::new();
@@ -192,20 +191,19 @@ pub fn panel(title: &str, series: &[Series], axes: &Axes<'_>) -> String {
                 tspan dx="24" font-weight="bold" fill={ "rgb(" (red) "," (green) "," (blue) ")" } { "— " (line.name) }
             }
         }
-        g transform={ "translate(0 " (HEADING) ")" } { (PreEscaped(svg)) }
+        g transform={ "translate(0 " (HEADING) ")" } { (Html::from_already_escaped(svg)) }
     };
     panel.into_string()
 }
 
 /// An SVG file with the panels from top to bottom. Its white background keeps it legible on a dark page.
-#[doc(hidden)]
 pub fn stack(panels: &[String]) -> String {
     let top = |index: usize| index as u32 * (HEADING + SIZE.1);
     let file = html! {
         svg xmlns="http://www.w3.org/2000/svg" viewBox={ "0 0 " (SIZE.0) " " (top(panels.len())) } {
             rect width="100%" height="100%" fill="white" {}
             @for (index, panel) in panels.iter().enumerate() {
-                g transform={ "translate(0 " (top(index)) ")" } { (PreEscaped(panel)) }
+                g transform={ "translate(0 " (top(index)) ")" } { (Html::from_already_escaped(panel.clone())) }
             }
         }
     };

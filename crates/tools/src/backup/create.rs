@@ -18,9 +18,9 @@ use crate::{
         output::Printer,
         place::{self, ToolInput},
     },
+    text::json::compact,
 };
-use hyper::StatusCode;
-use serde_json::json;
+use serde::Serialize;
 use std::{
     io::{self, IsTerminal, Write},
     path::Path,
@@ -95,13 +95,13 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
     };
     let name = if is_piped { "to standard output".into() } else { path.to_string_lossy() };
     let text = format!("Wrote {name}: {} bytes, through {last}.", writer.length());
-    let fields = json!({"file": path.to_string_lossy(), "bytes": writer.length(), "last": last.to_string()});
+    let json =
+        BackupJson { file: path.display().to_string(), bytes: writer.length(), last: last.to_string() };
     if is_piped {
         printer.end_bar();
-        let _ =
-            writeln!(io::stderr(), "{}", if arguments.format.is_json() { fields.to_string() } else { text });
+        let _ = writeln!(io::stderr(), "{}", if arguments.format.is_json() { compact(&json) } else { text });
     } else {
-        printer.result(&text, &fields)?;
+        printer.result(&text, &json)?;
     }
     Ok(code)
 }
@@ -123,13 +123,26 @@ fn refuse_foreign_partial(path: &Path) -> Result<(), ToolError> {
 
 /// Reports the stored backup to its server, which cannot tell from a complete download that the file was written.
 fn confirm(remote: &Remote, printer: &Printer) {
-    match remote.query(&format!("{}?stored=true", routes::LOG_PATH)) {
-        // An older server rejects the request, and has counted the download.
-        Ok(_) | Err((Some(StatusCode::BAD_REQUEST), _)) => {}
-        Err((_, error)) => printer.note(format_args!(
+    if let Err((_, error)) = remote.query(&format!("{}?stored=true", routes::LOG_PATH)) {
+        printer.note(format_args!(
             "warning: the backup is complete, but last_backup_timestamp_seconds may not show it: {error}"
-        )),
+        ));
     }
+}
+
+#[derive(Serialize)]
+struct BackupJson {
+    file: String,
+    bytes: u64,
+    last: String,
+}
+
+/// The first item of a backup.
+#[derive(Serialize)]
+struct Description<'a> {
+    program: String,
+    source: &'a str,
+    created: String,
 }
 
 /// Makes a new backup at `path`, which `fill` writes and commits.
@@ -139,12 +152,11 @@ fn create<T>(
     fill: impl FnOnce(&mut BackupWriter) -> Result<T, ToolError>,
 ) -> Result<(BackupWriter, T), ToolError> {
     let program = format!("zkfast {}", version::full());
-    let description =
-        json!({"program": program, "source": source, "created": time_text(calendar::wall_ms())});
+    let description = compact(&Description { program, source, created: time_text(calendar::wall_ms()) });
     if path == Path::new("-") {
         let (mut file, label) = place::temporary_file()?;
         let handle = file.try_clone().map_err(ToolError::at(&label))?;
-        let mut writer = BackupWriter::create_unnamed(handle, &label, &description.to_string())?;
+        let mut writer = BackupWriter::create_unnamed(handle, &label, &description)?;
         let filled = fill(&mut writer)?;
         // The writer does not move the file's position.
         io::copy(&mut file, &mut io::stdout())
@@ -154,7 +166,7 @@ fn create<T>(
     }
     let _replaced = BackupWriter::exclude_writers(path)?;
     let partial = path.with_added_extension("partial");
-    let mut writer = BackupWriter::create(&partial, &description.to_string())?;
+    let mut writer = BackupWriter::create(&partial, &description)?;
     let finished = fill(&mut writer).and_then(|filled| {
         replacement::check(path, &partial)?;
         writer.rename(path)?;

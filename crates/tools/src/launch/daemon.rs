@@ -25,8 +25,6 @@ use zkfast_host::{
 };
 use zkfast_storage::{DataDirs, lock};
 
-pub use crate::compat::daemon::*;
-
 /// How long `start` waits for a server that loads its data. After that it returns, and says that the server is still starting.
 pub(crate) const LOAD_WAIT: Duration = Duration::from_secs(120);
 
@@ -86,7 +84,7 @@ impl Daemon {
     }
 
     /// The command line of the background process, as a shell would read it.
-    pub fn command_line(&self) -> String {
+    pub(crate) fn command_line(&self) -> String {
         let command = self.command();
         let words = std::iter::once(command.get_program()).chain(command.get_args());
         let quoted: Vec<String> = words.map(|word| format!("\"{}\"", word.to_string_lossy())).collect();
@@ -284,8 +282,11 @@ impl Daemon {
     pub(crate) fn running(&self) -> Option<i32> {
         let text = fs::read_to_string(&self.pid_file).unwrap_or_default();
         let locked = DataDirs::new(&self.data_dir, self.log_dir.as_deref()).snapshots;
-        let told = [text.trim().parse().ok(), lock::last_holder(&locked)];
-        told.into_iter().flatten().find(|pid| lock::is_held_by(&locked, *pid) || self.is_command_of(*pid))
+        let candidates = [text.trim().parse().ok(), lock::last_holder(&locked)];
+        candidates
+            .into_iter()
+            .flatten()
+            .find(|pid| lock::is_held_by(&locked, *pid) || self.is_command_of(*pid))
     }
 
     /// Whether process `pid` was started to serve this configuration. This identifies a server without its directory lock: an
@@ -342,7 +343,7 @@ fn read_end(mut file: &File, offset: u64) -> io::Result<String> {
     file.seek(SeekFrom::Start(offset.max(length.saturating_sub(START_LOG_BYTES_MAX))))?;
     let mut bytes = Vec::new();
     file.take(START_LOG_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(String::from_utf8_lossy_owned(bytes))
 }
 
 /// Sends SIGTERM and waits for the process to exit. Fails if it has not exited in time.

@@ -7,8 +7,6 @@ use zkfast_host::{
     text::printable,
 };
 
-pub use crate::compat::reload::*;
-
 pub(crate) fn run(config: &Path, data_dir: &Path, format: FormatOption) -> Result<ExitCode, ToolError> {
     let reply: Reloaded = match reload::ask(data_dir, "reload").map_err(ToolError::Failed)? {
         ServiceReply::Done(reply) => reply,
@@ -23,6 +21,6 @@ pub(crate) fn run(config: &Path, data_dir: &Path, format: FormatOption) -> Resul
             "warning: the server has reread the file that it was started with, which is {own:?}"
         ));
     }
-    printer.result(&reply.text(), &serde_json::json!(reply))?;
+    printer.result(&reply.text(), &reply)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -5,10 +5,13 @@
 
 mod authority;
 
-use crate::{arguments::SecureArguments, text::table};
+use crate::{
+    arguments::SecureArguments,
+    text::{json, table},
+};
 use authority::{Authority, Folder};
 use rustls::pki_types::ServerName;
-use serde_json::json;
+use serde::Serialize;
 use std::{
     collections::BTreeSet,
     net::{IpAddr, ToSocketAddrs},
@@ -31,11 +34,26 @@ struct Holder {
     secure_port: u16,
 }
 
+#[derive(Serialize)]
+struct SecureJson<'a> {
+    servers: Vec<ServerJson<'a>>,
+    ca: &'a str,
+    cert: &'a str,
+}
+
+#[derive(Serialize)]
+struct ServerJson<'a> {
+    name: &'a str,
+    hosts: &'a [String],
+    port: u16,
+    config: String,
+}
+
 /// Makes the files for the servers of `config`, and prints what to do with them.
 ///
 /// # Errors
 /// If a file cannot be written, a name fits no certificate, or the directory has an authority that was not made here.
-pub(crate) fn run(arguments: &SecureArguments, config: &Path, is_json: bool) -> Result<(), StartError> {
+pub(crate) fn run(arguments: &SecureArguments, config: &Path) -> Result<(), StartError> {
     // The configuration may already enable TLS, and lack only the files that this command creates.
     let mut flags = scripts::server_flags(config);
     for store in ["keyStore", "trustStore", "quorum.keyStore", "quorum.trustStore"] {
@@ -54,10 +72,14 @@ pub(crate) fn run(arguments: &SecureArguments, config: &Path, is_json: bool) -> 
     folder.provide(&client, true, || clients.issue(&arguments.client, &[], arguments.days))?;
     let (ca, cert) = (folder.path("ca.pem"), folder.path(&client));
     let lines = |holder: &Holder| server_lines(holder, cfg, &folder);
-    let text = if is_json {
-        let server = |holder: &Holder| json!({ "name": holder.name, "hosts": holder.hosts, "port": holder.secure_port, "config": lines(holder) });
-        let servers: Vec<_> = holders.iter().map(server).collect();
-        format!("{}\n", json!({ "servers": servers, "ca": ca, "cert": cert }))
+    let text = if arguments.format.is_json() {
+        let servers = holders.iter().map(|holder| ServerJson {
+            name: &holder.name,
+            hosts: &holder.hosts,
+            port: holder.secure_port,
+            config: lines(holder),
+        });
+        json::compact(&SecureJson { servers: servers.collect(), ca: &ca, cert: &cert }) + "\n"
     } else {
         holders.iter().map(lines).collect::<String>() + &client_lines(&holders, cfg, &ca, &cert)
     };

@@ -7,6 +7,7 @@ use super::{
     error::{AtPath, CommandError, CommandResult},
     export::KEEPER_WARNING,
     identity::ShellIdentity,
+    json::JsonLine,
     output::counted,
     sequence, signals,
     state::Shell,
@@ -17,8 +18,9 @@ use super::{
         target::{NodeChange, TargetNode},
     },
 };
+use crate::inherited_acl::open_if_empty;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -84,14 +86,14 @@ impl<'a> ExportReader<'a> {
             lineage: Vec::new(),
             skipped: Vec::new(),
         };
-        let cure = match reader.input.fill_buf().map_err(|error| CommandError::unreadable(name, &error))? {
+        let fix = match reader.input.fill_buf().map_err(|error| CommandError::unreadable(name, &error))? {
             [] => Some("is empty"),
             [0x1f, 0x8b, ..] => Some("is compressed with gzip. Unpack it first"),
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("is in UTF-16. Save it as UTF-8"),
             _ => None,
         };
-        if let Some(cure) = cure {
-            return Err(CommandError::invalid(format!("{name} {cure}.")));
+        if let Some(fix) = fix {
+            return Err(CommandError::invalid(format!("{name} {fix}.")));
         }
         let header = reader.line().ok().flatten().filter(|header| header["format"] == FORMAT);
         match header.ok_or_else(|| CommandError::invalid(format!("{name} was not written by 'export'.")))? {
@@ -274,7 +276,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     })?;
     let written = writer.written;
     shell.output.text_note(&format!("Imported {} into {root}.", counted(written, "node")));
-    shell.output.json(|| json!({ "path": root, "nodes": written }))
+    shell.output.json(&JsonLine::Imported { path: root, nodes: written })
 }
 
 /// A node that exists on the server. An unreadable one has the default values.
@@ -307,7 +309,7 @@ impl Importer<'_> {
                 bytes += entry.data.as_ref().map_or(0, Vec::len);
                 let has_children = next.as_ref().is_some_and(|next| next.depth > entry.depth);
                 let path = path::under(self.root, &entry.path);
-                batch.push((Entry { path, acl: acl::open_if_empty(entry.acl), ..entry }, has_children));
+                batch.push((Entry { path, acl: open_if_empty(entry.acl), ..entry }, has_children));
             }
             let existing = self.existing(shell, &batch)?;
             for ((Entry { path, data, acl, .. }, has_children), live) in batch.into_iter().zip(existing) {

@@ -11,7 +11,7 @@ use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
 use zkfast_client::four_letter_command_over;
 
 use super::cluster_status;
-use crate::text::table;
+use crate::text::{json, table};
 use zkfast_config::{Config, ConfigError, JavaFlags, my_id, tls::TlsKeys};
 use zkfast_host::{
     admin::local_login::LocalLogin,
@@ -139,7 +139,7 @@ fn show_console(server: &LocalServer) {
 }
 
 /// As [`status`], but prints one JSON object.
-pub fn status_json(server: &LocalServer) -> ExitCode {
+pub(crate) fn status_json(server: &LocalServer) -> ExitCode {
     let state = match find(&server.lines, &server.arguments).1.map(|port| (contact(&port, server), port)) {
         None => State::Down("its configuration names no client port".to_owned()),
         Some((Ok(Some(answer)), _)) => cluster::parse(&answer),
@@ -148,7 +148,7 @@ pub fn status_json(server: &LocalServer) -> ExitCode {
         }
         Some((Err(reason), _)) => State::Unknown(reason),
     };
-    table::print(&format!("{:#}\n", cluster_status::state_json(&state)));
+    table::print(&json::indented(&cluster_status::state_json(&state)));
     if state.serving().is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
