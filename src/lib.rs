@@ -45,20 +45,18 @@
 #![deny(unsafe_code)]
 
 #[doc(hidden)]
-pub mod admin;
-#[doc(hidden)]
 pub mod clients;
-mod memory;
-#[doc(hidden)]
-pub mod metrics;
 #[doc(hidden)]
 pub mod peers;
 #[doc(hidden)]
 pub mod pipeline;
 #[doc(hidden)]
-pub mod runtime;
-#[doc(hidden)]
 pub mod startup;
 
 #[doc(inline)]
 pub use startup::embedded::{EmbeddedServer, Error};
+#[doc(hidden)]
+pub use {
+    zkfast_admin::{self as admin, output},
+    zkfast_runtime::{memory, metrics, runtime},
+};

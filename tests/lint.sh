@@ -65,5 +65,5 @@ lint() {
     step mypy check_files mypy
     step actionlint "$tools/conda/bin/actionlint" .github/workflows/*.yml
     step licences "$tools/conda/bin/cargo-deny" --locked check licenses sources
-    step tsc "$tools/npm/node_modules/.bin/tsc" -p src/admin/console/jsconfig.json
+    step tsc "$tools/npm/node_modules/.bin/tsc" -p crates/admin/src/console/jsconfig.json
 }

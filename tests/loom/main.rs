@@ -15,7 +15,7 @@
 #[path = "../../crates/mvcc/src/cache_lines.rs"]
 mod cache_lines;
 #[allow(dead_code)]
-#[path = "../../src/runtime/lanes.rs"]
+#[path = "../../crates/runtime/src/runtime/lanes.rs"]
 mod lanes;
 #[allow(dead_code)]
 #[path = "../../crates/tree/src/path.rs"]

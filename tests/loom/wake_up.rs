@@ -129,7 +129,7 @@ fn lanes_lose_no_wake_up() {
         // The push to the other lane publishes the debt.
         "owe: store",
     ];
-    check_orderings("src/runtime/lanes.rs", &models, &unneeded);
+    check_orderings("crates/runtime/src/runtime/lanes.rs", &models, &unneeded);
 }
 
 const CORE: u32 = 1;

@@ -1,7 +1,7 @@
 //! `memoryLimit`, and the budgets that follow from it.
 //!
 //! Every large buffer of the pipeline is a fraction of the limit, between a floor and a ceiling. The tree's
-//! share is fixed by earlier releases. Clients have a pool of buffers. The server's `src/memory/` lends them
+//! share is fixed by earlier releases. Clients have a pool of buffers. `crates/runtime/src/memory/` lends them
 //! free memory beyond it, and has the marks at which the server acts.
 
 use crate::{error::ConfigError, host::cgroup, keys::row::KeyReader, limits};

@@ -1,4 +1,4 @@
-//! Runs four-letter commands on the client port (rows C14, O43, O72-O84, O124). `metrics::four_letter` renders their output.
+//! Runs four-letter commands on the client port (rows C14, O43, O72-O84, O124). `output::four_letter` renders their output.
 
 use super::{
     listings::{Collection, Listings},
@@ -13,9 +13,10 @@ use crate::{
         watches::registry::WatchRegistry,
     },
     metrics::{
-        four_letter::{self, Act, Needs, Word},
+        four_letter::{Act, Needs, Word},
         snapshot::QuotaStatus,
     },
+    output::four_letter,
     runtime::{
         gather::{Gather, Inquirer, Rows},
         reply_address::ConnectionId,

@@ -21,7 +21,7 @@ enum Rule {
 use Rule::{Administrator, Anyone, Client, Published, Ticket};
 
 /// The method, and the targets. A target without a slash is a command. A unit test in
-/// `src/admin/route.rs` fails if a route is missing here.
+/// `crates/admin/src/route.rs` fails if a route is missing here.
 const ROWS: &[(Rule, &str, &str)] = &[
     (Anyone, "GET", "/ /metrics /livez /readyz /console/status /console/busiest /commands/"),
     (Anyone, "GET", "configuration conf config dirs environment env envi get_trace_mask gtmk hash"),

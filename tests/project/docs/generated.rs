@@ -137,7 +137,9 @@ fn metric_rows(path: &str) -> Vec<(String, String)> {
 #[test]
 fn list_of_metrics_is_current() {
     let metrics = BTreeMap::from_iter(
-        ["src/metrics/catalog/table.rs", "src/metrics/counts.rs"].map(metric_rows).concat(),
+        ["crates/admin/src/output/catalog/table.rs", "crates/runtime/src/metrics/counts.rs"]
+            .map(metric_rows)
+            .concat(),
     );
     assert!(metrics.len() > 100 && metrics.keys().all(|name| !name.contains(' ')), "{metrics:#?}");
     let mut page = "This page lists every metric with its help text. The [metrics reference](metrics.md#naming) explains how the names\n\

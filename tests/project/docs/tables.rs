@@ -222,7 +222,9 @@ fn documented_words_and_metrics_match_the_server() {
         assert!(described.contains(word.text()), "the page lacks {}", word.text());
     }
     let read = |path| fs::read_to_string(root().join(path)).expect("a source");
-    let sources = ["src/metrics/catalog/table.rs", "src/metrics/counts.rs"].map(read).concat();
+    let sources = ["crates/admin/src/output/catalog/table.rs", "crates/runtime/src/metrics/counts.rs"]
+        .map(read)
+        .concat();
     let guide = Page::read("docs/monitoring.md");
     for name in page
         .code_spans()

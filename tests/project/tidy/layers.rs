@@ -6,13 +6,15 @@ use super::{
     rules::{Finding, is_word},
 };
 
-/// Each module of the server, and the modules that it may import.
+/// Each module of the server and of `zkfast-runtime`, and the modules that it may import. `src/lib.rs` gives
+/// `zkfast-admin` the name `admin`, and its rendering of metrics the name `output`.
 const LAYERS: &[(&str, &[&str])] = &[
     ("memory", &[]),
     ("metrics", &["memory"]),
     ("runtime", &["metrics", "memory"]),
     ("peers", &["runtime", "metrics"]),
-    ("clients", &["runtime", "metrics", "memory"]),
+    ("output", &["metrics"]),
+    ("clients", &["output", "runtime", "metrics", "memory"]),
     ("pipeline", &["peers", "runtime", "metrics", "memory"]),
     ("admin", &["runtime", "metrics"]),
     ("startup", &["admin", "pipeline", "clients", "peers", "runtime", "metrics", "memory"]),
@@ -56,7 +58,8 @@ fn wrong_parts(path: &str, source: &str) -> Vec<Finding> {
 /// Imports against the layers, and uses of the old module names that `compat` exports.
 fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
     let layer = |name: &str| LAYERS.iter().find(|(module, _)| *module == name);
-    let own = path.strip_prefix("src/").and_then(|rest| rest.split_once('/')).map(|(module, _)| module);
+    let below_src = path.trim_start_matches("crates/runtime/").strip_prefix("src/");
+    let own = below_src.and_then(|rest| rest.split_once('/')).map(|(module, _)| module);
     let is_allowed = |name: &str| match own {
         Some("compat") => true,
         Some(own) => layer(own).is_some_and(|(_, lower)| name == own || lower.contains(&name)),
@@ -65,6 +68,12 @@ fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
     let root = if own.is_some() { "crate::" } else { "zkfast::" };
     let code = cycles::own_code(source);
     let mut findings = Vec::new();
+    if own.is_some_and(|own| own != "compat")
+        && ["zkfast_admin", "zkfast_runtime"].iter().any(|name| code.contains(name))
+    {
+        findings
+            .push((1, "import these crates by their names in src/lib.rs, which LAYERS checks".to_owned()));
+    }
     for (at, _) in code.match_indices(root) {
         for name in names_after(&code[at + root.len()..]).into_iter().filter(|name| !is_allowed(name)) {
             let line = code[..at].matches('\n').count() + 1;
@@ -132,7 +141,9 @@ fn upward_imports_and_old_paths_are_found() {
         ("src/pipeline/disk/a.rs", "use super::{b, super::{context, Pipeline}};", 1),
         ("src/unlisted/a.rs", "use crate::metrics;", 1),
         ("tests/a.rs", "use zkfast::{clients, edge};", 1),
-        ("src/admin/a.rs", "use zkfast_tools::shell;", 1),
+        ("crates/runtime/src/metrics/a.rs", "use crate::{memory, runtime};", 1),
+        ("src/pipeline/a.rs", "use zkfast_admin::purge;", 1),
+        ("src/peers/a.rs", "use zkfast_tools::shell;", 1),
         ("src/startup/mod.rs", "zkfast_tools::verbs::run(verb, serve)", 1),
         ("src/startup/command.rs", "use zkfast_tools::verbs;", 0),
     ] {

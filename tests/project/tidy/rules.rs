@@ -10,7 +10,7 @@ pub type Finding = (usize, String);
 pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("crates/config/src/calendar.rs", "reads it"),
     ("crates/config/build.rs", "the date in the version"),
-    ("src/runtime/clock.rs", "gives it to the cores"),
+    ("crates/runtime/src/runtime/clock.rs", "gives it to the cores"),
     ("src/pipeline/context.rs", "reads it once a turn"),
     ("src/pipeline/mod.rs", "starts the reaper"),
     ("src/pipeline/turn.rs", "runs the reaper"),
@@ -29,14 +29,14 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("src/startup/serve/data.rs", "times of the node that holds the configuration"),
     ("crates/host/src/check/apache_process.rs", "whether a file is newer than a process"),
     ("src/startup/logger.rs", "dates of lines"),
-    ("src/admin/audit.rs", "dates of lines"),
+    ("crates/admin/src/audit.rs", "dates of lines"),
     ("src/clients/context/reporting/session_log.rs", "dates of lines"),
-    ("src/metrics/registry.rs", "when a backup was taken"),
-    ("src/admin/feed.rs", "until when a backup is current"),
+    ("crates/runtime/src/metrics/registry.rs", "when a backup was taken"),
+    ("crates/admin/src/feed.rs", "until when a backup is current"),
     ("crates/tools/src/backup/copy.rs", "the time of a state that no log dates"),
     ("crates/tools/src/backup/create.rs", "when a backup was taken"),
     ("crates/tools/src/files/point.rs", "the time that `--since 1h` stands for"),
-    ("src/admin/mod.rs", "since when an observer is linked, as a date"),
+    ("crates/admin/src/lib.rs", "since when an observer is linked, as a date"),
 ];
 
 /// Lines that a file may have.

@@ -19,11 +19,7 @@ use zkfast::{
         CoreConfig, Phase, SharedCoreState,
         core::{Core, CoreSetup},
     },
-    metrics::{
-        MetricsRegistry,
-        four_letter::{self, Word},
-        snapshot::Mode,
-    },
+    metrics::{MetricsRegistry, four_letter::Word, snapshot::Mode},
     pipeline::{
         Backlog, IntegrityOptions, MemberOptions, MemberSetup, Pipeline, PipelineLanes, PipelineOptions,
         PipelineSetup, ReapPolicy, SnapshotPolicy, StopFlag, Work,
@@ -399,7 +395,7 @@ impl Server {
 
     /// The answer to `mntr`.
     pub fn metrics(&self) -> String {
-        four_letter::render(
+        zkfast::output::four_letter::render(
             Word::Mntr,
             &self.registry.status(Word::Mntr),
             &Whitelist::parse(Some("*"), false),

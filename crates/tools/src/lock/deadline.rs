@@ -10,7 +10,7 @@
 //! - The handshake, because the leader itself creates or revalidates the session.
 //! - Each round that ended T/4 before this one began. The leader has pinged in between, the follower has
 //!   received that ping before the reply to the `sync`, and its report has preceded the write on their link.
-//!   A zkfast follower reports by itself, within 3/16 T (`src/runtime/lease.rs`).
+//!   A zkfast follower reports by itself, within 3/16 T (`crates/runtime/src/runtime/lease.rs`).
 //!
 //! The commit also proves that no later leader had started. Every touch counts from the time of sending.
 

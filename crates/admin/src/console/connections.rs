@@ -1,0 +1,56 @@
+//! The console's list of connections. It is filtered and cut here, so that a page can repeat its request
+//! beside 100,000 connections.
+
+use crate::{
+    Service,
+    commands::{Fields, fields_of},
+    metrics::snapshot::ConnectionStatus,
+    sessions::{address_of, names, scan},
+};
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use zkfast_host::admin::session_list::{ClientFilter, LIMIT_DEFAULT};
+
+/// The busiest connections that `filter` selects, and the number of all that it selects. Only a caller who
+/// may see the users can filter by them.
+pub(super) async fn list(service: &Service, filter: &str, may_see_users: bool) -> Result<Fields, String> {
+    let (filter, mut rows, mut count) = (ClientFilter::new(filter), Vec::new(), 0_u64);
+    let trim = |rows: &mut Vec<ConnectionStatus>| {
+        rows.sort_unstable_by_key(|row| (Reverse((row.outstanding, row.received)), row.peer));
+        rows.truncate(LIMIT_DEFAULT);
+    };
+    scan(service, |row| {
+        let Some(found) = row.connection else { return };
+        let users = if may_see_users { names(&found.identities) } else { Vec::new() };
+        let peer = address_of(&found);
+        if filter.selects(row.id, Some(peer), &users) {
+            count += 1;
+            rows.push(ConnectionStatus { peer, ..found.status });
+        }
+        if rows.len() == 2 * LIMIT_DEFAULT {
+            trim(&mut rows);
+        }
+    })
+    .await?;
+    trim(&mut rows);
+    Ok(fields_of(json!({ "connections": Value::from_iter(rows.iter().map(row)), "connection_count": count })))
+}
+
+fn row(connection: &ConnectionStatus) -> Value {
+    let session = connection.session.as_ref().map(|session| {
+        json!({
+            "id": session.id.to_string(),
+            "established_ms": session.established_ms,
+            "timeout_ms": session.timeout_ms,
+            "mean_latency_ms": session.latency_ms[2],
+            "last_operation": session.last_operation,
+        })
+    });
+    json!({
+        "address": connection.peer.to_string(),
+        "outstanding": connection.outstanding,
+        "received": connection.received,
+        "sent": connection.sent,
+        "session": session,
+    })
+}

@@ -1,0 +1,174 @@
+//! The web console: its page, the server status that it shows every 2 s, and descriptions of problems.
+//!
+//! The page has nothing from outside: its scripts, and the chart library uPlot, are in this program. `jsconfig.json` checks their types.
+
+mod connections;
+mod ensemble;
+mod history;
+pub(crate) mod logins;
+mod probes;
+mod verdict;
+
+use super::{
+    Service,
+    commands::{success, success_with},
+    content::{Answer, json, private_json, text},
+    guard::HttpCall,
+    tree::visitor,
+};
+use crate::metrics::{four_letter::Word, snapshot::server_state};
+use ensemble::EnsembleView;
+pub use history::{Recording, SAMPLE_EVERY};
+use hyper::{
+    StatusCode,
+    header::{CONTENT_SECURITY_POLICY, HeaderValue, X_CONTENT_TYPE_OPTIONS},
+};
+pub(crate) use probes::Probes;
+use serde_json::{Value, json as value};
+use std::sync::Arc;
+use zkfast_config::version;
+
+const PAGE: &str = include_str!("page.html");
+
+const JAVASCRIPT: &str = "text/javascript;charset=utf-8";
+const CSS: &str = "text/css;charset=utf-8";
+
+/// The files that the page loads from `/console/`: name, type and text.
+const FILES: &[(&str, &str, &str)] = &[
+    ("charts.js", JAVASCRIPT, include_str!("charts.js")),
+    ("clients.js", JAVASCRIPT, include_str!("clients.js")),
+    ("dom.js", JAVASCRIPT, include_str!("dom.js")),
+    ("login.js", JAVASCRIPT, include_str!("login.js")),
+    ("overview.js", JAVASCRIPT, include_str!("overview.js")),
+    ("requests.js", JAVASCRIPT, include_str!("requests.js")),
+    ("script.js", JAVASCRIPT, include_str!("script.js")),
+    ("sessions.js", JAVASCRIPT, include_str!("sessions.js")),
+    ("znodes/acl.js", JAVASCRIPT, include_str!("znodes/acl.js")),
+    ("znodes/children.js", JAVASCRIPT, include_str!("znodes/children.js")),
+    ("znodes/data.js", JAVASCRIPT, include_str!("znodes/data.js")),
+    ("znodes/diff.js", JAVASCRIPT, include_str!("znodes/diff.js")),
+    ("znodes/editor.js", JAVASCRIPT, include_str!("znodes/editor.js")),
+    ("znodes/history.js", JAVASCRIPT, include_str!("znodes/history.js")),
+    ("znodes/subtree.js", JAVASCRIPT, include_str!("znodes/subtree.js")),
+    ("znodes/tree.js", JAVASCRIPT, include_str!("znodes/tree.js")),
+    ("znodes/value.js", JAVASCRIPT, include_str!("znodes/value.js")),
+    ("style.css", CSS, include_str!("style.css")),
+    // The chart library, as its package has it.
+    ("uplot.js", JAVASCRIPT, include_str!("uplot/uPlot.iife.min.js")),
+    ("uplot.css", CSS, include_str!("uplot/uPlot.min.css")),
+    ("uplot.txt", "text/plain;charset=utf-8", include_str!("uplot/LICENSE")),
+];
+
+/// Nothing runs or loads but what this server sends as a file of its own, and nobody frames it.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// A file of the page by its path; `commands` is where the commands are.
+pub fn file(path: &str, commands: &str) -> Option<Answer> {
+    let escaped = || commands.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;");
+    let (kind, body) = match path {
+        "/" | "/console" => ("text/html;charset=utf-8", PAGE.replace("{{commands}}", &escaped())),
+        _ => {
+            let (_, kind, text) =
+                FILES.iter().find(|(name, ..)| path.strip_prefix("/console/") == Some(name))?;
+            (*kind, (*text).to_owned())
+        }
+    };
+    let mut answer = text(StatusCode::OK, kind, body);
+    let headers = [(CONTENT_SECURITY_POLICY, POLICY), (X_CONTENT_TYPE_OPTIONS, "nosniff")];
+    answer.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    Some(answer)
+}
+
+/// `/console/busiest?connections=FILTER`. Not among the metrics: each new path would be a series for
+/// Prometheus to keep.
+pub(crate) async fn busiest(call: HttpCall<'_>) -> Answer {
+    let may_see_sessions = call.may_run(Word::Cons).await.is_ok();
+    let mut fields = success("busiest");
+    if let Some(filter) = call.query.get("connections").filter(|_| may_see_sessions) {
+        let listed = connections::list(call.service, filter, call.administrator().await.is_ok()).await;
+        // A server without a role has no connections, and `/console/status` reports cores that hang.
+        fields.extend(listed.unwrap_or_default());
+    }
+    // The rates are shown also to a caller who may not see the tree, and while the tree cannot be read.
+    let visitor = visitor(call).await.ok();
+    let sampled = call.service.sources.board.sampled();
+    let (subtrees, busiest) = (sampled.subtrees(), sampled.first_ten());
+    let visitor = visitor.and_then(|mut visitor| visitor.proceed().is_ok().then_some(visitor));
+    let path_row = |path: &str| {
+        let listed = visitor.as_ref().map_or("/", |visitor| visitor.listed_part(path));
+        value!({ "path": listed, "is_below": listed != path })
+    };
+    let rates = |mut row: Value, [reads, writes]: [f64; 2]| {
+        row["reads_per_second"] = (reads.round() as u64).into();
+        row["writes_per_second"] = (writes.round() as u64).into();
+        row
+    };
+    let [paths, subtrees] = [busiest.paths, subtrees]
+        .map(|rows| rows.into_iter().map(|(path, counted)| rates(path_row(&path), counted)));
+    let sessions =
+        busiest.sessions.into_iter().filter(|_| may_see_sessions).map(|((session, mut peer), counted)| {
+            peer.set_ip(peer.ip().to_canonical());
+            rates(value!({ "session": session.to_string(), "address": peer.to_string() }), counted)
+        });
+    fields.extend([("paths".to_owned(), paths.collect()), ("sessions".to_owned(), sessions.collect())]);
+    fields.insert("subtrees".to_owned(), subtrees.collect());
+    private_json(&fields, ())
+}
+
+/// `/console/status`.
+pub(crate) async fn status(service: &Service) -> Answer {
+    let round = if service.context.member.is_some() { service.probes.recent().await } else { Arc::default() };
+    // It needs nothing of the cores: it is shown when they hang, too.
+    let status = service.sources.board.status(Word::Mntr);
+    let ensemble = status.quorum.as_ref().map(|quorum| (EnsembleView::of(&status, quorum, &round), quorum));
+    let (samples, recent) = service.history.read();
+    let (problems, severity) = verdict::judged(&status, recent, ensemble.as_ref().map(|(view, _)| view));
+    let events = service.sources.board.events().recent().into_iter().map(|event| {
+        value!({ "age_ms": event.at.elapsed().as_millis() as u64, "text": event.text, "is_bad": event.is_bad })
+    });
+    let disk = status.disks.iter().min_by_key(|disk| disk.free_bytes);
+    let fields = value!({
+        "version": *version::FULL,
+        "mode": server_state(status.mode, status.quorum.as_ref()),
+        "server_id": status.settings.server_id.0,
+        "uptime_ms": status.uptime_ms,
+        "last_zxid": status.last_zxid.to_string(),
+        "problems": problems,
+        "severity": severity,
+        "servers": ensemble.as_ref().map(|(view, quorum)| view.servers(&status, quorum)),
+        "has_quorum": ensemble.as_ref().is_none_or(|(view, _)| view.has_quorum),
+        "failure_tolerance": ensemble.as_ref().and_then(|(view, _)| view.failure_tolerance),
+        "events": events.collect::<Value>(),
+        "now": {
+            "connections": status.connections_open,
+            "sessions": status.sessions,
+            "watches": status.watches_set,
+            "znodes": status.znodes,
+            "ephemerals": status.ephemerals,
+            "data_bytes": status.data_bytes,
+            "outstanding": status.outstanding,
+            "resident_bytes": status.resident_bytes,
+            "memory_limit_bytes": Some(status.memory.limit_bytes).filter(|bytes| *bytes > 0),
+            "disk_free_bytes": disk.map(|disk| disk.free_bytes),
+            "disk_total_bytes": disk.map(|disk| disk.total_bytes),
+        },
+        "samples": samples,
+    });
+    json(StatusCode::OK, &success_with("status", fields))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn console_loads_no_external_resources() {
+        for (name, _, text) in [("page", "", PAGE)].iter().chain(FILES) {
+            // The library's first line names its home.
+            let text = text.replace("/*! https://", "");
+            assert!(!text.contains("://") && !text.contains("innerHTML"), "{name}");
+        }
+        assert!(file("/", "/a\"><b").is_some() && file("/other", "").is_none());
+    }
+}

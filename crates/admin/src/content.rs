@@ -1,0 +1,154 @@
+//! Answers over HTTP, and their bodies: whole, or piece by piece from a file.
+
+use super::commands::Fields;
+use http_body_util::Full;
+use hyper::{
+    Response, StatusCode,
+    body::{Body, Bytes, Frame, SizeHint},
+    header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
+};
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
+use tokio::{sync::mpsc::Receiver, task::spawn_blocking};
+
+/// The longest piece of a body that waits for its socket.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// Reads a long body on the blocking threads, in constant memory. No thread waits for the client.
+///
+/// All reads use one buffer, and the pieces are copied from it on the thread that frees them. The allocator is slow to reuse a large
+/// buffer that another thread has freed.
+pub(crate) struct BodyReader<F> {
+    /// Fills an empty buffer, and leaves it empty at the end.
+    source: Option<F>,
+    buffer: Vec<u8>,
+    at: usize,
+}
+
+impl<F: FnMut(&mut Vec<u8>) -> io::Result<()> + Send + 'static> BodyReader<F> {
+    pub(crate) const fn new(source: F) -> Self {
+        Self { source: Some(source), buffer: Vec::new(), at: 0 }
+    }
+
+    /// The next piece. `None` after the end or an error.
+    pub(crate) async fn next(&mut self) -> Option<io::Result<Bytes>> {
+        if self.at == self.buffer.len() {
+            let (mut source, mut buffer) = (self.source.take()?, std::mem::take(&mut self.buffer));
+            self.at = 0;
+            buffer.clear();
+            let read = move || {
+                // A long body keeps the blocking threads alive, with the memory of their earlier tasks.
+                crate::runtime::memory::give_back_if_requested();
+                source(&mut buffer).map(|()| (source, buffer))
+            };
+            match spawn_blocking(read).await {
+                Ok(Ok((_, buffer))) if buffer.is_empty() => return None,
+                Ok(Ok((source, buffer))) => (self.source, self.buffer) = (Some(source), buffer),
+                Ok(Err(error)) => return Some(Err(error)),
+                Err(error) => return Some(Err(error.into())),
+            }
+        }
+        let piece = &self.buffer[self.at..self.buffer.len().min(self.at + PIECE_BYTES)];
+        self.at += piece.len();
+        Some(Ok(Bytes::copy_from_slice(piece)))
+    }
+}
+
+/// A body that holds a permit until it is sent, so that clients that do not read cannot pile up such bodies.
+pub(crate) fn whole_with<P: Send + 'static>(bytes: Vec<u8>, permit: P) -> Content {
+    struct Held<P> {
+        bytes: Vec<u8>,
+        _permit: P,
+    }
+    impl<P> AsRef<[u8]> for Held<P> {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    Content::Whole(Full::new(Bytes::from_owner(Held { bytes, _permit: permit })))
+}
+
+/// An HTTP response.
+pub type Answer = Response<Content>;
+
+/// The body of a response.
+pub enum Content {
+    /// All of it.
+    Whole(Full<Bytes>),
+    /// As it is read; an error ends the connection.
+    Pieces {
+        /// The chunks still to be sent.
+        waiting: Receiver<io::Result<Bytes>>,
+        /// How much of it, bytes.
+        left: u64,
+    },
+    /// As it is made, of a length that is not known. Trailers may end it.
+    Chunks(Receiver<Frame<Bytes>>),
+}
+
+impl Body for Content {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        match &mut *self {
+            Self::Whole(whole) => Pin::new(whole).poll_frame(cx).map_err(|never| match never {}),
+            Self::Chunks(waiting) => waiting.poll_recv(cx).map(|chunk| chunk.map(Ok)),
+            Self::Pieces { waiting, left } => waiting.poll_recv(cx).map_ok(|piece| {
+                *left = left.saturating_sub(piece.len() as u64);
+                Frame::data(piece)
+            }),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Whole(whole) => whole.is_end_stream(),
+            Self::Pieces { left, .. } => *left == 0,
+            Self::Chunks(_) => false,
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Whole(whole) => whole.size_hint(),
+            Self::Pieces { left, .. } => SizeHint::with_exact(*left),
+            Self::Chunks(_) => SizeHint::new(),
+        }
+    }
+}
+
+/// Every answer is made here. No cache may store one: it has users' data, or holds only for this caller at
+/// this moment. Browsers would otherwise keep a 410 for ever, whatever login the next request has.
+fn answer(status: StatusCode, kind: &'static str, content: Content) -> Answer {
+    let mut answer = Response::new(content);
+    *answer.status_mut() = status;
+    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    answer
+}
+
+/// An answer in text.
+pub fn text(status: StatusCode, kind: &'static str, body: String) -> Answer {
+    answer(status, kind, Content::Whole(Full::new(Bytes::from(body))))
+}
+
+/// An answer in fields, as Apache writes them.
+pub fn json(status: StatusCode, fields: &Fields) -> Answer {
+    text(status, "application/json", serde_json::to_string_pretty(fields).unwrap_or_default() + "\n")
+}
+
+/// An answer with users' data. It holds `permit` until it is sent.
+pub(crate) fn private_json<P: Send + 'static>(fields: &Fields, permit: P) -> Answer {
+    let mut body = serde_json::to_vec_pretty(fields).unwrap_or_default();
+    body.push(b'\n');
+    answer(StatusCode::OK, "application/json", whole_with(body, permit))
+}
+
+/// The bytes of a file.
+pub fn stream(content: Content) -> Answer {
+    answer(StatusCode::OK, "application/octet-stream", content)
+}

@@ -1,0 +1,310 @@
+//! Deletes a subtree, children before their parents, in small multis of the caller's session.
+//!
+//! One request works for about 2 s, and the page repeats it. The server deletes nothing in between, so the
+//! deletion ends when the page is closed. It deletes only znodes that existed at the count that the user
+//! has confirmed, so it also ends beside a client that keeps creating znodes.
+//!
+//! The requests share one session, so that the history shows one deletion with one undo command. If that
+//! session is lost, the reply's undo command names all sessions, which the page passes on. The page also
+//! passes on those of an unfinished deletion of the same znodes: either command alone would restore a part.
+//!
+//! Each round finds a few znodes with a new reader, and drops the reader before it deletes them: a reader
+//! would keep the deleted znodes in memory.
+
+use super::{
+    REQUEST_HEADER_BYTES, UNKNOWN, authorised, connect_as, digest_of, in_words, open_session,
+    parked::DeletionKey,
+};
+use crate::{
+    commands::{fields_of, refusal, success},
+    content::{Answer, json},
+    guard::{Denial, HttpCall},
+    query::{Query, parse_zxid},
+    tree::{ReadAccess, Visitor, history::client_address, visitor},
+};
+use hyper::StatusCode;
+use serde_json::json as value;
+use std::{
+    ops::ControlFlow,
+    thread,
+    time::{Duration, Instant},
+};
+use zkfast_client::{Client, path};
+use zkfast_host::history::{
+    selection::session_range,
+    undo_command::{BulkDeletion, settled_zxid},
+};
+use zkfast_tree::path::ZOOKEEPER;
+use zkfast_wire::{ErrorCode, Request, SessionId, Zxid, request::PathVersion};
+
+/// No multi begins after this time, except the first. The page waits for 30 s.
+const REQUEST_TIME: Duration = Duration::from_secs(2);
+/// The znodes of one round, and the bytes of their paths.
+const ROUND_ZNODES: usize = 1024;
+const ROUND_BYTES: usize = 256 << 10;
+/// Deletes in one multi, as in `find -delete`. Other clients wait for a whole multi.
+const MULTI_ZNODES: usize = 64;
+/// Requests from 16 KiB wait while the memory pool is empty.
+const MULTI_BYTES: usize = 15 << 10;
+/// What a multi adds to each path: a header, the length and a version. Its end takes less.
+const DELETE_OVERHEAD_BYTES: usize = 9 + 4 + 4;
+/// The longest pause after a multi.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+type Failure = (StatusCode, String);
+
+fn failure((status, words): Denial) -> Failure {
+    (status, words.to_owned())
+}
+
+/// A znode to delete.
+struct Target {
+    path: String,
+    data_bytes: usize,
+}
+
+/// The znodes that one request has deleted.
+#[derive(Clone, Copy, Default)]
+struct Deleted {
+    znodes: u64,
+    bytes: u64,
+}
+
+/// What a request reports, also after a failure.
+#[derive(Default)]
+struct Report {
+    deleted: Deleted,
+    /// The deletes of this request and of the earlier ones.
+    whole: Option<BulkDeletion>,
+}
+
+/// The state of the subtree after a request.
+#[derive(Clone, Copy)]
+enum Remains {
+    Nothing,
+    /// Only znodes that were created after the confirmation, and their ancestors.
+    Newer,
+    /// The request must be repeated.
+    More,
+}
+
+/// `POST /console/tree?path=/a&do=deleteall&through=0x1f`, where `through` is the `counted_at` of the sizes
+/// that the user has confirmed. A repeated request adds the `earlier` of the last reply; several are joined
+/// by commas. If they deleted more than `path`, `undo_root` names their top. A refusal also reports what was
+/// deleted.
+pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
+    let mut report = Report::default();
+    let (status, mut fields, remains) = match delete(call, &mut report).await {
+        Ok(Remains::Nothing) => (StatusCode::OK, success("edit"), Some("nothing")),
+        Ok(Remains::Newer) => (StatusCode::OK, success("edit"), Some("newer")),
+        Ok(Remains::More) => (StatusCode::OK, success("edit"), Some("more")),
+        Err((status, words)) => (status, refusal("edit", words), None),
+    };
+    let Deleted { znodes, bytes } = report.deleted;
+    if let Some(whole) = report.whole {
+        let undo = whole.command_on_server(&call.service.sources.dirs, client_address(call.service));
+        let sessions = Vec::from_iter(whole.sessions.iter().map(ToString::to_string));
+        let earlier = format!("{}:{}", whole.before, sessions.join(":"));
+        fields.extend(fields_of(value!({ "undo": undo, "earlier": earlier })));
+    }
+    fields
+        .extend(fields_of(value!({ "deleted_znodes": znodes, "deleted_bytes": bytes, "remains": remains })));
+    json(status, &fields)
+}
+
+/// The zxid before the first request, and the sessions so far.
+fn earlier_requests(query: &Query, now: Zxid) -> Option<(Zxid, Vec<SessionId>)> {
+    let (mut before, mut sessions) = (now, Vec::new());
+    for earlier in query.get("earlier")?.split(',') {
+        let mut words = earlier.split(':');
+        before = before.min(parse_zxid(words.next()?)?);
+        for word in words {
+            sessions.push(*session_range(word).ok()?.start());
+        }
+    }
+    Some((before, sessions))
+}
+
+/// The session of the previous request if it still works, or else a new one; and its [`settled_zxid`].
+async fn session(call: HttpCall<'_>, key: &DeletionKey) -> Result<(Client, Zxid), Failure> {
+    let HttpCall { service, headers, .. } = call;
+    let settled = |mut client: Client| settled_zxid(&mut client, "/").ok().map(|zxid| (client, zxid));
+    if let Some(client) = service.parked_sessions.take(key)
+        && let Some(resumed) = blocking(move || settled(client)).await?
+    {
+        return Ok(resumed);
+    }
+    let (socket, digest) = (connect_as(call).map_err(failure)?, digest_of(headers));
+    let opened = blocking(move || open_session(socket, digest.as_deref()).and_then(settled)).await?;
+    opened.ok_or_else(|| failure(UNKNOWN))
+}
+
+async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, Failure> {
+    let HttpCall { service, query, .. } = call;
+    let identities = authorised(call).map_err(failure)?;
+    let top = query.get("path").filter(|top| top.starts_with('/'));
+    let Some((top, through)) = top.zip(query.get("through").and_then(parse_zxid)) else {
+        let words = "path must begin with /, and through must be a zxid such as 0x1f.";
+        return Err(failure((StatusCode::BAD_REQUEST, words)));
+    };
+    if top == "/" || path::relative(ZOOKEEPER, top).is_some() {
+        let words = "The console does not delete / or the znodes of /zookeeper.";
+        return Err(failure((StatusCode::BAD_REQUEST, words)));
+    }
+    let key = DeletionKey { identities, top: top.to_owned(), through };
+    let (client, now) = session(call, &key).await?;
+    let (before, mut sessions) = earlier_requests(query, now).unwrap_or((now, Vec::new()));
+    let root =
+        query.get("undo_root").filter(|root| root.starts_with('/') && path::relative(root, top).is_some());
+    let root = root.unwrap_or(top).to_owned();
+    let own = client.granted().session;
+    sessions.extend((!sessions.contains(&own)).then_some(own));
+    let whole = report.whole.insert(BulkDeletion { root, sessions, before, after: None });
+    let mut deletion = Deletion {
+        client,
+        top: top.to_owned(),
+        through,
+        multi_bytes_max: MULTI_BYTES.min(service.request_bytes_max()),
+        until: Instant::now() + REQUEST_TIME,
+        deleted: Deleted::default(),
+    };
+    let outcome = loop {
+        let visitor = match visitor(call).await {
+            Ok(visitor) => visitor,
+            Err(failure) => break Err(failure),
+        };
+        let outcome;
+        (outcome, deletion) = blocking(move || (deletion.round(visitor), deletion)).await?;
+        report.deleted = deletion.deleted;
+        if !matches!(outcome, Ok(Remains::More)) || Instant::now() >= deletion.until {
+            break outcome;
+        }
+    };
+    let mut client = deletion.client;
+    if let Ok(Remains::More) = outcome {
+        // The undo command gets no last zxid, so it also covers a later request whose reply is lost.
+        service.parked_sessions.park(key, client);
+    } else {
+        let close = move || {
+            let after = settled_zxid(&mut client, "/").ok();
+            client.close();
+            after
+        };
+        whole.after = blocking(close).await?;
+    }
+    outcome
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| failure(UNKNOWN))
+}
+
+/// One request in progress.
+struct Deletion {
+    client: Client,
+    top: String,
+    /// Znodes that were created after this zxid stay.
+    through: Zxid,
+    multi_bytes_max: usize,
+    until: Instant,
+    deleted: Deleted,
+}
+
+impl Deletion {
+    fn round(&mut self, mut visitor: Visitor) -> Result<Remains, Failure> {
+        let mut busy_since = Instant::now();
+        let targets = self.find_targets(&mut visitor)?;
+        if targets.is_empty() {
+            return Ok(visitor.reader.node(&self.top).map_or(Remains::Nothing, |_| Remains::Newer));
+        }
+        drop(visitor);
+        let mut rest = &targets[..];
+        while !rest.is_empty() {
+            let multi;
+            (multi, rest) = rest.split_at(self.multi_length(rest));
+            self.delete(multi)?;
+            // Half of the time is left to other clients.
+            thread::sleep(busy_since.elapsed().min(PAUSE_MAX));
+            busy_since = Instant::now();
+            if busy_since >= self.until {
+                break;
+            }
+        }
+        Ok(Remains::More)
+    }
+
+    /// The first znodes without children, each followed by the ancestors that have no other child.
+    fn find_targets(&self, visitor: &mut Visitor) -> Result<Vec<Target>, Failure> {
+        let (mut targets, mut bytes) = (Vec::new(), 0);
+        let flow = visitor.walk(&self.top, |node, access| {
+            // As `deleteall` does, it needs to list each znode.
+            if access == ReadAccess::Denied {
+                let words = format!("The ACL of {} does not let you read it. Log in, perhaps.", node.path());
+                return ControlFlow::Break(Some((StatusCode::FORBIDDEN, words)));
+            }
+            let mut next = (node.num_children() == 0 && node.stat().czxid <= self.through).then_some(node);
+            while let Some(node) = next {
+                targets.push(Target { path: node.path().to_owned(), data_bytes: node.data_bytes() });
+                bytes += node.path().len();
+                if targets.len() == ROUND_ZNODES || bytes >= ROUND_BYTES {
+                    return ControlFlow::Break(None);
+                }
+                let is_below = node.path().len() > self.top.len();
+                next = node.parent().filter(|parent| is_below && parent.num_children() == 1);
+            }
+            ControlFlow::Continue(())
+        });
+        flow.map_err(failure)?.break_value().flatten().map_or(Ok(targets), Err)
+    }
+
+    /// How many of the first `targets` fit into one request; at least one.
+    fn multi_length(&self, targets: &[Target]) -> usize {
+        let mut bytes = REQUEST_HEADER_BYTES + DELETE_OVERHEAD_BYTES;
+        let fitting = targets.iter().take(MULTI_ZNODES).take_while(|target| {
+            bytes += target.path.len() + DELETE_OVERHEAD_BYTES;
+            bytes <= self.multi_bytes_max
+        });
+        fitting.count().max(1)
+    }
+
+    fn delete(&mut self, targets: &[Target]) -> Result<(), Failure> {
+        let unknown = |_| failure(UNKNOWN);
+        let pending = self.client.submit_verbatim(&Request::Multi(targets.iter().map(request).collect()));
+        let response = self.client.wait(pending).map_err(unknown)?;
+        let failed =
+            if response.code.is_ok() { response.failed_part() } else { Ok(Some((0, response.code))) };
+        match failed.map_err(unknown)? {
+            None => {
+                targets.iter().for_each(|target| self.count(target));
+                return Ok(());
+            }
+            // Another client has deleted one of them, or added a child.
+            Some((_, ErrorCode::NO_NODE | ErrorCode::NOT_EMPTY)) => {}
+            Some((index, code)) => return Err(refused(&targets[index], code)),
+        }
+        let pending = Vec::from_iter(targets.iter().map(|one| self.client.submit_verbatim(&request(one))));
+        let mut outcome = Ok(());
+        for (target, pending) in targets.iter().zip(pending) {
+            match self.client.wait(pending).map_err(unknown)?.code {
+                ErrorCode::OK => self.count(target),
+                ErrorCode::NO_NODE | ErrorCode::NOT_EMPTY => {}
+                code => outcome = outcome.and(Err(refused(target, code))),
+            }
+        }
+        outcome
+    }
+
+    fn count(&mut self, target: &Target) {
+        self.deleted.znodes += 1;
+        self.deleted.bytes += target.data_bytes as u64;
+    }
+}
+
+fn request(target: &Target) -> Request<'_> {
+    Request::Delete(PathVersion { path: target.path.as_str().into(), version: -1 })
+}
+
+fn refused(target: &Target, code: ErrorCode) -> Failure {
+    let (status, words) = in_words(code).err().unwrap_or(UNKNOWN);
+    (status, format!("Cannot delete {}: {words}", target.path))
+}

@@ -1,0 +1,419 @@
+//! The AdminServer and the metrics for Prometheus, over HTTP.
+//!
+//! All of it runs on one thread of its own. Its data comes from the [`MetricsRegistry`], and lists from the cores, through the same
+//! [`Gather`] that four-letter words use. A client that is slow or silent costs a connection for a while, but delays no core.
+
+pub mod audit;
+mod backup;
+mod close_session;
+mod commands;
+mod console;
+mod content;
+mod edit;
+mod export;
+mod feed;
+mod guard;
+mod handover;
+mod http;
+mod listings;
+mod origin;
+pub mod output;
+mod page;
+pub mod purge;
+mod query;
+mod rate_limit;
+mod recent;
+pub mod restore;
+mod route;
+mod seats;
+mod sessions;
+mod shed;
+mod tree;
+
+use crate::{
+    metrics::{
+        MetricsRegistry, StatusSnapshot,
+        environment::directory_bytes,
+        four_letter::{Act, Word},
+    },
+    runtime::{
+        audit::AuditSender,
+        gather::{Gather, Inquirer},
+        handover::HandoverRequests,
+        inquiry::Inquiry,
+        memory,
+        read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
+        session_scan::OperatorTask,
+    },
+};
+use backup::Paces;
+pub use backup::{BackupOptions, BeginAnew};
+use commands::{Command, Facts, Fields, Files};
+use console::{Probes, Recording, SAMPLE_EVERY};
+pub use guard::random_secret;
+pub use guard::{HttpCaller, Identify};
+use output::{catalog, prometheus};
+use query::Query;
+use std::{
+    io,
+    net::{SocketAddr, TcpListener},
+    path::PathBuf,
+    sync::Arc,
+    thread::{self, JoinHandle},
+    time::{Duration, Instant, UNIX_EPOCH},
+};
+use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
+use zkfast_config::{AdminKeys, ZooCfg, admin::Https, calendar};
+use zkfast_runtime::{metrics, runtime};
+use zkfast_storage::DataDirs;
+use zkfast_tls::Credentials;
+use zkfast_tree::Reader;
+use zkfast_wire::Zxid;
+
+/// Log lines show the last part of their target, which here would be the name of the crate.
+const LOG_TARGET: &str = "zkfast::admin";
+
+/// How long the cores, or the disk, may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Threads that look at files at once: a disk that hangs holds no more, and no other answer.
+const READERS_MAX: usize = 4;
+
+/// Gives an inquiry to a client core that runs; false if none takes it.
+pub type Inquire = Box<dyn Fn(&Inquiry) -> bool + Send + Sync>;
+
+/// The data sources of the responses.
+pub struct Sources {
+    /// The metrics registry.
+    pub board: Arc<MetricsRegistry>,
+    /// Requests listings from the client cores.
+    pub inquire: Inquire,
+    /// How many client cores there are.
+    pub client_cores: usize,
+    /// Where the snapshots are.
+    pub dirs: DataDirs,
+    /// `zoo.cfg`, without secrets.
+    pub configuration: String,
+    /// How clients prove who they are.
+    pub identify: Identify,
+    /// With what the AdminServer speaks TLS; there if [`AdminKeys::https`] asks for it.
+    pub credentials: Option<Credentials>,
+    /// If not empty, only callers authenticated with one of these schemes may see the tree.
+    pub enforced_schemes: Vec<String>,
+    /// `skipACL=yes`: everybody may do everything.
+    pub skip_acl: bool,
+    /// The options for taking and restoring snapshots.
+    pub backup: BackupOptions,
+}
+
+/// The state that a full server gives its AdminServer beside the [`Sources`].
+pub struct Context {
+    /// Where snapshots and restores are audited.
+    pub audit: Option<AuditSender>,
+    /// Host names by which a browser may call this server, beside `admin.allowedHosts`.
+    pub own_hosts: Vec<String>,
+    /// Whether callers are verified by another trust store than clients are: their certificates prove no identity then.
+    pub ignores_subjects: bool,
+    /// The quorum's trust store, if the client trust store is the primary one. A caller trusted only by the quorum's store is
+    /// accepted without an identity.
+    pub quorum_trust: Option<Credentials>,
+    /// The metrics port that uses TLS, if there is one.
+    pub metrics_tls: Option<MetricsTls>,
+    /// Whether this start follows a restore.
+    pub is_restored: bool,
+    /// Where a member takes requests for a handover.
+    pub handover: Option<Arc<HandoverRequests>>,
+    /// The configuration of a member of an ensemble, by which the console finds the others.
+    pub member: Option<ZooCfg>,
+    /// `jute.maxbuffer`.
+    pub frame_bytes_limit: Option<u32>,
+    /// The hosts of the plain and the TLS client port, unless they listen on all addresses.
+    pub client_hosts: [Option<String>; 2],
+    /// The addresses that the plain and the TLS client port are bound to now.
+    pub client_addresses: Box<dyn Fn() -> [Option<SocketAddr>; 2] + Send + Sync>,
+    /// Whether the TLS client port requires a certificate.
+    pub clients_need_certificate: bool,
+    /// Whether `4lw.commands.whitelist` has a word now.
+    pub is_whitelisted: Box<dyn Fn(Word) -> bool + Send + Sync>,
+    /// The absolute path of the directory with the local login.
+    pub data_dir: PathBuf,
+}
+
+/// The TLS settings of a port with [`Offer::Metrics`].
+pub struct MetricsTls {
+    /// The port that the listener is bound to.
+    pub port: u16,
+    /// The key and the trust store.
+    pub credentials: Credentials,
+    /// Whether the port also accepts plain HTTP.
+    pub https: Https,
+}
+
+/// The service offered on a port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Offer {
+    /// Commands, metrics and probes.
+    Everything,
+    /// `/metrics` alone.
+    Metrics,
+}
+
+/// How long answers that are on their way may take when it [finishes](Admin::finish).
+const FINISH: Duration = Duration::from_secs(1);
+
+/// The thread. Dropped, it stops.
+#[derive(Debug)]
+pub struct Admin {
+    /// Dropping this sender stops the thread. Sending on it lets open connections finish first.
+    stop: Option<oneshot::Sender<()>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// Answers on these ports from here on.
+///
+/// # Errors
+/// No thread or no descriptor can be had.
+pub fn start(
+    ports: Vec<(TcpListener, Offer)>,
+    keys: &AdminKeys,
+    sources: Sources,
+    context: Context,
+) -> io::Result<Admin> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(READERS_MAX)
+        // An idle thread never returns its freed memory. After it has ended, other threads can.
+        .thread_keep_alive(Duration::from_millis(50))
+        .build()?;
+    let (stop, stopped) = oneshot::channel::<()>();
+    let service = Arc::new(Service {
+        sources,
+        keys: keys.clone(),
+        paces: Paces::of(keys, context.is_restored),
+        hosts: origin::AllowedHosts::new(&keys.allowed_hosts, &context.own_hosts),
+        context,
+        feed_limits: feed::FeedLimits::default(),
+        history: Recording::default(),
+        probes: Probes::default(),
+        export_turn: Arc::new(Semaphore::new(1)),
+        history_turn: Arc::new(Semaphore::new(1)),
+        parked_sessions: edit::parked::ParkedSessions::default(),
+        large_values: Arc::new(Semaphore::new(tree::LARGE_VALUES_MAX)),
+        child_pages: tree::ChildPages::default(),
+        tickets: console::logins::LoginTickets::default(),
+        recent: Mutex::default(),
+        session_listing: Mutex::default(),
+    });
+    for (listener, _) in &ports {
+        listener.set_nonblocking(true)?;
+    }
+    let thread = thread::Builder::new().name("admin".to_owned()).spawn(move || {
+        memory::stay_small();
+        runtime.block_on(async {
+            let room = Arc::new(seats::Seats::default());
+            for (listener, offer) in ports {
+                if offer == Offer::Everything {
+                    drop(tokio::spawn(probe(Arc::clone(&service))));
+                }
+                match tokio::net::TcpListener::from_std(listener) {
+                    Ok(listener) => {
+                        let (service, room) = (Arc::clone(&service), Arc::clone(&room));
+                        drop(tokio::spawn(http::listen(listener, offer, service, room)))
+                    }
+                    Err(error) => log::error!(target: LOG_TARGET, "cannot start the HTTP listener: {error}. ZooKeeper clients are not affected; fix the cause and restart"),
+                }
+            }
+            drop(tokio::spawn(record(service)));
+            // An error means that the sender was dropped, which is also a stop signal.
+            if stopped.await.is_ok() {
+                let _ = tokio::time::timeout(FINISH, room.emptied()).await;
+            }
+        });
+        // Do not wait for threads that are blocked on a hung disk.
+        runtime.shutdown_background();
+    })?;
+    Ok(Admin { stop: Some(stop), thread: Some(thread) })
+}
+
+impl Admin {
+    /// Stops when the answers that are on their way have left, or soon.
+    pub fn finish(mut self) {
+        if let Some(stop) = self.stop.take() {
+            let _ = stop.send(());
+        }
+    }
+}
+
+impl Drop for Admin {
+    fn drop(&mut self) {
+        drop(self.stop.take());
+        if let Some(thread) = self.thread.take()
+            && thread.join().is_err()
+        {
+            log::error!(target: LOG_TARGET, "the admin thread panicked");
+        }
+    }
+}
+
+/// Asks the other members how they are, for ever.
+async fn probe(service: Arc<Service>) {
+    if let Some(cfg) = service.context.member.clone() {
+        service.probes.run(cfg, Arc::clone(&service.sources.board)).await;
+    }
+}
+
+/// Adds to the history for ever.
+async fn record(service: Arc<Service>) {
+    let mut pace = tokio::time::interval(SAMPLE_EVERY);
+    let mut leader = None;
+    loop {
+        pace.tick().await;
+        let registry = &service.sources.board;
+        // The list of events should say why a leader was lost.
+        let (before, now) = (leader, registry.events().leader());
+        if before.is_some() && before != now {
+            service.probes.request();
+        }
+        leader = now;
+        service.tickets.expire(Instant::now());
+        registry.look_at_cpu();
+        memory::give_back_if_requested();
+        service.history.note(Instant::now(), registry.totals(), &registry.status(Word::Ruok));
+    }
+}
+
+/// The state that the request handlers share.
+struct Service {
+    sources: Sources,
+    keys: AdminKeys,
+    context: Context,
+    hosts: origin::AllowedHosts,
+    paces: Paces,
+    feed_limits: feed::FeedLimits,
+    history: Recording,
+    probes: Probes,
+    export_turn: Arc<Semaphore>,
+    history_turn: Arc<Semaphore>,
+    parked_sessions: edit::parked::ParkedSessions,
+    large_values: Arc<Semaphore>,
+    child_pages: tree::ChildPages,
+    tickets: console::logins::LoginTickets,
+    recent: Mutex<recent::RecentPages>,
+    /// Held while sessions are listed.
+    session_listing: Mutex<()>,
+}
+
+impl Service {
+    /// The size of the largest request that a client may send.
+    fn request_bytes_max(&self) -> usize {
+        self.context.frame_bytes_limit.unwrap_or(zkfast_config::limits::FRAME_BYTES_DEFAULT) as usize
+    }
+
+    /// How long a connection may be silent.
+    fn idle_timeout(&self) -> Duration {
+        Duration::from_millis(self.keys.idle_timeout_ms.into())
+    }
+
+    /// The answer to a command that is no listing.
+    async fn run(&self, command: &Command, query: &Query) -> Result<Fields, String> {
+        let registry = &self.sources.board;
+        match command.act() {
+            Act::ResetServer if registry.is_serving() => registry.reset(),
+            Act::SetTraceMask => {
+                let mask = query.get("traceMask").and_then(|text| text.parse().ok());
+                registry.set_trace_mask(mask.ok_or("traceMask must be a whole number")?);
+            }
+            _ => {}
+        }
+        let status = self.status(command.word).await?;
+        let files = if command.reads_disk { self.files(&status).await? } else { Files::default() };
+        let configuration = &self.sources.configuration;
+        Ok(command.answer(&Facts { picture: &status, configuration, files, now_ms: calendar::wall_ms() }))
+    }
+
+    /// The metrics for Prometheus.
+    async fn metrics(&self, is_conventional: bool) -> Result<String, String> {
+        Ok(prometheus::page(&catalog::all(&self.status(Word::Mntr).await?), is_conventional))
+    }
+
+    /// The server as `word` shows it.
+    async fn status(&self, word: Word) -> Result<StatusSnapshot, String> {
+        let gathered = self.gather(word).await?;
+        let mut status = self.sources.board.status(word);
+        if let Some(gather) = gathered {
+            gather.fill(&mut status);
+        }
+        Ok(status)
+    }
+
+    /// The rows of the cores, if `word` needs any and this server has a role.
+    async fn gather(&self, word: Word) -> Result<Option<Arc<Gather>>, String> {
+        if (word.needs_cores() || word == Word::Mntr) && self.sources.board.is_serving() {
+            self.ask_cores(word, None).await.map(Some)
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// Has every client core carry out `task`. It takes the route of `cons`, which reaches all cores and waits for no other listing.
+    async fn run_task(&self, task: OperatorTask) -> Result<(), String> {
+        self.ask_cores(Word::Cons, Some(task)).await.map(drop)
+    }
+
+    async fn ask_cores(&self, word: Word, task: Option<OperatorTask>) -> Result<Arc<Gather>, String> {
+        let answered = Arc::new(Notify::new());
+        let wake = Arc::clone(&answered);
+        let inquirer = Inquirer::Thread(Box::new(move || wake.notify_one()));
+        let gather = Arc::new(Gather::new(word, inquirer, self.sources.client_cores).with_task(task));
+        if !(self.sources.inquire)(&Inquiry::Rows(Arc::clone(&gather))) {
+            return Err("the server is too busy to answer this".to_owned());
+        }
+        if tokio::time::timeout(TIMEOUT, answered.notified()).await.is_err() {
+            return Err(format!("a core of the server has not answered within {} s", TIMEOUT.as_secs()));
+        }
+        Ok(gather)
+    }
+
+    /// A read handle on the tree, for this thread or one that it starts.
+    async fn handle(&self, wanted: ReadHandleKind) -> Result<ReadHandle, String> {
+        let answered = Arc::new(Notify::new());
+        let wake = Arc::clone(&answered);
+        let handle_request = Arc::new(ReadHandleRequest::new(wanted, Box::new(move || wake.notify_one())));
+        if !(self.sources.inquire)(&Inquiry::Tree(Arc::clone(&handle_request))) {
+            return Err("the server is too busy to answer this".to_owned());
+        }
+        if tokio::time::timeout(TIMEOUT, answered.notified()).await.is_err() {
+            return Err(format!("the server has not answered within {} s", TIMEOUT.as_secs()));
+        }
+        handle_request.take().ok_or_else(|| commands::NOT_SERVING.to_owned())
+    }
+
+    /// A reader of individual nodes.
+    async fn reader(&self) -> Result<Reader, String> {
+        match self.handle(ReadHandleKind::Reader).await? {
+            ReadHandle::Reader(reader) => Ok(reader),
+            _ => unreachable!("a reader was asked for"),
+        }
+    }
+
+    /// The files in the server's directories.
+    async fn files(&self, status: &StatusSnapshot) -> Result<Files, String> {
+        let (dirs, settings) = (self.sources.dirs.clone(), status.settings.clone());
+        let reading = tokio::task::spawn_blocking(move || Files {
+            data_bytes: directory_bytes(&settings.data_dir),
+            log_bytes: directory_bytes(&settings.data_log_dir),
+            snapshot: last_snapshot(&dirs),
+        });
+        match tokio::time::timeout(TIMEOUT, reading).await {
+            Ok(Ok(files)) => Ok(files),
+            _ => Err(format!("the disk has not answered within {} s", TIMEOUT.as_secs())),
+        }
+    }
+}
+
+/// The newest snapshot, and when it was written.
+fn last_snapshot(dirs: &DataDirs) -> Option<(Zxid, u64)> {
+    let newest = dirs.snapshots().ok()?.pop()?;
+    let written = newest.path.metadata().and_then(|facts| facts.modified()).ok()?;
+    Some((newest.zxid, written.duration_since(UNIX_EPOCH).ok()?.as_secs()))
+}

@@ -1,0 +1,192 @@
+//! The metrics as Prometheus reads them (text format 0.0.4, row O105): Apache's names, without the `zk_` of `mntr`.
+//!
+//! Prometheus' linter rejects some of these names, because counters should end in `_total`, but existing dashboards and alerts
+//! depend on them. New deployments can opt into names and units that follow Prometheus conventions.
+
+use super::catalog::{Measure, Metric, QUANTILES, Value, meaning};
+use std::{borrow::Cow, collections::BTreeMap, fmt::Write};
+
+/// The HTTP content type.
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// The page. Words, such as the role, become the labels of `server_info`.
+pub fn page(metrics: &[Metric], is_conventional: bool) -> String {
+    let mut out = String::with_capacity(16_384);
+    let mut words = Vec::new();
+    // Samples with the same name must be adjacent.
+    let mut by_name: BTreeMap<&str, Vec<&Metric>> = BTreeMap::new();
+    for metric in metrics {
+        match &metric.measure {
+            Measure::Text(text) => words.push((metric.name.as_str(), text.as_str())),
+            // Here durations have decimals.
+            Measure::Summary(summary) if summary.is_finer() => {}
+            _ => by_name.entry(&metric.name).or_default().push(metric),
+        }
+    }
+    head(&mut out, "server_info", "version, role and state of this server", "gauge");
+    sample(&mut out, "server_info", &words, 1.0);
+    for (name, metrics) in by_name {
+        let kind = match &metrics[0].measure {
+            Measure::Text(_) | Measure::Gauge(_) => "gauge",
+            Measure::Counter(_) => "counter",
+            Measure::Summary(summary) if summary.buckets.is_empty() => "summary",
+            Measure::Summary(_) => "histogram",
+        };
+        let meaning = meaning(name).unwrap_or(name);
+        let (name, meaning, per_unit) = match is_conventional {
+            true => conventional(name, meaning, kind),
+            false => (name.into(), meaning.into(), 1.0),
+        };
+        head(&mut out, &name, &meaning, kind);
+        for metric in metrics {
+            put(&mut out, &name, per_unit, metric);
+        }
+    }
+    out
+}
+
+/// The name and description by Prometheus conventions, and the divisor for values: durations are in seconds.
+fn conventional<'a>(name: &str, meaning: &str, kind: &str) -> (Cow<'a, str>, Cow<'a, str>, f64) {
+    let name = name.replace("op_count_total", "ops").replace("op_count_", "op_");
+    let stem = ["_count", "_ms", "_us"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(&name);
+    let units = [("milliseconds", 1e3), ("microseconds", 1e6)];
+    let (unit, meaning, per_unit) = match units.into_iter().find(|(word, _)| meaning.ends_with(word)) {
+        Some((word, per_second)) => ("_seconds", meaning.replace(word, "seconds"), per_second),
+        None => ("", meaning.to_owned(), 1.0),
+    };
+    // The flushes' time is a summary too.
+    let form = if kind == "histogram" { "_distribution" } else { "" };
+    let end = if kind == "counter" { "_total" } else { "" };
+    (format!("zookeeper_{stem}{form}{unit}{end}").into(), meaning.into(), per_unit)
+}
+
+// Writing to a String cannot fail; `let _ =` says so.
+
+fn head(out: &mut String, name: &str, meaning: &str, kind: &str) {
+    let _ = write!(out, "# HELP {name} {meaning}\n# TYPE {name} {kind}\n");
+}
+
+fn put(out: &mut String, name: &str, per_unit: f64, metric: &Metric) {
+    let labels: Vec<(&str, &str)> = metric.key.iter().map(|key| ("key", key.as_str())).collect();
+    match &metric.measure {
+        Measure::Text(_) | Measure::Gauge(Value::Text(_)) => {}
+        Measure::Gauge(Value::Integer(number)) => sample(out, name, &labels, *number as f64 / per_unit),
+        Measure::Gauge(Value::Double(number)) => sample(out, name, &labels, number / per_unit),
+        Measure::Counter(count) => sample(out, name, &labels, *count as f64 / per_unit),
+        Measure::Summary(summary) => {
+            let mut part = |name: &str, label: &str, text: &str, value| {
+                sample(out, name, &[&labels[..], &[(label, text)]].concat(), value);
+            };
+            if summary.buckets.is_empty() {
+                for ((_, below), value) in QUANTILES.iter().zip(summary.quantiles.iter().flatten()) {
+                    part(name, "quantile", &below.to_string(), value / per_unit);
+                }
+            } else {
+                let name = format!("{name}_bucket");
+                for (bound, count) in &summary.buckets {
+                    part(&name, "le", &(bound / per_unit).to_string(), *count as f64);
+                }
+                part(&name, "le", "+Inf", summary.count as f64);
+            }
+            sample(out, &format!("{name}_sum"), &labels, summary.sum / per_unit);
+            sample(out, &format!("{name}_count"), &labels, summary.count as f64);
+        }
+    }
+}
+
+fn sample(out: &mut String, name: &str, labels: &[(&str, &str)], value: f64) {
+    out.push_str(name);
+    for (index, (label, text)) in labels.iter().enumerate() {
+        out.push(if index == 0 { '{' } else { ',' });
+        out.extend([label, "=\""]);
+        for char in text.chars() {
+            match char {
+                '\\' | '"' => out.extend(['\\', char]),
+                '\n' => out.push_str(r"\n"),
+                _ => out.push(char),
+            }
+        }
+        out.push('"');
+    }
+    if !labels.is_empty() {
+        out.push('}');
+    }
+    let _ = writeln!(out, " {value}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::snapshot::{
+        DiskSpace, LeaderStatus, LearnerStatus, QuorumStatus, QuotaStatus, StatusSnapshot,
+    };
+    use crate::output::catalog;
+
+    fn whole() -> StatusSnapshot {
+        let learners =
+            [1, 3].map(|id| LearnerStatus { server: zkfast_wire::ServerId(id), ..LearnerStatus::default() });
+        let quorum = QuorumStatus {
+            observed: Some(zkfast_wire::ServerId(2)),
+            leader: Some(LeaderStatus::default()),
+            learners: learners.into(),
+            ..QuorumStatus::default()
+        };
+        let quota = |namespace: &str| QuotaStatus {
+            namespace: namespace.into(),
+            limit: Some((9, -1)),
+            usage: Some((3, 70)),
+        };
+        let mut status = StatusSnapshot {
+            quorum: Some(quorum),
+            quotas: vec![quota("a"), quota("b\"\\\n")],
+            ..StatusSnapshot::default()
+        };
+        status.totals.quota_refusals = [("a".to_owned(), 4)].into();
+        status.totals.namespaces.insert("a".to_owned(), [[1, 2], [3, 4]]);
+        status.disks.push(DiskSpace { directory: "log", free_bytes: 1, total_bytes: 2 });
+        status.cores.push(Default::default());
+        status.certificate_days.insert("client_CN_a".to_owned(), 1.5);
+        status.core_cpu_ms.insert("pipeline".to_owned(), 10);
+        let gets = crate::metrics::Histogram::default();
+        [2047, 2048].into_iter().for_each(|ns| gets.record(ns));
+        status.totals.operation_latencies[0] = gets.read();
+        status
+    }
+
+    /// O105. Danger: a metric has no description, or a description remains for a removed metric.
+    #[test]
+    fn each_metric_has_a_description() {
+        for metric in catalog::all(&whole()) {
+            let is_told = match &metric.measure {
+                Measure::Text(_) => false,
+                Measure::Summary(summary) => !summary.is_finer(),
+                _ => true,
+            };
+            assert!(!is_told || meaning(&metric.name).is_some(), "{}", metric.name);
+        }
+    }
+
+    /// O105. Danger: samples of one name stand apart, or a user's text ends a label: Prometheus refuses the whole page.
+    #[test]
+    fn a_page_is_well_formed() {
+        let page = page(&catalog::all(&whole()), false);
+        assert!(page.contains("\nquota_bytes_usage_per_namespace{key=\"a\"} 70\n"), "{page}");
+        assert!(page.contains("{key=\"b\\\"\\\\\\n\"} 70\n"), "{page}");
+        assert!(page.contains("\nlearner_handler_qp_time_ms{key=\"3\",quantile=\"0.99\"} 0\n"), "{page}");
+        assert!(page.contains("\nack_latency_count{key=\"1\"} 0\n"), "{page}");
+        for (bound, count) in [("1.023", 0), ("2.047", 1), ("4.095", 2), ("+Inf", 2)] {
+            assert!(page.contains(&format!("_us_bucket{{key=\"get\",le=\"{bound}\"}} {count}\n")), "{page}");
+        }
+        let mut seen = std::collections::BTreeSet::new();
+        let mut name = "";
+        for line in page.lines() {
+            if let Some(rest) = line.strip_prefix("# HELP ") {
+                name = rest.split(' ').next().expect("a name");
+                assert!(seen.insert(name), "{name} twice");
+            } else if !line.starts_with('#') {
+                assert!(line.starts_with(name), "{line} below {name}");
+            }
+        }
+        assert!(seen.len() > 80);
+    }
+}

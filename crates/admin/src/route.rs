@@ -1,0 +1,182 @@
+//! Decides which handler answers an HTTP request, and how its caller is identified. It does no I/O.
+//!
+//! `admin.commandURL` may be any prefix, so a path can name both a command and a fixed page. The order of
+//! the match arms decides between them.
+
+use super::{Offer, commands::Command, shed};
+use hyper::Method;
+use zkfast_host::admin::routes;
+
+const READS: &str = "GET, HEAD";
+
+/// A command that disturbs clients, and therefore needs POST.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PostCommand {
+    Handover,
+    CloseSession,
+    Shed,
+}
+
+impl PostCommand {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Handover => routes::HANDOVER,
+            Self::CloseSession => routes::CLOSE_SESSION,
+            Self::Shed => shed::NAMES[0],
+        }
+    }
+}
+
+/// The handler of a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Route<'a> {
+    Metrics,
+    Liveness,
+    Readiness,
+    BackupFeed,
+    Login,
+    Tree,
+    Edit,
+    History,
+    Export,
+    Busiest,
+    Status,
+    /// A file of the console, if there is one with this path.
+    File,
+    CommandList,
+    Sessions,
+    Snapshot,
+    Restore,
+    Post(PostCommand),
+    /// Any other command, known or not.
+    Command(&'a str),
+    NeedsPost(PostCommand),
+    /// The path allows only these methods.
+    WrongMethod(&'static str),
+    /// The metrics port has no other page.
+    OnlyMetrics,
+}
+
+const PAGES: &[(&str, Route<'static>)] = &[
+    ("/metrics", Route::Metrics),
+    ("/livez", Route::Liveness),
+    ("/readyz", Route::Readiness),
+    (routes::SNAPSHOT_PATH, Route::BackupFeed),
+    (routes::LOG_PATH, Route::BackupFeed),
+    ("/console/login", Route::Login),
+    ("/console/tree", Route::Tree),
+    ("/console/history", Route::History),
+    ("/console/export", Route::Export),
+    ("/console/busiest", Route::Busiest),
+    ("/console/status", Route::Status),
+];
+
+/// The commands that are no [`Command`].
+const OWN_HANDLERS: &[(&str, Route<'static>)] = &[
+    ("", Route::CommandList),
+    ("snapshot", Route::Snapshot),
+    ("snap", Route::Snapshot),
+    ("restore", Route::Restore),
+    ("rest", Route::Restore),
+    (routes::SESSIONS, Route::Sessions),
+    (routes::HANDOVER, Route::Post(PostCommand::Handover)),
+    (routes::CLOSE_SESSION, Route::Post(PostCommand::CloseSession)),
+    (shed::NAMES[0], Route::Post(PostCommand::Shed)),
+    (shed::NAMES[1], Route::Post(PostCommand::Shed)),
+];
+
+/// The steps that identify a caller before the handler runs. Each variant includes the ones before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum CallerCheck {
+    /// The peer of the connection is the caller.
+    Peer,
+    /// A trusted proxy may name the caller in X-Forwarded-For.
+    Forwarded,
+    /// A ticket of the console may replace the credentials.
+    Ticket,
+}
+
+impl<'a> Route<'a> {
+    /// `command` is the part of `path` that names a command, if the port offers commands.
+    pub(crate) fn of(
+        offer: Offer,
+        method: &Method,
+        path: &str,
+        command: Option<&'a str>,
+    ) -> (Self, CallerCheck) {
+        let page = Self::of_page(path);
+        let command = command.map(Self::of_command);
+        let is_read = matches!(*method, Method::GET | Method::HEAD);
+        let route = match offer {
+            Offer::Metrics if !is_read => Self::WrongMethod(READS),
+            Offer::Metrics if page == Some(Self::Metrics) => Self::Metrics,
+            Offer::Metrics => Self::OnlyMetrics,
+            Offer::Everything if method == Method::POST => Self::of_post(page, command),
+            Offer::Everything => match command {
+                Some(Self::Post(command)) => Self::NeedsPost(command),
+                _ if !is_read => match Self::of_post(page, command) {
+                    Self::Login => Self::WrongMethod("POST"),
+                    Self::WrongMethod(methods) => Self::WrongMethod(methods),
+                    _ => Self::WrongMethod("GET, HEAD, POST"),
+                },
+                _ => page.filter(|page| *page != Self::Login).or(command).unwrap_or(Self::File),
+            },
+        };
+        // The check depends on the path alone, so it also precedes the refusal of a method.
+        let checks = page.into_iter().chain(command).map(Self::caller_check);
+        let check = checks.max().unwrap_or(CallerCheck::Peer);
+        assert!(check >= route.caller_check(), "a handler gets the caller that it expects");
+        (route, check)
+    }
+
+    fn of_page(path: &str) -> Option<Self> {
+        PAGES.iter().find(|(own, _)| *own == path).map(|(_, route)| *route)
+    }
+
+    fn of_command(name: &'a str) -> Self {
+        OWN_HANDLERS.iter().find(|(own, _)| *own == name).map_or(Self::Command(name), |(_, route)| *route)
+    }
+
+    fn of_post(page: Option<Self>, command: Option<Self>) -> Self {
+        match (page, command) {
+            (Some(Self::Login), _) => Self::Login,
+            (Some(Self::Tree), _) => Self::Edit,
+            (_, Some(command @ (Self::Restore | Self::Post(_)))) => command,
+            _ => Self::WrongMethod(READS),
+        }
+    }
+
+    fn caller_check(self) -> CallerCheck {
+        match self {
+            Self::Command(name) if Command::find(name).is_some_and(Command::is_guarded) => {
+                CallerCheck::Ticket
+            }
+            Self::Login | Self::Tree | Self::Edit | Self::History | Self::Export => CallerCheck::Ticket,
+            Self::Busiest | Self::Sessions | Self::Post(PostCommand::CloseSession) => CallerCheck::Ticket,
+            Self::BackupFeed | Self::Snapshot | Self::Restore => CallerCheck::Forwarded,
+            Self::Post(PostCommand::Handover | PostCommand::Shed) => CallerCheck::Forwarded,
+            Self::Metrics | Self::Liveness | Self::Readiness => CallerCheck::Peer,
+            Self::Status | Self::File | Self::CommandList | Self::Command(_) => CallerCheck::Peer,
+            Self::NeedsPost(_) | Self::WrongMethod(_) | Self::OnlyMetrics => CallerCheck::Peer,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::COMMANDS;
+
+    /// Danger: a new route is open because nobody has asked who may call it.
+    #[test]
+    fn each_route_has_a_row_in_the_table_of_callers() {
+        let test = include_str!("../../../tests/operations/admin/callers.rs");
+        let rows =
+            test.split("const ROWS").nth(1).and_then(|rest| rest.split("];").next()).expect("the table");
+        let words: Vec<&str> = rows.split([' ', '"', '?']).collect();
+        let own = PAGES.iter().chain(OWN_HANDLERS).map(|(name, _)| name);
+        for name in own.chain(COMMANDS.iter().flat_map(|command| command.names)) {
+            assert!(words.contains(name), "{name} has no row");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The history of a znode for the console. It reads the logs and names users, so it needs an administrator
+//! and is audited like a backup. Values and ACLs are shown only to a visitor who may read them.
+
+use super::access::{VisitorRights, visitor};
+use crate::{
+    Service, TIMEOUT,
+    backup::Job,
+    commands::{refusal, success_with},
+    content::{Answer, json, private_json},
+    guard::HttpCall,
+    metrics::four_letter::Word,
+    query::parse_zxid,
+    runtime::{
+        audit::{AuditResult, Audited},
+        memory,
+        read_handle::{ReadHandle, ReadHandleKind},
+    },
+};
+use hyper::StatusCode;
+use std::sync::Arc;
+use zkfast_config::ensemble::HostPort;
+use zkfast_host::history::{HistoryVisitor, ZnodeSearch};
+use zkfast_wire::{Acl, Perms, Stat, Zxid};
+
+/// `/console/history?path=/a&through=0x1f`. Without `through`, the page begins at the newest change.
+pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
+    let job = match Job::admit(call, Audited::Snapshot).await {
+        Ok(job) => job,
+        Err(answer) => return *answer,
+    };
+    if !call.service.keys.may_snapshot {
+        let words = "History is off, like backups, because admin.snapshot.enabled is false.";
+        return job.refuse(StatusCode::NOT_IMPLEMENTED, words.to_owned());
+    }
+    search(call, &job).await.unwrap_or_else(|(status, words)| json(status, &refusal("history", words)))
+}
+
+async fn search(call: HttpCall<'_>, job: &Job) -> Result<Answer, (StatusCode, String)> {
+    let HttpCall { service, query, .. } = call;
+    let path = query.get("path").filter(|path| path.starts_with('/'));
+    let through = query.get("through").map_or(Some(Zxid(i64::MAX)), parse_zxid);
+    let (Some(path), Some(through)) = (path, through) else {
+        let words = "path must begin with /, and through must be a zxid such as 0x1f.";
+        return Err((StatusCode::BAD_REQUEST, words.to_owned()));
+    };
+    let turn = tokio::time::timeout(TIMEOUT, Arc::clone(&service.history_turn).acquire_owned()).await;
+    let turn = turn.map_err(|_| {
+        (StatusCode::TOO_MANY_REQUESTS, "Another search is under way. Try again in a moment.".to_owned())
+    })?;
+    let committed = match service.handle(ReadHandleKind::CommittedLog).await {
+        Ok(ReadHandle::CommittedLog { through, .. }) => through,
+        Ok(_) => unreachable!("the log was requested"),
+        Err(error) => return Err((StatusCode::SERVICE_UNAVAILABLE, error)),
+    };
+    // The tree is read after `committed`, so the search finds no value that a newer ACL protects.
+    let (rights, may_read_today, today) = read_today(call, path).await?;
+    let search = ZnodeSearch {
+        dirs: service.sources.dirs.clone(),
+        path: path.to_owned(),
+        through: committed.min(through),
+        committed,
+        server: client_address(service),
+    };
+    job.audit(AuditResult::Success);
+    // The thread holds the turn, so a caller that disconnects cannot start a second search.
+    let searched = tokio::task::spawn_blocking(move || {
+        let may_read = |acl: &[Acl<'_>]| rights.allow(acl, Perms::READ);
+        let page = search.run_for(&HistoryVisitor { may_read: &may_read, may_read_today, today });
+        let answer = page.map(|page| private_json(&success_with("history", page), turn));
+        memory::give_back();
+        answer
+    });
+    let answer = searched.await.unwrap_or_else(|error| Err(error.into()));
+    answer.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("The logs cannot be read: {error}.")))
+}
+
+/// The visitor's rights, whether they allow reading `path` today, and its stat.
+async fn read_today(
+    call: HttpCall<'_>,
+    path: &str,
+) -> Result<(VisitorRights, bool, Option<Stat>), (StatusCode, String)> {
+    let mut visitor = visitor(call).await?;
+    visitor.proceed().map_err(|(status, words)| (status, words.to_owned()))?;
+    let (may_read, stat) = (visitor.may_read_at(path), visitor.reader.node(path).map(|node| node.stat()));
+    Ok((visitor.rights, may_read, stat))
+}
+
+/// The address at which a command on this host reaches the server.
+pub(crate) fn client_address(service: &Service) -> Option<String> {
+    let settings = service.sources.board.status(Word::Srvr).settings;
+    let ports = [settings.client_port, settings.secure_port];
+    ports.into_iter().zip(&service.context.client_hosts).find_map(|(port, host)| {
+        let host = host.clone().unwrap_or("localhost".to_owned());
+        Some(HostPort { host, port: port.try_into().ok()? }.to_string())
+    })
+}

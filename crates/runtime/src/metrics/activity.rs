@@ -1,0 +1,119 @@
+//! The current activity of a core, for diagnosing a server that seems to hang, and the length of its turns.
+
+use rustix::time::{ClockId, clock_gettime};
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    thread::{self, ThreadId},
+};
+
+/// Reading a thread's CPU time is a system call, so short turns share one reading. A turn appears up to this much longer than it was.
+const SAMPLE_MS: u64 = 4;
+
+/// The activity of a core's thread.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Doing {
+    /// It has not taken a turn yet.
+    Nothing,
+    /// It takes a turn.
+    Turning,
+    /// It waits for something to do.
+    Asleep,
+    /// It writes to the log.
+    Writing,
+}
+
+/// A core's activity, and when it last began a turn: one plain store each time that this changes. Written by whichever
+/// thread takes the core's turns.
+#[derive(Debug, Default)]
+pub struct Activity(AtomicU64);
+
+impl Activity {
+    /// Bits of [`Doing`], below the time.
+    const BITS: u32 = 2;
+
+    /// Records the start of a turn, in milliseconds of the server's clock.
+    #[inline]
+    pub fn turn(&self, now_ms: u64) {
+        self.0.store(now_ms << Self::BITS | Doing::Turning as u64, Relaxed);
+    }
+
+    /// Changes the activity, keeping the start time of the turn.
+    #[inline]
+    pub fn go_on(&self, doing: Doing) {
+        let seen = self.0.load(Relaxed) >> Self::BITS << Self::BITS;
+        self.0.store(seen | doing as u64, Relaxed);
+    }
+
+    /// The core's activity, and when its last turn began.
+    pub fn read(&self) -> (Doing, u64) {
+        let packed = self.0.load(Relaxed);
+        let all = [Doing::Nothing, Doing::Turning, Doing::Asleep, Doing::Writing];
+        (all[(packed & ((1 << Self::BITS) - 1)) as usize], packed >> Self::BITS)
+    }
+}
+
+/// Measures the turns of one event loop in CPU time.
+#[derive(Debug, Default)]
+pub struct TurnMeter {
+    sampled_ms: u64,
+    /// The last reading, microseconds. The pipeline can move to another thread.
+    cpu: Option<(ThreadId, u64)>,
+}
+
+impl TurnMeter {
+    /// Call between two turns. If it takes a sample, returns the elapsed time and the CPU time since the last one, in milliseconds.
+    #[inline]
+    pub fn note(&mut self, now_ms: u64, longest_ms: &AtomicU64) -> Option<(u64, u64)> {
+        if now_ms < self.sampled_ms + SAMPLE_MS { None } else { self.sample(now_ms, longest_ms) }
+    }
+
+    /// Leaves a wait whose cause is known out of the next sample's elapsed time.
+    #[inline]
+    pub const fn skip(&mut self, waited_ms: u64) {
+        self.sampled_ms += waited_ms;
+    }
+
+    #[cold]
+    fn sample(&mut self, now_ms: u64, longest_ms: &AtomicU64) -> Option<(u64, u64)> {
+        let (thread, time) = (thread::current().id(), clock_gettime(ClockId::ThreadCPUTime));
+        let cpu_us = time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1000;
+        let elapsed_ms = now_ms - std::mem::replace(&mut self.sampled_ms, now_ms);
+        let (last_thread, last_us) = self.cpu.replace((thread, cpu_us))?;
+        let cpu_ms = if last_thread == thread { (cpu_us - last_us) / 1000 } else { 0 };
+        longest_ms.fetch_max(cpu_ms, Relaxed);
+        Some((elapsed_ms, cpu_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Danger: a sleep or another thread's work counts as a long turn, or a long turn does not count.
+    #[test]
+    fn turns_are_measured_in_cpu_time_of_their_thread() {
+        let (mut meter, longest_ms) = (TurnMeter::default(), AtomicU64::new(0));
+        let cpu = || std::time::Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+        assert_eq!(meter.note(1000, &longest_ms), None);
+        let begun = cpu();
+        while (cpu() - begun).as_millis() <= 20 {}
+        let (elapsed_ms, cpu_ms) = meter.note(61_000, &longest_ms).unwrap();
+        assert!(elapsed_ms == 60_000 && (20..30_000).contains(&cpu_ms), "{elapsed_ms} {cpu_ms}");
+        thread::scope(|scope| {
+            _ = scope.spawn(|| assert_eq!(meter.note(62_000, &longest_ms), Some((1000, 0))))
+        });
+        assert_eq!(longest_ms.load(Relaxed), cpu_ms);
+    }
+
+    #[test]
+    fn core_activity_includes_the_time_of_its_last_turn() {
+        let activity = Activity::default();
+        assert_eq!(activity.read(), (Doing::Nothing, 0));
+        activity.turn(5000);
+        assert_eq!(activity.read(), (Doing::Turning, 5000));
+        for doing in [Doing::Writing, Doing::Asleep] {
+            activity.go_on(doing);
+            assert_eq!(activity.read(), (doing, 5000));
+        }
+    }
+}

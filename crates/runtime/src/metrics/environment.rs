@@ -1,0 +1,154 @@
+//! Facts about this process and its machine, read from /proc when somebody asks (`envi`, `mntr`, `conf`).
+//!
+//! Each call opens a few files of /proc or one directory: tens of microseconds, nothing that waits for a disk.
+
+use std::fs;
+use std::path::Path;
+
+use zkfast_config::version;
+use zkfast_procfs::ProcessStat;
+
+/// Java's word for a property that has no value (its own `java.compiler` shows it).
+const NOT_APPLICABLE: &str = "<NA>";
+
+/// The lines of `envi` after its title, in Apache's order (row O80). kazoo reads `zookeeper.version` here.
+pub fn entries() -> Vec<(&'static str, String)> {
+    let variable = |name: &str| std::env::var(name).unwrap_or_default();
+    let memory = read("/proc/meminfo");
+    let megabytes = |name: &str| format!("{}MB", kib(&memory, name) / 1024);
+    let architecture = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        other => other,
+    };
+    vec![
+        ("zookeeper.version", version::FULL.clone()),
+        ("host.name", kernel("hostname")),
+        ("java.version", NOT_APPLICABLE.to_owned()),
+        ("java.vendor", NOT_APPLICABLE.to_owned()),
+        ("java.home", NOT_APPLICABLE.to_owned()),
+        ("java.class.path", NOT_APPLICABLE.to_owned()),
+        ("java.library.path", NOT_APPLICABLE.to_owned()),
+        ("java.io.tmpdir", std::env::temp_dir().display().to_string()),
+        ("java.compiler", NOT_APPLICABLE.to_owned()),
+        ("os.name", "Linux".to_owned()),
+        ("os.arch", architecture.to_owned()),
+        ("os.version", kernel("osrelease")),
+        ("user.name", user_name()),
+        ("user.home", variable("HOME")),
+        ("user.dir", std::env::current_dir().map_or(String::new(), |dir| dir.display().to_string())),
+        ("os.memory.free", megabytes("MemAvailable:")),
+        ("os.memory.max", megabytes("MemTotal:")),
+        ("os.memory.total", megabytes("MemTotal:")),
+        // Apache 3.10 has renamed the three keys above.
+        ("jvm.memory.free", megabytes("MemAvailable:")),
+        ("jvm.memory.max", megabytes("MemTotal:")),
+        ("jvm.memory.total", megabytes("MemTotal:")),
+    ]
+}
+
+/// The value of the sysctl `kernel.NAME`; empty if it cannot be read.
+pub fn kernel(name: &str) -> String {
+    read(&format!("/proc/sys/kernel/{name}")).trim().to_owned()
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+/// The number in a line such as `MemTotal: 1024 kB`, or 0.
+fn kib(text: &str, name: &str) -> u64 {
+    text.lines()
+        .find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
+        .unwrap_or(0)
+}
+
+/// The name of the account that runs the server: `USER`, or else from /etc/passwd, as services and containers often lack it.
+/// `?`, as in Java, for a user without a name.
+pub fn user_name() -> String {
+    let user = rustix::process::geteuid().as_raw();
+    std::env::var("USER").unwrap_or_else(|_| name_of(user, &read("/etc/passwd")).unwrap_or("?").to_owned())
+}
+
+/// The name of a user in the text of /etc/passwd.
+fn name_of(user: u32, accounts: &str) -> Option<&str> {
+    accounts.lines().find_map(|line| {
+        let mut fields = line.split(':');
+        let name = fields.next()?;
+        (fields.nth(1)?.parse() == Ok(user)).then_some(name)
+    })
+}
+
+/// Open file descriptors of this process. Since Linux 6.2 the size of the directory says it; before, they are counted.
+pub fn open_files() -> u64 {
+    match fs::metadata("/proc/self/fd").map(|directory| directory.len()) {
+        Ok(count) if count > 0 => count,
+        _ => fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count() as u64),
+    }
+}
+
+/// Memory of this process, bytes; 0 if the kernel does not tell.
+pub fn resident_bytes() -> u64 {
+    kib(&read("/proc/self/status"), "VmRSS:") * 1024
+}
+
+/// Name and CPU time in milliseconds of each thread but the first, which bears the name of the program.
+pub fn thread_cpu_ms() -> Vec<(String, u64)> {
+    let threads = ProcessStat::of_threads("/proc/self");
+    let others = threads.iter().filter(|thread| thread.id != std::process::id());
+    others.map(|thread| (thread.name.clone(), thread.cpu_time().as_millis() as u64)).collect()
+}
+
+/// The soft limit on open file descriptors, `u64::MAX` if there is none.
+pub fn max_files() -> u64 {
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// Bytes of all files below `dir`, as `ZooKeeperServer.getDirSize` counts them: the length that each file has, not the
+/// space that it takes. 0 if the directory cannot be read.
+pub fn directory_bytes(dir: &Path) -> u64 {
+    let Ok(entries) = fs::read_dir(dir) else { return 0 };
+    entries
+        .flatten()
+        .map(|entry| match entry.metadata() {
+            Ok(facts) if facts.is_dir() => directory_bytes(&entry.path()),
+            Ok(facts) => facts.len(),
+            Err(_) => 0,
+        })
+        .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn process_environment_is_reported() {
+        let entries = entries();
+        assert_eq!(entries.len(), 21);
+        for name in ["zookeeper.version", "host.name", "os.name", "os.arch", "os.version", "os.memory.max"] {
+            let value = &entries.iter().find(|(entry, _)| *entry == name).expect(name).1;
+            assert!(!value.is_empty() && value != "0MB", "{name}");
+        }
+        assert!(open_files() >= 3 && max_files() >= open_files());
+    }
+
+    #[test]
+    fn a_user_has_the_name_of_its_account() {
+        let accounts =
+            "root:x:0:0:root:/root:/bin/sh\nbroken\nzookeeper:x:117:125::/var/lib/zookeeper:/bin/false\n";
+        assert_eq!(name_of(0, accounts), Some("root"));
+        assert_eq!(name_of(117, accounts), Some("zookeeper"));
+        assert_eq!(name_of(125, accounts), None, "a group");
+        assert!(!user_name().is_empty());
+    }
+
+    #[test]
+    fn a_directory_s_bytes_are_those_of_its_files() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        fs::create_dir(dir.path().join("version-2")).expect("directory");
+        fs::write(dir.path().join("version-2/log.1"), [0; 700]).expect("file");
+        fs::write(dir.path().join("myid"), "1\n").expect("file");
+        assert_eq!(directory_bytes(dir.path()), 702);
+        assert_eq!(directory_bytes(&dir.path().join("absent")), 0);
+    }
+}

@@ -1,0 +1,170 @@
+//! The four-letter commands: their names, the data that they need, and their side effects (rows O43, O72-O87).
+//!
+//! The connection that reads the word calls [`Word::parse`], checks the whitelist, fetches the data given by
+//! [`Word::needs`], performs [`Word::act`], writes the text that `zkfast-admin` renders, and closes. It must
+//! also answer a client that has already closed its sending side (`nc`, row O124).
+
+use zkfast_wire::OpCode;
+
+macro_rules! words {
+    ($($(#[$doc:meta])* $word:ident = $text:literal, $needs:ident;)*) => {
+        /// A word that we answer.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Word {
+            $($(#[$doc])* $word,)*
+        }
+
+        impl Word {
+            /// Every word.
+            pub const ALL: &'static [Self] = &[$(Self::$word,)*];
+
+            /// The word as sent.
+            pub const fn text(self) -> &'static str {
+                match self {
+                    $(Self::$word => $text,)*
+                }
+            }
+
+            /// The data that must be in the status snapshot beside the numbers.
+            pub const fn needs(self) -> Needs {
+                match self {
+                    $(Self::$word => Needs::$needs,)*
+                }
+            }
+        }
+    };
+}
+
+/// Lists that the status snapshot must hold for a word.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Needs {
+    /// None.
+    Numbers,
+    /// `connections` of every core.
+    Connections,
+    /// `watches` of every core.
+    Watches,
+    /// `connections` of every core, `sessions_dump` of the pipeline.
+    Sessions,
+    /// `digests` of the pipeline.
+    Digests,
+}
+
+/// The side effect of a four-letter word.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Act {
+    /// Nothing.
+    Tell,
+    /// [`super::MetricsRegistry::reset`].
+    ResetServer,
+    /// Every core starts the counts of its connections again.
+    ResetConnections,
+    /// [`super::MetricsRegistry::set_trace_mask`], with the eight bytes after the word.
+    SetTraceMask,
+}
+
+words! {
+    /// Is the process alive?
+    Ruok = "ruok", Numbers;
+    /// Role, counts and latencies.
+    Srvr = "srvr", Numbers;
+    /// As `srvr`, with a line for each connection.
+    Stat = "stat", Connections;
+    /// The configuration in use.
+    Conf = "conf", Numbers;
+    /// Every metric.
+    Mntr = "mntr", Numbers;
+    /// Does it take writes?
+    Isro = "isro", Numbers;
+    /// Version and machine.
+    Envi = "envi", Numbers;
+    /// Sizes of the data directories.
+    Dirs = "dirs", Numbers;
+    /// Every connection in full.
+    Cons = "cons", Connections;
+    /// Start the counts of all connections again.
+    Crst = "crst", Numbers;
+    /// Start the counts of the server again.
+    Srst = "srst", Numbers;
+    /// Watches, counted.
+    Wchs = "wchs", Watches;
+    /// Watches by session.
+    Wchc = "wchc", Watches;
+    /// Watches by path.
+    Wchp = "wchp", Watches;
+    /// Sessions and ephemerals.
+    Dump = "dump", Sessions;
+    /// Digests of the tree after some of the last transactions.
+    Hash = "hash", Digests;
+    /// Returns the trace mask. In Apache it selects what is traced; here it is only stored and reported.
+    Gtmk = "gtmk", Numbers;
+    /// Sets the trace mask.
+    Stmk = "stmk", Numbers;
+    /// ClickHouse Keeper's feature flags.
+    Ftfl = "ftfl", Numbers;
+    /// ClickHouse Keeper's API version.
+    Apiv = "apiv", Numbers;
+    /// The position in the log, in ClickHouse Keeper's terms.
+    Lgif = "lgif", Numbers;
+}
+
+impl Word {
+    /// The word in the first four bytes of a connection.
+    #[inline]
+    pub fn parse(bytes: &[u8; 4]) -> Option<Self> {
+        Self::ALL.iter().copied().find(|word| word.text().as_bytes() == bytes)
+    }
+
+    /// The side effect of a four-letter word. Only for a word that the whitelist allows, on a server that
+    /// serves.
+    pub const fn act(self) -> Act {
+        match self {
+            Self::Srst => Act::ResetServer,
+            Self::Crst => Act::ResetConnections,
+            Self::Stmk => Act::SetTraceMask,
+            _ => Act::Tell,
+        }
+    }
+
+    /// Whether the word needs rows, or an action, of each core.
+    pub fn needs_cores(self) -> bool {
+        self.needs() != Needs::Numbers || self.act() == Act::ResetConnections
+    }
+}
+
+/// Are these bytes a word, and not the length of a first packet? As a length each would be above a gigabyte.
+#[inline]
+pub fn is_command(bytes: &[u8; 4]) -> bool {
+    Word::parse(bytes).is_some()
+}
+
+/// Four letters (or six) for an operation, as the `lop` of `cons` (`FinalRequestProcessor`).
+pub const fn operation_name(op: OpCode) -> &'static str {
+    match op {
+        OpCode::Ping => "PING",
+        OpCode::CreateSession => "SESS",
+        OpCode::Multi => "MULT",
+        OpCode::MultiRead => "MLTR",
+        OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => "CREA",
+        OpCode::Delete | OpCode::DeleteContainer => "DELE",
+        OpCode::SetData => "SETD",
+        OpCode::Reconfig => "RECO",
+        OpCode::SetAcl => "SETA",
+        OpCode::CloseSession => "CLOS",
+        OpCode::Sync => "SYNC",
+        OpCode::Check => "CHEC",
+        OpCode::Exists => "EXIS",
+        OpCode::GetData => "GETD",
+        OpCode::SetWatches => "SETW",
+        OpCode::SetWatches2 => "STW2",
+        OpCode::AddWatch => "ADDW",
+        OpCode::GetAcl => "GETA",
+        OpCode::GetChildren | OpCode::GetChildren2 => "GETC",
+        OpCode::GetAllChildrenNumber => "GETACN",
+        OpCode::CheckWatches => "CHKW",
+        OpCode::RemoveWatches => "REMW",
+        OpCode::WhoAmI => "HOMI",
+        OpCode::GetEphemerals => "GETE",
+        OpCode::Auth | OpCode::Sasl | OpCode::Error => "NA",
+    }
+}

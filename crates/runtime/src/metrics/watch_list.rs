@@ -1,0 +1,194 @@
+//! The rows of `wchs`, `wchc` and `wchp` (row W25), stored compactly: there may be millions. `wchs` only counts.
+
+use hashbrown::HashSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use zkfast_wire::SessionId;
+
+/// A path, and a session that watches it.
+pub type WatchRow<'a> = (&'a str, SessionId);
+
+/// Watches, in pieces that are copied one at a time.
+#[derive(Debug, Default)]
+pub struct WatchListing {
+    pieces: Vec<WatchPiece>,
+    /// For `wchs`, in place of the pieces: one for each core.
+    counts: Vec<WatchCounts>,
+}
+
+/// The watches of one core, counted.
+#[derive(Debug)]
+pub struct WatchCounts {
+    sessions: HashSet<SessionId>,
+    watches: usize,
+    paths: usize,
+    /// With several cores, a hash of each path: a path that is watched on two of them counts once.
+    hashes: Option<Vec<u64>>,
+}
+
+impl WatchCounts {
+    /// Counts a path, unless it has no watchers.
+    pub fn add(&mut self, path: &str, sessions: impl Iterator<Item = SessionId>) {
+        let before = self.watches;
+        for session in sessions {
+            self.sessions.insert(session);
+            self.watches += 1;
+        }
+        if self.watches > before {
+            match &mut self.hashes {
+                Some(hashes) => hashes.push(BuildHasherDefault::<DefaultHasher>::new().hash_one(path)),
+                None => self.paths += 1,
+            }
+        }
+    }
+
+    fn hashes(&self) -> &[u64] {
+        self.hashes.as_deref().unwrap_or_default()
+    }
+}
+
+/// Some paths with their watchers.
+#[derive(Debug, Default)]
+pub struct WatchPiece {
+    paths: String,
+    /// Each with the start and the end of its path in `paths`.
+    rows: Vec<(SessionId, u32, u32)>,
+}
+
+impl WatchPiece {
+    /// Adds a path, unless it has no watchers.
+    pub fn push(&mut self, path: &str, sessions: impl Iterator<Item = SessionId>) {
+        let offset = |bytes| u32::try_from(bytes).expect("a piece is a few megabytes");
+        let (start, end, before) =
+            (offset(self.paths.len()), offset(self.paths.len() + path.len()), self.rows.len());
+        self.rows.extend(sessions.map(|session| (session, start, end)));
+        if self.rows.len() > before {
+            self.paths.push_str(path);
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.paths.len() + size_of_val(&self.rows[..])
+    }
+}
+
+impl WatchListing {
+    pub fn push(&mut self, mut piece: WatchPiece) {
+        piece.paths.shrink_to_fit();
+        piece.rows.shrink_to_fit();
+        self.pieces.push(piece);
+    }
+
+    /// The counts of this core, which is one of `cores`.
+    pub fn counts(&mut self, cores: usize) -> &mut WatchCounts {
+        if self.counts.is_empty() {
+            let hashes = (cores > 1).then(Vec::new);
+            self.counts.push(WatchCounts { sessions: HashSet::new(), watches: 0, paths: 0, hashes });
+        }
+        &mut self.counts[0]
+    }
+
+    fn hash_count(&self) -> usize {
+        self.counts.iter().map(|core| core.hashes().len()).sum()
+    }
+
+    /// The sum of the cores' counts. A session is on one core.
+    fn counted(&self) -> WatchSummary {
+        let mut hashes = self.counts.iter().map(WatchCounts::hashes).collect::<Vec<_>>().concat();
+        hashes.sort_unstable();
+        hashes.dedup();
+        let sum = |of: fn(&WatchCounts) -> usize| self.counts.iter().map(of).sum::<usize>();
+        WatchSummary {
+            connections: sum(|core| core.sessions.len()),
+            paths: hashes.len() + sum(|core| core.paths),
+            watches: sum(|core| core.watches),
+        }
+    }
+
+    pub fn append(&mut self, mut other: Self) {
+        self.counts.append(&mut other.counts);
+        self.pieces.append(&mut other.pieces);
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.pieces.iter().map(WatchPiece::bytes).sum::<usize>() + self.hash_count() * size_of::<u64>()
+    }
+
+    /// The number of rows or hashes to sort.
+    pub fn len(&self) -> usize {
+        self.pieces.iter().map(|piece| piece.rows.len()).sum::<usize>() + self.hash_count()
+    }
+
+    /// In no order. A watch that was set again while the list was made may be there twice.
+    pub fn rows(&self) -> WatchRows<'_> {
+        if !self.counts.is_empty() {
+            return WatchRows(Vec::new(), Some(self.counted()));
+        }
+        let mut rows = Vec::with_capacity(self.len());
+        for piece in &self.pieces {
+            let path = |start: u32, end: u32| &piece.paths[start as usize..end as usize];
+            rows.extend(piece.rows.iter().map(|(session, start, end)| (path(*start, *end), *session)));
+        }
+        WatchRows(rows, None)
+    }
+}
+
+/// Watches that are about to be printed, or only their counts.
+pub struct WatchRows<'a>(Vec<WatchRow<'a>>, Option<WatchSummary>);
+
+/// The counts that `wchs` reports.
+pub struct WatchSummary {
+    pub connections: usize,
+    pub paths: usize,
+    pub watches: usize,
+}
+
+impl<'a> WatchRows<'a> {
+    /// Of paths by session.
+    pub fn of(watches: &'a [(SessionId, Vec<String>)]) -> Self {
+        Self(
+            watches
+                .iter()
+                .flat_map(|(session, paths)| paths.iter().map(|path| (&**path, *session)))
+                .collect(),
+            None,
+        )
+    }
+
+    /// Bytes of the paths of all rows, with `row_bytes` more for each.
+    pub fn text_bytes(&self, row_bytes: usize) -> usize {
+        self.0.iter().map(|(path, _)| path.len() + row_bytes).sum()
+    }
+
+    /// The rows of each path, sorted.
+    pub fn by_path(&mut self) -> impl Iterator<Item = &[WatchRow<'a>]> {
+        self.0.sort_unstable();
+        self.0.dedup();
+        self.0.chunk_by(|one, other| one.0 == other.0)
+    }
+
+    /// The rows of each session, sorted.
+    pub fn by_session(&mut self) -> impl Iterator<Item = &[WatchRow<'a>]> {
+        self.0.sort_unstable_by_key(|(path, session)| (*session, *path));
+        self.0.dedup();
+        self.0.chunk_by(|one, other| one.1 == other.1)
+    }
+
+    pub fn summary(mut self) -> WatchSummary {
+        if let Some(counted) = self.1 {
+            return counted;
+        }
+        let paths = self.by_path().count();
+        let mut sessions = HashSet::new();
+        for (_, session) in &self.0 {
+            sessions.insert(*session);
+        }
+        WatchSummary { connections: sessions.len(), paths, watches: self.0.len() }
+    }
+
+    /// As paths by session.
+    pub fn into_lists(mut self) -> Vec<(SessionId, Vec<String>)> {
+        let list =
+            |rows: &[WatchRow<'_>]| (rows[0].1, rows.iter().map(|(path, _)| (*path).to_owned()).collect());
+        self.by_session().map(list).collect()
+    }
+}

@@ -1,0 +1,231 @@
+//! Audit events (O107) and their queue from the cores to the audit log.
+//!
+//! A core sends a compact event; one thread formats each as a line (`admin/audit`). Where `audit.enable` is not set, there is
+//! no [`AuditSender`], and a core gets `None`.
+//!
+//! An ordinary log line may be dropped, but an audit line is not: a thread that finds the queue full waits
+//! for room. If the disk of the audit log hangs, one core waits for `TIMEOUT`, and its line is counted as
+//! lost. No other thread waits until the writer makes progress. The log then reports how many lines are
+//! missing, and where.
+
+use crossbeam::channel::{Receiver, Sender, TrySendError, bounded};
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use zkfast_wire::{Id, SessionId};
+
+/// How long a core waits for room while nothing is written: less than the shortest tick that anybody uses.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// An operation by Apache's name (`AuditConstants`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Audited {
+    /// This process began to serve, or could not.
+    ServerStart,
+    /// The server was requested to stop.
+    ServerStop,
+    /// A node was created.
+    Create,
+    /// A node was removed.
+    Delete,
+    /// A node's data was set.
+    SetData,
+    /// A node's ACL was set.
+    SetAcl,
+    /// A failed multi: none of its operations was applied.
+    Multi,
+    /// The ensemble was reconfigured.
+    Reconfig,
+    /// An ephemeral node was deleted because its session ended.
+    EphemeralGone,
+    /// The AdminServer's command `snapshot`, which Apache does not audit.
+    Snapshot,
+    /// Its command `restore`.
+    Restore,
+    /// Its command `handover`.
+    Handover,
+    /// Its command `close_session`.
+    CloseSession,
+    /// Its command `shed_connections`.
+    ShedConnections,
+}
+
+impl Audited {
+    /// The operation's name in the audit log.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::ServerStart => "serverStart",
+            Self::ServerStop => "serverStop",
+            Self::Create => "create",
+            Self::Delete => "delete",
+            Self::SetData => "setData",
+            Self::SetAcl => "setAcl",
+            Self::Multi => "multiOperation",
+            Self::Reconfig => "reconfig",
+            Self::EphemeralGone => "ephemeralZNodeDeletionOnSessionCloseOrExpire",
+            Self::Snapshot => "snapshot",
+            Self::Restore => "restore",
+            Self::Handover => "handover",
+            Self::CloseSession => "close_session",
+            Self::ShedConnections => "shed_connections",
+        }
+    }
+}
+
+/// The result of the operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AuditResult {
+    /// It was done.
+    Success,
+    /// It was refused.
+    Failure,
+    /// It was requested.
+    Invoked,
+}
+
+/// A client, as the log names it.
+#[derive(Clone, Debug)]
+pub struct AuditedClient {
+    /// The client's authenticated identities.
+    pub identities: Arc<[Id<'static>]>,
+    /// The client's IP address.
+    pub address: IpAddr,
+}
+
+/// One line of the audit log.
+#[derive(Clone, Debug)]
+pub struct AuditEvent {
+    /// For which session.
+    pub session: Option<SessionId>,
+    /// The client that performed the operation; `None` for this server by itself.
+    pub client: Option<AuditedClient>,
+    /// The operation.
+    pub operation: Audited,
+    /// To which node.
+    pub znode: Option<String>,
+    /// The create mode, as the client sent it (OP34).
+    pub create_flags: Option<i32>,
+    /// The new ACL, as Apache writes it.
+    pub acl: Option<String>,
+    /// The result of the operation.
+    pub result: AuditResult,
+}
+
+impl AuditEvent {
+    /// Something that this server did by itself.
+    pub const fn of_server(operation: Audited, result: AuditResult) -> Self {
+        Self { session: None, client: None, operation, znode: None, create_flags: None, acl: None, result }
+    }
+}
+
+/// A command for the writer thread.
+#[derive(Debug)]
+pub enum AuditOrder {
+    /// Write this.
+    Line(AuditEvent),
+    /// The file was moved away: go on in a new one.
+    Reopen,
+    /// Write what came before, then end.
+    Stop,
+}
+
+/// The sending end of the audit queue.
+#[derive(Clone, Debug)]
+pub struct AuditSender {
+    orders: Sender<AuditOrder>,
+    timeout: Duration,
+    lost: Arc<AtomicU64>,
+}
+
+/// The receiving end of the audit queue.
+#[derive(Debug)]
+pub struct AuditReceiver {
+    /// The commands, in order.
+    pub orders: Receiver<AuditOrder>,
+    lost: Arc<AtomicU64>,
+}
+
+/// Creates an audit queue with a capacity of `lines`.
+pub fn audit_lane(lines: usize) -> (AuditSender, AuditReceiver) {
+    let (sender, orders) = bounded(lines);
+    let lost = Arc::new(AtomicU64::new(0));
+    (
+        AuditSender { orders: sender, timeout: TIMEOUT, lost: Arc::clone(&lost) },
+        AuditReceiver { orders, lost },
+    )
+}
+
+impl AuditSender {
+    /// Queues an event. Blocks if the queue is full, as described in the module documentation.
+    #[inline]
+    pub fn tell(&self, event: AuditEvent) {
+        let order = match self.orders.try_send(AuditOrder::Line(event)) {
+            Ok(()) => return,
+            Err(TrySendError::Full(order) | TrySendError::Disconnected(order)) => order,
+        };
+        if self.lost.load(Relaxed) > 0 || self.orders.send_timeout(order, self.timeout).is_err() {
+            self.lost.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Queues a control command; returns false if the writer makes no progress.
+    #[inline]
+    pub fn order(&self, order: AuditOrder) -> bool {
+        self.orders.send_timeout(order, self.timeout).is_ok()
+    }
+}
+
+impl AuditReceiver {
+    /// How many lines were lost since the last call.
+    pub fn take_lost(&self) -> u64 {
+        self.lost.swap(0, Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Instant;
+
+    fn start() -> AuditEvent {
+        AuditEvent::of_server(Audited::ServerStart, AuditResult::Success)
+    }
+
+    /// Danger: a line that could have been written is dropped, as ordinary log lines are.
+    #[test]
+    fn a_slow_writer_is_waited_for() {
+        let (mut sender, receiver) = audit_lane(2);
+        // A stall of this thread must not count as a hung writer.
+        sender.timeout = Duration::from_secs(60);
+        let cores: Vec<_> = (0..3)
+            .map(|_| {
+                let sender = sender.clone();
+                std::thread::spawn(move || (0..1000).for_each(|_| sender.tell(start())))
+            })
+            .collect();
+        drop(sender);
+        assert_eq!(receiver.orders.iter().count(), 3000);
+        cores.into_iter().for_each(|core| core.join().expect("a core"));
+        assert_eq!(receiver.take_lost(), 0);
+    }
+
+    /// Danger: a disk that hangs under the audit log stops the server.
+    #[test]
+    fn a_writer_that_hangs_is_waited_for_once() {
+        let (sender, receiver) = audit_lane(1);
+        let begun = Instant::now();
+        for _ in 0..1000 {
+            sender.tell(start());
+            assert!(begun.elapsed() < 60 * TIMEOUT, "each line waits for the writer");
+        }
+        assert_eq!(receiver.take_lost(), 999);
+        assert!(receiver.orders.try_recv().is_ok());
+        sender.tell(start());
+        assert_eq!((receiver.orders.len(), receiver.take_lost()), (1, 0));
+    }
+}

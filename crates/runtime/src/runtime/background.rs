@@ -1,0 +1,112 @@
+//! Background tasks of a core: writing a snapshot, persisting a number, reading a snapshot.
+
+use super::{
+    clock::{Clock, ManualTime},
+    placement::Everywhere,
+};
+use std::{io, thread::JoinHandle};
+
+/// The scheduler gives it a weight of 110; a core has 1024.
+pub const BACKGROUND_NICE: i32 = 10;
+
+/// Starts background tasks, each on its own thread. With a manual clock a task runs synchronously, unless a hang is being
+/// simulated.
+#[derive(Clone, Copy, Debug)]
+pub struct BackgroundTasks {
+    everywhere: Everywhere,
+    time: Option<&'static ManualTime>,
+}
+
+/// A started background task.
+#[derive(Debug)]
+pub struct BackgroundTask(Option<JoinHandle<()>>);
+
+impl BackgroundTasks {
+    /// Creates the task starter for a server with this clock. Tasks get the calling thread's current CPU affinity, so call this
+    /// before pinning the thread.
+    pub fn new(clock: Clock) -> Self {
+        Self { everywhere: Everywhere::like_this_thread(), time: clock.manual_time() }
+    }
+
+    /// # Errors
+    /// If the thread cannot be created.
+    pub fn start(self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<BackgroundTask> {
+        if self.time.is_some_and(ManualTime::is_work_instant) {
+            work();
+            return Ok(BackgroundTask(None));
+        }
+        let thread = self.everywhere.spawn(name, move || {
+            if self.time.is_none_or(ManualTime::may_work) {
+                work();
+            }
+        });
+        Ok(BackgroundTask(Some(thread?)))
+    }
+
+    /// Whether the clock is manual.
+    #[inline]
+    pub const fn is_simulated(self) -> bool {
+        self.time.is_some()
+    }
+
+    /// Starts a task for which the caller is about to wait. With a manual clock, or if no thread can be created,
+    /// it runs on the calling thread.
+    pub fn start_or_run(self, name: &str, work: impl FnOnce() + Clone + Send + 'static) {
+        if self.time.is_some() || self.everywhere.spawn(name, work.clone()).is_err() {
+            work();
+        }
+    }
+
+    /// Starts a low-priority task. With more threads than CPUs it gets 10 % of a core's time, so it
+    /// progresses without noticeably delaying the cores.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_in_background(
+        self,
+        name: &str,
+        work: impl FnOnce() + Send + 'static,
+    ) -> io::Result<BackgroundTask> {
+        self.start(name, move || {
+            self.lower_priority();
+            work();
+        })
+    }
+
+    /// Runs `work` on a low-priority thread, which inherits the caller's name, and waits for it. If no thread
+    /// can be created, `work` is not run.
+    pub fn try_in_background(self, work: impl FnOnce() + Send) {
+        if self.time.is_some() {
+            return work();
+        }
+        std::thread::scope(|scope| {
+            let _ = std::thread::Builder::new().spawn_scoped(scope, || {
+                self.lower_priority();
+                work();
+            });
+        });
+    }
+
+    /// On Linux this lowers only the calling thread's priority. If it fails, the task competes with the
+    /// cores.
+    pub fn lower_priority(self) {
+        if self.time.is_none() {
+            let _ = rustix::process::nice(BACKGROUND_NICE);
+        }
+    }
+}
+
+impl BackgroundTask {
+    /// Whether it is over.
+    pub fn is_finished(&self) -> bool {
+        self.0.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Waits for its end.
+    ///
+    /// # Errors
+    /// If it panicked.
+    pub fn join(self) -> std::thread::Result<()> {
+        self.0.map_or(Ok(()), JoinHandle::join)
+    }
+}

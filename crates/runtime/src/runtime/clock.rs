@@ -1,0 +1,165 @@
+//! The two clocks: a monotonic clock for deadlines, and the wall clock for ctime and mtime (R16).
+
+use crate::metrics::mutex::locked;
+use std::{
+    sync::{
+        Condvar, Mutex, PoisonError,
+        atomic::{AtomicI64, AtomicU64, Ordering},
+    },
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+use zkfast_config::calendar::wall_ms;
+
+/// Both clocks, as all cores share them; cheap to copy.
+#[derive(Clone, Copy, Debug)]
+pub struct Clock {
+    source: Source,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Source {
+    /// The system clock, measured from server startup.
+    Machine(Instant),
+    Manual(&'static ManualTime),
+}
+
+/// Time that only advances manually, for tests and simulated servers.
+#[derive(Debug, Default)]
+pub struct ManualTime {
+    since_start_ns: AtomicU64,
+    wall_ms: AtomicI64,
+    /// The time that each reading of the monotonic clock takes.
+    reading_ns: AtomicU64,
+    /// The handling of background work: it takes no time, unless it hangs.
+    work: Mutex<BesideWork>,
+    work_changes: Condvar,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum BesideWork {
+    #[default]
+    TakesNoTime,
+    Hangs,
+    IsGivenUp,
+}
+
+impl ManualTime {
+    /// Creates an independent clock that lives as long as the process.
+    pub fn begin() -> &'static Self {
+        Box::leak(Box::default())
+    }
+
+    /// Both clocks go on by `by`.
+    pub fn pass(&self, by: Duration) {
+        self.since_start_ns.fetch_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.leap(i64::try_from(by.as_millis()).unwrap_or(i64::MAX));
+    }
+
+    /// From now on each reading of the monotonic clock advances it by `ns`, so that time slices end within a
+    /// turn.
+    pub fn set_reading_ns(&self, ns: u64) {
+        self.reading_ns.store(ns, Ordering::Relaxed);
+    }
+
+    /// Makes background threads hang from now on, for example to simulate a stalled disk.
+    pub fn hang_work(&self) {
+        self.set_work(BesideWork::Hangs);
+    }
+
+    /// Cancels background work that has not started, because the server has stopped.
+    pub fn give_work_up(&self) {
+        self.set_work(BesideWork::IsGivenUp);
+    }
+
+    fn set_work(&self, work: BesideWork) {
+        *locked(&self.work) = work;
+        self.work_changes.notify_all();
+    }
+
+    /// Called by a background thread before its work. Blocks during a simulated hang, then returns whether to run the work.
+    pub(super) fn may_work(&self) -> bool {
+        let work = self.work_changes.wait_while(locked(&self.work), |work| *work == BesideWork::Hangs);
+        *work.unwrap_or_else(PoisonError::into_inner) == BesideWork::TakesNoTime
+    }
+
+    /// Whether background work runs synchronously.
+    pub(super) fn is_work_instant(&self) -> bool {
+        *locked(&self.work) == BesideWork::TakesNoTime
+    }
+
+    /// Steps only the wall clock, forward or back, in milliseconds.
+    pub fn leap(&self, by_ms: i64) {
+        self.wall_ms.fetch_add(by_ms, Ordering::Relaxed);
+    }
+}
+
+impl Clock {
+    /// The machine's clocks. The one for deadlines starts at a value of 1 ms, so that 0 can mean "never".
+    pub fn start() -> Self {
+        Self { source: Source::Machine(Instant::now()) }
+    }
+
+    /// Clocks that `time` moves.
+    pub const fn manual(time: &'static ManualTime) -> Self {
+        Self { source: Source::Manual(time) }
+    }
+
+    /// Milliseconds since the server started, plus 1. Never goes back.
+    #[inline]
+    pub fn now_ms(&self) -> u64 {
+        self.now_ns() / 1_000_000 + 1
+    }
+
+    /// Nanoseconds since the server started. Never goes back.
+    #[inline]
+    pub fn now_ns(&self) -> u64 {
+        match self.source {
+            Source::Machine(start) => u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX),
+            Source::Manual(time) => {
+                time.since_start_ns.fetch_add(time.reading_ns.load(Ordering::Relaxed), Ordering::Relaxed)
+            }
+        }
+    }
+
+    /// The underlying time source, if this is a manual clock.
+    #[inline]
+    pub const fn manual_time(&self) -> Option<&'static ManualTime> {
+        match self.source {
+            Source::Machine(_) => None,
+            Source::Manual(time) => Some(time),
+        }
+    }
+
+    /// A number of milliseconds that differs between two runs of the server on one machine: the seed of session ids (S1).
+    pub fn start_ms(&self) -> i64 {
+        match self.source {
+            Source::Machine(_) => system_monotonic_ms(),
+            Source::Manual(time) => time.wall_ms.load(Ordering::Relaxed),
+        }
+    }
+
+    /// A seed that is unlikely to be equal on two servers started at the same moment. With a manual clock it is deterministic.
+    pub fn seed(&self) -> u64 {
+        match self.source {
+            Source::Machine(_) => {
+                SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |since| since.as_nanos() as u64)
+            }
+            Source::Manual(time) => time.wall_ms.load(Ordering::Relaxed).cast_unsigned(),
+        }
+    }
+
+    /// Milliseconds since 1970 by the calendar; may leap. See [`wall_ms`].
+    #[inline]
+    pub fn wall_ms(&self) -> i64 {
+        match self.source {
+            Source::Machine(_) => wall_ms(),
+            Source::Manual(time) => time.wall_ms.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// Milliseconds of the machine's monotonic clock (CLOCK_MONOTONIC).
+pub fn system_monotonic_ms() -> i64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+    time.tv_sec * 1000 + time.tv_nsec / 1_000_000
+}

@@ -1,0 +1,216 @@
+//! A collector that travels round all client cores for the four-letter commands that need lists from each of them
+//! ([`Needs`](crate::metrics::four_letter::Needs)), and for `crst`, which each of them must act on.
+//!
+//! The thread that receives the request creates it: a client core for one of its connections, or a thread that serves no clients,
+//! over HTTP, which gives it to a client core. The pipeline adds its own data and hands it to every core, each adds its rows, and
+//! the core that finds that none is missing sends it back. No core ever reads another's tables.
+
+use super::{reply_address::ConnectionId, session_scan::OperatorTask};
+use crate::metrics::{
+    four_letter::Word,
+    mutex::locked,
+    snapshot::{ConnectionStatus, QuotaStatus, SessionsDump, StatusSnapshot},
+    watch_list::WatchListing,
+};
+use std::fmt;
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicIsize, AtomicUsize, Ordering},
+};
+use zkfast_wire::{SessionId, Zxid};
+
+/// The rows that a core adds.
+#[derive(Clone, Debug, Default)]
+pub struct Rows {
+    /// Its connections.
+    pub connections: Vec<ConnectionStatus>,
+    /// The paths that each of its sessions watches through the data table (W25).
+    pub watches: Vec<(SessionId, Vec<String>)>,
+    /// The pipeline's session data.
+    pub sessions_dump: SessionsDump,
+    /// The digests that the pipeline remembers.
+    pub digests: Vec<(Zxid, i64)>,
+    /// Quotas by the first name of their paths.
+    pub quotas: Vec<QuotaStatus>,
+}
+
+/// The recipient of the rows.
+pub enum Inquirer {
+    /// A client, over a connection of a client core.
+    Connection(ConnectionId),
+    /// Another thread, which holds the collector too, and is woken by this.
+    Thread(Box<dyn Fn() + Send + Sync>),
+}
+
+impl fmt::Debug for Inquirer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Connection(connection) => connection.fmt(f),
+            Self::Thread(_) => f.write_str("Thread"),
+        }
+    }
+}
+
+/// The collector.
+#[derive(Debug)]
+pub struct Gather {
+    word: Word,
+    inquirer: Inquirer,
+    task: Option<OperatorTask>,
+    missing: AtomicUsize,
+    omitted_ephemerals: AtomicUsize,
+    /// The memory that the listing may still take. Negative once it is truncated.
+    left_bytes: AtomicIsize,
+    rows: Mutex<Rows>,
+    watches: Mutex<WatchListing>,
+}
+
+impl Gather {
+    /// An empty collector for `cores` client cores.
+    ///
+    /// # Panics
+    /// If there are no cores: nobody could ever send it back.
+    pub fn new(word: Word, inquirer: Inquirer, cores: usize) -> Self {
+        assert!(cores > 0, "somebody must add the last rows");
+        Self {
+            word,
+            inquirer,
+            task: None,
+            missing: AtomicUsize::new(cores),
+            omitted_ephemerals: AtomicUsize::new(0),
+            left_bytes: AtomicIsize::new(isize::MAX),
+            rows: Mutex::default(),
+            watches: Mutex::default(),
+        }
+    }
+
+    /// Has the cores carry out `task` in place of the word.
+    pub fn with_task(self, task: Option<OperatorTask>) -> Self {
+        Self { task, ..self }
+    }
+
+    pub fn task(&self) -> Option<&OperatorTask> {
+        self.task.as_ref()
+    }
+
+    /// The requested word.
+    pub fn word(&self) -> Word {
+        self.word
+    }
+
+    /// The requester.
+    pub fn inquirer(&self) -> &Inquirer {
+        &self.inquirer
+    }
+
+    /// Adds what the pipeline knows of sessions, for `dump`, before it hands the collector round.
+    pub fn add_sessions(&self, dump: SessionsDump) {
+        locked(&self.rows).sessions_dump = dump;
+    }
+
+    /// Limits the memory of a listing.
+    pub fn set_bytes_max(&self, bytes: isize) {
+        self.left_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether rows of `bytes` still fit. A row is held here, sorted or as JSON, and in a text buffer that grows by doubling.
+    pub fn take_bytes(&self, bytes: usize) -> bool {
+        let bytes = 4 * bytes as isize;
+        self.left_bytes.fetch_sub(bytes, Ordering::Relaxed) >= bytes
+    }
+
+    /// Records how many ephemerals did not fit into the memory for `dump`.
+    pub fn set_omitted_ephemerals(&self, count: usize) {
+        self.omitted_ephemerals.store(count, Ordering::Relaxed);
+    }
+
+    /// The notice for an incomplete listing.
+    pub fn truncation_notice(&self) -> Option<String> {
+        let count = self.omitted_ephemerals.load(Ordering::Relaxed);
+        (self.left_bytes.load(Ordering::Relaxed) < 0).then(|| {
+            if count == 0 {
+                return "Truncated: the list of watches does not fit within memoryLimit.".to_owned();
+            }
+            format!(
+                "Truncated: {count} ephemeral znodes are omitted to stay within memoryLimit. Run `zkfast sessions list` for \
+                 the number in each session."
+            )
+        })
+    }
+
+    /// Adds quota limits and usage for `mntr`, as seen by the core that received the command.
+    pub fn add_quotas(&self, quotas: Vec<QuotaStatus>) {
+        locked(&self.rows).quotas = quotas;
+    }
+
+    /// Adds the digests that the pipeline remembers, for `hash`, before it hands the collector round.
+    pub fn add_digests(&self, digests: Vec<(Zxid, i64)>) {
+        locked(&self.rows).digests = digests;
+    }
+
+    /// Adds a core's watches, before that core calls [`Self::add`].
+    pub fn add_watches(&self, watches: WatchListing) {
+        locked(&self.watches).append(watches);
+    }
+
+    /// Takes the watches without converting them. [`Self::fill`] would make a string of each.
+    pub fn take_watches(&self) -> WatchListing {
+        std::mem::take(&mut locked(&self.watches))
+    }
+
+    /// The number of lines in its answer, roughly.
+    pub fn row_count(&self) -> usize {
+        let rows = locked(&self.rows);
+        let dump = &rows.sessions_dump;
+        let sessions =
+            dump.expiring.iter().map(|(_, sessions)| sessions.len()).chain(dump.global.iter().map(Vec::len));
+        let ephemerals = dump.ephemerals.iter().map(|(_, paths)| paths.len());
+        let watches = locked(&self.watches).len();
+        rows.connections.len() + sessions.chain(ephemerals).sum::<usize>() + watches
+    }
+
+    /// Whether the requesting thread has stopped waiting, and `this` is the last reference.
+    pub fn is_abandoned(this: &Arc<Self>) -> bool {
+        matches!(this.inquirer, Inquirer::Thread(_)) && Arc::strong_count(this) == 1
+    }
+
+    /// Adds a core's rows; each core calls this exactly once. True for the last, which then sends the collector back.
+    pub fn add(&self, mut rows: Rows) -> bool {
+        {
+            let mut all = locked(&self.rows);
+            all.connections.append(&mut rows.connections);
+            all.watches.append(&mut rows.watches);
+        }
+        self.missing.fetch_sub(1, Ordering::AcqRel) == 1
+    }
+
+    /// Moves the rows into a status snapshot. Called once, when the collector has come back.
+    pub fn fill(&self, status: &mut StatusSnapshot) {
+        let rows = std::mem::take(&mut *locked(&self.rows));
+        status.connections = rows.connections;
+        status.watches = rows.watches;
+        status.watches.append(&mut self.take_watches().rows().into_lists());
+        status.sessions_dump = rows.sessions_dump;
+        status.digests = rows.digests;
+        status.quotas = rows.quotas;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_core_sends_back_the_rows_of_all() {
+        let origin = ConnectionId { core: 1, slot: 2, generation: 3 };
+        let gather = Gather::new(Word::Wchs, Inquirer::Connection(origin), 3);
+        for session in 1..=3 {
+            let rows = Rows { watches: vec![(SessionId(session), vec!["/a".into()])], ..Rows::default() };
+            assert_eq!(gather.add(rows), session == 3);
+        }
+        let mut status = StatusSnapshot::default();
+        gather.fill(&mut status);
+        assert_eq!(status.watches.len(), 3);
+        assert!(matches!(gather.inquirer(), Inquirer::Connection(connection) if *connection == origin));
+    }
+}

@@ -1,0 +1,518 @@
+//! Lanes: bounded queues between two cores, and the doorbell that wakes a sleeping one.
+//!
+//! glommio's own cross-executor channel lost wake-ups in measurement (docs/internals/design-decisions.md, "Lanes"), so the wake-ups are ours.
+//! A lane is crossbeam's queue of `slots` values with one producer and one consumer; the producer may take back values that a stalled
+//! consumer has left. A [`Doorbell`] belongs to the core that sleeps, whatever the number of lanes that lead to it: one flag,
+//! and an eventfd among those that the core's epoll instance watches. The producer makes that system call only if the flag
+//! shows that the consumer sleeps.
+//!
+//! Why no wake-up is lost. The consumer: (1) sets `asleep`, (2) fence, (3) looks into its lanes once more, (4) sleeps
+//! only if they are empty. The producer: (a) pushes, (b) fence, (c) reads `asleep`. With both fences sequentially
+//! consistent, either (3) sees the push of (a), or (c) sees the flag of (1). There is no third order.
+//!
+//! A producer may signal that it *owes* the lane something: a value that others have got already, or one for which there was no
+//! space. A consumer that sees this signal is woken when nothing is owed any more.
+//!
+//! A consumer *dozes* if another event will wake it soon. A producer may then leave it asleep for values that
+//! can wait until that event. The consumer clears this flag before (2), and the producer reads it after (b).
+//!
+//! The eventfd is watched edge-triggered and never read: each write wakes once, and its count of 64 bits does not run
+//! full. So a wake-up costs one system call on either side.
+//!
+//! `tests/loom` compiles this file with its own atomics and queue, so it must import nothing from the server.
+
+#[cfg(loom)]
+use super::{
+    atomic,
+    stand_ins::{ArrayQueue, CachePadded},
+};
+#[cfg(not(loom))]
+use std::sync::atomic;
+
+use atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering, fence};
+#[cfg(not(loom))]
+use crossbeam::{queue::ArrayQueue, utils::CachePadded};
+use rustix::{
+    event::{EventfdFlags, Timespec, epoll, eventfd},
+    io::Errno,
+};
+use std::{
+    io,
+    os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd},
+    sync::Arc,
+    time::Duration,
+};
+
+/// The ringing side of a core's bell; cheap to clone, one for each core that may wake it.
+#[derive(Clone, Debug)]
+pub struct Doorbell {
+    shared: Arc<BellShared>,
+}
+
+#[derive(Debug)]
+struct BellShared {
+    asleep: AtomicBool,
+    dozes: AtomicBool,
+    rings: AtomicU64,
+    /// None where no thread sleeps: [`mute_doorbell`].
+    event: Option<OwnedFd>,
+}
+
+/// The sleeping side: for a core that waits in an epoll instance of its own, among other things for its bell.
+#[derive(Debug)]
+pub struct BellEnd {
+    doorbell: Doorbell,
+}
+
+/// The sleeping side of a thread that waits for nothing but its bell.
+#[derive(Debug)]
+pub struct Sleeper {
+    bell: BellEnd,
+    epoll: OwnedFd,
+}
+
+/// A guard that lets the core block: while it exists, a producer that pushes also rings the bell.
+#[derive(Debug)]
+pub struct Asleep<'a> {
+    flag: &'a AtomicBool,
+}
+
+impl Drop for Asleep<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.flag.store(false, Ordering::Relaxed);
+    }
+}
+
+/// Makes a bell.
+///
+/// # Errors
+/// If the process has no file descriptors left.
+pub fn doorbell() -> io::Result<(Doorbell, BellEnd)> {
+    Ok(bell_of(Some(eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?)))
+}
+
+/// A bell for a simulated core: only the flag, no eventfd. The simulator checks [`BellEnd::is_asleep`].
+pub fn mute_doorbell() -> (Doorbell, BellEnd) {
+    bell_of(None)
+}
+
+fn bell_of(event: Option<OwnedFd>) -> (Doorbell, BellEnd) {
+    let shared = Arc::new(BellShared {
+        asleep: AtomicBool::new(false),
+        dozes: AtomicBool::new(false),
+        rings: AtomicU64::new(0),
+        event,
+    });
+    let doorbell = Doorbell { shared };
+    (doorbell.clone(), BellEnd { doorbell })
+}
+
+impl Doorbell {
+    /// Wakes the core if it sleeps. Call after pushing.
+    #[inline]
+    pub fn ring(&self) {
+        self.ring_for(|| false);
+    }
+
+    #[inline]
+    fn ring_for(&self, can_wait: impl FnOnce() -> bool) {
+        fence(Ordering::SeqCst);
+        if self.shared.dozes.load(Ordering::Relaxed) && can_wait() {
+            return;
+        }
+        if self.shared.asleep.load(Ordering::Relaxed) && self.shared.asleep.swap(false, Ordering::AcqRel) {
+            self.send();
+        }
+    }
+
+    /// Wakes the core whatever the flag says: for wakers that do not push into a lane.
+    pub fn ring_always(&self) {
+        self.shared.asleep.store(false, Ordering::Release);
+        self.send();
+    }
+
+    fn send(&self) {
+        self.shared.rings.fetch_add(1, Ordering::Relaxed);
+        let Some(event) = &self.shared.event else { return };
+        // If the eventfd counter is full, the sleeper wakes anyway.
+        let _ = rustix::io::write(event, &1u64.to_ne_bytes());
+    }
+
+    /// System calls made to wake the core, since start.
+    pub fn rings(&self) -> u64 {
+        self.shared.rings.load(Ordering::Relaxed)
+    }
+
+    /// The eventfd to which 1 is added to wake the sleeper: for the kernel to write to when a flush completes.
+    pub fn wake_fd(&self) -> RawFd {
+        self.shared.event.as_ref().map_or(-1, AsRawFd::as_raw_fd)
+    }
+}
+
+impl AsFd for BellEnd {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.doorbell.shared.event.as_ref().expect("no thread waits for a mute bell").as_fd()
+    }
+}
+
+impl BellEnd {
+    /// The ringing side of this bell.
+    pub fn doorbell(&self) -> Doorbell {
+        self.doorbell.clone()
+    }
+
+    /// Has `epoll` report each ring of this bell as an event with `data`; there is nothing to be read.
+    ///
+    /// # Errors
+    /// If the kernel has no space for another watched descriptor (`fs.epoll.max_user_watches`).
+    pub fn watch_in(&self, epoll: impl AsFd, data: u64) -> io::Result<()> {
+        let flags = epoll::EventFlags::IN | epoll::EventFlags::ET;
+        Ok(epoll::add(epoll, self, epoll::EventData::new_u64(data), flags)?)
+    }
+
+    /// Call before the core blocks. Sets the sleep flag, so that producers ring after a push, then checks `is_idle` and returns
+    /// `None` if there is work. Dropping the guard clears the flag.
+    #[inline]
+    pub fn fall_asleep(&self, is_idle: impl FnOnce() -> bool) -> Option<Asleep<'_>> {
+        let flag = &self.doorbell.shared.asleep;
+        flag.store(true, Ordering::Relaxed);
+        fence(Ordering::SeqCst);
+        let asleep = Asleep { flag };
+        is_idle().then_some(asleep)
+    }
+
+    /// Sets whether the next sleeps are dozes.
+    #[inline]
+    pub fn set_dozing(&self, dozes: bool) {
+        self.doorbell.shared.dozes.store(dozes, Ordering::Relaxed);
+    }
+
+    /// Whether the flag is up, and nobody has rung.
+    #[inline]
+    pub fn is_asleep(&self) -> bool {
+        self.doorbell.shared.asleep.load(Ordering::Relaxed)
+    }
+
+    /// For a thread that waits for nothing else.
+    ///
+    /// # Errors
+    /// If the process has no file descriptors left.
+    pub fn into_sleeper(self) -> io::Result<Sleeper> {
+        let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+        self.watch_in(&epoll, 0)?;
+        Ok(Sleeper { bell: self, epoll })
+    }
+}
+
+impl Sleeper {
+    /// The ringing side of this bell.
+    pub fn doorbell(&self) -> Doorbell {
+        self.bell.doorbell()
+    }
+
+    /// See [`BellEnd::set_dozing`].
+    #[inline]
+    pub fn set_dozing(&self, dozes: bool) {
+        self.bell.set_dozing(dozes);
+    }
+
+    /// Sleeps until the bell rings, for at most `limit`, unless `is_idle` returns false after the sleep flag is set. May return
+    /// spuriously; callers loop.
+    ///
+    /// # Panics
+    /// If the kernel refuses to wait, which no state of this process explains.
+    pub fn sleep(&self, limit: Duration, is_idle: impl FnOnce() -> bool) {
+        let Some(_asleep) = self.bell.fall_asleep(is_idle) else { return };
+        let mut events = [const { std::mem::MaybeUninit::uninit() }; 1];
+        match epoll::wait(&self.epoll, &mut events, Some(&timespec(limit))) {
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(error) => panic!("a thread cannot wait for its bell: {error}"),
+        }
+    }
+}
+
+/// Converts a duration to a timespec, saturating at the kernel's maximum.
+#[inline]
+pub fn timespec(duration: Duration) -> Timespec {
+    Timespec::try_from(duration).unwrap_or(Timespec { tv_sec: i64::MAX, tv_nsec: 0 })
+}
+
+/// Bits of a lane's debt: the producer owes something, and the consumer has seen that.
+const OWED: u8 = 1;
+const AWAITED: u8 = 2;
+
+/// The producing end of a lane.
+#[derive(Debug)]
+pub struct LaneSender<T> {
+    queue: Arc<ArrayQueue<T>>,
+    debt: Arc<CachePadded<AtomicU8>>,
+    doorbell: Doorbell,
+}
+
+/// The consuming end of a lane.
+#[derive(Debug)]
+pub struct LaneReceiver<T> {
+    queue: Arc<ArrayQueue<T>>,
+    debt: Arc<CachePadded<AtomicU8>>,
+}
+
+/// Makes a lane of `slots` values to the core that owns `doorbell`.
+pub fn lane<T>(slots: usize, doorbell: Doorbell) -> (LaneSender<T>, LaneReceiver<T>) {
+    let (queue, debt) = (Arc::new(ArrayQueue::new(slots)), Arc::default());
+    (
+        LaneSender { queue: Arc::clone(&queue), debt: Arc::clone(&debt), doorbell },
+        LaneReceiver { queue, debt },
+    )
+}
+
+impl<T> LaneSender<T> {
+    /// Adds a value without waking anybody.
+    ///
+    /// # Errors
+    /// Gives the value back if the lane is full.
+    pub fn push(&self, value: T) -> Result<(), T> {
+        self.queue.push(value)
+    }
+
+    /// Wakes the consumer if it sleeps. Once a turn, after the pushes.
+    pub fn ring(&self) {
+        self.doorbell.ring();
+    }
+
+    /// As [`Self::ring`], but wakes a dozing consumer only if at least `count` values wait.
+    pub fn ring_lazily(&self, count: usize) {
+        self.doorbell.ring_for(|| self.len() < count);
+    }
+
+    /// Signals that the producer still has values to push, until [`Self::pay`].
+    pub fn owe(&self) {
+        if self.debt.load(Ordering::Relaxed) & OWED == 0 {
+            self.debt.store(OWED, Ordering::Release);
+        }
+    }
+
+    /// All that was owed has been pushed.
+    pub fn pay(&self) {
+        if self.debt.load(Ordering::Relaxed) & OWED != 0 && self.debt.swap(0, Ordering::AcqRel) & AWAITED != 0
+        {
+            self.ring();
+        }
+    }
+
+    /// Values that wait.
+    pub fn len(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Whether nothing waits.
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// Takes the oldest value back, for a consumer that will not take it.
+    pub fn take_back(&self) -> Option<T> {
+        self.queue.pop()
+    }
+
+    /// Counts the values that wait, from any thread and without a lock.
+    pub fn watch(&self) -> impl Fn() -> usize + Send + Sync + 'static
+    where
+        T: Send + 'static,
+    {
+        let queue = Arc::clone(&self.queue);
+        move || queue.len()
+    }
+
+    /// Free slots.
+    pub fn room(&self) -> usize {
+        self.queue.capacity() - self.queue.len()
+    }
+
+    /// Whether at least a quarter of the lane is taken: then the consumer should be woken whatever it sleeps for.
+    pub fn is_quarter_full(&self) -> bool {
+        self.queue.len() * 4 >= self.queue.capacity()
+    }
+}
+
+impl<T> LaneReceiver<T> {
+    /// Whether the producer owes nothing. If it does, the bell rings when it has paid.
+    pub fn is_whole(&self) -> bool {
+        self.debt.load(Ordering::SeqCst) & OWED == 0
+            || self.debt.fetch_or(AWAITED, Ordering::AcqRel) & OWED == 0
+    }
+
+    /// The oldest value.
+    pub fn pop(&self) -> Option<T> {
+        self.queue.pop()
+    }
+
+    /// Whether nothing waits.
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+}
+
+#[cfg(not(loom))]
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{thread, time::Instant};
+
+    /// Longer than any test takes: a lost wake-up hangs, and is not hidden by the time limit.
+    const FOR_EVER: Duration = Duration::from_secs(3600);
+
+    /// Danger: a consumer waiting for an owed value is never woken, or every consumer is woken for each batch.
+    #[test]
+    fn only_a_consumer_waiting_for_an_owed_value_is_woken() {
+        let (bell, end) = doorbell().unwrap();
+        let (sender, receiver) = lane::<u64>(1, bell.clone());
+        for (looks, rings) in [(false, 0), (true, 1), (false, 1)] {
+            sender.owe();
+            let _asleep = end.fall_asleep(|| !(looks && receiver.is_whole())).expect("something is owed");
+            sender.owe();
+            sender.pay();
+            assert_eq!((receiver.is_whole(), bell.rings()), (true, rings));
+        }
+    }
+
+    /// Danger: each value wakes a dozing consumer, or a lone value does not wake a sleeping one.
+    #[test]
+    fn dozing_consumer_is_woken_only_for_many_or_urgent_values() {
+        for (dozes, values, is_urgent, rings) in
+            [(true, 1, false, 0), (true, 2, false, 1), (true, 1, true, 1), (false, 1, false, 1)]
+        {
+            let (bell, end) = doorbell().unwrap();
+            let (sender, _receiver) = lane(4, bell.clone());
+            end.set_dozing(dozes);
+            let _asleep = end.fall_asleep(|| true);
+            (0..values).for_each(|value| sender.push(value).unwrap());
+            if is_urgent {
+                sender.ring()
+            } else {
+                sender.ring_lazily(2)
+            }
+            assert_eq!(bell.rings(), rings, "{dozes}, {values}, {is_urgent}");
+        }
+    }
+
+    /// Danger: a value is pushed just as the consumer falls asleep, and nobody ever wakes it (seen with glommio's own
+    /// channel). Two threads play a long ping-pong of random bursts, so that each falls asleep all the time; a lost
+    /// wake-up hangs the test, which the runner's limit turns into a failure.
+    #[test]
+    fn no_wake_up_is_lost() {
+        const ROUNDS: u64 = 20_000;
+        let (ping_bell, ping_end) = doorbell().unwrap();
+        let (pong_bell, pong_end) = doorbell().unwrap();
+        let (to_pong, from_ping) = lane::<u64>(64, pong_bell);
+        let (to_ping, from_pong) = lane::<u64>(64, ping_bell);
+
+        let echo = thread::spawn(move || {
+            let sleeper = pong_end.into_sleeper().unwrap();
+            let mut echoed = 0;
+            while echoed < ROUNDS {
+                while let Some(value) = from_ping.pop() {
+                    to_ping.push(value).unwrap();
+                    to_ping.ring();
+                    echoed += 1;
+                }
+                if echoed < ROUNDS {
+                    sleeper.sleep(FOR_EVER, || from_ping.is_empty());
+                }
+            }
+        });
+        let source = thread::spawn(move || {
+            let sleeper = ping_end.into_sleeper().unwrap();
+            let mut random = fastrand::Rng::with_seed(1);
+            let (mut sent, mut received) = (0, 0);
+            while received < ROUNDS {
+                for _ in 0..random.u64(1..=7).min(ROUNDS - sent) {
+                    to_pong.push(sent).unwrap();
+                    to_pong.ring();
+                    sent += 1;
+                }
+                while received < sent {
+                    match from_pong.pop() {
+                        Some(value) => {
+                            assert_eq!(value, received, "a lane keeps its order");
+                            received += 1;
+                        }
+                        None => sleeper.sleep(FOR_EVER, || from_pong.is_empty()),
+                    }
+                }
+            }
+            received
+        });
+        assert_eq!(source.join().unwrap(), ROUNDS);
+        echo.join().unwrap();
+    }
+
+    /// Danger: the value came between the consumer's last look and its flag, so nobody rang. The look after the flag
+    /// is what finds it; without that look this test hangs.
+    #[test]
+    fn push_before_the_sleep_flag_is_found_by_the_recheck() {
+        let (bell, end) = doorbell().unwrap();
+        let (sender, receiver) = lane::<u8>(4, bell.clone());
+        sender.push(1).unwrap();
+        sender.ring();
+        assert_eq!(bell.rings(), 0, "the consumer is awake: no system call");
+        end.into_sleeper().unwrap().sleep(FOR_EVER, || receiver.is_empty());
+    }
+
+    /// Danger: the value comes after the consumer's second look, just as it falls asleep. Then the flag is up, and the
+    /// producer must ring; without the flag this test hangs.
+    #[test]
+    fn push_after_the_recheck_wakes_the_consumer() {
+        let (bell, end) = doorbell().unwrap();
+        let (sender, receiver) = lane::<u8>(4, bell.clone());
+        let sleeper = end.into_sleeper().unwrap();
+        let looked = || {
+            let was_empty = receiver.is_empty();
+            sender.push(7).unwrap();
+            sender.ring();
+            was_empty
+        };
+        sleeper.sleep(FOR_EVER, looked);
+        assert_eq!(receiver.pop(), Some(7));
+        assert_eq!(bell.rings(), 1);
+    }
+
+    /// Danger: the eventfd is never read, so epoll might miss a second ring or report the first one forever.
+    #[test]
+    fn each_ring_wakes_once() {
+        let (bell, end) = doorbell().unwrap();
+        let sleeper = end.into_sleeper().unwrap();
+        for _ in 0..3 {
+            bell.ring_always();
+            sleeper.sleep(FOR_EVER, || true);
+            let begun = Instant::now();
+            sleeper.sleep(Duration::from_millis(20), || true);
+            assert!(begun.elapsed() >= Duration::from_millis(20), "woken again by a ring that was heard");
+        }
+    }
+
+    #[test]
+    fn a_full_lane_gives_the_value_back() {
+        let (bell, _end) = doorbell().unwrap();
+        let (sender, receiver) = lane::<u8>(4, bell);
+        assert!(!sender.is_quarter_full());
+        for value in 0..4 {
+            sender.push(value).unwrap();
+        }
+        assert!(sender.is_quarter_full());
+        assert_eq!(sender.room(), 0);
+        assert_eq!(sender.push(4), Err(4));
+        assert_eq!(receiver.pop(), Some(0));
+        assert_eq!(sender.room(), 1);
+    }
+
+    /// Danger: waking costs a system call; a consumer that is awake must not be rung.
+    #[test]
+    fn awake_core_is_not_signalled() {
+        let (bell, _end) = doorbell().unwrap();
+        let (sender, _receiver) = lane::<u8>(4, bell.clone());
+        sender.push(1).unwrap();
+        sender.ring();
+        assert_eq!(bell.rings(), 0);
+    }
+}

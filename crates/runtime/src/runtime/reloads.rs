@@ -1,0 +1,63 @@
+//! Passes a reloaded configuration to the threads that have their own copies of settings.
+
+use crate::metrics::mutex::locked;
+use std::{
+    sync::{
+        Arc, Condvar, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+use zkfast_config::LiveConfig;
+
+/// One thread's handle. Clones share the configuration, and each sees every change once.
+#[derive(Clone, Debug, Default)]
+pub struct Reloads {
+    newest: Arc<NewestConfig>,
+    seen: u64,
+}
+
+#[derive(Debug, Default)]
+struct NewestConfig {
+    version: AtomicU64,
+    cfg: Mutex<Option<Arc<LiveConfig>>>,
+    /// The version that the pipeline has applied.
+    confirmed: Mutex<u64>,
+    confirmation: Condvar,
+}
+
+impl Reloads {
+    pub fn publish(&self, cfg: LiveConfig) {
+        *locked(&self.newest.cfg) = Some(Arc::new(cfg));
+        self.newest.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Waits up to `timeout` until the pipeline has applied the newest configuration. A turn that began
+    /// earlier would otherwise judge a later request by the old limits.
+    pub fn await_pipeline(&self, timeout: Duration) {
+        let NewestConfig { version, confirmed, confirmation, .. } = &*self.newest;
+        let version = version.load(Ordering::Acquire);
+        drop(confirmation.wait_timeout_while(locked(confirmed), timeout, |confirmed| *confirmed < version));
+    }
+
+    /// The pipeline has applied the configuration that it took last.
+    pub fn confirm(&self) {
+        *locked(&self.newest.confirmed) = self.seen;
+        self.newest.confirmation.notify_all();
+    }
+
+    /// The configuration, if it was reloaded since the last call. Use only the settings that need no restart.
+    #[inline]
+    pub fn take(&mut self) -> Option<Arc<LiveConfig>> {
+        let version = self.newest.version.load(Ordering::Acquire);
+        if std::mem::replace(&mut self.seen, version) == version {
+            return None;
+        }
+        self.last()
+    }
+
+    /// The configuration of the last reload, if there was one.
+    pub fn last(&self) -> Option<Arc<LiveConfig>> {
+        locked(&self.newest.cfg).clone()
+    }
+}
