@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     metrics::four_letter::Word,
+    reply::{refusal, success},
     runtime::{
         audit::{AuditEvent, AuditResult, Audited, AuditedClient},
         read_handle::{ReadHandle, ReadHandleKind},
@@ -24,6 +25,7 @@ use hyper::{
     body::{Body, Incoming},
     header::{CONNECTION, HeaderValue, RETRY_AFTER},
 };
+use serde::Serialize;
 use std::{
     io::{self, Write},
     path::PathBuf,
@@ -164,15 +166,13 @@ impl Job {
     /// Like `fail`, without a warning in the log.
     pub(crate) fn refuse(&self, status: StatusCode, error: String) -> Answer {
         self.audit(AuditResult::Failure);
-        json(status, &commands::refusal(self.operation.name(), error))
+        json(status, &refusal(self.operation.name(), error))
     }
 
-    /// Audits the success, and answers with the fields of `object`.
-    pub(crate) fn succeed(&self, object: serde_json::Value) -> Answer {
+    /// Audits the success, and answers with these fields.
+    pub(crate) fn succeed(&self, fields: impl Serialize) -> Answer {
         self.audit(AuditResult::Success);
-        let mut fields = commands::success(self.operation.name());
-        fields.extend(commands::fields_of(object));
-        json(StatusCode::OK, &fields)
+        json(StatusCode::OK, &success(self.operation.name()).append(fields))
     }
 
     fn too_soon(&self, wait: Duration, key: &str) -> Answer {
@@ -187,9 +187,7 @@ impl Job {
 /// Runs a command to its end, whether or not its client waits.
 pub(crate) async fn detach(name: &str, command: impl Future<Output = Answer> + Send + 'static) -> Answer {
     let ended = tokio::spawn(command).await;
-    ended.unwrap_or_else(|error| {
-        json(StatusCode::INTERNAL_SERVER_ERROR, &commands::refusal(name, error.to_string()))
-    })
+    ended.unwrap_or_else(|error| json(StatusCode::INTERNAL_SERVER_ERROR, &refusal(name, error.to_string())))
 }
 
 /// Writes a snapshot now, and sends it unless the parameter `streaming` is false.
@@ -225,11 +223,8 @@ pub(crate) async fn snapshot(call: HttpCall<'_>) -> Answer {
         let (bytes, sending) = (export.bytes, if streaming { ", as a download" } else { "" });
         log::info!("Wrote snapshot {zxid} ({bytes} bytes) for {}{sending}.", job.caller());
         job.audit(AuditResult::Success);
-        let mut answer = if streaming {
-            stream(read_ahead(export))
-        } else {
-            json(StatusCode::OK, &commands::success(NAME))
-        };
+        let mut answer =
+            if streaming { stream(read_ahead(export)) } else { json(StatusCode::OK, &success(NAME)) };
         let headers = answer.headers_mut();
         headers.insert("last_zxid", HeaderValue::from_str(&zxid.to_string()).expect("hexadecimal"));
         headers.insert("snapshot_size", bytes.into());
@@ -261,6 +256,11 @@ pub(crate) async fn sync(service: &Service) -> Result<Zxid, String> {
         Ok(_) => unreachable!("a sync was asked for"),
         Err(error) => Err(format!("it cannot sync with its leader: {error}")),
     }
+}
+
+#[derive(Serialize)]
+struct RestoreFields {
+    last_zxid: i64,
 }
 
 /// Takes a snapshot in, and has the process start over with it.
@@ -316,11 +316,9 @@ pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
         if let Err(why) = stop_serving(&service.sources.backup.begin_anew).await {
             let error = format!("{why}; it has the restored state when it starts again");
             log::warn!("The restore needs a restart: {error}.");
-            return json(StatusCode::INTERNAL_SERVER_ERROR, &commands::refusal(NAME, error));
+            return json(StatusCode::INTERNAL_SERVER_ERROR, &refusal(NAME, error));
         }
-        let mut fields = commands::success(NAME);
-        fields.insert("last_zxid".to_owned(), restored.zxid.0.into());
-        let mut answer = json(StatusCode::OK, &fields);
+        let mut answer = json(StatusCode::OK, &success(NAME).append(RestoreFields { last_zxid: restored.zxid.0 }));
         // A thread that waits for the end of the connections need not wait for long.
         answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         answer

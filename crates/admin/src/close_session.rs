@@ -15,7 +15,7 @@ use crate::runtime::{
     session_scan::{OperatorTask, SessionReservation},
 };
 use hyper::StatusCode;
-use serde_json::json;
+use serde::Serialize;
 use std::{
     io::{self, Read, Write},
     os::unix::net::UnixStream,
@@ -42,6 +42,11 @@ enum CloseAttempt {
     Unanswered,
     /// The reply to the close.
     Replied(ErrorCode),
+}
+
+#[derive(Serialize)]
+struct CloseFields {
+    session: String,
 }
 
 /// `POST /commands/close_session?session=0x100000a`. Answers when the close is committed, and applied on this server.
@@ -71,7 +76,7 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
             match (attempt.ok().and_then(Result::ok), was_sent) {
                 (Some(CloseAttempt::Replied(ErrorCode::OK)), _) | (Some(CloseAttempt::Unknown), true) => {
                     log::info!("Closed session {session} and deleted its ephemerals, as {} asked.", job.caller());
-                    return job.succeed(json!({ "session": session.to_string() }));
+                    return job.succeed(CloseFields { session: session.to_string() });
                 }
                 (Some(CloseAttempt::Replied(code)), _) => {
                     let words = format!("the leader refused to close session {session}: {}", code.name());

@@ -1,12 +1,12 @@
 //! Answers over HTTP, and their bodies: whole, or piece by piece from a file.
 
-use super::commands::Fields;
 use http_body_util::Full;
 use hyper::{
     Response, StatusCode,
     body::{Body, Bytes, Frame, SizeHint},
     header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
 };
+use serde::Serialize;
 use std::{
     io,
     pin::Pin,
@@ -136,16 +136,21 @@ pub fn text(status: StatusCode, kind: &'static str, body: String) -> Answer {
     answer(status, kind, Content::Whole(Full::new(Bytes::from(body))))
 }
 
-/// An answer in fields, as Apache writes them.
-pub fn json(status: StatusCode, fields: &Fields) -> Answer {
-    text(status, "application/json", serde_json::to_string_pretty(fields).unwrap_or_default() + "\n")
+/// JSON as Apache writes it: indented, and with a final newline.
+pub(crate) fn json_bytes(reply: &impl Serialize) -> Vec<u8> {
+    let mut bytes = serde_json::to_vec_pretty(reply).expect("all keys are strings");
+    bytes.push(b'\n');
+    bytes
 }
 
-/// An answer with users' data. It holds `permit` until it is sent.
-pub(crate) fn private_json<P: Send + 'static>(fields: &Fields, permit: P) -> Answer {
-    let mut body = serde_json::to_vec_pretty(fields).unwrap_or_default();
-    body.push(b'\n');
-    answer(StatusCode::OK, "application/json", whole_with(body, permit))
+/// An answer in JSON.
+pub(crate) fn json(status: StatusCode, reply: &impl Serialize) -> Answer {
+    answer(status, "application/json", Content::Whole(Full::new(json_bytes(reply).into())))
+}
+
+/// A successful answer whose body is JSON text.
+pub(crate) fn json_content(content: Content) -> Answer {
+    answer(StatusCode::OK, "application/json", content)
 }
 
 /// The bytes of a file.

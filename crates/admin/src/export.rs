@@ -4,17 +4,16 @@
 //! byte. Hence a limit on its size, and one export at a time.
 
 use super::{
-    commands::refusal,
     content::{Answer, Content, json, stream, whole_with},
     guard::HttpCall,
+    reply::refusal,
     tree::{Visitor, visitor},
 };
 use crate::runtime::memory;
 use hyper::StatusCode;
-use serde_json::Value;
 use std::sync::Arc;
 use zkfast_client::path;
-use zkfast_host::admin::export_format;
+use zkfast_host::admin::export_format::ExportLine;
 use zkfast_wire::{Perms, SessionId};
 
 /// And no more than a 16th of the memory limit.
@@ -62,7 +61,7 @@ fn size_limit(limit_bytes: u64, used_bytes: u64) -> usize {
 fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>, (StatusCode, String)> {
     // Untouched pages take no memory, and a buffer that grows would exist twice.
     let mut file = Vec::with_capacity(2 * bytes_max);
-    put(&mut file, &export_format::header(root));
+    put(&mut file, &ExportLine::header(root));
     let (mut pending, mut nodes, mut ephemerals) = (vec![root.to_owned()], 0, 0);
     let mut pending_bytes = root.len();
     while let Some(path) = pending.pop() {
@@ -86,7 +85,7 @@ fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>,
         }
         put(
             &mut file,
-            &export_format::node(path::relative(root, &path).unwrap_or("/"), node.data(), node.acl()),
+            &ExportLine::node(path::relative(root, &path).unwrap_or("/"), node.data(), node.acl()),
         );
         nodes += 1;
         let is_too_large = |pending: &[String], pending_bytes: usize| {
@@ -110,12 +109,12 @@ fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>,
         }
         pending[first..].sort_unstable_by(|one, other| other.cmp(one));
     }
-    put(&mut file, &export_format::trailer(nodes, ephemerals));
+    put(&mut file, &ExportLine::Trailer { nodes, ephemerals });
     Ok(file)
 }
 
-fn put(file: &mut Vec<u8>, line: &Value) {
-    file.extend(line.to_string().as_bytes());
+fn put(file: &mut Vec<u8>, line: &ExportLine<'_>) {
+    serde_json::to_writer(&mut *file, line).expect("all keys are strings");
     file.push(b'\n');
 }
 

@@ -24,6 +24,7 @@ use super::{
     guard::HttpCall,
     query::Query,
     rate_limit::RateLimit,
+    reply::{refusal, success},
 };
 use crate::runtime::{
     audit::{AuditResult, Audited},
@@ -87,7 +88,7 @@ impl Default for FeedLimits {
 
 /// An answer that a backup expects now and then, and so no log line.
 fn decline(status: StatusCode, error: impl Into<String>) -> Answer {
-    json(status, &commands::refusal("backup", error.into()))
+    json(status, &refusal("backup", error.into()))
 }
 
 fn labelled(content: Content, zxid: Zxid, time_ms: i64) -> Answer {
@@ -117,7 +118,7 @@ pub(crate) async fn answer(call: HttpCall<'_>, path: &str) -> Answer {
         feed_snapshot(service, job, query.get("confirms") == Some("true")).await
     } else if query.get("stored") == Some("true") {
         service.sources.board.note_backup();
-        json(StatusCode::OK, &commands::success("backup"))
+        json(StatusCode::OK, &success("backup"))
     } else {
         feed_log(service, job, query).await
     }

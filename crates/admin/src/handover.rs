@@ -3,10 +3,15 @@
 use super::{Service, TIMEOUT, backup::Job, content::Answer, guard::HttpCall};
 use crate::runtime::{audit::Audited, handover::HandoverError};
 use hyper::StatusCode;
-use serde_json::json;
+use serde::Serialize;
 use tokio::sync::oneshot;
 use zkfast_host::{installation::known_members, status::cluster};
 use zkfast_wire::ServerId;
+
+#[derive(Serialize)]
+struct HandoverFields {
+    leader_id: i64,
+}
 
 /// Answers when this server serves under its successor. A server that does not lead answers with 409.
 pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
@@ -23,7 +28,7 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
     match tokio::time::timeout(TIMEOUT, outcome).await {
         Ok(Ok(Ok(leader))) => {
             log::info!("Handed over to server {leader}, as {} asked.", job.caller());
-            job.succeed(json!({ "leader_id": leader.0 }))
+            job.succeed(HandoverFields { leader_id: leader.0 })
         }
         // No warning: tools ask each server in turn.
         Ok(Ok(Err(error @ HandoverError::NotLeader(leader)))) => job.refuse(

@@ -2,13 +2,14 @@
 
 use super::{
     Offer, Service, backup, close_session,
-    commands::{Command, refusal},
+    commands::Command,
     console,
     content::{Answer, json, text},
     edit, export, feed,
     guard::{HttpCall, HttpCaller},
     handover, listings, origin, page,
     query::Query,
+    reply::refusal,
     route::{CallerCheck, PostCommand, Route},
     seats::{Merit, Seats},
     sessions, shed, tree,
@@ -292,8 +293,10 @@ async fn run_command(call: HttpCall<'_>, name: &str) -> Answer {
     if command.is_listing() {
         return listings::answer(call.service, command).await;
     }
-    let fields = call.service.run(command, call.query).await;
-    json(StatusCode::OK, &fields.unwrap_or_else(|error| refusal(command.names[0], error)))
+    match call.service.run(command, call.query).await {
+        Ok(reply) => json(StatusCode::OK, &reply),
+        Err(error) => json(StatusCode::OK, &refusal(command.names[0], error)),
+    }
 }
 
 fn allowing(methods: &'static str, mut answer: Answer) -> Answer {

@@ -23,6 +23,7 @@ pub mod purge;
 mod query;
 mod rate_limit;
 mod recent;
+mod reply;
 pub mod restore;
 mod route;
 mod seats;
@@ -48,12 +49,14 @@ use crate::{
 };
 use backup::Paces;
 pub use backup::{BackupOptions, BeginAnew};
-use commands::{Command, Facts, Fields, Files};
+use commands::{Command, Facts, Files};
 use console::{Probes, Recording, SAMPLE_EVERY};
 pub use guard::random_secret;
 pub use guard::{HttpCaller, Identify};
 use output::{catalog, prometheus};
 use query::Query;
+use reply::JsonReply;
+use serde_json::Value;
 use std::{
     io,
     net::{SocketAddr, TcpListener},
@@ -315,7 +318,7 @@ impl Service {
     }
 
     /// The answer to a command that is no listing.
-    async fn run(&self, command: &Command, query: &Query) -> Result<Fields, String> {
+    async fn run(&self, command: &Command, query: &Query) -> Result<JsonReply<Value>, String> {
         let registry = &self.sources.board;
         match command.act() {
             Act::ResetServer if registry.is_serving() => registry.reset(),
@@ -328,7 +331,7 @@ impl Service {
         let status = self.status(command.word).await?;
         let files = if command.reads_disk { self.files(&status).await? } else { Files::default() };
         let configuration = &self.sources.configuration;
-        Ok(command.answer(&Facts { picture: &status, configuration, files, now_ms: calendar::wall_ms() }))
+        Ok(command.answer(&Facts { status: &status, configuration, files, now_ms: calendar::wall_ms() }))
     }
 
     /// The metrics for Prometheus.

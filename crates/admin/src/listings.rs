@@ -3,8 +3,8 @@
 
 use super::{
     Service,
-    commands::{Command, Facts, Fields, Files, refusal, success_with},
-    content::{Answer, Content, json, whole_with},
+    commands::{Command, Facts, Files},
+    content::{Answer, Content, json, json_bytes, json_content, whole_with},
 };
 use crate::{
     metrics::{
@@ -12,18 +12,26 @@ use crate::{
         four_letter::Word,
         watch_list::{WatchRow, WatchRows},
     },
+    reply::{refusal, success},
     runtime::{gather::Gather, memory},
 };
 use hyper::StatusCode;
-use serde_json::json;
+use serde::Serialize;
 use std::io::Write;
 use tokio::sync::oneshot;
 use zkfast_config::limits;
 
+#[derive(Serialize)]
+struct WatchTotals {
+    num_connections: usize,
+    num_paths: usize,
+    num_total_watches: usize,
+}
+
 /// The answer to a command for which [`Command::is_listing`] holds.
 pub(crate) async fn answer(service: &Service, command: &'static Command) -> Answer {
     match print_listing(service, command).await {
-        Ok(body) => json(StatusCode::OK, &Fields::new()).map(|_| body),
+        Ok(body) => json_content(body),
         Err(error) => json(StatusCode::OK, &refusal(command.names[0], error)),
     }
 }
@@ -53,29 +61,25 @@ fn print(
     files: Files,
 ) -> Result<Vec<u8>, String> {
     let (name, watches) = (command.names[0], gather.take_watches());
-    let fields = match command.word {
-        Word::Wchp | Word::Wchc if let Some(notice) = gather.truncation_notice() => return Err(notice),
-        Word::Wchp | Word::Wchc => return print_watches(name, watches.rows(), command.word == Word::Wchp),
+    match command.word {
+        Word::Wchp | Word::Wchc if let Some(notice) = gather.truncation_notice() => Err(notice),
+        Word::Wchp | Word::Wchc => print_watches(name, watches.rows(), command.word == Word::Wchp),
         Word::Wchs => {
             let summary = watches.rows().summary();
-            let counts = json!({
-                "num_connections": summary.connections,
-                "num_paths": summary.paths,
-                "num_total_watches": summary.watches,
-            });
-            success_with(name, counts)
+            Ok(json_bytes(&success(name).prepend(WatchTotals {
+                num_connections: summary.connections,
+                num_paths: summary.paths,
+                num_total_watches: summary.watches,
+            })))
         }
         _ => {
             gather.fill(&mut status);
             // No listing shows the present time.
-            let mut fields = command.answer(&Facts { picture: &status, configuration: "", files, now_ms: 0 });
-            if let Some(notice) = gather.truncation_notice() {
-                fields.insert("error".to_owned(), notice.into());
-            }
-            fields
+            let mut reply = command.answer(&Facts { status: &status, configuration: "", files, now_ms: 0 });
+            reply.error = gather.truncation_notice().or(reply.error);
+            Ok(json_bytes(&reply))
         }
-    };
-    Ok((serde_json::to_string_pretty(&fields).unwrap_or_default() + "\n").into_bytes())
+    }
 }
 
 /// Prints the same text as [`json`], without a tree of values, which takes ten times the memory of the text.

@@ -8,8 +8,9 @@ pub struct Query(Vec<(String, String)>);
 impl Query {
     /// Reads what follows the `?` of a URL.
     pub fn parse(text: &str) -> Self {
-        let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
-        Self(pairs.map(|(name, value)| (decoded(name), decoded(value))).collect())
+        // A name without `=` counts as absent, not as empty.
+        let pairs = text.split('&').filter(|pair| pair.contains('='));
+        Self(pairs.flat_map(|pair| form_urlencoded::parse(pair.as_bytes()).into_owned()).collect())
     }
 
     /// The first value of this name.
@@ -21,23 +22,6 @@ impl Query {
 /// Reads a zxid such as `0x1f`.
 pub(crate) fn parse_zxid(text: &str) -> Option<Zxid> {
     i64::from_str_radix(text.strip_prefix("0x")?, 16).ok().filter(|zxid| *zxid >= 0).map(Zxid)
-}
-
-/// A part of a query as forms send it: `%2F` for a slash, `+` for a blank.
-pub(crate) fn decoded(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, behind)) = rest.split_first() {
-        let digit = |at: usize| char::from(*behind.get(at)?).to_digit(16);
-        let (byte, digits) = match (*first, digit(0), digit(1)) {
-            (b'%', Some(high), Some(low)) => ((high * 16 + low) as u8, 2),
-            (b'+', ..) => (b' ', 0),
-            (other, ..) => (other, 0),
-        };
-        bytes.push(byte);
-        rest = &behind[digits..];
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 #[cfg(test)]

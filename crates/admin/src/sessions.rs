@@ -9,20 +9,21 @@
 
 use super::{
     Service,
-    commands::{NOT_SERVING, refusal},
+    commands::NOT_SERVING,
     content::{Answer, json, text},
     guard::HttpCall,
     query::Query,
 };
 use crate::{
     metrics::four_letter::Word,
+    reply::refusal,
     runtime::{
         reply_address::ConnectionId,
         session_scan::{EndedConnections, OperatorTask, ScanPiece, ScannedConnection, ScannedSession},
     },
 };
 use hyper::StatusCode;
-use serde_json::Value;
+use serde::Serialize;
 use std::{
     collections::HashMap,
     net::SocketAddr,
@@ -157,12 +158,11 @@ async fn list(service: &Service, wanted: &WantedListing) -> Result<String, Strin
     let ensemble = status.quorum.and_then(|quorum| Ensemble::parse(&quorum.membership).ok());
     let members: Vec<i64> = ensemble.iter().flat_map(|all| &all.members).map(|member| member.id.0).collect();
     let (rows, is_cut) = sessions.finish();
-    let mut lists = json_list("sessions", "is_cut", is_cut, rows.iter().map(ListedSession::to_json));
+    let mut lists = json_list("sessions", "is_cut", is_cut, &rows);
     if let Some(order) = wanted.address_order {
         addresses.divide_rates(seconds);
         let (rows, is_cut) = addresses.finish(order, wanted.limit);
-        let rows = rows.iter().map(|(address, load)| load.to_json(*address));
-        lists += &json_list("addresses", "are_addresses_cut", is_cut, rows);
+        lists += &json_list("addresses", "are_addresses_cut", is_cut, &rows);
     }
     Ok(format!(
         "{{\"server_id\":{server},\"members\":{members:?},\"is_console_writable\":{},{lists}\
@@ -171,9 +171,10 @@ async fn list(service: &Service, wanted: &WantedListing) -> Result<String, Strin
     ))
 }
 
-/// Row by row: a tree of values for all rows would take ten times the memory of the text.
-fn json_list(name: &str, cut_name: &str, is_cut: bool, rows: impl Iterator<Item = Value>) -> String {
-    let rows = Vec::from_iter(rows.map(|row| row.to_string())).join(",\n");
+/// The two fields of a list, with one row on each line.
+fn json_list(name: &str, cut_name: &str, is_cut: bool, rows: &[impl Serialize]) -> String {
+    let rows = rows.iter().map(|row| serde_json::to_string(row).expect("all keys are strings"));
+    let rows = Vec::from_iter(rows).join(",\n");
     format!("\"{cut_name}\":{is_cut},\"{name}\":[\n{rows}\n],")
 }
 

@@ -10,7 +10,8 @@ use super::{
 use crate::runtime::{audit::Audited, session_scan::OperatorTask};
 use http_body_util::{BodyExt, Limited};
 use hyper::{StatusCode, body::Incoming};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering::Relaxed},
@@ -20,6 +21,12 @@ use std::sync::{
 pub(crate) const NAMES: [&str; 2] = [Audited::ShedConnections.name(), "shed"];
 
 const BODY_BYTES_MAX: usize = 4096;
+
+#[derive(Serialize)]
+struct ShedFields {
+    connections_shed: usize,
+    percentage_requested: u8,
+}
 
 /// `POST /commands/shed_connections` with the body `{"percentage": 25}`.
 pub(crate) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
@@ -46,7 +53,7 @@ pub(crate) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
         }
         let count = count.load(Relaxed);
         log::info!("Shed {count} connections ({percentage}%), as {} asked.", job.caller());
-        job.succeed(json!({ "connections_shed": count, "percentage_requested": percentage }))
+        job.succeed(ShedFields { connections_shed: count, percentage_requested: percentage })
     })
     .await
 }

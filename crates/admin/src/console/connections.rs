@@ -3,17 +3,45 @@
 
 use crate::{
     Service,
-    commands::{Fields, fields_of},
     metrics::snapshot::ConnectionStatus,
     sessions::{address_of, names, scan},
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::cmp::Reverse;
 use zkfast_host::admin::session_list::{ClientFilter, LIMIT_DEFAULT};
 
+#[derive(Serialize)]
+pub(super) struct BusiestConnections {
+    connections: Vec<ConnectionRow>,
+    connection_count: u64,
+}
+
+/// A `Connection` of `replies.d.ts`.
+#[derive(Serialize)]
+struct ConnectionRow {
+    address: String,
+    outstanding: u64,
+    received: u64,
+    sent: u64,
+    session: Option<SessionFields>,
+}
+
+#[derive(Serialize)]
+struct SessionFields {
+    id: String,
+    established_ms: i64,
+    timeout_ms: u32,
+    mean_latency_ms: u64,
+    last_operation: &'static str,
+}
+
 /// The busiest connections that `filter` selects, and the number of all that it selects. Only a caller who
 /// may see the users can filter by them.
-pub(super) async fn list(service: &Service, filter: &str, may_see_users: bool) -> Result<Fields, String> {
+pub(super) async fn list(
+    service: &Service,
+    filter: &str,
+    may_see_users: bool,
+) -> Result<BusiestConnections, String> {
     let (filter, mut rows, mut count) = (ClientFilter::new(filter), Vec::new(), 0_u64);
     let trim = |rows: &mut Vec<ConnectionStatus>| {
         rows.sort_unstable_by_key(|row| (Reverse((row.outstanding, row.received)), row.peer));
@@ -33,24 +61,21 @@ pub(super) async fn list(service: &Service, filter: &str, may_see_users: bool) -
     })
     .await?;
     trim(&mut rows);
-    Ok(fields_of(json!({ "connections": Value::from_iter(rows.iter().map(row)), "connection_count": count })))
+    Ok(BusiestConnections { connections: rows.iter().map(row).collect(), connection_count: count })
 }
 
-fn row(connection: &ConnectionStatus) -> Value {
-    let session = connection.session.as_ref().map(|session| {
-        json!({
-            "id": session.id.to_string(),
-            "established_ms": session.established_ms,
-            "timeout_ms": session.timeout_ms,
-            "mean_latency_ms": session.latency_ms[2],
-            "last_operation": session.last_operation,
-        })
-    });
-    json!({
-        "address": connection.peer.to_string(),
-        "outstanding": connection.outstanding,
-        "received": connection.received,
-        "sent": connection.sent,
-        "session": session,
-    })
+fn row(connection: &ConnectionStatus) -> ConnectionRow {
+    ConnectionRow {
+        address: connection.peer.to_string(),
+        outstanding: connection.outstanding,
+        received: connection.received,
+        sent: connection.sent,
+        session: connection.session.as_ref().map(|session| SessionFields {
+            id: session.id.to_string(),
+            established_ms: session.established_ms,
+            timeout_ms: session.timeout_ms,
+            mean_latency_ms: session.latency_ms[2],
+            last_operation: session.last_operation,
+        }),
+    }
 }

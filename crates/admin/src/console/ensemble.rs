@@ -4,7 +4,7 @@
 
 use super::probes::{ProbeRound, Resources};
 use crate::metrics::snapshot::{Mode, QuorumStatus, StatusSnapshot, server_state};
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::collections::BTreeSet;
 use zkfast_config::version;
 use zkfast_host::status::{
@@ -36,6 +36,27 @@ impl MemberView {
     pub(super) fn is_in_ensemble(&self) -> bool {
         ["leader", "follower", "observer"].contains(&self.state.as_str())
     }
+}
+
+/// A `Member` of `replies.d.ts`.
+#[derive(Serialize)]
+pub(super) struct MemberRow<'a> {
+    id: i64,
+    host: &'a str,
+    /// By the configuration, whether the member runs or not.
+    role: &'static str,
+    state: &'a str,
+    problem: Option<&'a str>,
+    is_self: bool,
+    /// `None` if unknown: a learner has a link only to its leader.
+    is_linked: Option<bool>,
+    behind: Option<u64>,
+    queued_packets: Option<u64>,
+    version: Option<&'a str>,
+    zxid: Option<String>,
+    clients: Option<u64>,
+    resident_bytes: Option<u64>,
+    disk_free_bytes: Option<u64>,
 }
 
 /// All members.
@@ -98,30 +119,33 @@ impl EnsembleView {
     }
 
     /// The field `servers` of `/console/status`.
-    pub(super) fn servers(&self, status: &StatusSnapshot, quorum: &QuorumStatus) -> Value {
+    pub(super) fn servers(&self, status: &StatusSnapshot, quorum: &QuorumStatus) -> Vec<MemberRow<'_>> {
         let leads = status.mode == Mode::Leader;
-        let server = |member: &MemberView| {
+        let rows = self.members.iter().map(|member| {
             let link = quorum.links.iter().find(|link| link.server == Some(member.id));
-            json!({
-                "id": member.id.0,
-                "host": member.host,
-                // By the configuration, whether it runs or not.
-                "role": if quorum.led_by == Some(member.id) { "leader" } else { learner_role(member.is_observer) },
-                "state": member.state,
-                "problem": member.problem,
-                "is_self": member.is_self,
-                // Learners have a link to their leader alone.
-                "is_linked": (member.is_self || leads || link.is_some()).then_some(member.is_self || link.is_some()),
-                "behind": member.behind,
-                "queued_packets": link.filter(|_| leads).map(|link| link.queued_packets),
-                "version": member.version,
-                "zxid": member.zxid.map(|zxid| format!("{zxid:#x}")),
-                "clients": member.clients,
-                "resident_bytes": member.resources.resident_bytes,
-                "disk_free_bytes": member.resources.disk_free_bytes,
-            })
-        };
-        self.members.iter().map(server).collect()
+            let is_linked = member.is_self || link.is_some();
+            MemberRow {
+                id: member.id.0,
+                host: &member.host,
+                role: if quorum.led_by == Some(member.id) {
+                    "leader"
+                } else {
+                    learner_role(member.is_observer)
+                },
+                state: &member.state,
+                problem: member.problem.as_deref(),
+                is_self: member.is_self,
+                is_linked: (is_linked || leads).then_some(is_linked),
+                behind: member.behind,
+                queued_packets: link.filter(|_| leads).map(|link| link.queued_packets),
+                version: member.version.as_deref(),
+                zxid: member.zxid.map(|zxid| format!("{zxid:#x}")),
+                clients: member.clients,
+                resident_bytes: member.resources.resident_bytes,
+                disk_free_bytes: member.resources.disk_free_bytes,
+            }
+        });
+        rows.collect()
     }
 }
 

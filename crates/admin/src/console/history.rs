@@ -6,7 +6,7 @@ use crate::metrics::{
     mutex::locked,
     snapshot::{StatusSnapshot, Totals},
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, VecDeque},
@@ -37,6 +37,28 @@ pub struct Sample {
     pub outstanding: u64,
 }
 
+/// The `Samples` of `replies.d.ts`. Each column is oldest first.
+#[derive(Serialize)]
+pub(super) struct SampleColumns {
+    every_ms: u64,
+    age_ms: Vec<u64>,
+    reads: Vec<u64>,
+    writes: Vec<u64>,
+    read_us: Vec<Option<u64>>,
+    write_us: Vec<Option<u64>>,
+    flush_us: Vec<Option<u64>>,
+    outstanding: Vec<u64>,
+    write_pause_ms: Vec<ReasonSum>,
+    client_disconnects: Vec<ReasonSum>,
+}
+
+#[derive(Serialize)]
+struct ReasonSum {
+    reason: &'static str,
+    sum: u64,
+    age_ms: u64,
+}
+
 /// The recent growth of a metric whose keys are reasons: the time of a sample, a reason, and its growth.
 /// Oldest first.
 #[derive(Debug, Default)]
@@ -51,7 +73,7 @@ impl RecentReasons {
     }
 
     /// The sum of each reason, and the time since it last grew. The largest sum is first.
-    fn rows(&self, now: Instant) -> Value {
+    fn rows(&self, now: Instant) -> Vec<ReasonSum> {
         let mut sums = BTreeMap::new();
         for (at, reason, amount) in &self.0 {
             let (sum, last) = sums.entry(*reason).or_insert((0, *at));
@@ -60,9 +82,7 @@ impl RecentReasons {
         let mut rows = Vec::from_iter(sums);
         rows.sort_by_key(|(_, (sum, _))| Reverse(*sum));
         let age_ms = |at| now.duration_since(at).as_millis() as u64;
-        rows.iter()
-            .map(|(reason, (sum, at))| json!({ "reason": reason, "sum": sum, "age_ms": age_ms(*at) }))
-            .collect()
+        rows.into_iter().map(|(reason, (sum, at))| ReasonSum { reason, sum, age_ms: age_ms(at) }).collect()
     }
 }
 
@@ -105,31 +125,30 @@ impl Recording {
         recorder.last = Some((now, totals));
     }
 
-    /// All of them as the page wants them, and the newest.
-    pub fn read(&self) -> (Value, Sample) {
+    /// All samples, and the newest.
+    pub(super) fn read(&self) -> (SampleColumns, Sample) {
         let recorder = locked(&self.0);
-        let column = |value: fn(&Sample) -> Value| {
-            recorder.samples.iter().map(|(_, sample)| value(sample)).collect::<Value>()
+        let samples = || recorder.samples.iter().map(|(_, sample)| sample);
+        let columns = SampleColumns {
+            every_ms: SAMPLE_EVERY.as_millis() as u64,
+            age_ms: recorder.samples.iter().map(|(at, _)| at.elapsed().as_millis() as u64).collect(),
+            reads: samples().map(|sample| sample.reads.round() as u64).collect(),
+            writes: samples().map(|sample| sample.writes.round() as u64).collect(),
+            read_us: samples().map(|sample| sample.read_us).collect(),
+            write_us: samples().map(|sample| sample.write_us).collect(),
+            flush_us: samples().map(|sample| sample.flush_us).collect(),
+            outstanding: samples().map(|sample| sample.outstanding).collect(),
+            write_pause_ms: recorder.write_pauses.rows(Instant::now()),
+            client_disconnects: recorder.disconnects.rows(Instant::now()),
         };
-        let told = json!({
-            "every_ms": SAMPLE_EVERY.as_millis() as u64,
-            "age_ms": recorder.samples.iter().map(|(at, _)| at.elapsed().as_millis() as u64).collect::<Value>(),
-            "reads": column(|sample| (sample.reads.round() as u64).into()),
-            "writes": column(|sample| (sample.writes.round() as u64).into()),
-            "read_us": column(|sample| sample.read_us.into()),
-            "write_us": column(|sample| sample.write_us.into()),
-            "flush_us": column(|sample| sample.flush_us.into()),
-            "outstanding": column(|sample| sample.outstanding.into()),
-            "write_pause_ms": recorder.write_pauses.rows(Instant::now()),
-            "client_disconnects": recorder.disconnects.rows(Instant::now()),
-        });
-        (told, recorder.samples.back().map(|(_, sample)| *sample).unwrap_or_default())
+        (columns, samples().next_back().copied().unwrap_or_default())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     /// Danger: the console shows a pause of last week, or hides the main reason below a rare one.
     #[test]
@@ -143,6 +162,6 @@ mod tests {
             { "reason": "b", "sum": 5, "age_ms": 1000 },
             { "reason": "a", "sum": 1, "age_ms": 3000 },
         ]);
-        assert_eq!(reasons.rows(at(5)), expected);
+        assert_eq!(json!(reasons.rows(at(5))), expected);
     }
 }

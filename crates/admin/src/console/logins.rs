@@ -6,17 +6,17 @@
 //! cookies to every port of a host, and on behalf of other pages.
 
 use crate::{
-    commands::{refusal, success_with},
-    content::{Answer, json, private_json},
+    content::{Answer, json},
     guard::{Denial, HttpCall, HttpCaller, random_secret},
     metrics::mutex::locked,
+    reply::{refusal, success},
     tree::{ReadAccess, visitor},
 };
 use hyper::{
     HeaderMap, StatusCode,
     header::{AUTHORIZATION, HeaderValue},
 };
-use serde_json::json as value;
+use serde::Serialize;
 use std::{
     net::IpAddr,
     ops::ControlFlow,
@@ -101,19 +101,28 @@ impl LoginTickets {
     }
 }
 
+#[derive(Serialize)]
+#[serde(untagged)]
+enum LoginReply {
+    Verified { is_verified: bool },
+    LoggedIn { ticket: Option<String>, is_administrator: bool },
+}
+
 /// `POST /console/login` issues a ticket, or renews the request's ticket, and reports whether the caller is
 /// an administrator. `?out=true` revokes that ticket. `?verify=PATH` only checks the password.
 pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
     let reply = match (call.identities(), call.query.get("verify")) {
         (Err((status, words)), _) => Err((status, words.to_owned())),
-        (Ok(_), Some(path)) => is_verified(call, path).await.map(|found| value!({ "is_verified": found })),
+        (Ok(_), Some(path)) => {
+            is_verified(call, path).await.map(|is_verified| LoginReply::Verified { is_verified })
+        }
         (Ok(_), None) => {
             let is_administrator = call.administrator().await.is_ok();
-            Ok(value!({ "ticket": ticket_of(call), "is_administrator": is_administrator }))
+            Ok(LoginReply::LoggedIn { ticket: ticket_of(call), is_administrator })
         }
     };
     match reply {
-        Ok(fields) => private_json(&success_with("login", fields), ()),
+        Ok(fields) => json(StatusCode::OK, &success("login").prepend(fields)),
         Err((status, words)) => json(status, &refusal("login", words)),
     }
 }

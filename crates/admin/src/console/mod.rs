@@ -11,20 +11,22 @@ mod verdict;
 
 use super::{
     Service,
-    commands::{success, success_with},
-    content::{Answer, json, private_json, text},
+    content::{Answer, json, text},
     guard::HttpCall,
+    reply::success,
     tree::visitor,
 };
 use crate::metrics::{four_letter::Word, snapshot::server_state};
-use ensemble::EnsembleView;
+use connections::BusiestConnections;
+use ensemble::{EnsembleView, MemberRow};
+use history::SampleColumns;
 pub use history::{Recording, SAMPLE_EVERY};
 use hyper::{
     StatusCode,
     header::{CONTENT_SECURITY_POLICY, HeaderValue, X_CONTENT_TYPE_OPTIONS},
 };
 pub(crate) use probes::Probes;
-use serde_json::{Value, json as value};
+use serde::Serialize;
 use std::sync::Arc;
 use zkfast_config::version;
 
@@ -80,40 +82,109 @@ pub fn file(path: &str, commands: &str) -> Option<Answer> {
     Some(answer)
 }
 
+/// The `Busiest` of `replies.d.ts`.
+#[derive(Serialize)]
+struct BusiestReply {
+    #[serde(flatten)]
+    connections: Option<BusiestConnections>,
+    paths: Vec<BusyRow>,
+    sessions: Vec<BusyRow>,
+    subtrees: Vec<BusyRow>,
+}
+
+#[derive(Serialize)]
+struct BusyRow {
+    #[serde(flatten)]
+    subject: BusySubject,
+    reads_per_second: u64,
+    writes_per_second: u64,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum BusySubject {
+    Path { path: String, is_below: bool },
+    Session { session: String, address: String },
+}
+
+impl BusyRow {
+    fn new(subject: BusySubject, rates: [f64; 2]) -> Self {
+        let [reads_per_second, writes_per_second] = rates.map(|rate| rate.round() as u64);
+        Self { subject, reads_per_second, writes_per_second }
+    }
+}
+
 /// `/console/busiest?connections=FILTER`. Not among the metrics: each new path would be a series for
 /// Prometheus to keep.
 pub(crate) async fn busiest(call: HttpCall<'_>) -> Answer {
     let may_see_sessions = call.may_run(Word::Cons).await.is_ok();
-    let mut fields = success("busiest");
-    if let Some(filter) = call.query.get("connections").filter(|_| may_see_sessions) {
-        let listed = connections::list(call.service, filter, call.administrator().await.is_ok()).await;
+    let connections = match call.query.get("connections").filter(|_| may_see_sessions) {
         // A server without a role has no connections, and `/console/status` reports cores that hang.
-        fields.extend(listed.unwrap_or_default());
-    }
+        Some(filter) => {
+            connections::list(call.service, filter, call.administrator().await.is_ok()).await.ok()
+        }
+        None => None,
+    };
     // The rates are shown also to a caller who may not see the tree, and while the tree cannot be read.
     let visitor = visitor(call).await.ok();
     let sampled = call.service.sources.board.sampled();
     let (subtrees, busiest) = (sampled.subtrees(), sampled.first_ten());
     let visitor = visitor.and_then(|mut visitor| visitor.proceed().is_ok().then_some(visitor));
-    let path_row = |path: &str| {
-        let listed = visitor.as_ref().map_or("/", |visitor| visitor.listed_part(path));
-        value!({ "path": listed, "is_below": listed != path })
+    let path_row = |(path, rates): (String, _)| {
+        let listed = visitor.as_ref().map_or("/", |visitor| visitor.listed_part(&path));
+        BusyRow::new(BusySubject::Path { path: listed.to_owned(), is_below: listed != path }, rates)
     };
-    let rates = |mut row: Value, [reads, writes]: [f64; 2]| {
-        row["reads_per_second"] = (reads.round() as u64).into();
-        row["writes_per_second"] = (writes.round() as u64).into();
-        row
-    };
-    let [paths, subtrees] = [busiest.paths, subtrees]
-        .map(|rows| rows.into_iter().map(|(path, counted)| rates(path_row(&path), counted)));
+    let [paths, subtrees] = [busiest.paths, subtrees].map(|rows| rows.into_iter().map(path_row).collect());
     let sessions =
-        busiest.sessions.into_iter().filter(|_| may_see_sessions).map(|((session, mut peer), counted)| {
+        busiest.sessions.into_iter().filter(|_| may_see_sessions).map(|((session, mut peer), rates)| {
             peer.set_ip(peer.ip().to_canonical());
-            rates(value!({ "session": session.to_string(), "address": peer.to_string() }), counted)
+            BusyRow::new(
+                BusySubject::Session { session: session.to_string(), address: peer.to_string() },
+                rates,
+            )
         });
-    fields.extend([("paths".to_owned(), paths.collect()), ("sessions".to_owned(), sessions.collect())]);
-    fields.insert("subtrees".to_owned(), subtrees.collect());
-    private_json(&fields, ())
+    let fields = BusiestReply { connections, paths, sessions: sessions.collect(), subtrees };
+    json(StatusCode::OK, &success("busiest").append(fields))
+}
+
+/// The `Status` of `replies.d.ts`.
+#[derive(Serialize)]
+struct StatusReply<'a> {
+    version: &'static str,
+    mode: &'static str,
+    server_id: i64,
+    uptime_ms: u64,
+    last_zxid: String,
+    problems: Vec<String>,
+    severity: &'static str,
+    servers: Option<Vec<MemberRow<'a>>>,
+    has_quorum: bool,
+    failure_tolerance: Option<usize>,
+    events: Vec<EventRow>,
+    now: CurrentLoad,
+    samples: SampleColumns,
+}
+
+#[derive(Serialize)]
+struct EventRow {
+    age_ms: u64,
+    text: String,
+    is_bad: bool,
+}
+
+#[derive(Serialize)]
+struct CurrentLoad {
+    connections: u64,
+    sessions: u64,
+    watches: u64,
+    znodes: u64,
+    ephemerals: u64,
+    data_bytes: u64,
+    outstanding: u64,
+    resident_bytes: u64,
+    memory_limit_bytes: Option<u64>,
+    disk_free_bytes: Option<u64>,
+    disk_total_bytes: Option<u64>,
 }
 
 /// `/console/status`.
@@ -124,38 +195,40 @@ pub(crate) async fn status(service: &Service) -> Answer {
     let ensemble = status.quorum.as_ref().map(|quorum| (EnsembleView::of(&status, quorum, &round), quorum));
     let (samples, recent) = service.history.read();
     let (problems, severity) = verdict::judged(&status, recent, ensemble.as_ref().map(|(view, _)| view));
-    let events = service.sources.board.events().recent().into_iter().map(|event| {
-        value!({ "age_ms": event.at.elapsed().as_millis() as u64, "text": event.text, "is_bad": event.is_bad })
+    let events = service.sources.board.events().recent().into_iter().map(|event| EventRow {
+        age_ms: event.at.elapsed().as_millis() as u64,
+        text: event.text,
+        is_bad: event.is_bad,
     });
     let disk = status.disks.iter().min_by_key(|disk| disk.free_bytes);
-    let fields = value!({
-        "version": *version::FULL,
-        "mode": server_state(status.mode, status.quorum.as_ref()),
-        "server_id": status.settings.server_id.0,
-        "uptime_ms": status.uptime_ms,
-        "last_zxid": status.last_zxid.to_string(),
-        "problems": problems,
-        "severity": severity,
-        "servers": ensemble.as_ref().map(|(view, quorum)| view.servers(&status, quorum)),
-        "has_quorum": ensemble.as_ref().is_none_or(|(view, _)| view.has_quorum),
-        "failure_tolerance": ensemble.as_ref().and_then(|(view, _)| view.failure_tolerance),
-        "events": events.collect::<Value>(),
-        "now": {
-            "connections": status.connections_open,
-            "sessions": status.sessions,
-            "watches": status.watches_set,
-            "znodes": status.znodes,
-            "ephemerals": status.ephemerals,
-            "data_bytes": status.data_bytes,
-            "outstanding": status.outstanding,
-            "resident_bytes": status.resident_bytes,
-            "memory_limit_bytes": Some(status.memory.limit_bytes).filter(|bytes| *bytes > 0),
-            "disk_free_bytes": disk.map(|disk| disk.free_bytes),
-            "disk_total_bytes": disk.map(|disk| disk.total_bytes),
+    let fields = StatusReply {
+        version: &version::FULL,
+        mode: server_state(status.mode, status.quorum.as_ref()),
+        server_id: status.settings.server_id.0,
+        uptime_ms: status.uptime_ms,
+        last_zxid: status.last_zxid.to_string(),
+        problems,
+        severity,
+        servers: ensemble.as_ref().map(|(view, quorum)| view.servers(&status, quorum)),
+        has_quorum: ensemble.as_ref().is_none_or(|(view, _)| view.has_quorum),
+        failure_tolerance: ensemble.as_ref().and_then(|(view, _)| view.failure_tolerance),
+        events: events.collect(),
+        now: CurrentLoad {
+            connections: status.connections_open,
+            sessions: status.sessions,
+            watches: status.watches_set,
+            znodes: status.znodes,
+            ephemerals: status.ephemerals,
+            data_bytes: status.data_bytes,
+            outstanding: status.outstanding,
+            resident_bytes: status.resident_bytes,
+            memory_limit_bytes: Some(status.memory.limit_bytes).filter(|bytes| *bytes > 0),
+            disk_free_bytes: disk.map(|disk| disk.free_bytes),
+            disk_total_bytes: disk.map(|disk| disk.total_bytes),
         },
-        "samples": samples,
-    });
-    json(StatusCode::OK, &success_with("status", fields))
+        samples,
+    };
+    json(StatusCode::OK, &success("status").prepend(fields))
 }
 
 #[cfg(test)]

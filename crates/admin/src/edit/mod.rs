@@ -8,9 +8,10 @@ mod subtree;
 
 use super::{
     Inquire, Service, TIMEOUT,
-    commands::{NOT_SERVING, refusal, success},
+    commands::NOT_SERVING,
     content::{Answer, json},
     guard::{Denial, HttpCall, PROOF_OF_ORIGIN},
+    reply::{refusal, success},
     tree::room_for_value,
 };
 use crate::runtime::inquiry::{Inquiry, LocalConnection};

@@ -16,14 +16,14 @@ use super::{
     parked::DeletionKey,
 };
 use crate::{
-    commands::{fields_of, refusal, success},
     content::{Answer, json},
     guard::{Denial, HttpCall},
     query::{Query, parse_zxid},
+    reply::{refusal, success},
     tree::{ReadAccess, Visitor, history::client_address, visitor},
 };
 use hyper::StatusCode;
-use serde_json::json as value;
+use serde::Serialize;
 use std::{
     ops::ControlFlow,
     thread,
@@ -79,7 +79,8 @@ struct Report {
 }
 
 /// The state of the subtree after a request.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
 enum Remains {
     Nothing,
     /// Only znodes that were created after the confirmation, and their ancestors.
@@ -88,28 +89,40 @@ enum Remains {
     More,
 }
 
+/// The `SubtreeDeletion` of `replies.d.ts`.
+#[derive(Serialize)]
+struct DeletionReply {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    undo: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    earlier: Option<String>,
+    deleted_znodes: u64,
+    deleted_bytes: u64,
+    remains: Option<Remains>,
+}
+
 /// `POST /console/tree?path=/a&do=deleteall&through=0x1f`, where `through` is the `counted_at` of the sizes
 /// that the user has confirmed. A repeated request adds the `earlier` of the last reply; several are joined
 /// by commas. If they deleted more than `path`, `undo_root` names their top. A refusal also reports what was
 /// deleted.
 pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
     let mut report = Report::default();
-    let (status, mut fields, remains) = match delete(call, &mut report).await {
-        Ok(Remains::Nothing) => (StatusCode::OK, success("edit"), Some("nothing")),
-        Ok(Remains::Newer) => (StatusCode::OK, success("edit"), Some("newer")),
-        Ok(Remains::More) => (StatusCode::OK, success("edit"), Some("more")),
+    let (status, reply, remains) = match delete(call, &mut report).await {
+        Ok(remains) => (StatusCode::OK, success("edit"), Some(remains)),
         Err((status, words)) => (status, refusal("edit", words), None),
     };
-    let Deleted { znodes, bytes } = report.deleted;
-    if let Some(whole) = report.whole {
-        let undo = whole.command_on_server(&call.service.sources.dirs, client_address(call.service));
-        let sessions = Vec::from_iter(whole.sessions.iter().map(ToString::to_string));
-        let earlier = format!("{}:{}", whole.before, sessions.join(":"));
-        fields.extend(fields_of(value!({ "undo": undo, "earlier": earlier })));
-    }
-    fields
-        .extend(fields_of(value!({ "deleted_znodes": znodes, "deleted_bytes": bytes, "remains": remains })));
-    json(status, &fields)
+    let (dirs, whole) = (&call.service.sources.dirs, report.whole.as_ref());
+    let fields = DeletionReply {
+        undo: whole.map(|whole| whole.command_on_server(dirs, client_address(call.service))),
+        earlier: whole.map(|whole| {
+            let sessions = Vec::from_iter(whole.sessions.iter().map(ToString::to_string));
+            format!("{}:{}", whole.before, sessions.join(":"))
+        }),
+        deleted_znodes: report.deleted.znodes,
+        deleted_bytes: report.deleted.bytes,
+        remains,
+    };
+    json(status, &reply.append(fields))
 }
 
 /// The zxid before the first request, and the sessions so far.

@@ -5,11 +5,11 @@ use super::access::{VisitorRights, visitor};
 use crate::{
     Service, TIMEOUT,
     backup::Job,
-    commands::{refusal, success_with},
-    content::{Answer, json, private_json},
+    content::{Answer, json, json_bytes, json_content, whole_with},
     guard::HttpCall,
     metrics::four_letter::Word,
     query::parse_zxid,
+    reply::{refusal, success},
     runtime::{
         audit::{AuditResult, Audited},
         memory,
@@ -65,8 +65,9 @@ async fn search(call: HttpCall<'_>, job: &Job) -> Result<Answer, (StatusCode, St
     // The thread holds the turn, so a caller that disconnects cannot start a second search.
     let searched = tokio::task::spawn_blocking(move || {
         let may_read = |acl: &[Acl<'_>]| rights.allow(acl, Perms::READ);
-        let page = search.run_for(&HistoryVisitor { may_read: &may_read, may_read_today, today });
-        let answer = page.map(|page| private_json(&success_with("history", page), turn));
+        let page = search.run(&HistoryVisitor { may_read: &may_read, may_read_today, today });
+        let answer =
+            page.map(|page| json_content(whole_with(json_bytes(&success("history").prepend(page)), turn)));
         memory::give_back();
         answer
     });

@@ -6,22 +6,26 @@
 mod access;
 pub(crate) mod history;
 mod pages;
+mod replies;
 mod sizes;
 mod walk;
 
 use super::{
     Service, TIMEOUT,
-    commands::{Fields, fields_of, refusal, success},
-    content::{Answer, json, private_json},
+    content::{Answer, json, json_bytes, json_content, whole_with},
     guard::{Denial, HttpCall},
+    reply::{refusal, success},
 };
 pub(crate) use access::{Visitor, visitor};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::StatusCode;
 pub(crate) use pages::ChildPages;
 use pages::{PageKey, has_part};
-use serde_json::{Value, json as value};
-use sizes::{SizeOrder, SubtreeSize};
+use replies::{
+    ChildListing, ChildRow, EditorSettings, ReadableChild, ReadableFields, SizeFields, ZnodeMetadata,
+    ZnodeReply,
+};
+use sizes::SizeOrder;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -29,8 +33,8 @@ use std::{
 use tokio::sync::OwnedSemaphorePermit;
 pub(crate) use walk::ReadAccess;
 use zkfast_client::path;
-use zkfast_tree::{NodeRef, acl, owned::Owner};
-use zkfast_wire::{Perms, SessionId};
+use zkfast_tree::NodeRef;
+use zkfast_wire::Perms;
 
 /// Every connection may hold a value of this size.
 const SMALL_VALUE_BYTES: usize = 64 << 10;
@@ -71,18 +75,14 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
         Err(denial) => Err(denial),
     };
     shown.unwrap_or_else(|(status, words)| {
-        let mut fields = refusal("tree", words);
         // The page offers to create a deleted znode again.
-        fields.extend(editor_settings(call.service).into_iter().filter(|_| status == StatusCode::NOT_FOUND));
-        json(status, &fields)
+        let settings = (status == StatusCode::NOT_FOUND).then(|| editor_settings(call.service));
+        json(status, &refusal("tree", words).append(settings))
     })
 }
 
-fn editor_settings(service: &Service) -> [(String, Value); 2] {
-    [
-        ("is_writable".to_owned(), service.keys.is_writable.into()),
-        ("bytes_max".to_owned(), service.request_bytes_max().into()),
-    ]
+fn editor_settings(service: &Service) -> EditorSettings {
+    EditorSettings { is_writable: service.keys.is_writable, bytes_max: service.request_bytes_max() }
 }
 
 async fn show(call: HttpCall<'_>, mut visitor: Visitor) -> Result<Answer, Denial> {
@@ -103,10 +103,10 @@ async fn show(call: HttpCall<'_>, mut visitor: Visitor) -> Result<Answer, Denial
     let service = Arc::clone(call.service);
     let room = room_for_value(&service, visitor.bytes_to_send(&look)?).await?;
     let shown = tokio::task::spawn_blocking(move || {
-        let mut fields = visitor.look(&look, &service.child_pages)?;
+        let znode = visitor.look(&look, &service.child_pages)?;
         drop(visitor);
-        fields.extend(editor_settings(&service));
-        Ok(private_json(&fields, room))
+        let reply = success("tree").prepend(znode).append(editor_settings(&service));
+        Ok(json_content(whole_with(json_bytes(&reply), room)))
     });
     shown.await.map_err(|_| (StatusCode::INTERNAL_SERVER_ERROR, "The server is stopping."))?
 }
@@ -120,7 +120,7 @@ impl Visitor {
         Ok(bytes)
     }
 
-    fn look(&mut self, look: &Look, pages: &ChildPages) -> Result<Fields, Denial> {
+    fn look(&mut self, look: &Look, pages: &ChildPages) -> Result<ZnodeReply, Denial> {
         self.proceed()?;
         let PageKey { path, wanted, .. } = &look.page;
         let searches = look.is_deep && !wanted.is_empty();
@@ -129,58 +129,31 @@ impl Visitor {
         let may_read = self.may(self.existing(path)?, Perms::READ);
         let page = may_read.then(|| pages.get(self, &look.page, look.is_poll)).transpose()?;
         let node = self.existing(path)?;
-        let mut fields = Fields::new();
-        let mut put = |name: &str, value: Value| drop(fields.insert(name.to_owned(), value));
-        put("path", node.path().into());
-        put("may_read", may_read.into());
-        if let Some(page) = page {
-            if let Some((found, is_cut)) = searched {
-                put("found", found.into());
-                put("is_cut", is_cut.into());
-            } else {
-                let rows = page.children.iter().filter_map(|(name, size)| {
-                    Some(self.child_row(self.reader.node(&path::child(path, name))?, *size))
-                });
-                put("children", rows.collect());
-                put("matching", page.matching.into());
-                put("is_cut", page.is_cut.into());
-            }
-            size_fields(node, Some(page.total)).into_iter().for_each(|(name, value)| put(&name, value));
-            put("ephemerals", page.total.ephemerals.into());
-            put("counted_at", page.counted_at.to_string().into());
-            put("data_tag", data_tag(node).into());
-            if data_tag(node) != look.known {
-                put("data", node.data().map(|data| STANDARD.encode(data)).into());
-            }
-        }
-        if may_read || self.may(node, Perms::ADMIN) {
-            let is_admin = self.may(node, Perms::ADMIN);
-            let entries = node.acl().iter().map(|entry| {
-                let entry = if is_admin { entry.clone() } else { acl::masked(entry) };
-                value!({ "scheme": entry.id.scheme, "id": entry.id.id, "perms": entry.perms.0 })
+        let readable = page.map(|page| {
+            let rows = page.children.iter().filter_map(|(name, size)| {
+                let child = self.reader.node(&path::child(path, name))?;
+                let readable = self.may(child, Perms::READ).then(|| ReadableChild::of(child, *size));
+                Some(ChildRow { name: child.name().to_owned(), readable })
             });
-            // What `exists` or `getACL` would answer.
-            put("stat", stat(node));
-            put("acl", entries.collect());
-        }
-        fields.extend(success("tree"));
-        Ok(fields)
-    }
-
-    fn child_row(&self, child: NodeRef<'_>, size: Option<SubtreeSize>) -> Value {
-        if !self.may(child, Perms::READ) {
-            return value!({ "name": child.name() });
-        }
-        let stat = child.stat();
-        let mut row = fields_of(value!({
-            "name": child.name(),
-            "children": stat.num_children,
-            "bytes": stat.data_length,
-            "is_ephemeral": stat.ephemeral_owner != SessionId(0),
-            "kind": kind(child),
-        }));
-        row.extend(size_fields(child, size));
-        row.into()
+            ReadableFields {
+                listing: match searched {
+                    Some((found, is_cut)) => ChildListing::Search { found, is_cut },
+                    None => ChildListing::Page {
+                        children: rows.collect(),
+                        matching: page.matching,
+                        is_cut: page.is_cut,
+                    },
+                },
+                size: SizeFields::of(node, Some(page.total)),
+                ephemerals: page.total.ephemerals,
+                counted_at: page.counted_at.to_string(),
+                data_tag: data_tag(node),
+                data: (data_tag(node) != look.known).then(|| node.data().map(|data| STANDARD.encode(data))),
+            }
+        });
+        let is_admin = self.may(node, Perms::ADMIN);
+        let metadata = (may_read || is_admin).then(|| ZnodeMetadata::of(node, is_admin));
+        Ok(ZnodeReply { path: node.path().to_owned(), may_read, readable, metadata })
     }
 
     /// Paths below `top` whose last name has `wanted` in it, and whether there may be more.
@@ -213,53 +186,10 @@ impl Visitor {
     }
 }
 
-/// The size of a subtree. The count may be older than `node`, or missing.
-fn size_fields(node: NodeRef<'_>, size: Option<SubtreeSize>) -> Fields {
-    let children = node.num_children() as usize;
-    let uncounted = SubtreeSize { is_cut: children > 0, ..SubtreeSize::default() };
-    let size = size.filter(|_| children > 0).unwrap_or(uncounted);
-    fields_of(value!({
-        "descendants": size.znodes.saturating_sub(1).max(children),
-        "has_more_descendants": size.is_cut,
-        "subtree_bytes": size.bytes.max(node.data_bytes() as u64),
-        "has_unreadable": size.has_unreadable,
-    }))
-}
-
 /// Changes whenever the data does. It includes the time, because zxids can repeat after a restore.
 fn data_tag(node: NodeRef<'_>) -> String {
     let stat = node.stat();
     format!("{}-{}-{}", stat.mzxid, stat.version, stat.mtime_ms)
-}
-
-fn kind(node: NodeRef<'_>) -> &'static str {
-    match node.owner() {
-        Owner::Nobody => "persistent",
-        Owner::Session(_) => "ephemeral",
-        Owner::Container => "container",
-        Owner::Ttl(_) => "TTL",
-    }
-}
-
-fn stat(node: NodeRef<'_>) -> Value {
-    let stat = node.stat();
-    let ttl_ms = if let Owner::Ttl(ms) = node.owner() { Some(ms) } else { None };
-    // Send 64-bit integers as strings, because JavaScript numbers cannot hold them.
-    value!({
-        "czxid": stat.czxid.to_string(),
-        "mzxid": stat.mzxid.to_string(),
-        "pzxid": stat.pzxid.to_string(),
-        "ctime": stat.ctime_ms,
-        "mtime": stat.mtime_ms,
-        "version": stat.version,
-        "cversion": stat.cversion,
-        "aversion": stat.aversion,
-        "ephemeral_owner": stat.ephemeral_owner.to_string(),
-        "data_length": stat.data_length,
-        "num_children": stat.num_children,
-        "kind": kind(node),
-        "ttl_ms": ttl_ms,
-    })
 }
 
 #[cfg(test)]

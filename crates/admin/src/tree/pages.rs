@@ -8,7 +8,8 @@ use super::{
     Visitor,
     sizes::{Ranking, SizeOrder, SubtreeSize, measure},
 };
-use crate::{guard::Denial, metrics::mutex::locked, query::decoded};
+use crate::{guard::Denial, metrics::mutex::locked};
+use percent_encoding::percent_decode_str;
 use std::{
     collections::{BinaryHeap, VecDeque},
     sync::{Arc, Mutex},
@@ -195,7 +196,7 @@ impl ChildPage {
 pub(super) fn has_part(name: &str, wanted: &str) -> bool {
     wanted.is_empty()
         || name.to_lowercase().contains(wanted)
-        || name.contains('%') && decoded(&name.replace('+', "%2B")).to_lowercase().contains(wanted)
+        || name.contains('%') && percent_decode_str(name).decode_utf8_lossy().to_lowercase().contains(wanted)
 }
 
 #[cfg(test)]

@@ -1,38 +1,53 @@
 //! The lines of JSON in which the shell and the console export a subtree (docs/reference/shell.md, "Export and import").
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use serde_json::{Value, json};
+use serde::Serialize;
 use zkfast_wire::Acl;
 
 pub const FORMAT: &str = "zkfast-export";
 pub const VERSION: u64 = 1;
 
-/// The first line.
-pub fn header(root: &str) -> Value {
-    json!({ "format": FORMAT, "version": VERSION, "root": root })
+/// A line of an export. The path of a node is relative to the root.
+#[derive(Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+pub enum ExportLine<'a> {
+    /// The first line.
+    Header { format: &'static str, version: u64, root: &'a str },
+    /// A node whose data is UTF-8 or null.
+    Text { path: &'a str, data: Option<&'a str>, acl: Vec<AclJson<'a>> },
+    /// A node with other data.
+    Binary { path: &'a str, data_base64: String, acl: Vec<AclJson<'a>> },
+    /// The last line, by which an import knows that the file is complete.
+    Trailer { nodes: u64, ephemerals: u64 },
 }
 
-/// The line of a node; its path is relative to the root.
-pub fn node(path: &str, data: Option<&[u8]>, acl: &[Acl<'_>]) -> Value {
-    let mut line = node_json(path, data);
-    line["acl"] = acl_json(acl);
-    line
-}
+impl<'a> ExportLine<'a> {
+    pub fn header(root: &'a str) -> Self {
+        Self::Header { format: FORMAT, version: VERSION, root }
+    }
 
-/// The last line, by which an import knows that the file is complete.
-pub fn trailer(nodes: u64, ephemerals: u64) -> Value {
-    json!({ "nodes": nodes, "ephemerals": ephemerals })
-}
-
-/// A path with its data: as text if they are UTF-8, else in Base64.
-pub fn node_json(path: &str, data: Option<&[u8]>) -> Value {
-    match data.map(str::from_utf8).transpose() {
-        Ok(text) => json!({ "path": path, "data": text }),
-        Err(_) => json!({ "path": path, "dataBase64": BASE64_STANDARD.encode(data.unwrap_or_default()) }),
+    pub fn node(path: &'a str, data: Option<&'a [u8]>, acl: &'a [Acl<'_>]) -> Self {
+        let acl = acl_json(acl);
+        match data.map(str::from_utf8).transpose() {
+            Ok(data) => Self::Text { path, data, acl },
+            Err(_) => {
+                Self::Binary { path, data_base64: BASE64_STANDARD.encode(data.unwrap_or_default()), acl }
+            }
+        }
     }
 }
 
-pub fn acl_json(acl: &[Acl<'_>]) -> Value {
-    let entry = |entry: &Acl<'_>| json!({ "scheme": entry.id.scheme, "id": entry.id.id, "perms": entry.perms.letters() });
-    acl.iter().map(entry).collect()
+/// An entry of an ACL, with its permissions as letters.
+#[derive(Serialize)]
+pub struct AclJson<'a> {
+    scheme: &'a str,
+    id: &'a str,
+    perms: String,
+}
+
+pub fn acl_json<'a>(acl: &'a [Acl<'_>]) -> Vec<AclJson<'a>> {
+    let entries = acl.iter();
+    entries
+        .map(|entry| AclJson { scheme: &entry.id.scheme, id: &entry.id.id, perms: entry.perms.letters() })
+        .collect()
 }

@@ -2,7 +2,7 @@
 //! own rows, and `zkfast sessions list` merges those of all members. Pure.
 
 use clap::ValueEnum;
-use serde_json::{Value, json};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use std::{
     cmp::{Ordering, Reverse},
     collections::HashMap,
@@ -17,17 +17,19 @@ pub const LIMIT_DEFAULT: usize = 100;
 pub const LIMIT_MAX: usize = 10_000;
 
 /// One session.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ListedSession {
+    #[serde(rename = "session", serialize_with = "write_session", deserialize_with = "read_session")]
     pub id: SessionId,
-    pub timeout_ms: u64,
-    pub ephemerals: u64,
     /// `None` if the session is connected to none of the servers that were asked.
+    #[serde(flatten, serialize_with = "write_connection")]
     pub connection: Option<ListedConnection>,
+    pub ephemerals: u64,
+    pub timeout_ms: u64,
 }
 
 /// The connection of a session.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ListedConnection {
     /// The id of the server.
     pub server: i64,
@@ -37,46 +39,26 @@ pub struct ListedConnection {
     pub identities: Vec<String>,
     /// Pings count as requests.
     pub requests_per_second: u64,
-    /// Received and sent.
+    /// Received and sent. A member of 0.7.0 does not send it.
+    #[serde(default)]
     pub bytes_per_second: u64,
     pub watches: u64,
 }
 
-impl ListedSession {
-    /// The fields of the connection are null if there is none.
-    pub fn to_json(&self) -> Value {
-        let connection = self.connection.as_ref();
-        json!({
-            "session": self.id.to_string(),
-            "server": connection.map(|found| found.server),
-            "address": connection.map(|found| found.address.to_string()),
-            "identities": connection.map(|found| &found.identities),
-            "requests_per_second": connection.map(|found| found.requests_per_second),
-            "bytes_per_second": connection.map(|found| found.bytes_per_second),
-            "watches": connection.map(|found| found.watches),
-            "ephemerals": self.ephemerals,
-            "timeout_ms": self.timeout_ms,
-        })
-    }
+fn write_session<S: Serializer>(id: &SessionId, out: S) -> Result<S::Ok, S::Error> {
+    out.collect_str(id)
+}
 
-    pub fn from_json(row: &Value) -> Option<Self> {
-        let connection = || {
-            let identities = row["identities"].as_array()?.iter().filter_map(Value::as_str);
-            Some(ListedConnection {
-                server: row["server"].as_i64()?,
-                address: row["address"].as_str()?.parse().ok()?,
-                identities: identities.map(str::to_owned).collect(),
-                requests_per_second: row["requests_per_second"].as_u64()?,
-                bytes_per_second: row["bytes_per_second"].as_u64().unwrap_or_default(),
-                watches: row["watches"].as_u64()?,
-            })
-        };
-        Some(Self {
-            id: parse_session(row["session"].as_str()?).ok()?,
-            timeout_ms: row["timeout_ms"].as_u64()?,
-            ephemerals: row["ephemerals"].as_u64()?,
-            connection: connection(),
-        })
+fn read_session<'de, D: Deserializer<'de>>(input: D) -> Result<SessionId, D::Error> {
+    parse_session(&String::deserialize(input)?).map_err(D::Error::custom)
+}
+
+/// The fields of the connection are null if there is none.
+fn write_connection<S: Serializer>(connection: &Option<ListedConnection>, out: S) -> Result<S::Ok, S::Error> {
+    let names = ["server", "address", "identities", "requests_per_second", "bytes_per_second", "watches"];
+    match connection {
+        Some(connection) => connection.serialize(out),
+        None => out.collect_map(names.map(|name| (name, ()))),
     }
 }
 
@@ -241,7 +223,7 @@ impl SessionRanking {
 }
 
 /// The sums over the connections of one address. The rates include connections that have ended.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct AddressLoad {
     pub connections: u64,
     /// New sessions.
@@ -252,31 +234,12 @@ pub struct AddressLoad {
     pub ephemerals: u64,
 }
 
-impl AddressLoad {
-    fn fields(&mut self) -> [(&'static str, &mut u64); 6] {
-        [
-            ("connections", &mut self.connections),
-            ("opened_per_second", &mut self.opened_per_second),
-            ("requests_per_second", &mut self.requests_per_second),
-            ("bytes_per_second", &mut self.bytes_per_second),
-            ("watches", &mut self.watches),
-            ("ephemerals", &mut self.ephemerals),
-        ]
-    }
-
-    pub fn to_json(mut self, address: IpAddr) -> Value {
-        let mut row = json!({ "address": address.to_string() });
-        self.fields().into_iter().for_each(|(name, value)| row[name] = (*value).into());
-        row
-    }
-
-    pub fn from_json(row: &Value) -> Option<(IpAddr, Self)> {
-        let mut load = Self::default();
-        for (name, value) in load.fields() {
-            *value = row[name].as_u64()?;
-        }
-        Some((row["address"].as_str()?.parse().ok()?, load))
-    }
+/// One address.
+#[derive(Serialize, Deserialize)]
+pub struct ListedAddress {
+    pub address: IpAddr,
+    #[serde(flatten)]
+    pub load: AddressLoad,
 }
 
 /// Sums the load of each address, over connections or over members.
@@ -284,9 +247,14 @@ impl AddressLoad {
 pub struct AddressRanking(HashMap<IpAddr, AddressLoad>);
 
 impl AddressRanking {
-    pub fn add(&mut self, address: IpAddr, mut load: AddressLoad) {
-        let sums = self.0.entry(address).or_default().fields().into_iter();
-        sums.zip(load.fields()).for_each(|((_, sum), (_, value))| *sum = sum.saturating_add(*value));
+    pub fn add(&mut self, address: IpAddr, load: AddressLoad) {
+        let sum = self.0.entry(address).or_default();
+        sum.connections = sum.connections.saturating_add(load.connections);
+        sum.opened_per_second = sum.opened_per_second.saturating_add(load.opened_per_second);
+        sum.requests_per_second = sum.requests_per_second.saturating_add(load.requests_per_second);
+        sum.bytes_per_second = sum.bytes_per_second.saturating_add(load.bytes_per_second);
+        sum.watches = sum.watches.saturating_add(load.watches);
+        sum.ephemerals = sum.ephemerals.saturating_add(load.ephemerals);
     }
 
     /// Turns the counts of so many `seconds` into rates.
@@ -301,9 +269,10 @@ impl AddressRanking {
     }
 
     /// The first `limit` rows, and whether further rows were left out. Bytes decide a tie.
-    pub fn finish(self, order: SessionOrder, limit: usize) -> (Vec<(IpAddr, AddressLoad)>, bool) {
-        let mut rows = Vec::from_iter(self.0);
-        rows.sort_unstable_by_key(|(address, load)| {
+    pub fn finish(self, order: SessionOrder, limit: usize) -> (Vec<ListedAddress>, bool) {
+        let mut rows =
+            Vec::from_iter(self.0.into_iter().map(|(address, load)| ListedAddress { address, load }));
+        rows.sort_unstable_by_key(|ListedAddress { address, load }| {
             let column = match order {
                 SessionOrder::Rate => Some(load.requests_per_second),
                 SessionOrder::Bytes => Some(load.bytes_per_second),
@@ -327,6 +296,21 @@ pub fn per_second(count: u64, seconds: f64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn through_json<T: Serialize + serde::de::DeserializeOwned>(row: T) -> T {
+        serde_json::from_str(&serde_json::to_string(&row).expect("JSON")).expect("a row")
+    }
+
+    /// Danger: the console and scripts miss the fields of a session that is connected to another server.
+    #[test]
+    fn session_without_a_connection_has_null_fields() {
+        let row = ListedSession { id: SessionId(31), connection: None, ephemerals: 2, timeout_ms: 4000 };
+        let expected = concat!(
+            r#"{"session":"0x1f","server":null,"address":null,"identities":null,"requests_per_second":null,"#,
+            r#""bytes_per_second":null,"watches":null,"ephemerals":2,"timeout_ms":4000}"#
+        );
+        assert_eq!(serde_json::to_string(&row).expect("JSON"), expected);
+    }
 
     fn rank(
         order: SessionOrder,
@@ -368,7 +352,7 @@ mod tests {
                 };
                 rank(order, limit, all.iter().map(seen))
             };
-            let sent = (1..=3).flat_map(of_member).filter_map(|row| ListedSession::from_json(&row.to_json()));
+            let sent = (1..=3).flat_map(of_member).map(through_json);
             let mut expected = all.clone();
             expected.sort_by(|one, other| order.compare(one, other));
             assert_eq!(rank(order, limit, sent), expected[..limit], "{order:?} {limit}");
@@ -383,14 +367,12 @@ mod tests {
             [(1, 3, 1), (2, 2, 1), (2, 2, 1), (3, 0, 1), (4, 0, 9)]
         {
             let load = AddressLoad { opened_per_second, bytes_per_second, ..AddressLoad::default() };
-            let (address, load) =
-                AddressLoad::from_json(&load.to_json([10, 0, 0, host].into())).expect("a row");
-            ranking.add(address, load);
+            let row = through_json(ListedAddress { address: [10, 0, 0, host].into(), load });
+            ranking.add(row.address, row.load);
         }
         let (rows, is_cut) = ranking.finish(SessionOrder::Opened, 3);
-        let rows = Vec::from_iter(
-            rows.iter().map(|(address, load)| format!("{address} {}", load.opened_per_second)),
-        );
+        let rows =
+            Vec::from_iter(rows.iter().map(|row| format!("{} {}", row.address, row.load.opened_per_second)));
         assert_eq!((rows.join(", ").as_str(), is_cut), ("10.0.0.2 4, 10.0.0.1 3, 10.0.0.4 0", true));
     }
 

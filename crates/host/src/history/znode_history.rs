@@ -14,7 +14,7 @@ use super::{
 use crate::text::acl_text;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use memchr::memmem::Finder;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
     io,
@@ -89,26 +89,64 @@ impl FoundRecords {
 
 /// The znode in a snapshot.
 struct StoredZnode {
-    /// A `PastZnode` of the console's `replies.d.ts`.
-    state: Value,
+    state: PastZnode,
     acl: Arc<[Acl<'static>]>,
     aversion: i32,
 }
 
-impl ZnodeSearch {
-    /// [`Self::run_for`] a visitor to whom ACLs do not apply.
-    ///
-    /// # Errors
-    /// A directory cannot be listed.
-    pub fn run(&self) -> io::Result<Value> {
-        self.run_for(&HistoryVisitor { may_read: &|_| true, may_read_today: true, today: None })
-    }
+/// One page of a znode's history. The console's `replies.d.ts` describes this type and the next two.
+#[derive(Serialize)]
+pub struct ZnodeHistory {
+    changes: Vec<ZnodeChange>,
+    base: Option<PastZnode>,
+    searched_from: Option<SearchStart>,
+    gap: Option<String>,
+    next: Option<String>,
+    history_command: String,
+}
 
-    /// Returns a `ZnodeHistory` of the console's `replies.d.ts`. Blocks for up to 15 s.
+#[derive(Serialize)]
+struct ZnodeChange {
+    zxid: String,
+    time: i64,
+    action: &'static str,
+    who: String,
+    unknown_at: Option<u8>,
+    undo: Option<UndoHint>,
+    #[serde(flatten)]
+    state: Option<PastZnode>,
+    is_partial: bool,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum PastZnode {
+    Hidden { hidden: &'static str },
+    Stored { data: Option<String>, version: i32, acl: String },
+    Created { data: Option<String>, acl: String },
+    NewData { data: Option<String>, version: i32 },
+    NewAcl { acl: String },
+}
+
+#[derive(Serialize)]
+struct SearchStart {
+    zxid: String,
+    time: i64,
+}
+
+#[derive(Clone, Serialize)]
+struct UndoHint {
+    command: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
+}
+
+impl ZnodeSearch {
+    /// Finds the page. Blocks for up to 15 s.
     ///
     /// # Errors
     /// A directory cannot be listed.
-    pub fn run_for(&self, visitor: &HistoryVisitor<'_>) -> io::Result<Value> {
+    pub fn run(&self, visitor: &HistoryVisitor<'_>) -> io::Result<ZnodeHistory> {
         let started = Instant::now();
         let deadline = started + READ_TIME_MAX;
         // A member begins a new part when it receives a snapshot. A page stays within one part.
@@ -128,7 +166,7 @@ impl ZnodeSearch {
         let states = snapshots.first().map(|oldest| oldest.zxid..self.committed);
         let undo = Undo::of_server(&self.dirs, self.server.clone(), states.unwrap_or_default());
 
-        let mut rows = Vec::<Value>::new();
+        let mut rows = Vec::new();
         let mut base = None;
         if let (Some((newest, ..)), Some((oldest, oldest_txn, _))) = (decoded.first(), decoded.last()) {
             let first_changes = self.changes(oldest, oldest_txn);
@@ -168,28 +206,25 @@ impl ZnodeSearch {
             for ((header, txn, _), command) in decoded.iter().zip(&commands) {
                 let is_partial = self.has_changes_outside(header, txn);
                 for change in self.changes(header, txn).iter().rev().take(PARTS_MAX) {
-                    let mut row = row(change, &clients, command.as_ref(), access_to(header.zxid));
-                    row["is_partial"] = is_partial.into();
-                    rows.push(row);
+                    rows.push(row(change, &clients, command.clone(), access_to(header.zxid), is_partial));
                 }
             }
             base = stored.filter(|_| has_base).map(|stored| match access_to(since).hidden() {
-                Some(reason) => json!({ "hidden": reason }),
+                Some(hidden) => PastZnode::Hidden { hidden },
                 None => stored.state,
             });
         }
         if is_exhausted && !parts.is_empty() {
             found.gap.get_or_insert("This server was down or behind, and received a snapshot.".to_owned());
         }
-        let from = found.first.map(|(zxid, time)| json!({ "zxid": zxid.to_string(), "time": time }));
-        Ok(json!({
-            "changes": rows,
-            "base": base,
-            "searched_from": from,
-            "gap": found.gap,
-            "next": (!is_exhausted || !parts.is_empty()).then(|| found.rest.to_string()),
-            "history_command": undo.history_command(&self.path),
-        }))
+        Ok(ZnodeHistory {
+            changes: rows,
+            base,
+            searched_from: found.first.map(|(zxid, time)| SearchStart { zxid: zxid.to_string(), time }),
+            gap: found.gap,
+            next: (!is_exhausted || !parts.is_empty()).then(|| found.rest.to_string()),
+            history_command: undo.history_command(&self.path),
+        })
     }
 
     fn changes<'a>(&self, header: &'a TxnHeader, txn: &'a Txn<'a>) -> Vec<LoggedChange<'a>> {
@@ -212,7 +247,7 @@ impl ZnodeSearch {
         decoded: &[(TxnHeader, Txn<'_>, Option<TxnDigest>)],
         undo: &Undo,
         deadline: Instant,
-    ) -> Vec<Option<Value>> {
+    ) -> Vec<Option<UndoHint>> {
         let mut has_seen_delete = false;
         Vec::from_iter(decoded.iter().map(|(header, txn, _)| {
             let changes = self.changes(header, txn);
@@ -327,7 +362,7 @@ impl ZnodeSearch {
         delete: &TxnHeader,
         undo: &Undo,
         deadline: Instant,
-    ) -> Option<Value> {
+    ) -> Option<UndoHint> {
         let session = delete.session.0.to_be_bytes();
         let mut from = Zxid(delete.zxid.0 - STRETCH_ZXIDS);
         loop {
@@ -367,9 +402,9 @@ impl ZnodeSearch {
     fn state_in(&self, snapshot: &NamedFile, before: Zxid, deadline: Instant) -> Option<StoredZnode> {
         let mut state = None;
         let facts = snapshot_scan::scan_znode(&snapshot.path, &self.path, deadline, |node| {
-            let (data, acl) = (data_json(node.data), masked_json(&node.acl));
+            let (data, acl) = (base64(node.data), masked_text(&node.acl));
             state = Some(StoredZnode {
-                state: json!({ "data": data, "version": node.stat.version, "acl": acl }),
+                state: PastZnode::Stored { data, version: node.stat.version, acl },
                 acl: node.acl,
                 aversion: node.stat.aversion,
             });
@@ -384,7 +419,7 @@ fn time_of(record: Record<'_>) -> i64 {
 
 /// The command for the changes in `list` that include `zxid`, and the time of the first of them. It names
 /// `path` or an ancestor, and so no znode that the visitor does not know.
-fn undo_of(mut list: ChangeList, path: &str, zxid: Zxid, undo: &Undo) -> Option<(Value, i64)> {
+fn undo_of(mut list: ChangeList, path: &str, zxid: Zxid, undo: &Undo) -> Option<(UndoHint, i64)> {
     list.end_runs(i64::MAX);
     let groups = list.finish();
     let sums = groups.iter().map(|group| &group.sum).filter(|sum| (sum.first.0..=sum.last.0).contains(&zxid));
@@ -392,47 +427,57 @@ fn undo_of(mut list: ChangeList, path: &str, zxid: Zxid, undo: &Undo) -> Option<
     // The session's writes of other kinds may surround a delete.
     let sum = sums.max_by_key(|sum| (sum.kind == Some(DELETE), sum.is_recursive_delete()))?;
     let command = undo.command(sum, &list.accident(sum))?;
-    Some((json!({ "command": command, "count": sum.count }), sum.first.1))
+    Some((UndoHint { command, count: Some(sum.count) }, sum.first.1))
 }
 
-fn row(change: &LoggedChange<'_>, clients: &KnownClients, undo: Option<&Value>, access: Access) -> Value {
+fn row(
+    change: &LoggedChange<'_>,
+    clients: &KnownClients,
+    undo: Option<UndoHint>,
+    access: Access,
+    is_partial: bool,
+) -> ZnodeChange {
     let TxnHeader { session, zxid, time_ms, .. } = *change.header;
     let client = clients.during(session, LogSpan { first: (zxid, time_ms), last: (zxid, time_ms) });
-    let mut row = json!({
-        "zxid": zxid.to_string(),
-        "time": time_ms,
-        "action": change.action,
-        "who": KnownClients::describe(client, session, 0),
-        "unknown_at": (client.is_none() && session.0 != 0).then_some(server_of(session)),
-        "undo": undo,
-    });
-    if let Some(reason) = access.hidden() {
-        row["hidden"] = reason.into();
+    let (undo, state) = match access.hidden() {
         // An operator who is locked out needs the command. The count would be the size of the subtree.
-        row["undo"] = undo.map(|undo| json!({ "command": undo["command"] })).into();
-        return row;
-    }
-    match change.part {
-        Txn::Create(create) => {
-            row["data"] = data_json(create.data);
-            row["acl"] = masked_json(&create.acl);
+        Some(hidden) => {
+            (undo.map(|undo| UndoHint { count: None, ..undo }), Some(PastZnode::Hidden { hidden }))
         }
-        Txn::SetData(set) | Txn::Reconfig(set) => {
-            row["data"] = data_json(set.data);
-            row["version"] = set.version.into();
-        }
-        Txn::SetAcl { acl, .. } => row["acl"] = masked_json(acl),
-        _ => {}
+        None => (undo, state_after(change.part)),
+    };
+    ZnodeChange {
+        zxid: zxid.to_string(),
+        time: time_ms,
+        action: change.action,
+        who: KnownClients::describe(client, session, 0),
+        unknown_at: (client.is_none() && session.0 != 0).then_some(server_of(session)),
+        undo,
+        state,
+        is_partial,
     }
-    row
 }
 
-fn data_json(data: Option<&[u8]>) -> Value {
-    data.map(|data| STANDARD.encode(data)).into()
+/// The parts of the znode that a transaction has set.
+fn state_after(txn: &Txn<'_>) -> Option<PastZnode> {
+    Some(match txn {
+        Txn::Create(create) => {
+            PastZnode::Created { data: base64(create.data), acl: masked_text(&create.acl) }
+        }
+        Txn::SetData(set) | Txn::Reconfig(set) => {
+            PastZnode::NewData { data: base64(set.data), version: set.version }
+        }
+        Txn::SetAcl { acl, .. } => PastZnode::NewAcl { acl: masked_text(acl) },
+        _ => return None,
+    })
+}
+
+fn base64(data: Option<&[u8]>) -> Option<String> {
+    data.map(|data| STANDARD.encode(data))
 }
 
 /// An ACL as text with one entry on each line, without password hashes.
-fn masked_json(acl: &[Acl<'_>]) -> Value {
+fn masked_text(acl: &[Acl<'_>]) -> String {
     let entries = acl.iter().map(|entry| acl_text(&[masked(&entry.clone().into_owned())]));
-    Vec::from_iter(entries).join("\n").into()
+    Vec::from_iter(entries).join("\n")
 }

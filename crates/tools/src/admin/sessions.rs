@@ -10,13 +10,15 @@ use crate::{
     text::table::render,
 };
 use hyper::StatusCode;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{collections::BTreeSet, net::IpAddr, process::ExitCode};
+use std::{collections::BTreeSet, process::ExitCode};
 use zkfast_host::{
     admin::{
         routes::{CLOSE_SESSION, SESSIONS},
         session_list::{
-            AddressLoad, AddressRanking, ClientFilter, LIMIT_MAX, ListedConnection, ListedSession,
+            AddressRanking, ClientFilter, LIMIT_MAX, ListedAddress, ListedConnection, ListedSession,
             SessionOrder, SessionRanking,
         },
     },
@@ -96,10 +98,10 @@ impl MergedListing {
         self.is_cut |= reply[cut_name] == true;
         if let Some(addresses) = &mut self.addresses {
             // A member that is named twice must not count twice.
-            let rows = rows.iter().filter(|_| is_new).filter_map(AddressLoad::from_json);
-            rows.for_each(|(address, load)| addresses.add(address, load));
+            let rows = rows.iter().filter(|_| is_new).filter_map(|row| ListedAddress::deserialize(row).ok());
+            rows.for_each(|row| addresses.add(row.address, row.load));
         } else {
-            let rows = rows.iter().filter_map(ListedSession::from_json);
+            let rows = rows.iter().filter_map(|row| ListedSession::deserialize(row).ok());
             rows.filter(|row| self.filter.selects_row(row)).for_each(|row| self.sessions.add(row));
         }
     }
@@ -117,7 +119,7 @@ fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, Too
         order.check(by_address).map_err(|words| ToolError::Usage(format!("{words}; see --by-address")))?;
     // The sums over the members need all addresses of each.
     let (key, asked) = if by_address { ("addresses", LIMIT_MAX) } else { ("sort", limit) };
-    let encoded = String::from_iter(filter.bytes().map(|byte| format!("%{byte:02X}")));
+    let encoded = utf8_percent_encode(filter, NON_ALPHANUMERIC);
     let target =
         format!("{}?{key}={}&limit={asked}&filter={encoded}", access.path_of(SESSIONS), order.name());
     let mut listing = MergedListing {
@@ -144,11 +146,10 @@ fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, Too
     }
     let (name, text, rows, is_cut) = if let Some(addresses) = listing.addresses {
         let (rows, is_cut) = addresses.finish(order, limit);
-        let values = Value::from_iter(rows.iter().map(|(address, load)| load.to_json(*address)));
-        ("addresses", address_table(&rows), values, is_cut)
+        ("addresses", address_table(&rows), json!(rows), is_cut)
     } else {
         let (rows, is_cut) = listing.sessions.finish();
-        ("sessions", session_table(&rows), rows.iter().map(ListedSession::to_json).collect(), is_cut)
+        ("sessions", session_table(&rows), json!(rows), is_cut)
     };
     let is_cut = is_cut || listing.is_cut;
     let mut printer = Printer::new(access.format);
@@ -170,9 +171,9 @@ fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, Too
     Ok(if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(INCOMPLETE) })
 }
 
-fn address_table(rows: &[(IpAddr, AddressLoad)]) -> String {
+fn address_table(rows: &[ListedAddress]) -> String {
     let head = ["ADDRESS", "CONNECTIONS", "OPENED/S", "REQUESTS/S", "BYTES/S", "WATCHES", "EPHEMERALS"];
-    let line = |(address, load): &(IpAddr, AddressLoad)| {
+    let line = |ListedAddress { address, load }: &ListedAddress| {
         [
             address.to_string(),
             load.connections.to_string(),

@@ -235,7 +235,7 @@ fn put_txn(fields: &mut JsonFields, txn: &Txn<'_>, with_data: bool) {
     match txn {
         Txn::Create(create) => {
             put_data(fields, create.data, with_data);
-            put(fields, "acl", acl_json(&create.acl));
+            put(fields, "acl", json!(acl_json(&create.acl)));
             match create.mode {
                 CreateTxnMode::Create { ephemeral } | CreateTxnMode::Create2 { ephemeral } => {
                     put(fields, "ephemeral", ephemeral)
@@ -249,7 +249,7 @@ fn put_txn(fields: &mut JsonFields, txn: &Txn<'_>, with_data: bool) {
             put(fields, "version", set.version);
         }
         Txn::SetAcl { acl, version, .. } => {
-            put(fields, "acl", acl_json(acl));
+            put(fields, "acl", json!(acl_json(acl)));
             put(fields, "version", *version);
         }
         Txn::Delete { .. } | Txn::DeleteContainer { .. } | Txn::Check { .. } => {}

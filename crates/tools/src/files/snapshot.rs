@@ -159,7 +159,7 @@ fn node_json(node: &StoredNode<'_>, with_data: bool) -> Value {
     let (stat, mut fields) = (node.stat, JsonFields::new());
     put(&mut fields, "path", node.path);
     put_data(&mut fields, node.data, with_data);
-    put(&mut fields, "acl", acl_json(&node.acl));
+    put(&mut fields, "acl", json!(acl_json(&node.acl)));
     for (name, zxid) in [("czxid", stat.czxid), ("mzxid", stat.mzxid), ("pzxid", stat.pzxid)] {
         put(&mut fields, name, zxid.to_string());
     }

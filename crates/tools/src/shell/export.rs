@@ -11,7 +11,7 @@ use super::{
     state::Shell,
     syntax::Invocation,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{
     fs::File,
     io::{self, BufWriter, Seek, Write},
@@ -19,7 +19,7 @@ use std::{
 };
 use tempfile::NamedTempFile;
 use zkfast_client::{Walk, WalkOptions, WalkedNode, path};
-use zkfast_host::admin::export_format;
+use zkfast_host::admin::export_format::ExportLine;
 use zkfast_wire::{SessionId, Zxid};
 
 /// From this sequence counter on, more than half of the numbers are used.
@@ -37,13 +37,13 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         ));
     }
     let (nodes, ephemerals) = match file.map(Path::new) {
-        None => write_lines(shell, root, |shell, line| shell.output.line(&line.to_string()))?,
+        None => write_lines(shell, root, |shell, line| shell.output.line(&json!(line).to_string()))?,
         Some(file) => {
             let counts = write_file(file, invocation.has("f"), |out| match is_snapshot {
                 true => write_snapshot(shell, |bytes| out.write_all(bytes).map_err(unwritable(file))),
-                false => {
-                    write_lines(shell, root, |_, line| writeln!(out, "{line}").map_err(unwritable(file)))
-                }
+                false => write_lines(shell, root, |_, line| {
+                    writeln!(out, "{}", json!(line)).map_err(unwritable(file))
+                }),
             })?;
             shell.output.json(|| json!({ "path": root, "nodes": counts.0, "ephemerals": counts.1 }))?;
             counts
@@ -95,17 +95,17 @@ fn write_file(
 fn write_lines(
     shell: &mut Shell,
     root: &str,
-    mut put: impl FnMut(&mut Shell, Value) -> CommandResult,
+    mut put: impl FnMut(&mut Shell, ExportLine<'_>) -> CommandResult,
 ) -> Result<(u64, u64), CommandError> {
     // Nothing is written until the root has been read.
-    let (mut header, mut is_keeper) = (Some(export_format::header(root)), false);
+    let (mut header, mut is_keeper) = (Some(ExportLine::header(root)), false);
     let (nodes, ephemerals) = read_nodes(shell, root, |shell, path, node| {
         header.take().map_or(Ok(()), |header| put(shell, header))?;
         is_keeper |= node.acl.is_empty();
-        put(shell, export_format::node(path, node.data.as_deref(), &acl::open_if_empty(node.acl)))
+        put(shell, ExportLine::node(path, node.data.as_deref(), &acl::open_if_empty(node.acl)))
     })?;
     header.map_or(Ok(()), |header| put(shell, header))?;
-    put(shell, export_format::trailer(nodes, ephemerals))?;
+    put(shell, ExportLine::Trailer { nodes, ephemerals })?;
     if is_keeper {
         shell.output.note(KEEPER_WARNING);
     }

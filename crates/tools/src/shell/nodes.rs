@@ -20,7 +20,6 @@ use std::{
     io::{self, Read},
 };
 use zkfast_client::{ChildNames, ClientError, CreateMode};
-use zkfast_host::admin::export_format::node_json;
 use zkfast_wire::{Acl, ErrorCode};
 
 /// The longest time to live, which has 40 bits in a node's `ephemeralOwner` (`EphemeralType`).
@@ -165,9 +164,9 @@ pub(super) fn get(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         (false, false) => String::from_utf8_lossy(bytes),
     };
     shell.output.result(&text, || {
-        let mut node = match data.as_ref().filter(|_| invocation.has("b")) {
-            Some(data) => json!({ "path": path, "dataBase64": BASE64.encode(data) }),
-            None => node_json(path, data.as_deref()),
+        let mut node = match data.as_deref().map(str::from_utf8).transpose() {
+            Ok(text) if text.is_none() || !invocation.has("b") => json!({ "path": path, "data": text }),
+            _ => json!({ "path": path, "dataBase64": BASE64.encode(data.as_deref().unwrap_or_default()) }),
         };
         node["stat"] = stat_json(&stat);
         node
