@@ -1,7 +1,7 @@
 //! Opens the HTTP ports of the AdminServer and the metrics, and connects them to the cores.
 
 use crate::{
-    admin::{Admin, BackupOptions, Context, Identify, MetricsTls, Offer, Sources, random_secret, start},
+    admin::{Admin, AdminSetup, BackupOptions, Identify, MetricsTls, Offer, random_secret, start},
     clients::{ClientInbox, digest_identity},
     metrics::{MetricsRegistry, four_letter::Word},
     runtime::{
@@ -74,8 +74,12 @@ pub(super) fn serve_http(live: &LiveConfig, dirs: &DataDirs, parts: ServerParts)
     if ports.is_empty() {
         return None;
     }
-    let sources = Sources {
-        board: registry,
+    let first_whitelist = cfg.whitelist.clone();
+    let is_whitelisted = move |word: Word| {
+        reloads.last().as_ref().map_or(&first_whitelist, |live| &live.cfg.whitelist).allows(word.text())
+    };
+    let setup = AdminSetup {
+        registry,
         client_cores: cores.len(),
         inquire: Box::new(move |inquiry| inquire(&cores, inquiry)),
         dirs: dirs.clone(),
@@ -85,18 +89,12 @@ pub(super) fn serve_http(live: &LiveConfig, dirs: &DataDirs, parts: ServerParts)
         enforced_schemes: cfg.protection.enforced_schemes.clone(),
         skip_acl: cfg.skip_acl,
         backup: parts.backup,
-    };
-    let first_whitelist = cfg.whitelist.clone();
-    let is_whitelisted = move |word: Word| {
-        reloads.last().as_ref().map_or(&first_whitelist, |live| &live.cfg.whitelist).allows(word.text())
-    };
-    let context = Context {
         ignores_subjects: cfg.tls.keys.trust_store.is_some() && !cfg.admin.accepts_clients,
         quorum_trust,
         metrics_tls,
         own_hosts: own_hosts(cfg),
         member: cfg.is_distributed().then(|| cfg.clone()),
-        frame_bytes_limit: Some(cfg.frame_bytes_limit),
+        frame_bytes_limit: cfg.frame_bytes_limit,
         client_hosts: [&cfg.client_host, &cfg.tls.host].map(|host| host.clone().filter(|host| !is_any(host))),
         client_addresses: parts.client_addresses,
         clients_need_certificate: cfg.tls.keys.client_auth == ClientAuth::Need,
@@ -106,7 +104,7 @@ pub(super) fn serve_http(live: &LiveConfig, dirs: &DataDirs, parts: ServerParts)
         handover: parts.handover,
         is_restored: parts.is_restored,
     };
-    start(ports, &cfg.admin, sources, context)
+    start(ports, &cfg.admin, setup)
         .inspect_err(|error| log::error!("cannot start the HTTP listener: {error}. ZooKeeper clients are not affected; fix the cause and restart"))
         .ok()
 }

@@ -66,15 +66,15 @@ impl StatePage {
         if self.has_own_pipeline_thread {
             line(format!("pipeline  {}", activity(&pipeline.activity, now_ms)));
         }
-        for (index, (core, [asked, told])) in cores.iter().zip(&self.lanes).enumerate() {
+        for (index, (core, [submissions, deliveries])) in cores.iter().zip(&self.lanes).enumerate() {
             line(format!(
                 "client-{index}  {}; {} connections, {} requests not answered; waiting in its lanes: {} for the pipeline, \
                  {} from it",
                 activity(&core.activity, now_ms),
                 core.connections.get(),
                 core.outstanding.get(),
-                asked(),
-                told()
+                submissions(),
+                deliveries()
             ));
         }
         page + &threads()
@@ -123,7 +123,7 @@ mod tests {
 
     /// Danger: a stalled core is shown as if it were still working.
     #[test]
-    fn a_core_that_is_not_seen_is_told_of_as_such() {
+    fn stalled_core_is_reported() {
         let core = Activity::default();
         assert_eq!(activity(&core, 7000), "has not begun");
         core.turn(5000);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_are_told_by_name() {
+    fn threads_are_listed_by_name() {
         let named =
             std::thread::Builder::new().name("odd) name".to_owned()).spawn(threads).expect("a thread");
         let text = named.join().expect("a page");

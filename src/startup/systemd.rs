@@ -2,6 +2,8 @@
 //!
 //! Ready means that the data is loaded and the ports are open. A member does not wait for a quorum, or `systemctl start` of the
 //! first member would hang. Its role appears in `systemctl status`.
+//!
+//! The crate `sd-notify` supports no abstract socket and no send timeout, so this file sends the datagram itself.
 
 use crate::metrics::MetricsRegistry;
 use std::{

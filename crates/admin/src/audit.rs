@@ -115,7 +115,7 @@ impl AuditWriter {
             self.date = date(calendar::wall_ms());
             let mut next = Some(first);
             while let Some(order) = next {
-                self.tell_lost(receiver.take_lost());
+                self.report_lost(receiver.take_lost());
                 match order {
                     AuditOrder::Line(event) => put_line(&mut self.text, &self.date, &event, &self.server),
                     AuditOrder::Reopen => {
@@ -134,27 +134,27 @@ impl AuditWriter {
         }
     }
 
-    fn tell_lost(&mut self, lost: u64) {
+    fn report_lost(&mut self, lost: u64) {
         if lost > 0 {
-            let told = format!(
+            let message = format!(
                 "{lost} lines of the audit log are missing, because it could not be written fast enough"
             );
-            log::error!("{}: {told}", self.path.display());
+            log::error!("{}: {message}", self.path.display());
             // Use the format of the other lines, so that log parsers find this one.
-            let _ = writeln!(self.text, "{} ERROR {LOGGER}: {told}", self.date);
+            let _ = writeln!(self.text, "{} ERROR {LOGGER}: {message}", self.date);
         }
     }
 
     /// Writes what waits, however long the disk takes for it.
     fn write(&mut self) {
         let mut written = 0;
-        let mut is_told = false;
+        let mut is_reported = false;
         while written < self.text.len() {
             match self.file.write(&self.text[written..]) {
                 Ok(count) if count > 0 => written += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 outcome => {
-                    if !std::mem::replace(&mut is_told, true) {
+                    if !std::mem::replace(&mut is_reported, true) {
                         let why =
                             outcome.map_or_else(|error| error.to_string(), |_| "it takes nothing".to_owned());
                         log::error!(
@@ -331,8 +331,8 @@ mod tests {
         assert!(audit.sender.order(AuditOrder::Reopen));
         audit.sender.tell(create("/b"));
         drop(audit);
-        let told = [old, path].map(|path| std::fs::read_to_string(path).expect("text"));
-        assert!(told[0].contains("znode=/a\t") && told[1].contains("znode=/b\t"), "{told:?}");
-        assert_eq!(told.map(|text| text.lines().count()), [2, 1]);
+        let texts = [old, path].map(|path| std::fs::read_to_string(path).expect("text"));
+        assert!(texts[0].contains("znode=/a\t") && texts[1].contains("znode=/b\t"), "{texts:?}");
+        assert_eq!(texts.map(|text| text.lines().count()), [2, 1]);
     }
 }

@@ -42,7 +42,7 @@ use zkfast_storage::{
 use zkfast_tree::TreeConfig;
 use zkfast_wire::{SessionId, Zxid};
 
-/// Tells the process to start over; the closure is called when it serves nobody any more.
+/// Requests a restart of the process. The closure is called when the server has stopped serving clients.
 pub type BeginAnew = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 
 /// The options for taking and restoring snapshots.
@@ -105,14 +105,11 @@ pub(crate) struct Job {
 }
 
 impl Job {
+    /// Checks that the caller is an administrator. `session` is the session on which the command acts.
+    ///
     /// # Errors
-    /// The answer to a caller who may not.
-    pub(crate) async fn admit(call: HttpCall<'_>, operation: Audited) -> Result<Self, Box<Answer>> {
-        Self::admit_for(call, operation, None).await
-    }
-
-    /// [`Self::admit`] for a command that acts on a session.
-    pub(crate) async fn admit_for(
+    /// The refusal to send.
+    pub(crate) async fn admit(
         call: HttpCall<'_>,
         operation: Audited,
         session: Option<SessionId>,
@@ -129,7 +126,7 @@ impl Job {
         // Apache's status for a server without a role.
         let not_serving = Err((StatusCode::OK, commands::NOT_SERVING));
         let verdict =
-            if service.sources.board.is_serving() { call.administrator().await } else { not_serving };
+            if service.setup.registry.is_serving() { call.administrator().await } else { not_serving };
         let Err((status, words)) = verdict else {
             return Ok(job);
         };
@@ -149,7 +146,7 @@ impl Job {
     }
 
     pub(crate) fn audit(&self, result: AuditResult) {
-        if let Some(audit) = &self.service.context.audit {
+        if let Some(audit) = &self.service.setup.audit {
             audit.tell(AuditEvent {
                 session: self.session,
                 client: Some(self.client.clone()),
@@ -195,7 +192,7 @@ pub(crate) async fn snapshot(call: HttpCall<'_>) -> Answer {
     const NAME: &str = "snapshot";
     let HttpCall { service, query, .. } = call;
     let streaming = query.get("streaming").is_none_or(|text| text.eq_ignore_ascii_case("true"));
-    let job = match Job::admit(call, Audited::Snapshot).await {
+    let job = match Job::admit(call, Audited::Snapshot, None).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
@@ -204,7 +201,7 @@ pub(crate) async fn snapshot(call: HttpCall<'_>) -> Answer {
     }
     let now = Instant::now();
     if !service.paces.snapshot.allows(now) {
-        service.sources.board.backup().snapshots_limited.increment();
+        service.setup.registry.backup().snapshots_limited.increment();
         return job
             .too_soon(service.paces.snapshot.wait(now), "a thousandth of admin.rateLimiterIntervalInMS");
     }
@@ -216,7 +213,7 @@ pub(crate) async fn snapshot(call: HttpCall<'_>) -> Answer {
         let (zxid, export) = match written {
             Ok(written) => written,
             Err(error) => {
-                job.service.sources.board.backup().snapshot_errors.increment();
+                job.service.setup.registry.backup().snapshot_errors.increment();
                 return job.fail(StatusCode::INTERNAL_SERVER_ERROR, error);
             }
         };
@@ -239,7 +236,7 @@ async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
         unreachable!("a snapshot was asked for")
     };
     snapshot.make_optional();
-    let (dirs, options) = (service.sources.dirs.clone(), service.sources.backup.snapshot);
+    let (dirs, options) = (service.setup.dirs.clone(), service.setup.backup.snapshot);
     let writing = tokio::task::spawn_blocking(move || {
         let written = snapshot::write(snapshot, &dirs, options).map_err(|error| error.to_string())?;
         let export = Export::open(&written).map_err(|error| error.to_string())?;
@@ -263,18 +260,18 @@ struct RestoreFields {
     last_zxid: i64,
 }
 
-/// Takes a snapshot in, and has the process start over with it.
+/// Receives a snapshot, and restarts the process with it.
 pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
     const NAME: &str = "restore";
     let service = call.service;
-    let job = match Job::admit(call, Audited::Restore).await {
+    let job = match Job::admit(call, Audited::Restore, None).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
     if !service.keys.may_restore {
         return job.fail(StatusCode::SERVICE_UNAVAILABLE, "admin.restore.enabled is false".to_owned());
     }
-    if service.sources.backup.is_member {
+    if service.setup.backup.is_member {
         let words = "this server is a member of an ensemble, whose others would have another history; \
                      zkfast restore makes the data directories of an ensemble";
         return job.fail(StatusCode::SERVICE_UNAVAILABLE, words.to_owned());
@@ -282,7 +279,7 @@ pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
     if body.is_end_stream() {
         return job.fail(StatusCode::BAD_REQUEST, "there is no snapshot in the request".to_owned());
     }
-    let (counters, wait) = (service.sources.board.backup(), service.paces.restore.wait(Instant::now()));
+    let (counters, wait) = (service.setup.registry.backup(), service.paces.restore.wait(Instant::now()));
     if !wait.is_zero() {
         counters.restores_limited.increment();
         return job.too_soon(wait, "admin.rateLimiterIntervalInMS");
@@ -297,7 +294,7 @@ pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
         let restored = match install(service, body).await {
             Ok(restored) => restored,
             Err(error) => {
-                service.sources.board.backup().restore_errors.increment();
+                service.setup.registry.backup().restore_errors.increment();
                 return job.fail(StatusCode::INTERNAL_SERVER_ERROR, error);
             }
         };
@@ -313,7 +310,7 @@ pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
             restored.last
         );
         job.audit(AuditResult::Success);
-        if let Err(why) = stop_serving(&service.sources.backup.begin_anew).await {
+        if let Err(why) = stop_serving(&service.setup.backup.begin_anew).await {
             let error = format!("{why}; it has the restored state when it starts again");
             log::warn!("The restore needs a restart: {error}.");
             return json(StatusCode::INTERNAL_SERVER_ERROR, &refusal(NAME, error));
@@ -328,14 +325,14 @@ pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
 
 /// Makes the upload the newest snapshot. After an error nothing has changed.
 async fn install(service: &Service, body: Incoming) -> Result<Restored, String> {
-    let upload = Upload(service.sources.dirs.snapshots.join(UPLOAD));
+    let upload = Upload(service.setup.dirs.snapshots.join(UPLOAD));
     receive(body, &upload, service.idle_timeout())
         .await
         .map_err(|error| format!("the upload did not arrive whole: {error}"))?;
     let status = service.status(Word::Srvr).await?;
-    let (last, memory) = (status.last_zxid, service.sources.board.memory_facts());
+    let (last, memory) = (status.last_zxid, service.setup.registry.memory_facts());
     let (limit_bytes, taken_bytes) = (memory.pipeline.limit.get(), memory.taken_bytes());
-    let (dirs, backup) = (service.sources.dirs.clone(), &service.sources.backup);
+    let (dirs, backup) = (service.setup.dirs.clone(), &service.setup.backup);
     let (tree, options) = (backup.tree.clone(), backup.snapshot);
     let options = SnapshotOptions { is_paced: false, ..options };
     let restoring = move || {
@@ -352,11 +349,11 @@ async fn install(service: &Service, body: Incoming) -> Result<Restored, String> 
 /// Writes made before the server has stopped belong to the old state and are discarded with it. So the restore is not reported
 /// as complete before then.
 async fn stop_serving(begin_anew: &BeginAnew) -> Result<(), String> {
-    let (tell, told) = oneshot::channel();
+    let (sender, stopped) = oneshot::channel();
     begin_anew(Box::new(move || {
-        let _ = tell.send(());
+        let _ = sender.send(());
     }));
-    match tokio::time::timeout(STOP_TIMEOUT, told).await {
+    match tokio::time::timeout(STOP_TIMEOUT, stopped).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err("the server stops for another reason".to_owned()),
         Err(_) => Err(format!("the server has not stopped within {} s", STOP_TIMEOUT.as_secs())),

@@ -54,7 +54,7 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
     let HttpCall { service, caller, query, .. } = call;
     let session = parse_session(query.get("session").unwrap_or_default());
     let target = session.as_ref().ok().copied();
-    let job = match Job::admit_for(call, Audited::CloseSession, target).await {
+    let job = match Job::admit(call, Audited::CloseSession, target).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
@@ -71,7 +71,7 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
         }
         let (deadline, mut was_sent) = (Instant::now() + TIMEOUT, false);
         while Instant::now() < deadline {
-            let socket = edit::connect(&service.sources.inquire, peer, None, true);
+            let socket = edit::connect(&service.setup.inquire, peer, None, true);
             let attempt = tokio::task::spawn_blocking(move || resume_and_close(socket?, session, password)).await;
             match (attempt.ok().and_then(Result::ok), was_sent) {
                 (Some(CloseAttempt::Replied(ErrorCode::OK)), _) | (Some(CloseAttempt::Unknown), true) => {

@@ -115,7 +115,7 @@ impl Command {
 
     /// Whether it names znodes or sessions, or changes the server. It is then no more public than its word.
     pub fn is_guarded(&self) -> bool {
-        matches!(self.word, Word::Cons | Word::Dump | Word::Wchc | Word::Wchp) || self.act() != Act::Tell
+        matches!(self.word, Word::Cons | Word::Dump | Word::Wchc | Word::Wchp) || self.act() != Act::None
     }
 
     /// The whole reply.

@@ -36,7 +36,7 @@ async fn export_file(call: HttpCall<'_>) -> Result<Content, (StatusCode, String)
         (StatusCode::TOO_MANY_REQUESTS, "Another export is under way. Try again in a moment.".to_owned())
     })?;
     let root = query.get("path").filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
-    let memory = service.sources.board.memory_facts();
+    let memory = service.setup.registry.memory_facts();
     let bytes_max = size_limit(memory.pipeline.limit.get(), memory.taken_bytes());
     let made = tokio::task::spawn_blocking(move || {
         // Frees the last file, if this thread made it.

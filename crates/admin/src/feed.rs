@@ -102,10 +102,10 @@ fn labelled(content: Content, zxid: Zxid, time_ms: i64) -> Answer {
 pub(crate) async fn answer(call: HttpCall<'_>, path: &str) -> Answer {
     let HttpCall { service, query, .. } = call;
     let not_serving = || decline(StatusCode::SERVICE_UNAVAILABLE, commands::NOT_SERVING);
-    if !service.sources.board.is_serving() {
+    if !service.setup.registry.is_serving() {
         return not_serving();
     }
-    let job = match Job::admit(call, Audited::Snapshot).await {
+    let job = match Job::admit(call, Audited::Snapshot, None).await {
         Ok(job) => job,
         // Apache's status for a server that has just stopped serving.
         Err(answer) if answer.status() == StatusCode::OK => return not_serving(),
@@ -117,7 +117,7 @@ pub(crate) async fn answer(call: HttpCall<'_>, path: &str) -> Answer {
     if path == SNAPSHOT_PATH {
         feed_snapshot(service, job, query.get("confirms") == Some("true")).await
     } else if query.get("stored") == Some("true") {
-        service.sources.board.note_backup();
+        service.setup.registry.note_backup();
         json(StatusCode::OK, &success("backup"))
     } else {
         feed_log(service, job, query).await
@@ -165,7 +165,7 @@ async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> An
     snapshot.make_optional();
     let mut snapshot = SnapshotStream::new(snapshot);
     let mut reader = BodyReader::new(move |buffer| snapshot.fill(buffer));
-    let registry = Arc::clone(&service.sources.board);
+    let registry = Arc::clone(&service.setup.registry);
     tokio::spawn(async move {
         let _permit = permit;
         while let Some(piece) = reader.next().await {
@@ -203,7 +203,7 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
     };
     if through <= after {
         if through == after {
-            service.sources.board.note_backup();
+            service.setup.registry.note_backup();
         }
         return labelled(Content::Whole(Full::default()), through, now_ms);
     }
@@ -218,7 +218,7 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
             format!("{BATCHES_MAX} other backups are downloading transactions"),
         );
     };
-    let dirs = service.sources.dirs.clone();
+    let dirs = service.setup.dirs.clone();
     let read = move || read_batch(&dirs, after, through, offset).map(|batch| (batch, permit));
     let (batch, permit) = match spawn_blocking(read).await {
         Ok(Ok(read)) => read,
@@ -241,7 +241,7 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
     }
     // A caller has an offset only after it has stored the previous batch.
     if offset.is_some() && batch.records.len() < BATCH_BYTES {
-        service.sources.board.note_backup();
+        service.setup.registry.note_backup();
     }
     let mut answer = labelled(whole_with(batch.records, permit), through, now_ms);
     answer.headers_mut().insert(OFFSET_HEADER, batch.last_offset.into());

@@ -78,7 +78,7 @@ impl HttpCall<'_> {
     /// # Errors
     /// It has sent logins, and none is valid.
     pub(crate) fn identities(self) -> Result<Vec<Id<'static>>, Denial> {
-        let identify = |scheme, data| (self.service.sources.identify)(scheme, data, self.caller);
+        let identify = |scheme, data| (self.service.setup.identify)(scheme, data, self.caller);
         let logins = self.headers.get_all(AUTHORIZATION).into_iter().filter_map(|value| {
             let mut words = str::from_utf8(value.as_bytes()).ok()?.splitn(2, ' ');
             let (scheme, data) = (words.next()?, words.next());
@@ -124,7 +124,7 @@ impl HttpCall<'_> {
     /// # Errors
     /// The server would not serve a client with these identities.
     pub(crate) fn client_identities(self) -> Result<Vec<Id<'static>>, Denial> {
-        let (identities, enforced) = (self.identities()?, &self.service.sources.enforced_schemes);
+        let (identities, enforced) = (self.identities()?, &self.service.setup.enforced_schemes);
         let is_enforced = |id: &Id<'_>| enforced.iter().any(|scheme| *scheme == id.scheme);
         if is_super(&identities) {
             Ok(identities)
@@ -139,7 +139,7 @@ impl HttpCall<'_> {
 
     /// Rule 2 for commands: whether the caller may have what the four-letter command `word` gives.
     pub(crate) async fn may_run(self, word: Word) -> Result<(), Denial> {
-        if (self.service.context.is_whitelisted)(word) && self.reaches_a_client_port() {
+        if (self.service.setup.is_whitelisted)(word) && self.reaches_a_client_port() {
             return Ok(());
         }
         self.administrator().await.map_err(|denial| match denial {
@@ -151,8 +151,8 @@ impl HttpCall<'_> {
     /// Whether a client port listens where the caller can connect, and would accept the connection.
     fn reaches_a_client_port(self) -> bool {
         let HttpCall { service, caller, .. } = self;
-        let [plain, secure] = (service.context.client_addresses)();
-        let is_trusted = caller.subject.is_some() || !service.context.clients_need_certificate;
+        let [plain, secure] = (service.setup.client_addresses)();
+        let is_trusted = caller.subject.is_some() || !service.setup.clients_need_certificate;
         let is_reached = |port: SocketAddr| {
             let bound = port.ip().to_canonical();
             bound.is_unspecified() || bound == caller.local.to_canonical() || caller.is_on_this_host()
@@ -164,9 +164,7 @@ impl HttpCall<'_> {
 /// A password or a ticket that is safe in a header and in a URL.
 pub fn random_secret() -> Option<String> {
     let mut random = [0; 32];
-    #[allow(deprecated, reason = "only its key exchange is deprecated, not its random numbers")]
-    let provider = rustls::crypto::ring::default_provider();
-    provider.secure_random.fill(&mut random).ok()?;
+    getrandom::fill(&mut random).ok()?;
     Some(URL_SAFE_NO_PAD.encode(random))
 }
 

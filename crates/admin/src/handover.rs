@@ -15,11 +15,11 @@ struct HandoverFields {
 
 /// Answers when this server serves under its successor. A server that does not lead answers with 409.
 pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    let job = match Job::admit(call, Audited::Handover).await {
+    let job = match Job::admit(call, Audited::Handover, None).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
-    let Some(requests) = &call.service.context.handover else {
+    let Some(requests) = &call.service.setup.handover else {
         return job.fail(StatusCode::NOT_IMPLEMENTED, "this server is standalone".to_owned());
     };
     let (reply, outcome) = oneshot::channel();
@@ -47,7 +47,7 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
 
 /// Where the leader is, and the command to run there. By default only its own host reaches its AdminServer.
 fn directions(service: &Service, leader: ServerId) -> Option<String> {
-    let cfg = service.context.member.as_ref()?;
+    let cfg = service.setup.member.as_ref()?;
     let members = known_members::at_start(cfg, None);
     let target = cluster::targets_of(cfg, &members).into_iter().find(|target| target.id == leader)?;
     let address =

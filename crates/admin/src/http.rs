@@ -75,11 +75,11 @@ async fn serve(stream: TcpStream, peer: SocketAddr, offer: Offer, service: Arc<S
     let mut connection = HttpConnection { service: &service, offer, caller, merit };
     let (tls, second_trust, name, rule) = match offer {
         Offer::Everything => {
-            let tls = service.sources.credentials.as_ref().map(|own| (own, service.keys.https));
-            (tls, service.context.quorum_trust.as_ref(), "AdminServer", "admin.forceHttps is true")
+            let tls = service.setup.credentials.as_ref().map(|own| (own, service.keys.https));
+            (tls, service.setup.quorum_trust.as_ref(), "AdminServer", "admin.forceHttps is true")
         }
         Offer::Metrics => {
-            let tls = service.context.metrics_tls.as_ref().filter(|tls| tls.port == port);
+            let tls = service.setup.metrics_tls.as_ref().filter(|tls| tls.port == port);
             let tls = tls.map(|tls| (&tls.credentials, tls.https));
             (tls, None, "metrics provider", "this is metricsProvider.httpsPort")
         }
@@ -104,7 +104,7 @@ async fn serve(stream: TcpStream, peer: SocketAddr, offer: Offer, service: Arc<S
     match shaken {
         Ok(stream) => {
             let is_client =
-                !service.context.ignores_subjects && either.is_none_or(|either| either.first_has_accepted());
+                !service.setup.ignores_subjects && either.is_none_or(|either| either.first_has_accepted());
             let chain = stream.get_ref().1.peer_certificates().filter(|_| is_client);
             let subject = chain.and_then(|chain| Certificate::parse(chain.first()?)?.subject_name());
             connection.caller = HttpCaller { peer, local, is_secure: true, subject };
@@ -166,7 +166,7 @@ impl HttpConnection<'_> {
         }
         // Backups and edits need a header that another site's page cannot send.
         let command = command_of(path, &service.keys.commands).and_then(Command::find);
-        let changes = command.is_some_and(|command| command.act() != Act::Tell);
+        let changes = command.is_some_and(|command| command.act() != Act::None);
         (is_browser && changes && !service.hosts.is_same_origin(headers)).then_some(
         "This command changes the server, and another site may have asked for it. Follow its link in the list of commands, or \
          use curl.\n",
@@ -231,7 +231,7 @@ async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Inc
             Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", error + "\n"),
         },
         Route::Liveness => liveness(call),
-        Route::Readiness => match service.sources.board.session_obstacle() {
+        Route::Readiness => match service.setup.registry.session_obstacle() {
             None => text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
             Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{reason}\n")),
         },
@@ -274,7 +274,7 @@ async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Inc
 fn liveness(call: HttpCall<'_>) -> Answer {
     let mut answer = text(StatusCode::OK, "text/plain", "ok\n".to_owned());
     if call.caller.is_on_this_host() {
-        let directory = local_login::encode_directory(&call.service.context.data_dir);
+        let directory = local_login::encode_directory(&call.service.setup.data_dir);
         let value = HeaderValue::try_from(directory).expect("Base64 is valid in a header");
         answer.headers_mut().insert(local_login::DIRECTORY_HEADER, value);
     }

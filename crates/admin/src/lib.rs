@@ -79,16 +79,16 @@ const LOG_TARGET: &str = "zkfast::admin";
 /// How long the cores, or the disk, may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Threads that look at files at once: a disk that hangs holds no more, and no other answer.
+/// The most threads for blocking work. A hung disk blocks only these, and the other replies continue.
 const READERS_MAX: usize = 4;
 
-/// Gives an inquiry to a client core that runs; false if none takes it.
+/// Passes an inquiry to a running client core. Returns false if none accepts it.
 pub type Inquire = Box<dyn Fn(&Inquiry) -> bool + Send + Sync>;
 
-/// The data sources of the responses.
-pub struct Sources {
+/// The settings of the AdminServer, and the parts of the server that it uses.
+pub struct AdminSetup {
     /// The metrics registry.
-    pub board: Arc<MetricsRegistry>,
+    pub registry: Arc<MetricsRegistry>,
     /// Requests listings from the client cores.
     pub inquire: Inquire,
     /// How many client cores there are.
@@ -97,9 +97,9 @@ pub struct Sources {
     pub dirs: DataDirs,
     /// `zoo.cfg`, without secrets.
     pub configuration: String,
-    /// How clients prove who they are.
+    /// Authenticates a caller.
     pub identify: Identify,
-    /// With what the AdminServer speaks TLS; there if [`AdminKeys::https`] asks for it.
+    /// The key and the trust store, if [`AdminKeys::https`] needs them.
     pub credentials: Option<Credentials>,
     /// If not empty, only callers authenticated with one of these schemes may see the tree.
     pub enforced_schemes: Vec<String>,
@@ -107,10 +107,6 @@ pub struct Sources {
     pub skip_acl: bool,
     /// The options for taking and restoring snapshots.
     pub backup: BackupOptions,
-}
-
-/// The state that a full server gives its AdminServer beside the [`Sources`].
-pub struct Context {
     /// Where snapshots and restores are audited.
     pub audit: Option<AuditSender>,
     /// Host names by which a browser may call this server, beside `admin.allowedHosts`.
@@ -129,7 +125,7 @@ pub struct Context {
     /// The configuration of a member of an ensemble, by which the console finds the others.
     pub member: Option<ZooCfg>,
     /// `jute.maxbuffer`.
-    pub frame_bytes_limit: Option<u32>,
+    pub frame_bytes_limit: u32,
     /// The hosts of the plain and the TLS client port, unless they listen on all addresses.
     pub client_hosts: [Option<String>; 2],
     /// The addresses that the plain and the TLS client port are bound to now.
@@ -161,10 +157,10 @@ pub enum Offer {
     Metrics,
 }
 
-/// How long answers that are on their way may take when it [finishes](Admin::finish).
+/// How long [`Admin::finish`] waits for the replies in progress.
 const FINISH: Duration = Duration::from_secs(1);
 
-/// The thread. Dropped, it stops.
+/// The AdminServer's thread. Dropping this value stops it.
 #[derive(Debug)]
 pub struct Admin {
     /// Dropping this sender stops the thread. Sending on it lets open connections finish first.
@@ -172,16 +168,11 @@ pub struct Admin {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Answers on these ports from here on.
+/// Starts the thread that serves these ports.
 ///
 /// # Errors
-/// No thread or no descriptor can be had.
-pub fn start(
-    ports: Vec<(TcpListener, Offer)>,
-    keys: &AdminKeys,
-    sources: Sources,
-    context: Context,
-) -> io::Result<Admin> {
+/// A thread or a file descriptor cannot be created.
+pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, setup: AdminSetup) -> io::Result<Admin> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(READERS_MAX)
@@ -190,11 +181,10 @@ pub fn start(
         .build()?;
     let (stop, stopped) = oneshot::channel::<()>();
     let service = Arc::new(Service {
-        sources,
         keys: keys.clone(),
-        paces: Paces::of(keys, context.is_restored),
-        hosts: origin::AllowedHosts::new(&keys.allowed_hosts, &context.own_hosts),
-        context,
+        paces: Paces::of(keys, setup.is_restored),
+        hosts: origin::AllowedHosts::new(&keys.allowed_hosts, &setup.own_hosts),
+        setup,
         feed_limits: feed::FeedLimits::default(),
         history: Recording::default(),
         probes: Probes::default(),
@@ -239,7 +229,7 @@ pub fn start(
 }
 
 impl Admin {
-    /// Stops when the answers that are on their way have left, or soon.
+    /// Stops the thread after the replies in progress are sent, or after 1 s.
     pub fn finish(mut self) {
         if let Some(stop) = self.stop.take() {
             let _ = stop.send(());
@@ -258,20 +248,20 @@ impl Drop for Admin {
     }
 }
 
-/// Asks the other members how they are, for ever.
+/// Probes the other members until the thread stops.
 async fn probe(service: Arc<Service>) {
-    if let Some(cfg) = service.context.member.clone() {
-        service.probes.run(cfg, Arc::clone(&service.sources.board)).await;
+    if let Some(cfg) = service.setup.member.clone() {
+        service.probes.run(cfg, Arc::clone(&service.setup.registry)).await;
     }
 }
 
-/// Adds to the history for ever.
+/// Takes the console's samples until the thread stops.
 async fn record(service: Arc<Service>) {
     let mut pace = tokio::time::interval(SAMPLE_EVERY);
     let mut leader = None;
     loop {
         pace.tick().await;
-        let registry = &service.sources.board;
+        let registry = &service.setup.registry;
         // The list of events should say why a leader was lost.
         let (before, now) = (leader, registry.events().leader());
         if before.is_some() && before != now {
@@ -287,9 +277,8 @@ async fn record(service: Arc<Service>) {
 
 /// The state that the request handlers share.
 struct Service {
-    sources: Sources,
+    setup: AdminSetup,
     keys: AdminKeys,
-    context: Context,
     hosts: origin::AllowedHosts,
     paces: Paces,
     feed_limits: feed::FeedLimits,
@@ -309,7 +298,7 @@ struct Service {
 impl Service {
     /// The size of the largest request that a client may send.
     fn request_bytes_max(&self) -> usize {
-        self.context.frame_bytes_limit.unwrap_or(zkfast_config::limits::FRAME_BYTES_DEFAULT) as usize
+        self.setup.frame_bytes_limit as usize
     }
 
     /// How long a connection may be silent.
@@ -319,7 +308,7 @@ impl Service {
 
     /// The answer to a command that is no listing.
     async fn run(&self, command: &Command, query: &Query) -> Result<JsonReply<Value>, String> {
-        let registry = &self.sources.board;
+        let registry = &self.setup.registry;
         match command.act() {
             Act::ResetServer if registry.is_serving() => registry.reset(),
             Act::SetTraceMask => {
@@ -330,7 +319,7 @@ impl Service {
         }
         let status = self.status(command.word).await?;
         let files = if command.reads_disk { self.files(&status).await? } else { Files::default() };
-        let configuration = &self.sources.configuration;
+        let configuration = &self.setup.configuration;
         Ok(command.answer(&Facts { status: &status, configuration, files, now_ms: calendar::wall_ms() }))
     }
 
@@ -342,7 +331,7 @@ impl Service {
     /// The server as `word` shows it.
     async fn status(&self, word: Word) -> Result<StatusSnapshot, String> {
         let gathered = self.gather(word).await?;
-        let mut status = self.sources.board.status(word);
+        let mut status = self.setup.registry.status(word);
         if let Some(gather) = gathered {
             gather.fill(&mut status);
         }
@@ -351,7 +340,7 @@ impl Service {
 
     /// The rows of the cores, if `word` needs any and this server has a role.
     async fn gather(&self, word: Word) -> Result<Option<Arc<Gather>>, String> {
-        if (word.needs_cores() || word == Word::Mntr) && self.sources.board.is_serving() {
+        if (word.needs_cores() || word == Word::Mntr) && self.setup.registry.is_serving() {
             self.ask_cores(word, None).await.map(Some)
         } else {
             Ok(None)
@@ -367,8 +356,8 @@ impl Service {
         let answered = Arc::new(Notify::new());
         let wake = Arc::clone(&answered);
         let inquirer = Inquirer::Thread(Box::new(move || wake.notify_one()));
-        let gather = Arc::new(Gather::new(word, inquirer, self.sources.client_cores).with_task(task));
-        if !(self.sources.inquire)(&Inquiry::Rows(Arc::clone(&gather))) {
+        let gather = Arc::new(Gather::new(word, inquirer, self.setup.client_cores).with_task(task));
+        if !(self.setup.inquire)(&Inquiry::Rows(Arc::clone(&gather))) {
             return Err("the server is too busy to answer this".to_owned());
         }
         if tokio::time::timeout(TIMEOUT, answered.notified()).await.is_err() {
@@ -382,7 +371,7 @@ impl Service {
         let answered = Arc::new(Notify::new());
         let wake = Arc::clone(&answered);
         let handle_request = Arc::new(ReadHandleRequest::new(wanted, Box::new(move || wake.notify_one())));
-        if !(self.sources.inquire)(&Inquiry::Tree(Arc::clone(&handle_request))) {
+        if !(self.setup.inquire)(&Inquiry::Tree(Arc::clone(&handle_request))) {
             return Err("the server is too busy to answer this".to_owned());
         }
         if tokio::time::timeout(TIMEOUT, answered.notified()).await.is_err() {
@@ -401,7 +390,7 @@ impl Service {
 
     /// The files in the server's directories.
     async fn files(&self, status: &StatusSnapshot) -> Result<Files, String> {
-        let (dirs, settings) = (self.sources.dirs.clone(), status.settings.clone());
+        let (dirs, settings) = (self.setup.dirs.clone(), status.settings.clone());
         let reading = tokio::task::spawn_blocking(move || Files {
             data_bytes: directory_bytes(&settings.data_dir),
             log_bytes: directory_bytes(&settings.data_log_dir),

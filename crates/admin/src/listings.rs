@@ -38,7 +38,7 @@ pub(crate) async fn answer(service: &Service, command: &'static Command) -> Answ
 
 async fn print_listing(service: &Service, command: &'static Command) -> Result<Content, String> {
     let gather = service.gather(command.word).await?.ok_or(super::commands::NOT_SERVING)?;
-    let status = service.sources.board.status(command.word);
+    let status = service.setup.registry.status(command.word);
     let files = if command.reads_disk { service.files(&status).await? } else { Files::default() };
     let (sender, printed) = oneshot::channel();
     let work = move || {

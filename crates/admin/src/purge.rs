@@ -65,7 +65,7 @@ pub fn start(
     every(interval, move || purge_once(&dirs, kept, &mark)).map(Some)
 }
 
-/// One purge, told in the log. A failure costs disk space and nothing else, so the service goes on.
+/// Runs and logs one purge. A failure costs disk space and nothing else, so the service goes on.
 fn purge_once(dirs: &DataDirs, kept: usize, mark: &PurgeMark) {
     match purge(dirs, kept, mark) {
         Ok(purged) => {

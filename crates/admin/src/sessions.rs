@@ -105,7 +105,7 @@ impl CounterMarks {
 
 async fn list(service: &Service, wanted: &WantedListing) -> Result<String, String> {
     let _turn = service.session_listing.lock().await;
-    let status = service.sources.board.status(Word::Ruok);
+    let status = service.setup.registry.status(Word::Ruok);
     let server = status.settings.server_id.0;
     let (mut marks, begun) = (CounterMarks::default(), Instant::now());
     scan(service, |row| row.connection.iter().for_each(|found| _ = marks.advance(found))).await?;
@@ -189,7 +189,7 @@ pub(crate) async fn scan(service: &Service, mut visit: impl FnMut(ScannedSession
         }
     }
     // A server that has lost its role has closed its connections, and its tree may be out of date.
-    if service.sources.board.is_serving() { Ok(()) } else { Err(NOT_SERVING.to_owned()) }
+    if service.setup.registry.is_serving() { Ok(()) } else { Err(NOT_SERVING.to_owned()) }
 }
 
 /// The client's address, as IPv4 if it is one.

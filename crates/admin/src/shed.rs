@@ -30,7 +30,7 @@ struct ShedFields {
 
 /// `POST /commands/shed_connections` with the body `{"percentage": 25}`.
 pub(crate) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
-    let job = match Job::admit(call, Audited::ShedConnections).await {
+    let job = match Job::admit(call, Audited::ShedConnections, None).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };

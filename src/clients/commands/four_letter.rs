@@ -15,6 +15,7 @@ use crate::{
     metrics::{
         four_letter::{Act, Needs, Word},
         snapshot::QuotaStatus,
+        watch_list::WatchRows,
     },
     output::four_letter,
     runtime::{
@@ -75,7 +76,8 @@ impl CommandRunner<'_> {
         if is_allowed && word.act() == Act::ResetServer {
             self.context.registry().reset();
         }
-        let mut text = four_letter::render(word, &status, &self.context.config.whitelist);
+        let mut text =
+            four_letter::render(word, &status, WatchRows::default(), &self.context.config.whitelist);
         if is_allowed && word == Word::Srvr && !status.serving {
             text.extend(self.context.registry().notice().map(|notice| format!("Reason: {notice}\n")));
         }
@@ -183,7 +185,7 @@ impl CommandRunner<'_> {
         let mut print = move |gather: &Gather| {
             let listed = gather.take_watches();
             gather.fill(&mut status);
-            let mut text = four_letter::render_with(gather.word(), &status, listed.rows(), &whitelist);
+            let mut text = four_letter::render(gather.word(), &status, listed.rows(), &whitelist);
             text.extend(gather.truncation_notice().map(|notice| notice + "\n"));
             text
         };

@@ -104,7 +104,7 @@ impl<L: PeerLinks> Peers<L> {
             _ => None,
         };
         let (follower_syncs, observer_syncs) = self.latency.syncs();
-        let (diffs_at_a_time, images_at_a_time) = self.latency.at_a_time();
+        let (diffs_at_a_time, snapshots_at_a_time) = self.latency.at_a_time();
         let mut learners = self.links.learner_queues();
         self.latency.add_acks(&mut learners);
         let last = node.appended();
@@ -139,13 +139,13 @@ impl<L: PeerLinks> Peers<L> {
             elections: self.metrics.elections,
             elections_won: self.metrics.elections_won,
             diffs_sent: self.metrics.diffs_sent,
-            images_sent: self.metrics.snapshots_sent,
+            snapshots_sent: self.metrics.snapshots_sent,
             revalidations: self.metrics.revalidations,
             epoch: node.epoch().0,
             follower_syncs,
             observer_syncs,
             diffs_at_a_time: diffs_at_a_time.read(),
-            images_at_a_time: images_at_a_time.read(),
+            snapshots_at_a_time: snapshots_at_a_time.read(),
             learners,
         };
         self.options.registry.set_quorum(mode, status);

@@ -398,6 +398,7 @@ impl Server {
         zkfast::output::four_letter::render(
             Word::Mntr,
             &self.registry.status(Word::Mntr),
+            Default::default(),
             &Whitelist::parse(Some("*"), false),
         )
     }

@@ -76,8 +76,8 @@ async function load(isPoll) {
   ]);
   if (refresh.isOutdated || (isPoll && isPaused())) return;
   showSessions();
-  $("clients-trouble").hidden = true;
-  if (busiest instanceof Error) return showError($("clients-trouble"), busiest);
+  $("clients-error").hidden = true;
+  if (busiest instanceof Error) return showError($("clients-error"), busiest);
   showBusiest(busiest);
   if (busiest.connections) showWatches();
   refresh.shownAt = Date.now();

@@ -33,26 +33,26 @@ async function logInWithFields(isForced) {
   return true;
 }
 
-function clearTrouble() {
-  $("login-trouble").hidden = true;
+function clearLoginError() {
+  $("login-error").hidden = true;
   $("login-anyway").hidden = true;
 }
 
 function open() {
-  clearTrouble();
+  clearLoginError();
   dialog("dialog").showModal();
 }
 
 /** @param {boolean} isForced */
 async function submit(isForced) {
-  clearTrouble();
+  clearLoginError();
   try {
     if (await whileLocked(dialog("dialog"), () => logInWithFields(isForced))) return dialog("dialog").close();
-    showError($("login-trouble"), "The password is probably wrong: it is no super user's, and the server found "
+    showError($("login-error"), "The password is probably wrong: it is no super user's, and the server found "
       + "no ACL that names this user with it. A new user can log in anyway.");
     $("login-anyway").hidden = false;
   } catch (error) {
-    showError($("login-trouble"), error);
+    showError($("login-error"), error);
   }
 }
 
@@ -66,7 +66,7 @@ export function takeLoginLink(place) {
   history.replaceState(null, "", place || "#/");
   logInLocally(link).then(() => dialog("dialog").close(), (error) => {
     open();
-    showError($("login-trouble"), error);
+    showError($("login-error"), error);
   });
 }
 
@@ -79,7 +79,7 @@ function showStanding() {
 }
 
 $("login").addEventListener("click", open);
-$("login-form").addEventListener("input", clearTrouble);
+$("login-form").addEventListener("input", clearLoginError);
 $("login-form").addEventListener("submit", (event) => {
   event.preventDefault();
   submit(false);

@@ -147,7 +147,7 @@ fn ticket_of(call: HttpCall<'_>) -> Option<String> {
 async fn is_verified(call: HttpCall<'_>, path: &str) -> Result<bool, (StatusCode, String)> {
     // The address and the certificate prove nothing about the password.
     let login = call.headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"digest "));
-    let proved = login.and_then(|login| (call.service.sources.identify)("digest", Some(login), call.caller));
+    let proved = login.and_then(|login| (call.service.setup.identify)("digest", Some(login), call.caller));
     let Some(proved) = proved else { return Ok(false) };
     if proved.iter().any(|id| id.scheme == "super") {
         return Ok(true);

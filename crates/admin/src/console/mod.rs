@@ -127,7 +127,7 @@ pub(crate) async fn busiest(call: HttpCall<'_>) -> Answer {
     };
     // The rates are shown also to a caller who may not see the tree, and while the tree cannot be read.
     let visitor = visitor(call).await.ok();
-    let sampled = call.service.sources.board.sampled();
+    let sampled = call.service.setup.registry.sampled();
     let (subtrees, busiest) = (sampled.subtrees(), sampled.first_ten());
     let visitor = visitor.and_then(|mut visitor| visitor.proceed().is_ok().then_some(visitor));
     let path_row = |(path, rates): (String, _)| {
@@ -189,13 +189,13 @@ struct CurrentLoad {
 
 /// `/console/status`.
 pub(crate) async fn status(service: &Service) -> Answer {
-    let round = if service.context.member.is_some() { service.probes.recent().await } else { Arc::default() };
+    let round = if service.setup.member.is_some() { service.probes.recent().await } else { Arc::default() };
     // It needs nothing of the cores: it is shown when they hang, too.
-    let status = service.sources.board.status(Word::Mntr);
+    let status = service.setup.registry.status(Word::Mntr);
     let ensemble = status.quorum.as_ref().map(|quorum| (EnsembleView::of(&status, quorum, &round), quorum));
     let (samples, recent) = service.history.read();
     let (problems, severity) = verdict::judged(&status, recent, ensemble.as_ref().map(|(view, _)| view));
-    let events = service.sources.board.events().recent().into_iter().map(|event| EventRow {
+    let events = service.setup.registry.events().recent().into_iter().map(|event| EventRow {
         age_ms: event.at.elapsed().as_millis() as u64,
         text: event.text,
         is_bad: event.is_bad,

@@ -21,7 +21,7 @@ function confirmClose(id) {
   chosen = id;
   $("closer-title").textContent = `Close session ${id}${row?.address ? ` of ${row.address}` : ""}`;
   $("closer-ephemerals").textContent = number(row?.ephemerals);
-  $("closer-trouble").hidden = true;
+  $("closer-error").hidden = true;
   dialog("closer").showModal();
 }
 
@@ -70,10 +70,10 @@ export async function loadSessions(filter, reload) {
   const list = await ask(`${commands}/sessions?${query}`).catch((error) => error);
   return () => {
     $("sessions-part").hidden = list instanceof Error;
-    $("sessions-trouble").hidden = true;
+    $("sessions-error").hidden = true;
     if (!(list instanceof Error)) return showList(list, filter);
     for (const id of ["addresses", "sessions"]) $(id).replaceChildren();
-    showError($("sessions-trouble"), explainDenial(list, "The list of sessions"));
+    showError($("sessions-error"), explainDenial(list, "The list of sessions"));
   };
 }
 
@@ -85,6 +85,6 @@ $("closer-do").addEventListener("click", async () => {
     dialog("closer").close();
     onClosed();
   } catch (error) {
-    showError($("closer-trouble"), explainDenial(error, "Closing a session"));
+    showError($("closer-error"), explainDenial(error, "Closing a session"));
   }
 });

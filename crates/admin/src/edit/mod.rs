@@ -92,8 +92,7 @@ async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
         (Some("delete"), Some(version)) => Request::Delete(PathVersion { path: path.into(), version }),
         (Some("acl"), Some(version)) => {
             let acl = parse_acl(&bytes)?;
-            if query.get("force") != Some("true") && !service.sources.skip_acl && locks_out(&acl, &identities)
-            {
+            if query.get("force") != Some("true") && !service.setup.skip_acl && locks_out(&acl, &identities) {
                 return Err(LOCKS_OUT);
             }
             Request::SetAcl(SetAclRequest { path: path.into(), acl: Some(acl), version })
@@ -131,7 +130,7 @@ async fn acl_above(service: &Service, path: &str) -> Result<Vec<Acl<'static>>, D
 fn connect_as(call: HttpCall<'_>) -> Result<UnixStream, Denial> {
     let HttpCall { service, caller, .. } = call;
     let is_operator = call.identities()?.iter().any(|id| id.scheme == local_login::SCHEME);
-    connect(&service.sources.inquire, caller.peer, caller.subject.clone(), is_operator).map_err(|_| UNKNOWN)
+    connect(&service.setup.inquire, caller.peer, caller.subject.clone(), is_operator).map_err(|_| UNKNOWN)
 }
 
 /// A connection with a client core; closed if none takes it.

@@ -111,7 +111,7 @@ pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
         Ok(remains) => (StatusCode::OK, success("edit"), Some(remains)),
         Err((status, words)) => (status, refusal("edit", words), None),
     };
-    let (dirs, whole) = (&call.service.sources.dirs, report.whole.as_ref());
+    let (dirs, whole) = (&call.service.setup.dirs, report.whole.as_ref());
     let fields = DeletionReply {
         undo: whole.map(|whole| whole.command_on_server(dirs, client_address(call.service))),
         earlier: whole.map(|whole| {

@@ -156,8 +156,8 @@ impl Summary {
             lines.extend([("cnt", Value::Integer(self.count as i64)), ("sum", whole(self.sum))]);
         }
         if let (Printed::Advanced | Printed::Finer, Some(quantiles)) = (self.printed, &self.quantiles) {
-            let told = QUANTILES.iter().zip(quantiles).filter(|((prefix, _), _)| *prefix != "p90");
-            lines.extend(told.map(|((prefix, _), value)| (*prefix, whole(*value))));
+            let shown = QUANTILES.iter().zip(quantiles).filter(|((prefix, _), _)| *prefix != "p90");
+            lines.extend(shown.map(|((prefix, _), value)| (*prefix, whole(*value))));
         }
         lines
     }
@@ -254,10 +254,10 @@ mod tests {
         let text = |start| {
             let lines = lines(&StatusSnapshot { start, ..StatusSnapshot::default() });
             let of_start = |name: &str| name.contains("startup") || name.contains("dbinit");
-            let told = lines.into_iter().filter(|(name, _)| of_start(name));
-            told.map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>()
+            let shown = lines.into_iter().filter(|(name, _)| of_start(name));
+            shown.map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>()
         };
-        let told = text(Some(StartStatus { whole_ms: 30, snapshot_ms: 20, records: 7 }));
+        let shown = text(Some(StartStatus { whole_ms: 30, snapshot_ms: 20, records: 7 }));
         for line in [
             "avg_dbinittime 30.0",
             "cnt_dbinittime 1",
@@ -266,7 +266,7 @@ mod tests {
             "avg_startup_txns_loaded 7.0",
             "cnt_startup_txns_loaded 1",
         ] {
-            assert!(told.iter().any(|found| found == line), "{line}: {told:?}");
+            assert!(shown.iter().any(|found| found == line), "{line}: {shown:?}");
         }
         assert!(text(None).contains(&"cnt_dbinittime 0".to_owned()));
     }
@@ -278,9 +278,9 @@ mod tests {
         let mut status = StatusSnapshot { quotas, ..StatusSnapshot::default() };
         status.totals.quota_refusals = [("a".to_owned(), 4)].into();
         let lines = lines(&status);
-        let told = lines.into_iter().filter(|(name, _)| name.ends_with("_per_namespace"));
+        let shown = lines.into_iter().filter(|(name, _)| name.ends_with("_per_namespace"));
         assert_eq!(
-            told.map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>(),
+            shown.map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>(),
             [
                 "a_quota_count_limit_per_namespace 9",
                 "a_quota_bytes_limit_per_namespace -1",

@@ -20,18 +20,8 @@ fn refusal(word: Word, whitelist: &Whitelist) -> Option<String> {
     (!whitelist.allows(text)).then(|| format!("{text} is not executed because it is not in the whitelist.\n"))
 }
 
-/// The whole answer, the refusal included.
-pub fn render(word: Word, status: &StatusSnapshot, whitelist: &Whitelist) -> String {
-    render_with(word, status, WatchRows::of(&status.watches), whitelist)
-}
-
-/// The same with watches that are not in the snapshot.
-pub fn render_with(
-    word: Word,
-    status: &StatusSnapshot,
-    watches: WatchRows<'_>,
-    whitelist: &Whitelist,
-) -> String {
+/// The whole answer, the refusal included. Only `wchs`, `wchc` and `wchp` use `watches`.
+pub fn render(word: Word, status: &StatusSnapshot, watches: WatchRows<'_>, whitelist: &Whitelist) -> String {
     if let Some(refusal) = refusal(word, whitelist) {
         return refusal;
     }

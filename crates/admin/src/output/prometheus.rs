@@ -157,12 +157,12 @@ mod tests {
     #[test]
     fn each_metric_has_a_description() {
         for metric in catalog::all(&whole()) {
-            let is_told = match &metric.measure {
+            let is_exported = match &metric.measure {
                 Measure::Text(_) => false,
                 Measure::Summary(summary) => !summary.is_finer(),
                 _ => true,
             };
-            assert!(!is_told || meaning(&metric.name).is_some(), "{}", metric.name);
+            assert!(!is_exported || meaning(&metric.name).is_some(), "{}", metric.name);
         }
     }
 

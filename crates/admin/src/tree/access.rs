@@ -35,7 +35,7 @@ pub(crate) async fn visitor(call: HttpCall<'_>) -> Result<Visitor, (StatusCode, 
     let mut reader = call.service.reader().await.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error))?;
     // It may have to wait for a thread.
     reader.rest();
-    Ok(Visitor { reader, rights: VisitorRights { identities, skip_acl: call.service.sources.skip_acl } })
+    Ok(Visitor { reader, rights: VisitorRights { identities, skip_acl: call.service.setup.skip_acl } })
 }
 
 impl Visitor {

@@ -24,7 +24,7 @@ use zkfast_wire::{Acl, Perms, Stat, Zxid};
 
 /// `/console/history?path=/a&through=0x1f`. Without `through`, the page begins at the newest change.
 pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    let job = match Job::admit(call, Audited::Snapshot).await {
+    let job = match Job::admit(call, Audited::Snapshot, None).await {
         Ok(job) => job,
         Err(answer) => return *answer,
     };
@@ -55,7 +55,7 @@ async fn search(call: HttpCall<'_>, job: &Job) -> Result<Answer, (StatusCode, St
     // The tree is read after `committed`, so the search finds no value that a newer ACL protects.
     let (rights, may_read_today, today) = read_today(call, path).await?;
     let search = ZnodeSearch {
-        dirs: service.sources.dirs.clone(),
+        dirs: service.setup.dirs.clone(),
         path: path.to_owned(),
         through: committed.min(through),
         committed,
@@ -88,9 +88,9 @@ async fn read_today(
 
 /// The address at which a command on this host reaches the server.
 pub(crate) fn client_address(service: &Service) -> Option<String> {
-    let settings = service.sources.board.status(Word::Srvr).settings;
+    let settings = service.setup.registry.status(Word::Srvr).settings;
     let ports = [settings.client_port, settings.secure_port];
-    ports.into_iter().zip(&service.context.client_hosts).find_map(|(port, host)| {
+    ports.into_iter().zip(&service.setup.client_hosts).find_map(|(port, host)| {
         let host = host.clone().unwrap_or("localhost".to_owned());
         Some(HostPort { host, port: port.try_into().ok()? }.to_string())
     })

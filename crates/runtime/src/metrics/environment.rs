@@ -86,7 +86,7 @@ pub fn open_files() -> u64 {
     }
 }
 
-/// Memory of this process, bytes; 0 if the kernel does not tell.
+/// Memory of this process, bytes; 0 if it cannot be read.
 pub fn resident_bytes() -> u64 {
     kib(&read("/proc/self/status"), "VmRSS:") * 1024
 }

@@ -54,7 +54,7 @@ pub enum Needs {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Act {
     /// Nothing.
-    Tell,
+    None,
     /// [`super::MetricsRegistry::reset`].
     ResetServer,
     /// Every core starts the counts of its connections again.
@@ -122,7 +122,7 @@ impl Word {
             Self::Srst => Act::ResetServer,
             Self::Crst => Act::ResetConnections,
             Self::Stmk => Act::SetTraceMask,
-            _ => Act::Tell,
+            _ => Act::None,
         }
     }
 
@@ -130,12 +130,6 @@ impl Word {
     pub fn needs_cores(self) -> bool {
         self.needs() != Needs::Numbers || self.act() == Act::ResetConnections
     }
-}
-
-/// Are these bytes a word, and not the length of a first packet? As a length each would be above a gigabyte.
-#[inline]
-pub fn is_command(bytes: &[u8; 4]) -> bool {
-    Word::parse(bytes).is_some()
 }
 
 /// Four letters (or six) for an operation, as the `lop` of `cons` (`FinalRequestProcessor`).

@@ -7,7 +7,7 @@ use super::{
 };
 use zkfast_wire::OpCode;
 
-/// The operations that are told apart: those that a client core answers itself, then those that go through the log.
+/// The operations that have metrics of their own: those that a client core answers itself, then those that go through the log.
 pub const OPERATIONS: [&str; 10] =
     ["get", "exists", "children", "ping", "other_read", "create", "set", "delete", "multi", "other_write"];
 

@@ -132,7 +132,7 @@ impl MetricsRegistry {
     /// The counters of the thread that accepts connections, for that thread to write.
     #[inline]
     pub fn reception(&self) -> Arc<CoreCounters> {
-        Arc::clone(self.cores.last().expect("made with the board"))
+        Arc::clone(self.cores.last().expect("the registry has one more than there are cores"))
     }
 
     /// The counters of the pipeline core, for that core to write.
@@ -249,7 +249,7 @@ impl MetricsRegistry {
 
     /// All sampled sessions and paths.
     pub fn sampled(&self) -> Busiest {
-        Busiest::all(self.cores.iter().map(|core| &core.picked), self.started, Instant::now())
+        Busiest::of(self.cores.iter().map(|core| &core.picked), self.started, Instant::now())
     }
 
     /// Says whether clients are served now.
@@ -286,7 +286,6 @@ impl MetricsRegistry {
     }
 
     /// Why this member serves no clients, if an operator may have to act.
-    #[doc(hidden)]
     pub fn notice(&self) -> Option<String> {
         locked(&self.notice).clone()
     }
@@ -340,11 +339,12 @@ impl MetricsRegistry {
         });
         let disks = locked(&self.disks).clone();
         let leader_changes = self.events().leader_changes();
-        let mut totals = self.totals().since(&marks);
-        totals.obstacles = locked(&self.obstacles).clone();
+        let totals = self.totals().since(&marks);
+        let obstacles = locked(&self.obstacles).clone();
         StatusSnapshot {
             disks,
             leader_changes,
+            obstacles,
             serving,
             keeper_features: self.keeper.features(),
             mode,

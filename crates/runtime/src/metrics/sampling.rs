@@ -93,7 +93,7 @@ impl PickedRequests {
     }
 }
 
-/// Sessions and paths, the busiest first; each with its estimated reads and writes a second.
+/// The sampled sessions and paths, each with its estimated reads and writes a second.
 #[derive(Debug)]
 pub struct Busiest {
     /// By path.
@@ -103,11 +103,7 @@ pub struct Busiest {
 }
 
 impl Busiest {
-    /// Covers the minute before `now`, or the time since the server `started`, or as far back as a busy core's samples reach.
-    pub fn of<'a>(cores: impl Iterator<Item = &'a PickedRequests>, started: Instant, now: Instant) -> Self {
-        Self::all(cores, started, now).first_ten()
-    }
-
+    /// The ten busiest paths and sessions, the busiest first.
     pub fn first_ten(self) -> Self {
         Self { paths: first(self.paths), sessions: first(self.sessions) }
     }
@@ -131,8 +127,9 @@ impl Busiest {
         first(below.into_iter().map(|(parent, rates)| (parent.to_owned(), rates)).collect())
     }
 
-    /// As [`Self::of`], unsorted and with all samples.
-    pub fn all<'a>(cores: impl Iterator<Item = &'a PickedRequests>, started: Instant, now: Instant) -> Self {
+    /// Covers the minute before `now`, or the time since the server `started`, or as far back as a busy core's
+    /// samples reach.
+    pub fn of<'a>(cores: impl Iterator<Item = &'a PickedRequests>, started: Instant, now: Instant) -> Self {
         let (mut paths, mut sessions) = (HashMap::new(), HashMap::new());
         for core in cores {
             let picks = locked(&core.0).clone();
@@ -188,7 +185,9 @@ mod tests {
         zkfast_wire::jute::put_text(&mut body, &"/a".repeat(1000));
         let keep = |op| picks.keep(SessionId(1), ([127, 0, 0, 1], 1).into(), Some(op), &body);
         let after = |seconds| {
-            Busiest::of([&picks].into_iter(), started, started + Duration::from_secs(seconds)).paths
+            Busiest::of([&picks].into_iter(), started, started + Duration::from_secs(seconds))
+                .first_ten()
+                .paths
         };
         [OpCode::GetData, OpCode::GetData, OpCode::SetData, OpCode::Sasl].into_iter().for_each(keep);
         assert_eq!(after(32), [("/a".repeat(128), [16.0, 8.0])]);

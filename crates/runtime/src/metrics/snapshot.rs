@@ -22,7 +22,7 @@ use super::namespaces::NamespaceTraffic;
 use super::obstacles::Obstacles;
 use super::operations::{OPERATIONS, READS};
 
-/// The role that `srvr` and `zkServer.sh status` tell.
+/// The role that `srvr` and `zkServer.sh status` show.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Mode {
     /// Runs alone.
@@ -75,7 +75,6 @@ pub struct StatusSnapshot {
     /// This member has met a leader that lacks its committed writes, and stays out.
     pub has_diverged: bool,
     /// The tree is damaged, or differs from the leader's or the majority's.
-    #[doc(hidden)]
     pub data_differs: bool,
     /// Connections open now.
     pub connections_open: u64,
@@ -121,9 +120,8 @@ pub struct StatusSnapshot {
     pub quorum: Option<QuorumStatus>,
     /// All connections: for `stat` and `cons`.
     pub connections: Vec<ConnectionStatus>,
-    /// Paths with data or persistent watches, by session: for `wchs`, `wchc` and `wchp`. Apache leaves child watches
-    /// out of these words (`DataTree.dumpWatches`), so they stay out here.
-    pub watches: Vec<(SessionId, Vec<String>)>,
+    /// Why members could not lead.
+    pub obstacles: Obstacles,
     /// Sessions and ephemerals: for `dump`.
     pub sessions_dump: SessionsDump,
     /// Digests of the tree, each with the zxid after which it was computed, oldest first: for `hash`.
@@ -131,14 +129,13 @@ pub struct StatusSnapshot {
     /// The mask last set by `stmk`.
     pub trace_mask: i64,
     /// The features of ClickHouse Keeper that the server offers at present.
-    #[doc(hidden)]
     pub keeper_features: zkfast_wire::keeper::Features,
 }
 
 impl StatusSnapshot {
     /// `None` unless this server is a voter.
     pub fn voter_obstacles(&self) -> Option<&Obstacles> {
-        self.quorum.as_ref().filter(|quorum| !quorum.observes).map(|_| &self.totals.obstacles)
+        self.quorum.as_ref().filter(|quorum| !quorum.observes).map(|_| &self.obstacles)
     }
 
     /// Why this server or another voter could not lead.
@@ -264,7 +261,7 @@ pub struct QuorumStatus {
     /// Learners that were synchronized with DIFF or TRUNC.
     pub diffs_sent: u64,
     /// Learners that were sent a snapshot.
-    pub images_sent: u64,
+    pub snapshots_sent: u64,
     /// Sessions that a learner asked about.
     pub revalidations: u64,
     /// The epoch that this server has accepted last.
@@ -276,7 +273,7 @@ pub struct QuorumStatus {
     /// The number of concurrent DIFF transfers, sampled when one starts or ends.
     pub diffs_at_a_time: Reading,
     /// The same for snapshot transfers.
-    pub images_at_a_time: Reading,
+    pub snapshots_at_a_time: Reading,
     /// Measurements of each learner, and of this server's own acknowledgements, while it led.
     pub learners: Vec<LearnerStatus>,
 }
@@ -451,8 +448,6 @@ pub struct Totals {
     pub extremes: [u64; 3],
     pub frame_bytes_limit: u64,
     pub last_backup_seconds: u64,
-    /// Why members could not lead. It is here because the released [`StatusSnapshot`] can get no new field.
-    pub obstacles: Obstacles,
 }
 
 impl Totals {
@@ -562,7 +557,6 @@ impl Totals {
                 .map(|(name, count)| (name.clone(), count - earlier.quota_refusals.get(name).unwrap_or(&0)))
                 .collect(),
             // The rest are gauges.
-            obstacles: self.obstacles.clone(),
             ..*self
         }
     }

@@ -132,7 +132,9 @@ impl WatchListing {
     }
 }
 
-/// Watches that are about to be printed, or only their counts.
+/// Data and persistent watches that are about to be printed, or only their counts. Apache leaves child
+/// watches out of its listings too (`DataTree.dumpWatches`).
+#[derive(Default)]
 pub struct WatchRows<'a>(Vec<WatchRow<'a>>, Option<WatchSummary>);
 
 /// The counts that `wchs` reports.
@@ -183,12 +185,5 @@ impl<'a> WatchRows<'a> {
             sessions.insert(*session);
         }
         WatchSummary { connections: sessions.len(), paths, watches: self.0.len() }
-    }
-
-    /// As paths by session.
-    pub fn into_lists(mut self) -> Vec<(SessionId, Vec<String>)> {
-        let list =
-            |rows: &[WatchRow<'_>]| (rows[0].1, rows.iter().map(|(path, _)| (*path).to_owned()).collect());
-        self.by_session().map(list).collect()
     }
 }

@@ -17,15 +17,13 @@ use std::sync::{
     Arc, Mutex,
     atomic::{AtomicIsize, AtomicUsize, Ordering},
 };
-use zkfast_wire::{SessionId, Zxid};
+use zkfast_wire::Zxid;
 
 /// The rows that a core adds.
 #[derive(Clone, Debug, Default)]
 pub struct Rows {
     /// Its connections.
     pub connections: Vec<ConnectionStatus>,
-    /// The paths that each of its sessions watches through the data table (W25).
-    pub watches: Vec<(SessionId, Vec<String>)>,
     /// The pipeline's session data.
     pub sessions_dump: SessionsDump,
     /// The digests that the pipeline remembers.
@@ -153,7 +151,7 @@ impl Gather {
         locked(&self.watches).append(watches);
     }
 
-    /// Takes the watches without converting them. [`Self::fill`] would make a string of each.
+    /// Takes the watches, which [`Self::fill`] leaves out.
     pub fn take_watches(&self) -> WatchListing {
         std::mem::take(&mut locked(&self.watches))
     }
@@ -176,11 +174,7 @@ impl Gather {
 
     /// Adds a core's rows; each core calls this exactly once. True for the last, which then sends the collector back.
     pub fn add(&self, mut rows: Rows) -> bool {
-        {
-            let mut all = locked(&self.rows);
-            all.connections.append(&mut rows.connections);
-            all.watches.append(&mut rows.watches);
-        }
+        locked(&self.rows).connections.append(&mut rows.connections);
         self.missing.fetch_sub(1, Ordering::AcqRel) == 1
     }
 
@@ -188,8 +182,6 @@ impl Gather {
     pub fn fill(&self, status: &mut StatusSnapshot) {
         let rows = std::mem::take(&mut *locked(&self.rows));
         status.connections = rows.connections;
-        status.watches = rows.watches;
-        status.watches.append(&mut self.take_watches().rows().into_lists());
         status.sessions_dump = rows.sessions_dump;
         status.digests = rows.digests;
         status.quotas = rows.quotas;
@@ -203,14 +195,22 @@ mod tests {
     #[test]
     fn the_last_core_sends_back_the_rows_of_all() {
         let origin = ConnectionId { core: 1, slot: 2, generation: 3 };
-        let gather = Gather::new(Word::Wchs, Inquirer::Connection(origin), 3);
-        for session in 1..=3 {
-            let rows = Rows { watches: vec![(SessionId(session), vec!["/a".into()])], ..Rows::default() };
-            assert_eq!(gather.add(rows), session == 3);
+        let gather = Gather::new(Word::Cons, Inquirer::Connection(origin), 3);
+        for core in 1..=3 {
+            let connection = ConnectionStatus {
+                peer: ([10, 0, 0, 1], core).into(),
+                interest: 0,
+                outstanding: 0,
+                received: 0,
+                sent: 0,
+                is_secure: false,
+                session: None,
+            };
+            assert_eq!(gather.add(Rows { connections: vec![connection], ..Rows::default() }), core == 3);
         }
         let mut status = StatusSnapshot::default();
         gather.fill(&mut status);
-        assert_eq!(status.watches.len(), 3);
+        assert_eq!(status.connections.len(), 3);
         assert!(matches!(gather.inquirer(), Inquirer::Connection(connection) if *connection == origin));
     }
 }

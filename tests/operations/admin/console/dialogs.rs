@@ -51,7 +51,7 @@ fn editor_shows_the_outcome_of_a_slow_save_and_keeps_the_text() {
 
     ann.call(OpCode::SetAcl, &support::client::set_acl("/config", &own_acl(), -1)).expect("an ACL");
     browser.run("release()");
-    browser.until("document.getElementById('edit-trouble').checkVisibility()");
+    browser.until("document.getElementById('edit-error').checkVisibility()");
     browser.run("document.activeElement.blur()");
     browser.press("Escape");
     browser.see("Your text is not saved");

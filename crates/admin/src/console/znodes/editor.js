@@ -75,7 +75,7 @@ export function openEditor(action, node, value, done, draft) {
   $("data-fields").hidden = action !== "create" && action !== "set";
   $("acl-fields").hidden = action !== "acl";
   editEntries(action === "acl" ? node.acl ?? [] : []);
-  $("edit-trouble").hidden = true;
+  $("edit-error").hidden = true;
   $("edit-login").hidden = true;
   $("conflict").replaceChildren();
   if (node.is_missing) $("conflict").append(warning(`The znode does not exist. ${CREATES_AGAIN}`));
@@ -180,7 +180,7 @@ function checkSize(length) {
 
 $("edit").addEventListener("submit", async (event) => {
   event.preventDefault();
-  $("edit-trouble").hidden = true;
+  $("edit-error").hidden = true;
   try {
     const isDone = await whileLocked(dialog("editor"), async () => {
       if (!await save()) return false;
@@ -190,7 +190,7 @@ $("edit").addEventListener("submit", async (event) => {
     });
     if (isDone) dialog("editor").close();
   } catch (error) {
-    showError($("edit-trouble"), error);
+    showError($("edit-error"), error);
     $("edit-login").hidden = !isDenied(error);
   }
 });
@@ -198,13 +198,13 @@ $("upload").addEventListener("click", () => $("file").click());
 $("file").addEventListener("change", async () => {
   const file = field("file").files?.[0];
   if (!file) return;
-  $("edit-trouble").hidden = true;
+  $("edit-error").hidden = true;
   try {
     checkSize(file.size);
     loadDraft(await decode(new Uint8Array(await file.arrayBuffer())));
     $("edit-note").prepend(`Loaded ${file.name}. `);
   } catch (error) {
-    showError($("edit-trouble"), error);
+    showError($("edit-error"), error);
   }
   field("file").value = "";
 });
@@ -220,7 +220,7 @@ $("edit-login").addEventListener("click", () => $("login").click());
 addEventListener("keydown", (event) => {
   if (event.key !== "Escape" || dialog("dialog").open || !hasTypedText()) return;
   event.preventDefault();
-  showError($("edit-trouble"), new Error("Your text is not saved. To discard it, choose Cancel."));
+  showError($("edit-error"), new Error("Your text is not saved. To discard it, choose Cancel."));
 });
 addEventListener("beforeunload", (event) => {
   if (hasTypedText()) event.preventDefault();

@@ -80,7 +80,7 @@ function question(counted) {
 export async function confirmDeletion({ path, data_tag: known = "" }, done) {
   const own = (deletion = { path, through: "", stage: "asking", done });
   $("subtree-title").textContent = `Delete ${path}`;
-  $("subtree-trouble").hidden = true;
+  $("subtree-error").hidden = true;
   $("subtree-undo").hidden = true;
   Object.assign(field("subtree-do"), { hidden: false, disabled: true });
   show("Counting…", "Cancel");
@@ -102,7 +102,7 @@ export async function confirmDeletion({ path, data_tag: known = "" }, done) {
 /** @param {unknown} reason */
 function refuse(reason) {
   show("Nothing was deleted.", "Close");
-  showError($("subtree-trouble"), reason);
+  showError($("subtree-error"), reason);
   $("subtree-do").hidden = true;
 }
 
@@ -147,7 +147,7 @@ async function run(own) {
       show(`Deleting… ${deleted} so far.`, "Stop");
     }
   } catch (error) {
-    showError($("subtree-trouble"), error);
+    showError($("subtree-error"), error);
     const isKnown = error instanceof Refusal && error.status < 500;
     const reply = error instanceof Refusal ? /** @type {Partial<SubtreeDeletion>} */ (error.reply) : {};
     if (isKnown) return `Stopped after deleting ${add(reply)}. The rest remains.`;

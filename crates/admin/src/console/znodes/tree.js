@@ -79,8 +79,8 @@ function showFailure(error) {
   wanted.isNew ||= isDenied(error);
   $("browser").hidden = wanted.isNew;
   $("browser").classList.add("stale");
-  patch($("trouble"), [new Text(error.message)]);
-  $("trouble").hidden = false;
+  patch($("tree-error"), [new Text(error.message)]);
+  $("tree-error").hidden = false;
 }
 
 /**
@@ -112,7 +112,7 @@ async function load(after, isPoll) {
   if (hasChanged && !isNew) noteChange();
   node = reply;
   value = reply.may_read ? nextValue : null;
-  $("trouble").hidden = true;
+  $("tree-error").hidden = true;
   Object.assign($("browser"), { hidden: false, inert: false });
   $("browser").classList.remove("stale");
   showNode();
@@ -126,7 +126,7 @@ export async function showTree() {
   wanted.isNew = true;
   // The buttons would still act on the last znode.
   $("browser").inert = node.path !== wanted.path;
-  $("export-trouble").hidden = true;
+  $("export-error").hidden = true;
   showCrumbs(wanted.path);
   resetHistory(wanted.path, (old) => openEditor("set", node, value, reload, old));
   await load("", false);
@@ -199,7 +199,7 @@ $("download").addEventListener("click", () => {
   saveFile(new Blob([value?.stored ?? ""]), fileName() + (value?.isGzip ? ".gz" : ""));
 });
 $("export").addEventListener("click", () => {
-  $("export-trouble").hidden = true;
+  $("export-error").hidden = true;
   download(`/console/export?${new URLSearchParams({ path: node.path })}`, `${fileName()}.jsonl`)
-    .catch((error) => showError($("export-trouble"), error));
+    .catch((error) => showError($("export-error"), error));
 });

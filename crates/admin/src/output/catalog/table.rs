@@ -138,7 +138,7 @@ metrics! {
     /// learners that were sent transactions to catch up
     diff_count: counter(quorum?.diffs_sent),
     /// learners that were sent a snapshot to catch up
-    snap_count: counter(quorum?.images_sent),
+    snap_count: counter(quorum?.snapshots_sent),
     /// session revalidations requested by learners
     revalidate_count: counter(quorum?.revalidations),
     /// always 0 in zkfast
@@ -156,7 +156,7 @@ metrics! {
     /// learners that are sent transactions at a time
     inflight_diff_count: summary(&quorum?.diffs_at_a_time, 1.0, Plain),
     /// learners that are sent a snapshot at a time
-    inflight_snap_count: summary(&quorum?.images_at_a_time, 1.0, Plain),
+    inflight_snap_count: summary(&quorum?.snapshots_at_a_time, 1.0, Plain),
     /// packets that wait for this server's socket
     learner_handler_qp_size: each(&quorum?.learners, |one| Some((one.server, summary(&one.queued_packets, 1.0, Plain)))),
     /// transactions that this follower has not acknowledged

@@ -4,7 +4,7 @@
 use super::*;
 use crate::metrics::{
     CoreCounters, DiskFault, MetricsRegistry, PipelineCounters,
-    four_letter::{is_command, operation_name},
+    four_letter::operation_name,
     snapshot::{ConfStatus, Mode, QuorumStatus, SessionStatus, SessionsDump, Totals},
 };
 use crate::output::prometheus;
@@ -69,7 +69,6 @@ fn status() -> StatusSnapshot {
         },
         directory_bytes: (67_109_337, 67_109_337),
         connections: vec![connection(44_934, 1, Some(session)), connection(44_978, 0, None)],
-        watches: vec![(SESSION, vec!["/a".to_owned(), "/nope".to_owned()])],
         sessions_dump: SessionsDump {
             global: None,
             expiring: vec![(1_795_362_424_000, vec![]), (1_795_362_426_000, vec![SESSION])],
@@ -79,6 +78,11 @@ fn status() -> StatusSnapshot {
         trace_mask: 306,
         ..StatusSnapshot::default()
     }
+}
+
+fn render(word: Word, status: &StatusSnapshot, whitelist: &Whitelist) -> String {
+    let watches = [(SESSION, vec!["/a".to_owned(), "/nope".to_owned()])];
+    super::render(word, status, WatchRows::of(&watches), whitelist)
 }
 
 fn check(word: Word, expected: &str) {
@@ -187,7 +191,11 @@ fn only_listed_words_run() {
         assert_eq!(render(*word, &status(), &default), expected);
     }
     assert!(render(Word::Srvr, &status(), &default).starts_with("Zookeeper version: "));
-    assert!(is_command(b"ruok") && !is_command(b"zzzz") && !is_command(&[0, 0, 0, 45]));
+    assert!(
+        Word::parse(b"ruok").is_some()
+            && Word::parse(b"zzzz").is_none()
+            && Word::parse(&[0, 0, 0, 45]).is_none()
+    );
 }
 
 /// O81.
@@ -261,8 +269,8 @@ fn disk_fault_is_shown_until_it_is_cleared() {
         let reply = render(Word::Srvr, &status, &Whitelist::parse(None, false));
         let page = prometheus::page(&catalog::all(&status), false);
         let raised = page.lines().filter(|line| line.starts_with("cannot_lead") && line.ends_with(" 1"));
-        let told = sentences(&Obstacle::all_in(&reply, ServerId(0))).into_iter().map(|(_, text)| text);
-        raised.map(str::to_owned).chain(told).collect::<Vec<_>>()
+        let shown = sentences(&Obstacle::all_in(&reply, ServerId(0))).into_iter().map(|(_, text)| text);
+        raised.map(str::to_owned).chain(shown).collect::<Vec<_>>()
     };
     for (fault, is_serving, cause, reason) in [
         (DiskFault::LogFull, true, "log_full", "the disk of its transaction log is full"),
