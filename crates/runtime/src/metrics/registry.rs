@@ -434,7 +434,7 @@ mod tests {
     /// Danger: the page of SIGQUIT waits for a thread that hangs while it publishes its role.
     #[test]
     fn role_is_unknown_while_it_is_locked() {
-        let registry = registry(1);
+        let registry = MetricsRegistry { is_member: true, ..registry(1) };
         let _publisher = locked(&registry.quorum);
         assert_eq!(registry.role_now(), "unknown");
     }
