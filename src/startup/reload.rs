@@ -3,7 +3,7 @@
 
 use super::logger;
 use crate::{
-    admin::purge::{self, Purging},
+    admin::purge::{self, PurgeThread},
     clients::SharedCoreState,
     metrics::mutex::locked,
     runtime::memory,
@@ -42,7 +42,7 @@ pub(super) struct Reloader {
     pub(super) dirs: DataDirs,
     pub(super) clients: Arc<SharedCoreState>,
     pub(super) purged: Arc<PurgeMark>,
-    pub(super) purging: Option<Purging>,
+    pub(super) purging: Option<PurgeThread>,
 }
 
 /// Emptied when the server stops.

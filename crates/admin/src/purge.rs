@@ -18,10 +18,10 @@ use zkfast_storage::{
     purge::{KEPT_MIN, PurgeMark, purge},
 };
 
-/// A helper that purges now and then. Dropped, it stops; a purge that is under way is awaited.
+/// The thread that purges at intervals. Dropping it waits for a purge in progress, and stops the thread.
 #[derive(Debug)]
-pub struct Purging {
-    /// Dropping it is the order to stop.
+pub struct PurgeThread {
+    /// Dropping this sender stops the thread.
     stop: Option<Sender<()>>,
     helper: Option<JoinHandle<()>>,
 }
@@ -55,7 +55,7 @@ pub fn start(
     is_unasked: bool,
     dirs: &DataDirs,
     mark: Arc<PurgeMark>,
-) -> io::Result<Option<Purging>> {
+) -> io::Result<Option<PurgeThread>> {
     let interval = match cfg.purge_interval_hours {
         0 if is_unasked => Duration::MAX,
         0 => return Ok(None),
@@ -82,7 +82,7 @@ fn purge_once(dirs: &DataDirs, kept: usize, mark: &PurgeMark) {
 }
 
 /// Runs `act` now and then every `interval`, on a thread of its own.
-fn every(interval: Duration, mut act: impl FnMut() + Send + 'static) -> io::Result<Purging> {
+fn every(interval: Duration, mut act: impl FnMut() + Send + 'static) -> io::Result<PurgeThread> {
     let (stop, stopped) = mpsc::channel::<()>();
     let helper = thread::Builder::new().name("purge".to_owned()).spawn(move || {
         memory::stay_small();
@@ -93,10 +93,10 @@ fn every(interval: Duration, mut act: impl FnMut() + Send + 'static) -> io::Resu
             }
         }
     })?;
-    Ok(Purging { stop: Some(stop), helper: Some(helper) })
+    Ok(PurgeThread { stop: Some(stop), helper: Some(helper) })
 }
 
-impl Drop for Purging {
+impl Drop for PurgeThread {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(helper) = self.helper.take()
