@@ -59,7 +59,7 @@ pub struct BackupOptions {
 
 /// The rate limits of snapshots and restores. At most one of each runs at a time.
 #[derive(Debug)]
-pub struct Paces {
+pub(crate) struct Paces {
     snapshot: RateLimit,
     restore: RateLimit,
     snapshotting: Arc<Mutex<()>>,
@@ -71,7 +71,7 @@ impl Paces {
     /// that here, too.
     ///
     /// Only a restore that succeeded counts, and that restarts the server: `is_restored` says that this start follows one.
-    pub fn of(keys: &AdminKeys, is_restored: bool) -> Self {
+    pub(crate) fn of(keys: &AdminKeys, is_restored: bool) -> Self {
         let interval = Duration::from_millis(keys.restore_interval_ms.into());
         let restore = RateLimit::new(interval);
         if is_restored {

@@ -53,7 +53,7 @@ pub struct Command {
     /// Whether it is answered while the server has no role.
     answers_always: bool,
     /// Whether the response includes information about files.
-    pub reads_disk: bool,
+    pub(crate) reads_disk: bool,
     fields: fn(&Facts<'_>) -> CommandFields,
 }
 
@@ -65,7 +65,7 @@ macro_rules! commands {
 
 /// Every command: its names, its word, whether a server without a role answers it, whether it reads the disk,
 /// and its fields.
-pub const COMMANDS: &[Command] = commands! {
+pub(crate) const COMMANDS: &[Command] = commands! {
     ["configuration", "conf", "config"], Ruok, false, false, configuration;
     ["connection_stat_reset", "crst"], Crst, false, false, nothing;
     ["connections", "cons"], Cons, false, false, |facts| object(connections(facts.status, false));
@@ -95,7 +95,7 @@ pub const COMMANDS: &[Command] = commands! {
 };
 
 /// Commands that are more than a status snapshot of the server (`backup`).
-pub const BACKUPS: [&str; 2] = ["restore", "snapshot"];
+pub(crate) const BACKUPS: [&str; 2] = ["restore", "snapshot"];
 
 impl Command {
     /// The command that one of its names stands for.
@@ -109,12 +109,12 @@ impl Command {
     }
 
     /// Whether its answer has a row for each connection, session or watch. `listings` prints those; watches are printed only there.
-    pub fn is_listing(&self) -> bool {
+    pub(crate) fn is_listing(&self) -> bool {
         matches!(self.word.needs(), Needs::Connections | Needs::Sessions | Needs::Watches)
     }
 
     /// Whether it names znodes or sessions, or changes the server. It is then no more public than its word.
-    pub fn is_guarded(&self) -> bool {
+    pub(crate) fn is_guarded(&self) -> bool {
         matches!(self.word, Word::Cons | Word::Dump | Word::Wchc | Word::Wchp) || self.act() != Act::None
     }
 

@@ -42,7 +42,7 @@ pub(crate) struct HttpCall<'a> {
 pub type Identify = Box<dyn Fn(&str, Option<&[u8]>, &HttpCaller) -> Option<Vec<Id<'static>>> + Send + Sync>;
 
 /// The status code and message of a denied request. The codes, and the first words, are Apache's.
-pub type Denial = (StatusCode, &'static str);
+pub(crate) type Denial = (StatusCode, &'static str);
 
 /// CSRF protection: browsers do not let a cross-origin page send a custom header here.
 pub(crate) const PROOF_OF_ORIGIN: &str = "x-console";

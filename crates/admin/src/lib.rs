@@ -24,7 +24,7 @@ mod query;
 mod rate_limit;
 mod recent;
 mod reply;
-pub mod restore;
+mod restore;
 mod route;
 mod seats;
 mod sessions;

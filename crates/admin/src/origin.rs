@@ -15,7 +15,7 @@ use std::net::IpAddr;
 const SITE: &str = "sec-fetch-site";
 
 /// The names by which a browser may call this server.
-pub struct AllowedHosts {
+pub(crate) struct AllowedHosts {
     /// In lower case. `*.example.org` stands for all below it, `*` for all.
     names: Vec<String>,
     /// Whether `admin.allowedHosts` is set.
@@ -24,14 +24,14 @@ pub struct AllowedHosts {
 
 impl AllowedHosts {
     /// `localhost`, IP addresses, and both lists.
-    pub fn new(configured: &[String], own: &[String]) -> Self {
+    pub(crate) fn new(configured: &[String], own: &[String]) -> Self {
         let names = configured.iter().chain(own).map(String::as_str).chain(["localhost", "*.localhost"]);
         Self { names: names.map(name_of).collect(), is_configured: !configured.is_empty() }
     }
 
     /// Whether the request may come from a page whose name was rebound to this server. The peer's address
     /// tells nothing: behind a container's published port, a browser on the same machine has another one.
-    pub fn is_rebound(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn is_rebound(&self, headers: &HeaderMap) -> bool {
         // Browsers send it to HTTPS and to localhost alone. With another name a proxy has shown a certificate for that name.
         let is_vouched = headers.contains_key(SITE);
         !is_vouched
@@ -42,7 +42,7 @@ impl AllowedHosts {
 
     /// Whether a browser's request was made by the operator, or by a page of this server. Without `Sec-Fetch-Site` a typed URL
     /// looks like that of a page which hides its referrer.
-    pub fn is_same_origin(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn is_same_origin(&self, headers: &HeaderMap) -> bool {
         if let Some(site) = header(headers, SITE) {
             return site == "same-origin" || site == "none";
         }
@@ -60,7 +60,7 @@ impl AllowedHosts {
 }
 
 /// Whether a browser asks. Node.js sends a language too, with `Sec-Fetch-Mode` alone, as no browser does.
-pub fn is_browser(headers: &HeaderMap) -> bool {
+pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
     let is_node = headers.contains_key("sec-fetch-mode") && !headers.contains_key(SITE);
     !is_node
         && (headers.contains_key(ACCEPT_LANGUAGE)

@@ -3,18 +3,18 @@
 use zkfast_wire::Zxid;
 
 /// The parsed query string.
-pub struct Query(Vec<(String, String)>);
+pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
     /// Reads what follows the `?` of a URL.
-    pub fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         // A name without `=` counts as absent, not as empty.
         let pairs = text.split('&').filter(|pair| pair.contains('='));
         Self(pairs.flat_map(|pair| form_urlencoded::parse(pair.as_bytes()).into_owned()).collect())
     }
 
     /// The first value of this name.
-    pub fn get(&self, wanted: &str) -> Option<&str> {
+    pub(crate) fn get(&self, wanted: &str) -> Option<&str> {
         self.0.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str())
     }
 }

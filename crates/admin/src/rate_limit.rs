@@ -8,25 +8,25 @@ use std::{
 
 /// A rate limit of one event per interval.
 #[derive(Debug)]
-pub struct RateLimit {
+pub(crate) struct RateLimit {
     interval: Duration,
     last: Mutex<Option<Instant>>,
 }
 
 impl RateLimit {
     /// Creates a limit with no event recorded yet.
-    pub fn new(interval: Duration) -> Self {
+    pub(crate) fn new(interval: Duration) -> Self {
         Self { interval, last: Mutex::default() }
     }
 
     /// The time until the next event is allowed; zero if it is allowed now.
-    pub fn wait(&self, now: Instant) -> Duration {
+    pub(crate) fn wait(&self, now: Instant) -> Duration {
         let last = *locked(&self.last);
         last.map_or(Duration::ZERO, |last| self.interval.saturating_sub(now.duration_since(last)))
     }
 
     /// Whether an event is allowed now. If so, records it.
-    pub fn allows(&self, now: Instant) -> bool {
+    pub(crate) fn allows(&self, now: Instant) -> bool {
         let mut last = locked(&self.last);
         let is_due = last.is_none_or(|last| now.duration_since(last) >= self.interval);
         if is_due {

@@ -18,14 +18,14 @@ const PAGES_MAX: usize = 16;
 
 /// When numbers were asked for, and what was answered; the oldest first.
 #[derive(Default)]
-pub struct RecentPages {
+pub(crate) struct RecentPages {
     asked: VecDeque<Instant>,
     pages: VecDeque<(Uri, Instant, Response<Full<Bytes>>)>,
 }
 
 impl RecentPages {
     /// Counts a request, and returns a usable cached response, if any.
-    pub fn find(&mut self, uri: &Uri, now: Instant) -> Option<Answer> {
+    pub(crate) fn find(&mut self, uri: &Uri, now: Instant) -> Option<Answer> {
         self.asked.push_back(now);
         let first = if self.asked.len() > FLOOD { self.asked.pop_front() } else { None }?;
         let (_, made, page) = self.pages.iter().rfind(|(own, ..)| own == uri)?;
@@ -34,7 +34,7 @@ impl RecentPages {
     }
 
     /// Keeps a page that was begun at `made`.
-    pub fn keep(&mut self, uri: Uri, made: Instant, answer: &Answer) {
+    pub(crate) fn keep(&mut self, uri: Uri, made: Instant, answer: &Answer) {
         let Content::Whole(body) = answer.body() else { return };
         let mut page = Response::new(body.clone());
         (*page.status_mut(), *page.headers_mut()) = (answer.status(), answer.headers().clone());

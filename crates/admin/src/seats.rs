@@ -43,7 +43,7 @@ impl Seats {
     }
 
     /// Blocks new connections and waits until all open ones have closed.
-    pub async fn emptied(&self) {
+    pub(crate) async fn emptied(&self) {
         for (task, _) in self.0.lock().await.drain(..) {
             let _ = task.await;
         }

@@ -15,26 +15,26 @@ use std::{
 };
 
 /// How far two samples are apart.
-pub const SAMPLE_EVERY: Duration = Duration::from_secs(2);
+pub(crate) const SAMPLE_EVERY: Duration = Duration::from_secs(2);
 
 /// Ten minutes.
 const SAMPLES_MAX: usize = 300;
 
 /// The activity between two samples.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// Reads answered, a second.
-    pub reads: f64,
+    pub(crate) reads: f64,
     /// Writes answered, a second.
-    pub writes: f64,
+    pub(crate) writes: f64,
     /// The p99 of reads, microseconds; `None` if there was none.
-    pub read_us: Option<u64>,
+    pub(crate) read_us: Option<u64>,
     /// The same of writes.
-    pub write_us: Option<u64>,
+    pub(crate) write_us: Option<u64>,
     /// The same of flushes of the log.
-    pub flush_us: Option<u64>,
+    pub(crate) flush_us: Option<u64>,
     /// Requests in the server at its end.
-    pub outstanding: u64,
+    pub(crate) outstanding: u64,
 }
 
 /// The `Samples` of `replies.d.ts`. Each column is oldest first.
@@ -88,7 +88,7 @@ impl RecentReasons {
 
 /// The last samples, oldest first.
 #[derive(Debug, Default)]
-pub struct Recording(Mutex<Recorder>);
+pub(crate) struct Recording(Mutex<Recorder>);
 
 #[derive(Debug, Default)]
 struct Recorder {
@@ -100,7 +100,7 @@ struct Recorder {
 
 impl Recording {
     /// Adds a sample. `totals` are of the whole run, whatever `srst` says.
-    pub fn note(&self, now: Instant, totals: Totals, status: &StatusSnapshot) {
+    pub(crate) fn note(&self, now: Instant, totals: Totals, status: &StatusSnapshot) {
         let mut recorder = locked(&self.0);
         if let Some((then, before)) = &recorder.last {
             let between = totals.since(before);

@@ -20,7 +20,7 @@ use crate::metrics::{four_letter::Word, snapshot::server_state};
 use connections::BusiestConnections;
 use ensemble::{EnsembleView, MemberRow};
 use history::SampleColumns;
-pub use history::{Recording, SAMPLE_EVERY};
+pub(crate) use history::{Recording, SAMPLE_EVERY};
 use hyper::{
     StatusCode,
     header::{CONTENT_SECURITY_POLICY, HeaderValue, X_CONTENT_TYPE_OPTIONS},

@@ -33,24 +33,24 @@ impl std::fmt::Display for Value {
 }
 
 /// At most four decimals and at least one, as Apache prints means: `0.0`, `6.5714`.
-pub fn decimal(number: f64) -> String {
+pub(crate) fn decimal(number: f64) -> String {
     let text = format!("{number:.4}");
     let shorter = text.trim_end_matches('0');
     if shorter.ends_with('.') { format!("{shorter}0") } else { shorter.to_owned() }
 }
 
 /// Nanoseconds as whole milliseconds, rounded.
-pub fn whole_ms(ns: u64) -> u64 {
+pub(crate) fn whole_ms(ns: u64) -> u64 {
     (ns + 500_000) / 1_000_000
 }
 
 /// Nanoseconds as milliseconds with decimals.
-pub fn fractional_ms(ns: f64) -> f64 {
+pub(crate) fn fractional_ms(ns: f64) -> f64 {
     ns / 1e6
 }
 
 /// The reported percentiles, each with the fraction of values below it.
-pub const QUANTILES: [(&str, f64); 5] =
+pub(crate) const QUANTILES: [(&str, f64); 5] =
     [("p50", 0.5), ("p90", 0.9), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999)];
 
 /// One thing that is measured.
@@ -61,12 +61,12 @@ pub struct Metric {
     /// Distinguishes metrics with the same name: a server, a top-level path component, an operation, a stage or a core.
     pub key: Option<String>,
     /// The value of a metric.
-    pub measure: Measure,
+    pub(crate) measure: Measure,
 }
 
 /// The value of a metric.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Measure {
+pub(crate) enum Measure {
     /// A word.
     Text(String),
     /// A number that goes up and down.
@@ -85,16 +85,16 @@ pub struct Summary {
     /// All together.
     pub sum: f64,
     /// Their mean.
-    pub mean: f64,
+    pub(crate) mean: f64,
     /// The least.
-    pub min: f64,
+    pub(crate) min: f64,
     /// The greatest.
     pub max: f64,
     /// By [`QUANTILES`], where they are known.
-    pub quantiles: Option<[f64; QUANTILES.len()]>,
+    pub(crate) quantiles: Option<[f64; QUANTILES.len()]>,
     /// Upper bounds with cumulative counts. They are exported as a Prometheus histogram, from which percentiles can be computed
     /// over any time range and set of servers.
-    pub buckets: Vec<(f64, u64)>,
+    pub(crate) buckets: Vec<(f64, u64)>,
     /// Which of these `mntr` prints.
     printed: Printed,
 }
@@ -138,7 +138,7 @@ impl Summary {
     }
 
     /// Whether the same data is also reported in milliseconds under another name.
-    pub fn is_finer(&self) -> bool {
+    pub(crate) fn is_finer(&self) -> bool {
         self.printed == Printed::Finer && self.buckets.is_empty()
     }
 

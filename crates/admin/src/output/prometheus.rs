@@ -7,7 +7,7 @@ use super::catalog::{Measure, Metric, QUANTILES, Value, meaning};
 use std::{borrow::Cow, collections::BTreeMap, fmt::Write};
 
 /// The HTTP content type.
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The page. Words, such as the role, become the labels of `server_info`.
 pub fn page(metrics: &[Metric], is_conventional: bool) -> String {

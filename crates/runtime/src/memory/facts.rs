@@ -94,7 +94,7 @@ pub struct PipelineFacts {
     pub process: Fact,
     pub server: Fact,
     pub is_full: AtomicBool,
-    pub is_used_up: AtomicBool,
+    pub(crate) is_used_up: AtomicBool,
     /// Whether writes may soon be slowed for a snapshot.
     pub is_braking: AtomicBool,
     /// While watches must make room for a tree that the leader lets grow: the time of the last measurement,
@@ -179,7 +179,7 @@ impl SharedFacts {
         }
     }
 
-    pub fn socket_bytes(&self) -> u64 {
+    pub(crate) fn socket_bytes(&self) -> u64 {
         self.cores.iter().map(|core| core.sockets.get()).sum()
     }
 

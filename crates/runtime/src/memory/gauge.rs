@@ -234,7 +234,7 @@ fn write_reserve_bytes(budget: MemoryBudget, is_member: bool) -> u64 {
 }
 
 /// The limit of `ulimit -v`, bytes.
-pub fn address_space_limit() -> Option<u64> {
+pub(crate) fn address_space_limit() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::As).current
 }
 

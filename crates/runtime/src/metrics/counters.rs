@@ -325,7 +325,7 @@ pub struct PipelineCounters {
 
 impl PipelineCounters {
     /// The names of [`latencies`](Self::latencies) in `mntr`.
-    pub const LATENCIES: [&'static str; 5] = [
+    pub(crate) const LATENCIES: [&'static str; 5] = [
         "propagation_latency",
         "quorum_ack_latency",
         "proposal_latency",
@@ -334,7 +334,7 @@ impl PipelineCounters {
     ];
 
     /// The latencies measured from the time in a transaction's header, in milliseconds.
-    pub const fn latencies(&self) -> [&Histogram; 5] {
+    pub(crate) const fn latencies(&self) -> [&Histogram; 5] {
         [
             &self.propagation_latency,
             &self.quorum_ack_latency,

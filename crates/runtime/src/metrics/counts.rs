@@ -4,7 +4,7 @@ use super::counters::{BackupCounters, CoreCounters, PipelineCounters};
 use CountedBy::{Cores, Server};
 
 /// Where a count is read.
-pub enum CountedBy {
+pub(crate) enum CountedBy {
     /// Each client core has a counter; the metric is their sum.
     Cores(fn(&CoreCounters) -> u64),
     /// The server counts it once.

@@ -87,12 +87,12 @@ pub fn open_files() -> u64 {
 }
 
 /// Memory of this process, bytes; 0 if it cannot be read.
-pub fn resident_bytes() -> u64 {
+pub(crate) fn resident_bytes() -> u64 {
     kib(&read("/proc/self/status"), "VmRSS:") * 1024
 }
 
 /// Name and CPU time in milliseconds of each thread but the first, which bears the name of the program.
-pub fn thread_cpu_ms() -> Vec<(String, u64)> {
+pub(crate) fn thread_cpu_ms() -> Vec<(String, u64)> {
     let threads = ProcessStat::of_threads("/proc/self");
     let others = threads.iter().filter(|thread| thread.id != std::process::id());
     others.map(|thread| (thread.name.clone(), thread.cpu_time().as_millis() as u64)).collect()

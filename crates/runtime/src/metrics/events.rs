@@ -152,7 +152,7 @@ impl EnsembleEvents {
     }
 
     /// New epochs that this member has joined, after its first.
-    pub fn leader_changes(&self) -> u64 {
+    pub(crate) fn leader_changes(&self) -> u64 {
         self.leader_changes
     }
 

@@ -86,7 +86,7 @@ impl Histogram {
 
     /// Forgets least and greatest, from any thread. A record made at the same instant may be forgotten with them;
     /// counts cannot be reset like this, readers subtract an older reading instead ([`Reading::since`]).
-    pub fn reset_extremes(&self) {
+    pub(crate) fn reset_extremes(&self) {
         self.min.store(u64::MAX, Relaxed);
         self.max.store(0, Relaxed);
     }

@@ -35,7 +35,7 @@ pub fn client_of<'a, 'i>(identities: &'a [Id<'i>]) -> Option<&'a Id<'i>> {
 }
 
 /// The name of a client in metrics and logs, such as `digest:alice`. It has no secret, white space or control character.
-pub fn client_name(identities: &[Id<'_>]) -> String {
+pub(crate) fn client_name(identities: &[Id<'_>]) -> String {
     let Some(Id { scheme, id }) = client_of(identities) else { return "unknown".to_owned() };
     let user = if scheme == "digest" { id.split(':').next().unwrap_or_default() } else { id };
     let printable = |char: char| if char.is_whitespace() || char.is_control() { '_' } else { char };

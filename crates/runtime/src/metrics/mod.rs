@@ -16,7 +16,7 @@ pub mod limited;
 pub mod links;
 mod memory;
 pub mod mutex;
-pub mod namespaces;
+pub(crate) mod namespaces;
 pub mod obstacles;
 pub mod operations;
 pub mod readiness;

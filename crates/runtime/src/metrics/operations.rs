@@ -12,7 +12,7 @@ pub const OPERATIONS: [&str; 10] =
     ["get", "exists", "children", "ping", "other_read", "create", "set", "delete", "multi", "other_write"];
 
 /// How many of [`OPERATIONS`] are reads.
-pub const READS: usize = 5;
+pub(crate) const READS: usize = 5;
 
 /// The place of an operation in [`OPERATIONS`].
 #[inline]
@@ -88,7 +88,7 @@ impl OperationLatencies {
     }
 
     /// See [`Histogram::reset_extremes`].
-    pub fn reset_extremes(&self) {
+    pub(crate) fn reset_extremes(&self) {
         self.timed.iter().chain(&self.failed).for_each(Histogram::reset_extremes);
     }
 }

@@ -242,12 +242,7 @@ impl MetricsRegistry {
         }
     }
 
-    /// The busiest recent sessions and paths.
-    pub fn busiest(&self) -> Busiest {
-        self.sampled().first_ten()
-    }
-
-    /// All sampled sessions and paths.
+    /// The paths and sessions of the sampled requests, with their rates.
     pub fn sampled(&self) -> Busiest {
         Busiest::of(self.cores.iter().map(|core| &core.picked), self.started, Instant::now())
     }
@@ -300,7 +295,7 @@ impl MetricsRegistry {
     }
 
     /// The role of an ensemble member. Never blocks: returns `None` if another thread holds the lock.
-    pub fn quorum_now(&self) -> Option<(Mode, QuorumStatus)> {
+    pub(crate) fn quorum_now(&self) -> Option<(Mode, QuorumStatus)> {
         self.quorum.try_lock().ok()?.clone()
     }
 

@@ -7,7 +7,7 @@ use super::{
 use std::{io, thread::JoinHandle};
 
 /// The scheduler gives it a weight of 110; a core has 1024.
-pub const BACKGROUND_NICE: i32 = 10;
+pub(crate) const BACKGROUND_NICE: i32 = 10;
 
 /// Starts background tasks, each on its own thread. With a manual clock a task runs synchronously, unless a hang is being
 /// simulated.
@@ -45,7 +45,7 @@ impl BackgroundTasks {
 
     /// Whether the clock is manual.
     #[inline]
-    pub const fn is_simulated(self) -> bool {
+    pub(crate) const fn is_simulated(self) -> bool {
         self.time.is_some()
     }
 

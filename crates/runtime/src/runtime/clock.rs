@@ -159,7 +159,7 @@ impl Clock {
 }
 
 /// Milliseconds of the machine's monotonic clock (CLOCK_MONOTONIC).
-pub fn system_monotonic_ms() -> i64 {
+pub(crate) fn system_monotonic_ms() -> i64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     time.tv_sec * 1000 + time.tv_nsec / 1_000_000
 }
