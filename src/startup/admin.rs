@@ -1,7 +1,7 @@
 //! Opens the HTTP ports of the AdminServer and the metrics, and connects them to the cores.
 
 use crate::{
-    admin::{Admin, BackupOptions, Context, Identify, MetricsTls, Offer, Sources, random_secret, start},
+    admin::{Admin, AdminSetup, BackupOptions, Identify, MetricsTls, Offer, random_secret, start},
     clients::{ClientInbox, digest_identity},
     metrics::{MetricsRegistry, four_letter::Word},
     runtime::{
@@ -73,8 +73,12 @@ pub(super) fn serve_http(cfg: &Config, dirs: &DataDirs, parts: ServerParts) -> O
     if ports.is_empty() {
         return None;
     }
-    let sources = Sources {
-        board: registry,
+    let first_whitelist = cfg.whitelist.clone();
+    let is_whitelisted = move |word: Word| {
+        reloads.last().as_ref().map_or(&first_whitelist, |live| &live.whitelist).allows(word.text())
+    };
+    let setup = AdminSetup {
+        registry,
         client_cores: cores.len(),
         inquire: Box::new(move |inquiry| inquire(&cores, inquiry)),
         dirs: dirs.clone(),
@@ -84,18 +88,12 @@ pub(super) fn serve_http(cfg: &Config, dirs: &DataDirs, parts: ServerParts) -> O
         enforced_schemes: cfg.protection.enforced_schemes.clone(),
         skip_acl: cfg.access.skip_acl,
         backup: parts.backup,
-    };
-    let first_whitelist = cfg.whitelist.clone();
-    let is_whitelisted = move |word: Word| {
-        reloads.last().as_ref().map_or(&first_whitelist, |cfg| &cfg.whitelist).allows(word.text())
-    };
-    let context = Context {
         ignores_subjects: cfg.tls.keys.trust_store.is_some() && !cfg.admin.accepts_clients,
         quorum_trust,
         metrics_tls,
         own_hosts: own_hosts(cfg),
         member: cfg.is_distributed().then(|| cfg.clone()),
-        frame_bytes_limit: Some(cfg.limits.frame_bytes),
+        frame_bytes_limit: cfg.limits.frame_bytes,
         client_hosts: [&cfg.listen.host, &cfg.tls.host].map(|host| host.clone().filter(|host| !is_any(host))),
         client_addresses: parts.client_addresses,
         clients_need_certificate: cfg.tls.keys.client_auth == ClientAuth::Need,
@@ -105,7 +103,7 @@ pub(super) fn serve_http(cfg: &Config, dirs: &DataDirs, parts: ServerParts) -> O
         handover: parts.handover,
         is_restored: parts.is_restored,
     };
-    start(ports, &cfg.admin, sources, context)
+    start(ports, &cfg.admin, setup)
         .inspect_err(|error| log::error!("cannot start the HTTP listener: {error}. ZooKeeper clients are not affected; fix the cause and restart"))
         .ok()
 }

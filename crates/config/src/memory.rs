@@ -1,8 +1,8 @@
 //! `memoryLimit`, and the budgets that follow from it.
 //!
 //! Every large buffer of the pipeline is a fraction of the limit, between a floor and a ceiling. The tree's
-//! share must never shrink, or stored data may not fit. Clients have a pool of buffers. The server's
-//! `src/memory/` lends them free memory beyond it, and has the marks at which the server acts.
+//! share must never shrink, or stored data may not fit. Clients have a pool of buffers.
+//! `crates/runtime/src/memory/` lends them free memory beyond it, and has the marks at which the server acts.
 
 use crate::{error::ConfigError, host::cgroup, keys::row::KeyReader, limits};
 use std::{fmt, path::Path};

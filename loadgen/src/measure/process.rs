@@ -62,8 +62,6 @@ pub fn cpu_of_threads(pid: u32, name: &str) -> Nanos {
     named.map(|thread| thread.cpu_time().as_nanos() as Nanos).sum()
 }
 
-}
-
 /// CPU time of this process so far, in nanoseconds.
 pub(crate) fn own_cpu() -> Nanos {
     let time = clock_gettime(ClockId::ProcessCPUTime);

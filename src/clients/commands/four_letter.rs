@@ -1,4 +1,4 @@
-//! Runs four-letter commands on the client port (rows C14, O43, O72-O84, O124). `metrics::four_letter` renders their output.
+//! Runs four-letter commands on the client port (rows C14, O43, O72-O84, O124). `output::four_letter` renders their output.
 
 use super::{
     listings::{Collection, Listings},
@@ -13,9 +13,11 @@ use crate::{
         watches::registry::WatchRegistry,
     },
     metrics::{
-        four_letter::{self, Act, Needs, Word},
+        four_letter::{Act, Needs, Word},
         snapshot::QuotaStatus,
+        watch_list::WatchRows,
     },
+    output::four_letter,
     runtime::{
         gather::{Gather, Inquirer, Rows},
         reply_address::ConnectionId,
@@ -74,7 +76,8 @@ impl CommandRunner<'_> {
         if is_allowed && word.act() == Act::ResetServer {
             self.context.registry().reset();
         }
-        let mut text = four_letter::render(word, &status, &self.context.config.whitelist);
+        let mut text =
+            four_letter::render(word, &status, WatchRows::default(), &self.context.config.whitelist);
         if is_allowed && word == Word::Srvr && !status.serving {
             text.extend(self.context.registry().notice().map(|notice| format!("Reason: {notice}\n")));
         }
@@ -182,7 +185,7 @@ impl CommandRunner<'_> {
         let mut print = move |gather: &Gather| {
             let listed = gather.take_watches();
             gather.fill(&mut status);
-            let mut text = four_letter::render_with(gather.word(), &status, listed.rows(), &whitelist);
+            let mut text = four_letter::render(gather.word(), &status, listed.rows(), &whitelist);
             text.extend(gather.truncation_notice().map(|notice| notice + "\n"));
             text
         };

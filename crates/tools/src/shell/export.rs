@@ -12,7 +12,7 @@ use super::{
     syntax::Invocation,
 };
 use crate::inherited_acl::open_if_empty;
-use serde_json::Value;
+use crate::text::json::compact;
 use std::{
     fs::File,
     io::{self, BufWriter, Seek, Write},
@@ -20,7 +20,7 @@ use std::{
 };
 use tempfile::NamedTempFile;
 use zkfast_client::{Walk, WalkOptions, WalkedNode, path};
-use zkfast_host::admin::export_format;
+use zkfast_host::admin::export_format::ExportLine;
 use zkfast_wire::{SessionId, Zxid};
 
 /// From this sequence counter on, more than half of the numbers are used.
@@ -38,13 +38,13 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         ));
     }
     let (nodes, ephemerals) = match file.map(Path::new) {
-        None => write_lines(shell, root, |shell, line| shell.output.line(&line.to_string()))?,
+        None => write_lines(shell, root, |shell, line| shell.output.line(&compact(&line)))?,
         Some(file) => {
             let counts = write_file(file, invocation.has("f"), |out| match is_snapshot {
                 true => write_snapshot(shell, |bytes| out.write_all(bytes).map_err(unwritable(file))),
-                false => {
-                    write_lines(shell, root, |_, line| writeln!(out, "{line}").map_err(unwritable(file)))
-                }
+                false => write_lines(shell, root, |_, line| {
+                    writeln!(out, "{}", compact(&line)).map_err(unwritable(file))
+                }),
             })?;
             shell.output.json(&JsonLine::Exported { path: root, nodes: counts.0, ephemerals: counts.1 })?;
             counts
@@ -96,17 +96,17 @@ fn write_file(
 fn write_lines(
     shell: &mut Shell,
     root: &str,
-    mut put: impl FnMut(&mut Shell, Value) -> CommandResult,
+    mut put: impl FnMut(&mut Shell, ExportLine<'_>) -> CommandResult,
 ) -> Result<(u64, u64), CommandError> {
     // Nothing is written until the root has been read.
-    let (mut header, mut is_keeper) = (Some(export_format::header(root)), false);
+    let (mut header, mut is_keeper) = (Some(ExportLine::header(root)), false);
     let (nodes, ephemerals) = read_nodes(shell, root, |shell, path, node| {
         header.take().map_or(Ok(()), |header| put(shell, header))?;
         is_keeper |= node.acl.is_empty();
-        put(shell, export_format::node(path, node.data.as_deref(), &open_if_empty(node.acl)))
+        put(shell, ExportLine::node(path, node.data.as_deref(), &open_if_empty(node.acl)))
     })?;
     header.map_or(Ok(()), |header| put(shell, header))?;
-    put(shell, export_format::trailer(nodes, ephemerals))?;
+    put(shell, ExportLine::Trailer { nodes, ephemerals })?;
     if is_keeper {
         shell.output.note(KEEPER_WARNING);
     }

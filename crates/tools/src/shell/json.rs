@@ -2,8 +2,8 @@
 
 use crate::{files::diff::FieldDiff, text::json::AsText};
 use serde::Serialize;
-use serde_json::Value;
 use std::collections::BTreeMap;
+use zkfast_host::admin::export_format::AclJson;
 use zkfast_wire::{SessionId, Stat, Zxid};
 
 /// A line of output. The name of the variant is not printed, and its fields are printed in their order.
@@ -29,7 +29,7 @@ pub(super) enum JsonLine<'a> {
     /// `du`.
     Usage { path: &'a str, bytes: u64, nodes: u64 },
     /// `getAcl`.
-    Acl { path: &'a str, acl: Value, stat: StatJson },
+    Acl { path: &'a str, acl: Vec<AclJson<'a>>, stat: StatJson },
     /// `whoami`.
     Identities { identities: Vec<IdentityJson<'a>> },
     /// `listquota`.
