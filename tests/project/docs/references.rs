@@ -1,12 +1,7 @@
-//! References to the manual from outside it: in comments, messages, packages and alerts, and in users' bookmarks.
+//! References to the manual from outside it: in comments, messages, packages and alerts.
 
 use super::page::{Page, anchor, files, root};
 use std::fs;
-
-/// Moved pages that a released message or file names. Each remains as a pointer to the new pages.
-const MOVED: [&str; 5] = ["configuration", "ensemble", "operations", "packages", "security-ensemble"];
-/// Released pages that kept their content.
-const KEPT: [&str; 6] = ["backup", "internals/server", "kubernetes", "migration", "monitoring", "security"];
 
 /// The places outside the manual that may refer to it.
 const PLACES: [&str; 10] = [
@@ -22,7 +17,7 @@ const PLACES: [&str; 10] = [
     "ARCHITECTURE.md",
 ];
 
-/// The references in `text` that lead to no page, to a pointer, or to no section.
+/// The references in `text` that lead to no page or to no section.
 ///
 /// A section follows the page as an anchor, or after a comma in quotes. The quotes may be escaped, and the reference may
 /// continue in the next line of a comment or string.
@@ -42,7 +37,6 @@ fn dead_references(text: &str) -> Vec<String> {
         };
         let path = format!("docs/{name}.md");
         let is_alive = root().join(&path).exists()
-            && !MOVED.contains(&name)
             && section.is_none_or(|section| Page::read(&path).anchors().contains(&anchor(section)));
         if !is_alive {
             dead.push(format!("{path} {}", section.unwrap_or_default()));
@@ -71,24 +65,9 @@ fn dead_references_are_found_in_every_form() {
         (r#""See docs/runbooks.md, \"Lost members\".""#, Some("docs/runbooks.md Lost members")),
         ("url: docs/runbooks.md#data-differs", None),
         ("url: docs/runbooks.md#data-is-lost", Some("docs/runbooks.md data-is-lost")),
-        ("docs/ensemble.md", Some("docs/ensemble.md ")),
         ("docs/reference/nothing.md", Some("docs/reference/nothing.md ")),
     ] {
         assert_eq!(dead_references(text), dead.as_slice(), "{text}");
-    }
-}
-
-/// Danger: a bookmark, or a message of a released binary, leads nowhere.
-#[test]
-fn released_pages_lead_to_the_current_ones() {
-    for name in KEPT {
-        assert!(root().join(format!("docs/{name}.md")).exists(), "{name}");
-    }
-    for name in MOVED {
-        let page = Page::read(&format!("docs/{name}.md"));
-        let is_pointer = |link: &str| link.split_once(".md").is_some_and(|(name, _)| MOVED.contains(&name));
-        assert!(page.links().next().is_some(), "{name} has no link");
-        assert!(!page.links().any(|(_, link)| is_pointer(link)), "{name} leads to another pointer");
     }
 }
 
@@ -99,7 +78,6 @@ fn table_of_contents_lists_every_page() {
     let is_listed = |name: &str| contents.links().any(|(_, link)| link.strip_suffix(".md") == Some(name));
     let paths = files("docs");
     let names = paths.iter().filter_map(|path| path.strip_prefix("docs/")?.strip_suffix(".md"));
-    let missing: Vec<_> =
-        names.filter(|name| *name != "README" && !MOVED.contains(name) && !is_listed(name)).collect();
+    let missing: Vec<_> = names.filter(|name| *name != "README" && !is_listed(name)).collect();
     assert!(missing.is_empty(), "docs/README.md lacks {missing:?}");
 }
