@@ -10,6 +10,9 @@
 //! The work itself also takes time, which is not listed: a turn takes a bounded number of requests, and a
 //! member that changes its role first writes its epoch, truncates its log or installs a snapshot.
 //! `src/clients/flow/wait.rs` lists why a write waits before it enters its lane.
+//!
+//! The doc comment of each reason is its row in docs/reference/metrics.md, with the operator's action after
+//! "Fix:". `tests/project/docs/reasons.rs` generates the tables.
 
 use crate::metrics::PipelineCounters;
 use zkfast_wire::{ErrorCode, Zxid};
@@ -36,68 +39,89 @@ macro_rules! pauses {
 pauses! {
     // The disk of this server's log.
 
-    /// The disk is slow or hangs. On a standalone server, the log's buffer is full, or the writes in flight
-    /// have reached their limit. A member has reached its limit of unwritten records. Ends with a flush.
+    /// The disk of `dataLogDir` is slower than the writes, or [hangs](docs/reference/limits.md#hung-disk).
+    /// Fix: See [The disk is slow](docs/runbooks.md#the-disk-is-slow).
+    // The log's buffer is full, or the unwritten records have reached their limit. Ends with a flush.
     SlowDisk = "slow_disk";
-    /// The same, but the records wait for free space. Ends when there is some.
+    /// Accepted writes wait for space on that disk.
+    /// Fix: [Free space](docs/runbooks.md#the-disk-is-full-or-nearly-full).
     FullDisk = "full_disk";
-    /// The log file is nearly full, and it is not known yet whether the next one fits on the disk. Ends when
-    /// the helper thread reports that, or after 2 s. A leader that a quorum can do without waits 100 ms.
+    /// The next log file is not ready. One such pause lasts at most 2 s.
+    /// Fix: Check the speed and the free space of that disk.
+    // The helper thread has not reported whether it fits. A leader that a quorum can do without waits 100 ms.
     LogPreallocation = "log_preallocation";
 
     // The other servers.
 
-    /// A leader has reached its limit of uncommitted writes, in number or in bytes. Ends when a quorum has
-    /// acknowledged some.
+    /// A quorum is slow to acknowledge the writes, or does not answer.
+    /// Fix: Check the members' disks and the network.
+    // The leader has reached its limit of uncommitted writes, in number or in bytes.
     SlowQuorum = "slow_quorum";
-    /// A leader's send queue for a follower is long. Ends when that queue has shrunk, the link has stalled
-    /// for 100 ms, or the quorum has been idle for 1 s.
+    /// The leader's [queue for a follower](docs/reference/limits.md#large-writes-and-slow-links) is long.
+    /// Fix: Check that [follower](docs/runbooks.md#a-follower-is-missing-or-behind) and its link.
+    // Ends when that queue has shrunk, the link has stalled for 100 ms, or the quorum has been idle for 1 s.
     SlowFollower = "slow_follower";
-    /// A learner has reached its limit of forwarded requests, in number or in bytes. Ends when the leader has
-    /// committed some.
+    /// The leader is slow to commit the writes of this follower or observer, or does not answer.
+    /// Fix: Look at this metric on the leader, and check the link to it.
+    // The learner has reached its limit of forwarded requests, in number or in bytes.
     ForwardedWrites = "forwarded_writes";
-    /// Clients wait for the next leader. Or this leader is ending its epoch: for a handover, a reconfig or a
-    /// used-up zxid counter. Ends when the next role is established, or the clients are disconnected.
+    /// The [leader changes](docs/reference/limits.md#leader-changes).
+    /// Fix: If it repeats, [find the cause](docs/runbooks.md#the-leader-changes-often).
+    // That includes a leader that ends its epoch for a handover, a reconfig or a used-up zxid counter. Ends
+    // when the next role is established, or the clients are disconnected.
     LeaderChange = "leader_change";
 
     // Memory.
 
-    /// Writes have used up the credit of a snapshot, on this server or on a voter that the leader obeys. Ends
-    /// when that snapshot advances or ends, the trickle allows a write, or the voter is excused.
+    /// Writes are [slowed for a snapshot](docs/reference/limits.md#slow-snapshots), on this server or on a
+    /// voter.
+    /// Fix: Find the server that logs `writes are slowed`. Check its `dataDir` disk, or raise its
+    /// `memoryLimit`.
+    // Ends when that snapshot advances or ends, the trickle allows a write, or the voter is excused.
     SlowSnapshot = "slow_snapshot";
-    /// The old versions that a snapshot retains have filled this server's memory, despite the credit. Ends
-    /// when the snapshot is complete or cancelled, or other memory is freed.
+    /// The old values that a snapshot keeps have filled this server's memory.
+    /// Fix: Check the `dataDir` disk, or raise `memoryLimit`.
+    // Ends when the snapshot is complete or cancelled, or other memory is freed.
     SnapshotMemory = "snapshot_memory";
-    /// Writes leave gaps in the tree's heap faster than compaction closes them. Ends when it has caught up.
+    /// Writes fragment the tree's memory faster than the server compacts it.
+    /// Fix: If it lasts, raise `memoryLimit`.
     Compaction = "compaction";
-    /// The writes in flight could fill the tree, and further ones could take the room for locks. Ends when
-    /// they are applied.
+    /// The writes in flight could fill the tree.
+    /// Fix: Delete znodes, or [raise the limit](docs/runbooks.md#memory-is-near-or-at-the-limit).
+    // Further writes could take the room for locks. Ends when those in flight are applied.
     NearlyFullTree = "nearly_full_tree";
-    /// The tree is too large for the voters whose limits are known, and a connected voter has not reported
-    /// its limit yet. Ends with that report, or after 1 s.
+    /// The tree is too large for some voters. The leader waits up to 1 s for another voter to report its
+    /// limit.
+    /// Fix: Give all voters the same `memoryLimit`.
     VoterReport = "voter_report";
-    /// The same on a new leader, for a voter that is not connected. Ends when it joins, or after 1 s.
+    /// The same on a new leader, for a voter that is not connected.
+    /// Fix: Give all voters the same `memoryLimit`.
     AbsentVoter = "absent_voter";
 
     // This server's threads.
 
-    /// A client core is far behind with its deliveries, in number or in bytes. Ends when it has caught up, or
-    /// is evicted.
+    /// A client core is far behind with the committed writes.
+    /// Fix: Add cores, or look for writes that trigger many watches.
+    // Ends when it has caught up, or is evicted.
     SlowClientCore = "slow_client_core";
-    /// An evicted client core has stalled in the middle of a read, and no more old versions can be kept for
-    /// it. Ends when it runs again.
+    /// A client core has [stalled](docs/reference/limits.md#stalled-threads) while reading the tree.
+    /// Fix: See [A thread gets no CPU](docs/runbooks.md#a-thread-gets-no-cpu).
+    // It is evicted, and no more old versions can be kept for it. Ends when it runs again.
     StalledClientCore = "stalled_client_core";
-    /// The same for a helper thread that reads the tree, such as the snapshot writer.
+    /// The same for another thread, such as the snapshot writer.
+    /// Fix: See [A thread gets no CPU](docs/runbooks.md#a-thread-gets-no-cpu).
     StalledHelper = "stalled_helper";
 
     // Work that must finish first.
 
-    /// The end of a session with 4,096 or more ephemerals is in flight, and nothing can be prepared on top of
-    /// it. Ends when it is applied.
+    /// A session with 4,096 or more ephemeral znodes [ends](docs/reference/limits.md#long-transactions).
+    /// Fix: Limit such sessions with `maxSessionEphemerals`.
+    // Nothing can be prepared on top of that transaction until it is applied.
     LargeSessionClose = "large_session_close";
-    /// A standalone server has used up the zxids of its epoch. Ends when the writes in flight are applied.
+    /// A standalone server begins a new epoch, once in 4 billion writes.
+    // Ends when the writes in flight are applied.
     ZxidRollover = "zxid_rollover";
-    /// The server is stopping, and only completes the writes in flight. Ends with the connections.
+    /// The server stops, and only completes the writes in flight.
     Shutdown = "shutdown";
 }
 
@@ -143,7 +167,7 @@ macro_rules! refusals {
         /// listed.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub(super) enum WriteRefusal {
-            $($(#[$doc])* $(#[doc = concat!("\n\nThe metric `", $metric, "` counts it.")])? $variant,)*
+            $($(#[$doc])* $variant,)*
         }
 
         impl WriteRefusal {
@@ -161,52 +185,68 @@ macro_rules! refusals {
 refusals! {
     // The pipeline decides these, and takes their codes only from here.
 
-    /// The write would grow a tree that has reached its memory limit.
+    /// The tree has reached its memory limit.
+    /// Fix: Delete znodes, or [raise the limit](docs/runbooks.md#memory-is-near-or-at-the-limit).
     FullTree = QUOTA_EXCEEDED, "memory_refused_count";
-    /// The disk of the log is full, or deleted files cannot be replaced: here, or on so many followers that
-    /// no quorum has space. A client that asks for a new session is disconnected. The end of a session is
-    /// still logged.
+    /// The log's [disk is full](docs/reference/limits.md#full-disk), or
+    /// [deleted files](docs/reference/files.md#deleted-files) cannot be replaced: here or on too many
+    /// followers.
+    /// Fix: [Free space](docs/runbooks.md#the-disk-is-full-or-nearly-full), or follow the error in the
+    /// server's log.
+    // A client that asks for a new session is disconnected. The end of a session is still logged.
     FullDisk = SYSTEM_ERROR, "log_space_refused_count";
-    /// The server has no quorum, and is in read-only mode. Usually the client core refuses the write first.
+    /// The server is in read-only mode. Fix: [Restore the quorum](docs/runbooks.md#there-is-no-leader).
+    // Usually the client core refuses the write first.
     ReadOnly = NOT_READ_ONLY;
-    /// The session has moved to another connection. A leader closes the connection of its own client instead.
+    /// The session has moved to another connection.
+    // A leader closes the connection of its own client instead.
     SessionMoved = SESSION_MOVED;
-    /// The leader's queues of forwarded requests were full, so it has dropped the body of this large write.
+    /// The leader has [too many forwarded writes](docs/reference/limits.md#large-writes-and-slow-links).
+    /// Fix: Slow down the writers on Apache members.
+    // Its queues were full, so it has dropped the body of this large write.
     ForwardedBacklog = THROTTLED_OP;
-    /// A local session creates an ephemeral znode, and local sessions may not be upgraded.
+    /// A local session creates an ephemeral znode. Fix: Set `localSessionsUpgradingEnabled=true`.
     LocalSession = EPHEMERAL_ON_LOCAL_SESSION;
-    /// A learner has a ClickHouse Keeper write, and its new leader lacks those.
+    /// A new leader lacks
+    /// [ClickHouse Keeper's writes](docs/reference/differences.md#clickhouse-keeper-extensions).
+    /// Fix: Run zkfast on all voters.
     LeaderLacksKeeper = MARSHALLING_ERROR;
-    /// The previous reconfig is not committed yet.
+    /// The previous reconfig is not committed. Fix: Try again.
     ReconfigInProgress = RECONFIG_IN_PROGRESS;
-    /// A reconfig would remove a voter that lacks `reconfigEnabled=true`. The tree returns the same code if
-    /// the leader lacks it.
+    /// A server lacks `reconfigEnabled=true`.
+    /// Fix: [Enable reconfiguration](docs/members.md#enable-reconfiguration).
+    // The pipeline checks the voters. The tree returns the same code if the leader lacks the key.
     ReconfigDisabled = RECONFIG_DISABLED;
-    /// Too few voters of a reconfig's new membership are synchronized with the leader.
+    /// Too few voters of a new membership are synchronized. Fix: Start the new voters first.
     ReconfigWithoutQuorum = NEW_CONFIG_NO_QUORUM;
 
     // The tree and the client cores decide these. They cannot import the pipeline.
 
-    /// The write would exceed a hard quota (`crates/tree/src/quota.rs`).
-    #[expect(dead_code, reason = "the tree decides it")]
+    /// The write would exceed a hard quota. Fix: Delete znodes, or raise the quota.
+    #[expect(dead_code, reason = "crates/tree/src/quota.rs decides it")]
     HardQuota = QUOTA_EXCEEDED, "quota_exceeded_error_per_namespace";
-    /// The session has `maxSessionEphemerals` ephemerals (`crates/tree/src/ephemeral_limit.rs`).
-    #[expect(dead_code, reason = "the tree decides it")]
+    /// The session has `maxSessionEphemerals` ephemeral znodes.
+    /// Fix: Check the client for a leak, or raise that key.
+    #[expect(dead_code, reason = "crates/tree/src/ephemeral_limit.rs decides it")]
     SessionEphemerals = QUOTA_EXCEEDED, "client_ephemerals_refused";
-    /// The parent of a sequential znode has used up its counter (`crates/tree/src/sequence_limit.rs`).
-    #[expect(dead_code, reason = "the tree decides it")]
+    /// The parent's sequence counter is used up.
+    /// Fix: See the [runbook](docs/runbooks.md#a-sequence-counter-is-used-up).
+    #[expect(dead_code, reason = "crates/tree/src/sequence_limit.rs decides it")]
     UsedUpCounter = BAD_ARGUMENTS;
-    /// The write creates a TTL znode, and `extendedTypesEnabled` is off (`crates/tree/src/draft.rs`).
-    #[expect(dead_code, reason = "the tree decides it")]
+    /// The write creates a TTL znode, and those are disabled. Fix: Set `extendedTypesEnabled=true`.
+    #[expect(dead_code, reason = "crates/tree/src/draft.rs decides it")]
     TtlDisabled = UNIMPLEMENTED;
-    /// The write is one of ClickHouse Keeper's, which this server does not offer to the client.
+    /// The server does not offer this ClickHouse Keeper write.
+    /// Fix: See the [conditions](docs/reference/differences.md#clickhouse-keeper-extensions).
     #[expect(dead_code, reason = "a client core decides it")]
     KeeperWritesOff = UNIMPLEMENTED;
-    /// The write has waited in its client core for longer than `throttled_op_wait_time`.
+    /// The write has waited for longer than `throttled_op_wait_time`.
+    /// Fix: Reduce the load, or raise that key.
     #[expect(dead_code, reason = "a client core decides it")]
     Throttled = THROTTLED_OP, "throttled_ops";
-    /// The write is longer than `jute.maxbuffer`. Without `answerOversizedRequests=true`, its connection is
-    /// closed instead.
+    /// The write is [above `jute.maxbuffer`](docs/reference/limits.md#oversized-requests). By default, its
+    /// connection is closed instead.
+    /// Fix: Split the write, or raise the limit.
     #[expect(dead_code, reason = "a client core decides it")]
     TooLarge = BAD_ARGUMENTS, "large_requests_rejected";
 }

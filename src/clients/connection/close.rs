@@ -10,6 +10,9 @@
 //! A row has the key in that metric, the log level, the [`Tally`]s and the log text. Closes that come in
 //! thousands are logged at DEBUG, because their common cause has a line of its own.
 //!
+//! The doc comment of each reason is its row in docs/reference/metrics.md, with the operator's action after
+//! "Fix:". `tests/project/docs/reasons.rs` generates the table.
+//!
 //! The logger limits the lines of each log statement. Every function on the way to `record` therefore has
 //! `#[track_caller]`, so that a flood for one reason does not hide the others.
 
@@ -66,179 +69,213 @@ macro_rules! disconnects {
 disconnects! {
     // The client ends it.
 
-    /// The client has closed or reset its socket. Unless it has sent closeSession, its session lives on.
+    /// The client has closed or reset its socket.
+    /// Fix: If the count jumps, look for clients that time out or crash.
     ClientClosed = "client_closed", Trace, [], "{client} has closed its connection.";
-    /// The client has sent closeSession, and gets the reply (C24).
+    /// The client has ended its session (C24).
     CloseSession = "close_session", Trace, [], "Closing {client}: it has closed its session.";
     /// A four-letter command, or a tool's request for the AdminServer's address, is answered.
     CommandAnswered = "command_answered", Trace, [], "Closing {client}: its command is answered.";
-    /// A send has failed, usually because the client is gone.
+    /// The server cannot send to the client, which is usually gone.
+    /// Fix: If the count jumps, check the network.
     SendFailed = "send_failed", Debug, [], "Closing {client}: sending to its socket has failed.";
-    /// The client's input has ended within a frame, which points to a faulty client or proxy.
+    /// The client's input has ended within a request. Fix: Check that client and any proxy.
     PartialFrame { bytes: usize } = "partial_frame", Warn, [],
         "{client} ended in the middle of a frame, after {bytes} of its bytes; closed.";
 
     // The socket is not accepted.
 
     /// The client's address has `maxClientCnxns` connections (R3).
+    /// Fix: Look for a connection leak, or raise that key.
     HostLimit { limit: Detail<'a> } = "host_limit", Warn, [Rejected], "Refusing {client}: {limit}.";
-    /// The server has `maxCnxns` connections (R4).
+    /// The server has `maxCnxns` connections (R4). Fix: Raise that key, or add servers.
     ServerLimit { limit: Detail<'a> } = "server_limit", Warn, [Rejected], "Refusing {client}: {limit}.";
-    /// The limit on open files allows no further connection (R6).
+    /// The process has reached its limit on open files (R6). Fix: Raise `ulimit -n`.
     FileLimit { limit: Detail<'a> } = "file_limit", Warn, [Rejected], "Refusing {client}: {limit}.";
-    /// There is no memory for a further connection.
+    /// There is no [memory](docs/reference/limits.md#memory) for a further connection.
+    /// Fix: Close idle connections, or raise `memoryLimit`.
     ConnectionMemory = "connection_memory", Warn, [Rejected],
         "Refusing {client}: the server is short of memory. Close idle connections, or raise memoryLimit.";
     /// The TLS handshake has failed or timed out.
+    /// Fix: See [Refused connections](docs/reference/security.md#refused-connections).
     TlsHandshake { error: Detail<'a> } = "tls_handshake", Warn, [BadHandshake],
         "Unsuccessful handshake with {client}: {error}. The connection is closed; check that client's TLS \
          settings.";
-    /// The kernel refuses to watch a further socket.
+    /// The kernel refuses to watch the socket. Fix: Raise `fs.epoll.max_user_watches`.
     SocketSetup { error: Detail<'a> } = "socket_setup", Warn, [Dropped],
         "Closing {client}: cannot add its socket to epoll: {error}.";
 
     // The first bytes are wrong.
 
-    /// They are an HTTP request.
+    /// The client speaks HTTP. Fix: Correct its port.
     Http = "http", Warn, [Dropped, BadHandshake],
         "{client} sent HTTP to the client port; closed. HTTP is served on admin.serverPort.";
-    /// They begin a TLS handshake on a plain port.
+    /// The client speaks TLS on a plain port. Fix: Correct its port.
     UnexpectedTls = "unexpected_tls", Warn, [Dropped, BadHandshake],
         "{client} speaks TLS to the plain client port; closed. TLS clients belong on secureClientPort.";
-    /// They are neither a ConnectRequest nor a known four-letter command.
+    /// The client speaks another protocol. Fix: Look for a port scanner.
     UnknownProtocol { what: Detail<'a> } = "unknown_protocol", Warn, [Dropped, BadHandshake],
         "{client} {what}; closed.";
     /// The client has no session after `nio.sessionlessCnxnTimeout` (S14).
+    /// Fix: Look for probes that leave their connections open.
     NoSession = "no_session", Info, [Dropped, Sessionless],
         "Closing {client}: no session was asked for in time.";
 
     // The client gets no session.
 
-    /// This member has no role. As with Apache, the client must find another server.
+    /// This member has no role in its ensemble.
+    /// Fix: See [There is no leader](docs/runbooks.md#there-is-no-leader).
     NotServing = "not_serving", Debug, [Rejected],
         "Closing {client}: this server has no role in its ensemble now.";
-    /// This member is read-only, and the client does not accept that (C7).
+    /// This member is read-only, and the client does not accept that (C7). Fix: Restore the quorum.
     NeedsWrites = "needs_writes", Info, [Rejected],
         "Refusing session request for not-read-only client {client}.";
-    /// The pipeline cannot create the session, because this member is read-only (S16).
+    /// A read-only member cannot create the session (S16). Fix: Restore the quorum.
     ReadOnlyCreate = "read_only_create", Info, [],
         "Closing {client}: this server is read-only now, and cannot create a session.";
-    /// The pipeline cannot resume a session of the whole ensemble, for the same reason.
+    /// A read-only member cannot resume the session. Fix: Restore the quorum.
     ReadOnlyResume = "read_only_resume", Info, [Dropped],
         "Closing {client}: this server is read-only now, and cannot ask for its session.";
     /// The client has seen a newer zxid than this server (C6).
+    /// Fix: Check whether the server lags or has
+    /// [lost data](docs/reference/limits.md#clients-of-a-rebuilt-ensemble).
     ClientAhead { seen: Zxid, newest: Zxid } = "client_ahead", Info, [Rejected],
         "Closing {client}: it has seen zxid {seen}, this server has only seen {newest}. If no server has that \
          zxid, check that the data directories are mounted. If they were reset on purpose, restart the client, or \
          set expireClientsAhead=true.";
     /// Sessions are requested faster than `connection_throttle_tokens` allows (R7).
+    /// Fix: Raise that key, or let the clients retry.
     Throttled = "throttled", Debug, [Rejected],
         "Closing {client}: more sessions at once than connection_throttle_tokens.";
-    /// The session to resume has ended, or the password is wrong. The client reads "expired" (C10).
+    /// The session to resume has ended, or the password is wrong (C10).
+    /// Fix: See [Sessions expire](docs/runbooks.md#sessions-expire).
     UnknownSession = "unknown_session", Info, [],
         "Refusing the session that {client} wants to resume: unknown, expired or wrong password.";
-    /// The pipeline cannot tell yet whether the session to resume has ended, so the client must retry.
+    /// The server cannot tell yet whether the session to resume has ended. The client retries.
     Undecided = "undecided", Info, [Dropped],
         "Closing {client}: it is not decided yet whether its session goes on.";
-    /// The pipeline cannot log the session's creation or move.
+    /// The log has no room for the session's creation or move.
+    /// Fix: [Free disk space](docs/runbooks.md#the-disk-is-full-or-nearly-full).
     DiskFull = "disk_full", Info, [Dropped],
         "Closing {client}: its session cannot be made, because the log's disk is full or its files are lost.";
 
     // Authentication.
 
-    /// An auth packet has an unknown scheme, or adds too many identities.
+    /// An authentication has an unknown scheme, or adds too many identities.
+    /// Fix: Check the client's credentials.
     AuthFailed { why: Detail<'a> } = "auth_failed", Warn, [Dropped, AuthFailed], "Closing {client}: {why}.";
-    /// A SASL login has failed, and the server does not allow such clients.
+    /// A SASL login has failed. Fix: Check the client's credentials.
     SaslFailed { why: Detail<'a> } = "sasl_failed", Warn, [Dropped, AuthFailed],
         "Client {client} failed to SASL authenticate: {why}.";
-    /// The queue of Kerberos tokens is full.
+    /// Too many Kerberos tokens await verification. The client retries. Fix: Check the CPU.
     KerberosBusy = "kerberos_busy", Warn, [Dropped],
         "Client {client} failed to SASL authenticate: too many wait for Kerberos.";
-    /// A reload has removed its user from the JAAS file.
+    /// A reload has removed the client's user from the [JAAS file](docs/reference/security.md#jaas-files).
+    /// Fix: Stop that client, or give it another user.
     UserRemoved = "user_removed", Info, [Dropped], "Closing {client}: its user was removed from the JAAS file.";
-    /// A request comes before the authentication that `enforce.auth.schemes` requires (A18).
+    /// The client has not authenticated as `enforce.auth.schemes` requires (A18).
+    /// Fix: Give the client credentials.
     AuthRequired = "auth_required", Warn, [Dropped],
         "Closing {client}: it has not authenticated, as enforce.auth.schemes asks.";
-    /// The client names another ensemble than `ensembleAuthName` (A11).
+    /// The client expects another `ensembleAuthName` (A11). Fix: Correct its connect string.
     WrongEnsemble { name: &'a str } = "wrong_ensemble", Warn, [Dropped, WrongEnsemble],
         "Closing {client}: it expects the ensemble {name:?}.";
 
     // A request is refused.
 
-    /// A frame's length, a request's header, an auth packet, a SASL packet or an `stmk` cannot be read.
+    /// A request cannot be decoded. Fix: Check the client's library and network.
     Malformed { what: Detail<'a> } = "malformed", Warn, [Dropped], "Closing {client}: {what}.";
-    /// The operation is not available to clients (C25). A warning has named it when it arrived.
+    /// The requested operation is not available (C25). Fix: Check the client's library.
+    // A warning has named the operation when it arrived.
     UnknownOperation = "unknown_operation", Debug, [Dropped],
         "Closing {client}: it has asked for an operation that is not available.";
-    /// A request exceeds `jute.maxbuffer` (R1).
+    /// A [request is too large](docs/reference/limits.md#oversized-requests) (R1).
+    /// Fix: Split it, or raise `jute.maxbuffer` on all servers and clients.
     Oversized { request: Detail<'a> } = "oversized", Warn, [Dropped, TooLarge],
         "Closing {client}: {request}. The limit is jute.maxbuffer, to be raised here and in the client.";
     /// The large requests of all clients would exceed `largeRequestMaxBytes` (R2).
+    /// Fix: Reduce the load, or raise that key.
     LargeRequests { bytes: usize } = "large_requests", Warn, [Dropped, TooLarge],
         "Closing {client}: with its request of {bytes} bytes, the large requests in progress would exceed \
          largeRequestMaxBytes.";
-    /// Requests have waited for longer than the session's timeout (R8). Later ones must not run without them.
+    /// With `request_stale_latency_check`, requests have waited for longer than the session's timeout (R8).
+    /// Fix: Find out [why they wait](docs/reference/metrics.md#why-requests-wait).
+    // Later requests must not run without them.
     StaleRequests { held_ms: u64, timeout_ms: i32 } = "stale_requests", Warn, [Dropped, Stale],
         "Closing {client}: its requests were held back for {held_ms} ms, its timeout is {timeout_ms} ms \
          (request_stale_latency_check).";
-    /// Input in one of ClickHouse Keeper's framings cannot be decoded.
+    /// Input in ClickHouse Keeper's framing cannot be decoded. Fix: Check the client's network.
     KeeperFraming { error: Detail<'a> } = "keeper_framing", Warn, [Dropped],
         "Closing {client}: {error}. The request was not executed. Check that ClickHouse client and its \
          network.";
-    /// A request in such a framing is too long.
+    /// A request in that framing is too large. Fix: Split it, or raise `jute.maxbuffer`.
     KeeperOversized { error: Detail<'a> } = "keeper_oversized", Warn, [Dropped, TooLarge],
         "Closing {client}: {error}. The request was not executed. Check that ClickHouse client and its \
          network.";
 
     // The session ends or moves.
 
-    /// The session has expired, or an operator has closed it (R13). The leader logs that.
+    /// The session has expired, or an operator has closed it (R13).
+    /// Fix: See [Sessions expire](docs/runbooks.md#sessions-expire).
     SessionEnded = "session_ended", Debug, [Dropped], "Closing {client}: its session has ended.";
-    /// The pipeline reports that a local session has expired (S15).
+    /// A local session has expired (S15). Fix: See [Sessions expire](docs/runbooks.md#sessions-expire).
     LocalSessionExpired = "local_session_expired", Info, [Dropped],
         "Closing {client}: its local session has expired.";
     /// The session has another connection, here or on another server (C12, C28).
+    /// Fix: If the count keeps rising, find out why clients reconnect.
     SessionMoved { how: &'a str } = "session_moved", Info, [Dropped], "Closing {client}: its session {how}.";
-    /// Nothing has moved for the session's timeout (S13), or the client does not read its last output.
+    /// The connection was silent for the session's timeout (S13), or its last output is not read.
+    /// Fix: See [Sessions expire](docs/runbooks.md#sessions-expire).
     Idle { how: &'a str } = "idle", Info, [Dropped], "Closing {client}: {how}.";
 
     // The ensemble changes.
 
-    /// This member has lost its role, and cannot keep its clients (Q59). The pipeline logs why.
+    /// This member has lost its role, and [cannot keep its clients](docs/reference/limits.md#leader-changes)
+    /// (Q59).
+    /// Fix: See [The leader changes often](docs/runbooks.md#the-leader-changes-often).
     RoleLost = "role_lost", Debug, [Dropped], "Closing {client}: this server has stopped serving.";
-    /// The server's lease is over, so the session could soon expire elsewhere.
+    /// The server's [lease](docs/reference/limits.md#leases) has expired.
+    /// Fix: Check the network between the servers.
     NoLease = "no_lease", Info, [Dropped],
         "Closing {client}: the ensemble has not confirmed this server for half of the session's timeout, so \
          the client must find another server.";
-    /// The pipeline reports that the leader has not ordered a request of the client, and never will.
+    /// The leader has not ordered a request of the client. Fix: Read the leader's log.
     SkippedByLeader = "skipped_by_leader", Info, [Dropped],
         "Closing {client}: the leader did not order what it asked.";
-    /// The client relies on Keeper's extended writes, and the new leader has none.
+    /// The client uses ClickHouse Keeper's writes, which the new leader lacks.
+    /// Fix: Give all members the same release and configuration.
     KeeperWritesLost = "keeper_writes_lost", Info, [Dropped],
         "Closing {client}: it was offered ClickHouse Keeper's writes, which the new leader does not have.";
 
     // Memory is short (R9).
 
-    /// Of the clients that do not keep up, this one holds the most buffers.
+    /// Memory is short, and the client is slow to read or send.
+    /// Fix: Check that client and its network, or raise `memoryLimit`.
+    // Of the slow clients, this one holds the most buffers.
     BufferMemory { held: Detail<'a> } = "buffer_memory", Warn, [Dropped, Memory],
         "Closing {client}: the server is short of memory, its client does not read its replies or finish its \
          request, and this connection is among the largest: {held}. It can reconnect with its session. Check \
          that client for a leak, pauses or a slow network, or raise memoryLimit.";
-    /// The watches do not fit, and this connection has the most.
+    /// Memory is short, and this connection has the most watches.
+    /// Fix: Check that client for a leak, or raise `memoryLimit`.
     WatchMemory { held: Detail<'a> } = "watch_memory", Warn, [Dropped, Memory],
         "Closing {client}: the server is short of memory, its watches do not fit beside the tree, and this \
          connection is among the largest: {held}. It can reconnect with its session. Check that client for a \
          leak, pauses or a slow network, or raise memoryLimit.";
-    /// The watches of a setWatches do not fit.
+    /// The watches that the client restores do not fit.
+    /// Fix: Check that client for a leak, or raise `memoryLimit`.
     RestoreMemory { watches: usize } = "restore_memory", Warn, [Dropped, Memory],
         "Closing {client}: the server is short of memory, and the {watches} watches that it restores do not \
          fit. It can try another server with its session. Check that client for a leak, delete znodes, or \
          raise memoryLimit.";
-    /// The reply to a read that a write has passed does not fit, and cannot wait.
+    /// The reply to a large read does not fit, and cannot wait because a write follows.
+    /// Fix: Look for slow clients, or raise `memoryLimit`.
     ReadMemory = "read_memory", Warn, [Dropped, Memory],
         "Closing {client}: the server is short of memory, and its large reads between two writes cannot \
          wait. It can reconnect with its session. Look for clients that read slowly, or raise memoryLimit.";
-    /// A list that is sent in pieces keeps old versions of znodes, and those do not fit.
+    /// Memory is short, and the client reads a long list slowly.
+    /// Fix: Check that client, or raise `memoryLimit`.
+    // A list that is sent in pieces keeps old versions of znodes.
     ListMemory = "list_memory", Warn, [Dropped, Memory],
         "Closing {client}: the server is short of memory, and keeps old versions of znodes while this client \
          reads a long list of children. It can reconnect with its session. Check that client for pauses or a \
@@ -246,13 +283,15 @@ disconnects! {
 
     // This server.
 
-    /// An operator has asked the AdminServer to shed connections. The AdminServer logs how many.
+    /// An operator has shed connections.
     Shed = "shed", Debug, [Dropped], "Closing {client}: an operator sheds connections.";
-    /// The client core has not run for so long that it has missed transactions. The pipeline logs that.
+    /// The client's core has [not run for a long time](docs/reference/limits.md#stalled-threads).
+    /// Fix: See [A thread gets no CPU](docs/runbooks.md#a-thread-gets-no-cpu).
     CoreStalled = "core_stalled", Debug, [Dropped], "Closing {client}: its client core has stalled.";
     /// The server stops.
     Shutdown = "shutdown", Debug, [], "Closing {client}: the server stops.";
-    /// A write was applied before an earlier read of its session was answered, which no input should cause.
+    /// A write was applied before an earlier read was answered. No wrong reply was sent.
+    /// Fix: Report this fault of zkfast.
     OrderViolated = "order_violated", Error, [Dropped],
         "Closing {client}: one of its writes was applied before an earlier read was answered. No wrong reply \
          was sent, and the client can reconnect with its session. This is a fault of zkfast; please report \

@@ -15,6 +15,9 @@
 //! - A busy core leaves some sockets to its next turn (`net/turn/`), or delays a reply by 2 ms
 //!   (`net/linger.rs`).
 //!
+//! The doc comment of each reason is its row in docs/reference/metrics.md, with the operator's action after
+//! "Fix:". `tests/project/docs/reasons.rs` generates the table.
+//!
 //! ARCHITECTURE.md defines the terms lane, view, backlog and pass.
 
 macro_rules! waits {
@@ -42,70 +45,81 @@ macro_rules! waits {
 waits! {
     // The client is slow, or has sent much.
 
-    /// The connection has too many unread replies. Events do not count. Ends when the client has read some.
+    /// Its client has not read earlier replies. Fix: Check the client and its network.
+    // Events do not count. Ends when the client has read some replies.
     UnreadReplies = "unread_replies", "its client to read earlier replies";
-    /// The connection has 4,096 unanswered requests, or 2 MiB of them. Ends when one is answered. With
-    /// Keeper's 64-bit xids, a request counts until its reply is sent.
+    /// It has 4,096 unanswered requests, or 2 MiB of them.
+    // Ends when one is answered. With Keeper's 64-bit xids, a request counts until its reply is sent.
     OwnRequests = "own_requests", "answers to the many requests that its connection has outstanding";
-    /// The client exceeds `maxClientRequestsPerSecond`. Ends at the request's time in the client's schedule.
+    /// Its client exceeds `maxClientRequestsPerSecond`. Fix: Raise that key, or slow the client down.
+    // Ends at the request's time in the client's schedule.
     RateLimit = "rate_limit", "its turn under maxClientRequestsPerSecond";
-    /// Another thread verifies the connection's Kerberos token. Ends with the result.
+    /// Another thread verifies its Kerberos token. Fix: Check the CPU.
     Login = "login", "the verification of its Kerberos login";
 
     // The order of the session's requests.
 
-    /// A write follows a read that it cannot pass: one that waits itself, that takes several turns, or a
-    /// getEphemerals. Ends when that read is answered.
+    /// A write follows a read that waits itself, a very long list or count, or a `getEphemerals`.
+    // Ends when that read is answered.
     EarlierRead = "earlier_read", "an earlier read of its session";
-    /// A write follows reads whose estimated replies cannot be reserved, within the limit of the connection
-    /// or of the core. Ends when enough reads are answered.
+    /// A write follows reads with large replies.
+    // Their estimated size exceeds the limit of the connection or the core. Ends when enough are answered.
     ReplyReserve = "reply_reserve", "room for the replies to earlier reads of its session";
-    /// A request above `jute.maxbuffer` is handled while it arrives. Ends when all earlier requests are
-    /// answered.
+    /// An [oversized request](docs/reference/limits.md#oversized-requests) waits for all earlier requests.
+    // Such a request is handled while it arrives.
     EarlierRequests = "earlier_requests", "all earlier requests of its session, because it is oversized";
-    /// A write follows the handshake of a resumed session. Ends when the session's move is committed.
+    /// A write of a reconnected client waits until its session's move is committed.
+    /// Fix: Check the flush times.
     Resumption = "resumption", "the commit of its session's move to this server";
 
     // The core's view.
 
-    /// The core has not handled all commits that other clients may have seen, or is between the events of
-    /// one. Ends when it has drained its lane.
+    /// Its client core is behind with committed writes or their events. Fix: Add cores.
+    // Other clients may have seen those commits. Ends when the core has drained its lane.
     Commits = "commits", "this core to catch up with the committed writes";
-    /// The core owes the connection events of a large transaction. Ends when the backlog is empty.
+    /// The events of a [large transaction](docs/reference/limits.md#long-transactions) come first.
+    // Ends when the backlog is empty.
     Events = "events", "the watch events of a large transaction";
 
     // The load of all connections of the core.
 
-    /// The lane to the pipeline is full. Ends when the pipeline has taken submissions.
+    /// The pipeline has not taken its client core's earlier writes.
+    /// Fix: Check the [stages of writes](docs/reference/metrics.md#stages-of-a-write).
     Lane = "lane", "the pipeline to take this core's earlier writes";
-    /// The core has `globalOutstandingLimit` unanswered requests. Ends when it has fewer, or the connection
-    /// has none.
+    /// Its client core has too many unanswered requests.
+    /// Fix: Raise `globalOutstandingLimit`. Below 2 GiB, raise the memory limit too.
+    // Ends when the core has fewer, or the connection has none.
     CoreRequests = "core_requests", "other requests, because globalOutstandingLimit was reached";
-    /// Too many bytes of writes await their commit. Small requests are exempt. While writes are slowed for a
-    /// snapshot, the limit is also 16 KiB for each connection. Ends when some are committed.
+    /// Too many bytes of writes await their commit, or a
+    /// [snapshot slows them](docs/reference/limits.md#slow-snapshots).
+    /// Fix: Check the [stages of writes](docs/reference/metrics.md#stages-of-a-write).
+    // Small requests are exempt. During such a snapshot, each connection may have 16 KiB.
     WriteBytes = "write_bytes", "the commit of other large writes";
-    /// Several clients write, and the core has its limit of writes in flight. Ends when some are committed,
-    /// or fewer than 16 requests are the connection's.
+    /// Other clients write too, so [fairness](docs/reference/limits.md#rate-limits-and-fairness) limits its
+    /// writes in flight.
+    /// Fix: Over a WAN, raise `globalOutstandingLimit`.
+    // Ends when some of the core's writes are committed, or fewer than 16 requests are the connection's.
     FairShare = "fair_share", "its share of the writes in flight";
 
     // Memory.
 
-    /// There is no memory for the rest of a large request. Ends when other connections free some, or are
-    /// closed.
+    /// There is no [memory](docs/reference/limits.md#memory) for a large request. Fix: Raise `memoryLimit`.
+    // Ends when other connections free some, or are closed.
     RequestMemory = "request_memory", "memory for a large request";
-    /// There is no memory for a large reply. Ends in the same way.
+    /// There is no memory for a large reply. Fix: Raise `memoryLimit`.
     ReplyMemory = "reply_memory", "memory for a large reply";
 
     // The core's time.
 
-    /// The connection has used up its time slice. Ends when the other connections have had theirs.
+    /// It has used up its share of its client core's time. Fix: If other clients are slow, add cores.
     TimeSlice = "time_slice", "other connections to have their turn";
-    /// The connection has more early input than one turn handles. Ends in the next turn.
+    /// It has more stored requests than one turn handles.
     EarlyInput = "early_input", "the requests that its client sent before it";
-    /// Long reads have used up their time in this turn. Ends after a turn for short requests.
+    /// Long lists or counts have used up their time in this turn.
+    /// Fix: Look for a [noisy session](docs/clients.md#find-a-noisy-session).
+    // Ends after a turn for short requests.
     LongReads = "long_reads", "the long reads of this core";
-    /// The read takes several turns, and another such list or count is being built. Ends when that is
-    /// complete.
+    /// Its list or count takes several turns, and another is being built. Fix: Look for a noisy session.
     LongList = "long_list", "another long list or count of children";
 }
 

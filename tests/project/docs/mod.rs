@@ -10,6 +10,7 @@ mod generated;
 mod long;
 mod migration;
 mod page;
+mod reasons;
 mod references;
 mod runbooks;
 mod session;

@@ -234,36 +234,3 @@ fn documented_words_and_metrics_match_the_server() {
         assert!(sources.contains(&format!("\n    {name}: ")), "the server tells no zk_{name}");
     }
 }
-
-/// The right sides of the rows `Variant = ...;` in a macro's table.
-fn macro_rows<'a>(source: &'a str, name: &str) -> Vec<&'a str> {
-    let (_, table) = source.split_once(&format!("\n{name}! {{\n")).expect("the table");
-    let lines = table.lines().take_while(|line| *line != "}").filter(|line| !line.trim().starts_with("//"));
-    lines.filter_map(|line| Some(line.strip_suffix(';')?.split_once(" = ")?.1)).collect()
-}
-
-/// Danger: an operator finds a key of `write_pause_ms`, or an error of a write, that the manual does not
-/// explain.
-#[test]
-fn every_pause_and_refusal_of_writes_is_documented() {
-    let read = |path| fs::read_to_string(root().join(path)).expect("a source");
-    let (source, all_metrics) = (read("src/pipeline/pause.rs"), read("docs/reference/all-metrics.md"));
-    let rows = rows(&Page::read("docs/reference/metrics.md"));
-    let rows = rows.iter().filter(|(_, section, _)| section == "Why writes pause").map(|(_, _, cells)| cells);
-    let (pauses, refusals): (Vec<_>, Vec<_>) = rows.partition(|cells| cells[0].starts_with('`'));
-
-    let keys = pauses.iter().flat_map(|cells| spans(&cells[0])).map(|key| format!("{key:?}"));
-    assert_eq!(Vec::from_iter(keys), macro_rows(&source, "pauses"));
-
-    // The manual writes `QUOTA_EXCEEDED` as `QuotaExceeded`. The heads of the tables have no code.
-    let described = refusals
-        .iter()
-        .filter_map(|cells| Some((spans(&cells[1]).next()?.to_uppercase(), spans(&cells[2]).next())));
-    let in_code = macro_rows(&source, "refusals").into_iter().map(|row| {
-        let (code, metric) = row.split_once(", ").map_or((row, None), |(code, name)| (code, Some(name)));
-        let metric = metric.map(|name| name.trim_matches('"'));
-        assert!(metric.is_none_or(|name| all_metrics.contains(&format!("| `{name}` |"))), "{row}");
-        (code.replace('_', ""), metric)
-    });
-    assert_eq!(Vec::from_iter(described), Vec::from_iter(in_code));
-}
