@@ -71,19 +71,19 @@ impl AuditLog {
     /// The server serves.
     pub fn started(&mut self) {
         self.has_started = true;
-        self.sender.tell(AuditEvent::of_server(Audited::ServerStart, AuditResult::Success));
+        self.sender.record(AuditEvent::of_server(Audited::ServerStart, AuditResult::Success));
     }
 
     /// The server was asked to stop.
     pub fn stops(&self) {
-        self.sender.tell(AuditEvent::of_server(Audited::ServerStop, AuditResult::Invoked));
+        self.sender.record(AuditEvent::of_server(Audited::ServerStop, AuditResult::Invoked));
     }
 }
 
 impl Drop for AuditLog {
     fn drop(&mut self) {
         if !self.has_started {
-            self.sender.tell(AuditEvent::of_server(Audited::ServerStart, AuditResult::Failure));
+            self.sender.record(AuditEvent::of_server(Audited::ServerStart, AuditResult::Failure));
         }
         let is_over = self.sender.order(AuditOrder::Stop)
             && self.ended.recv_timeout(END_TIMEOUT) == Err(RecvTimeoutError::Disconnected);
@@ -327,9 +327,9 @@ mod tests {
         let mut audit = AuditLog::start(path.clone()).expect("a log");
         audit.started();
         std::fs::rename(&path, &old).expect("moved");
-        audit.sender.tell(create("/a"));
+        audit.sender.record(create("/a"));
         assert!(audit.sender.order(AuditOrder::Reopen));
-        audit.sender.tell(create("/b"));
+        audit.sender.record(create("/b"));
         drop(audit);
         let told = [old, path].map(|path| std::fs::read_to_string(path).expect("text"));
         assert!(told[0].contains("znode=/a\t") && told[1].contains("znode=/b\t"), "{told:?}");

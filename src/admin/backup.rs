@@ -148,7 +148,7 @@ impl Job {
 
     pub(super) fn audit(&self, result: AuditResult) {
         if let Some(audit) = &self.service.context.audit {
-            audit.tell(AuditEvent {
+            audit.record(AuditEvent {
                 session: self.session,
                 client: Some(self.client.clone()),
                 ..AuditEvent::of_server(self.operation, result)

@@ -34,5 +34,4 @@ pub(crate) use net::accept::ports::MovablePorts;
 pub use net::accept::{AcceptThread, ClientPort};
 pub use net::turn::ClientCore;
 pub use net::{inbox::ClientInbox, listener::ClientAcceptor};
-pub use session::auth::digest_identity;
 pub(crate) use {context::reporting::session_log::SessionLog, session::auth::reveals_secret};

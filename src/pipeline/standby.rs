@@ -212,9 +212,9 @@ fn take_turns(
             continue;
         }
         match work {
-            Work::Done => {}
-            Work::None => shift.pipeline.wait(&shift.bell, &shift.stop),
-            Work::Over => return Ok(Some(shift)),
+            Work::Busy => {}
+            Work::Idle => shift.pipeline.wait(&shift.bell, &shift.stop),
+            Work::Stopped => return Ok(Some(shift)),
         }
     }
 }

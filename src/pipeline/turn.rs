@@ -52,7 +52,7 @@ use zkfast_zab::{Event, ROLLOVER_MARGIN, SUSPENSION_MS_MAX};
 /// Longest sleep of the thread that the pipeline is on, unless it is idle. It bounds how late a tick can be.
 pub const SLEEP_MAX: Duration = Duration::from_millis(50);
 
-/// Longest sleep while a reader is waited for, which rings no bell when it has caught up.
+/// The longest sleep while the pipeline waits for a reader. A reader rings no bell when it has caught up.
 const READER_POLL: Duration = Duration::from_millis(2);
 
 /// How long a stopping member waits for requests in flight. Without a quorum they never complete.
@@ -64,12 +64,12 @@ const STOP_CORES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The outcome of a turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Work {
-    /// Something was done; there may be more.
-    Done,
-    /// There was nothing to do.
-    None,
-    /// The server stops, and everything in flight is answered.
-    Over,
+    /// The turn had work, and there may be more.
+    Busy,
+    /// The turn had no work.
+    Idle,
+    /// The server is stopping, and all requests in flight are answered.
+    Stopped,
 }
 
 /// The source of the pipeline's wake-ups.
@@ -95,7 +95,8 @@ pub(super) struct Schedule {
     last_writer: SessionId,
     /// Core with which the next drain starts, so that none is always last.
     first_core: usize,
-    /// Whether the own clients come before the learners. It changes when there was space for only one of them.
+    /// Whether this server's clients come before the learners. It flips when a turn had room for only one of
+    /// the two.
     is_own_first: bool,
     /// Submissions that are taken from a lane together; empty between two drains. A slot is `None` once a
     /// role has taken its submission. Submissions are large, so they are not moved unless a role keeps them.
@@ -192,17 +193,17 @@ impl<F: LogDisk> Pipeline<F> {
         let is_busy = self.turn(!stops)?;
         self.readiness.publish(&self.owners, &self.role, stops);
         if stops && self.is_over(now_ms) {
-            return Ok(Work::Over);
+            return Ok(Work::Stopped);
         }
         let are_reads_paused = self.peers.as_ref().is_some_and(|peers| peers.are_reads_paused());
         if is_busy && !are_reads_paused || self.owners.store.state.reclaim(&self.owners.context, now_ms) {
-            return Ok(Work::Done);
+            return Ok(Work::Busy);
         }
         self.owners.log.arm_wake(self.stalled_reader().is_none())?;
         if !stops {
             self.plan_sleep(now_ms);
         }
-        Ok(Work::None)
+        Ok(Work::Idle)
     }
 
     /// One turn, in the steps that the head of this file lists; whether anything was done, or there is more
@@ -281,7 +282,7 @@ impl<F: LogDisk> Pipeline<F> {
             return false;
         }
         let mut any = false;
-        // A server that stops begins nothing more by itself, either.
+        // A stopping server starts no transactions of its own, either.
         if takes_submissions {
             any |= self.expire_sessions();
             any |= self.reap();
@@ -331,7 +332,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
         owners.store.state.report_quota();
         owners.store.state.report_used_up_counters(owners.context.now_ms);
-        // Client cores that nothing concerned learn of the latest view now: it frees old versions.
+        // Cores that no transaction has concerned advance their views now, which frees old versions.
         owners.clients.fanout.wake_all();
     }
 
@@ -548,7 +549,8 @@ impl<F: LogDisk> Pipeline<F> {
         work > 0
     }
 
-    /// A turn of the reaper's round, if one is on; whether the next turn should follow at once.
+    /// Continues the reaper's round, if one is in progress. Returns whether the next turn should follow at
+    /// once.
     fn reap(&mut self) -> bool {
         let wall_ms = self.owners.context.wall_ms;
         if !self.role.is_leader()
@@ -578,8 +580,8 @@ impl<F: LogDisk> Pipeline<F> {
         any || self.reaper.is_searching()
     }
 
-    /// Goes on in the next epoch when a standalone server's counter is used up and nothing is pending. A member steps down
-    /// by itself, for another election.
+    /// Starts the next epoch when a standalone server's counter is used up and nothing is pending. A member
+    /// instead steps down, which causes an election.
     fn roll_over(&mut self) {
         let store = &mut self.owners.store;
         let is_standalone = self.role.is_leader() && !self.owners.context.is_member();
@@ -619,8 +621,8 @@ impl<F: LogDisk> Pipeline<F> {
 
     // Sleeping
 
-    /// Whether there is nothing to do until the bell rings or the next tick: the last check before sleeping. A finished flush
-    /// needs none, because the kernel sends the byte that wakes, however early it ends.
+    /// The last check before sleeping: whether there is no work until the bell rings or the next tick. It
+    /// ignores a finished flush, because the kernel rings the bell for that, however early the flush ends.
     pub fn may_sleep(&self, stop: &StopFlag) -> bool {
         (!self.has_own_requests() || self.is_paused())
             && !self.owners.clients.fanout.can_push_overflow()
@@ -673,7 +675,7 @@ impl<F: LogDisk> Pipeline<F> {
                 self.schedule.expectation.poll_failed();
                 return false;
             }
-            // Another thread that wants this CPU, a client on a small machine perhaps, has it now.
+            // Lets another thread use this CPU, such as a client on a small machine.
             std::thread::yield_now();
         }
         true
@@ -707,7 +709,8 @@ impl<F: LogDisk> Pipeline<F> {
         self.schedule.stop_by_ms = Some(now_ms + limit_ms);
     }
 
-    /// Whether a server that stops has answered all that it took, and has a successor if it led.
+    /// Whether a stopping server has answered all admitted requests, and has a successor if it was the
+    /// leader.
     fn is_over(&self, now_ms: u64) -> bool {
         let (owners, by_ms) = (&self.owners, self.schedule.stop_by_ms.unwrap_or(now_ms));
         if owners.store.replication.node().is_handing_over() && now_ms < by_ms {
@@ -728,7 +731,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.owners.clients.fanout.stop_cores()
     }
 
-    /// After the last turn.
+    /// Stops the client cores and finishes. Called after the last turn.
     pub(super) fn end(mut self) -> Result<(), LogFailure> {
         self.role.end_suspension(&self.owners.context, &mut self.owners.clients, "the server stops");
         self.owners.clients.fanout.push_batch(self.owners.store.state.tree());
@@ -740,7 +743,8 @@ impl<F: LogDisk> Pipeline<F> {
         self.finish()
     }
 
-    /// After the last answer: the log is closed, and a snapshot spares the next start the replay.
+    /// Closes the log, and writes a snapshot so that the next start replays nothing. Called after the last
+    /// answer.
     ///
     /// # Errors
     /// As [`Pipeline::work`].

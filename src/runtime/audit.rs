@@ -162,7 +162,7 @@ pub fn audit_lane(lines: usize) -> (AuditSender, AuditReceiver) {
 
 impl AuditSender {
     /// Queues an event. Blocks if the queue is full, as described in the module documentation.
-    pub fn tell(&self, event: AuditEvent) {
+    pub fn record(&self, event: AuditEvent) {
         let order = match self.orders.try_send(AuditOrder::Line(event)) {
             Ok(()) => return,
             Err(TrySendError::Full(order) | TrySendError::Disconnected(order)) => order,
@@ -203,7 +203,7 @@ mod tests {
         let cores: Vec<_> = (0..3)
             .map(|_| {
                 let sender = sender.clone();
-                std::thread::spawn(move || (0..1000).for_each(|_| sender.tell(start())))
+                std::thread::spawn(move || (0..1000).for_each(|_| sender.record(start())))
             })
             .collect();
         drop(sender);
@@ -218,12 +218,12 @@ mod tests {
         let (sender, receiver) = audit_lane(1);
         let begun = Instant::now();
         for _ in 0..1000 {
-            sender.tell(start());
+            sender.record(start());
             assert!(begun.elapsed() < 60 * TIMEOUT, "each line waits for the writer");
         }
         assert_eq!(receiver.take_lost(), 999);
         assert!(receiver.orders.try_recv().is_ok());
-        sender.tell(start());
+        sender.record(start());
         assert_eq!((receiver.orders.len(), receiver.take_lost()), (1, 0));
     }
 }

@@ -31,16 +31,16 @@ pub struct ManualTime {
     /// The time that each reading of the monotonic clock takes.
     reading_ns: AtomicU64,
     /// The handling of background work: it takes no time, unless it hangs.
-    work: Mutex<BesideWork>,
+    work: Mutex<BackgroundWork>,
     work_changes: Condvar,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum BesideWork {
+enum BackgroundWork {
     #[default]
     TakesNoTime,
     Hangs,
-    IsGivenUp,
+    IsCancelled,
 }
 
 impl ManualTime {
@@ -49,7 +49,7 @@ impl ManualTime {
         Box::leak(Box::default())
     }
 
-    /// Both clocks go on by `by`.
+    /// Advances both clocks.
     pub fn pass(&self, by: Duration) {
         self.since_start_ns.fetch_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
         self.leap(i64::try_from(by.as_millis()).unwrap_or(i64::MAX));
@@ -63,28 +63,28 @@ impl ManualTime {
 
     /// Makes background threads hang from now on, for example to simulate a stalled disk.
     pub fn hang_work(&self) {
-        self.set_work(BesideWork::Hangs);
+        self.set_work(BackgroundWork::Hangs);
     }
 
     /// Cancels background work that has not started, because the server has stopped.
-    pub fn give_work_up(&self) {
-        self.set_work(BesideWork::IsGivenUp);
+    pub fn cancel_work(&self) {
+        self.set_work(BackgroundWork::IsCancelled);
     }
 
-    fn set_work(&self, work: BesideWork) {
+    fn set_work(&self, work: BackgroundWork) {
         *locked(&self.work) = work;
         self.work_changes.notify_all();
     }
 
     /// Called by a background thread before its work. Blocks during a simulated hang, then returns whether to run the work.
     pub(super) fn may_work(&self) -> bool {
-        let work = self.work_changes.wait_while(locked(&self.work), |work| *work == BesideWork::Hangs);
-        *work.unwrap_or_else(PoisonError::into_inner) == BesideWork::TakesNoTime
+        let work = self.work_changes.wait_while(locked(&self.work), |work| *work == BackgroundWork::Hangs);
+        *work.unwrap_or_else(PoisonError::into_inner) == BackgroundWork::TakesNoTime
     }
 
     /// Whether background work runs synchronously.
     pub(super) fn is_work_instant(&self) -> bool {
-        *locked(&self.work) == BesideWork::TakesNoTime
+        *locked(&self.work) == BackgroundWork::TakesNoTime
     }
 
     /// Steps only the wall clock, forward or back, in milliseconds.

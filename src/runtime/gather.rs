@@ -1,9 +1,10 @@
 //! A collector that travels round all client cores for the four-letter commands that need lists from each of them
 //! ([`Needs`](crate::metrics::four_letter::Needs)), and for `crst`, which each of them must act on.
 //!
-//! The thread that receives the request creates it: a client core for one of its connections, or a thread that serves no clients,
-//! over HTTP, which gives it to a client core. The pipeline adds its own data and hands it to every core, each adds its rows, and
-//! the core that finds that none is missing sends it back. No core ever reads another's tables.
+//! The thread that receives the command creates the collector. That is a client core, or the AdminServer,
+//! which passes it to a client core. The pipeline adds its own data and sends the collector to every core.
+//! Each core adds its rows, and the last one sends the collector back. So no core reads another core's
+//! tables.
 
 use super::{reply_address::ConnectionId, session_scan::OperatorTask};
 use crate::metrics::{
@@ -69,7 +70,7 @@ impl Gather {
     /// An empty collector for `cores` client cores.
     ///
     /// # Panics
-    /// If there are no cores: nobody could ever send it back.
+    /// If there are no cores: the collector would never come back.
     pub fn new(word: Word, inquirer: Inquirer, cores: usize) -> Self {
         assert!(cores > 0, "somebody must add the last rows");
         Self {
@@ -103,7 +104,7 @@ impl Gather {
         &self.inquirer
     }
 
-    /// Adds what the pipeline knows of sessions, for `dump`, before it hands the collector round.
+    /// Adds the pipeline's session data, for `dump`, before it hands the collector round.
     pub fn add_sessions(&self, dump: SessionsDump) {
         locked(&self.rows).sessions_dump = dump;
     }

@@ -123,7 +123,7 @@ impl Doorbell {
         }
     }
 
-    /// Wakes the core whatever the flag says: for wakers that do not push into a lane.
+    /// Wakes the core regardless of the sleep flag, for callers that do not push into a lane.
     pub fn ring_always(&self) {
         self.shared.asleep.store(false, Ordering::Release);
         self.send();
@@ -183,7 +183,7 @@ impl BellEnd {
         self.doorbell.shared.dozes.store(dozes, Ordering::Relaxed);
     }
 
-    /// Whether the flag is up, and nobody has rung.
+    /// Whether the sleep flag is set. A ring clears it.
     pub fn is_asleep(&self) -> bool {
         self.doorbell.shared.asleep.load(Ordering::Relaxed)
     }
@@ -284,7 +284,7 @@ impl<T> LaneSender<T> {
         }
     }
 
-    /// All that was owed has been pushed.
+    /// Signals that the producer has pushed all the values that it owed.
     pub fn pay(&self) {
         if self.debt.load(Ordering::Relaxed) & OWED != 0 && self.debt.swap(0, Ordering::AcqRel) & AWAITED != 0
         {
@@ -321,7 +321,7 @@ impl<T> LaneSender<T> {
         self.queue.capacity() - self.queue.len()
     }
 
-    /// Whether at least a quarter of the lane is taken: then the consumer should be woken whatever it sleeps for.
+    /// Whether at least 25 % of the lane is in use. The consumer should then be woken, even from a doze.
     pub fn is_quarter_full(&self) -> bool {
         self.queue.len() * 4 >= self.queue.capacity()
     }

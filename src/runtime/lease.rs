@@ -1,9 +1,10 @@
 //! The lease under which this server answers its clients.
 //!
-//! A client core answers pings and reads by itself. That is right only while nobody else may expire its clients' sessions, or
-//! their locks would go to others. The lease starts when a heartbeat is *sent*, and counts only once its *receipt is proven*
-//! (`zkfast_zab::Node::lease_ms`). A client core closes a connection when the lease is [half its session's timeout](Lease::is_over)
-//! old, whatever holds the renewal up: the network, a lost quorum, a thread without a CPU.
+//! A client core answers pings and reads by itself. That is safe only while no other server can expire its
+//! clients' sessions, and so pass their locks to other clients. The lease starts when a heartbeat is *sent*,
+//! and counts only once its *receipt is proven* (`zkfast_zab::Node::lease_ms`). A client core closes a
+//! connection when the lease is [half as old as the session's timeout](Lease::is_over). The cause of the
+//! delay does not matter: the network, a lost quorum, or a thread without a CPU.
 //!
 //! Why half. A session has timeout T, and the lease started at 0:
 //! 1. The client cores report touches, and check the lease, every T/16 or sooner. So the connection is closed by 9/16 T.
@@ -69,7 +70,7 @@ impl Lease {
         self.epoch.store(epoch.0, Ordering::Relaxed);
     }
 
-    /// Nobody else can expire the sessions that are served here, until the next [`renew`](Self::renew).
+    /// No other server can expire the sessions that are served here, until the next [`renew`](Self::renew).
     pub fn stand_alone(&self) {
         self.start_ms.store(UNLIMITED, Ordering::Relaxed);
     }

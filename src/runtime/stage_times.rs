@@ -1,8 +1,8 @@
 //! Timestamps of the pipeline stages of recent transactions, for diagnosing slow requests afterwards.
 //!
-//! The pipeline notes a milestone once for all transactions that reach it together, a turn or a flush at a time, so that a
-//! request costs nothing. A client core looks for one transaction when its answer was late. Times are in whole milliseconds, and
-//! the last `SLOTS` milliseconds in which anything happened are kept.
+//! The pipeline records a milestone once for all transactions that reach it in the same turn or flush, so
+//! there is no cost per request. A client core looks a transaction up when its answer was late. Times are
+//! whole milliseconds. The last `SLOTS` milliseconds with any activity are kept.
 
 use std::sync::atomic::{
     AtomicU64, AtomicUsize,

@@ -2,7 +2,7 @@
 
 use crate::{
     admin::{Admin, BackupOptions, Context, Identify, MetricsTls, Offer, Sources, random_secret, start},
-    clients::{ClientInbox, digest_identity},
+    clients::ClientInbox,
     metrics::{MetricsRegistry, four_letter::Word},
     runtime::{
         audit::AuditSender, handover::HandoverRequests, inquiry::Inquiry, lanes::Doorbell, reloads::Reloads,
@@ -16,7 +16,9 @@ use std::{
     sync::Arc,
 };
 use subtle::ConstantTimeEq;
-use zkfast_config::{HttpAddress, LiveConfig, ZooCfg, admin::Https, tls::ClientAuth, zoo_cfg::is_any};
+use zkfast_config::{
+    HttpAddress, LiveConfig, ZooCfg, admin::Https, digest::digest_identity, tls::ClientAuth, zoo_cfg::is_any,
+};
 use zkfast_host::{
     admin::local_login::{self, LocalLogin},
     launch::address,

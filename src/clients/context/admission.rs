@@ -19,7 +19,7 @@ pub struct Admission {
 struct Bucket {
     tokens: i64,
     filled_ms: u64,
-    /// Chance to be turned away though there are tokens.
+    /// The probability that a handshake is refused although there are tokens.
     drop: f64,
     changed_ms: u64,
     random: Rng,

@@ -54,8 +54,8 @@ impl ClientInbox {
         self.0.waiting.is_empty() && self.0.inquiries.is_empty()
     }
 
-    /// Submits a request for all cores through this one. Returns false if the inbox is full. The caller rings
-    /// the core afterwards.
+    /// Submits a request for all cores through this one. Returns false if the core is stalled or its inbox is
+    /// full. The caller rings the core afterwards.
     pub fn inquire(&self, inquiry: &Inquiry) -> bool {
         !self.0.is_stalled.load(Relaxed) && self.0.inquiries.push(inquiry.clone()).is_ok()
     }

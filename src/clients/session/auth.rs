@@ -11,13 +11,12 @@ use crate::clients::{
 use std::borrow::Cow;
 use subtle::ConstantTimeEq;
 use zkfast_config::{
+    digest::digest_identity,
     limits,
     protection::{DigestAlgorithm, NameVerdict},
 };
 use zkfast_host::admin::local_login;
 use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, Request, RequestHeader, Xid};
-
-pub use zkfast_config::digest::digest_identity;
 
 /// Whether `id` is from digest credentials without a colon. Their user name is the whole secret.
 pub(crate) fn reveals_secret(id: &Id<'_>, algorithm: DigestAlgorithm) -> bool {

@@ -143,7 +143,7 @@ impl ServedClients {
         for change in changes.iter() {
             let znode = Some(change.path.to_string());
             let gone = AuditEvent::of_server(Audited::EphemeralGone, AuditResult::Success);
-            audit.tell(AuditEvent { session: Some(session), znode, ..gone });
+            audit.record(AuditEvent { session: Some(session), znode, ..gone });
         }
     }
 

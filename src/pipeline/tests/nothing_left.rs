@@ -102,7 +102,7 @@ impl Server {
         for _ in 0..60 {
             self.catch_up();
             self.time.pass(Duration::from_millis(50));
-            (0..1000).find(|_| self.turn() == Work::None).expect("it becomes idle");
+            (0..1000).find(|_| self.turn() == Work::Idle).expect("it becomes idle");
         }
     }
 }

@@ -84,11 +84,11 @@ fn run_on_one_thread(
 ) -> Result<(), LogFailure> {
     loop {
         match pipeline.work(stop)? {
-            Work::Done => client.turn(Duration::ZERO, || false),
-            Work::None => {
+            Work::Busy => client.turn(Duration::ZERO, || false),
+            Work::Idle => {
                 client.turn(pipeline.sleep_limit().max(pipeline::SLEEP_MAX), || pipeline.may_sleep(stop))
             }
-            Work::Over => break,
+            Work::Stopped => break,
         }
     }
     while !pipeline.send_stop() || !client.is_stopping() {

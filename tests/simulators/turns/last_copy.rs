@@ -9,7 +9,7 @@ use super::{
 };
 use zkfast_mutation::Mutation;
 
-/// Rounds of some ten milliseconds: an election and some writes.
+/// Rounds of about 10 ms each: enough for an election and some writes.
 pub const ROUNDS: usize = 800;
 
 pub fn go_on(world: &mut World, writers: &mut [Writer], rounds: usize) {
@@ -22,7 +22,7 @@ pub fn go_on(world: &mut World, writers: &mut [Writer], rounds: usize) {
     }
 }
 
-/// Whether the last copy is there in the end, to its last write.
+/// Whether the last copy survives, including its last write.
 pub fn survives(seed: u64, left_out: Option<Mutation>) -> bool {
     let plan = Plan::from_seed(seed);
     let shape = Shape { servers: 3, tick_ms: TICK_MS, sends_snapshots: seed % 2 == 1, ..plan.shape };
@@ -35,7 +35,7 @@ pub fn survives(seed: u64, left_out: Option<Mutation>) -> bool {
     go_on(&mut world, &mut [], ROUNDS);
     (0..3).for_each(|index| world.halt(index));
     let written = world.stat(2, "/own0").expect("there was time to write");
-    // They elect one another a few times, and so come to later epochs than the third.
+    // They hold a few elections, and so reach later epochs than the third server.
     for number in 1..=3 {
         let is_first = number == 1;
         (0..2).for_each(|index| world.resume(index, is_first));

@@ -1,5 +1,5 @@
-//! A client that takes a lock as kazoo's `Lock` does, holds it for a while, and believes that it has it for as long as it is told
-//! that it is connected.
+//! A client that takes a lock as kazoo's `Lock` does, and holds it for a while. It considers itself the
+//! holder for as long as it is connected.
 
 use super::{
     session::{Answer, Heard, Session},
@@ -17,18 +17,18 @@ const EPHEMERAL_SEQUENTIAL: i32 = 3;
 pub enum Asked {
     /// The node of the lock.
     Lock,
-    /// The own node among those that want it.
+    /// This client's node among the contenders.
     Create,
-    /// Who wants it.
+    /// The list of contenders.
     List,
-    /// Whether the one before is there still.
+    /// Whether the preceding contender still exists.
     Before,
     Release,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Stage {
-    /// It wants nothing, or is about to ask.
+    /// No request is in flight.
     Idle,
     /// It waits for an answer or an event.
     Waits,
@@ -47,7 +47,7 @@ pub struct Locker {
     pub holds: u64,
 }
 
-/// Numbers of clients that come in place of one another are so far apart.
+/// The distance between the numbers of a client and of its replacement.
 const LIVES: usize = 16;
 
 impl Locker {
@@ -55,14 +55,14 @@ impl Locker {
         Self { number, session: Session::new(timeout_ms), stage: Stage::Idle, own: None, holds: 0 }
     }
 
-    /// The client is gone with its machine: nobody ends its session. Another one takes its place.
+    /// The client crashes without closing its session, and a new client replaces it.
     pub fn die(&mut self) {
         self.number += LIVES;
         self.session.die();
         (self.stage, self.own) = (Stage::Idle, None);
     }
 
-    /// Whether it believes that nobody else has the lock.
+    /// Whether this client considers itself the holder of the lock.
     pub fn believes(&self, now_ms: u64) -> bool {
         matches!(self.stage, Stage::Holds { .. }) && self.session.is_connected(now_ms)
     }
@@ -81,7 +81,7 @@ impl Locker {
         match self.stage {
             Stage::Idle if self.session.outstanding() == 0 => self.list(world),
             Stage::Holds { until_ms } if world.now_ms >= until_ms => self.release(world),
-            // When nothing is broken any more, each is to have it once.
+            // After the faults have ended, each client must get the lock once.
             Stage::Holds { .. } if world.recovers && world.chance(20) => self.release(world),
             _ => {}
         }
@@ -120,7 +120,7 @@ impl Locker {
                 (self.stage, self.own) = (Stage::Idle, None);
                 self.create(world, LOCK.to_owned(), 0, Asked::Lock);
             }
-            // What it had it still has. What was asked and not answered it looks for.
+            // A holder keeps its lock. The outcome of an unanswered request has to be looked up.
             Heard::Connected { is_new: false } if matches!(self.stage, Stage::Holds { .. }) => {}
             Heard::Connected { is_new: false } => self.list(world),
             Heard::Lost => {}
@@ -143,7 +143,7 @@ impl Locker {
             (Asked::List, ErrorCode::OK) => self.look(world, answer.names),
             (Asked::Before, ErrorCode::OK) => {}
             (Asked::Before, ErrorCode::NO_NODE) => self.list(world),
-            // The server is behind the one that made the lock's node.
+            // The server lags behind the one that created the lock's node.
             (Asked::List, ErrorCode::NO_NODE) => self.create(world, LOCK.to_owned(), 0, Asked::Lock),
             (Asked::Lock | Asked::Create | Asked::Release, ErrorCode::SYSTEM_ERROR) if world.was_full => {
                 self.stage = Stage::Idle;
@@ -152,7 +152,7 @@ impl Locker {
         }
     }
 
-    /// Who is first has it; everybody else waits for the one before.
+    /// The first contender holds the lock. Every other contender waits for its predecessor.
     fn look(&mut self, world: &mut World, mut names: Vec<String>) {
         let prefix = format!("c{}-", self.number);
         names.sort_by_key(|name| name.rsplit('-').next().map(str::to_owned));

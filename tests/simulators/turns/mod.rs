@@ -1,10 +1,12 @@
-//! Whole servers without threads: their pipelines, client cores, logs, disks and clocks, the links between them and their clients'
-//! connections take turns in an order that a seed decides. Clients pipeline, break off, come back on another core or another
-//! server while what they sent before is still on its way, and hold locks; what they were told is held against the servers.
+//! Simulates whole servers without threads. Their pipelines, client cores, logs, disks, clocks and links take
+//! turns in an order that a seed decides. Clients pipeline requests, hold locks, and reconnect to another
+//! core or server while their earlier requests are still in transit. Their replies are checked against the
+//! servers' state.
 //!
-//! `ZKFAST_TURNS_SEEDS=10000 cargo test --release -p simulators turns:: -- --include-ignored` for longer
-//! runs. `ZKFAST_TURNS_SEED=n` repeats one seed; if it fails it is made as small as it can be, and told.
-//! `ZKFAST_TURNS_LEFT_OUT=name` leaves a precaution of the servers out, by its name in
+//! For longer runs, use
+//! `ZKFAST_TURNS_SEEDS=10000 cargo test --release -p simulators turns: -- --include-ignored`.
+//! `ZKFAST_TURNS_SEED=n` repeats one seed; if it fails, its plan is shrunk and traced.
+//! `ZKFAST_TURNS_LEFT_OUT=name` disables a safeguard of the servers, by its name in
 //! `crates/mutation/src/lib.rs`.
 //!
 //! To split a run, give each process a different first seed in `ZKFAST_TURNS_FROM`.
@@ -39,7 +41,7 @@ mod world;
 mod writer;
 
 use plan::Plan;
-use run::{Figures, run};
+use run::{Statistics, run};
 use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     ops::Range,
@@ -52,7 +54,7 @@ fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// The seed that somebody asks for, or a share of those of a run.
+/// The seed in `ZKFAST_TURNS_SEED`, or this process's share of a run's seeds.
 fn seeds(one_in: u64) -> Range<u64> {
     let from = setting("ZKFAST_TURNS_FROM").unwrap_or(0);
     match setting("ZKFAST_TURNS_SEED") {
@@ -61,14 +63,14 @@ fn seeds(one_in: u64) -> Range<u64> {
     }
 }
 
-/// The precaution that is to be left out, if somebody asks for that.
+/// The safeguard that `ZKFAST_TURNS_LEFT_OUT` disables, if any.
 fn left_out() -> Option<Mutation> {
     let name = std::env::var("ZKFAST_TURNS_LEFT_OUT").ok()?;
     Some(Mutation::named(&name).unwrap_or_else(|| panic!("one of {:?}", Mutation::ALL)))
 }
 
-/// What came of a plan, or what went wrong.
-fn try_run(plan: &Plan) -> Result<Figures, String> {
+/// Runs a plan, and returns its results or its error.
+fn try_run(plan: &Plan) -> Result<Statistics, String> {
     caught(|| run(plan.clone()))
 }
 
@@ -79,13 +81,13 @@ fn caught<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     })
 }
 
-/// Tells what goes wrong with a plan, with as little around it as can be.
-fn tell(mut plan: Plan, trouble: &str) {
-    // The same trouble has the same words, with other numbers.
-    fn words(trouble: &str) -> impl Iterator<Item = &str> {
-        trouble.split(' ').filter(|word| !word.contains(|char: char| char.is_ascii_digit()))
+/// Shrinks a failing plan as far as possible, and reports the failure.
+fn tell(mut plan: Plan, failure: &str) {
+    // Two errors count as the same if they differ only in their numbers.
+    fn words(failure: &str) -> impl Iterator<Item = &str> {
+        failure.split(' ').filter(|word| !word.contains(|char: char| char.is_ascii_digit()))
     }
-    let fails_alike = |plan: &Plan| try_run(plan).is_err_and(|other| words(&other).eq(words(trouble)));
+    let fails_alike = |plan: &Plan| try_run(plan).is_err_and(|other| words(&other).eq(words(failure)));
     let hook = take_hook();
     set_hook(Box::new(|_| {}));
     while let Some(smaller) = plan.smaller().into_iter().find(fails_alike) {
@@ -97,23 +99,23 @@ fn tell(mut plan: Plan, trouble: &str) {
     println!("{plan:?}: {told:?}");
 }
 
-/// S18, S19, C12, W16. Danger: in some order of turns that no test with sockets comes to, answers overtake one another, a client
-/// reads older state than another client was told of, what came over a connection that its client has left lands on newer
-/// writes, two clients hold one lock, or somebody is never answered.
+/// S18, S19, C12, W16. Danger: in an order of turns that tests with sockets do not reach, replies are
+/// reordered, a client reads older state than another client has seen, a request from an abandoned connection
+/// overwrites newer writes, two clients hold one lock, or a request is never answered.
 #[test]
 fn clients_see_consistent_results_under_any_schedule() {
     let mut runs = 0;
-    let (mut total, mut failed, begun) = (Figures::default(), Vec::<u64>::new(), Instant::now());
+    let (mut total, mut failed, begun) = (Statistics::default(), Vec::<u64>::new(), Instant::now());
     for seed in seeds(1) {
         runs += 1;
         let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed).mostly_with_changes() };
         match try_run(&plan) {
-            Ok(figures) => total.add(figures),
-            Err(trouble) => {
-                println!("ZKFAST_TURNS_SEED={seed}: {trouble}: {plan:?}");
+            Ok(statistics) => total.add(statistics),
+            Err(failure) => {
+                println!("ZKFAST_TURNS_SEED={seed}: {failure}: {plan:?}");
                 failed.push(seed);
                 if setting("ZKFAST_TURNS_SEED").is_some() {
-                    tell(plan, &trouble);
+                    tell(plan, &failure);
                 }
                 if left_out().is_some() {
                     break;
@@ -152,11 +154,11 @@ fn clients_do_not_notice_leader_changes() {
             |plan: Plan| plan.with_leader_changes().with_changes(),
         ] {
             let plan = Plan { left_out: left_out(), ..focus(Plan::from_seed(seed)) };
-            if let Err(trouble) = try_run(&plan) {
+            if let Err(failure) = try_run(&plan) {
                 if setting("ZKFAST_TURNS_SEED").is_some() {
-                    tell(plan.clone(), &trouble);
+                    tell(plan.clone(), &failure);
                 }
-                panic!("ZKFAST_TURNS_SEED={seed}: {trouble}: {plan:?}");
+                panic!("ZKFAST_TURNS_SEED={seed}: {failure}: {plan:?}");
             }
         }
     }
@@ -172,15 +174,15 @@ fn new_sessions_do_not_depend_on_the_first_lease() {
 /// Danger: backups, overlapping snapshots, observer masters and cleanup jobs each work alone, and damage data where they meet.
 #[test]
 fn data_stays_intact_with_all_features_at_once() {
-    let (mut total, mut failed) = (Figures::default(), Vec::new());
+    let (mut total, mut failed) = (Statistics::default(), Vec::new());
     for seed in seeds(6) {
         let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed).with_all_features() };
         match try_run(&plan) {
-            Ok(figures) => total.add(figures),
-            Err(trouble) => {
-                failed.push(format!("ZKFAST_TURNS_SEED={seed}: {trouble}"));
+            Ok(statistics) => total.add(statistics),
+            Err(failure) => {
+                failed.push(format!("ZKFAST_TURNS_SEED={seed}: {failure}"));
                 if setting("ZKFAST_TURNS_SEED").is_some() {
-                    tell(plan, &trouble);
+                    tell(plan, &failure);
                 }
             }
         }
@@ -195,16 +197,16 @@ fn data_stays_intact_with_all_features_at_once() {
 #[test]
 #[ignore = "slow"]
 fn damaged_servers_return_by_themselves() {
-    let (mut total, mut failed) = (Figures::default(), Vec::new());
+    let (mut total, mut failed) = (Statistics::default(), Vec::new());
     // In the added seeds, a wrong snapshot ends with a failed transaction, which has no digest.
     for seed in seeds(3).chain([747_217_080, 747_217_081]) {
         let plan = Plan { left_out: left_out(), ..Plan::from_seed(seed).with_damage() };
         match try_run(&plan) {
-            Ok(figures) => total.add(figures),
-            Err(trouble) => {
-                failed.push(format!("ZKFAST_TURNS_SEED={seed}: {trouble}"));
+            Ok(statistics) => total.add(statistics),
+            Err(failure) => {
+                failed.push(format!("ZKFAST_TURNS_SEED={seed}: {failure}"));
                 if setting("ZKFAST_TURNS_SEED").is_some() {
-                    tell(plan, &trouble);
+                    tell(plan, &failure);
                 }
             }
         }
@@ -224,7 +226,7 @@ fn damage_does_not_cost_the_last_intact_copy() {
     }
 }
 
-/// Danger: the only copy of the data is cut away, because the others that have begun anew are a quorum, in a later epoch.
+/// Danger: the only copy of the data is truncated, because the wiped servers form a quorum in a later epoch.
 #[test]
 fn the_last_copy_of_the_data_stays() {
     for seed in seeds(10) {
@@ -232,7 +234,8 @@ fn the_last_copy_of_the_data_stays() {
     }
 }
 
-/// Danger: what a long run has found is gone when its seed is played again: the order of a hash table or the machine's clock has a say.
+/// Danger: a failure cannot be reproduced from its seed, because it depends on the order of a hash table or
+/// on the machine's clock.
 #[test]
 fn a_seed_plays_the_same_again() {
     for seed in seeds(10) {

@@ -1,8 +1,9 @@
-//! The simulator's own proof: with any one of these precautions left out, some seed goes wrong.
+//! Tests the simulator: with any one safeguard disabled, some seed must fail.
 //!
-//! The search begins at a seed that is known to find it, and goes round all below 10,000: a change of the servers that moves the
-//! seeds makes this slower, not wrong, and it prints the new ones. `ZKFAST_TURNS_FROM=0` searches from the beginning, and
-//! `ZKFAST_TURNS_LEFT_OUT=name` for one precaution alone. A `ZKFAST_TURNS_FROM` of 10,000 or more does not move the search.
+//! The search starts at a seed that is known to fail, and wraps around at 10,000. If a change of the servers
+//! moves the seeds, the test only takes longer, and prints the new seeds. `ZKFAST_TURNS_FROM=0` searches from
+//! the beginning, and a value of 10,000 or more is ignored. `ZKFAST_TURNS_LEFT_OUT=name` selects one
+//! safeguard.
 
 use super::{
     caught, damage, last_copy, late_resumption,
@@ -13,7 +14,7 @@ use zkfast_mutation::Mutation;
 
 const SEEDS: u64 = 10_000;
 
-/// Precautions by their names, each with a seed that goes wrong without it.
+/// Safeguards by name, each with a seed that fails without it.
 const KNOWN: &[(&str, u64)] = &[
     ("LeftConnectionObeyed", 43),
     ("DiskAwaited", 28),
@@ -35,10 +36,10 @@ const KNOWN: &[(&str, u64)] = &[
     ("LaneOvertaken", 1115),
 ];
 
-/// Turns an ordinary plan into one about something that ordinary plans seldom come to.
+/// Adapts a plan to a situation that ordinary plans rarely reach.
 type Focus = fn(Plan) -> Plan;
 
-/// The same for those that need such plans.
+/// Safeguards that need such a plan.
 const FOCUSED: &[(&str, Focus, u64)] = &[
     ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 877),
     ("LeaseWithoutReceipt", Plan::with_slow_links, 347),
@@ -55,28 +56,28 @@ const FOCUSED: &[(&str, Focus, u64)] = &[
     ("TouchesUnawaited", Plan::with_stalls, 1141),
 ];
 
-/// The same for those that keep the last copy of the data.
+/// Safeguards that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
     &[("ForeignImageTaken", 21), ("CommittedGivenUp", 2), ("ProvenForgotten", 0)];
 
-/// The same for those that keep a damaged server from voting.
+/// Safeguards that keep a damaged server from voting.
 const OF_DAMAGE: &[(&str, u64)] =
     &[("ShortLogTrusted", 0), ("WrongTreeTrusted", 1), ("WrongMemberStands", 1), ("EmptyMemberVotes", 2)];
 const OF_JOINING: &[(&str, u64)] = &[("EqualZxidsTrusted", 0)];
 
-/// The same for a resumption that comes late.
+/// Safeguards for a late resumption.
 const OF_RESUMING: &[(&str, u64)] = &[("OwnerAloneHeard", 0)];
 
 /// A fixed sequence of faults. The seed decides only the order of turns.
 type Scenario = fn(u64, Option<Mutation>);
 
-/// Precautions that random faults do not reach, each with a scenario that loses a write without it.
+/// Safeguards that random faults do not reach, each with a scenario that loses a write without it.
 const DIRECTED: &[(&str, Scenario)] = &[
     ("LostLearnerObeyed", stale_writes::queued_for_a_lost_learner),
     ("FormerRoleObeyed", stale_writes::submitted_in_a_former_role),
 ];
 
-/// Danger: a precaution can be left out, and nobody looks for it.
+/// Danger: a safeguard can be disabled, and no test checks that the simulator detects it.
 #[test]
 fn each_mutation_is_listed() {
     for name in Mutation::OF_SERVER.iter().map(|mutation| format!("{mutation:?}")) {
@@ -92,17 +93,17 @@ fn each_mutation_is_listed() {
     }
 }
 
-fn find_each(known: &[(&str, u64)], trouble: impl Fn(u64, Option<Mutation>) -> Option<String>) {
+fn find_each(known: &[(&str, u64)], failure: impl Fn(u64, Option<Mutation>) -> Option<String>) {
     for (name, known) in known {
         let left_out = Some(Mutation::named(name).expect("a precaution"));
         if super::left_out().is_some_and(|chosen| Some(chosen) != left_out) {
             continue;
         }
         let from = setting("ZKFAST_TURNS_FROM").filter(|from| *from < SEEDS).unwrap_or(*known);
-        let found = (from..SEEDS).chain(0..from).find_map(|seed| Some((seed, trouble(seed, left_out)?)));
+        let found = (from..SEEDS).chain(0..from).find_map(|seed| Some((seed, failure(seed, left_out)?)));
         let (seed, told) = found.unwrap_or_else(|| panic!("no seed notices {name}"));
         println!("{name} is found by seed {seed}: {told}");
-        assert_eq!(trouble(seed, None), None, "seed {seed} goes wrong with all precautions, too");
+        assert_eq!(failure(seed, None), None, "seed {seed} goes wrong with all precautions, too");
     }
 }
 
@@ -126,7 +127,7 @@ fn each_disabled_safeguard_for_rare_faults_is_detected() {
 fn discarding_the_last_copy_is_detected() {
     find_each(OF_LAST_COPY, |seed, left_out| match caught(|| last_copy::survives(seed, left_out)) {
         Ok(survives) => (!survives).then(|| "the last copy is gone".to_owned()),
-        Err(trouble) => Some(trouble),
+        Err(failure) => Some(failure),
     });
 }
 

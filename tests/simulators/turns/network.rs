@@ -1,6 +1,6 @@
-//! The links between the servers: packets and votes that take their time, wait while a way is blocked, and are lost with their
-//! connection. A connection keeps the order of what is sent on it, as TCP does, but heartbeats overtake what has not left the
-//! sender's queue yet.
+//! The simulated links between the servers. Packets and votes are delayed, wait while their direction is
+//! blocked, and are lost with their connection. A connection keeps its order, as TCP does, but heartbeats
+//! overtake the packets that are still in the sender's queue.
 
 use crate::simulated::batches::leading_batch;
 use crate::simulated::disk::Random;
@@ -20,14 +20,14 @@ use zkfast::{
 use zkfast_wire::{Notification, Packet, ServerId, Zxid, quorum::Direction};
 use zkfast_zab::{Event, LinkId};
 
-/// Between two attempts to connect two servers for their votes.
+/// The pause between two attempts to open an election connection.
 const DIAL_PAUSE_MS: u64 = 100;
 
-/// How long a leader behind a blocked way is dialled.
+/// The timeout for dialing a leader over a blocked direction.
 const DIAL_LIMIT_MS: u64 = 2000;
 
-/// For so long a server is heard by one that it does not hear. Then its TCP, to which nothing is acknowledged, sends the oldest
-/// bytes again and nothing else.
+/// For this long, a server's packets still arrive although the opposite direction is blocked. Then its TCP,
+/// which gets no acknowledgements, only retransmits the oldest bytes.
 const UNHEARD_MS: u64 = 300;
 
 /// Messages of one link that are read in one turn.
@@ -47,8 +47,8 @@ fn index_of(id: ServerId) -> usize {
 #[derive(Debug)]
 enum Message {
     Packet(Packet),
-    /// SNAP, and the snapshot behind it.
-    Image(Zxid, Bytes),
+    /// SNAP, and the snapshot that follows it.
+    Snapshot(Zxid, Bytes),
     /// The other side has closed the connection.
     End,
 }
@@ -61,7 +61,7 @@ impl Message {
                 packet.encode(&mut bytes);
                 bytes.len() as u64
             }
-            Self::Image(_, snapshot) => snapshot.len() as u64,
+            Self::Snapshot(_, snapshot) => snapshot.len() as u64,
             Self::End => 0,
         }
     }
@@ -88,9 +88,9 @@ struct Throttle {
 struct Side {
     server: usize,
     is_open: bool,
-    /// On the way here, with the time of arrival.
+    /// Messages in transit to this side, with their times of arrival.
     coming: VecDeque<(u64, Message)>,
-    /// The snapshot that follows the last packet; nothing behind it is read before it is taken over.
+    /// The snapshot that follows the last packet. Nothing after it is read until it is installed.
     snapshot: Option<Bytes>,
     is_held: bool,
 }
@@ -102,19 +102,19 @@ struct Pair {
     dial_at_ms: u64,
 }
 
-/// What one server's links have to tell besides packets.
+/// The events of one server's links, other than packets.
 #[derive(Default)]
 struct WorkQueue {
     is_up: bool,
-    /// Nothing arrives before.
+    /// Nothing arrives before this time.
     due_ms: u64,
-    /// With the time at which each is to be heard.
+    /// Each with its time of delivery.
     events: Vec<(u64, Event)>,
     /// The leader that is dialled, and since when.
     dialled: Option<(usize, u64)>,
     /// That dial goes to `observerMasterPort`.
     dials_master: bool,
-    /// Votes on the way here, by sender.
+    /// Votes in transit to this server, by sender.
     votes: Vec<VecDeque<(u64, Notification)>>,
     /// The newest vote for each server without a connection.
     unsent: Vec<Option<Notification>>,
@@ -137,7 +137,7 @@ pub struct Network {
     pub relayed: u64,
     queues: Vec<WorkQueue>,
     pairs: Vec<Pair>,
-    /// By number of the link: the one who dialled, then the other.
+    /// By the link's number: the side that dialed, then the other side.
     links: Vec<[Side; 2]>,
     /// `blocked[from][to]`: since when, if it is.
     blocked: Vec<Vec<Option<u64>>>,
@@ -181,13 +181,13 @@ impl Network {
         }
     }
 
-    // What happens to servers and ways.
+    // Faults of servers and links.
 
     pub fn start(&mut self, server: usize) {
         self.queues[server].is_up = true;
     }
 
-    /// The server's process is gone, and its connections with it, as far as anybody can notice.
+    /// Ends the server's process, and closes its connections.
     pub fn stop(&mut self, server: usize) {
         let servers = self.queues.len();
         let votes = (0..servers).map(|_| VecDeque::new()).collect();
@@ -248,7 +248,7 @@ impl Network {
         self.blocked[from][to].is_some() || self.blocked[to][from].is_some_and(is_given_up)
     }
 
-    /// Every way is open again. Some connections have not lived through it.
+    /// Unblocks all directions. Some connections break instead of resuming.
     pub fn heal(&mut self) {
         let servers = self.queues.len();
         for link in 0..self.links.len() {
@@ -285,7 +285,7 @@ impl Network {
 
     fn break_link(&mut self, link: usize) {
         for side in &mut self.links[link] {
-            // What was on its way is lost.
+            // Messages in transit are lost.
             side.coming.clear();
             if side.is_open {
                 side.coming.push_back((self.now_ms, Message::End));
@@ -294,7 +294,7 @@ impl Network {
         }
     }
 
-    /// This side is closed; the other one hears of it behind all that was sent.
+    /// Closes this side. The other side notices that after it has received all earlier messages.
     fn close(&mut self, link: usize, side: usize) {
         let at_ms = self.arrival_ms();
         let [this, other] = match (&mut self.links[link], side) {
@@ -326,7 +326,7 @@ impl Network {
         }
     }
 
-    /// Connects servers that want to be.
+    /// Completes the connection attempts that can succeed.
     pub fn tend(&mut self) {
         let servers = self.queues.len();
         for one in 0..servers {
@@ -378,7 +378,7 @@ impl Network {
         self.queues[to].expect(at_ms);
     }
 
-    // What links do for their server.
+    // The operations that a server calls.
 
     fn side_of(&self, link: LinkId, server: usize) -> Option<usize> {
         let sides = &self.links[link.0 as usize];
@@ -471,7 +471,7 @@ impl Network {
             let Some((_, message)) = side.coming.pop_front_if(|(at_ms, _)| *at_ms <= now_ms) else { return };
             match message {
                 Message::Packet(packet) => events.push(Event::Packet { link, packet }),
-                Message::Image(zxid, snapshot) => {
+                Message::Snapshot(zxid, snapshot) => {
                     (side.snapshot, side.is_held) = (Some(snapshot), true);
                     events.push(Event::Packet { link, packet: Packet::Snap { zxid } });
                 }
@@ -485,15 +485,15 @@ impl Network {
     }
 }
 
-/// The links of one life of a server.
+/// The links of a server, from one start to the next crash.
 pub struct SimulatedLinks {
     server: usize,
     network: Rc<RefCell<Network>>,
     given_up: GivenUp,
     waker: Waker,
-    /// The links on which packets have arrived since the pipeline last asked.
+    /// The links on which packets have arrived since the pipeline's last poll.
     receiving: BTreeSet<LinkId>,
-    /// Makes the log's files what the disk has, for who reads history from them.
+    /// Copies the simulated disk into the log's files, for the code that reads history from them.
     lay_down: Box<dyn Fn()>,
 }
 
@@ -604,7 +604,7 @@ impl PeerLinks for SimulatedLinks {
         {
             let rest = bytes.slice(taken..);
             if let Packet::Snap { zxid } = packet {
-                self.network.borrow_mut().send(link, self.server, Message::Image(zxid, rest));
+                self.network.borrow_mut().send(link, self.server, Message::Snapshot(zxid, rest));
                 break;
             }
             self.send_all(link, [packet]);

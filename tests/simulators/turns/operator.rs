@@ -1,4 +1,4 @@
-//! A client that changes the members, again and again, and what the servers must agree on about them.
+//! A client that repeatedly changes the membership, and the checks that all servers agree on it.
 
 use super::{
     network::id_of,
@@ -138,7 +138,7 @@ impl Operator {
         self.version = shown.version;
     }
 
-    /// Asks for random members, or now and then for two such changes at once.
+    /// Requests a random membership, and sometimes two changes at once.
     pub fn act(&mut self, world: &mut World) {
         if !self.session.is_connected(world.now_ms) || self.session.outstanding() > 1 {
             return;

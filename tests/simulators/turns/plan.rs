@@ -1,17 +1,17 @@
-//! What is decided before a run begins. Each seed has another subset of the faults: one that always hides another would hide it in
-//! some seeds only.
+//! The parameters of a run, which its seed decides. Each seed enables a different subset of the faults, so a
+//! fault that masks another does so only for some seeds.
 
 use super::server::{SHIPPED_TICK_MS, Shape, TICK_MS};
 use crate::simulated::disk::Random;
 use zkfast_mutation::Mutation;
 
-/// A pipeline that limps takes turns for so long, and none for so long.
+/// A limping pipeline alternately runs and stalls for this long.
 pub const LIMPS_MS: [u64; 2] = [200, 1500];
 
 /// A tick that is longer than the shortest sessions, and than half of all.
 const LONG_TICK_MS: u32 = 6000;
 
-/// Something that goes wrong around a server.
+/// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// A machine loses power.
@@ -20,7 +20,7 @@ pub enum Fault {
     CrashAll,
     /// One server is cut off from the others, not from its clients.
     Partition,
-    /// What one server says does not reach another one.
+    /// One server's packets do not reach another server.
     OneWay,
     /// A connection between two servers breaks.
     BreakLink,
@@ -44,9 +44,9 @@ pub enum Fault {
     StalledPipeline,
     /// A whole process gets none.
     StoppedProcess,
-    /// Somebody sets a server's calendar.
+    /// A server's wall clock is stepped.
     Calendar,
-    /// The leader is asked to hand over.
+    /// The leader gets a request to hand over.
     Handover,
     /// The leader is killed, if all servers serve.
     KillLeader,
@@ -82,7 +82,7 @@ impl Fault {
         matches!(self, Self::Partition | Self::OneWay | Self::BreakLink | Self::Reset | Self::Throttle)
     }
 
-    /// Whether a learner may lose its link by it, while its leader goes on.
+    /// Whether this fault can end a learner's link while the leader keeps leading.
     const fn ends_links(self) -> bool {
         matches!(
             self,
@@ -98,18 +98,18 @@ impl Fault {
         )
     }
 
-    /// Whether what a server tells its leader may be lost while it speaks to its clients.
+    /// Whether a server's messages to its leader may be lost while it still serves clients.
     const fn silences(self) -> bool {
         matches!(self, Self::Partition | Self::OneWay | Self::StalledPipeline | Self::Reset | Self::Throttle)
     }
 }
 
-/// Something that stays broken to the end, on the first machine: everybody must get on all the same.
+/// A fault of the first machine that lasts until the end. All clients must still make progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lasting {
     /// The disk completes nothing.
     HangingDisk,
-    /// The disk takes snapshots for ever.
+    /// Snapshots never complete.
     HangingSnapshots,
     /// The first client core gets no CPU.
     StalledCore,
@@ -132,17 +132,18 @@ pub struct Plan {
     pub value_bytes: usize,
     /// Of all sessions.
     pub timeout_ms: u64,
-    /// Of so many rounds a writer acts in one. Near a fault, and when it has just been connected, it does in every other one.
+    /// A writer acts in one of this many rounds. Near a fault, and just after it has connected, it acts in
+    /// every second round.
     pub acts_one_in: u64,
-    /// Requests of a writer that are under way at most.
+    /// The most requests that a writer has in flight.
     pub outstanding_max: u64,
-    /// Of so many rounds a disk completes a write in one, from the beginning.
+    /// From the start, a disk completes a write in one of this many rounds.
     pub disk_rounds: u64,
-    /// Of so many turns that a client core could take it leaves one out.
+    /// A client core skips one of this many turns.
     pub skips_one_in: u64,
-    /// Of so many times that a client could act it breaks off once.
+    /// A client drops its connection in one of this many actions.
     pub moves_one_in: u64,
-    /// Somebody keeps the lock for so long at most.
+    /// The longest time for which a client holds the lock.
     pub holds_ms_max: u64,
     pub faults: Vec<Fault>,
     pub lasting: Option<Lasting>,
@@ -156,7 +157,7 @@ pub struct Plan {
     /// Mean time between two faults, and how long one lasts at most.
     pub fault_every_ms: u64,
     pub fault_ms_max: u64,
-    /// For so long there are faults.
+    /// Faults are injected for this long.
     pub active_ms: u64,
     /// Time that passes between two rounds at most.
     pub round_ms_max: u64,
@@ -182,7 +183,7 @@ impl Plan {
         };
         let lasting = match random.below(12) {
             0 if servers > 1 => Some(Lasting::HangingDisk),
-            // What waits for snapshots, a cut of the log for example, would wait for ever.
+            // Work that waits for a snapshot, such as a truncation of the log, would wait forever.
             1 if servers == 1 => Some(Lasting::HangingSnapshots),
             2 if shape.cores > 1 || servers > 1 => Some(Lasting::StalledCore),
             3 => Some(Lasting::LimpingPipeline),
@@ -481,7 +482,7 @@ impl Plan {
         }
     }
 
-    /// How long it may take until a leader hears of a session that another server has heard of, milliseconds.
+    /// The longest time until a leader learns of a touch that another server has received, milliseconds.
     pub fn reports_ms(&self) -> u64 {
         let limps_ms = if self.lasting == Some(Lasting::LimpingPipeline) { LIMPS_MS.iter().sum() } else { 0 };
         // A server that nobody hears of tells nobody for longer that all is well.
@@ -498,7 +499,7 @@ impl Plan {
         before_ms + limps_ms + silent_ms.max(stalled_ms)
     }
 
-    /// Plans that differ from this one by having less of something.
+    /// The plans that are smaller than this one in one parameter, for shrinking.
     pub fn smaller(&self) -> Vec<Self> {
         let mut plans = Vec::new();
         let mut add = |change: &dyn Fn(&mut Self)| {

@@ -1,4 +1,5 @@
-//! One run: clients and faults for a while, then whatever was broken works again, or a minority dies for good, and everybody must get on.
+//! One run of the simulator. Clients and faults run for a while. Then all faults end, or a minority stops
+//! permanently, and every client must make progress.
 
 use super::{
     backups::Backups,
@@ -12,19 +13,20 @@ use super::{
 use zkfast_wire::Ensemble;
 use zkfast_zab::Quorum;
 
-/// How long it may take until everybody gets on again, milliseconds: the timeouts of sessions that are gone, an election or two,
-/// and the waits in between.
+/// The deadline for every client to make progress again, milliseconds. It covers the timeouts of abandoned
+/// sessions, one or two elections, and the waits in between.
 const RECOVERY_MS: u64 = 120_000;
 
 /// How long the operator may try to begin the reconfig during which servers die for good, milliseconds.
 const LAST_CHANGE_MS: u64 = 3000;
 
-/// Old versions that a server may keep: those that it has not got round to freeing, and one of each node for a snapshot.
+/// The old versions that a server may keep: those that it has not freed yet, and one of each node for a
+/// snapshot.
 const VERSIONS_MAX: usize = 300;
 
-/// What came of runs.
+/// Statistics of one or more runs.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Figures {
+pub struct Statistics {
     pub answers: u64,
     /// How often a session came back.
     pub moves: u64,
@@ -54,7 +56,7 @@ pub struct Figures {
     pub relayed: u64,
 }
 
-impl Figures {
+impl Statistics {
     pub fn add(&mut self, other: Self) {
         self.answers += other.answers;
         self.moves += other.moves;
@@ -112,7 +114,7 @@ impl Clients {
         assert!(believers <= 1, "{believers} clients hold one lock");
     }
 
-    /// What each of them has achieved.
+    /// The progress of each client.
     fn achieved(&self) -> impl Iterator<Item = u64> {
         let written = self.writers.iter().map(|writer| writer.written);
         written.chain(self.lockers.iter().map(|locker| locker.holds))
@@ -157,7 +159,7 @@ fn are_needed(world: &World, down: &[usize]) -> bool {
     })
 }
 
-pub fn run(plan: Plan) -> Figures {
+pub fn run(plan: Plan) -> Statistics {
     let mut world = World::new(plan);
     let plan = world.plan.clone();
     let mut clients = Clients {
@@ -187,7 +189,7 @@ pub fn run(plan: Plan) -> Figures {
         }
     }
     let (healed_ms, achieved) = (world.now_ms, clients.achieved().collect::<Vec<_>>());
-    // What is old is freed by and by while transactions are applied, and when every core has seen something newer.
+    // Old versions are freed gradually while transactions are applied, once every core has a newer view.
     let all_free = matches!(plan.lasting, None | Some(Lasting::HangingSnapshots));
     let versions = loop {
         world.go_on();
@@ -201,7 +203,8 @@ pub fn run(plan: Plan) -> Figures {
         }
         let waits_ms = world.now_ms - healed_ms;
         if waits_ms >= RECOVERY_MS / 4 {
-            // Who keeps breaking off, and comes to a server that stays broken, loses its session and its place at the lock by itself.
+            // A client that keeps reconnecting to a permanently broken server loses its session, and its
+            // place among the contenders.
             world.plan.moves_one_in = u64::MAX;
             let down = std::mem::take(&mut down);
             if !down.is_empty() && are_needed(&world, &down) {
@@ -215,7 +218,7 @@ pub fn run(plan: Plan) -> Figures {
         );
         assert!(waits_ms < RECOVERY_MS, "{versions} old versions are kept");
     };
-    let mut figures = Figures {
+    let mut statistics = Statistics {
         faults: world.faults,
         left_down,
         overlapped_backups: clients.backups.overlapped,
@@ -227,19 +230,19 @@ pub fn run(plan: Plan) -> Figures {
         deliveries_max: world.deliveries_max,
         versions_max: versions,
         with_full_lanes: u64::from(world.deliveries_max > 0),
-        ..Figures::default()
+        ..Statistics::default()
     };
     for writer in &clients.writers {
-        figures.answers += writer.session.answers;
-        figures.moves += writer.session.moves;
-        figures.ends += writer.session.ends;
-        figures.refusals += writer.refused.len() as u64;
+        statistics.answers += writer.session.answers;
+        statistics.moves += writer.session.moves;
+        statistics.ends += writer.session.ends;
+        statistics.refusals += writer.refused.len() as u64;
     }
     for locker in &clients.lockers {
-        figures.answers += locker.session.answers;
-        figures.moves += locker.session.moves;
-        figures.ends += locker.session.ends;
-        figures.holds += locker.holds;
+        statistics.answers += locker.session.answers;
+        statistics.moves += locker.session.moves;
+        statistics.ends += locker.session.ends;
+        statistics.holds += locker.holds;
     }
-    figures
+    statistics
 }

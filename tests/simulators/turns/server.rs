@@ -1,4 +1,4 @@
-//! One server: its pipeline and its client cores, each of which takes a turn when it is told, over what its disk has kept.
+//! One simulated server. The world decides when its pipeline and each of its client cores take a turn.
 
 use super::{
     network::{Network, SimulatedLinks, id_of},
@@ -52,10 +52,10 @@ pub const SHIPPED_TICK_MS: u32 = 2000;
 /// minSessionTimeout of all runs.
 const TIMEOUT_MS_MIN: u32 = 4000;
 
-/// The log's helper looks at its disk so often if it is asked nothing.
+/// The interval at which the log's helper checks its disk without a request.
 const HELPER_SLEEP_MS: u64 = 100;
 
-/// What all servers of a run have in common.
+/// The settings that all servers of a run share.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub servers: usize,
@@ -95,19 +95,19 @@ struct ProcessTime(&'static ManualTime);
 
 impl Drop for ProcessTime {
     fn drop(&mut self) {
-        self.0.give_work_up();
+        self.0.cancel_work();
     }
 }
 
-/// One life of a server, from a start to the next crash.
+/// A server, from one start to the next crash.
 pub struct Server {
     time: ProcessTime,
     clock: Clock,
     pipeline: Pipeline<SimulatedFlusher>,
     cores: Vec<Core>,
-    /// When each of them looks after its connections next, milliseconds of the server's clock.
+    /// When each client core sweeps its connections next, milliseconds of the server's clock.
     sweeps_ms: Vec<u64>,
-    /// When each of them wakes by itself, the pipeline, and the log's helper; 0 while they are awake.
+    /// When each client core, the pipeline and the log's helper wake by themselves; 0 while they are awake.
     cores_wake_ms: Vec<u64>,
     pipeline_wakes_ms: u64,
     helper_wakes_ms: u64,
@@ -126,8 +126,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts on what lies in `dirs`. `wall_ms` is the time by the calendar.
-    /// With `socket_cores`, the server has no client cores of its own.
+    /// Starts on the files in `dirs`, at the wall clock time `wall_ms`. With `socket_cores`, the caller runs
+    /// the client cores.
     pub fn start(
         index: usize,
         (shape, host): (Shape, &HostConfig),
@@ -322,7 +322,7 @@ impl Server {
         }
     }
 
-    /// Power is lost. What the disk has kept lies in the directory.
+    /// Simulates a power loss, and leaves the surviving data in the directory.
     pub fn crash(self, random: &mut Random) {
         store::lose_power(&self.dirs.logs, random);
     }
@@ -352,7 +352,7 @@ impl Server {
             && !(self.has_read_only_mode && self.registry.status(Word::Ruok).mode == Mode::ReadOnly)
     }
 
-    /// From now on no snapshot gets on.
+    /// Makes all later snapshots hang.
     pub fn hang_snapshots(&self) {
         self.time.0.hang_work();
     }
@@ -361,7 +361,7 @@ impl Server {
         self.registry.is_serving()
     }
 
-    /// Why it waits, as its log and `status` say.
+    /// Why the server waits, as its log and `status` report it.
     pub fn notice(&self) -> Option<String> {
         self.registry.notice()
     }
@@ -406,12 +406,12 @@ impl Server {
         )
     }
 
-    /// Somebody sets the calendar.
+    /// Steps the wall clock.
     pub fn leap(&self, by_ms: i64) {
         self.time.0.leap(by_ms);
     }
 
-    // Who has something to do. The others sleep until their bell rings or their time is up.
+    // Which threads are awake. The others sleep until their bell rings or their timer expires.
 
     pub fn is_pipeline_awake(&self) -> bool {
         self.clock.now_ms() >= self.pipeline_wakes_ms || !self.bells[0].is_asleep()
@@ -435,7 +435,8 @@ impl Server {
         self.cores[index].activate();
     }
 
-    /// Whether the process lives on: one that must cut its log ends where its disk takes nothing.
+    /// Takes a turn of the pipeline, and returns whether the process survives it. A process exits if it must
+    /// truncate its log on a disk without any space.
     pub fn take_pipeline_turn(&mut self) -> bool {
         let work =
             super::caught(|| self.pipeline.work(&self.stop).expect("the simulated disk does not fail"));
@@ -443,12 +444,12 @@ impl Server {
             (self.mount, self.helper_wakes_ms) = (store::mount(&self.dirs.logs), 0);
         }
         match work {
-            Ok(Work::None) => {
+            Ok(Work::Idle) => {
                 std::mem::forget(self.bells[0].fall_asleep(|| self.pipeline.may_sleep(&self.stop)));
                 self.pipeline_wakes_ms =
                     self.clock.now_ms() + u64::from(self.pipeline.sleep_limit().subsec_millis());
             }
-            Ok(Work::Done | Work::Over) => self.pipeline_wakes_ms = 0,
+            Ok(Work::Busy | Work::Stopped) => self.pipeline_wakes_ms = 0,
             Err(why) if why.contains("no storage space") && self.mount.room.get() == Room::None => {
                 return false;
             }
@@ -472,7 +473,7 @@ impl Server {
         *(if count > 0 { &mut self.pipeline_wakes_ms } else { &mut self.helper_wakes_ms }) = 0;
     }
 
-    /// The log's helper does what it has to do.
+    /// Takes a turn of the log's helper.
     pub fn help_log(&mut self, room: Room) {
         let now_ms = self.clock.now_ms();
         if self.mount.help(now_ms, room) {
@@ -488,7 +489,8 @@ impl Server {
         self.cores[core].accepted(SocketAddr::from((Ipv4Addr::LOCALHOST, 4000)))
     }
 
-    /// What has come over a connection is read, as `clients/turn` reads a socket; whether the core takes anything now.
+    /// Passes a connection's input to its core, as the event loop does after a read. Returns false if the
+    /// core accepts no input now.
     pub fn deliver(&mut self, id: ConnectionId, bytes: &[u8], is_over: bool) -> bool {
         let core = &mut self.cores[usize::from(id.core)];
         if !core.wants_input(id) {
@@ -505,8 +507,9 @@ impl Server {
         true
     }
 
-    /// One turn of a client core. `send` is offered what leaves for a connection, and whether it is closed behind that, and says how
-    /// much the socket takes. With `may_idle`, the core becomes idle if it has no work left.
+    /// Takes a turn of a client core. `send` gets a connection's output and whether the connection closes
+    /// after it, and returns how many bytes the socket accepts. With `may_idle`, the core becomes idle if it
+    /// has no work left.
     pub fn take_core_turn(
         &mut self,
         index: usize,

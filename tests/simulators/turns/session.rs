@@ -1,5 +1,5 @@
-//! One client's session, kept as client libraries do: it pings, gives a silent server up, and comes back on another connection,
-//! perhaps to another server.
+//! One client's session, handled as a client library would. It pings, disconnects from a silent server, and
+//! reconnects, possibly to another server.
 
 use super::{model::Access, world::World};
 use std::collections::VecDeque;
@@ -14,7 +14,7 @@ const PAUSE_MS: u64 = 50;
 /// The time for a move's commit on healthy disks, or for the election that interrupts it.
 const RESUMING_MS: u64 = 2000;
 
-/// What a session has heard. `A` is what its client wanted to remember of what it asked.
+/// An event of a session. `A` is the context that the client stored with a request.
 #[derive(Debug)]
 pub enum Heard<A> {
     /// It is connected: a new session, or the one from before.
@@ -30,7 +30,7 @@ pub enum Heard<A> {
     Event,
 }
 
-/// An answer with whatever of it clients here look at.
+/// The parts of a reply that the simulated clients check.
 #[derive(Debug)]
 pub struct Answer {
     pub code: ErrorCode,
@@ -64,7 +64,7 @@ pub struct Session<A> {
     heard_ms: u64,
     said_ms: u64,
     connects_at_ms: u64,
-    /// When the newest word that was answered had been sent.
+    /// When the newest answered request was sent.
     proven_ms: u64,
     /// When the pings were sent that are not answered.
     pinged_ms: VecDeque<u64>,
@@ -97,13 +97,13 @@ impl<A> Session<A> {
         }
     }
 
-    /// Its client is gone, and says nothing any more; another one begins.
+    /// Abandons the session without closing it, and starts a new one.
     pub fn die(&mut self) {
         let Self { answers, moves, ends, .. } = *self;
         *self = Self { answers, moves, ends, ..Self::new(self.timeout_ms) };
     }
 
-    /// Whether its client is told CONNECTED at this moment.
+    /// Whether the client's state is CONNECTED now.
     pub fn is_connected(&self, now_ms: u64) -> bool {
         self.wire.is_some() && !self.is_opening && !self.is_silent(now_ms)
     }
@@ -113,12 +113,12 @@ impl<A> Session<A> {
         now_ms >= self.heard_ms + self.timeout_ms * 2 / 3
     }
 
-    /// What was asked and is not answered.
+    /// The unanswered requests.
     pub fn outstanding(&self) -> usize {
         self.asked.len()
     }
 
-    /// The server that it speaks to.
+    /// The server to which it is connected.
     pub fn server(&self, world: &World) -> Option<usize> {
         self.wire.map(|wire| world.server_of(wire))
     }
@@ -139,13 +139,13 @@ impl<A> Session<A> {
     fn say(&mut self, world: &mut World, xid: Xid, request: &Request<'_>) {
         let mut bytes = Vec::new();
         request.write(xid, &mut bytes);
-        // Right behind what it answers to, the connection may have been closed.
+        // The connection may have been closed right after the reply that caused this request.
         let Some(wire) = self.wire else { return };
         world.send(wire, &bytes);
         self.said_ms = world.now_ms;
     }
 
-    /// Does what a library does by itself, then takes in what the server has said.
+    /// Pings and reconnects as a library would, then reads the server's replies.
     pub fn hear(&mut self, world: &mut World) -> Vec<Heard<A>> {
         let mut heard = Vec::new();
         let Some(wire) = self.wire else {
@@ -158,7 +158,7 @@ impl<A> Session<A> {
         let handshake_ms = self.timeout_ms / world.plan.shape.servers as u64;
         let is_impatient = self.is_opening && world.plan.has_short_handshakes;
         if self.is_silent(world.now_ms) || is_impatient && world.now_ms >= self.said_ms + handshake_ms {
-            // What came too late is not looked at.
+            // Replies that arrive too late are ignored.
             self.leave(world, &mut heard);
             return heard;
         }
@@ -258,13 +258,13 @@ impl<A> Session<A> {
 
     fn opened(&mut self, world: &World, response: &ConnectResponse) -> Heard<A> {
         if response.session == SessionId(0) {
-            // S6. What a server has heard last its leader does not know yet, or never will.
+            // S6. The leader has not received the server's latest touches yet, and may never receive them.
             let silent_ms = world.now_ms - self.proven_ms;
             let least_ms = self.timeout_ms.saturating_sub(world.reports_ms);
             assert!(silent_ms >= least_ms, "{}: ended {silent_ms} ms after it was heard of", self.id);
             self.ends += 1;
             (self.id, self.password) = (SessionId(0), [0; 16]);
-            // The server closes behind its refusal.
+            // The server closes the connection after its refusal.
             return Heard::Ended;
         }
         self.is_opening = false;

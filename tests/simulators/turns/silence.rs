@@ -94,11 +94,11 @@ fn an_idle_ensemble_replaces_a_frozen_leader_after_leader_timeout() {
 pub fn run_seeds(focus: fn(Plan) -> Plan) {
     for seed in seeds(10) {
         let plan = Plan { left_out: left_out(), ..focus(Plan::from_seed(seed)) };
-        if let Err(trouble) = try_run(&plan) {
+        if let Err(failure) = try_run(&plan) {
             if setting("ZKFAST_TURNS_SEED").is_some() {
-                tell(plan.clone(), &trouble);
+                tell(plan.clone(), &failure);
             }
-            panic!("ZKFAST_TURNS_SEED={seed}: {trouble}: {plan:?}");
+            panic!("ZKFAST_TURNS_SEED={seed}: {failure}: {plan:?}");
         }
     }
 }

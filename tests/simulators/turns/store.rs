@@ -1,7 +1,8 @@
-//! The data directory of one server over a disk that forgets what was not synced.
+//! The data directory of one server, on a disk that loses unsynced writes.
 //!
-//! The log is written to the simulated disk; snapshots, epochs and the rest go to a directory in memory. Whoever reads the log's
-//! files, at a start, before a cut or to send history, finds there what the disk has.
+//! The log is written to the simulated disk. Snapshots, epochs and the other files go to a directory in
+//! memory. Before the log's files are read (at a start, before a truncation, or to send history), the
+//! simulated disk is copied into that directory.
 
 use super::network::SimulatedLinks;
 use crate::simulated::{
@@ -36,13 +37,13 @@ use zkfast_zab::{Condition, Health};
 /// Small, so that a run fills several segments.
 const SEGMENT_BYTES: u64 = 160 << 10;
 
-/// What is left of a disk.
+/// The free space of a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Room {
     Plenty,
-    /// What the log has reserved.
+    /// Only the space that the log has reserved.
     Reserved,
-    /// Not even that, as behind a snapshot of the volume.
+    /// Not even the reserved space, as after a snapshot of the volume.
     None,
 }
 
@@ -53,7 +54,7 @@ pub struct Mount {
     older: Vec<String>,
     pub disk: Disk,
     pub room: Cell<Room>,
-    /// The log was opened anew, and has another one.
+    /// The log was reopened, and now uses another mount.
     pub is_replaced: Cell<bool>,
     begun: Instant,
     helper: Arc<Mutex<Helper>>,
@@ -64,7 +65,7 @@ impl Mount {
         self.helper.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The helper does all that it has to do, or looks ahead; whether there was anything.
+    /// Runs the log's helper until it is idle. Returns whether it had work.
     pub fn help(&self, now_ms: u64, room: Room) -> bool {
         let now = self.begun + Duration::from_millis(now_ms);
         if self.room.replace(room) != room {
@@ -89,7 +90,7 @@ pub fn mount(logs: &Path) -> Rc<Mount> {
     MOUNTS.with_borrow(|mounts| mounts[logs.as_os_str()].clone())
 }
 
-/// Opens the log behind `last` with what lies in its directory.
+/// Opens the log in its directory, to continue after `last`.
 pub fn open(logs: &Path, last: Zxid, buffer_kib: usize) -> TxnLog<SimulatedFlusher> {
     // A log never writes to a file of an earlier one: those stay where they are, and the simulated disk has the new ones.
     let disk = Disk::new(&Image::new());
@@ -128,7 +129,7 @@ pub fn recovery() -> RecoveryOptions {
     RecoveryOptions { told_bytes_max: u64::MAX, ..RecoveryOptions::default() }
 }
 
-/// What a start finds in these directories.
+/// Recovers these directories, as a start would.
 pub fn recovered(dirs: &DataDirs) -> Recovered {
     recover(dirs, &tree_config(), &recovery())
         .unwrap_or_else(|error| panic!("a crash is never damage: {error}"))
@@ -146,7 +147,7 @@ pub fn is_recovering(dirs: &DataDirs) -> bool {
     condition(dirs).is_recovering()
 }
 
-/// What the disk has lies in the directory.
+/// Writes the contents of the simulated disk into the directory.
 pub fn lay_down(logs: &Path, files: &Image) {
     let older = &mount(logs).older;
     for name in names(logs).filter(|name| !files.contains_key(name) && !older.contains(name)) {
@@ -170,7 +171,7 @@ pub fn all_names(logs: &Path) -> BTreeSet<String> {
     files.filter_map(|entry| entry.file_name().into_string().ok()).chain(mount(logs).disk.names()).collect()
 }
 
-/// Power is lost: sectors of the writes in flight are there or not, and so are names.
+/// Simulates a power loss. Each unsynced sector and file name is kept or lost at random.
 pub fn lose_power(logs: &Path, random: &mut Random) {
     let left = mount(logs).disk.crash(random);
     lay_down(logs, &left);
@@ -287,7 +288,7 @@ impl LogDisk for SimulatedFlusher {
     }
 }
 
-/// The disks of the servers of one run, gone with it.
+/// The disks of all servers of one run. Dropping this deletes them.
 pub struct Disks(ScratchDirectory);
 
 impl Disks {

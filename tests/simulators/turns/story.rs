@@ -1,4 +1,4 @@
-//! What the servers say while a run is told again: their log lines and what they send, with the time and the server.
+//! The trace of a repeated run: the servers' log lines and packets, each with its time and server.
 
 use log::{LevelFilter, Log, Metadata, Record};
 use std::{
@@ -13,12 +13,12 @@ thread_local! {
 
 struct Teller;
 
-/// It is this server's turn, at this time.
+/// Sets the server and the time for the following lines.
 pub fn note(now_ms: u64, server: usize) {
     NOW.set((now_ms, server));
 }
 
-/// The server sends this to another one, or to a client.
+/// Traces a message to another server or to a client.
 pub fn says(what: &impl Debug) {
     SAID.with_borrow_mut(|said| {
         said.iter_mut().for_each(|said| said.push(format!("{:?} {what:?}", NOW.get())))
@@ -32,9 +32,9 @@ pub fn overheard(run: impl FnOnce()) -> Vec<String> {
     SAID.take().expect("set above")
 }
 
-/// From now on every line is told; and each packet, if somebody asks for that.
+/// Starts tracing log lines, and also packets if that is requested.
 pub fn tell() {
-    // Somebody tells already.
+    // Tracing is on already.
     let _ = log::set_logger(&Teller);
     let with_packets = std::env::var_os("ZKFAST_TURNS_PACKETS").is_some();
     log::set_max_level(if with_packets { LevelFilter::Debug } else { LevelFilter::Info });

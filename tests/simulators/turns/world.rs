@@ -1,5 +1,6 @@
-//! Servers, the ways between them and to their clients, and time. In each round every part that has something to do most likely takes
-//! a turn, in an order that the seed decides. While any has, more often than not no time passes.
+//! The simulated world: servers, their links, the clients' connections, and time. In each round, most parts
+//! that have work take a turn, in an order that the seed decides. While any part has work, time usually
+//! stands still.
 
 use super::{
     cleanup::{self, Cleanup},
@@ -31,10 +32,11 @@ use zkfast_wire::{Epoch, Stat, Zxid, frame};
 /// The deliveries for a stalled client core between the moment at which its overflow is full and its eviction, at most.
 const DELIVERIES_MAX: usize = 400;
 
-/// Time that passes between two rounds at most when nothing is broken any more.
+/// The longest round after all faults have ended.
 const RECOVERING_ROUND_MS: u64 = 80;
 
-/// Longest rounds before and behind a fault: time enough to have requests at each stage of their way.
+/// The number of longest rounds before and after a fault that count as near it. That is enough to have
+/// requests at every stage.
 const NEAR_ROUNDS: u64 = 3;
 
 /// The calendar begins later than the clocks of the servers.
@@ -48,14 +50,14 @@ struct Wire {
     up: Vec<u8>,
     /// Sent by the server.
     down: Vec<u8>,
-    /// The client has turned to another connection: nobody reads this one.
+    /// The client has moved to another connection, and no longer reads this one.
     is_left: bool,
     is_closed: bool,
-    /// By the end of its server.
+    /// Its server has crashed.
     is_lost: bool,
 }
 
-/// A server's machine: what goes on whether its process lives or not.
+/// A server's machine: the state that outlives its process.
 struct Machine {
     dirs: DataDirs,
     server: Option<Server>,
@@ -63,12 +65,12 @@ struct Machine {
     stalled_until_ms: Vec<u64>,
     /// Until when the disk completes nothing.
     hangs_until_ms: u64,
-    /// Of so many rounds a slow disk completes a write in one.
+    /// A slow disk completes a write in one of this many rounds.
     disk_rounds: u64,
     /// How long a log write takes at least, and when the one in flight may complete.
     flush_ms: u64,
     flushed_at_ms: u64,
-    /// What is left of the disk, and until when.
+    /// The free space of the disk, and until when that lasts.
     room: (Room, u64),
     starts_at_ms: u64,
     /// The newest transaction that its log ever had durable.
@@ -83,7 +85,7 @@ struct Machine {
     is_damaged: bool,
 }
 
-/// The newest version of the shared node that clients were told of.
+/// The newest version of the shared node that any client has seen.
 pub struct Told {
     pub by_anybody: i32,
     pub by_server: Vec<i32>,
@@ -108,9 +110,9 @@ pub struct World {
     pub now_ms: u64,
     /// See [`Plan::reports_ms`].
     pub reports_ms: u64,
-    /// Nothing is broken any more but what lasts.
+    /// All faults have ended, except the lasting one.
     pub recovers: bool,
-    /// Some disk was: writes may be refused.
+    /// A disk was full at some time, so writes may be refused.
     pub was_full: bool,
     network: Rc<RefCell<Network>>,
     machines: Vec<Machine>,
@@ -120,7 +122,7 @@ pub struct World {
     pub refills: u64,
     /// The most that ever waited for the client cores of one server.
     pub deliveries_max: usize,
-    /// Some part had something to do in the last round, or a client said something.
+    /// In the last round a part had work, or a client sent something.
     is_busy: bool,
     heals_at_ms: u64,
     /// From when to when the last fault lasts.
@@ -129,7 +131,7 @@ pub struct World {
     disks: Disks,
 }
 
-/// Of so many bytes, those that pass a socket at once: mostly all.
+/// How many of these bytes a socket passes at once. Usually it passes all.
 fn piece(bytes: usize, random: &mut Random) -> usize {
     if bytes > 1 && random.below(8) == 0 { 1 + random.pick(bytes as u64) as usize } else { bytes }
 }
@@ -141,7 +143,7 @@ impl World {
         let servers = plan.shape.servers;
         let mut network = Network::new(servers, random.next());
         network.latency_ms_max = plan.latency_ms_max;
-        // Mostly there is something to lose by then.
+        // By then there is usually data that could be lost.
         let first_fault_ms = random.below(plan.fault_every_ms.min(plan.active_ms / 2));
         let disks = Disks::new();
         let machine = |index| Machine {
@@ -199,12 +201,12 @@ impl World {
 
     // What clients do.
 
-    /// Connects to a server; the number of the connection. `None` where nobody listens.
+    /// Connects to a server, and returns the connection's number. `None` if the server is not listening.
     pub fn connect(&mut self, server: usize) -> Option<usize> {
         let cores = self.plan.shape.cores;
         let mut core = self.random.below(cores as u64) as usize;
         if self.machines[server].stalled_until_ms[1 + core] == u64::MAX {
-            // Who accepts gives nobody to a core that takes nothing.
+            // The acceptor assigns no connection to a stalled core.
             core = (core + 1) % cores;
         }
         let id = self.machines[server].server.as_mut()?.accept(core);
@@ -235,7 +237,7 @@ impl World {
         self.is_busy = true;
     }
 
-    /// The whole frames that the server has sent, and whether it has closed the connection behind that.
+    /// The complete frames that the server has sent, and whether it has closed the connection after them.
     pub fn receive(&mut self, wire: usize) -> (Vec<u8>, bool) {
         let wire = &mut self.wires[wire];
         if wire.down.is_empty() {
@@ -249,13 +251,14 @@ impl World {
         (std::mem::replace(&mut wire.down, rest), wire.is_closed)
     }
 
-    /// The client turns to another connection. What it has sent over this one still arrives.
+    /// The client abandons this connection. The bytes that it has sent still arrive.
     pub fn leave(&mut self, wire: usize) {
         self.wires[wire].is_left = true;
         self.note_readable(wire);
     }
 
-    /// A client was shown the state at `zxid` over this connection: no loss of power may take that back, whether one comes or not.
+    /// Checks that the state at `zxid`, which a client has seen over this connection, would survive a power
+    /// loss.
     pub fn check_shown(&mut self, wire: usize, zxid: Zxid) {
         let servers = self.machines.len();
         let voters = servers - self.plan.shape.observers;
@@ -311,7 +314,7 @@ impl World {
             }
             return;
         }
-        // Each takes one turn at most; it may be for what another has done in this round.
+        // Each part takes at most one turn, possibly for work that another part has created in this round.
         let mut done = 0;
         while let left @ 1.. = self.awake(index) & !done {
             self.is_busy = true;
@@ -418,7 +421,7 @@ impl World {
         self.machines[index].server = Some(server);
     }
 
-    /// What stays broken on the first machine.
+    /// Applies the plan's lasting fault to the first machine.
     fn last(&mut self) {
         let (now_ms, machine) = (self.now_ms, &mut self.machines[0]);
         match self.plan.lasting {
@@ -449,7 +452,7 @@ impl World {
         }
     }
 
-    /// What clients have sent to a core arrives there, the oldest connections first or last.
+    /// Delivers the clients' bytes to a core, starting with either its oldest or its newest connection.
     fn deliver(&mut self, index: usize, core: usize) {
         let machine = &mut self.machines[index];
         let (server, open) = (machine.server.as_mut().expect("it runs"), &machine.wires[core]);
@@ -502,7 +505,7 @@ impl World {
 
     // Faults.
 
-    /// What the plan has in store, when it is time.
+    /// Injects the plan's next fault if it is due.
     pub fn disturb(&mut self) {
         if self.now_ms >= self.heals_at_ms {
             self.heals_at_ms = u64::MAX;
@@ -610,14 +613,14 @@ impl World {
         self.machines.iter().position(|machine| machine.server.as_ref().is_some_and(Server::leads))
     }
 
-    /// No further fault comes. Until when the last one lasts, as far as that matters to sessions.
+    /// Stops injecting faults. Returns until when the last fault affects sessions.
     pub fn calm_down(&mut self) -> u64 {
         self.plan.faults.clear();
         self.plan.round_ms_max = RECOVERING_ROUND_MS;
         self.fault_ms.end.min(self.fault_ms.start + self.plan.timeout_ms * 3 / 2)
     }
 
-    /// Whatever was broken works again.
+    /// Ends the current faults.
     pub fn heal(&mut self) {
         self.network.borrow_mut().heal();
         self.recovers = true;
@@ -630,7 +633,7 @@ impl World {
         }
     }
 
-    // Machines that somebody looks after.
+    // An operator's actions.
 
     /// The machine loses power, and stays without it.
     pub fn halt(&mut self, index: usize) {
@@ -698,7 +701,7 @@ impl World {
             && dirs.snapshots.join(EpochFile::Current.name()).exists()
     }
 
-    /// It gets a new disk, if it shall, and starts.
+    /// Starts a halted machine, optionally with an empty disk.
     pub fn resume(&mut self, index: usize, with_new_disk: bool) {
         if with_new_disk {
             self.machines[index].dirs =

@@ -1,4 +1,4 @@
-//! A client that writes numbers to a node of its own and to one that all share, and believes what it is told.
+//! A client that writes numbers to its own node and to a shared node, and checks every reply.
 
 use super::{
     session::{Answer, Heard, Session},
@@ -11,15 +11,15 @@ use zkfast_wire::{
 
 const SHARED: &str = "/shared";
 
-/// The first roll of the dice that means a sync and a read.
+/// The lowest random draw that selects a sync and a read.
 const SYNCED_READ: u64 = 30;
 
-/// What was asked, and what the answer must say.
+/// A request in flight, and the expectation for its reply.
 #[derive(Debug)]
 pub enum Asked {
-    /// A node is made, unless it is there.
+    /// Creates a node, unless it exists.
     Create { is_shared: bool },
-    /// Something of which only success is told.
+    /// A request whose reply only has to report success.
     Nothing,
     /// The own number is written.
     Write(u64),
@@ -46,8 +46,9 @@ pub struct Writer {
     /// The last own number that was acknowledged, or read; and the last that was sent.
     known: u64,
     sent: u64,
-    /// The own number as it was last told over this connection. Nobody else writes it, and whoever comes back is told when all that
-    /// it asked before is done or never will be: so the next answer shows the same.
+    /// The own number as last seen over this connection. No other client writes it, and a session resumes
+    /// only when its earlier requests have completed or been dropped. So the next reply must show the same
+    /// number.
     seen: Option<u64>,
     /// The version of the shared node at which this session watches it.
     watched: Option<i32>,
@@ -85,12 +86,12 @@ impl Writer {
         }
         self.eager = self.eager.saturating_sub(1);
         if world.chance(world.plan.moves_one_in) {
-            // With a write on its way.
+            // With a write in flight.
             self.write(world);
             let heard = self.session.break_off(world);
             return heard.into_iter().for_each(|heard| self.take(world, heard));
         }
-        // With much under way every read would wait for a write.
+        // With many writes in flight, every read would wait for one.
         if self.session.outstanding() as u64 > world.random.pick(world.plan.outstanding_max) {
             return;
         }
@@ -150,7 +151,7 @@ impl Writer {
         }
     }
 
-    /// As libraries do when a session has come back.
+    /// Client libraries do the same after they have resumed a session.
     fn watch_again(&mut self, world: &mut World) {
         let watches = SetWatchesRequest {
             relative_zxid: self.session.last_zxid,
@@ -187,8 +188,8 @@ impl Writer {
         }
     }
 
-    /// The own node has this number. Its version tells how many writes have landed: each once at most, and none unseen while the
-    /// connection stands.
+    /// Checks a read of the own node. Its version counts the writes that were applied: each at most once, and
+    /// none without a reply while the connection is open.
     fn know(&mut self, number: u64, answer: &Answer) {
         let version = answer.stat.expect("a stat").version;
         let (landed, sent) = (version - self.version, (number - self.known) as i32);

@@ -114,7 +114,7 @@ impl AuditNotes {
         let noted = writes.noted.pop_front().expect("the one at that place");
         let own = (!noted.extensions.is_empty()).then(|| answer.for_keeper(noted.extensions.iter().copied()));
         let changes = step.filter(|_| own.is_some()).map_or(&[][..], |step| &step.changes[..]);
-        emit_all(noted, own.as_ref().unwrap_or(answer), changes, |event| self.sender.tell(event));
+        emit_all(noted, own.as_ref().unwrap_or(answer), changes, |event| self.sender.record(event));
     }
 
     /// Records that the connection has closed. Its writes may still commit.
