@@ -12,7 +12,7 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("crates/config/build.rs", "the date in the version"),
     ("src/runtime/clock.rs", "gives it to the cores"),
     ("src/pipeline/context.rs", "reads it once a turn"),
-    ("src/pipeline/mod.rs", "starts the reaper"),
+    ("src/pipeline/setup.rs", "starts the reaper"),
     ("src/pipeline/turn.rs", "runs the reaper"),
     ("src/pipeline/store/reaper.rs", "a TTL counts from mtime"),
     ("src/pipeline/roles/submissions.rs", "the dates in `dump`"),

@@ -14,9 +14,9 @@ use crate::{
     runtime::{background::BackgroundTasks, clock::Clock},
 };
 use growth::LogGrowth;
-use purging::Purging;
+use purging::AutoPurger;
 use std::{ops::Range, sync::Arc};
-use writer::{BackgroundWriter, Outcome};
+use writer::{AttemptOutcome, BackgroundWriter};
 use zkfast_storage::{DataDirs, compression::Compression, snapshot::SnapshotOptions};
 use zkfast_tree::Tree;
 use zkfast_wire::Zxid;
@@ -94,7 +94,7 @@ pub(in crate::pipeline) struct Snapshots {
     requested: Option<Request>,
     writer: BackgroundWriter,
     newest: Newest,
-    purging: Option<Purging>,
+    purging: Option<AutoPurger>,
 }
 
 impl Snapshots {
@@ -116,7 +116,9 @@ impl Snapshots {
                 bytes: policy.loaded_bytes,
                 stale_ms: now_ms + AGE_MS_MAX.saturating_sub(age_ms),
             },
-            purging: policy.purges.map(|mark| Purging::new(dirs.clone(), mark, BackgroundTasks::new(clock))),
+            purging: policy
+                .purges
+                .map(|mark| AutoPurger::new(dirs.clone(), mark, BackgroundTasks::new(clock))),
             writer: BackgroundWriter::new(dirs, clock, counters, now_ms),
         }
     }
@@ -165,13 +167,13 @@ impl Snapshots {
 
     /// Whether an interrupted snapshot should be retried now.
     pub(in crate::pipeline) fn is_due_again(&self) -> bool {
-        self.writer.outcome() == Some(Outcome::Interrupted)
+        self.writer.outcome() == Some(AttemptOutcome::Interrupted)
             && self.clock.now_ms() >= self.writer.attempt_ms().start + RETRY_MS
     }
 
     /// Whether the last attempt failed.
     pub(in crate::pipeline) fn has_failed(&self) -> bool {
-        matches!(self.writer.outcome(), Some(Outcome::Interrupted | Outcome::Failed))
+        matches!(self.writer.outcome(), Some(AttemptOutcome::Interrupted | AttemptOutcome::Failed))
     }
 
     /// Whether a snapshot may start now for this reason.
@@ -220,7 +222,7 @@ impl Snapshots {
             return;
         }
         self.join();
-        let purger = self.purging.as_ref().map(Purging::purger);
+        let purger = self.purging.as_ref().map(AutoPurger::purger);
         self.writer.start(tree, SnapshotOptions { is_paced, ..self.options }, purger);
     }
 
@@ -238,7 +240,7 @@ impl Snapshots {
     }
 
     fn join(&mut self) {
-        if let Some(Outcome::Written { zxid, bytes, .. }) = self.writer.join() {
+        if let Some(AttemptOutcome::Written { zxid, bytes, .. }) = self.writer.join() {
             self.set_newest(zxid, bytes);
         }
     }
@@ -246,7 +248,7 @@ impl Snapshots {
     /// Waits for the space check and the snapshot, if they run. While a leader's snapshot replaces the files, the
     /// check could mistake it for an old one.
     pub(in crate::pipeline) fn await_threads(&mut self) {
-        self.purging.iter_mut().for_each(Purging::await_space_check);
+        self.purging.iter_mut().for_each(AutoPurger::await_space_check);
         self.join();
     }
 
@@ -260,8 +262,8 @@ impl Snapshots {
     /// The size of the last snapshot; 0 if there is none.
     pub(in crate::pipeline) fn last_bytes(&self) -> u64 {
         match self.writer.outcome() {
-            Some(Outcome::Written { bytes, .. }) => bytes,
-            Some(Outcome::Interrupted | Outcome::Failed) | None => self.newest.bytes,
+            Some(AttemptOutcome::Written { bytes, .. }) => bytes,
+            Some(AttemptOutcome::Interrupted | AttemptOutcome::Failed) | None => self.newest.bytes,
         }
     }
 
@@ -272,7 +274,7 @@ impl Snapshots {
 
     /// Another server's snapshot of `bytes` bytes is the newest snapshot now.
     pub(in crate::pipeline) fn adopted(&mut self, zxid: Zxid, bytes: u64) {
-        self.purging.iter_mut().for_each(Purging::request_purge);
+        self.purging.iter_mut().for_each(AutoPurger::request_purge);
         self.growth.start_round();
         self.writer.forget_outcome();
         self.set_newest(zxid, bytes);
@@ -296,12 +298,12 @@ impl Snapshots {
 
     /// Whether a purge follows each snapshot.
     pub(in crate::pipeline) fn has_default_purging(&self) -> bool {
-        self.purging.as_ref().is_some_and(Purging::is_default)
+        self.purging.as_ref().is_some_and(AutoPurger::is_default)
     }
 
-    /// See [`Purging::check_space`].
+    /// See [`AutoPurger::check_space`].
     pub(in crate::pipeline) fn check_space(&mut self) {
-        self.purging.iter_mut().for_each(Purging::check_space);
+        self.purging.iter_mut().for_each(AutoPurger::check_space);
     }
 
     /// The estimated size of the next snapshot of `tree`.

@@ -16,7 +16,7 @@ use zkfast_storage::{
 
 /// The purger, and the thread that runs it between snapshots.
 #[derive(Debug)]
-pub(super) struct Purging {
+pub(super) struct AutoPurger {
     mark: Arc<PurgeMark>,
     purger: Arc<Mutex<Purger>>,
     worker: Worker,
@@ -25,7 +25,7 @@ pub(super) struct Purging {
     is_purge_due: bool,
 }
 
-impl Purging {
+impl AutoPurger {
     pub(super) fn new(dirs: DataDirs, mark: Arc<PurgeMark>, tasks: BackgroundTasks) -> Self {
         Self {
             purger: Arc::new(Mutex::new(Purger::new(dirs, Arc::clone(&mark)))),

@@ -27,7 +27,7 @@ use zkfast_wire::Zxid;
 
 /// How an attempt ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Outcome {
+pub(super) enum AttemptOutcome {
     Written {
         zxid: Zxid,
         bytes: u64,
@@ -49,7 +49,7 @@ pub(super) struct BackgroundWriter {
     /// When the last attempt began and ended, in milliseconds of `clock`.
     attempt_ms: Range<u64>,
     /// The outcome of the last attempt, set by its thread.
-    outcome: Arc<OnceLock<Outcome>>,
+    outcome: Arc<OnceLock<AttemptOutcome>>,
 }
 
 impl BackgroundWriter {
@@ -76,7 +76,7 @@ impl BackgroundWriter {
         self.running.as_ref().is_some_and(|running| !running.is_finished())
     }
 
-    pub(super) fn outcome(&self) -> Option<Outcome> {
+    pub(super) fn outcome(&self) -> Option<AttemptOutcome> {
         self.outcome.get().copied()
     }
 
@@ -106,7 +106,7 @@ impl BackgroundWriter {
             purger.as_deref().into_iter().for_each(make_room);
             match write(snapshot, &dirs, options, tasks) {
                 Ok(Written { zxid, bytes, path, elapsed, .. }) => {
-                    outcome.get_or_init(|| Outcome::Written { zxid, bytes, ended_ms: clock.now_ms() });
+                    outcome.get_or_init(|| AttemptOutcome::Written { zxid, bytes, ended_ms: clock.now_ms() });
                     counters.snapshot_latency.record(elapsed.as_nanos() as u64);
                     let (path, elapsed_ms) = (path.display(), elapsed.as_millis());
                     log::info!(target: LOG_TARGET, "wrote {path}: {bytes} bytes in {elapsed_ms} ms");
@@ -131,17 +131,17 @@ impl BackgroundWriter {
     }
 
     /// Waits for the thread and returns its outcome, if there is a thread.
-    pub(super) fn join(&mut self) -> Option<Outcome> {
+    pub(super) fn join(&mut self) -> Option<AttemptOutcome> {
         if self.running.take()?.join().is_err() {
             log::error!(target: LOG_TARGET, "the snapshot thread panicked");
         }
         Some(self.end_attempt())
     }
 
-    fn end_attempt(&mut self) -> Outcome {
+    fn end_attempt(&mut self) -> AttemptOutcome {
         self.attempt_ms.end = self.clock.now_ms();
-        let outcome = *self.outcome.get_or_init(|| Outcome::Failed);
-        if let Outcome::Written { ended_ms, .. } = outcome {
+        let outcome = *self.outcome.get_or_init(|| AttemptOutcome::Failed);
+        if let AttemptOutcome::Written { ended_ms, .. } = outcome {
             self.attempt_ms.end = ended_ms;
         }
         outcome
@@ -161,16 +161,16 @@ impl BackgroundWriter {
 
 /// Logs a failure, and records whether it was an interruption. The log still has every transaction, so no data
 /// is lost.
-fn report_failure(error: &SnapshotError, outcome: &OnceLock<Outcome>) {
+fn report_failure(error: &SnapshotError, outcome: &OnceLock<AttemptOutcome>) {
     if lacks_descriptors(&error.source) {
-        outcome.get_or_init(|| Outcome::Interrupted);
+        outcome.get_or_init(|| AttemptOutcome::Interrupted);
         log::error!(
             target: LOG_TARGET, "{error}. It is tried again. Raise the limit on open files (ulimit -n, or LimitNOFILE= of \
              its service)."
         );
     } else {
         if error.source.to_string() == snapshot::CANCELLED {
-            outcome.get_or_init(|| Outcome::Interrupted);
+            outcome.get_or_init(|| AttemptOutcome::Interrupted);
         }
         log::error!(target: LOG_TARGET, "{error}");
     }
