@@ -147,7 +147,7 @@ impl Job {
 
     pub(crate) fn audit(&self, result: AuditResult) {
         if let Some(audit) = &self.service.setup.audit {
-            audit.tell(AuditEvent {
+            audit.record(AuditEvent {
                 session: self.session,
                 client: Some(self.client.clone()),
                 ..AuditEvent::of_server(self.operation, result)
