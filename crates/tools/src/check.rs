@@ -6,7 +6,6 @@ use crate::{
     text::{json, table},
 };
 use serde::Serialize;
-use serde_json::Value;
 use std::{path::Path, process::ExitCode};
 use zkfast_config::{Environment, effective::EffectiveValue};
 use zkfast_host::{
