@@ -17,7 +17,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use zkfast::runtime::placement::pin_to;
+use zkfast_runtime::runtime::placement::pin_to;
 
 const REQUEST_BYTES: usize = 60;
 const REPLY_BYTES: usize = 190;

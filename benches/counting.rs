@@ -6,7 +6,7 @@
 //! cache misses.
 
 use std::{hint::black_box, time::Instant};
-use zkfast::{
+use zkfast_runtime::{
     metrics::{CoreCounters, PipelineCounters},
     runtime::stage_times::{Milestone, StageTimes},
 };

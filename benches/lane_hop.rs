@@ -6,7 +6,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use zkfast::runtime::{
+use zkfast_runtime::runtime::{
     lanes::{LaneReceiver, LaneSender, Sleeper, doorbell, lane},
     placement::pin_to,
 };

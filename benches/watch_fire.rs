@@ -5,7 +5,7 @@ use criterion::{
     BatchSize, BenchmarkGroup, Criterion, criterion_group, criterion_main, measurement::WallTime,
 };
 use std::hint::black_box;
-use zkfast::clients::watches::{Interests, Modes, WatchTable};
+use zkfast::internals::{Interests, Modes, WatchTable};
 use zkfast_wire::EventKind;
 
 struct Nobody;

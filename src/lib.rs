@@ -43,20 +43,41 @@
 //!   program has stopped ignoring it.
 // The map of the code is `ARCHITECTURE.md`. Ids in comments, such as (C18), are the rows of `tests/project/rows/rows.txt`.
 #![deny(unsafe_code)]
+#![warn(unreachable_pub)]
 
-#[doc(hidden)]
-pub mod clients;
-#[doc(hidden)]
-pub mod peers;
-#[doc(hidden)]
-pub mod pipeline;
-#[doc(hidden)]
-pub mod startup;
+mod clients;
+mod peers;
+mod pipeline;
+mod startup;
 
 #[doc(inline)]
 pub use startup::embedded::{EmbeddedServer, Error};
-#[doc(hidden)]
-pub use {
+use {
     zkfast_admin::{self as admin, output},
     zkfast_runtime::{memory, metrics, runtime},
 };
+
+/// The internals that the binary, the tests and the benchmarks use. Any release may change them.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::{
+        clients::{
+            ClientCore, ClientInbox, CoreConfig, FramingError, KeeperHandshake, Phase, SharedCoreState,
+            Translator,
+            core::{Core, CoreSetup},
+            watches::{Interests, Modes, WatchTable},
+        },
+        peers::{
+            FailedSnapshots, LinkError, LinkOptions, Links, Names, PeerAddresses, PeerLinks, SnapshotEnd,
+            SnapshotReader, Source, Waker,
+        },
+        pipeline::{
+            Backlog, IntegrityOptions, LogDisk, MemberOptions, MemberSetup, MembersListener, Pipeline,
+            PipelineLanes, PipelineOptions, PipelineSetup, ReapPolicy, SnapshotPolicy, StopFlag, Work,
+        },
+        startup::{
+            health::{HealthRules, examine, or_empty},
+            run, set_version,
+        },
+    };
+}

@@ -5,7 +5,7 @@
 //! cannot be bound. The verbs of `zkServer.sh` have its exit codes.
 
 use std::process::ExitCode;
-use zkfast::startup::{run, set_version};
+use zkfast::internals::{run, set_version};
 use zkfast_tools::arguments::CommandLine;
 
 /// The tree lives on many small blocks of a few sizes, made and freed by one core.

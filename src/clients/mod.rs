@@ -24,12 +24,10 @@ pub mod watches;
 
 pub use connection::Phase;
 pub use connection::framing as keeper_framing;
-pub use context::admission;
 pub use context::config::{
     AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, CoreConfig, RequestReporting,
 };
-pub use context::reporting::log_throttle::LogThrottle;
-pub use context::shared::{Refused, SharedCoreState};
+pub use context::shared::SharedCoreState;
 pub(crate) use net::accept::ports::MovablePorts;
 pub use net::accept::{AcceptThread, ClientPort};
 pub use net::turn::ClientCore;

@@ -16,7 +16,9 @@ use std::{
     sync::Arc,
 };
 use subtle::ConstantTimeEq;
-use zkfast_config::{Config, HttpAddress, admin::Https, digest::digest_identity, tls::ClientAuth, zoo_cfg::is_any};
+use zkfast_config::{
+    Config, HttpAddress, admin::Https, digest::digest_identity, tls::ClientAuth, zoo_cfg::is_any,
+};
 use zkfast_host::{
     admin::local_login::{self, LocalLogin},
     launch::address,

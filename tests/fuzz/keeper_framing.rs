@@ -5,7 +5,7 @@ use support::{
     dice::Dice,
     keeper_framing::{BLOCK_BYTES, Options, block},
 };
-use zkfast::clients::keeper_framing::{FramingError, KeeperHandshake, Translator};
+use zkfast::internals::{FramingError, KeeperHandshake, Translator};
 use zkfast_wire::frame;
 
 const FRAME_BYTES_LIMIT: usize = 1_048_575;

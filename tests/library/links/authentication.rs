@@ -17,7 +17,7 @@ use support::{
     authority::{Authority, CLIENT, SERVER},
 };
 use tempfile::TempDir;
-use zkfast::peers::{LinkOptions, PeerAddresses, PeerLinks};
+use zkfast::internals::{LinkOptions, PeerAddresses, PeerLinks};
 use zkfast_config::{Config, JavaFlags};
 use zkfast_tls::quorum::security::LinkSecurity;
 use zkfast_wire::{

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 use support::{DEADLINE, server::free_port};
-use zkfast::peers::{LinkOptions, Links, PeerAddresses, PeerLinks};
+use zkfast::internals::{LinkOptions, Links, PeerAddresses, PeerLinks};
 use zkfast_config::ensemble::PeerAddress;
 use zkfast_wire::{Epoch, Notification, Packet, ServerId, Zxid, vote::ServerState};
 use zkfast_zab::{Event, LinkId, ProtocolKeys};

@@ -11,7 +11,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use zkfast::peers::{PeerAddresses, PeerLinks, Source};
+use zkfast::internals::{PeerAddresses, PeerLinks, Source};
 use zkfast_wire::{
     Epoch, Id, Packet, ServerId, SessionId, Zxid,
     quorum::{Direction, ForwardedRequest, LearnerInfo},
@@ -216,7 +216,7 @@ fn learners_together_keep_no_more_than_the_bound() {
         run(&mut [&mut *host], "a beginning", |hosts| {
             let figures = hosts[0].links.metrics();
             let has_come =
-                |at: &zkfast::metrics::links::LinkMetrics| at.traffic.bytes_received == bytes as u64;
+                |at: &zkfast_runtime::metrics::links::LinkMetrics| at.traffic.bytes_received == bytes as u64;
             figures.links.iter().find(|at| at.link == link.0).is_some_and(has_come)
         });
         (stream, link)
@@ -473,9 +473,9 @@ fn the_bell_and_the_waker_end_a_sleep() {
 #[test]
 fn links_may_move_to_their_thread() {
     fn is_send<T: Send>() {}
-    is_send::<zkfast::peers::Links>();
-    is_send::<zkfast::peers::SnapshotReader>();
-    is_send::<zkfast::peers::SnapshotEnd>();
+    is_send::<zkfast::internals::Links>();
+    is_send::<zkfast::internals::SnapshotReader>();
+    is_send::<zkfast::internals::SnapshotEnd>();
 }
 
 /// Danger: a client of a learner waits while the leader applies; or each COMMIT costs a send of its own, under load too.

@@ -14,7 +14,7 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant, SystemTime},
 };
-use zkfast::peers::{LinkOptions, Links, PeerLinks, SnapshotEnd};
+use zkfast::internals::{LinkOptions, Links, PeerLinks, SnapshotEnd};
 use zkfast_tree::{Tree, TreeConfig, WriteRequest, snapshot};
 use zkfast_wire::{
     Decoder, Epoch, ErrorCode, OpCode, Packet, Request, Zxid, jute,

@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     sync::{Arc, Condvar, Mutex},
 };
-use zkfast::peers::{LinkOptions, Names, PeerAddresses, PeerLinks};
+use zkfast::internals::{LinkOptions, Names, PeerAddresses, PeerLinks};
 use zkfast_wire::ServerId;
 use zkfast_zab::Event;
 

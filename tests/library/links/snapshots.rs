@@ -11,7 +11,7 @@ use std::{
     sync::mpsc::{Receiver, channel},
     time::Duration,
 };
-use zkfast::peers::{PeerLinks, SnapshotEnd, SnapshotReader, Waker};
+use zkfast::internals::{PeerLinks, SnapshotEnd, SnapshotReader, Waker};
 use zkfast_wire::{Packet, ServerId, Zxid, quorum::SNAPSHOT_SIGNATURE};
 use zkfast_zab::{Event, LinkId};
 
@@ -115,7 +115,7 @@ pub fn send_snapshot((mut leader, down, mut learner, up): (Host, LinkId, Host, L
 }
 
 /// A learner (server 1) that has dialled a leader played by the test.
-fn learner_of(settings: impl FnOnce(&mut zkfast::peers::LinkOptions)) -> (Host, LinkId, TcpStream) {
+fn learner_of(settings: impl FnOnce(&mut zkfast::internals::LinkOptions)) -> (Host, LinkId, TcpStream) {
     let mut ensemble = ensemble(2);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
     let port = listener.local_addr().expect("bound").port();

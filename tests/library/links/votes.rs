@@ -7,7 +7,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, TcpListener, TcpStream},
     time::{Duration, Instant},
 };
-use zkfast::peers::{PeerAddresses, PeerLinks};
+use zkfast::internals::{PeerAddresses, PeerLinks};
 use zkfast_wire::{Notification, ServerId, vote::Greeting};
 use zkfast_zab::Event;
 

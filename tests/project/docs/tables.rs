@@ -5,13 +5,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
 };
-use zkfast::metrics::four_letter::Word;
 use zkfast_config::{
     Config, JavaFlags,
     keys::{self, Treatment, Way},
     limits,
 };
 use zkfast_host::launch::{arguments::Arguments, options::ServeOptions};
+use zkfast_runtime::metrics::four_letter::Word;
 
 const KEYS: &str = "crates/config/src/keys/";
 const CONFIGURATION: &str = "docs/reference/configuration.md";

@@ -63,7 +63,7 @@ fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
     let is_allowed = |name: &str| match own {
         Some("compat") => true,
         Some(own) => layer(own).is_some_and(|(_, lower)| name == own || lower.contains(&name)),
-        None => layer(name).is_some() || name.starts_with(char::is_uppercase),
+        None => name == "internals" || name.starts_with(char::is_uppercase),
     };
     let root = if own.is_some() { "crate::" } else { "zkfast::" };
     let code = cycles::own_code(source);
@@ -140,7 +140,7 @@ fn upward_imports_and_old_paths_are_found() {
         ("src/clients/flow/a.rs", "use super::{b, retry::c};", 1),
         ("src/pipeline/disk/a.rs", "use super::{b, super::{context, Pipeline}};", 1),
         ("src/unlisted/a.rs", "use crate::metrics;", 1),
-        ("tests/a.rs", "use zkfast::{clients, edge};", 1),
+        ("tests/a.rs", "use zkfast::{EmbeddedServer, internals::Core, clients};", 1),
         ("crates/runtime/src/metrics/a.rs", "use crate::{memory, runtime};", 1),
         ("src/pipeline/a.rs", "use zkfast_admin::purge;", 1),
         ("src/peers/a.rs", "use zkfast_tools::shell;", 1),

@@ -3,7 +3,7 @@
 
 use super::{model::Model, store, world::World};
 use bytes::Bytes;
-use zkfast::runtime::read_handle::{ReadHandle, ReadHandleKind};
+use zkfast_runtime::runtime::read_handle::{ReadHandle, ReadHandleKind};
 use zkfast_storage::history::LogReader;
 use zkfast_tree::{SnapshotWriter, Tree, snapshot};
 use zkfast_wire::Zxid;

@@ -13,10 +13,8 @@ use std::{
     sync::PoisonError,
     time::Duration,
 };
-use zkfast::{
-    metrics::{LinkMetrics, snapshot::LearnerStatus},
-    peers::{FailedSnapshots, LinkError, PeerLinks, SnapshotEnd, SnapshotReader, Source, Waker},
-};
+use zkfast::internals::{FailedSnapshots, LinkError, PeerLinks, SnapshotEnd, SnapshotReader, Source, Waker};
+use zkfast_runtime::metrics::{LinkMetrics, snapshot::LearnerStatus};
 use zkfast_wire::{Notification, Packet, ServerId, Zxid, quorum::Direction};
 use zkfast_zab::{Event, LinkId};
 

@@ -9,7 +9,7 @@ use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
 };
-use zkfast::pipeline::MembersListener;
+use zkfast::internals::MembersListener;
 use zkfast_wire::{
     Ensemble, ErrorCode, Request, Zxid,
     request::{PathWatch, ReconfigRequest},

@@ -14,16 +14,14 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use zkfast::{
-    clients::{
-        CoreConfig, Phase, SharedCoreState,
-        core::{Core, CoreSetup},
-    },
+use zkfast::internals::{
+    Backlog, Core, CoreConfig, CoreSetup, HealthRules, IntegrityOptions, MemberOptions, MemberSetup, Phase,
+    Pipeline, PipelineLanes, PipelineOptions, PipelineSetup, ReapPolicy, SharedCoreState, SnapshotPolicy,
+    StopFlag, Work, examine, or_empty,
+};
+use zkfast_config::{JavaFlags, MemoryBudget, Whitelist, ensemble::reconfig::ReconfigRules};
+use zkfast_runtime::{
     metrics::{MetricsRegistry, four_letter::Word, snapshot::Mode},
-    pipeline::{
-        Backlog, IntegrityOptions, MemberOptions, MemberSetup, Pipeline, PipelineLanes, PipelineOptions,
-        PipelineSetup, ReapPolicy, SnapshotPolicy, StopFlag, Work,
-    },
     runtime::{
         clock::{Clock, ManualTime},
         lanes::{self, BellEnd},
@@ -31,9 +29,7 @@ use zkfast::{
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
         reply_address::ConnectionId,
     },
-    startup::health::{self, HealthRules},
 };
-use zkfast_config::{JavaFlags, MemoryBudget, Whitelist, ensemble::reconfig::ReconfigRules};
 use zkfast_storage::{DataDirs, LogConfig, member_lines, proven, purge::PurgeMark, recovery::recover};
 use zkfast_tree::Tree;
 use zkfast_wire::{Ensemble, Zxid};
@@ -150,7 +146,7 @@ impl Server {
         let shared = Arc::new(SharedCoreState::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
 
         let outcome = recover(&dirs, &store::tree_config(), &store::recovery());
-        let (recovered, damage) = health::or_empty(outcome, &store::tree_config()).expect("files of ours");
+        let (recovered, damage) = or_empty(outcome, &store::tree_config()).expect("files of ours");
         let rules = HealthRules {
             has_peers: !is_alone,
             repairs: true,
@@ -160,7 +156,7 @@ impl Server {
         };
         let (was_intact, was_recovering) = (store::condition(&dirs).is_intact(), store::is_recovering(&dirs));
         let (mut history, start) =
-            health::examine((&recovered, damage), &dirs, rules).expect("a crash is never damage");
+            examine((&recovered, damage), &dirs, rules).expect("a crash is never damage");
         assert!(!was_recovering || start.health.condition.is_recovering(), "a restart has ended a recovery");
         if host.is_standalone {
             proven::write(&dirs.snapshots, proven::ALL).expect("room");
@@ -396,7 +392,7 @@ impl Server {
 
     /// The answer to `mntr`.
     pub fn metrics(&self) -> String {
-        zkfast::output::four_letter::render(
+        zkfast_admin::output::four_letter::render(
             Word::Mntr,
             &self.registry.status(Word::Mntr),
             Default::default(),

@@ -21,7 +21,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
-use zkfast::pipeline::LogDisk;
+use zkfast::internals::LogDisk;
 use zkfast_storage::{
     DataDirs, LogConfig, LogError, LogFailure, TxnLog,
     history::LogReader,

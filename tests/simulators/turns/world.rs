@@ -14,14 +14,12 @@ use super::{
 };
 use crate::simulated::disk::Random;
 use std::{cell::RefCell, ops::Range, rc::Rc, time::Duration};
-use zkfast::{
-    pipeline::Backlog,
-    runtime::{
-        read_handle::{ReadHandle, ReadHandleKind},
-        reply_address::ConnectionId,
-    },
-};
+use zkfast::internals::Backlog;
 use zkfast_mutation::Mutation;
+use zkfast_runtime::runtime::{
+    read_handle::{ReadHandle, ReadHandleKind},
+    reply_address::ConnectionId,
+};
 use zkfast_storage::{
     DataDirs,
     epochs::{self, EpochFile},

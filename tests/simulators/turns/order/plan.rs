@@ -3,7 +3,7 @@
 use super::script::Pattern;
 use crate::{simulated::disk::Random, turns::server::Shape};
 use std::{num::NonZeroU32, ops::Range};
-use zkfast::clients::CoreConfig;
+use zkfast::internals::CoreConfig;
 use zkfast_mutation::client_core::Limit;
 
 /// The tiny values of each limit. The clients' values have up to 6 kB, and a reading of the clock takes 100

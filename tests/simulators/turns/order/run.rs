@@ -17,11 +17,9 @@ use crate::{
     },
 };
 use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
-use zkfast::{
-    clients::{ClientCore, ClientInbox},
-    runtime::inquiry::{Inquiry, LocalConnection},
-};
+use zkfast::internals::{ClientCore, ClientInbox};
 use zkfast_mutation::{Mutation, client_core};
+use zkfast_runtime::runtime::inquiry::{Inquiry, LocalConnection};
 use zkfast_storage::{DataDirs, history::LogReader};
 use zkfast_wire::Zxid;
 
