@@ -33,7 +33,7 @@ use crate::{
 use std::{io::IoSlice, net::SocketAddr, sync::Arc};
 use zkfast_config::limits;
 use zkfast_tree::Reader;
-use zkfast_wire::{Id, SessionId, Zxid, frame};
+use zkfast_wire::{Id, SessionId, frame};
 
 /// The state of a client core. Each part has an owner with private fields; the methods of `Core` connect them.
 pub struct Core {
@@ -460,11 +460,6 @@ impl Core {
             self.mode.enter(ServingMode::Evicted);
             self.start_over_evicted();
         }
-    }
-
-    /// The zxid that replies carry now.
-    pub fn view(&self) -> Zxid {
-        self.reader.view()
     }
 
     /// Milliseconds between two sweeps.

@@ -1,4 +1,4 @@
-//! Assembles a server (`RunningServer`), and runs it as a process of its own ([`serve`]).
+//! Assembles a server (`RunningServer`), and runs it as a process of its own ([`run`]).
 //!
 //! The start has stages, so that most failures occur before any data changes: load the keys, lock the data directories, bind the
 //! client ports, recover the tree and open the log (`data`), build the cores (`wiring`), start them (`threads`), then start

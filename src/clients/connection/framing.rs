@@ -70,13 +70,6 @@ impl<'a> KeeperHandshake<'a> {
     }
 }
 
-impl Framing {
-    /// Whether the ConnectRequest is also a valid plain one. If the reply is plain, ClickHouse retries without compression.
-    pub fn has_plain_handshake(self) -> bool {
-        self.version == VERSION_COMPRESSION
-    }
-}
-
 /// Input that closes its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FramingError {

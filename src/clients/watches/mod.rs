@@ -174,12 +174,7 @@ impl WatchTable {
             .is_some_and(|index| self.states[index].modes().any(modes))
     }
 
-    /// Forgets all watches of a connection (W1).
-    pub fn remove_connection(&mut self, slot: u32, interests: &mut impl Interests) {
-        self.remove_some(slot, usize::MAX, interests);
-    }
-
-    /// Forgets up to `count` watches of a connection. Returns how many.
+    /// Forgets up to `count` watches of a connection (W1). Returns how many.
     pub(super) fn remove_some(&mut self, slot: u32, count: usize, interests: &mut impl Interests) -> usize {
         let count = count.min(self.count_of(slot));
         for _ in 0..count {
@@ -391,7 +386,8 @@ impl WatchTable {
     }
 
     /// The watches of a connection.
-    pub fn of_connection(&self, slot: u32) -> impl Iterator<Item = (&str, Modes)> {
+    #[cfg(test)]
+    fn of_connection(&self, slot: u32) -> impl Iterator<Item = (&str, Modes)> {
         let mut index = self.watchers.get(slot as usize).map_or(NONE, |watcher| watcher.first);
         std::iter::from_fn(move || {
             let watch = self.watches.get(index)?;

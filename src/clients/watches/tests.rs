@@ -69,7 +69,7 @@ fn a_connection_gets_an_event_once() {
     assert_eq!(fired(&mut table, &mut noted, "/a/x/y", EventKind::NodeCreated), [7]);
     assert_eq!(fired(&mut table, &mut noted, "/elsewhere", EventKind::NodeCreated), [7]);
     assert_eq!(fired(&mut table, &mut noted, "/a", EventKind::NodeChildrenChanged), [0; 0]);
-    table.remove_connection(7, &mut noted);
+    table.remove_some(7, usize::MAX, &mut noted);
     assert!(table.is_empty());
     assert!(noted.0.is_empty());
     assert_eq!(fired(&mut table, &mut noted, "/a/b", EventKind::NodeDeleted), [0; 0]);
@@ -93,7 +93,7 @@ fn emptied_large_table_frees_memory() {
         }
         while table.shrink(|_, _| {}) > 0 {}
         assert_eq!((table.len(), table.watches.len(), table.paths.len()), (1, 1, 1));
-        table.remove_connection(3, &mut noted);
+        table.remove_some(3, usize::MAX, &mut noted);
         assert!(table.is_empty() && noted.0.is_empty());
         assert_eq!((0..7).map(|slot| table.count_of(slot)).sum::<usize>(), 0);
     }
@@ -145,7 +145,7 @@ fn table_matches_naive_model() {
                 }
             }
             4 if draw(10) == 0 => {
-                table.remove_connection(slot, &mut noted);
+                table.remove_some(slot, usize::MAX, &mut noted);
                 naive.retain(|(_, watcher), _| *watcher != slot);
             }
             _ => {
@@ -181,6 +181,6 @@ fn table_matches_naive_model() {
         naive.iter().filter(|(_, bits)| **bits & 8 != 0).map(|((path, _), _)| (path.clone(), true));
     assert_eq!(noted.0, watched.into_iter().chain(recursive).collect());
     // Nothing is left of recursive_counts that broke up.
-    (0..5).for_each(|slot| table.remove_connection(slot, &mut noted));
+    (0..5).for_each(|slot| _ = table.remove_some(slot, usize::MAX, &mut noted));
     assert!(noted.0.is_empty() && table.recursive_counts.is_empty() && table.recursive_paths == 0);
 }
