@@ -23,7 +23,7 @@ mod tests;
 pub mod watches;
 
 pub use connection::Phase;
-pub use connection::framing as keeper_framing;
+pub use connection::framing::{FramingError, KeeperHandshake, Translator};
 pub use context::config::{
     AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, CoreConfig, RequestReporting,
 };

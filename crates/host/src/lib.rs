@@ -3,7 +3,6 @@
 //! the history in a data directory, and the AdminServer's formats.
 //!
 //! This crate prints no results and chooses no exit codes. The commands in `zkfast-tools` do that.
-#![doc(hidden)]
 #![forbid(unsafe_code)]
 
 pub mod admin;

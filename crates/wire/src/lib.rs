@@ -25,7 +25,6 @@
 pub mod acl;
 pub mod ensemble;
 pub mod error;
-#[doc(hidden)]
 pub mod extension;
 pub mod frame;
 #[cfg(test)]
