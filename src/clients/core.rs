@@ -143,7 +143,7 @@ impl Core {
     }
 
     /// The id of a connection of this core.
-    pub fn id_of(&self, slot: u32, generation: u32) -> ConnectionId {
+    pub(crate) fn id_of(&self, slot: u32, generation: u32) -> ConnectionId {
         ConnectionId { core: self.index(), slot, generation }
     }
 
@@ -382,7 +382,7 @@ impl Core {
     }
 
     /// Whether the pipeline has delivered `Stop`.
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.mode == ServingMode::Stopping
     }
 
@@ -468,7 +468,7 @@ impl Core {
     }
 
     /// Whether much memory was freed since this last returned true.
-    pub fn has_freed_much(&mut self) -> bool {
+    pub(crate) fn has_freed_much(&mut self) -> bool {
         self.replies.note_freed(self.listings.take_freed_bytes());
         self.replies.has_freed_much()
     }

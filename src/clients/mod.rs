@@ -10,7 +10,7 @@
 mod commands;
 mod connection;
 mod context;
-pub mod core;
+pub(crate) mod core;
 mod flow;
 mod lanes;
 mod memory;
@@ -20,16 +20,16 @@ mod requests;
 mod session;
 #[cfg(test)]
 mod tests;
-pub mod watches;
+pub(crate) mod watches;
 
 pub use connection::Phase;
 pub use connection::framing::{FramingError, KeeperHandshake, Translator};
-pub use context::config::{
-    AccessRules, BufferLimits, ClientTimeouts, ConnectionLimits, CoreConfig, RequestReporting,
-};
+pub(crate) use context::config::ConnectionLimits;
+pub use context::config::{AccessRules, CoreConfig};
 pub use context::shared::SharedCoreState;
 pub(crate) use net::accept::ports::MovablePorts;
-pub use net::accept::{AcceptThread, ClientPort};
+pub(crate) use net::accept::{AcceptThread, ClientPort};
+pub use net::inbox::ClientInbox;
+pub(crate) use net::listener::ClientAcceptor;
 pub use net::turn::ClientCore;
-pub use net::{inbox::ClientInbox, listener::ClientAcceptor};
 pub(crate) use {context::reporting::session_log::SessionLog, session::auth::reveals_secret};

@@ -41,7 +41,8 @@ mod quorum;
 mod snapshot;
 mod stream;
 
-pub use names::{Names, SystemNames};
+pub use names::Names;
+pub(crate) use names::SystemNames;
 pub use options::{LinkError, LinkOptions, PeerAddresses};
 pub use peer_links::PeerLinks;
 pub use poller::Waker;

@@ -27,7 +27,7 @@ pub trait Names: Send + Sync {
 
 /// The system's resolver (`getaddrinfo`), with Java's order: an Apache peer uses only the first address.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SystemNames(pub AddressPreference);
+pub(crate) struct SystemNames(pub AddressPreference);
 
 impl Names for SystemNames {
     fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {

@@ -38,7 +38,7 @@ mod turn;
 
 use crate::runtime::reloads::Reloads;
 pub(crate) use disk::needed_log::store_needed_log;
-pub use disk::snapshots::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS};
+pub(crate) use disk::snapshots::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS};
 pub(crate) use memory::compaction::compact_during_replays;
 pub use options::{
     LogDisk, MemberOptions, PipelineLanes, PipelineOptions, ReapPolicy, SnapshotPolicy, StopFlag,
@@ -50,11 +50,12 @@ use replication::handover::Handover;
 pub use replication::reconfig::MembersListener;
 use roles::ServingRole;
 pub use setup::{IntegrityOptions, MemberSetup, PipelineSetup};
-pub use standby::PipelineThread;
+pub(crate) use standby::PipelineThread;
 use std::sync::Arc;
 use store::{extremes::Extremes, file_watch::FileWatch, integrity::Integrity, reaper::Reaper};
 use turn::Schedule;
-pub use turn::{Bell, SLEEP_MAX, Work};
+pub use turn::Work;
+pub(crate) use turn::{Bell, SLEEP_MAX};
 use zkfast_config::MemoryBudget;
 use zkfast_storage::LogDevice;
 use zkfast_tree::Tree;

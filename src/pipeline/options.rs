@@ -104,12 +104,12 @@ pub struct StopFlag {
 
 impl StopFlag {
     /// Makes the pipeline finish the requests in flight, stop the client cores and exit.
-    pub fn raise(&self) {
+    pub(crate) fn raise(&self) {
         self.wanted.store(true, Ordering::Release);
     }
 
     /// Whether the server should stop.
-    pub fn is_raised(&self) -> bool {
+    pub(crate) fn is_raised(&self) -> bool {
         self.wanted.load(Ordering::Acquire)
     }
 }

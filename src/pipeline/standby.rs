@@ -141,14 +141,14 @@ struct Shift {
 }
 
 /// One of the pipeline's two threads. The first one takes the turns whenever it can.
-pub struct PipelineThread {
+pub(crate) struct PipelineThread {
     handoff: Arc<Handoff<Box<Shift>>>,
     first: Option<Box<Shift>>,
 }
 
 impl PipelineThread {
     /// Both threads of a pipeline, which end when `stop` is raised and everything in flight is answered.
-    pub fn pair(pipeline: Pipeline, bell: Bell, stop: Arc<StopFlag>) -> [Self; 2] {
+    pub(crate) fn pair(pipeline: Pipeline, bell: Bell, stop: Arc<StopFlag>) -> [Self; 2] {
         let handoff = Arc::new(Handoff::new());
         let first = Some(Box::new(Shift { pipeline, bell, stop }));
         [Self { handoff: Arc::clone(&handoff), first }, Self { handoff, first: None }]
@@ -158,7 +158,7 @@ impl PipelineThread {
     ///
     /// # Errors
     /// If the log failed: the process must end, for nothing may be acknowledged any more.
-    pub fn run(self) -> Result<(), LogFailure> {
+    pub(crate) fn run(self) -> Result<(), LogFailure> {
         let Self { handoff, mut first } = self;
         let is_standby = first.is_none();
         match &mut first {

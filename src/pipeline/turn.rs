@@ -50,7 +50,7 @@ use zkfast_wire::{OpCode, SessionId, Zxid};
 use zkfast_zab::{Event, ROLLOVER_MARGIN, SUSPENSION_MS_MAX};
 
 /// Longest sleep of the thread that the pipeline is on, unless it is idle. It bounds how late a tick can be.
-pub const SLEEP_MAX: Duration = Duration::from_millis(50);
+pub(crate) const SLEEP_MAX: Duration = Duration::from_millis(50);
 
 /// The longest sleep while the pipeline waits for a reader. A reader rings no bell when it has caught up.
 const READER_POLL: Duration = Duration::from_millis(2);
@@ -73,7 +73,7 @@ pub enum Work {
 }
 
 /// The source of the pipeline's wake-ups.
-pub enum Bell {
+pub(crate) enum Bell {
     /// A standalone server waits only for its bell.
     Alone(Sleeper),
     /// A member of an ensemble waits for its links, too.
@@ -728,7 +728,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Sends the client cores a stop message. Returns whether it has reached every lane.
-    pub fn send_stop(&mut self) -> bool {
+    pub(crate) fn send_stop(&mut self) -> bool {
         self.owners.clients.fanout.stop_cores()
     }
 

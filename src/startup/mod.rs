@@ -8,7 +8,7 @@ mod container;
 mod disk_space;
 pub(crate) mod embedded;
 mod expiry;
-pub mod health;
+pub(crate) mod health;
 mod logger;
 mod member;
 mod reload;

@@ -29,7 +29,7 @@ const HANDLED: [i32; 4] = [SIGTERM, SIGINT, SIGQUIT, SIGHUP];
 
 /// Blocks the handled signals in this thread and in the threads that it spawns, so that only a [`SignalWatch`] receives them. While
 /// there is none they stay pending, also across an exec.
-pub fn block() {
+pub(crate) fn block() {
     change_mask(libc::SIG_BLOCK);
 }
 

@@ -16,30 +16,30 @@ use zkfast_wire::Zxid;
 const SEEN_MS: u64 = 2000;
 
 /// Returns the number of messages in a lane.
-pub type LaneLength = Box<dyn Fn() -> usize + Send + Sync>;
+pub(crate) type LaneLength = Box<dyn Fn() -> usize + Send + Sync>;
 
 /// The sources of the page.
-pub struct StatePage {
+pub(crate) struct StatePage {
     /// Counters of all cores.
-    pub registry: Arc<MetricsRegistry>,
+    pub(crate) registry: Arc<MetricsRegistry>,
     /// The clock of the cores' activity timestamps.
-    pub clock: Clock,
+    pub(crate) clock: Clock,
     /// The gauges of the transaction log.
-    pub log: Arc<LogGauges>,
+    pub(crate) log: Arc<LogGauges>,
     /// The lengths of each client core's lanes: to the pipeline, and from it.
-    pub lanes: Vec<[LaneLength; 2]>,
+    pub(crate) lanes: Vec<[LaneLength; 2]>,
     /// Whether the pipeline has threads of its own; else it shares that of the only client core.
-    pub has_own_pipeline_thread: bool,
+    pub(crate) has_own_pipeline_thread: bool,
 }
 
 impl StatePage {
     /// The page during recovery.
-    pub fn of_start() -> String {
+    pub(crate) fn of_start() -> String {
         format!("SIGQUIT: this server still loads its data\n{}", threads())
     }
 
     /// The page as it is now.
-    pub fn render(&self) -> String {
+    pub(crate) fn render(&self) -> String {
         let (pipeline, cores) = (self.registry.pipeline(), self.registry.cores());
         let now_ms = self.clock.now_ms();
         let last = Zxid(pipeline.last_applied.get().cast_signed());

@@ -1,6 +1,8 @@
 //! zkfast's configuration as plain values: `zoo.cfg`, Java-style `-D` flags, `myid`, JAAS and dynamic
 //! configuration files, and the limits of the server and of its host. [`Config`] holds the values, in groups.
 //! The crate also has the basics that the server and the tools both need: the version, dates, `StartError`.
+// An internal crate: its items are documented where the name is not enough.
+#![allow(missing_docs)]
 #![forbid(unsafe_code)]
 
 pub mod access;

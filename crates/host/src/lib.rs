@@ -3,6 +3,8 @@
 //! the history in a data directory, and the AdminServer's formats.
 //!
 //! This crate prints no results and chooses no exit codes. The commands in `zkfast-tools` do that.
+// An internal crate: its items are documented where the name is not enough.
+#![allow(missing_docs)]
 #![forbid(unsafe_code)]
 
 pub mod admin;

@@ -136,18 +136,18 @@ impl Translator {
     }
 
     /// The memory that it holds, in bytes. If `is_reserved`, its input is counted elsewhere and left out.
-    pub fn buffered_bytes(&self, is_reserved: bool) -> usize {
+    pub(crate) fn buffered_bytes(&self, is_reserved: bool) -> usize {
         let input = if is_reserved { 0 } else { self.requests.buffered_bytes() };
         input + self.replies.buffered_bytes() + self.xids.buffered_bytes()
     }
 
     /// Whether no request is taken until replies have been sent.
-    pub fn awaits_replies(&self) -> bool {
+    pub(crate) fn awaits_replies(&self) -> bool {
         self.xids.is_full()
     }
 
     /// Translates a piece from the start of the connection's unsent `plain` output, unless the last piece is still unsent.
-    pub fn encode_replies(&mut self, plain: &[u8]) {
+    pub(crate) fn encode_replies(&mut self, plain: &[u8]) {
         self.replies.encode(&mut self.xids, plain);
     }
 }

@@ -4,7 +4,7 @@
 
 pub(super) mod activity;
 pub(super) mod close;
-pub mod framing;
+pub(crate) mod framing;
 pub(super) mod keeper_client;
 pub(super) mod output;
 pub(super) mod outstanding;
@@ -52,7 +52,7 @@ pub enum Phase {
 
 /// The stage of a connection's SASL login.
 #[derive(Debug)]
-pub enum LoginStage {
+pub(crate) enum LoginStage {
     /// It has sent no token.
     Untried,
     /// Its last token is answered.
@@ -72,45 +72,45 @@ pub(crate) struct Resumed {
 
 /// Statistics of one connection, for `cons`.
 #[derive(Clone, Debug, Default)]
-pub struct ConnectionStats {
+pub(crate) struct ConnectionStats {
     /// Packets received.
-    pub received: u64,
+    pub(crate) received: u64,
     /// Packets sent.
-    pub sent: u64,
+    pub(crate) sent: u64,
     /// Operation of the last answered request.
-    pub last_op: i32,
+    pub(crate) last_op: i32,
     /// xid of the last request of the client's own: those of pings and the like, below 0, are passed over
     /// (`ServerCnxn.updateStatsForResponse`).
-    pub last_cxid: i32,
+    pub(crate) last_cxid: i32,
     /// zxid of the last reply.
-    pub last_zxid: Zxid,
+    pub(crate) last_zxid: Zxid,
     /// When the last reply was encoded, nanoseconds of the server's clock.
-    pub last_response_ns: u64,
+    pub(crate) last_response_ns: u64,
     /// Latency of the last reply, nanoseconds.
-    pub last_latency_ns: u64,
+    pub(crate) last_latency_ns: u64,
     /// Shortest, nanoseconds; meaningless while `answered` is 0.
-    pub min_latency_ns: u64,
+    pub(crate) min_latency_ns: u64,
     /// Longest, nanoseconds.
-    pub max_latency_ns: u64,
+    pub(crate) max_latency_ns: u64,
     /// Sum of all, nanoseconds.
-    pub latency_sum_ns: u64,
+    pub(crate) latency_sum_ns: u64,
     /// Number of replies with a latency.
-    pub answered: u64,
+    pub(crate) answered: u64,
 }
 
 impl ConnectionStats {
     /// Statistics of a new connection.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { last_cxid: -1, ..Self::default() }
     }
 
     /// Starts again (`crst`). Java then shows -1 for the zxid too.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = Self { last_zxid: Zxid(-1), ..Self::new() };
     }
 
     /// Notes a reply.
-    pub fn note(&mut self, op: i32, cxid: i32, zxid: Zxid, latency_ns: u64, now_ns: u64) {
+    pub(crate) fn note(&mut self, op: i32, cxid: i32, zxid: Zxid, latency_ns: u64, now_ns: u64) {
         self.last_op = op;
         if cxid >= 0 {
             self.last_cxid = cxid;
@@ -128,26 +128,26 @@ impl ConnectionStats {
 
 /// A connection. It does not know its socket.
 #[derive(Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     /// Its id.
-    pub id: ConnectionId,
+    pub(crate) id: ConnectionId,
     /// Remote address.
-    pub peer: SocketAddr,
+    pub(crate) peer: SocketAddr,
     /// Whether the connection uses TLS.
-    pub is_secure: bool,
+    pub(crate) is_secure: bool,
     /// Private, so that a connection ends only with a reason (`close.rs`).
     phase: Phase,
     /// An index into `Disconnect::NAMES`.
     end_reason: Option<u8>,
     /// Its session, 0 before there is one.
-    pub session: SessionId,
+    pub(crate) session: SessionId,
     /// Whether its session was created for it, by a transaction.
     pub(crate) has_created_session: bool,
     pub(crate) resumed: Option<Box<Resumed>>,
     /// Negotiated timeout, milliseconds.
-    pub timeout_ms: i32,
+    pub(crate) timeout_ms: i32,
     /// The identities that the client has proved; shared with the writes that are under way (G16).
-    pub identities: Arc<[Id<'static>]>,
+    pub(crate) identities: Arc<[Id<'static>]>,
     /// From this time of the core's clock on, a write adds a line to the session log.
     pub(crate) next_record_ns: u64,
     /// Changes that it missed while it was away and may not read.
@@ -157,17 +157,17 @@ pub struct Connection {
     /// Present once it has used one of ClickHouse Keeper's extensions.
     pub(crate) keeper: Option<Box<KeeperClient>>,
     /// Its SASL login.
-    pub login: LoginStage,
+    pub(crate) login: LoginStage,
     /// Unhandled input: an incomplete frame, or frames that are held back.
-    pub input: Vec<u8>,
+    pub(crate) input: Vec<u8>,
     /// Present while a request above `jute.maxbuffer` is being read.
     pub(crate) oversized: Option<Box<OversizedRequest>>,
     /// Unsent replies and events.
-    pub output: OutBuffer,
+    pub(crate) output: OutBuffer,
     /// Present if the client has chosen one of ClickHouse Keeper's framings.
     pub(crate) translator: Option<Box<Translator>>,
     /// Unanswered requests.
-    pub outstanding: Outstanding,
+    pub(crate) outstanding: Outstanding,
     /// Whether it waits, and why.
     pub(crate) hold: Hold,
     /// When it last received and sent.
@@ -175,7 +175,7 @@ pub struct Connection {
     /// The bytes that it has received and sent.
     pub(crate) traffic_bytes: u64,
     /// For `cons`.
-    pub stats: ConnectionStats,
+    pub(crate) stats: ConnectionStats,
 }
 
 impl Connection {
@@ -185,7 +185,7 @@ impl Connection {
     }
 
     /// A connection from `peer`, of which nothing is known but its address. `now_ms` is the core's clock.
-    pub fn accepted(id: ConnectionId, peer: SocketAddr, now_ms: u64) -> Self {
+    pub(crate) fn accepted(id: ConnectionId, peer: SocketAddr, now_ms: u64) -> Self {
         Self {
             id,
             peer,
@@ -215,7 +215,7 @@ impl Connection {
     }
 
     /// Adds identities. Requests that wait keep those that they came with (G16).
-    pub fn prove(&mut self, proved: impl IntoIterator<Item = Id<'static>>) {
+    pub(crate) fn prove(&mut self, proved: impl IntoIterator<Item = Id<'static>>) {
         let mut identities = self.identities.to_vec();
         for id in proved {
             if !identities.contains(&id) {
@@ -251,7 +251,7 @@ impl Connection {
     }
 
     /// When its last packet came, for the pipeline.
-    pub fn touched(&self) -> Touched {
+    pub(crate) fn touched(&self) -> Touched {
         Touched {
             connection: self.id,
             session: self.session,
@@ -274,17 +274,17 @@ impl Connection {
     }
 
     /// Whether more input would be handled now.
-    pub fn wants_input(&self) -> bool {
+    pub(crate) fn wants_input(&self) -> bool {
         matches!(self.phase, Phase::Fresh | Phase::Serving) && !self.hold.is_waiting()
     }
 
     /// Whether the socket shall be closed as soon as the out-buffer is empty, or at once.
-    pub fn is_ending(&self) -> bool {
+    pub(crate) fn is_ending(&self) -> bool {
         matches!(self.phase, Phase::Finishing | Phase::Dead)
     }
 
     /// Whether nothing more is sent.
-    pub fn is_dead(&self) -> bool {
+    pub(crate) fn is_dead(&self) -> bool {
         self.phase == Phase::Dead
     }
 
@@ -297,7 +297,7 @@ impl Connection {
     /// - While it finishes: its timeout after the last byte that it took. A four-letter command's answer may be long, and
     ///   its reader slow.
     /// - A command that waits for the other cores waits for this server, not for its client.
-    pub fn idle_until_ms(&self, sessionless_ms: u64) -> u64 {
+    pub(crate) fn idle_until_ms(&self, sessionless_ms: u64) -> u64 {
         let has_session = self.session != SessionId(0);
         let session_ms = u64::from(self.timeout_ms.unsigned_abs());
         match self.phase {
@@ -313,7 +313,7 @@ impl Connection {
     }
 
     /// Its client and session, for log lines.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self.session {
             SessionId(0) => format!("{} (no session)", self.peer),
             session => format!("{} (session {session})", self.peer),
@@ -330,7 +330,7 @@ struct Slot {
 
 /// The connections of one core.
 #[derive(Debug)]
-pub struct Connections {
+pub(crate) struct Connections {
     core: u16,
     slots: Vec<Slot>,
     free: Vec<u32>,
@@ -339,37 +339,37 @@ pub struct Connections {
 
 impl Connections {
     /// An empty table.
-    pub fn new(core: u16) -> Self {
+    pub(crate) fn new(core: u16) -> Self {
         Self { core, slots: Vec::new(), free: Vec::new(), by_session: HashMap::new() }
     }
 
     /// The index of their core.
-    pub fn core(&self) -> u16 {
+    pub(crate) fn core(&self) -> u16 {
         self.core
     }
 
     /// The session is served over this connection from now on.
-    pub fn bind(&mut self, session: SessionId, id: ConnectionId) {
+    pub(crate) fn bind(&mut self, session: SessionId, id: ConnectionId) {
         self.by_session.insert(session, id);
     }
 
     /// The session has no connection here any more. Returns the one that it had.
-    pub fn unbind(&mut self, session: SessionId) -> Option<ConnectionId> {
+    pub(crate) fn unbind(&mut self, session: SessionId) -> Option<ConnectionId> {
         self.by_session.remove(&session)
     }
 
     /// Unbinds the session if it is bound to `id`. Returns whether it was.
-    pub fn unbind_if(&mut self, session: SessionId, id: ConnectionId) -> bool {
+    pub(crate) fn unbind_if(&mut self, session: SessionId, id: ConnectionId) -> bool {
         self.by_session.get(&session) == Some(&id) && self.unbind(session).is_some()
     }
 
     /// Unbinds all sessions.
-    pub fn unbind_all(&mut self) {
+    pub(crate) fn unbind_all(&mut self) {
         self.by_session.clear();
     }
 
     /// Puts a new connection, which `make` makes, into a free slot.
-    pub fn insert(&mut self, make: impl FnOnce(ConnectionId) -> Connection) -> ConnectionId {
+    pub(crate) fn insert(&mut self, make: impl FnOnce(ConnectionId) -> Connection) -> ConnectionId {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot { generation: 0, connection: None, is_used: false });
             u32::try_from(self.slots.len() - 1).expect("file descriptors are fewer than 2^32")
@@ -383,7 +383,7 @@ impl Connections {
     }
 
     /// The connection with this id, unless it has closed.
-    pub fn get(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+    pub(crate) fn get(&mut self, id: ConnectionId) -> Option<&mut Connection> {
         assert_eq!(id.core, self.core, "a connection of another core");
         let entry = self.slots.get_mut(id.slot as usize)?;
         (entry.generation == id.generation).then_some(entry.connection.as_deref_mut()).flatten()
@@ -395,26 +395,26 @@ impl Connections {
     }
 
     /// The connection in this slot, if there is one.
-    pub fn at(&mut self, slot: u32) -> Option<&mut Connection> {
+    pub(crate) fn at(&mut self, slot: u32) -> Option<&mut Connection> {
         self.slots.get_mut(slot as usize)?.connection.as_deref_mut()
     }
 
     /// Takes a connection out of its slot for a while, so that it can be worked on beside the table. It must come
     /// back through [`Self::put_back`] before it is looked up again.
-    pub fn borrow(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
+    pub(crate) fn borrow(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
         let entry = self.slots.get_mut(id.slot as usize)?;
         if entry.generation == id.generation { entry.connection.take() } else { None }
     }
 
     /// Ends [`Self::borrow`].
-    pub fn put_back(&mut self, connection: Box<Connection>) {
+    pub(crate) fn put_back(&mut self, connection: Box<Connection>) {
         let entry = &mut self.slots[connection.id.slot as usize];
         assert!(entry.connection.is_none() && entry.generation == connection.id.generation);
         entry.connection = Some(connection);
     }
 
     /// Takes a connection out for good. Its slot stays empty until [`Self::free_slot`].
-    pub fn remove(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
+    pub(crate) fn remove(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
         let connection = self.borrow(id)?;
         let entry = &mut self.slots[id.slot as usize];
         entry.is_used = false;
@@ -423,12 +423,12 @@ impl Connections {
     }
 
     /// The slot of a removed connection may be used again, under another generation.
-    pub fn free_slot(&mut self, slot: u32) {
+    pub(crate) fn free_slot(&mut self, slot: u32) {
         self.free.push(slot);
     }
 
     /// All connections.
-    pub fn iter(&mut self) -> impl Iterator<Item = &mut Connection> {
+    pub(crate) fn iter(&mut self) -> impl Iterator<Item = &mut Connection> {
         self.slots.iter_mut().filter_map(|entry| entry.connection.as_deref_mut())
     }
 }

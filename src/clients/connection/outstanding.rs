@@ -16,24 +16,24 @@ use zkfast_wire::{Id, OpCode, Xid};
 
 /// A request that waits.
 #[derive(Debug)]
-pub struct Waiting {
+pub(crate) struct Waiting {
     /// Its number.
-    pub xid: Xid,
+    pub(crate) xid: Xid,
     /// When its frame was read, nanoseconds of the server's monotonic clock.
-    pub read_at_ns: u64,
+    pub(crate) read_at_ns: u64,
     /// Bytes of its body, for the bound on what one core holds.
-    pub body_bytes: u32,
+    pub(crate) body_bytes: u32,
     /// Its weight against the connection's limit: see [`cost`].
-    pub cost: u32,
+    pub(crate) cost: u32,
     /// The estimated bytes of a read's reply, once a write follows it. Otherwise 0.
-    pub reply_bytes: u32,
+    pub(crate) reply_bytes: u32,
     /// The event that it waits for.
-    pub waits_for: WaitsFor,
+    pub(crate) waits_for: WaitsFor,
 }
 
 /// The event that a queued request waits for.
 #[derive(Debug)]
-pub enum WaitsFor {
+pub(crate) enum WaitsFor {
     /// The pipeline's answer to a write.
     Write(OpCode),
     /// The pipeline's confirmation that everything proposed before is applied; the path goes into the reply.
@@ -59,7 +59,7 @@ pub enum WaitsFor {
 
 /// An answer of the pipeline that had to be kept.
 #[derive(Debug)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// To a write.
     Write(OpCode, Answer),
     /// To a `sync`.
@@ -70,7 +70,7 @@ pub enum Outcome {
 
 /// Which answer of the pipeline a request waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AwaitedKind {
+pub(crate) enum AwaitedKind {
     /// A write.
     Write,
     /// A `sync`.
@@ -115,7 +115,7 @@ impl WaitsFor {
 }
 
 /// The cost of a request that stands for so many bytes of work. The least cost bounds the number of requests.
-pub fn cost(bytes: usize) -> u32 {
+pub(crate) fn cost(bytes: usize) -> u32 {
     let most = bounds::connection_request_bytes();
     bytes.clamp(most.div_ceil(bounds::connection_requests()), most) as u32
 }
@@ -130,7 +130,7 @@ pub(crate) const BARRIER_BYTES: usize = 1 << 30;
 
 /// The queue. The limit on its cost keeps all numbers within 32 bits.
 #[derive(Debug, Default)]
-pub struct Outstanding {
+pub(crate) struct Outstanding {
     queue: VecDeque<Waiting>,
     /// The sum of their costs.
     cost: u32,
@@ -152,7 +152,7 @@ impl Outstanding {
 
     /// Adds the newest request.
     #[inline]
-    pub fn push(&mut self, waiting: Waiting) {
+    pub(crate) fn push(&mut self, waiting: Waiting) {
         self.cost += waiting.cost;
         self.queue.push_back(waiting);
     }
@@ -168,7 +168,7 @@ impl Outstanding {
     }
 
     /// Reverses [`Self::pop`], for a request that no write has passed.
-    pub fn push_front(&mut self, waiting: Waiting) {
+    pub(crate) fn push_front(&mut self, waiting: Waiting) {
         assert!(!self.has_write(), "a read before a write is answered at once");
         self.cost += waiting.cost;
         if self.estimated > 0 {
@@ -209,17 +209,17 @@ impl Outstanding {
     }
 
     /// Number of unanswered requests.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
 
     /// Whether every request has been answered.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
     /// Whether the client's last request is a closeSession.
-    pub fn ends_session(&self) -> bool {
+    pub(crate) fn ends_session(&self) -> bool {
         self.queue
             .back()
             .is_some_and(|newest| matches!(newest.waits_for, WaitsFor::Write(OpCode::CloseSession)))
@@ -245,12 +245,12 @@ impl Outstanding {
     }
 
     /// The request that may be answered next.
-    pub fn head(&self) -> Option<&Waiting> {
+    pub(crate) fn head(&self) -> Option<&Waiting> {
         self.queue.front()
     }
 
     /// Up to `count` requests from the head on, unless the head is alone or was shown before.
-    pub fn peek_ahead(&mut self, count: usize) -> Option<impl Iterator<Item = &Waiting>> {
+    pub(crate) fn peek_ahead(&mut self, count: usize) -> Option<impl Iterator<Item = &Waiting>> {
         if self.shown > 0 || self.queue.len() < 2 {
             return None;
         }
@@ -260,7 +260,7 @@ impl Outstanding {
 
     /// Takes the head out, to answer it now.
     #[inline]
-    pub fn pop(&mut self) -> Option<Waiting> {
+    pub(crate) fn pop(&mut self) -> Option<Waiting> {
         let waiting = self.queue.pop_front()?;
         self.shown = self.shown.saturating_sub(1);
         self.cost -= waiting.cost;
@@ -283,7 +283,7 @@ impl Outstanding {
 
     /// The place of the oldest request that waits for an answer of this kind, and whether it has this xid; the
     /// pipeline answers the requests of a connection in the order in which it got them.
-    pub fn find(&self, kind: AwaitedKind, xid: Xid) -> Option<usize> {
+    pub(crate) fn find(&self, kind: AwaitedKind, xid: Xid) -> Option<usize> {
         let position = self.queue.iter().position(|waiting| waiting.waits_for.is(kind))?;
         assert_eq!(self.queue[position].xid, xid, "the pipeline answered out of order");
         Some(position)
@@ -293,7 +293,7 @@ impl Outstanding {
     ///
     /// A setWatches does not. It only causes events, and those depend on the identities at the time when they
     /// are sent. The C client restores its watches before it authenticates (W22).
-    pub fn keep_identities(&mut self, identities: &Arc<[Id<'static>]>) {
+    pub(crate) fn keep_identities(&mut self, identities: &Arc<[Id<'static>]>) {
         for waiting in &mut self.queue {
             if let WaitsFor::Local(op, body) = &mut waiting.waits_for
                 && !matches!(op, OpCode::SetWatches | OpCode::SetWatches2)
@@ -307,7 +307,7 @@ impl Outstanding {
     /// Whether the queue has a submitted write. It has then passed the head, and the request that was last
     /// taken out.
     #[inline]
-    pub fn has_write(&self) -> bool {
+    pub(crate) fn has_write(&self) -> bool {
         self.passed > 0
     }
 
@@ -333,24 +333,24 @@ impl Outstanding {
     }
 
     /// Stores the answer of the request at `position`, until that request reaches the head of the queue.
-    pub fn keep(&mut self, position: usize, outcome: impl FnOnce(WaitsFor) -> Outcome) {
+    pub(crate) fn keep(&mut self, position: usize, outcome: impl FnOnce(WaitsFor) -> Outcome) {
         let waiting = &mut self.queue[position];
         let waits_for = std::mem::replace(&mut waiting.waits_for, WaitsFor::Refusal);
         waiting.waits_for = WaitsFor::Answered(outcome(waits_for));
     }
 
     /// The sum of the costs of all that wait.
-    pub fn cost(&self) -> usize {
+    pub(crate) fn cost(&self) -> usize {
         self.cost as usize
     }
 
     /// All that wait, oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = &Waiting> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Waiting> {
         self.queue.iter()
     }
 
     /// Gives memory back once nothing waits.
-    pub fn shrink(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         if self.queue.is_empty() && self.queue.capacity() > Self::SLOTS_IDLE_MAX {
             self.queue = VecDeque::new();
         }

@@ -10,7 +10,7 @@ use zkfast_config::protection::ConnectionThrottle;
 
 /// The bucket.
 #[derive(Debug)]
-pub struct Admission {
+pub(crate) struct Admission {
     rules: ConnectionThrottle,
     bucket: Mutex<Bucket>,
 }
@@ -27,7 +27,7 @@ struct Bucket {
 
 impl Admission {
     /// A full bucket.
-    pub fn new(rules: ConnectionThrottle, seed: u64) -> Self {
+    pub(crate) fn new(rules: ConnectionThrottle, seed: u64) -> Self {
         let random = Rng::with_seed(seed);
         let bucket = Bucket { tokens: rules.tokens, filled_ms: 0, drop: 0.0, changed_ms: 0, random };
         Self { rules, bucket: Mutex::new(bucket) }
@@ -35,7 +35,7 @@ impl Admission {
 
     /// Whether a new session may be requested at this time of the server's clock. A refused client is closed
     /// without a reply, and retries here or on another server.
-    pub fn admits(&self, is_new: bool, now_ms: u64) -> bool {
+    pub(crate) fn admits(&self, is_new: bool, now_ms: u64) -> bool {
         let rules = &self.rules;
         if rules.tokens == 0 {
             return true;

@@ -19,7 +19,7 @@ use zkfast_wire::{Acl, Id, Perms};
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
     /// Number of client cores.
-    pub client_cores: usize,
+    pub(crate) client_cores: usize,
     /// Whether clients are served from the start. A member of an ensemble waits until it has a role.
     pub serves_from_start: bool,
     /// Whether a core may busy-poll for a moment before it sleeps: it has a CPU and a thread of its own.
@@ -29,7 +29,7 @@ pub struct CoreConfig {
     /// Length of a tick, milliseconds.
     pub tick_ms: u32,
     /// `jute.maxbuffer`, bytes (R1).
-    pub frame_bytes_limit: usize,
+    pub(crate) frame_bytes_limit: usize,
     /// Unanswered requests that one core holds (O40).
     pub outstanding_limit: usize,
     /// Memory for requests and replies.
@@ -37,15 +37,15 @@ pub struct CoreConfig {
     /// Timeouts of sessions and connections.
     pub timeouts: ClientTimeouts,
     /// How many connections are accepted.
-    pub connection_limits: ConnectionLimits,
+    pub(crate) connection_limits: ConnectionLimits,
     /// Which four-letter commands are answered.
-    pub whitelist: Whitelist,
+    pub(crate) whitelist: Whitelist,
     /// Authentication and ACLs.
     pub access: AccessRules,
     /// Throttles and enforced authentication.
     pub protection: Protection,
     /// The audit log and slow requests.
-    pub reporting: RequestReporting,
+    pub(crate) reporting: RequestReporting,
     pub(crate) multi_read: MultiReadLimits,
     /// `answerOversizedRequests`.
     pub(crate) answers_oversized: bool,
@@ -66,7 +66,7 @@ pub struct BufferLimits {
     /// Bytes of writes that wait for the pipeline. This bounds how long the next write waits.
     pub request_bytes: usize,
     /// Bytes of output that are kept for reuse after they were sent: cached lists, cached values and freed buffers.
-    pub output_bytes: usize,
+    pub(crate) output_bytes: usize,
     /// The whole server's budget.
     pub(in crate::clients) budget: MemoryBudget,
 }
@@ -92,20 +92,20 @@ pub struct ClientTimeouts {
     /// Longest session timeout, milliseconds.
     pub session_ms_max: i32,
     /// How long a connection may be without a session, milliseconds (S14).
-    pub sessionless_ms: u64,
+    pub(crate) sessionless_ms: u64,
     /// How long a client may send nothing on a port where TLS is optional.
-    pub tls_detection: Duration,
+    pub(crate) tls_detection: Duration,
 }
 
 /// How many connections are accepted.
 #[derive(Clone, Copy, Debug)]
-pub struct ConnectionLimits {
+pub(crate) struct ConnectionLimits {
     /// `maxClientCnxns`: connections of one address, 0 for any number (R3).
-    pub per_host: u32,
+    pub(crate) per_host: u32,
     /// `maxCnxns`: connections in all, 0 for any number (R4).
-    pub total: u32,
+    pub(crate) total: u32,
     /// Connections in all for which there are file descriptors (R6).
-    pub by_files: u32,
+    pub(crate) by_files: u32,
 }
 
 /// How clients authenticate, and which of them bypass ACLs.
@@ -114,24 +114,24 @@ pub struct AccessRules {
     /// `skipACL=yes` (A17).
     pub skip_acl: bool,
     /// `user:digest` of the super user (A6).
-    pub super_digest: Option<String>,
+    pub(crate) super_digest: Option<String>,
     /// The subject of the super user's certificate (A7).
-    pub super_subject: Option<String>,
+    pub(crate) super_subject: Option<String>,
     /// `None` without SASL.
-    pub logins: Option<Logins>,
+    pub(crate) logins: Option<Logins>,
     /// `letAnySaslUserDoX` (A10).
-    pub any_sasl_user: Option<String>,
+    pub(crate) any_sasl_user: Option<String>,
 }
 
 /// Which requests are logged.
 #[derive(Clone, Debug)]
-pub struct RequestReporting {
+pub(crate) struct RequestReporting {
     /// The audit log, if there is one.
-    pub audit: Option<AuditSender>,
+    pub(crate) audit: Option<AuditSender>,
     /// `request.warningthresholdms`, in nanoseconds: a request that took longer is logged.
-    pub slow_request_ns: u64,
+    pub(crate) slow_request_ns: u64,
     /// The pipeline's timestamps of transactions, for the lines of slow requests.
-    pub stage_times: Option<Arc<StageTimes>>,
+    pub(crate) stage_times: Option<Arc<StageTimes>>,
     pub(crate) sessions: Option<SessionRecorder>,
 }
 

@@ -1,6 +1,6 @@
 //! The configuration, metrics, logs, clock and memory account that all parts of a client core use.
 
-pub mod admission;
+pub(crate) mod admission;
 pub(super) mod ahead;
 pub(super) mod cached_clock;
 pub(super) mod config;

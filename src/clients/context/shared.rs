@@ -33,7 +33,7 @@ pub struct SharedCoreState {
     /// Metrics of all cores, for four-letter commands.
     pub registry: Arc<MetricsRegistry>,
     /// Which connections may become sessions now (R7).
-    pub admission: Admission,
+    pub(crate) admission: Admission,
     /// The lease under which this server answers clients.
     pub lease: Arc<Lease>,
     /// For `maxClientRequestsPerSecond`.
@@ -61,7 +61,7 @@ struct ConnectionCounts {
 
 /// Why a connection was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Refused {
+pub(crate) enum Refused {
     /// R3.
     #[error("there are {0} connections from this address already; the limit is maxClientCnxns")]
     Host(u32),
@@ -121,13 +121,13 @@ impl SharedCoreState {
     }
 
     /// Reserves `bytes` for a large request, unless the total would exceed `max` (R2).
-    pub fn take_large(&self, bytes: usize, max: usize) -> bool {
+    pub(crate) fn take_large(&self, bytes: usize, max: usize) -> bool {
         let add = |held: usize| held.checked_add(bytes).filter(|held| *held <= max);
         self.large_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
     /// Releases the bytes of a large request.
-    pub fn give_back_large(&self, bytes: usize) {
+    pub(crate) fn give_back_large(&self, bytes: usize) {
         self.large_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 

@@ -9,7 +9,7 @@ const WRITES_PER_WAKE: usize = 8;
 
 /// The lane, and the submissions that did not fit into it.
 #[derive(Debug)]
-pub struct Uplink {
+pub(crate) struct Uplink {
     lane: LaneSender<Submission>,
     /// Not empty only while the lane is full; then no request is taken in, so this holds at most one request and
     /// the core's own messages about its connections: bounded by their number.
@@ -22,12 +22,12 @@ pub struct Uplink {
 
 impl Uplink {
     /// Wraps a lane.
-    pub fn new(lane: LaneSender<Submission>) -> Self {
+    pub(crate) fn new(lane: LaneSender<Submission>) -> Self {
         Self { lane, overflow: VecDeque::new(), must_ring: false, unrung: 0 }
     }
 
     /// Sends, or keeps until a slot is free.
-    pub fn send(&mut self, submission: Submission) {
+    pub(crate) fn send(&mut self, submission: Submission) {
         if !self.overflow.is_empty() {
             return self.overflow.push_back(submission);
         }
@@ -42,12 +42,12 @@ impl Uplink {
     }
 
     /// Whether a request may be taken in.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.overflow.is_empty()
     }
 
     /// Moves the overflow into the lane, as far as it fits.
-    pub fn pump(&mut self) {
+    pub(crate) fn pump(&mut self) {
         while let Some(submission) = self.overflow.pop_front() {
             if let Err(submission) = self.lane.push(submission) {
                 return self.overflow.push_front(submission);
@@ -57,12 +57,12 @@ impl Uplink {
     }
 
     /// Wakes the pipeline at the end of the turn, because it may be waiting for free slots in this core's delivery lane.
-    pub fn note_free_slots(&mut self) {
+    pub(crate) fn note_free_slots(&mut self) {
         self.must_ring = true;
     }
 
     /// Wakes the pipeline if there are new submissions. Called at the end of a turn, and periodically during a long one.
-    pub fn ring(&mut self) {
+    pub(crate) fn ring(&mut self) {
         let has_sent = std::mem::take(&mut self.unrung) > 0;
         if std::mem::take(&mut self.must_ring) {
             self.lane.ring();

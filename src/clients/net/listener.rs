@@ -46,7 +46,7 @@ pub(crate) enum AcceptOutcome {
 
 /// Accepts connections. A server has one, for its counters have one writer.
 #[derive(Debug)]
-pub struct ClientAcceptor {
+pub(crate) struct ClientAcceptor {
     pub(crate) config: CoreConfig,
     pub(crate) shared: Arc<SharedCoreState>,
     pub(crate) counters: Arc<CoreCounters>,
@@ -60,7 +60,7 @@ pub struct ClientAcceptor {
 
 impl ClientAcceptor {
     /// `counters` are written by no other thread.
-    pub fn new(
+    pub(crate) fn new(
         config: impl Into<CoreConfig>,
         shared: Arc<SharedCoreState>,
         counters: Arc<CoreCounters>,

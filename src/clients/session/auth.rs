@@ -31,7 +31,7 @@ pub(crate) fn certified(subject: String, access: &AccessRules) -> Vec<Id<'static
 }
 
 /// The name that whoAmI shows for an identity: without the digest's secret part (OP29).
-pub fn user_name(id: &Id<'_>) -> String {
+pub(crate) fn user_name(id: &Id<'_>) -> String {
     match &*id.scheme {
         "digest" => id.id.split(':').next().unwrap_or_default().to_owned(),
         // The certificate's subject is listed as a separate identity.

@@ -311,7 +311,7 @@ impl WatchTable {
 
     /// `watch_count` of mntr: the pairs that Apache's table of data watches and its table of child watches would hold
     /// together. A pair with a data and a child watch counts twice, one with a persistent watch too.
-    pub const fn total(&self) -> usize {
+    pub(crate) const fn total(&self) -> usize {
         self.total
     }
 
@@ -321,7 +321,7 @@ impl WatchTable {
     }
 
     /// Number of paths that a connection watches.
-    pub fn count_of(&self, slot: u32) -> usize {
+    pub(crate) fn count_of(&self, slot: u32) -> usize {
         self.watchers.get(slot as usize).map_or(0, |watcher| watcher.count as usize)
     }
 

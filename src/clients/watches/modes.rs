@@ -10,13 +10,13 @@ impl Modes {
     /// One-shot, left by exists and getData.
     pub const DATA: Self = Self(1);
     /// One-shot, left by getChildren.
-    pub const CHILD: Self = Self(2);
+    pub(crate) const CHILD: Self = Self(2);
     /// addWatch mode 0: data and children of the path.
-    pub const PERSISTENT: Self = Self(4);
+    pub(crate) const PERSISTENT: Self = Self(4);
     /// addWatch mode 1: data of the path and all its descendants.
     pub const RECURSIVE: Self = Self(8);
     /// The modes that the `wch*` commands list: all but child watches (W25).
-    pub const DATA_TABLE: Self = Self(1 | 4 | 8);
+    pub(crate) const DATA_TABLE: Self = Self(1 | 4 | 8);
     const CHILD_TABLE: Self = Self(2 | 4);
     pub(in crate::clients) const ALL: Self = Self(15);
 
@@ -53,7 +53,7 @@ impl Modes {
     }
 
     /// The modes that removeWatches and checkWatches mean by `kind` (W24).
-    pub const fn of_kind(kind: WatcherKind) -> Self {
+    pub(crate) const fn of_kind(kind: WatcherKind) -> Self {
         match kind {
             WatcherKind::Children => Self::CHILD,
             WatcherKind::Data => Self::DATA,

@@ -41,12 +41,12 @@ impl ReplyEncoder {
     }
 
     /// The bytes to send.
-    pub fn unsent(&self) -> &[u8] {
+    pub(crate) fn unsent(&self) -> &[u8] {
         &self.piece[self.sent_bytes..]
     }
 
     /// The number of plain bytes that the current piece was translated from.
-    pub fn plain_bytes(&self) -> usize {
+    pub(crate) fn plain_bytes(&self) -> usize {
         self.plain_bytes
     }
 

@@ -91,7 +91,7 @@ impl RequestDecoder {
     }
 
     /// Whether much of an unpacked block is left. Unlike the bytes of one socket read, it must remain counted.
-    pub fn holds_unpacked_block(&self) -> bool {
+    pub(crate) fn holds_unpacked_block(&self) -> bool {
         self.framing.is_compressed && self.unpacked.unread().len() >= LARGE_MESSAGE_BYTES
     }
 

@@ -12,7 +12,7 @@ const SPARES_MAX: usize = 256;
 
 /// The unsent output of a connection.
 #[derive(Debug, Default)]
-pub struct OutBuffer {
+pub(crate) struct OutBuffer {
     sealed: Option<Box<SealedOutput>>,
     /// Bytes of its segments.
     sealed_bytes: usize,
@@ -36,17 +36,17 @@ struct SealedOutput {
 
 impl OutBuffer {
     /// Where replies and events are appended.
-    pub fn tail(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
         &mut self.tail
     }
 
     /// Bytes that have not been sent.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.sealed_bytes + self.tail.len()
     }
 
     /// Whether everything has been sent.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -63,27 +63,27 @@ impl OutBuffer {
     }
 
     /// Marks it as listed for a flush. Returns false if it was.
-    pub fn set_dirty(&mut self) -> bool {
+    pub(crate) fn set_dirty(&mut self) -> bool {
         !std::mem::replace(&mut self.is_dirty, true)
     }
 
     /// Records that the connection has left the flush list.
-    pub fn clear_dirty(&mut self) {
+    pub(crate) fn clear_dirty(&mut self) {
         self.is_dirty = false;
     }
 
     /// A watch event was appended.
-    pub fn note_event(&mut self) {
+    pub(crate) fn note_event(&mut self) {
         self.has_event = true;
     }
 
     /// Whether a watch event is among the unsent bytes.
-    pub fn has_event(&self) -> bool {
+    pub(crate) fn has_event(&self) -> bool {
         self.has_event
     }
 
     /// Takes a spare buffer, if it has none.
-    pub fn lend(&mut self, spare: &mut Vec<Vec<u8>>) {
+    pub(crate) fn lend(&mut self, spare: &mut Vec<Vec<u8>>) {
         if self.tail.capacity() == 0
             && let Some(buffer) = spare.pop()
         {

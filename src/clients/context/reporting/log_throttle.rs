@@ -5,14 +5,14 @@
 
 /// The state of one kind of line.
 #[derive(Debug, Default)]
-pub struct LogThrottle {
+pub(crate) struct LogThrottle {
     last_ms: u64,
     suppressed: u64,
 }
 
 impl LogThrottle {
     /// `None` if the line is suppressed now, else the number of lines that were suppressed since the last one.
-    pub fn allow(&mut self, now_ms: u64) -> Option<u64> {
+    pub(crate) fn allow(&mut self, now_ms: u64) -> Option<u64> {
         if self.last_ms != 0 && now_ms.saturating_sub(self.last_ms) < 1000 {
             self.suppressed += 1;
             return None;

@@ -73,11 +73,11 @@ impl InboxSender {
 
 /// A port for clients.
 #[derive(Clone, Debug)]
-pub struct ClientPort {
+pub(crate) struct ClientPort {
     /// Where they connect.
-    pub listener: Arc<TcpListener>,
+    pub(crate) listener: Arc<TcpListener>,
     /// How their connections begin if TLS is spoken there, or may be.
-    pub opening: Option<Opening>,
+    pub(crate) opening: Option<Opening>,
 }
 
 /// Handshakes that are over, by address and host, with their results.
@@ -111,7 +111,7 @@ impl PendingHandshakes {
 
 /// Accepts connections and hands them out.
 #[derive(Debug)]
-pub struct AcceptThread {
+pub(crate) struct AcceptThread {
     ports: Vec<ClientPort>,
     /// Where `ports` are replaced, if a reconfiguration may move them.
     movable: Option<Arc<MovablePorts>>,
@@ -127,7 +127,7 @@ impl AcceptThread {
     ///
     /// # Errors
     /// If a listener cannot be made non-blocking, or the system has no thread or file descriptor left.
-    pub fn open(
+    pub(crate) fn open(
         ports: Vec<ClientPort>,
         credentials: Option<Credentials>,
         cores: &mut [ClientCore],
@@ -158,7 +158,7 @@ impl AcceptThread {
     ///
     /// # Panics
     /// If `poll` fails with an error other than EINTR.
-    pub fn run(mut self) {
+    pub(crate) fn run(mut self) {
         memory::stay_small();
         let clock: Clock = self.acceptor.config.clock;
         while self.is_open() {

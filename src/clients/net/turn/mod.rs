@@ -163,7 +163,7 @@ impl ClientCore {
     }
 
     /// Whether the pipeline has delivered `Stop`.
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.core.is_stopping()
     }
 
@@ -482,7 +482,7 @@ impl ClientCore {
     }
 
     /// At shutdown: sends as much output as the sockets accept, then closes them.
-    pub fn close_all(&mut self) {
+    pub(crate) fn close_all(&mut self) {
         for slot in 0..self.sockets.len() {
             if let Some(id) = self.sockets[slot].as_ref().map(|socket| socket.id) {
                 self.flush(id);

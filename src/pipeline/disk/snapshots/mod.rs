@@ -26,10 +26,10 @@ const LOG_TARGET: &str = module_path!();
 
 /// The most transactions that a restart with a small tree replays, unless `snapCount` is set. Two busy CPUs
 /// replay about 500,000 sets of 100 bytes a second.
-pub const REPLAYED_TRANSACTIONS: u64 = 2_000_000;
+pub(crate) const REPLAYED_TRANSACTIONS: u64 = 2_000_000;
 
 /// The most bytes of log that a restart with a small tree replays, unless `snapSizeLimitInKb` is set.
-pub const REPLAYED_BYTES: u64 = 1 << 30;
+pub(crate) const REPLAYED_BYTES: u64 = 1 << 30;
 
 /// A snapshot does not wait for the end of a shorter log. The next file could take longer to prepare than
 /// such a log takes to write, so snapshots would be rarer than `snapCount` says.
