@@ -68,7 +68,8 @@ impl Environment {
         }
         for file in FILES.map(|name| dir.join(name)) {
             match fs::read(&file) {
-                Ok(bytes) => self.read(&file, &encoding::text(&bytes)),
+                // Bash discards NUL bytes, so Apache's scripts obey UTF-16 without a byte-order mark.
+                Ok(bytes) => self.read(&file, &encoding::text(&bytes).replace('\0', "")),
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
                 Err(error) => {
                     self.warnings.push(format!("cannot read {}, so it sets nothing: {error}", file.display()))
@@ -208,6 +209,7 @@ mod tests {
         ] {
             assert_eq!(read(script).warnings().len(), 1, "{script}");
         }
+        assert_eq!(read("X\0=\0/\0a\0\n\0").path("X"), Some("/a".into()), "UTF-16 without a mark");
         assert_eq!(read("X=$ZOOCFGDIR Y=$X/logs").path("Y"), Some(dir.path().join("logs")));
     }
 

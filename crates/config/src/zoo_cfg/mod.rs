@@ -125,6 +125,11 @@ impl Config {
             let fix = "Write \\uXXXX, or \\\\u for a backslash.";
             ConfigError::new("\\u without four hexadecimal digits", fix).at(file, Some(malformed.line))
         })?;
+        // Every key of such a file would be unknown, also those that restrict access.
+        if let Some(line) = properties.iter().find(|line| line.key.trim_matches('\0').contains('\0')) {
+            let what = "a key contains NUL bytes, as in UTF-16 without a byte-order mark";
+            return Err(ConfigError::new(what, "Save the file as UTF-8.").at(file, Some(line.line)));
+        }
         let mut settings = Settings::new(file, &properties, flags);
         guard::settle(&mut settings, flags)?;
         let mut cfg = Self::from_settings(settings, flags, data_dir)?;

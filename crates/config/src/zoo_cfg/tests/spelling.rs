@@ -143,3 +143,14 @@ fn other_spellings_are_rejected_or_reported_with_their_cause() {
         );
     }
 }
+
+/// Danger: with `--data-dir`, a server starts without any key of its file.
+#[test]
+fn utf_16_without_a_mark_is_refused() {
+    let parse = |bytes: &[u8]| Config::parse(None, bytes, &JavaFlags::default(), Some(Path::new("/d")));
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        let error = parse(&utf_16(CLEAN, order)).expect_err("no mark").to_string();
+        assert!(error.contains("UTF-16 without a byte-order mark"), "{error}");
+    }
+    assert!(parse(b"clientPort=2181\n\0\0\0\0").is_ok(), "zeros at the end, as after a power cut");
+}
