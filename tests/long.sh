@@ -2,7 +2,7 @@
 # The parts of `tests/run --long`. A variable that is already set overrides its value here.
 
 # The last release, from which the parts `upgrade` and `kubernetes` start.
-released=b60ec77
+released=a87425f
 # The part `docs` takes hours, and runs only when it is named.
 default_parts=(seeds fuzz faults writers soak sizes timing upgrade apache39 applications vm cgroup2 power_cuts install release aarch64 dockerfile kubernetes)
 

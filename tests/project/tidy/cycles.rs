@@ -59,17 +59,10 @@ fn paths(code: &str) -> (Vec<Module>, &str) {
     (below.into_iter().map(|path| [vec![name.to_owned()], path].concat()).collect(), rest)
 }
 
-/// The code of a file, with the lines left empty that only give a view in `compat` its released path.
-pub fn own_code(source: &str) -> String {
-    let code = bare(source);
-    let lines = code.lines().map(|line| if line.starts_with("pub use crate::compat::") { "" } else { line });
-    Vec::from_iter(lines).join("\n")
-}
-
 /// The modules and items that a file names by a path from its crate, or from a module above or below it.
 pub fn named(own: &Module, source: &str) -> Vec<Module> {
     let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    let code = own_code(source);
+    let code = bare(source);
     let mut found = Vec::new();
     for start in ["crate::", "super::", "self::"] {
         for (at, _) in code.match_indices(start) {

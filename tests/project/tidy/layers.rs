@@ -20,9 +20,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("startup", &["admin", "pipeline", "clients", "peers", "runtime", "metrics", "memory"]),
 ];
 
-/// The places in `src/` that may import the tools: the command's entry point, and the aliases of released
-/// names.
-const TOOL_USERS: [&str; 3] = ["src/main.rs", "src/startup/command.rs", "src/compat/"];
+/// The places in `src/` that may import the tools: the command's entry point.
+const TOOL_USERS: [&str; 2] = ["src/main.rs", "src/startup/command.rs"];
 
 /// The parts of each event loop, lowest first: state lies below the logic that drives it. A part imports only
 /// earlier parts. Types that are imported from the loop's root are listed too. A file that drives its
@@ -55,22 +54,19 @@ fn wrong_parts(path: &str, source: &str) -> Vec<Finding> {
         .collect()
 }
 
-/// Imports against the layers, and uses of the old module names that `compat` exports.
+/// Imports against the layers.
 fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
     let layer = |name: &str| LAYERS.iter().find(|(module, _)| *module == name);
     let below_src = path.trim_start_matches("crates/runtime/").strip_prefix("src/");
     let own = below_src.and_then(|rest| rest.split_once('/')).map(|(module, _)| module);
     let is_allowed = |name: &str| match own {
-        Some("compat") => true,
         Some(own) => layer(own).is_some_and(|(_, lower)| name == own || lower.contains(&name)),
         None => name == "internals" || name.starts_with(char::is_uppercase),
     };
     let root = if own.is_some() { "crate::" } else { "zkfast::" };
-    let code = cycles::own_code(source);
+    let code = bare(source);
     let mut findings = Vec::new();
-    if own.is_some_and(|own| own != "compat")
-        && ["zkfast_admin", "zkfast_runtime"].iter().any(|name| code.contains(name))
-    {
+    if own.is_some() && ["zkfast_admin", "zkfast_runtime"].iter().any(|name| code.contains(name)) {
         findings
             .push((1, "import these crates by their names in src/lib.rs, which LAYERS checks".to_owned()));
     }
@@ -85,7 +81,7 @@ fn wrong_imports(path: &str, source: &str) -> Vec<Finding> {
 
 /// Uses of the tools in the server. Cargo cannot forbid them, because the package also has the command.
 fn wrong_tools(path: &str, source: &str) -> Vec<Finding> {
-    if !path.starts_with("src/") || TOOL_USERS.iter().any(|place| path.starts_with(place)) {
+    if !path.starts_with("src/") || TOOL_USERS.contains(&path) {
         return Vec::new();
     }
     let message = "the server may not import the tools: move the shared code to zkfast-host";
@@ -131,7 +127,7 @@ fn imports_follow_the_layers() {
 }
 
 #[test]
-fn upward_imports_and_old_paths_are_found() {
+fn upward_imports_and_private_paths_are_found() {
     for (path, source, expected) in [
         ("src/clients/a.rs", "use crate::{metrics::x, pipeline::{y, z}, peers};", 2),
         ("src/clients/a.rs", "use crate::runtime::lanes; // crate::pipeline", 0),

@@ -61,9 +61,9 @@ fn is_rust(path: &str) -> bool {
     path.ends_with(".rs")
 }
 
-/// The sources, for rules about several files at once. Old names are left out: they lead back to where they were.
+/// The sources, for rules about several files at once.
 fn sources() -> Vec<(String, String)> {
-    files().into_iter().filter(|(path, _)| is_rust(path) && !path.contains("src/compat")).collect()
+    files().into_iter().filter(|(path, _)| is_rust(path)).collect()
 }
 
 #[test]
