@@ -258,8 +258,8 @@ fn copy_name(name: &[u8], to: &mut [u8]) {
     }
 }
 
-/// Decodes invalid UTF-8 as Java does: each invalid sequence becomes U+FFFD. An encoded surrogate (`ED
-/// A0..BF` and one more byte) becomes a single U+FFFD, even if it is cut off.
+/// Decodes invalid UTF-8 as Java does: each invalid sequence becomes U+FFFD. An encoded surrogate
+/// (0xED, a byte from 0xA0 to 0xBF, and one more) becomes a single U+FFFD, even if it is cut off.
 #[cold]
 fn java_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());

@@ -1,6 +1,6 @@
 //! A member's startup inputs: the ensemble, the timeouts and the recovered history.
 
-use crate::{extensions::Extensions, masters::ObserverMasters, tail::Tail, trust::health::Health};
+use crate::{extensions::Extensions, tail::Tail, trust::health::Health};
 use bytes::Bytes;
 use zkfast_wire::{Ensemble, Epoch, ServerId, Zxid};
 
@@ -65,6 +65,25 @@ impl Config {
             is_repair_enabled: false,
             health: StartHealth::default(),
         }
+    }
+}
+
+/// With these a follower serves observers, and an observer learns from a follower. See
+/// [`Config::observer_masters`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ObserverMasters {
+    /// `observer.reconnectDelayMs`: an observer that has tried all masters waits up to so many milliseconds more before it tries again.
+    pub reconnect_delay_ms: u64,
+    /// `observer.election.DelayMs`: the maximum delay after an observer has lost its master. It is skipped while clients wait.
+    pub election_delay_ms: u64,
+    /// Decides the order of the masters, and the delays.
+    pub seed: u64,
+}
+
+impl Default for ObserverMasters {
+    /// Apache's defaults.
+    fn default() -> Self {
+        Self { reconnect_delay_ms: 0, election_delay_ms: 200, seed: 0 }
     }
 }
 

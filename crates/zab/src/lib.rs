@@ -24,12 +24,11 @@ mod sync;
 mod tail;
 mod trust;
 
-pub use config::{Config, ProtocolKeys, RecoveredHistory, StartHealth};
+pub use config::{Config, ObserverMasters, ProtocolKeys, RecoveredHistory, StartHealth};
 pub use effect::{Effect, EndReason, EpochFile, LinkId, MembersNotice, Service, StoredMembers};
 pub use event::{Event, Hint, IntegrityEvent};
 pub use extensions::{Extensions, LEADER_TIMEOUT_MS_MIN, SUSPENSION_MS_MAX, silence::OUTAGE_MS};
 pub use leader::PingRound;
-pub use masters::ObserverMasters;
 pub use membership::{
     ConflictingMembers, MembersOnDisk, Membership, RECOVERY_EPOCH_GAP, counts_alike,
     quorum::{Quorum, QuorumError},

@@ -1,31 +1,12 @@
-//! Observer masters (Q77): the settings, and from which voter an observer tries to learn next.
+//! Observer masters (Q77): from which voter an observer tries to learn next.
 
-use crate::config::Config;
+use crate::config::{Config, ObserverMasters};
 use std::collections::BTreeSet;
 use zkfast_wire::{Epoch, ServerId};
 
 /// How long an observer waits in the first round for a master that has not replied in the election, milliseconds. Each round doubles it.
 /// Several such masters must fit into [`SUSPENSION_MS_MAX`](crate::SUSPENSION_MS_MAX).
 const SILENT_MASTER_MS: u64 = 200;
-
-/// With these a follower serves observers, and an observer learns from a follower. See
-/// [`Config::observer_masters`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ObserverMasters {
-    /// `observer.reconnectDelayMs`: an observer that has tried all masters waits up to so many milliseconds more before it tries again.
-    pub reconnect_delay_ms: u64,
-    /// `observer.election.DelayMs`: the maximum delay after an observer has lost its master. It is skipped while clients wait.
-    pub election_delay_ms: u64,
-    /// Decides the order of the masters, and the delays.
-    pub seed: u64,
-}
-
-impl Default for ObserverMasters {
-    /// Apache's defaults.
-    fn default() -> Self {
-        Self { reconnect_delay_ms: 0, election_delay_ms: 200, seed: 0 }
-    }
-}
 
 /// An observer's position in the rotation of masters. It outlives roles, so that each failure leads to the next master.
 #[derive(Clone, Debug)]

@@ -122,7 +122,7 @@ pub struct Links {
 
 impl Links {
     /// The link to write requests to; it is flushed at the end of the turn.
-    pub(crate) fn to_write(&mut self, index: usize) -> &mut Link {
+    pub(crate) fn for_writing(&mut self, index: usize) -> &mut Link {
         let link = &mut self.all[index];
         if !link.dirty {
             link.dirty = true;
@@ -151,7 +151,7 @@ impl Links {
     pub fn close_all(&mut self, now: Nanos) {
         for index in 0..self.all.len() {
             if self.all[index].is_ready() {
-                self.to_write(index).close_session(now, now, now);
+                self.for_writing(index).close_session(now, now, now);
             } else {
                 self.all[index].phase = Phase::Idle;
             }
@@ -428,7 +428,7 @@ impl<L: Load> Engine<L> {
                     if now.saturating_sub(link.last_heard) > timeout / 3 * 2 {
                         self.lose(index, &Loss::Silent);
                     } else if now.saturating_sub(link.last_sent) > timeout / 3 {
-                        self.links.to_write(index).keep_alive(now);
+                        self.links.for_writing(index).keep_alive(now);
                     }
                 }
                 Phase::Connecting | Phase::Handshaking => {

@@ -235,14 +235,16 @@ impl CueSender {
                     links.all[index].session = Session::default();
                     links.connect(index);
                 }
-                Action::Close(_) if has_room => links.to_write(index).close_session(next.intended, now, now),
+                Action::Close(_) if has_room => {
+                    links.for_writing(index).close_session(next.intended, now, now)
+                }
                 Action::Single(edit) if has_room => {
                     links
-                        .to_write(index)
+                        .for_writing(index)
                         .request(now, ask(op_code(edit)), |out| put_edit(out, top, edit, filler));
                 }
                 Action::Multi(edits) if has_room => {
-                    links.to_write(index).request(now, ask(OpCode::Multi), |out| {
+                    links.for_writing(index).request(now, ask(OpCode::Multi), |out| {
                         for edit in edits {
                             put_multi_part(out, op_code(edit), |out| put_edit(out, top, edit, filler));
                         }

@@ -268,7 +268,7 @@ impl Load for FanOut {
                     }
                     (self.awaited, self.reads_pending) = (vec![false; all], all);
                     for index in 0..all {
-                        self.arm(links.to_write(index), now);
+                        self.arm(links.for_writing(index), now);
                     }
                     self.stage = Stage::Arming;
                     self.deadline = now + TIMEOUT;
@@ -276,14 +276,14 @@ impl Load for FanOut {
             }
             Stage::Arming if self.reads_pending == 0 => {
                 self.deadline = now + TIMEOUT;
-                self.change(links.to_write(0), now);
+                self.change(links.for_writing(0), now);
             }
             Stage::Arming => {}
             Stage::Waiting { set_at, answered } => {
                 let may_read = self.rereads == Rereads::AtOnce || self.events_awaited == 0;
                 for _ in 0..if may_read { READS_PER_TURN } else { 0 } {
                     let Some(index) = self.to_arm.pop_front() else { break };
-                    self.arm(links.to_write(index), now);
+                    self.arm(links.for_writing(index), now);
                 }
                 if may_read && !self.to_arm.is_empty() {
                     return Turn::Until(now);
@@ -305,7 +305,7 @@ impl Load for FanOut {
                         return self.leave(links, now);
                     }
                     self.deadline = now + TIMEOUT;
-                    self.change(links.to_write(0), now);
+                    self.change(links.for_writing(0), now);
                 } else if self.events_awaited > EVENTS_PER_BATCH {
                     return Turn::Gather(now + BATCH_WINDOW);
                 }

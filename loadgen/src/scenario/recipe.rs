@@ -177,7 +177,7 @@ impl Recipe {
                 continue;
             };
             if watch.is_left && now.saturating_sub(watch.since) >= timeout && links.all[index].is_ready() {
-                self.look(links.to_write(index), now);
+                self.look(links.for_writing(index), now);
             }
         }
     }
@@ -237,7 +237,7 @@ impl Load for Recipe {
             Stage::Running { until } => {
                 while let Some(index) = self.to_queue.pop() {
                     if links.all[index].is_ready() {
-                        self.queue(links.to_write(index), now);
+                        self.queue(links.for_writing(index), now);
                     }
                 }
                 if now >= self.next_check {

@@ -121,7 +121,7 @@ impl Load for Storm {
                                     note: 0,
                                     intended: now,
                                 };
-                                links.to_write(index).request(now, ask, |out| {
+                                links.for_writing(index).request(now, ask, |out| {
                                     let path = format!("{parent}/e{index:06}");
                                     put_create(
                                         out,

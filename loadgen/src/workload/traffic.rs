@@ -335,9 +335,9 @@ impl Traffic {
             }
             if operation == Operation::Watch {
                 let Some(place) = self.watches.free(index) else { continue };
-                self.begin_watch(links.to_write(index), place, intended, now);
+                self.begin_watch(links.for_writing(index), place, intended, now);
             } else {
-                self.issue(links.to_write(index), operation, intended, now);
+                self.issue(links.for_writing(index), operation, intended, now);
             }
             return true;
         }
@@ -351,7 +351,7 @@ impl Traffic {
                 Errand::Refill(index) => self.refill(links, index, now),
                 Errand::Completed(index) => {
                     if links.all[index].is_ready() {
-                        self.complete(links.to_write(index), now);
+                        self.complete(links.for_writing(index), now);
                     }
                 }
                 Errand::BeginSessions => self.begin_waiting_sessions(links, now),
@@ -369,7 +369,7 @@ impl Traffic {
     /// Brings a link of a closed loop to its number of operations under way.
     fn refill(&mut self, links: &mut Links, index: usize, now: Nanos) {
         if matches!(self.plan.pace, Pace::Closed { .. }) && links.all[index].is_ready() {
-            self.fill(links.to_write(index), now);
+            self.fill(links.for_writing(index), now);
         }
     }
 

@@ -130,14 +130,17 @@ pub struct MemberKeys {
 impl MemberKeys {
     pub(crate) fn read(set: &KeyReader, tick_ms: u32, is_distributed: bool) -> Checked<Self> {
         let protocol = protocol(set, tick_ms, is_distributed);
-        let mut extensions = Extensions::ALL;
-        extensions.keeps_connections = set.get(KEEPS_CONNECTIONS);
-        extensions.confirms_syncs = set.get(CONFIRMS_SYNCS);
-        extensions.leader_timeout_ms = set.get(LEADER_TIMEOUT_MS);
-        extensions.keeper_writes = set.get(keeper::ENABLED);
-        let mut observer_masters = ObserverMasters::default();
-        observer_masters.reconnect_delay_ms = set.get(OBSERVER_RECONNECT_MS);
-        observer_masters.election_delay_ms = set.get(OBSERVER_ELECTION_MS);
+        let extensions = Extensions {
+            keeps_connections: set.get(KEEPS_CONNECTIONS),
+            confirms_syncs: set.get(CONFIRMS_SYNCS),
+            leader_timeout_ms: set.get(LEADER_TIMEOUT_MS),
+            keeper_writes: set.get(keeper::ENABLED),
+        };
+        let observer_masters = ObserverMasters {
+            reconnect_delay_ms: set.get(OBSERVER_RECONNECT_MS),
+            election_delay_ms: set.get(OBSERVER_ELECTION_MS),
+            ..ObserverMasters::default()
+        };
         let (local_sessions, read_only_mode) = (set.get(LOCAL_SESSIONS), set.get(READ_ONLY_MODE));
         if read_only_mode && is_distributed && !local_sessions {
             set.warn(

@@ -114,7 +114,7 @@ impl WatchListing {
     }
 
     /// The number of rows or hashes to sort.
-    pub fn len(&self) -> usize {
+    pub fn sort_count(&self) -> usize {
         self.pieces.iter().map(|piece| piece.rows.len()).sum::<usize>() + self.hash_count()
     }
 
@@ -123,7 +123,7 @@ impl WatchListing {
         if !self.counts.is_empty() {
             return WatchRows(Vec::new(), Some(self.counted()));
         }
-        let mut rows = Vec::with_capacity(self.len());
+        let mut rows = Vec::with_capacity(self.sort_count());
         for piece in &self.pieces {
             let path = |start: u32, end: u32| &piece.paths[start as usize..end as usize];
             rows.extend(piece.rows.iter().map(|(session, start, end)| (path(*start, *end), *session)));

@@ -164,7 +164,7 @@ impl Gather {
         let sessions =
             dump.expiring.iter().map(|(_, sessions)| sessions.len()).chain(dump.global.iter().map(Vec::len));
         let ephemerals = dump.ephemerals.iter().map(|(_, paths)| paths.len());
-        let watches = locked(&self.watches).len();
+        let watches = locked(&self.watches).sort_count();
         rows.connections.len() + sessions.chain(ephemerals).sum::<usize>() + watches
     }
 

@@ -296,7 +296,7 @@ fn history(shell: &mut Shell, _: &Invocation) -> CommandResult {
         if let Some(line) = shell.history.get(number) {
             shell
                 .output
-                .result(&format!("{number} - {line}"), &JsonLine::History { number, command: &line })?;
+                .result(&format!("{number} - {line}"), &JsonLine::History { number, command: line })?;
         }
     }
     Ok(())

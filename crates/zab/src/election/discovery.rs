@@ -21,13 +21,6 @@ pub(crate) enum Discovery {
     Proposed { epoch: Epoch, promised: BTreeSet<ServerId> },
 }
 
-/// How recent a history is: ordered by currentEpoch, then by last zxid (`StateSummary`).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct StateSummary {
-    pub(crate) current_epoch: Epoch,
-    pub(crate) last: Zxid,
-}
-
 impl Discovery {
     /// The new epoch will be above `highest`.
     pub(crate) const fn new(highest: Epoch) -> Self {
@@ -81,6 +74,7 @@ impl Discovery {
 mod tests {
     use super::*;
     use crate::Config;
+    use crate::trust::health::StateSummary;
     use zkfast_wire::Ensemble;
 
     /// Q47. Danger: two leaders in one epoch. The new one is above everything that a quorum accepted, and no voter

@@ -12,9 +12,8 @@ mod outlook;
 use crate::{
     config::Config,
     effect::{Effect, Step},
-    election::discovery::StateSummary,
     membership::Membership,
-    trust::health::Health,
+    trust::health::{Health, StateSummary},
     trust::refused::RefusedLeaders,
 };
 use bytes::Bytes;

@@ -4,12 +4,12 @@ use super::{Leading, Phase, Stance};
 use crate::{
     effect::LinkId,
     effect::{Effect, EndReason, EpochFile, Service, Step},
-    election::discovery::{Discovery, FORGOTTEN, StateSummary},
+    election::discovery::{Discovery, FORGOTTEN},
     member::{Outcome, Replica},
     membership::Membership,
     sync::progress::Stage,
     sync::synchroniser::Synchroniser,
-    trust::health::Condition,
+    trust::health::{Condition, StateSummary},
 };
 use zkfast_mutation::Mutation;
 use zkfast_wire::{

@@ -6,7 +6,6 @@ use crate::{
     config::{Config, RecoveredHistory},
     deadlines::Deadlines,
     effect::{Effect, EndReason, Step},
-    election::discovery::StateSummary,
     election::{ElectionContext, Pauses, Vote},
     masters::MasterChoice,
     membership::Membership,
@@ -14,7 +13,7 @@ use crate::{
     trust::{
         DataTrust,
         ballot::{Ballot, Electorate},
-        health::{Condition, Health},
+        health::{Condition, Health, StateSummary},
         refused::{EXCUSED, EXCUSED_OF_OWN_LEADER, RefusedLeaders},
         repair::{Repair, Repairs},
     },

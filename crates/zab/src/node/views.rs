@@ -43,8 +43,8 @@ impl Node {
 
     /// This server's place among the voters.
     #[inline]
-    pub const fn ensemble(&self) -> EnsembleView<'_> {
-        EnsembleView(self)
+    pub const fn ensemble(&self) -> VotersView<'_> {
+        VotersView(self)
     }
 
     /// How far this server's data is committed, and can be trusted.
@@ -282,9 +282,9 @@ impl<'a> LearnersView<'a> {
 
 /// See [`Node::ensemble`].
 #[derive(Clone, Copy, Debug)]
-pub struct EnsembleView<'a>(&'a Node);
+pub struct VotersView<'a>(&'a Node);
 
-impl EnsembleView<'_> {
+impl VotersView<'_> {
     /// The newest configuration that this server knows (Q60), for its clients; empty on a standalone server.
     pub fn members_text(self) -> Bytes {
         self.0.membership().map(|members| members.text()).unwrap_or_default()

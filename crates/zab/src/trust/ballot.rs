@@ -3,8 +3,8 @@
 //! 1. A and B commit 7, which C lacks. A goes down, and B loses its disk.
 //! 2. If B voted, C would lead without 7, although A still has it.
 
-use super::health::{Condition, Debt, Health};
-use crate::{election::discovery::StateSummary, membership::Membership};
+use super::health::{Condition, Debt, Health, StateSummary};
+use crate::membership::Membership;
 use std::collections::BTreeMap;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{ServerId, Zxid};

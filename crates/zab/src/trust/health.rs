@@ -1,8 +1,14 @@
 //! How far a member's data can be trusted, and the text in which that is stored and sent to other members.
 
-use crate::election::discovery::StateSummary;
 use std::fmt;
 use zkfast_wire::{Epoch, Notification, Zxid};
+
+/// How recent a history is: ordered by currentEpoch, then by last zxid (`StateSummary`).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct StateSummary {
+    pub(crate) current_epoch: Epoch,
+    pub(crate) last: Zxid,
+}
 
 /// What is known about a member's data. In the last three conditions the member is *recovering*: it serves no clients until
 /// it has a leader's snapshot.

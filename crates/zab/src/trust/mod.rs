@@ -14,12 +14,9 @@ pub(crate) mod health;
 pub(crate) mod refused;
 pub(crate) mod repair;
 
-use crate::{
-    election::discovery::StateSummary,
-    membership::{Membership, RECOVERY_EPOCH_GAP},
-};
+use crate::membership::{Membership, RECOVERY_EPOCH_GAP};
 use ballot::{Electorate, VoteDemand};
-use health::{Condition, Health};
+use health::{Condition, Health, StateSummary};
 use refused::RefusedLeaders;
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_wire::{Epoch, ServerId, Zxid};

@@ -144,7 +144,7 @@ impl Traffic {
             note: stamp.0,
             intended: now,
         };
-        links.to_write(writer).request(now, ask, |out| {
+        links.for_writing(writer).request(now, ask, |out| {
             put_set(out, |out| put_watched_path(root, number, place, out), &self.value[..stamp.bytes()]);
         });
         true
@@ -174,7 +174,7 @@ impl Traffic {
         if !links.all[index].is_ready() {
             return;
         }
-        let link = links.to_write(index);
+        let link = links.for_writing(index);
         self.in_flight += 1;
         let (root, number) = (&self.plan.root, link.number);
         let key = WATCHED_FROM + at as u64;
