@@ -18,8 +18,8 @@ const NOT_FILES: &[&str] = &[
     "aarch64 x86_64 avx C rdi rsi vzeroupper x0 x1",
     // Keys of Apache's zoo.cfg, and the start of a process's name.
     "dataDir dataLogDir zk",
-    // Files of the kernel.
-    "cpu fua journal_task memory.stat stat task write_cache",
+    // Files of the kernel, and their fields.
+    "Seccomp cpu fua journal_task memory.stat stat task write_cache",
     // Names that zkfast only reads, or uses in a temporary directory.
     ".d environment log.0x lost+found snapshot.0x uploaded backup",
 ];

@@ -25,6 +25,7 @@ const IN_TESTS: &[(&str, &str, &str)] = &[
     ("once_cell", "default", "a name for what it has anyway"),
     ("regex-syntax", "default", "a name for what it has anyway"),
     ("rustix", "param", "functions that the load generator calls"),
+    ("smallvec", "union", "a smaller layout in version 1, which only hyper uses"),
     ("syn", "visit-mut", "walks of syntax trees, in macros"),
     ("zkfast", "mutations", "fault hooks that only a simulator's thread can turn on"),
     ("zkfast-mutation", "mutations", "the same"),
