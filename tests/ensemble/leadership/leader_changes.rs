@@ -110,7 +110,7 @@ fn the_clients_of_other_servers_notice_neither_a_stop_nor_a_kill() {
 /// Danger: a restart of one server after the other, under load, loses a write or a session.
 #[test]
 fn a_rolling_restart_loses_nothing() {
-    roll(support::program());
+    roll(support::program(), [Kind::Zkfast; 3]);
 }
 
 /// The runbook's upgrade, and the way back, under load. `ZKFAST_OLD_PROGRAM` names the earlier build. Danger: the two builds do
@@ -118,18 +118,37 @@ fn a_rolling_restart_loses_nothing() {
 #[test]
 #[ignore = "tests/run --long upgrade"]
 fn a_rolling_upgrade_and_downgrade_lose_nothing() {
+    let Some(old) = old_program() else { return };
+    roll(&old, [Kind::Zkfast; 3]);
+}
+
+/// The same beside an Apache member, which has the lowest id and then the highest, so that it follows and leads.
+#[test]
+#[ignore = "tests/run --long upgrade"]
+fn a_rolling_upgrade_beside_apache_loses_nothing() {
+    let Some(old) = old_program() else { return };
+    roll(&old, [Kind::Apache, Kind::Zkfast, Kind::Zkfast]);
+    roll(&old, [Kind::Zkfast, Kind::Zkfast, Kind::Apache]);
+}
+
+/// The earlier build. Without one, the test is reported as skipped.
+fn old_program() -> Option<String> {
     let Some(old) = std::env::var("ZKFAST_OLD_PROGRAM").ok().filter(|path| !path.is_empty()) else {
-        return support::skip::long_only("upgrade");
+        support::skip::long_only("upgrade");
+        return None;
     };
     let [old_bytes, new_bytes] = [&old, support::program()].map(|path| fs::read(path).expect(path));
     assert!(old_bytes != new_bytes, "ZKFAST_OLD_PROGRAM is the build under test");
-    roll(&old);
+    Some(old)
 }
 
 /// Starts three servers of the program `old`. Restarts each with the program under test, and then each with `old`.
-/// Does so first with an idle client, and then under load.
-fn roll(old: &str) {
+/// Does so first with an idle client, and then under load. An Apache member is restarted as it is.
+fn roll(old: &str, kinds: [Kind; 3]) {
     let launch = |cluster: &mut Cluster, index: usize, program: &str| {
+        if kinds[index] == Kind::Apache {
+            return cluster.launch(index);
+        }
         // The shell puts this program in place of the first word.
         let launcher = ["sh", "-c", r#"shift; exec "$0" "$@""#, program].map(String::from).to_vec();
         let myid = cluster.data_dir(index).join("myid");
@@ -141,7 +160,7 @@ fn roll(old: &str) {
             fs::read_link(&link).is_ok_and(|path| path == wanted)
         });
     };
-    let mut cluster = Cluster::new(&[Kind::Zkfast; 3], Shape::default());
+    let mut cluster = Cluster::new(&kinds, Shape::default());
     (0..3).for_each(|index| launch(&mut cluster, index, old));
     cluster.await_all();
     // Up with the leader last, and back with the leader first.
