@@ -37,10 +37,7 @@ impl AddressPreference {
         u8::from(address.is_ipv6() != (self == Self::Ipv6First))
     }
 
-    /// The addresses of `host`, in the order in which to try them.
-    ///
-    /// # Errors
-    /// Those of the system's resolver.
+    /// The addresses of `host`, in the order in which to try them. Fails if the system's resolver does.
     pub fn resolve(self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.collect();
         if self == Self::Ipv4Only && addresses.iter().any(SocketAddr::is_ipv4) {

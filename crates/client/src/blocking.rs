@@ -35,24 +35,26 @@ use zkfast_wire::{
     watch::WatcherKind,
 };
 
-/// The pause after a round over all servers has failed doubles from the first of these to the second.
+/// The pause after all servers have failed. It doubles with each round, from the minimum to the maximum.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Reads in one [`Client::upkeep`], so that a flood of events cannot keep the caller from its client.
+/// The most socket reads in one [`Client::upkeep`], so that a flood of events cannot hold the client's lock.
 const UPKEEP_READS_MAX: usize = 64;
 /// The most memory for the names of one parent that [`crate::ChildNames`] holds at a time.
 const PAGE_BYTES_MAX: usize = 128 << 20;
+/// The flags of the create modes that append a sequence number: persistent, ephemeral and TTL.
+const SEQUENTIAL_FLAGS: [i32; 3] = [2, 3, 6];
 
 /// How a [`Client`] connects.
 #[derive(Clone, Debug, Default)]
 pub struct ClientOptions {
     /// Timeouts.
     pub session: SessionOptions,
-    /// Speak TLS.
+    /// The TLS configuration. `None` for plain text.
     pub tls: Option<Arc<ClientConfig>>,
     /// The name that the servers' certificates must have. Default: each server's host.
     pub tls_name: Option<ServerName<'static>>,
-    /// Log in with SASL on each connection.
+    /// The credentials for a SASL login on each connection.
     pub sasl: Option<Initiator>,
     /// The servers' Kerberos principal, in which `_HOST` stands for each server's host. Default `zookeeper/_HOST`.
     pub sasl_service: Option<String>,
@@ -60,6 +62,7 @@ pub struct ClientOptions {
     pub sasl_host: Option<fn(&str) -> String>,
 }
 
+/// A socket of any kind.
 trait Duplex: Read + Write + AsFd + Send + fmt::Debug {}
 
 impl<S: Read + Write + AsFd + Send + fmt::Debug> Duplex for S {}
@@ -72,6 +75,7 @@ impl<S: Read + Write + AsFd + Send + fmt::Debug> Duplex for S {}
 /// [`crate::LiveClient`] pings and closes by itself.
 pub struct Client {
     session: ClientSession,
+    /// For TLS and SASL. The current timeouts are those of `session`.
     options: ClientOptions,
     /// Empty if the caller supplied the socket.
     servers: Vec<ServerAddress>,
@@ -83,9 +87,9 @@ pub struct Client {
     retry_at: Instant,
     retry_pause: Duration,
     handshake_at: Instant,
-    /// The feature flags of the current connection, once they are read.
+    /// ClickHouse Keeper's feature flags on the current connection, once they are read.
     pub(crate) keeper_features: Option<Features>,
-    /// See [`Client::set_page_bytes`].
+    /// The memory for one page of the names of a znode's children.
     pub(crate) page_bytes: usize,
 }
 
@@ -115,20 +119,15 @@ impl Client {
         self.address_preference = preference;
     }
 
-    /// Opens a session, trying each server once.
-    ///
-    /// # Errors
-    /// As [`Client::wait_connected`].
+    /// Opens a session, trying each server once. Fails as [`Client::wait_connected`] does.
     pub fn connect(servers: ConnectString, options: ClientOptions) -> Result<Self, ClientError> {
         let mut client = Self::new(servers, options);
         client.wait_connected(Duration::ZERO)?;
         Ok(client)
     }
 
-    /// Opens a session over a connected socket of any kind, and never reconnects. `host` names the server for TLS and Kerberos.
-    ///
-    /// # Errors
-    /// Why the handshake or the login failed.
+    /// Opens a session over a connected socket of any kind, and never reconnects. `host` names the server for
+    /// TLS and Kerberos. Fails if the handshake or the login does.
     pub fn over(
         socket: impl Read + Write + AsFd + Send + fmt::Debug + 'static,
         host: &str,
@@ -139,7 +138,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Where the session stands, as of the last call.
+    /// The state of the session, as of the last call.
     pub fn state(&self) -> ClientState {
         self.session.state()
     }
@@ -161,9 +160,8 @@ impl Client {
 
     /// Replaces two of the [`SessionOptions`], for a caller that derives them from the negotiated timeout.
     pub fn set_timeouts(&mut self, connect_timeout: Duration, reply_timeout: Duration) {
-        self.options.session.connect_timeout = connect_timeout;
-        self.options.session.reply_timeout = Some(reply_timeout);
-        self.session.set_options(self.options.session.clone());
+        self.session.options.connect_timeout = connect_timeout;
+        self.session.options.reply_timeout = Some(reply_timeout);
     }
 
     /// Lowers the memory for the names of one parent that [`crate::ChildNames`] holds at a time.
@@ -215,9 +213,9 @@ impl Client {
         }
     }
 
-    /// As [`Client::submit`], for an operation that the current connection offers. It never reconnects, because the next server
-    /// may lack the operation. A long reply fails like a refusal, because decoding it takes several times its
-    /// size.
+    /// As [`Client::submit`], for a Keeper operation that the current connection offers. It never reconnects,
+    /// because the next server may lack the operation. A long reply fails like a refusal, because decoding it
+    /// takes several times its size.
     pub(crate) fn submit_keeper(&mut self, mut operation: KeeperOperation<'_>) -> PendingReply {
         match to_server_paths(&mut operation.request, &self.chroot) {
             Ok(()) => {
@@ -231,7 +229,8 @@ impl Client {
         }
     }
 
-    /// As [`ClientSession::submit_raw`].
+    /// Connects if needed, and queues a request whose body the caller encodes
+    /// ([`ClientSession::submit_raw`]).
     pub fn submit_raw(&mut self, op: OpCode, body: impl FnOnce(&mut Vec<u8>)) -> PendingReply {
         match self.wait_connected(Duration::ZERO) {
             Ok(()) => self.session.submit_raw(op, body, Instant::now()),
@@ -256,10 +255,7 @@ impl Client {
         }
     }
 
-    /// [`Client::submit`], then [`Client::wait`].
-    ///
-    /// # Errors
-    /// As [`Client::wait`].
+    /// Calls [`Client::submit`] and then [`Client::wait`], whose errors it returns.
     pub fn call(&mut self, request: Request<'_>) -> Result<Response, ClientError> {
         let pending = self.submit(request);
         self.wait(pending)
@@ -332,12 +328,12 @@ impl Client {
         self.stream = None;
     }
 
-    /// A path from a reply, as this client sees it.
+    /// Removes the chroot from a path in a reply.
     pub fn client_path<'a>(&self, server_path: &'a str) -> &'a str {
         path::relative(&self.chroot, server_path).unwrap_or(server_path)
     }
 
-    /// One round over all addresses of all servers.
+    /// Tries all addresses of all servers once, until one accepts the session.
     fn try_servers(&mut self) -> Result<(), ClientError> {
         if self.state().has_ended() || self.servers.is_empty() {
             return Err(ClientError::NotConnected);
@@ -362,11 +358,12 @@ impl Client {
         Err(ClientError::Unreachable(attempts))
     }
 
-    /// A name may have several addresses. The error of one that accepted the connection says the most.
+    /// Tries each address of the server. A handshake's error is preferred to a failed connect, as it has more
+    /// detail.
     fn try_server(&mut self, server: &ServerAddress) -> Result<(), ConnectionError> {
         let mut failure = None;
         for address in self.address_preference.resolve(&server.host, server.port)? {
-            match dial(address, self.options.session.connect_timeout) {
+            match dial(address, self.session.options.connect_timeout) {
                 Ok(socket) => match self.handshake(Box::new(socket), &server.host) {
                     Err(error) if !self.state().has_ended() => failure = Some(error),
                     outcome => return outcome,
@@ -399,7 +396,8 @@ impl Client {
         Ok(())
     }
 
-    /// Moves bytes once, waiting up to `timeout` for some to arrive; whether any were read. After an error the connection is gone.
+    /// Sends and receives once, waiting up to `timeout` for input. Returns whether any bytes were read. An
+    /// error closes the connection.
     fn turn(&mut self, timeout: Duration) -> Result<bool, ConnectionError> {
         self.exchange(timeout).inspect_err(|error| {
             self.stream = None;
@@ -410,7 +408,8 @@ impl Client {
     fn exchange(&mut self, timeout: Duration) -> Result<bool, ConnectionError> {
         self.session.ping_if_due(Instant::now());
         let sending = self.send();
-        // Before a failure to send is reported: the server may have said why it closed the connection.
+        // Read before a failed send is reported: the server's last reply may explain why it closed the
+        // connection.
         if self.receive()? {
             return Ok(true);
         }
@@ -426,39 +425,39 @@ impl Client {
         }
     }
 
-    /// Sends what the socket takes; whether that was everything.
+    /// Sends as much output as the socket accepts. Returns whether that was all of it.
     fn send(&mut self) -> io::Result<bool> {
         let Some(stream) = &mut self.stream else { return Ok(true) };
         while !self.session.output().is_empty() {
             match stream.write(self.session.output()) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => self.session.sent(count),
-                Err(error) => return not_yet(error),
+                Err(error) => return false_if_transient(error),
             }
         }
-        stream.flush().map_or_else(not_yet, |()| Ok(true))
+        stream.flush().map_or_else(false_if_transient, |()| Ok(true))
     }
 
-    /// Reads once; whether anything had arrived.
+    /// Reads the socket once. Returns whether any bytes had arrived.
     fn receive(&mut self) -> Result<bool, ConnectionError> {
         let Some(stream) = &mut self.stream else { return Ok(false) };
         match stream.read(&mut self.buffer) {
             Ok(0) => Err(ConnectionError::Closed),
             Ok(count) => self.session.receive(&self.buffer[..count], Instant::now()).map(|()| true),
-            Err(error) => Ok(not_yet(error)?),
+            Err(error) => Ok(false_if_transient(error)?),
         }
     }
 }
 
-/// Without the session, which holds passwords.
+/// Omits the session, which holds passwords.
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client").field("servers", &self.servers).field("state", &self.state()).finish()
     }
 }
 
-/// `false` for an error that only says to try again.
-fn not_yet(error: io::Error) -> io::Result<bool> {
+/// Turns an error that only means "try again" into `Ok(false)`.
+fn false_if_transient(error: io::Error) -> io::Result<bool> {
     match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => Ok(false),
         _ => Err(error),
@@ -471,12 +470,13 @@ fn dial(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     Ok(socket)
 }
 
+/// Validates the paths of a request, and prepends the chroot to them.
 fn to_server_paths(request: &mut Request<'_>, chroot: &str) -> Result<(), ClientError> {
     let (path, is_sequential) = match request {
         Request::Multi(parts) | Request::MultiRead(parts) => {
             return parts.iter_mut().try_for_each(|part| to_server_paths(part, chroot));
         }
-        Request::Create(_, create) => (&mut create.path, matches!(create.flags, 2 | 3 | 6)),
+        Request::Create(_, create) => (&mut create.path, SEQUENTIAL_FLAGS.contains(&create.flags)),
         Request::Delete(node) | Request::Check(node) => (&mut node.path, false),
         Request::Exists(read)
         | Request::GetData(read)

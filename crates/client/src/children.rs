@@ -3,7 +3,10 @@
 
 use crate::{blocking::Client, error::ClientError, keeper, long_reply::name_at, session::Response};
 use std::borrow::Cow;
-use zkfast_wire::{Decoder, ErrorCode, Stat, jute};
+use zkfast_wire::{
+    Decoder, ErrorCode, Stat, jute,
+    keeper::{KeeperReply, KeeperRequest},
+};
 
 /// A child's name, and its stat if its parent's list had that.
 pub(crate) type Child = (String, Option<Stat>);
@@ -11,18 +14,18 @@ pub(crate) type Child = (String, Option<Stat>);
 /// The children that have not been taken yet.
 #[derive(Debug, Default)]
 pub(crate) struct ChildList {
-    /// Each name follows its length.
+    /// The names as on the wire: each follows its length.
     encoded: Vec<u8>,
     /// The offsets of the names, the last name first.
     starts: Vec<u32>,
-    /// Empty, or in the order of `starts`.
+    /// The children's stats in the order of `starts`. Empty if the reply had none.
     stats: Vec<Stat>,
     /// The last name, if this is a page and more names follow it.
     continues_after: Option<Vec<u8>>,
 }
 
 impl ChildList {
-    /// The reply to getChildren2, with the parent's stat.
+    /// Decodes the reply to getChildren2. Also returns the parent's stat.
     pub(crate) fn of_reply(response: Response) -> Result<(Self, Stat), ClientError> {
         if !response.code.is_ok() {
             return Err(ClientError::Refused(response.code));
@@ -36,20 +39,26 @@ impl ChildList {
             decoder.text("the name of a child")?;
         }
         let stat = Stat::decode(&mut decoder)?;
-        let is_cut = !decoder.rest().is_empty();
+        // `long_reply.rs` appends one byte to a page that more names follow.
+        let has_more_pages = !decoder.rest().is_empty();
         let encoded = response.body;
         starts.sort_unstable_by(|one, other| name_at(&encoded, *other).cmp(name_at(&encoded, *one)));
-        let continues_after = starts.first().filter(|_| is_cut).map(|last| name_at(&encoded, *last).to_vec());
+        let continues_after =
+            starts.first().filter(|_| has_more_pages).map(|last| name_at(&encoded, *last).to_vec());
         Ok((Self { encoded, starts, stats: Vec::new(), continues_after }, stat))
     }
 
-    /// The same for the reply to [`keeper::list_with_stats`]. `None` if the server refused.
+    /// Decodes the reply to [`keeper::list_with_stats`]. `None` if the server refused the request.
     pub(crate) fn with_stats(response: &Response) -> Option<(Self, Stat)> {
-        let (listed, stat) = keeper::children_with_stats(response)?;
+        let body = &mut Decoder::new(response.code.is_ok().then_some(&response.body)?);
+        let reply = KeeperRequest::Alone(keeper::list_with_stats("")).decode_reply(body).ok()?.pop()?;
+        let Ok(KeeperReply::Listing { names, stat, stats, .. }) = reply else { return None };
+        let mut listed = (names.len() == stats.len()).then(|| Vec::from_iter(names.iter().zip(stats)))?;
+        listed.sort_unstable_by(|one, other| other.0.cmp(one.0));
         let mut children = Self::default();
-        for (name, stat) in listed.into_iter().rev() {
+        for (name, stat) in listed {
             children.starts.push(children.encoded.len() as u32);
-            jute::put_text(&mut children.encoded, &name);
+            jute::put_text(&mut children.encoded, name);
             children.stats.push(stat);
         }
         Some((children, stat))
@@ -99,10 +108,7 @@ pub struct ChildNames {
 }
 
 impl ChildNames {
-    /// Reads the first page, and the stat of `parent`.
-    ///
-    /// # Errors
-    /// As [`Client::children`].
+    /// Reads the first page, and the stat of `parent`. Fails as [`Client::children`] does.
     pub fn read(client: &mut Client, parent: &str, watch: bool) -> Result<(Self, Stat), ClientError> {
         let pending = client.submit_page(parent, watch, None);
         let (list, stat) = ChildList::of_reply(client.wait(pending)?)?;
@@ -114,10 +120,7 @@ impl ChildNames {
         &self.parent
     }
 
-    /// The next name; `None` after the last.
-    ///
-    /// # Errors
-    /// If the next page cannot be read.
+    /// The next name; `None` after the last. Fails if the next page cannot be read.
     pub fn next(&mut self, client: &mut Client) -> Result<Option<String>, ClientError> {
         self.list.refill(client, &self.parent)?;
         Ok(self.list.take_next().map(|(name, _)| name))

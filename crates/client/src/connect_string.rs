@@ -18,7 +18,7 @@ pub struct ServerAddress {
 /// The servers of an ensemble, and the subtree that the client sees as its root.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectString {
-    /// At least one.
+    /// The servers, of which there is at least one.
     pub servers: Vec<ServerAddress>,
     /// `/`, or a path such as `/app`.
     pub chroot: String,
@@ -40,7 +40,7 @@ impl FromStr for ConnectString {
         let (servers, chroot) = text.find('/').map_or((text, "/"), |at| text.split_at(at));
         path::validate(chroot).map_err(|error| invalid(error.to_string()))?;
         let names = servers.split(',').map(str::trim).filter(|name| !name.is_empty());
-        let servers: Vec<_> = names.map(server).collect::<Result<_, _>>().map_err(invalid)?;
+        let servers: Vec<_> = names.map(parse_server).collect::<Result<_, _>>().map_err(invalid)?;
         if servers.is_empty() {
             return Err(invalid("it names none".to_owned()));
         }
@@ -48,7 +48,8 @@ impl FromStr for ConnectString {
     }
 }
 
-fn server(name: &str) -> Result<ServerAddress, String> {
+/// Parses `host`, `host:port` or `[IPv6 address]:port`.
+fn parse_server(name: &str) -> Result<ServerAddress, String> {
     let (host, port) = match name.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, rest)) => (host, rest.strip_prefix(':').unwrap_or(rest)),
         None => name.rsplit_once(':').unwrap_or((name, "")),

@@ -17,7 +17,7 @@ pub enum ConnectionError {
     /// The server sent nothing for too long.
     #[error("no reply within {:.1} s", waited.as_secs_f64())]
     Timeout {
-        /// For how long.
+        /// How long the client waited.
         waited: Duration,
         /// Bytes of an incomplete reply that had arrived.
         partial_bytes: usize,
@@ -25,7 +25,8 @@ pub enum ConnectionError {
     /// The server sent something that is not the ZooKeeper protocol.
     #[error("not a ZooKeeper reply: {0}")]
     Protocol(String),
-    /// The server replied to the handshake with this code. A read-only server without local sessions does.
+    /// The server replied to the handshake with this code. A read-only server without local sessions does
+    /// that.
     #[error("the server opens no session: {0}")]
     NoSession(ErrorCode),
     /// The server no longer knows the session. The session is over.
@@ -69,7 +70,7 @@ pub enum ClientError {
     #[error("{0}")]
     Connection(ConnectionError),
     /// The request was not sent, because no server accepted the session: each address, and why.
-    #[error("cannot connect to {}", list(.0))]
+    #[error("cannot connect to {}", attempts_text(.0))]
     Unreachable(Vec<(String, ConnectionError)>),
     /// The request was not sent, because the session is not connected or has ended.
     #[error("not connected")]
@@ -92,7 +93,7 @@ impl From<DecodeError> for ClientError {
     }
 }
 
-fn list(attempts: &[(String, ConnectionError)]) -> String {
+fn attempts_text(attempts: &[(String, ConnectionError)]) -> String {
     let attempts: Vec<_> = attempts.iter().map(|(server, error)| format!("{server}: {error}")).collect();
     attempts.join("; ")
 }

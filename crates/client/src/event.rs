@@ -2,7 +2,7 @@
 
 use zkfast_wire::{EventKind, Zxid};
 
-/// Where a session stands.
+/// The state of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientState {
     /// Not connected yet, or not at present. The session may still be alive on the servers.
@@ -53,9 +53,10 @@ pub enum ClientEvent {
     Node {
         /// The type of event.
         kind: EventKind,
-        /// To which node.
+        /// The path of the node.
         path: String,
-        /// The transaction that did it; -1 from Apache before 3.9, and for a change missed while disconnected.
+        /// The transaction that caused the event; -1 from Apache before 3.9, and for a change missed while
+        /// disconnected.
         zxid: Zxid,
     },
     /// The client removed a watch on this path.

@@ -23,7 +23,7 @@ pub fn four_letter_command(
     four_letter_command_over(TcpStream::connect_timeout(&address, timeout)?, tls, command, timeout, bytes_max)
 }
 
-/// The same over a socket that is connected.
+/// As [`four_letter_command`], over a connected socket.
 ///
 /// # Errors
 /// If the connection fails before the first byte of a reply.

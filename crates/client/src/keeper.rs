@@ -1,16 +1,14 @@
-//! The operations of ClickHouse Keeper that shorten work on subtrees.
+//! Uses ClickHouse Keeper's extra operations, which list or delete a subtree with fewer requests.
 
-use crate::{blocking::Client, error::ClientError, session::Response};
+use crate::{blocking::Client, error::ClientError};
 use zkfast_wire::{
-    Decoder, Request, Stat, Zxid,
-    keeper::{
-        Extension, FEATURE_FLAGS_PATH, Features, Filter, KeeperOperation, KeeperReply, KeeperRequest,
-        ZOOKEEPER_ERRORS_PATH,
-    },
+    Decoder, Request, Zxid,
+    keeper::{Extension, FEATURE_FLAGS_PATH, Features, Filter, KeeperOperation, ZOOKEEPER_ERRORS_PATH},
     request::PathWatch,
 };
 
-/// Operation 506, which needs 500.
+/// The feature flags for a list of children with their stats: flag 10 for operation 506, and flag 0 for
+/// operation 500, which it needs.
 pub(crate) const LIST_WITH_STATS: Features = Features::of(&[0, 10]);
 
 /// More nodes do not fit into one log record of a server with the default `jute.maxbuffer`.
@@ -22,12 +20,13 @@ impl Client {
     /// A zkfast server then answers this connection's multiRead in Keeper's form, which this client cannot decode.
     pub fn enable_keeper_operations(&mut self) {
         if self.state().is_connected() && self.keeper_features.is_none() {
-            let choice = Request::Exists(PathWatch { path: ZOOKEEPER_ERRORS_PATH.into(), watch: false });
-            let choice = self.submit_verbatim(&choice);
+            // A read of this path makes a zkfast server keep ZooKeeper's error codes, instead of Keeper's.
+            let probe = Request::Exists(PathWatch { path: ZOOKEEPER_ERRORS_PATH.into(), watch: false });
+            let probe = self.submit_verbatim(&probe);
             let read = Request::GetData(PathWatch { path: FEATURE_FLAGS_PATH.into(), watch: false });
             let pending = self.submit_verbatim(&read);
             // The reply is NoNode, and a lost connection fails the next request too.
-            let _ = self.wait(choice);
+            let _ = self.wait(probe);
             self.keeper_features = Some(match self.wait(pending).and_then(|response| response.data()) {
                 // A stored znode with this path, perhaps imported from a Keeper, says nothing about this server.
                 Ok((Some(flags), stat)) if stat.czxid == Zxid::ZERO => Features::from_bytes(&flags),
@@ -41,12 +40,9 @@ impl Client {
         self.state().is_connected() && self.keeper_features.is_some_and(|offered| offered.has(features))
     }
 
-    /// Deletes a subtree atomically, provided that all of it is readable.
+    /// Deletes a subtree atomically, provided that all of it is readable. Fails as [`Client::wait`] does.
     ///
     /// Returns false, with nothing deleted, if the server lacks the operations or refuses them for any reason.
-    ///
-    /// # Errors
-    /// As [`Client::wait`].
     pub fn try_delete_subtree(&mut self, path: &str) -> Result<bool, ClientError> {
         self.enable_keeper_operations();
         if !self.offers(Features::LIST_RECURSIVE.with(Features::REMOVE_RECURSIVE)) {
@@ -72,18 +68,5 @@ pub(crate) fn list_with_stats(path: &str) -> KeeperOperation<'_> {
     KeeperOperation {
         request: Request::GetChildren2(PathWatch { path: path.into(), watch: false }),
         extension: Extension::ListWithData { filter: Filter::All, stats: true, data: false },
-    }
-}
-
-/// The reply to [`list_with_stats`]: the children sorted by name, and the node's stat. `None` if the server refused.
-pub(crate) fn children_with_stats(response: &Response) -> Option<(Vec<(String, Stat)>, Stat)> {
-    let body = &mut Decoder::new(response.code.is_ok().then_some(&response.body)?);
-    match KeeperRequest::Alone(list_with_stats("")).decode_reply(body).ok()?.pop()? {
-        Ok(KeeperReply::Listing { names, stat, stats, .. }) if names.len() == stats.len() => {
-            let mut children: Vec<_> = names.into_iter().map(String::from).zip(stats).collect();
-            children.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-            Some((children, stat))
-        }
-        _ => None,
     }
 }

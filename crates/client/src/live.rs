@@ -1,6 +1,7 @@
 //! A client whose session lasts as long as the value: a thread pings and reconnects between calls.
 //!
-//! Calls still do their I/O on the caller's thread. A mutex keeps the two threads apart.
+//! Calls still do their I/O on the caller's thread. A mutex lets only one of the two threads use the client
+//! at a time.
 
 use crate::{
     blocking::{Client, ClientOptions},
@@ -49,10 +50,7 @@ macro_rules! forward {
 }
 
 impl LiveClient {
-    /// Opens a session, trying each server once.
-    ///
-    /// # Errors
-    /// As [`Client::connect`] and [`LiveClient::new`].
+    /// Opens a session, trying each server once. Fails as [`Client::connect`] and [`LiveClient::new`] do.
     pub fn connect(servers: ConnectString, options: ClientOptions) -> Result<Self, ClientError> {
         Self::new(Client::connect(servers, options)?)
     }

@@ -19,7 +19,8 @@ impl SaslLogin {
         Ok((Self(Box::new(login)), token))
     }
 
-    /// Takes the code and body of the server's reply. Returns the next token, or `None` once both ends are authenticated.
+    /// Handles the code and body of the server's reply. Returns the next token, or `None` once both ends are
+    /// authenticated.
     ///
     /// # Errors
     /// [`ConnectionError::AuthFailed`] if either end rejects the other.

@@ -19,7 +19,7 @@ pub(crate) enum ReplyLimit {
 }
 
 impl ReplyLimit {
-    /// Whether a body of this length is wanted as it is.
+    /// Whether a body of this length is passed to the caller unchanged.
     pub(crate) fn allows(&self, body_bytes: usize) -> bool {
         match self {
             Self::Whole(bytes_max) | Self::Page { after: None, bytes_max } => body_bytes <= *bytes_max,
@@ -75,7 +75,7 @@ impl LongReply {
     }
 }
 
-/// The names between two bounds. The upper bound falls whenever the names outgrow their memory.
+/// The names that sort between `after` and `before`. Whenever they exceed `bytes_max`, `before` is lowered.
 #[derive(Debug)]
 struct Page {
     after: Option<Vec<u8>>,
@@ -85,19 +85,20 @@ struct Page {
     body: Vec<u8>,
     count: usize,
     /// The names that have not arrived. `None` until their count has.
-    awaited: Option<usize>,
+    names_left: Option<usize>,
     stat: Option<Stat>,
 }
 
 impl Page {
     fn new(after: Option<Vec<u8>>, bytes_max: usize) -> Self {
-        // A buffer that grows in steps is copied at each.
+        // Reserve all space at once, because each growth would copy the buffer.
         let mut body = Vec::with_capacity(bytes_max + bytes_max / 8);
         body.extend([0; INT_BYTES]);
-        Self { after, before: None, bytes_max, body, count: 0, awaited: None, stat: None }
+        Self { after, before: None, bytes_max, body, count: 0, names_left: None, stat: None }
     }
 
-    /// Returns the length of the fields that it has taken, and why it has stopped before the stat's end.
+    /// Decodes fields from `input`. Returns the length of the complete ones, and the error if the input ends
+    /// or is malformed before the end of the stat.
     fn take(&mut self, input: &[u8]) -> (usize, Result<(), DecodeError>) {
         let mut decoder = Decoder::new(input);
         while self.stat.is_none() {
@@ -110,21 +111,21 @@ impl Page {
     }
 
     fn take_field(&mut self, decoder: &mut Decoder<'_>) -> Result<(), DecodeError> {
-        match self.awaited {
-            None => self.awaited = Some(decoder.i32("the number of children")?.max(0) as usize),
+        match self.names_left {
+            None => self.names_left = Some(decoder.i32("the number of children")?.max(0) as usize),
             Some(0) => self.stat = Some(Stat::decode(decoder)?),
-            Some(awaited) => {
+            Some(names_left) => {
                 self.add(decoder.buffer("the name of a child")?.unwrap_or_default());
-                self.awaited = Some(awaited - 1);
+                self.names_left = Some(names_left - 1);
             }
         }
         Ok(())
     }
 
     fn add(&mut self, name: &[u8]) {
-        let is_early = self.after.as_deref().is_some_and(|after| name <= after);
-        let is_late = self.before.as_deref().is_some_and(|before| name >= before);
-        if is_early || is_late {
+        let is_on_earlier_page = self.after.as_deref().is_some_and(|after| name <= after);
+        let is_on_later_page = self.before.as_deref().is_some_and(|before| name >= before);
+        if is_on_earlier_page || is_on_later_page {
             return;
         }
         jute::put_buffer(&mut self.body, Some(name));
@@ -135,6 +136,7 @@ impl Page {
         }
     }
 
+    /// Removes the 25 % of the names that sort last, and lowers `before` to the first of them.
     fn drop_last_quarter(&mut self) {
         let mut starts = Vec::with_capacity(self.count);
         let mut start = INT_BYTES;
@@ -163,6 +165,7 @@ impl Page {
     fn into_body(mut self) -> Vec<u8> {
         self.body[..INT_BYTES].copy_from_slice(&(self.count as u32).to_be_bytes());
         self.stat.iter().for_each(|stat| stat.encode(&mut self.body));
+        // One extra byte marks a page that more names follow.
         self.body.extend(self.before.map(|_| 1));
         self.body
     }

@@ -56,12 +56,8 @@ pub(crate) fn unexpected() -> ClientError {
     ClientError::Connection(ConnectionError::Protocol("the reply does not fit the request".to_owned()))
 }
 
-fn owned(names: Vec<Cow<'_, str>>) -> Vec<String> {
-    names.into_iter().map(Cow::into_owned).collect()
-}
-
 impl Response {
-    /// The outcome of a request whose body does not matter. For a multi, that of the part that failed.
+    /// Checks the reply's code, and ignores its body. For a multi, returns the error of the part that failed.
     pub fn done(&self) -> Result<(), ClientError> {
         self.failed_part()?.map_or(Ok(()), |(_, code)| Err(ClientError::Refused(code)))
     }
@@ -91,7 +87,7 @@ impl Response {
     pub fn children(&self) -> Result<(Vec<String>, Stat), ClientError> {
         let Reply::NamesStat(names, stat) = self.reply()? else { return Err(unexpected()) };
         // A name has no character beyond U+FFFF, so the order of its bytes is that of its UTF-16 units.
-        let mut names = owned(names);
+        let mut names = Vec::from_iter(names.into_iter().map(Cow::into_owned));
         names.sort_unstable();
         Ok((names, stat))
     }

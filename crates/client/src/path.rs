@@ -2,10 +2,8 @@
 
 use crate::error::ClientError;
 
-/// Checks a path as Apache's Java client does (`PathUtils.validatePath`). Positions count UTF-16 units.
-///
-/// # Errors
-/// [`ClientError::InvalidPath`].
+/// Checks a path as Apache's Java client does (`PathUtils.validatePath`). Fails with
+/// [`ClientError::InvalidPath`], whose positions count UTF-16 units.
 pub fn validate(path: &str) -> Result<(), ClientError> {
     let invalid = |text: &str| Err(ClientError::InvalidPath(text.to_owned()));
     match path {
@@ -21,6 +19,7 @@ pub fn validate(path: &str) -> Result<(), ClientError> {
             position += name.len() + 1;
             continue;
         }
+        // Java forbids control characters, surrogates, the private use area and U+FFF0 to U+FFFF.
         let mut units = name.encode_utf16().enumerate();
         let forbidden =
             units.find(|(_, unit)| matches!(unit, 0..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..));
@@ -50,7 +49,7 @@ pub fn split(path: &str) -> Option<(&str, &str)> {
     Some((if parent.is_empty() { "/" } else { parent }, name))
 }
 
-/// `path`, an absolute path, moved under `root`.
+/// Prepends `root` to the absolute path `path`.
 pub fn under(root: &str, path: &str) -> String {
     match (root, path) {
         ("/", path) | (path, "/") => path.to_owned(),

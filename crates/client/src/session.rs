@@ -26,15 +26,15 @@ use zkfast_wire::{
 
 /// The longest reply: the names of some millions of children.
 const REPLY_BYTES_MAX: usize = 256 << 20;
-/// From this size on, a reply is in memory only once. No read of the socket returns more.
+/// A reply of this size or more keeps the input buffer instead of being copied. No socket read returns more.
 const LARGE_REPLY_BYTES: usize = 1 << 20;
 /// The length and the header of a reply.
 const REPLY_START_BYTES: usize = frame::LENGTH_BYTES + ReplyHeader::ENCODED_BYTES;
-/// The longest reply to the handshake, which has 37 bytes. This tells a web server from a ZooKeeper server at once.
+/// The longest reply to the handshake, which has 37 bytes. This detects a web server at once.
 const HANDSHAKE_BYTES_MAX: usize = 1 << 10;
 /// Watch events that may wait to be taken. Further ones are counted in [`ClientEvent::Dropped`].
 const EVENTS_MAX: usize = 1 << 16;
-/// The longest silence towards the server, however long the session timeout is (`ClientCnxn`).
+/// The longest time between two pings, however long the session timeout is (`ClientCnxn`).
 const PING_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// The options for opening a session.
@@ -42,12 +42,12 @@ const PING_INTERVAL_MAX: Duration = Duration::from_secs(10);
 pub struct SessionOptions {
     /// The session timeout to ask for, in milliseconds. Default 30,000.
     pub timeout_ms: i32,
-    /// Whether a server without a quorum will do. Default false.
+    /// Whether to accept a read-only server, which has no quorum. Default false.
     pub accepts_read_only: bool,
     /// How long a server may take to accept a connection, and for each step of the handshake. Default 5 s.
     pub connect_timeout: Duration,
-    /// How long a server that owes a reply may be silent. Default: two thirds of the negotiated session timeout, which leaves
-    /// time to move to another server.
+    /// How long a server may be silent while a reply is awaited. Default: two thirds of the negotiated
+    /// session timeout, which leaves time to move to another server.
     pub reply_timeout: Option<Duration>,
 }
 
@@ -88,7 +88,7 @@ impl Response {
     }
 }
 
-/// The place where the outcome of a request will be. Dropping it discards the reply.
+/// A handle that receives the outcome of a request. Dropping it discards the reply.
 #[derive(Debug)]
 pub struct PendingReply(Arc<Mutex<Option<Result<Response, ClientError>>>>);
 
@@ -116,11 +116,11 @@ struct InFlight {
     reply: PendingReply,
 }
 
-/// How far the current connection is.
+/// The stage of the current connection.
 #[derive(Debug)]
 enum Phase {
     Down,
-    /// The login and its first token wait for the server's half of the handshake.
+    /// The login and its first token wait for the server's ConnectResponse.
     Handshake(Option<(SaslLogin, Vec<u8>)>),
     Login(SaslLogin),
     Ready,
@@ -129,7 +129,7 @@ enum Phase {
 /// A session, across all the connections that carry it.
 #[derive(Debug)]
 pub struct ClientSession {
-    options: SessionOptions,
+    pub(crate) options: SessionOptions,
     state: ClientState,
     phase: Phase,
     granted: ConnectResponse,
@@ -139,7 +139,8 @@ pub struct ClientSession {
     next_xid: i32,
     /// Oldest first: replies come in the order of the requests.
     in_flight: VecDeque<InFlight>,
-    /// Replies to `add_auth` may overtake other replies, so they have a queue of their own. `None` for one sent again.
+    /// Replies to auth requests may overtake other replies, so they have a queue of their own. `None` for
+    /// credentials that are sent again after a reconnect.
     auths_in_flight: VecDeque<Option<PendingReply>>,
     pings_in_flight: usize,
     credentials: Vec<(String, Option<Vec<u8>>)>,
@@ -152,8 +153,8 @@ pub struct ClientSession {
     long_reply: Option<LongReply>,
     last_sent: Instant,
     last_received: Instant,
-    /// Since when the server has owed a reply without a break.
-    owed_since: Instant,
+    /// Since when at least one reply has been awaited without a break.
+    awaited_since: Instant,
 }
 
 impl ClientSession {
@@ -179,11 +180,11 @@ impl ClientSession {
             long_reply: None,
             last_sent: now,
             last_received: now,
-            owed_since: now,
+            awaited_since: now,
         }
     }
 
-    /// Where the session stands.
+    /// The state of the session.
     pub fn state(&self) -> ClientState {
         self.state
     }
@@ -196,10 +197,6 @@ impl ClientSession {
     /// The newest transaction that any reply has shown.
     pub fn last_zxid(&self) -> Zxid {
         self.last_zxid
-    }
-
-    pub(crate) fn set_options(&mut self, options: SessionOptions) {
-        self.options = options;
     }
 
     /// Starts the handshake on a new transport. `login` is from [`SaslLogin::begin`].
@@ -220,10 +217,11 @@ impl ClientSession {
         };
         frame::write(&mut self.output, |out| hello.encode(out));
         self.phase = Phase::Handshake(login);
-        (self.last_sent, self.last_received, self.owed_since) = (now, now, now);
+        (self.last_sent, self.last_received, self.awaited_since) = (now, now, now);
     }
 
-    /// The transport is gone. Requests in flight fail with `cause`, which may also end the session.
+    /// Records that the transport has closed. Requests in flight fail with `cause`, which may also end the
+    /// session.
     pub fn disconnect(&mut self, cause: &ConnectionError) {
         self.phase = Phase::Down;
         (self.output, self.output_sent, self.input) = (Vec::new(), 0, Vec::new());
@@ -248,10 +246,13 @@ impl ClientSession {
 
     /// Queues a request. It fails at once with [`ClientError::NotConnected`] unless the session is connected.
     pub fn submit(&mut self, request: &Request<'_>, now: Instant) -> PendingReply {
-        match request {
-            Request::Auth(auth) => self.add_auth(auth, now),
-            _ => self.enqueue(request.op(), WatchChange::of(request), |out| request.encode(out), now),
+        if let Request::Auth(auth) = request {
+            let credential = (auth.scheme.to_string(), auth.auth.map(<[u8]>::to_vec));
+            if self.state.is_connected() && !self.credentials.contains(&credential) {
+                self.credentials.push(credential);
+            }
         }
+        self.enqueue(request.op(), WatchChange::of(request), |out| request.encode(out), now)
     }
 
     /// Queues a request whose body the caller encodes. Watches and credentials set this way last for one connection.
@@ -292,10 +293,7 @@ impl ClientSession {
         }
     }
 
-    /// Takes bytes from the server, cut anywhere.
-    ///
-    /// # Errors
-    /// Why the connection must be dropped.
+    /// Handles bytes from the server, which may end within a frame. After an error, drop the connection.
     pub fn receive(&mut self, bytes: &[u8], now: Instant) -> Result<(), ConnectionError> {
         self.last_received = now;
         let mut input = mem::take(&mut self.input);
@@ -335,7 +333,7 @@ impl ClientSession {
             self.receive_reply(header, Cow::Owned(body))?;
         }
         input.drain(..taken);
-        // A buffer that grows in steps is copied at each.
+        // Reserve the space for a large reply at once, because each growth would copy the buffer.
         let awaited_bytes = frame::length(&input).map_or(0, |length| length.unsigned_abs() as usize);
         if awaited_bytes >= LARGE_REPLY_BYTES && input.len() >= REPLY_START_BYTES && self.long_reply.is_none()
         {
@@ -372,21 +370,20 @@ impl ClientSession {
         self.last_sent + interval
     }
 
-    /// Pings, and checks that the server is alive. Returns when to call again. Pass on what has arrived before calling this.
-    ///
-    /// # Errors
-    /// [`ConnectionError::Timeout`].
+    /// Pings, and fails with [`ConnectionError::Timeout`] if the server has been silent for too long. Returns
+    /// when to call again. Pass all received bytes to [`Self::receive`] first.
     pub fn tick(&mut self, now: Instant) -> Result<Instant, ConnectionError> {
         let next_ping = self.ping_if_due(now);
-        if !self.is_owed_a_reply() {
+        if !self.awaits_reply() {
             return Ok(next_ping);
         }
-        let silent_since = self.last_received.max(self.owed_since);
+        let silent_since = self.last_received.max(self.awaited_since);
         let deadline = match (&self.phase, self.options.reply_timeout) {
             (Phase::Ready, Some(timeout)) => silent_since + timeout,
-            // A caller that was away for long must not blame the server for the time in which it was asked nothing.
+            // If the caller was idle for long, the time without a request does not count as the server's
+            // silence.
             (Phase::Ready, None) => {
-                (self.last_received + self.timeout() * 2 / 3).max(self.owed_since + self.timeout() / 3)
+                (self.last_received + self.timeout() * 2 / 3).max(self.awaited_since + self.timeout() / 3)
             }
             _ => silent_since + self.options.connect_timeout,
         };
@@ -401,14 +398,14 @@ impl ClientSession {
         Duration::from_millis(self.granted.timeout_ms.unsigned_abs().into())
     }
 
-    fn is_owed_a_reply(&self) -> bool {
+    fn awaits_reply(&self) -> bool {
         matches!(self.phase, Phase::Handshake(_) | Phase::Login(_))
             || self.in_flight.len() + self.auths_in_flight.len() + self.pings_in_flight > 0
     }
 
     fn note_sending(&mut self, now: Instant) {
-        if !self.is_owed_a_reply() {
-            self.owed_since = now;
+        if !self.awaits_reply() {
+            self.awaited_since = now;
         }
         self.last_sent = now;
     }
@@ -471,14 +468,6 @@ impl ClientSession {
         PendingReply(slot)
     }
 
-    fn add_auth(&mut self, auth: &AuthRequest<'_>, now: Instant) -> PendingReply {
-        let credential = (auth.scheme.to_string(), auth.auth.map(<[u8]>::to_vec));
-        if self.state.is_connected() && !self.credentials.contains(&credential) {
-            self.credentials.push(credential);
-        }
-        self.enqueue(OpCode::Auth, None, |out| Request::Auth(auth.clone()).encode(out), now)
-    }
-
     fn receive_frame(&mut self, payload: &[u8], now: Instant) -> Result<(), ConnectionError> {
         let mut decoder = Decoder::new(payload);
         let login_step = match mem::replace(&mut self.phase, Phase::Down) {
@@ -519,7 +508,8 @@ impl ClientSession {
         Ok(())
     }
 
-    /// Credentials go first: the server checks them when it sets the watches.
+    /// Ends the handshake, and restores credentials and watches. The credentials go first, because the server
+    /// checks them when it sets the watches.
     fn become_ready(&mut self, now: Instant) {
         self.phase = Phase::Ready;
         self.note_sending(now);

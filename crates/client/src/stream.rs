@@ -6,8 +6,8 @@ use std::{
     net::TcpStream,
 };
 
-/// The smallest buffer for a read. With TLS a third takes the ciphertext; the rest takes its plaintext and that of a record which
-/// had begun earlier.
+/// The smallest buffer for a read. With TLS, one third holds the ciphertext. The rest holds its plaintext,
+/// and that of a record which began in an earlier read.
 pub const READ_BYTES_MIN: usize = 64 << 10;
 
 /// One connection.
@@ -27,7 +27,7 @@ impl<S> ClientStream<S> {
         Self { socket, tls: tls.map(Box::new) }
     }
 
-    /// Whether it speaks TLS.
+    /// Whether the connection uses TLS.
     pub fn is_secure(&self) -> bool {
         self.tls.is_some()
     }
@@ -69,31 +69,31 @@ fn send(tls: &mut ClientConnection, socket: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads the socket here, because rustls would ask it for 4 KiB at a time.
+/// Reads and decrypts. The socket is read here, because rustls would read only 4 KiB at a time.
 fn receive(
     tls: &mut ClientConnection,
     socket: &mut (impl Read + Write),
     buffer: &mut [u8],
 ) -> io::Result<usize> {
     assert!(buffer.len() >= READ_BYTES_MIN);
-    let (sealed, plain) = buffer.split_at_mut(buffer.len() / 3);
-    let (begin, mut filled) = (sealed.len(), 0);
+    let (ciphertext, plain) = buffer.split_at_mut(buffer.len() / 3);
+    let (begin, mut filled) = (ciphertext.len(), 0);
     while filled == 0 {
-        let count = socket.read(sealed)?;
+        let count = socket.read(ciphertext)?;
         if count == 0 {
             return Ok(0);
         }
-        let mut rest = &sealed[..count];
+        let mut rest = &ciphertext[..count];
         // rustls takes nothing after the server's close_notify.
         while !rest.is_empty() && tls.read_tls(&mut rest)? > 0 {
-            let opened = tls
+            let state = tls
                 .process_new_packets()
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-            let end = filled + opened.plaintext_bytes_to_read();
+            let end = filled + state.plaintext_bytes_to_read();
             tls.reader().read_exact(&mut plain[filled..end])?;
             filled = end;
         }
-        // The handshake's replies. A socket that is full or broken shows at its next use.
+        // Send the replies of the TLS handshake. A full or broken socket is noticed at its next use.
         let _ = send(tls, socket);
     }
     buffer.copy_within(begin..begin + filled, 0);

@@ -16,12 +16,12 @@ use crate::{
 use std::collections::VecDeque;
 use zkfast_wire::{Acl, ErrorCode, Request, Stat, request::PathWatch};
 
-/// Siblings that are requested ahead of their turn.
+/// The most siblings that are requested before they are visited.
 const SIBLINGS_AHEAD: usize = 64;
 /// The same for all levels together. With data of 1 MiB a node, this bounds the memory.
 const NODES_AHEAD: usize = 192;
-/// A longer list that arrives ahead of its turn is dropped and requested again, or 64 wide siblings would
-/// add up.
+/// A longer list that arrives before its node is visited is dropped, and requested again. Otherwise the lists
+/// of 64 siblings would be in memory together.
 const LIST_AHEAD_BYTES_MAX: usize = 256 << 10;
 /// A node that is known to have more children is listed without their stats, which outweigh the names.
 const CHILDREN_WITH_STATS_MAX: i32 = 16_384;
@@ -73,7 +73,7 @@ pub struct Visit {
 #[derive(Debug)]
 struct Reads {
     options: WalkOptions,
-    /// Each visit gets all names, so that a list cannot be read in pages.
+    /// Whether each [`Visit`] gets all names of the children. A list cannot be read in pages then.
     copies_names: bool,
 }
 
@@ -90,7 +90,7 @@ impl Reads {
 /// The source of a node's stat and children.
 #[derive(Debug)]
 enum Listing {
-    /// Its parent's list shows that it has no children.
+    /// The parent's list shows that the node has no children.
     Leaf(Stat),
     Sent {
         reply: PendingReply,
@@ -100,7 +100,7 @@ enum Listing {
         reply: Result<Response, ClientError>,
         has_stats: bool,
     },
-    /// Its list is long, and is requested in its turn.
+    /// The node's list is long, and is requested only when the node is visited.
     Postponed,
 }
 
@@ -139,6 +139,7 @@ impl Listing {
     }
 }
 
+/// A node whose requests were sent, and that is not visited yet.
 #[derive(Debug)]
 struct Requested {
     path: String,
@@ -161,26 +162,27 @@ pub struct Walk {
     reads: Reads,
     root: Option<String>,
     levels: Vec<Siblings>,
-    ahead: usize,
+    /// The number of [`Requested`] nodes on all levels.
+    requested_count: usize,
 }
 
 impl Walk {
     /// A walk that begins with `root` itself.
     pub fn new(root: &str, options: WalkOptions) -> Self {
         let reads = Reads { options, copies_names: true };
-        Self { reads, root: Some(root.to_owned()), levels: Vec::new(), ahead: 0 }
+        Self { reads, root: Some(root.to_owned()), levels: Vec::new(), requested_count: 0 }
     }
 
-    /// The same, but [`WalkedNode::children`] stays empty. That copy takes several times the memory of the
-    /// walk.
+    /// As [`Self::new`], but [`WalkedNode::children`] stays empty. That copy takes several times the walk's
+    /// memory.
     pub fn without_names(root: &str, options: WalkOptions) -> Self {
         let mut walk = Self::new(root, options);
         walk.reads.copies_names = false;
         walk
     }
 
-    /// A name on the first page of the children of the node that was just visited, if the walk goes that
-    /// deep.
+    /// The name at `index` on the first page of the children of the node that was just visited. `None` also
+    /// if the walk does not descend below that node.
     pub fn child_name(&self, visit: &Visit, index: usize) -> Option<String> {
         Some(self.levels.get(visit.depth)?.names.name(index)?.into_owned())
     }
@@ -204,31 +206,26 @@ impl Walk {
                     let path = level.parent.clone();
                     return Some(Visit { path, depth: self.levels.len(), is_last: true, node: Err(error) });
                 }
-                let wanted = NODES_AHEAD.saturating_sub(self.ahead).clamp(1, SIBLINGS_AHEAD);
+                let wanted = NODES_AHEAD.saturating_sub(self.requested_count).clamp(1, SIBLINGS_AHEAD);
                 for (name, stat) in std::iter::from_fn(|| level.names.take_next()).take(wanted) {
-                    level.requested.push_back(request(
-                        client,
-                        path::child(&level.parent, &name),
-                        stat,
-                        &self.reads,
-                    ));
-                    self.ahead += 1;
+                    let path = path::child(&level.parent, &name);
+                    level.requested.push_back(request(client, path, stat, &self.reads));
+                    self.requested_count += 1;
                     if !client.state().is_connected() {
                         break;
                     }
                 }
                 client.keep_alive();
                 for (index, requested) in level.requested.iter_mut().enumerate() {
-                    requested
-                        .children
-                        .receive(client, if index == 0 { usize::MAX } else { LIST_AHEAD_BYTES_MAX });
+                    let bytes_max = if index == 0 { usize::MAX } else { LIST_AHEAD_BYTES_MAX };
+                    requested.children.receive(client, bytes_max);
                 }
             }
             let Some(requested) = level.requested.pop_front() else {
                 self.levels.pop();
                 continue;
             };
-            self.ahead -= 1;
+            self.requested_count -= 1;
             let is_last = level.requested.is_empty() && level.names.is_empty();
             let visit = self.visit(client, requested, is_last);
             if visit.node.as_ref().err() != Some(&ClientError::Refused(ErrorCode::NO_NODE)) {
@@ -265,6 +262,7 @@ impl Walk {
     }
 }
 
+/// Sends the requests for one node. `stat` is from its parent's list, if that had stats.
 fn request(client: &mut Client, path: String, stat: Option<Stat>, reads: &Reads) -> Requested {
     let options = &reads.options;
     let read = PathWatch { path: path.as_str().into(), watch: false };

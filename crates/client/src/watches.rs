@@ -11,7 +11,7 @@ use zkfast_wire::{
 /// Bytes of paths in one setWatches request, well below any server's `jute.maxbuffer` (ZOOKEEPER-706).
 const SET_WATCHES_BYTES: usize = 128 << 10;
 
-/// The lists of setWatches2.
+/// The five lists of paths in a setWatches2 request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum WatchList {
     Data,
@@ -63,7 +63,7 @@ impl WatchSet {
         self.0.insert((list, path));
     }
 
-    /// Forgets the watches of this kind, and returns those that there were.
+    /// Forgets the watches of this kind, and returns the kinds that existed.
     pub(crate) fn remove(&mut self, kind: WatcherKind, path: &str) -> Vec<RemovedWatch> {
         let lists = [
             (WatchList::Data, WatcherKind::Data, RemovedWatch::Data),
