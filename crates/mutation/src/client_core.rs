@@ -1,6 +1,6 @@
-//! What a simulator changes in a client core: its limits, and the timing of other threads.
+//! Hooks with which a simulator changes a client core's limits, and the timing of other threads.
 //!
-//! At their shipped values the limits hardly ever act, so each seed shrinks them. As with
+//! The limits are rarely reached at their shipped values, so each simulator seed lowers them. As with
 //! [`Mutation`](crate::Mutation), a build without the feature `mutations` has only the shipped constants.
 
 #[cfg(feature = "mutations")]
@@ -36,13 +36,13 @@ pub enum Limit {
 
 #[cfg(feature = "mutations")]
 thread_local! {
-    /// By [`Limit`].
+    /// The upper bound of each limit, indexed by [`Limit`].
     static CEILINGS: [Cell<usize>; 32] = const { [const { Cell::new(usize::MAX) }; 32] };
     static OTHER_THREADS: RefCell<Option<Box<dyn FnMut()>>> = const { RefCell::new(None) };
 }
 
 impl Limit {
-    /// The value for the client cores of this thread.
+    /// The `shipped` value, or less if a simulator has lowered this limit on this thread.
     #[inline(always)]
     pub fn of(self, shipped: usize) -> usize {
         #[cfg(feature = "mutations")]
@@ -58,8 +58,8 @@ impl Limit {
     }
 }
 
-/// Marks a place within a turn at which it matters what other threads have done meanwhile. A simulator has
-/// only one thread, and runs the pipelines here.
+/// Marks a point in a turn at which the progress of other threads matters. A simulator has only one thread,
+/// and runs the pipelines at this point.
 #[inline(always)]
 pub fn interleave() {
     #[cfg(feature = "mutations")]

@@ -1,7 +1,8 @@
-//! Injected faults. A simulator leaves out one precaution of the server at a time, to prove that it notices.
+//! Injected faults. A simulator disables one safety check of the server at a time, to prove that it detects
+//! the resulting bug. Each variant of [`Mutation`] describes the faulty behaviour.
 //!
-//! The code of a precaution checks `Mutation::X.is_on()`. Only the tests of `tests/simulators` enable
-//! the feature `mutations`, for all that is built with them. In every other build the result is the constant
+//! The code of such a check tests `Mutation::X.is_on()`. Only the tests of `tests/simulators` enable the
+//! feature `mutations`, for all that is built with them. In every other build the result is the constant
 //! `false`, and the compiler removes the fault.
 #![forbid(unsafe_code)]
 
@@ -10,7 +11,7 @@ pub mod client_core;
 /// Defines the enum, and the lists of its variants.
 macro_rules! mutations {
     (zab { $($(#[$zab_doc:meta])* $zab:ident,)* } server { $($(#[$server_doc:meta])* $server:ident,)* }) => {
-        /// One precaution that is left out.
+        /// One injected fault.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Mutation {
             $($(#[$zab_doc])* $zab,)*
@@ -18,11 +19,11 @@ macro_rules! mutations {
         }
 
         impl Mutation {
-            /// Those in `zab`.
+            /// The faults in `zab`.
             pub const OF_ZAB: &[Self] = &[$(Self::$zab),*];
-            /// Those in the pipeline and the client cores.
+            /// The faults in the pipeline and the client cores.
             pub const OF_SERVER: &[Self] = &[$(Self::$server),*];
-            /// All of them.
+            /// All faults.
             pub const ALL: [Self; Self::OF_ZAB.len() + Self::OF_SERVER.len()] = [$(Self::$zab,)* $(Self::$server),*];
         }
     };
@@ -44,7 +45,7 @@ mutations! {
         AcceptedEpochNotSaved,
         /// A learner that is asked to truncate its log keeps it (ZOOKEEPER-2845, 3701).
         TruncSkipped,
-        /// The leader commits what one server less than a quorum holds.
+        /// The leader commits a proposal with one acknowledgement less than a quorum.
         CommitWithoutQuorum,
         /// The first transaction of a DIFF is left out (ZOOKEEPER-4925).
         DiffWithGap,
@@ -54,35 +55,37 @@ mutations! {
         ZxidNotCompared,
         /// The leader serves as soon as it is elected, before a quorum holds its history.
         ServeBeforeQuorum,
-        /// Every server with a stray tail is sent DIFF (ZOOKEEPER-1154).
+        /// A learner whose log ends with proposals that the leader lacks is sent DIFF (ZOOKEEPER-1154).
         DiffOverStrayTail,
         /// A follower that accepted this epoch before is counted again (two leaders share an epoch).
         EpochAckedTwice,
         /// Outstanding proposals are not sent to a learner that joins (Q52).
         OutstandingForgotten,
-        /// The leader keeps counting the acknowledgements of links that are gone, even of proposals since cut off.
+        /// The leader keeps counting the acknowledgements of links that are gone, even for truncated
+        /// proposals.
         AcksOutliveLink,
         /// An isolated leader never steps down.
         NeverStepsDown,
-        /// A follower commits whatever it appended as soon as anything is committed.
+        /// A follower commits its whole log at the first COMMIT.
         CommitBeyondLeader,
         /// A leader stores currentEpoch, and counts itself, before its own log is durable (ZOOKEEPER-1319).
         LeaderVouchesEarly,
-        /// A leader does not apply its own history before it shows it to others (ZOOKEEPER-1319, 3104).
+        /// A leader does not apply its own history before it sends it to learners (ZOOKEEPER-1319, 3104).
         HistoryNotReplayed,
         /// The counter of an epoch runs into the next one (ZOOKEEPER-1277).
         RolloverForgotten,
-        /// A leader calls its whole log committed to a learner that joins its epoch (ZOOKEEPER-1154).
+        /// A leader sends its uncommitted proposals as committed to a learner that joins (ZOOKEEPER-1154).
         SyncWithUncommitted,
-        /// A leader answers a sync at once, whatever it has proposed.
+        /// A leader answers a sync before its outstanding proposals are committed.
         SyncAnsweredEarly,
         /// A learner that is asked to truncate below its oldest snapshot does not ask for a snapshot (ZOOKEEPER-1549).
         CutBelowSnapshot,
-        /// The leader sends records because they are cheap, whether it has all of them or not.
+        /// The leader chooses DIFF because it is smaller than SNAP, even if its log lacks some of the
+        /// records.
         CheapIsEnough,
         /// A learner truncates committed transactions at its leader's request.
         CommittedTruncated,
-        /// What a server knew to be committed is forgotten with each restart.
+        /// A server forgets at each restart which zxid it knew to be committed.
         ProvenForgotten,
         /// A learner that rejoins the same epoch sends its unanswered requests again.
         ResentInSameEpoch,
@@ -96,7 +99,7 @@ mutations! {
         NewQuorumIgnored,
         /// During a reconfig a quorum of the new voters is enough.
         OldQuorumIgnored,
-        /// A server starts with the members that it stored, whatever its log holds.
+        /// A server starts with its stored membership, and ignores the reconfigs in its log.
         LoggedMembersForgotten,
         /// A newer configuration in a notification is not adopted (Q27).
         NewerMembersIgnored,
@@ -108,51 +111,54 @@ mutations! {
         RemovedLeaderStays,
         /// A server with a pending configuration joins a leader only if both quorums follow that one, as Apache's does.
         JoinNeedsBothQuorums,
-        /// A server whose pending configuration has no quorum stands for election all the same, for ever.
+        /// A server keeps standing for election although its pending configuration has no quorum.
         AbandonedChangeStands,
-        /// Lines that were changed by hand are used at once, as Apache's server does.
+        /// `server.N` lines that were edited by hand are used at once, as Apache's server does.
         HandEditTrusted,
-        /// The former lines stop counting once a majority of their voters runs with the new ones.
+        /// After such an edit, the old membership stops counting once a majority of its voters runs with the
+        /// new one.
         TransitionEndsEarly,
         /// A server that connected as an observer does not count towards the pending configuration that promotes it.
         PromotedObserverIgnored,
         /// An observer master answers a sync itself.
         SyncAnsweredByMaster,
-        /// A follower that misses its leader deposes it without a quorum.
+        /// A follower that has lost contact with its leader deposes it without a quorum.
         LeaderMissedAlone,
         /// A server counts the time of its own stall as its peer's silence.
         OwnStallCounted,
         /// A follower keeps a leader that sends heartbeats and receives nothing.
         UnheardIgnored,
-        /// An empty member votes, although its ensemble has run before.
+        /// A member without data votes, although its ensemble has run before.
         EmptyMemberVotes,
         /// A member that awaits the repair of its tree stands for election.
         WrongMemberStands,
-        /// A leader and a copy of its tree outvote a member that agrees with the log.
+        /// After a digest mismatch, a leader and a copy of its tree outvote a member whose tree matches the
+        /// log.
         CopyOutvotes,
-        /// A leader that may have been replaced refills a member that has forgotten its promises.
+        /// A leader that may have been replaced restores a member that has lost its data and its accepted
+        /// epoch.
         RefilledUnconfirmed,
     }
     server {
-        /// A member votes although its log ends before what it recorded as committed.
+        /// A member votes although its log ends before the zxid that it recorded as committed.
         ShortLogTrusted,
         /// A member starts as intact although its tree contradicts its log.
         WrongTreeTrusted,
         /// A member takes a DIFF although the leader has another transaction under its last zxid.
         EqualZxidsTrusted,
-        /// What comes over a connection that its client has left is done (C12).
+        /// Requests from a connection that its client has replaced are executed (C12).
         LeftConnectionObeyed,
         /// The pipeline takes no turn while its disk writes, and the client cores answer as if it did.
         DiskAwaited,
         /// A leader's snapshot replaces any history (P14).
         ForeignSnapshotAccepted,
-        /// No session expires in a tick that is late, however often that happens.
+        /// Session expiry is postponed in every late tick, without a bound.
         ExpiryPutOff,
-        /// A client core that does not run is waited for.
+        /// The pipeline waits for a stalled client core for ever.
         CoreAwaited,
-        /// Whatever does not fit into a client core's lane is kept, and more is taken.
+        /// The pipeline keeps taking requests while deliveries overflow a client core's lane.
         OverflowUnbounded,
-        /// A snapshot holds on to whatever it could read, as long as it takes.
+        /// A snapshot retains all old versions of znodes until it ends, without a bound.
         SnapshotPins,
         /// Client cores answer after their lease has run out.
         LeaseIgnored,
@@ -164,21 +170,21 @@ mutations! {
         MovedSessionObeyed,
         /// A watch event is sent after the replies that show its change (W16).
         EventsLast,
-        /// What the clients of a lost learner asked is done (Q45).
+        /// Requests that a disconnected learner had forwarded are executed (Q45).
         LostLearnerObeyed,
-        /// What was asked in a role that has ended is done in the next one.
+        /// Requests that were submitted in a role that has ended are executed in the next role.
         FormerRoleObeyed,
-        /// A message to a client core overtakes what did not fit into its lane.
+        /// A delivery to a client core overtakes earlier ones that did not fit into its lane.
         LaneOvertaken,
         /// A client learns that its session is over before that is committed.
         ExpiryReportedEarly,
         /// Only the server that owns a session can keep it alive.
         OnlyOwnerTouches,
-        /// A client core answers reads while its lane lacks what other cores have answered.
+        /// A client core answers reads although its lane lacks writes that other cores have shown to clients.
         BehindUnnoticed,
         /// A leader that was replaced reports an unknown session as expired.
         UnknownReportedExpired,
-        /// Sessions expire while a client core has more touches than its lane took.
+        /// Sessions expire while a client core has touches that did not fit into its lane.
         TouchesUnawaited,
         /// A leader renews its lease with every turn, whether a quorum answers or not.
         LeaseWithoutQuorum,
@@ -188,18 +194,19 @@ mutations! {
         HeartbeatsByTick,
         /// A connection outlives a leader change although its session has moved to another server.
         MovedConnectionKept,
-        /// What is replayed during a leader change answers no request, so all are sent again.
+        /// Transactions that are replayed during a leader change answer no request, so all requests are sent
+        /// again.
         ReplayedUnclaimed,
     }
 }
 
 #[cfg(feature = "mutations")]
 thread_local! {
-    /// `None` on a thread that runs no simulation.
+    /// `None` on a thread that runs no simulation, and `Some(None)` in a simulation without a fault.
     static INJECTED: std::cell::Cell<Option<Option<Mutation>>> = const { std::cell::Cell::new(None) };
 }
 
-/// `None` on a thread that runs no simulation.
+/// The value of `INJECTED`, or the constant `None` without the feature.
 #[inline(always)]
 fn injected() -> Option<Option<Mutation>> {
     #[cfg(feature = "mutations")]
@@ -209,19 +216,20 @@ fn injected() -> Option<Option<Mutation>> {
 }
 
 impl Mutation {
-    /// Whether the servers of this thread leave out this precaution.
+    /// Whether this fault is injected into the servers of this thread.
     #[inline(always)]
     pub fn is_on(self) -> bool {
         matches!(injected(), Some(Some(mutation)) if mutation as u8 == self as u8)
     }
 
-    /// Whether they leave out any. Assertions that a mutation would trip before the simulator sees its harm ask this.
+    /// Whether any fault is injected. Assertions that would fail before the simulator detects the fault check
+    /// this.
     #[inline(always)]
     pub fn is_any_on() -> bool {
         matches!(injected(), Some(Some(_)))
     }
 
-    /// From now on the servers of this thread are simulated, and leave out this precaution, or none.
+    /// Marks the servers of this thread as simulated, and injects this fault or none.
     #[cfg(feature = "mutations")]
     pub fn choose(mutation: Option<Self>) {
         INJECTED.set(Some(mutation));
@@ -233,7 +241,7 @@ impl Mutation {
     }
 }
 
-/// Whether the servers of this thread are simulated. One that cannot go on then panics, and leaves the process to the others.
+/// Whether the servers of this thread are simulated. A fatal error then panics instead of ending the process.
 #[inline(always)]
 pub fn is_simulated() -> bool {
     injected().is_some()
