@@ -60,7 +60,7 @@ pub fn command_name(pid: i32) -> Option<String> {
     Some(read_text(format!("/proc/{pid}/comm")).ok()?.trim_end().to_owned())
 }
 
-/// The words in a process's `file`, which is `cmdline` or `environ`.
+/// The NUL-terminated strings in a process's `file`, which is `cmdline` or `environ`.
 pub fn words(pid: i32, file: &str) -> io::Result<Vec<OsString>> {
     let bytes = fs::read(format!("/proc/{pid}/{file}"))?;
     let words = bytes.split_inclusive(|byte| *byte == 0).map(|word| word.strip_suffix(&[0]).unwrap_or(word));

@@ -24,9 +24,7 @@ pub struct Mount {
 
 impl Mount {
     /// The mounts in `proc/self/mountinfo` below `root`, in the kernel's order. `root` is usually `/`.
-    ///
-    /// # Errors
-    /// If the file cannot be read. Lines that cannot be parsed are left out.
+    /// Lines that cannot be parsed are left out.
     pub fn read_all(root: &Path) -> io::Result<Vec<Self>> {
         let table = fs::read(root.join("proc/self/mountinfo"))?;
         Ok(table.split(|byte| *byte == b'\n').filter_map(Self::parse).collect())
@@ -69,16 +67,16 @@ mod tests {
     /// Danger: a volume or a cgroup with an unusual path is missed, and with it the data or the memory limit.
     #[test]
     fn paths_keep_every_byte() {
-        for (written, meant) in [
+        for (escaped, decoded) in [
             (&b"/data"[..], &b"/data"[..]),
             (br"/a\040-\040b\011c\012", b"/a - b\tc\n"),
             (br"/a\134040", br"/a\040"),
             (br"/a\400\08\04", br"/a\400\08\04"),
             (b"/caf\xe9\r", b"/caf\xe9\r"),
         ] {
-            let line = [b"2 1 8:1", written, written, b"rw - ext4 /dev/sda rw"].join(&b' ');
+            let line = [b"2 1 8:1", escaped, escaped, b"rw - ext4 /dev/sda rw"].join(&b' ');
             let mount = Mount::parse(&line).unwrap();
-            assert_eq!([mount.root.as_os_str().as_bytes(), mount.point.as_os_str().as_bytes()], [meant; 2]);
+            assert_eq!([mount.root.as_os_str().as_bytes(), mount.point.as_os_str().as_bytes()], [decoded; 2]);
         }
     }
 
@@ -86,8 +84,8 @@ mod tests {
     #[test]
     fn file_system_is_found_after_any_optional_fields() {
         for optional in ["", " shared:4", " shared:4 master:1"] {
-            for (written, source) in [("", ""), ("-", "-"), (r"my\040disk", "my disk")] {
-                let line = format!(r"36 25 0:31 /a /b ro{optional} - cgroup {written} rw,memory,name=c\054d");
+            for (escaped, source) in [("", ""), ("-", "-"), (r"my\040disk", "my disk")] {
+                let line = format!(r"36 25 0:31 /a /b ro{optional} - cgroup {escaped} rw,memory,name=c\054d");
                 let expected = Mount {
                     root: "/a".into(),
                     point: "/b".into(),
@@ -103,7 +101,7 @@ mod tests {
         }
     }
 
-    /// Danger: the parser fits the samples, but not the kernel's table.
+    /// Danger: the parser handles the samples above, but not the running kernel's table.
     #[test]
     fn own_table_is_read() {
         let mounts = Mount::read_all(Path::new("/")).unwrap();

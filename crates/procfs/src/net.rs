@@ -20,6 +20,7 @@ pub fn listening_sockets() -> BTreeMap<u64, SocketAddr> {
 /// Parses a line of `/proc/net/tcp` or `tcp6`. An address consists of 32-bit words in host byte order.
 fn listening_socket(line: &str) -> Option<(u64, SocketAddr)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
+    // The columns are: number, local address, remote address, state, five others, inode.
     let [_, local, _, LISTENING, _, _, _, _, _, inode, ..] = fields[..] else { return None };
     let (host, port) = local.split_once(':')?;
     let mut bytes = Vec::<u8>::new();
@@ -27,7 +28,7 @@ fn listening_socket(line: &str) -> Option<(u64, SocketAddr)> {
         bytes.extend(u32::from_str_radix(host.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
     }
     let ip = match <[u8; 4]>::try_from(&bytes[..]) {
-        Ok(short) => IpAddr::from(short),
+        Ok(ipv4) => IpAddr::from(ipv4),
         Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?),
     };
     Some((inode.parse().ok()?, SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?)))

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 /// The unit of the file's times. `USER_HZ` is 100 on every architecture that Rust supports.
 const TICK_MS: u64 = 10;
 
-/// Bounds the listings of a process whose threads start and end all the time.
+/// The most times that the `task` directory is read, for a process whose threads start and end all the time.
 const LISTINGS_MAX: usize = 10;
 
 /// The fields that zkfast uses. Times are multiples of 10 ms.
@@ -86,7 +86,7 @@ impl ProcessStat {
 mod tests {
     use super::*;
 
-    /// Each number is that of its field.
+    /// The rest of a `stat` line. Each field's value is its number in the manual page.
     const AFTER_NAME: &[u8] = b") S 4 5 6 7 -8 9 10 11 12 13 14 15 16 17 18 -19 20 21 22 23\n";
 
     /// Danger: a process's name shifts the fields or hides the process, and it outlives `zkfast lock`.
@@ -118,7 +118,7 @@ mod tests {
         }
     }
 
-    /// Danger: the parser fits the samples, but not the kernel's files.
+    /// Danger: the parser handles the samples above, but not the running kernel's files.
     #[test]
     fn own_process_and_threads_are_read() {
         let own = ProcessStat::read("/proc/self").unwrap();

@@ -12,7 +12,8 @@ impl Statm {
         File::open("/proc/self/statm").map(Self)
     }
 
-    /// The pages that are mapped, resident, and both resident and backed by a file. Zeros after an error.
+    /// The numbers of pages that are mapped, resident, and resident with a backing file. Zeros after an
+    /// error.
     pub fn pages(&self) -> [u64; 3] {
         let mut text = [0; 160];
         let length = self.0.read_at(&mut text, 0).unwrap_or(0);

@@ -2,7 +2,7 @@
 
 use std::{str::FromStr, time::Duration};
 
-/// The number in `text`, and the length of the unit that follows it. `None` unless that is one of `units`.
+/// Splits `text` into its number and the duration of its unit. `None` unless the unit is one of `units`.
 ///
 /// The caller chooses the number's type and the units, because some inputs must refuse `1.5d` or `5us`. The
 /// known units are `us`, `ms`, `s`, `m`, `min`, `h` and `d`.
@@ -28,12 +28,12 @@ mod tests {
     /// Danger: `ms` or a month is read as minutes.
     #[test]
     fn only_the_listed_units_and_the_chosen_numbers_are_accepted() {
-        let whole = |text| parse::<u32>(text, &["ms", "m", "d"]).map(|(count, unit)| unit * count);
-        assert_eq!(whole("5ms"), Some(Duration::from_millis(5)));
-        assert_eq!(whole("5 m"), Some(Duration::from_secs(300)));
-        assert_eq!(whole("2d"), Some(Duration::from_secs(172_800)));
+        let parse_integer = |text| parse::<u32>(text, &["ms", "m", "d"]).map(|(count, unit)| unit * count);
+        assert_eq!(parse_integer("5ms"), Some(Duration::from_millis(5)));
+        assert_eq!(parse_integer("5 m"), Some(Duration::from_secs(300)));
+        assert_eq!(parse_integer("2d"), Some(Duration::from_secs(172_800)));
         for wrong in ["", "5", "m", "5s", "5M", "1.5m", "-1m", "5m "] {
-            assert_eq!(whole(wrong), None, "{wrong}");
+            assert_eq!(parse_integer(wrong), None, "{wrong}");
         }
         assert_eq!(parse("1.5us", &["us"]), Some((1.5, Duration::from_micros(1))));
     }

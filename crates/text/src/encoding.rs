@@ -13,7 +13,7 @@ pub fn text(bytes: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// A properties file in ISO 8859-1. From UTF-16, other characters become `\uXXXX`.
+/// The bytes of a Java properties file in ISO 8859-1. In a UTF-16 file, other characters become `\uXXXX`.
 ///
 /// The bytes after a UTF-8 mark stay as they are, so a `dataDir` names the same directory as for Apache.
 pub fn latin_1(bytes: &[u8]) -> Cow<'_, [u8]> {
