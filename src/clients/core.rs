@@ -35,7 +35,7 @@ use zkfast_config::limits;
 use zkfast_tree::Reader;
 use zkfast_wire::{Id, SessionId, frame};
 
-/// The state of a client core. Each part has an owner with private fields; the methods of `Core` connect them.
+/// The state of a client core. Each field owns one part, and the methods of `Core` connect them.
 pub struct Core {
     pub(super) context: CoreContext,
     pub(super) mode: ServingMode,
@@ -52,7 +52,8 @@ pub struct Core {
     /// `None` unless clients log in with Kerberos, and the core runs in its event loop.
     pub(super) kerberos: Option<KerberosWorker>,
     pub(super) listings: Listings,
-    /// The fixed costs and the buffers of all connections, and the backlog, at the last review.
+    /// The memory that the last review has measured: the connections' fixed costs and buffers, and the
+    /// backlog.
     pub(super) measured: Charge,
 }
 
@@ -112,7 +113,7 @@ impl Core {
         let CoreContext { config, memory, .. } = &mut self.context;
         config.reload(cfg);
         memory.set_budget(config.buffers.budget);
-        self.load.set_write_bytes_max(config.buffers.request_bytes);
+        self.load.write_bytes_max = config.buffers.request_bytes;
         self.watches.set_limit(config.protection.client_limits.watches);
         self.replies.set_output_bytes(config.buffers.output_bytes);
         for connection in self.connections.iter() {
@@ -139,15 +140,10 @@ impl Core {
 
     /// Which client core this is, from 0.
     pub(super) fn index(&self) -> u16 {
-        self.connections.core()
+        self.connections.core
     }
 
-    /// The id of a connection of this core.
-    pub(crate) fn id_of(&self, slot: u32, generation: u32) -> ConnectionId {
-        ConnectionId { core: self.index(), slot, generation }
-    }
-
-    /// A new connection. The caller has counted it against the limits.
+    /// Adds a new connection. The caller has counted it against the limits.
     pub fn accepted(&mut self, peer: SocketAddr) -> ConnectionId {
         self.context.clock.refresh();
         let now_ms = self.context.clock.now_ms();
@@ -159,10 +155,10 @@ impl Core {
     }
 
     /// Marks a new connection as secure, and adds the identities from its certificate.
-    pub(super) fn secured(&mut self, id: ConnectionId, proved: Vec<Id<'static>>) {
+    pub(super) fn secured(&mut self, id: ConnectionId, identities: Vec<Id<'static>>) {
         if let Some(connection) = self.connections.get(id) {
             connection.is_secure = true;
-            connection.identities = connection.identities.iter().cloned().chain(proved).collect();
+            connection.identities = connection.identities.iter().cloned().chain(identities).collect();
         }
     }
 
@@ -185,7 +181,7 @@ impl Core {
         let now_ms = self.context.clock.now_ms();
         self.liveness.touch(connection, now_ms);
         if connection.output.is_empty() {
-            connection.activity.note_io(now_ms);
+            connection.activity.last_io_ms = now_ms;
         }
         if connection.hold.is_waiting() {
             self.load.push_early_input(&mut connection.hold, bytes);
@@ -203,7 +199,8 @@ impl Core {
         let Some(connection) = self.connections.get(id) else { return };
         // A four-letter command is answered although its sender has closed its half (O124).
         if !matches!(connection.phase(), Phase::Finishing | Phase::Collecting) {
-            // Held-back frames are complete.
+            // Input that begins with a complete frame was only waiting, so the client did not stop within a
+            // frame.
             let rest = &connection.input;
             let is_partial = !rest.is_empty() && !matches!(frame::cut(rest, usize::MAX), Ok(Some(_)));
             let reason = if is_partial {
@@ -221,6 +218,12 @@ impl Core {
         if let Some(connection) = self.connections.get(id).filter(|connection| !connection.is_ending()) {
             self.context.close(connection, reason);
         }
+    }
+
+    /// Drops the outstanding requests, and closes the connection after its output is sent.
+    #[track_caller]
+    pub(super) fn close_after_flush(&mut self, connection: &mut Connection, reason: Disconnect<'_>) {
+        intake::close_after_flush(&self.context, &mut self.load, connection, reason);
     }
 
     /// Removes a connection whose socket is closed. Unless the core has closed it, the client has.
@@ -241,7 +244,7 @@ impl Core {
         self.load.forget_input(&mut connection.hold);
         self.scheduler.forget(id, &mut connection.hold);
         let now_ms = self.context.clock.now_ms();
-        if let Some(audit) = self.request_log.audit() {
+        if let Some(audit) = &mut self.request_log.audit {
             audit.closed(id, now_ms);
         }
         if self.watches.close(&self.reader, id) {
@@ -275,7 +278,7 @@ impl Core {
         }
     }
 
-    /// Has the connection flushed when the turn ends.
+    /// Lists the connection as *dirty*, so that it is flushed when the turn ends.
     pub fn mark_dirty(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get(id) {
             self.replies.mark_dirty(connection);
@@ -302,21 +305,17 @@ impl Core {
         })
     }
 
-    /// Whether any connection has output in a block.
-    #[inline]
-    pub(super) fn has_output_in_blocks(&self) -> bool {
-        self.replies.blocks().used_bytes() > 0
-    }
-
-    /// The bytes of [`Self::output`] where they are, for a connection that stays open. Returns the number of
-    /// `slices` that they fill, or `None` if they must be copied together.
+    /// As [`Self::output`] without a copy, for a connection that stays open. Returns the number of `slices`
+    /// that it has filled, or `None` if the bytes must be copied together.
     pub(super) fn output_in_place<'a>(
         &'a mut self,
         id: ConnectionId,
         slices: &mut [IoSlice<'a>],
     ) -> Option<usize> {
-        let connection =
-            self.connections.get(id).filter(|it| it.phase() == Phase::Serving && it.sends_in_place())?;
+        let connection = self.connections.get(id).filter(|connection| connection.sends_in_place())?;
+        if connection.phase() != Phase::Serving {
+            return None;
+        }
         connection.output.front_in_place(self.replies.blocks(), slices)
     }
 
@@ -327,13 +326,13 @@ impl Core {
             .is_some_and(|connection| !connection.is_dead() && !connection.output.is_empty())
     }
 
-    /// The socket took `count` bytes.
+    /// Records that the socket has accepted `count` bytes of output.
     pub fn sent(&mut self, id: ConnectionId, count: usize) {
         self.context.counters.bytes_sent.add(count as u64);
         self.context.memory.note_traffic(count);
         let now_ms = self.context.clock.now_ms();
         if let Some(connection) = self.connections.get(id) {
-            connection.activity.note_io(now_ms);
+            connection.activity.last_io_ms = now_ms;
             connection.traffic_bytes += count as u64;
             let count = match connection.translator {
                 None => count,
@@ -373,7 +372,7 @@ impl Core {
 
     /// Whether [`Self::drain`] has work to do, or [`Self::end_turn`] has a backlog to deliver.
     pub fn has_deliveries(&self) -> bool {
-        self.downlink.has_news()
+        self.downlink.has_work()
     }
 
     /// Whether a connection waits for a retry.
@@ -392,7 +391,7 @@ impl Core {
         if !self.downlink.backlog.is_empty() {
             self.catch_up();
         }
-        self.uplink.pump();
+        self.uplink.flush_overflow();
         self.update_charge(0);
         if self.scheduler.next_due_ns().is_some() {
             self.context.clock.refresh();
@@ -420,7 +419,7 @@ impl Core {
             self.commands().continue_listings();
         }
         self.liveness.send_late_touches(&mut self.connections);
-        self.uplink.ring();
+        self.uplink.wake_pipeline();
     }
 
     /// Whether long work was left for the next turn, which therefore must not wait.
@@ -462,7 +461,7 @@ impl Core {
         }
     }
 
-    /// Milliseconds between two sweeps.
+    /// The interval at which to call [`Self::sweep`].
     pub fn sweep_interval_ms(&self) -> u64 {
         self.context.lease().sweep_interval_ms(self.context.config.tick_ms)
     }
@@ -486,15 +485,15 @@ impl Core {
         let idle_from_ms = self.liveness.begin_sweep(now_ms);
         sweep::close_idle(&self.context, &mut self.connections, &mut self.replies, idle_from_ms);
         let CoreContext { shared, config, memory, counters, .. } = &self.context;
-        counters.readiness.report(shared.obstacle(config.connection_limits, memory.is_crowded()));
-        if let Some(audit) = self.request_log.audit() {
+        counters.readiness.report(shared.refusal_reason(config.connection_limits, memory.is_crowded()));
+        if let Some(audit) = &mut self.request_log.audit {
             audit.sweep(now_ms);
         }
-        self.uplink.pump();
+        self.uplink.flush_overflow();
     }
 
-    /// Connections whose sockets may be read again.
+    /// Appends to `out` the connections that have stopped waiting, so that their sockets are read again.
     pub fn take_rearmed(&mut self, out: &mut Vec<ConnectionId>) {
-        self.scheduler.take_rearmed(out);
+        out.append(&mut self.scheduler.rearmed);
     }
 }

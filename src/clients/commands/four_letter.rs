@@ -1,4 +1,8 @@
-//! Runs four-letter commands on the client port (rows C14, O43, O72-O84, O124). `output::four_letter` renders their output.
+//! Runs four-letter commands on the client port (rows C14, O43, O72-O84, O124). `output::four_letter` renders
+//! their output.
+//!
+//! A command that needs data from all cores uses a *collector* ([`Gather`]). The pipeline sends it to every
+//! core, each core adds its rows, and the last one sends it back to the core that answers.
 
 use super::{
     listings::{Collection, Listings},
@@ -48,17 +52,17 @@ impl CommandRunner<'_> {
         self.context.counters.packets_received.increment();
         let Some(word) = Word::parse(&word) else {
             let word = String::from_utf8_lossy(&word);
-            let what = &format_args!(
+            let problem = &format_args!(
                 "begins with {word:?}, which is neither a ZooKeeper client nor a four-letter command"
             );
-            return self.context.close(connection, Disconnect::UnknownProtocol { what });
+            return self.context.close(connection, Disconnect::UnknownProtocol { problem });
         };
         let is_allowed = self.context.config.whitelist.allows(word.text());
         if is_allowed && word.act() == Act::SetTraceMask {
-            // Apache checks once for the eight bytes of the mask (O87).
+            // Like Apache, this does not wait for the 8 bytes of the mask if they have not arrived (O87).
             let Some(mask) = rest.first_chunk() else {
-                let what = &"it sent stmk without a mask of 8 bytes after it";
-                return self.context.close(connection, Disconnect::Malformed { what });
+                let problem = &"it sent stmk without a mask of 8 bytes after it";
+                return self.context.close(connection, Disconnect::Malformed { problem });
             };
             self.context.registry().set_trace_mask(i64::from_be_bytes(*mask));
         }
@@ -85,7 +89,7 @@ impl CommandRunner<'_> {
     }
 
     /// Handles a command from another thread, such as the AdminServer's.
-    pub(crate) fn inquire(&mut self, gather: Arc<Gather>) {
+    pub(crate) fn answer_inquiry(&mut self, gather: Arc<Gather>) {
         if gather.word().needs_cores() {
             return self.begin_gather(gather);
         }
@@ -107,11 +111,12 @@ impl CommandRunner<'_> {
         }
     }
 
-    /// Once a turn while there are listings: takes each stage one step further.
+    /// Advances each of the three stages in `listings.rs` by one step. Called once a turn while there are
+    /// listings.
     #[cold]
     pub(crate) fn continue_listings(&mut self) {
-        while let Some(printed) = self.listings.take_printed() {
-            self.finish_command(printed.connection, printed.text);
+        while let Some(rendered) = self.listings.take_rendered() {
+            self.finish_command(rendered.connection, rendered.text);
         }
         let memory = &self.context.memory;
         let may_begin =
@@ -125,13 +130,13 @@ impl CommandRunner<'_> {
             let session = |slot| Some(self.connections.at(slot)?.session);
             if collection.gather.word() == Word::Wchs {
                 let counts = collection.watches.counts(self.context.config.client_cores);
-                self.watches.count_piece(&mut collection.left, counts, session);
+                self.watches.count_piece(&mut collection.uncopied, counts, session);
             } else {
-                let piece = self.watches.list_piece(&mut collection.left, session);
+                let piece = self.watches.list_piece(&mut collection.uncopied, session);
                 if collection.gather.take_bytes(piece.bytes()) {
                     collection.watches.push(piece);
                 } else {
-                    collection.left = 0..0;
+                    collection.uncopied = 0..0;
                 }
             }
         });
@@ -141,7 +146,7 @@ impl CommandRunner<'_> {
         }
     }
 
-    /// Adds this core's rows to a collector that passes by.
+    /// Adds this core's rows to a collector, or does this core's part of its operator task.
     pub(crate) fn add_rows(&mut self, gather: Arc<Gather>) {
         let mut rows = Rows::default();
         if let Some(task) = gather.task() {
@@ -171,6 +176,7 @@ impl CommandRunner<'_> {
         self.complete_rows(gather, rows);
     }
 
+    /// Adds the rows. If they were the last ones missing, returns the collector through the pipeline.
     fn complete_rows(&mut self, gather: Arc<Gather>, rows: Rows) {
         if gather.add(rows) {
             self.uplink.send(Submission::Gathered(gather));
@@ -182,7 +188,7 @@ impl CommandRunner<'_> {
         let Inquirer::Connection(id) = *gather.inquirer() else { return };
         let (mut status, whitelist) =
             (self.context.registry().status(gather.word()), self.context.config.whitelist.clone());
-        let mut print = move |gather: &Gather| {
+        let mut render = move |gather: &Gather| {
             let listed = gather.take_watches();
             gather.fill(&mut status);
             let mut text = four_letter::render(gather.word(), &status, listed.rows(), &whitelist);
@@ -190,9 +196,9 @@ impl CommandRunner<'_> {
             text
         };
         let text = if gather.row_count() < MANY_ROWS {
-            Some(print(&gather))
+            Some(render(&gather))
         } else {
-            self.listings.print(id, gather, print)
+            self.listings.render(id, gather, render)
         };
         if let Some(text) = text {
             self.finish_command(id, text);

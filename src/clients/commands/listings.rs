@@ -3,6 +3,8 @@
 //! 1. A listing waits until the server's previous one has finished, so that their memory does not add up.
 //! 2. Each core copies a piece of its watches per turn. The result includes every watch that existed throughout.
 //! 3. A background thread sorts and renders the rows.
+//!
+//! A [`Gather`] is the collector to which each core adds its rows.
 
 use crate::{
     metrics::watch_list::WatchListing,
@@ -24,23 +26,24 @@ use std::{
 pub(crate) struct Collection {
     pub(crate) gather: Arc<Gather>,
     /// The indices of the watch table that are not copied yet.
-    pub(crate) left: Range<u32>,
+    pub(crate) uncopied: Range<u32>,
     pub(crate) watches: WatchListing,
 }
 
-/// An answer that a thread has printed. It keeps its listing alive until its memory is counted.
-pub(crate) struct PrintedListing {
+/// An answer that a thread has rendered. It keeps its collector alive until the text is counted as output.
+pub(crate) struct RenderedListing {
     pub(crate) connection: ConnectionId,
     pub(crate) text: String,
     _gather: Arc<Gather>,
 }
 
-/// Starts the threads, and takes their results: one for each connection that waits.
-struct Printer {
+/// Starts the rendering threads, and receives their results: one for each connection that waits.
+struct Renderer {
     tasks: BackgroundTasks,
-    bell: Doorbell,
-    sender: Sender<PrintedListing>,
-    results: Receiver<PrintedListing>,
+    /// Wakes this core when a result is ready.
+    doorbell: Doorbell,
+    sender: Sender<RenderedListing>,
+    results: Receiver<RenderedListing>,
 }
 
 /// The listings that one client core takes part in.
@@ -48,24 +51,24 @@ struct Printer {
 pub(crate) struct Listings {
     waiting: VecDeque<Arc<Gather>>,
     collecting: VecDeque<Collection>,
-    printer: Option<Printer>,
-    /// Threads that have not delivered yet.
-    printing: usize,
+    renderer: Option<Renderer>,
+    /// The number of threads whose results have not been taken.
+    rendering: usize,
     /// Bytes that this core has allocated for listings, which other threads free.
-    lent: Vec<(Weak<Gather>, usize)>,
-    /// Takes the connections that end while the AdminServer measures the load of each address.
+    allocated: Vec<(Weak<Gather>, usize)>,
+    /// Collects the connections that close while the AdminServer measures the load of each address.
     pub(crate) ended: Weak<EndedConnections>,
 }
 
 impl Listings {
-    pub(crate) fn with_threads(tasks: BackgroundTasks, bell: Doorbell) -> Self {
+    pub(crate) fn with_threads(tasks: BackgroundTasks, doorbell: Doorbell) -> Self {
         let (sender, results) = channel();
-        Self { printer: Some(Printer { tasks, bell, sender, results }), ..Self::default() }
+        Self { renderer: Some(Renderer { tasks, doorbell, sender, results }), ..Self::default() }
     }
 
     /// Whether any listing is in one of the three stages.
     pub(crate) fn is_active(&self) -> bool {
-        self.waiting.len() + self.collecting.len() + self.printing > 0
+        self.waiting.len() + self.collecting.len() + self.rendering > 0
     }
 
     pub(crate) fn has_waiting(&self) -> bool {
@@ -82,53 +85,53 @@ impl Listings {
         self.waiting.push_back(gather);
     }
 
-    /// The oldest listing that waits, if `may_begin` lets it.
+    /// Takes the oldest waiting listing, if `may_begin` returns true for it.
     pub(crate) fn begin_next(&mut self, may_begin: impl FnOnce(&Arc<Gather>) -> bool) -> Option<Arc<Gather>> {
         while self.waiting.pop_front_if(|gather| Gather::is_abandoned(gather)).is_some() {}
         self.waiting.pop_front_if(|gather| may_begin(gather))
     }
 
     /// Begins stage 2.
-    pub(crate) fn collect(&mut self, gather: Arc<Gather>, left: Range<u32>) {
-        self.collecting.push_back(Collection { gather, left, watches: WatchListing::default() });
+    pub(crate) fn collect(&mut self, gather: Arc<Gather>, uncopied: Range<u32>) {
+        self.collecting.push_back(Collection { gather, uncopied, watches: WatchListing::default() });
     }
 
     /// Lets `copy` add a piece to the oldest collection. Returns that collection if it is complete then.
     pub(crate) fn collect_piece(&mut self, copy: impl FnOnce(&mut Collection)) -> Option<Collection> {
         copy(self.collecting.front_mut()?);
-        let done = self.collecting.pop_front_if(|collection| collection.left.is_empty())?;
-        self.lent.push((Arc::downgrade(&done.gather), done.watches.bytes()));
+        let done = self.collecting.pop_front_if(|collection| collection.uncopied.is_empty())?;
+        self.allocated.push((Arc::downgrade(&done.gather), done.watches.bytes()));
         Some(done)
     }
 
-    /// Stage 3. Returns the text at once if there is no thread for it.
-    pub(crate) fn print(
+    /// Begins stage 3. Returns the text at once if there is no thread for it, and otherwise `None`.
+    pub(crate) fn render(
         &mut self,
         connection: ConnectionId,
         gather: Arc<Gather>,
-        print: impl FnOnce(&Gather) -> String + Send + 'static,
+        render: impl FnOnce(&Gather) -> String + Send + 'static,
     ) -> Option<String> {
-        let Some(printer) = &self.printer else { return Some(print(&gather)) };
-        let (sender, bell) = (printer.sender.clone(), printer.bell.clone());
-        let started = printer.tasks.start_in_background("listing", move || {
-            let text = print(&gather);
+        let Some(renderer) = &self.renderer else { return Some(render(&gather)) };
+        let (sender, doorbell) = (renderer.sender.clone(), renderer.doorbell.clone());
+        let started = renderer.tasks.start_in_background("listing", move || {
+            let text = render(&gather);
             memory::give_back();
             // The core is gone if the server stops.
-            let _ = sender.send(PrintedListing { connection, text, _gather: gather });
-            bell.ring_always();
+            let _ = sender.send(RenderedListing { connection, text, _gather: gather });
+            doorbell.ring_always();
         });
-        self.printing += usize::from(started.is_ok());
+        self.rendering += usize::from(started.is_ok());
         started.err().map(|error| format!("Cannot spawn a thread for this long answer: {error}\n"))
     }
 
-    pub(crate) fn take_printed(&mut self) -> Option<PrintedListing> {
-        let printed = self.printer.as_ref()?.results.try_recv().ok()?;
-        self.printing -= 1;
-        Some(printed)
+    pub(crate) fn take_rendered(&mut self) -> Option<RenderedListing> {
+        let rendered = self.renderer.as_ref()?.results.try_recv().ok()?;
+        self.rendering -= 1;
+        Some(rendered)
     }
 
     /// Bytes that this core had allocated for the listings that have ended since the last call.
     pub(crate) fn take_freed_bytes(&mut self) -> usize {
-        self.lent.extract_if(.., |(gather, _)| gather.strong_count() == 0).map(|(_, bytes)| bytes).sum()
+        self.allocated.extract_if(.., |(gather, _)| gather.strong_count() == 0).map(|(_, bytes)| bytes).sum()
     }
 }

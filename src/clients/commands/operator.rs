@@ -15,6 +15,11 @@ use crate::{
 use std::sync::Arc;
 use zkfast_wire::{OpCode, SessionId};
 
+/// The bits of Java's `SelectionKey`, which `cons` shows as a connection's interest set.
+const OP_READ: u32 = 1;
+const OP_WRITE: u32 = 4;
+
+/// Adds a row to `piece` for each connection in the range of slots that the piece covers.
 #[cold]
 pub(super) fn scan(connections: &mut Connections, watches: &WatchRegistry, piece: &ScanPiece) {
     let slots = piece.claim_range(connections.slot_count());
@@ -24,6 +29,7 @@ pub(super) fn scan(connections: &mut Connections, watches: &WatchRegistry, piece
     piece.rows().extend(rows);
 }
 
+/// The row of one connection, which has this number of watches.
 #[cold]
 pub(crate) fn row(connection: &Connection, watches: usize) -> ScannedSession {
     ScannedSession {
@@ -42,7 +48,8 @@ pub(crate) fn row(connection: &Connection, watches: usize) -> ScannedSession {
     }
 }
 
-/// Decides for each connection by itself, as Apache does (`ServerCnxnFactory.shedConnections`). The sessions stay.
+/// Closes each connection with a probability of `percentage`, as Apache does
+/// (`ServerCnxnFactory.shedConnections`). The sessions stay. Returns the number of closed connections.
 #[cold]
 pub(super) fn shed(connections: &mut Connections, replies: &mut ReplyWriter, percentage: u8) -> usize {
     let mut count = 0;
@@ -55,6 +62,7 @@ pub(super) fn shed(connections: &mut Connections, replies: &mut ReplyWriter, per
     count
 }
 
+/// The connection's line in `cons`.
 pub(super) fn status(connection: &Connection) -> ConnectionStatus {
     let stats = &connection.stats;
     let ms = |ns: u64| ns / 1_000_000;
@@ -62,8 +70,8 @@ pub(super) fn status(connection: &Connection) -> ConnectionStatus {
         peer: connection.peer,
         interest: match (connection.phase(), connection.output.is_empty()) {
             (Phase::Collecting | Phase::Finishing | Phase::Dead, _) => 0,
-            (_, true) => 1,
-            (_, false) => 5,
+            (_, true) => OP_READ,
+            (_, false) => OP_READ | OP_WRITE,
         },
         outstanding: connection.outstanding.len() as u64,
         received: stats.received,
@@ -72,7 +80,7 @@ pub(super) fn status(connection: &Connection) -> ConnectionStatus {
         session: (connection.session != SessionId(0)).then(|| SessionStatus {
             id: connection.session,
             last_operation: OpCode::from_i32(stats.last_op).map_or("NA", four_letter::operation_name),
-            established_ms: connection.activity.accepted_wall_ms(),
+            established_ms: connection.activity.accepted_wall_ms,
             timeout_ms: connection.timeout_ms.unsigned_abs(),
             last_xid: stats.last_cxid.into(),
             last_zxid: stats.last_zxid,

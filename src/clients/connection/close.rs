@@ -7,8 +7,9 @@
 //! after its output, a second reason can still end it at once. That reason is logged, and moves only the
 //! counters in its row.
 //!
-//! A row has the key in that metric, the log level, the [`Tally`]s and the log text. Closes that come in
-//! thousands are logged at DEBUG, because their common cause has a line of its own.
+//! A row of the table below has the key in that metric, the log level, further metrics to increment
+//! ([`Tally`]) and the log text. Closes that come in thousands are logged at DEBUG, because their common
+//! cause has a line of its own.
 //!
 //! The doc comment of each reason is its row in docs/reference/metrics.md, with the operator's action after
 //! "Fix:". `tests/project/docs/reasons.rs` generates the table.
@@ -114,8 +115,8 @@ disconnects! {
     UnexpectedTls = "unexpected_tls", Warn, [Dropped, BadHandshake],
         "{client} speaks TLS to the plain client port; closed. TLS clients belong on secureClientPort.";
     /// The client speaks another protocol. Fix: Look for a port scanner.
-    UnknownProtocol { what: Detail<'a> } = "unknown_protocol", Warn, [Dropped, BadHandshake],
-        "{client} {what}; closed.";
+    UnknownProtocol { problem: Detail<'a> } = "unknown_protocol", Warn, [Dropped, BadHandshake],
+        "{client} {problem}; closed.";
     /// The client has no session after `nio.sessionlessCnxnTimeout` (S14).
     /// Fix: Look for probes that leave their connections open.
     NoSession = "no_session", Info, [Dropped, Sessionless],
@@ -163,10 +164,11 @@ disconnects! {
 
     /// An authentication has an unknown scheme, or adds too many identities.
     /// Fix: Check the client's credentials.
-    AuthFailed { why: Detail<'a> } = "auth_failed", Warn, [Dropped, AuthFailed], "Closing {client}: {why}.";
+    AuthFailed { cause: Detail<'a> } = "auth_failed", Warn, [Dropped, AuthFailed],
+        "Closing {client}: {cause}.";
     /// A SASL login has failed. Fix: Check the client's credentials.
-    SaslFailed { why: Detail<'a> } = "sasl_failed", Warn, [Dropped, AuthFailed],
-        "Client {client} failed to SASL authenticate: {why}.";
+    SaslFailed { cause: Detail<'a> } = "sasl_failed", Warn, [Dropped, AuthFailed],
+        "Client {client} failed to SASL authenticate: {cause}.";
     /// Too many Kerberos tokens await verification. The client retries. Fix: Check the CPU.
     KerberosBusy = "kerberos_busy", Warn, [Dropped],
         "Client {client} failed to SASL authenticate: too many wait for Kerberos.";
@@ -184,7 +186,7 @@ disconnects! {
     // A request is refused.
 
     /// A request cannot be decoded. Fix: Check the client's library and network.
-    Malformed { what: Detail<'a> } = "malformed", Warn, [Dropped], "Closing {client}: {what}.";
+    Malformed { problem: Detail<'a> } = "malformed", Warn, [Dropped], "Closing {client}: {problem}.";
     /// The requested operation is not available (C25). Fix: Check the client's library.
     // A warning has named the operation when it arrived.
     UnknownOperation = "unknown_operation", Debug, [Dropped],
@@ -223,10 +225,11 @@ disconnects! {
         "Closing {client}: its local session has expired.";
     /// The session has another connection, here or on another server (C12, C28).
     /// Fix: If the count keeps rising, find out why clients reconnect.
-    SessionMoved { how: &'a str } = "session_moved", Info, [Dropped], "Closing {client}: its session {how}.";
+    SessionMoved { detail: &'a str } = "session_moved", Info, [Dropped],
+        "Closing {client}: its session {detail}.";
     /// The connection was silent for the session's timeout (S13), or its last output is not read.
     /// Fix: See [Sessions expire](docs/runbooks.md#sessions-expire).
-    Idle { how: &'a str } = "idle", Info, [Dropped], "Closing {client}: {how}.";
+    Idle { detail: &'a str } = "idle", Info, [Dropped], "Closing {client}: {detail}.";
 
     // The ensemble changes.
 
@@ -341,13 +344,13 @@ impl Connection {
             (_, Closing::AtOnce) => self.phase = Phase::Dead,
             (_, Closing::AfterOutput { now_ms }) => {
                 self.phase = Phase::Finishing;
-                self.activity.note_io(now_ms);
+                self.activity.last_io_ms = now_ms;
             }
         }
         self.end_reason.get_or_insert(reason.row().0 as u8);
         self.input = Vec::new();
         let (peer, session, identities) = (self.peer, self.session, &self.identities[..]);
-        record(counters, reason, Client { peer, session, identities, is_second, line: Line::Written });
+        record(counters, reason, Client { peer, session, identities, is_second, line: LogLine::Always });
     }
 
     /// The name of the first reason for which it was closed.
@@ -358,14 +361,14 @@ impl Connection {
 
 /// Records the end of a socket that has no [`Connection`]. The caller drops the socket.
 #[track_caller]
-pub(crate) fn refuse(counters: &CoreCounters, peer: SocketAddr, reason: Disconnect<'_>, line: Line) {
+pub(crate) fn refuse(counters: &CoreCounters, peer: SocketAddr, reason: Disconnect<'_>, line: LogLine) {
     record(counters, reason, Client { peer, session: SessionId(0), identities: &[], is_second: false, line });
 }
 
 /// Whether a close is logged.
 #[derive(Clone, Copy)]
-pub(crate) enum Line {
-    Written,
+pub(crate) enum LogLine {
+    Always,
     /// The caller has a `LogThrottle`, and this is the result of its `allow`.
     Throttled(Option<u64>),
 }
@@ -375,9 +378,10 @@ struct Client<'a> {
     peer: SocketAddr,
     session: SessionId,
     identities: &'a [Id<'static>],
-    /// It has been counted, and now loses the output that it was still to get.
+    /// Whether the connection was already closing after its output, and so is counted. It now loses that
+    /// output.
     is_second: bool,
-    line: Line,
+    line: LogLine,
 }
 
 /// Counts and logs a close.
@@ -416,9 +420,9 @@ fn record(counters: &CoreCounters, reason: Disconnect<'_>, client: Client<'_>) {
     }
     name.extend(limited_name.map(|limited_name| format!(", client {limited_name}")));
     match client.line {
-        Line::Written => {}
-        Line::Throttled(Some(suppressed)) => name += &format!(" ({suppressed} more since the last line)"),
-        Line::Throttled(None) => return,
+        LogLine::Always => {}
+        LogLine::Throttled(Some(suppressed)) => name += &format!(" ({suppressed} more since the last line)"),
+        LogLine::Throttled(None) => return,
     }
     log::log!(level, "{}", reason.text(&name));
 }

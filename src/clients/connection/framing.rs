@@ -1,7 +1,7 @@
 //! Translates between ClickHouse Keeper's framings and the plain one, so that the rest of the server sees only plain frames.
 //!
-//! A client chooses 64-bit xids, compression and trace contexts in its handshake. This module has no I/O; `keeper/input` and
-//! `keeper/output` connect it to a client core.
+//! A client chooses 64-bit xids, compression and trace contexts in its handshake. This module has no I/O;
+//! `requests/keeper/input.rs` and `replies/keeper_output.rs` connect it to a client core.
 
 mod block;
 mod replies;
@@ -18,21 +18,21 @@ const VERSION_COMPRESSION: i32 = 10;
 const VERSION_LONG_XIDS: i32 = 11;
 const VERSION_TRACING: i32 = 12;
 
-/// A ConnectRequest's frame up to the end of its version.
+/// The offset in a ConnectRequest's frame at which its protocol version ends.
 const VERSION_END: usize = frame::LENGTH_BYTES + 4;
 
-/// The framing that a client has chosen.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The framing that a client has chosen. The default is ZooKeeper's plain one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Framing {
     version: i32,
     has_long_xids: bool,
     is_compressed: bool,
 }
 
-/// The start of a connection, as far as Keeper's handshakes are concerned.
+/// Whether a connection begins with one of Keeper's handshakes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum KeeperHandshake<'a> {
-    /// It is not one of them, or too few bytes have arrived to tell.
+    /// It does not, or too few bytes have arrived to decide.
     Other,
     /// More bytes are needed.
     Incomplete,
@@ -50,7 +50,7 @@ pub enum KeeperHandshake<'a> {
 impl<'a> KeeperHandshake<'a> {
     /// Examines the first bytes of a connection. Options follow the version, and the length field does not count them.
     pub fn parse(bytes: &'a [u8]) -> Self {
-        // 44 without the read-only field.
+        // A ConnectRequest has 45 bytes, or 44 without the read-only field.
         let Some((head @ [0, 0, 0, length @ (44 | 45), 0, 0, 0, version], tail)) = bytes.split_first_chunk()
         else {
             return Self::Other;
@@ -107,9 +107,9 @@ pub enum FramingError {
 /// The state of one connection that uses one of Keeper's framings.
 #[derive(Debug)]
 pub struct Translator {
-    /// Input.
+    /// Translates the client's input.
     pub requests: RequestDecoder,
-    /// Output.
+    /// Translates the server's output.
     pub replies: ReplyEncoder,
     xids: LongXids,
 }

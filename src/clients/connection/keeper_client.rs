@@ -1,26 +1,27 @@
-//! The state that a connection keeps for Keeper's extensions.
+//! The state that a connection keeps for ClickHouse Keeper's extensions.
 
 use bytes::Bytes;
 use std::collections::VecDeque;
 use zkfast_wire::keeper::Features;
 
-/// The errors that a client can handle.
+/// The set of error codes that a client understands (`requests/keeper/codes.rs`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum KnownErrors {
-    /// It has tried to read the flags, also with the extensions off.
+    /// ClickHouse's codes. The client has tried to read Keeper's feature flags, even if the extensions are
+    /// off.
     Keeper,
-    /// It has requested `ZOOKEEPER_ERRORS_PATH`.
+    /// All of ZooKeeper's codes. The client has declared that by reading `ZOOKEEPER_ERRORS_PATH`.
     ZooKeeper,
 }
 
 /// The state of a connection that has used an extension.
 #[derive(Debug, Default)]
 pub(crate) struct KeeperClient {
-    /// All flags that it was shown. Empty until it reads them.
+    /// All feature flags that were sent to the client. Empty until it reads them.
     pub(crate) offered: Features,
-    /// `None` until a request has shown it.
+    /// `None` until one of those two reads.
     pub(crate) errors: Option<KnownErrors>,
-    /// Its unanswered writes, oldest first. Their replies are built from them.
+    /// The client's unanswered Keeper writes, oldest first. A reply is built from its request.
     pub(crate) writes: VecDeque<Bytes>,
 }
 
@@ -29,7 +30,7 @@ impl super::Connection {
         self.keeper.as_ref().is_some_and(|client| client.errors == Some(KnownErrors::Keeper))
     }
 
-    /// The flags that the client was shown. It reads them only when it connects.
+    /// The feature flags that were sent to the client. A client reads them only when it connects.
     pub(crate) fn keeper_features(&self) -> Features {
         self.keeper.as_ref().map_or(Features::NONE, |client| client.offered)
     }

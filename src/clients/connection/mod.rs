@@ -12,7 +12,7 @@ pub(super) mod oversized;
 pub(super) mod withheld;
 
 use crate::{
-    clients::flow::{hold::Hold, schedule::SchedulePlace},
+    clients::flow::{hold::Hold, schedule::RateLimitState},
     runtime::{reply_address::ConnectionId, submission::Touched},
 };
 use activity::ConnectionActivity;
@@ -44,7 +44,7 @@ pub enum Phase {
     Serving,
     /// A four-letter command waits for rows of the other cores.
     Collecting,
-    /// Nothing more is read; what lies in the out-buffer is sent, then the socket is closed.
+    /// No more input is handled. The remaining output is sent, and then the socket is closed.
     Finishing,
     /// To be closed at once.
     Dead,
@@ -66,50 +66,45 @@ pub(crate) enum LoginStage {
 pub(crate) struct Resumed {
     /// The newest zxid that its client had seen before.
     pub(crate) seen: Zxid,
-    /// Pings pass the requests that began up to this time, nanoseconds of the server's clock.
+    /// Pings may overtake the requests that began up to this time, in nanoseconds of the server's clock.
     pub(crate) passed_until_ns: u64,
 }
 
 /// Statistics of one connection, for `cons`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConnectionStats {
-    /// Packets received.
+    /// The numbers of packets.
     pub(crate) received: u64,
-    /// Packets sent.
     pub(crate) sent: u64,
     /// Operation of the last answered request.
     pub(crate) last_op: i32,
-    /// xid of the last request of the client's own: those of pings and the like, below 0, are passed over
+    /// The xid of the last answered request. The negative xids of pings and the like are skipped
     /// (`ServerCnxn.updateStatsForResponse`).
     pub(crate) last_cxid: i32,
     /// zxid of the last reply.
     pub(crate) last_zxid: Zxid,
     /// When the last reply was encoded, nanoseconds of the server's clock.
     pub(crate) last_response_ns: u64,
-    /// Latency of the last reply, nanoseconds.
     pub(crate) last_latency_ns: u64,
-    /// Shortest, nanoseconds; meaningless while `answered` is 0.
+    /// Meaningless while `answered` is 0.
     pub(crate) min_latency_ns: u64,
-    /// Longest, nanoseconds.
     pub(crate) max_latency_ns: u64,
-    /// Sum of all, nanoseconds.
     pub(crate) latency_sum_ns: u64,
     /// Number of replies with a latency.
     pub(crate) answered: u64,
 }
 
 impl ConnectionStats {
-    /// Statistics of a new connection.
     pub(crate) fn new() -> Self {
         Self { last_cxid: -1, ..Self::default() }
     }
 
-    /// Starts again (`crst`). Java then shows -1 for the zxid too.
+    /// Resets the statistics, for `crst`. Apache then shows -1 for the zxid too.
     pub(crate) fn reset(&mut self) {
         *self = Self { last_zxid: Zxid(-1), ..Self::new() };
     }
 
-    /// Notes a reply.
+    /// Records a reply.
     pub(crate) fn note(&mut self, op: i32, cxid: i32, zxid: Zxid, latency_ns: u64, now_ns: u64) {
         self.last_op = op;
         if cxid >= 0 {
@@ -126,12 +121,10 @@ impl ConnectionStats {
     }
 }
 
-/// A connection. It does not know its socket.
+/// The state of a connection. The event loop keeps its socket.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    /// Its id.
     pub(crate) id: ConnectionId,
-    /// Remote address.
     pub(crate) peer: SocketAddr,
     /// Whether the connection uses TLS.
     pub(crate) is_secure: bool,
@@ -141,22 +134,21 @@ pub(crate) struct Connection {
     end_reason: Option<u8>,
     /// Its session, 0 before there is one.
     pub(crate) session: SessionId,
-    /// Whether its session was created for it, by a transaction.
+    /// Whether a transaction created the session for this connection, which thus did not resume one.
     pub(crate) has_created_session: bool,
     pub(crate) resumed: Option<Box<Resumed>>,
     /// Negotiated timeout, milliseconds.
     pub(crate) timeout_ms: i32,
-    /// The identities that the client has proved; shared with the writes that are under way (G16).
+    /// The client's authenticated identities. Its writes in flight share them (G16).
     pub(crate) identities: Arc<[Id<'static>]>,
     /// From this time of the core's clock on, a write adds a line to the session log.
     pub(crate) next_record_ns: u64,
-    /// Changes that it missed while it was away and may not read.
+    /// Watch events that the client missed while it was disconnected, and may not read yet.
     pub(crate) withheld: Option<Box<Withheld>>,
-    /// `None` without `maxClientRequestsPerSecond`.
-    pub(crate) pace: Option<Box<SchedulePlace>>,
+    /// `None` unless `maxClientRequestsPerSecond` is set.
+    pub(crate) rate_limit: Option<Box<RateLimitState>>,
     /// Present once it has used one of ClickHouse Keeper's extensions.
     pub(crate) keeper: Option<Box<KeeperClient>>,
-    /// Its SASL login.
     pub(crate) login: LoginStage,
     /// Unhandled input: an incomplete frame, or frames that are held back.
     pub(crate) input: Vec<u8>,
@@ -198,7 +190,7 @@ impl Connection {
             next_record_ns: 0,
             withheld: None,
             keeper: None,
-            pace: None,
+            rate_limit: None,
             login: LoginStage::Untried,
             input: Vec::new(),
             oversized: None,
@@ -214,10 +206,10 @@ impl Connection {
         }
     }
 
-    /// Adds identities. Requests that wait keep those that they came with (G16).
-    pub(crate) fn prove(&mut self, proved: impl IntoIterator<Item = Id<'static>>) {
+    /// Adds identities. Queued requests keep the identities that they arrived with (G16).
+    pub(crate) fn add_identities(&mut self, added: impl IntoIterator<Item = Id<'static>>) {
         let mut identities = self.identities.to_vec();
-        for id in proved {
+        for id in added {
             if !identities.contains(&id) {
                 identities.push(id);
             }
@@ -232,7 +224,7 @@ impl Connection {
     pub(crate) fn request_bytes(&self) -> usize {
         self.outstanding
             .iter()
-            .map(|waiting| waiting.body_bytes as usize)
+            .map(|request| request.body_bytes as usize)
             .chain(self.hold.large_frame_bytes())
             .chain([self.outstanding.reserved_bytes(), self.hold.early_bytes()])
             .sum()
@@ -246,22 +238,21 @@ impl Connection {
         let translator =
             self.translator.as_ref().map_or(0, |translator| translator.buffered_bytes(is_reserved));
         let identities: usize = self.identities.iter().map(|id| size_of::<Id<'_>>() + id.id.len()).sum();
-        let withheld = self.withheld.as_ref().map_or(0, |withheld| withheld.bytes());
+        let withheld = self.withheld.as_ref().map_or(0, |withheld| withheld.bytes);
         input + translator + identities + withheld
     }
 
-    /// When its last packet came, for the pipeline.
+    /// The touch that reports the connection's last packet to the pipeline.
     pub(crate) fn touched(&self) -> Touched {
         Touched {
             connection: self.id,
             session: self.session,
             timeout_ms: self.timeout_ms,
-            at_ms: self.activity.last_packet_ms(),
+            at_ms: self.activity.last_packet_ms,
             is_copy: false,
         }
     }
 
-    /// Its stage.
     pub(crate) fn phase(&self) -> Phase {
         self.phase
     }
@@ -288,27 +279,27 @@ impl Connection {
         self.phase == Phase::Dead
     }
 
-    /// When it is to be closed if nothing comes or goes any more, milliseconds of the server's clock; `sessionless_ms`
-    /// is `nio.sessionlessCnxnTimeout`.
+    /// When the connection is closed if it has no more traffic, in milliseconds of the server's clock.
+    /// `sessionless_ms` is `nio.sessionlessCnxnTimeout`.
     ///
     /// - Without a session: that long after it was accepted (S14).
-    /// - With one: its timeout after the last byte, rounded up to whole sessionless timeouts as Apache does (S13). Its
-    ///   session ends when its own time comes.
-    /// - While it finishes: its timeout after the last byte that it took. A four-letter command's answer may be long, and
-    ///   its reader slow.
-    /// - A command that waits for the other cores waits for this server, not for its client.
+    /// - With one: its timeout after the last byte, rounded up to whole sessionless timeouts as Apache does
+    ///   (S13). The session itself expires independently.
+    /// - While it finishes: its timeout after the last byte that was sent. A four-letter command's answer may
+    ///   be long, and its reader slow.
+    /// - While a command waits for the other cores: never, because the delay is the server's.
     pub(crate) fn idle_until_ms(&self, sessionless_ms: u64) -> u64 {
         let has_session = self.session != SessionId(0);
         let session_ms = u64::from(self.timeout_ms.unsigned_abs());
         match self.phase {
             Phase::Collecting | Phase::Dead => u64::MAX,
             Phase::Finishing => {
-                self.activity.last_io_ms() + if has_session { session_ms } else { sessionless_ms }
+                self.activity.last_io_ms + if has_session { session_ms } else { sessionless_ms }
             }
             _ if has_session => {
                 (self.activity.last_active_ms() + session_ms + 1).next_multiple_of(sessionless_ms.max(1))
             }
-            _ => self.activity.accepted_ms() + sessionless_ms,
+            _ => self.activity.accepted_ms + sessionless_ms,
         }
     }
 
@@ -329,46 +320,27 @@ struct Slot {
 }
 
 /// The connections of one core.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Connections {
-    core: u16,
+    /// The index of their client core.
+    pub(crate) core: u16,
     slots: Vec<Slot>,
     free: Vec<u32>,
-    by_session: HashMap<SessionId, ConnectionId>,
+    /// The connection over which each session is served.
+    pub(crate) by_session: HashMap<SessionId, ConnectionId>,
 }
 
 impl Connections {
-    /// An empty table.
     pub(crate) fn new(core: u16) -> Self {
-        Self { core, slots: Vec::new(), free: Vec::new(), by_session: HashMap::new() }
+        Self { core, ..Self::default() }
     }
 
-    /// The index of their core.
-    pub(crate) fn core(&self) -> u16 {
-        self.core
-    }
-
-    /// The session is served over this connection from now on.
-    pub(crate) fn bind(&mut self, session: SessionId, id: ConnectionId) {
-        self.by_session.insert(session, id);
-    }
-
-    /// The session has no connection here any more. Returns the one that it had.
-    pub(crate) fn unbind(&mut self, session: SessionId) -> Option<ConnectionId> {
-        self.by_session.remove(&session)
-    }
-
-    /// Unbinds the session if it is bound to `id`. Returns whether it was.
+    /// Removes the session from `by_session` if its connection is `id`. Returns whether it was.
     pub(crate) fn unbind_if(&mut self, session: SessionId, id: ConnectionId) -> bool {
-        self.by_session.get(&session) == Some(&id) && self.unbind(session).is_some()
+        self.by_session.get(&session) == Some(&id) && self.by_session.remove(&session).is_some()
     }
 
-    /// Unbinds all sessions.
-    pub(crate) fn unbind_all(&mut self) {
-        self.by_session.clear();
-    }
-
-    /// Puts a new connection, which `make` makes, into a free slot.
+    /// Puts the connection that `make` returns into a free slot.
     pub(crate) fn insert(&mut self, make: impl FnOnce(ConnectionId) -> Connection) -> ConnectionId {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot { generation: 0, connection: None, is_used: false });
@@ -399,8 +371,8 @@ impl Connections {
         self.slots.get_mut(slot as usize)?.connection.as_deref_mut()
     }
 
-    /// Takes a connection out of its slot for a while, so that it can be worked on beside the table. It must come
-    /// back through [`Self::put_back`] before it is looked up again.
+    /// Takes a connection out of its slot, so that the caller can use both the connection and the table.
+    /// Return it with [`Self::put_back`] before it is looked up again.
     pub(crate) fn borrow(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
         let entry = self.slots.get_mut(id.slot as usize)?;
         if entry.generation == id.generation { entry.connection.take() } else { None }
@@ -427,7 +399,6 @@ impl Connections {
         self.free.push(slot);
     }
 
-    /// All connections.
     pub(crate) fn iter(&mut self) -> impl Iterator<Item = &mut Connection> {
         self.slots.iter_mut().filter_map(|entry| entry.connection.as_deref_mut())
     }
@@ -457,7 +428,7 @@ mod tests {
         assert_eq!(table.iter().count(), 1);
     }
 
-    /// Danger: an operator who looks for the last request of an idle client sees none, for it pings.
+    /// Danger: pings overwrite the xid of an idle client's last request in `cons`.
     #[test]
     fn ping_does_not_update_last_cxid() {
         let mut stats = ConnectionStats::new();
@@ -466,7 +437,7 @@ mod tests {
         assert_eq!((stats.last_op, stats.last_cxid, stats.last_zxid), (11, 7, Zxid(6)));
     }
 
-    /// A core with 10,000 idle sessions shall need some 2-3 KiB for each, all in.
+    /// Each of 10,000 idle sessions should take only 2 to 3 KiB in total.
     #[test]
     fn a_connection_is_small() {
         assert!(size_of::<Connection>() <= 464, "{} bytes", size_of::<Connection>());

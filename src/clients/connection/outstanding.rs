@@ -1,7 +1,10 @@
 //! The queue of a connection's unanswered requests, oldest first (rows C18, S18).
 //!
-//! Only the head is answered, so a read sees the writes before it. If the pipeline answers a later request first, such as a
-//! refused write after a pending `sync`, that answer is stored in the queue.
+//! Only the head is answered, so a read sees the writes before it. If the pipeline answers a later request
+//! first, such as a refused write after a pending `sync`, that answer is stored in the queue.
+//!
+//! A write *passes* the earlier reads when it is submitted before they are answered. The sizes of their
+//! replies are estimated and reserved first (`flow/gate.rs`). So the queue has three parts:
 //!
 //! ```text
 //! head                                                          newest
@@ -14,20 +17,18 @@ use std::{collections::VecDeque, sync::Arc};
 use zkfast_tree::Answer;
 use zkfast_wire::{Id, OpCode, Xid};
 
-/// A request that waits.
+/// An unanswered request.
 #[derive(Debug)]
-pub(crate) struct Waiting {
-    /// Its number.
+pub(crate) struct QueuedRequest {
     pub(crate) xid: Xid,
     /// When its frame was read, nanoseconds of the server's monotonic clock.
     pub(crate) read_at_ns: u64,
     /// Bytes of its body, for the bound on what one core holds.
     pub(crate) body_bytes: u32,
-    /// Its weight against the connection's limit: see [`cost`].
+    /// The request's weight against its connection's limit, from [`cost`].
     pub(crate) cost: u32,
     /// The estimated bytes of a read's reply, once a write follows it. Otherwise 0.
     pub(crate) reply_bytes: u32,
-    /// The event that it waits for.
     pub(crate) waits_for: WaitsFor,
 }
 
@@ -40,43 +41,31 @@ pub(crate) enum WaitsFor {
     Sync(Bytes),
     /// The pipeline's list of ephemeral nodes. A getEphemerals is `Local` until it has reached the head.
     Ephemerals,
-    /// The pipeline's confirmation of the session's resumption. It is no request, and always the head.
+    /// The pipeline's confirmation of the session's resumption. This entry is no request, and is always the
+    /// head.
     Resumption {
         /// The client has closed its side of the connection.
         is_input_over: bool,
     },
-    /// Its turn: an operation that this core answers itself, with its body.
+    /// Reaching the head. This is a read that the core answers itself, with its body.
     Local(OpCode, Bytes),
     /// As `Local`, with the identities that the connection had when the request arrived (G16).
     LocalAs(Box<(OpCode, Bytes, Arc<[Id<'static>]>)>),
-    /// Its turn, to fail with ThrottledOp because it was held back for too long (R8).
+    /// Reaching the head, to fail with ThrottledOp because it was held back for too long (R8).
     Throttled,
-    /// Its turn, to be refused, whereupon the connection closes (C25).
+    /// Reaching the head, to fail with Unimplemented. The connection then closes (C25).
     Refusal,
-    /// Its turn: the answer is here.
+    /// Reaching the head. The answer has arrived already.
     Answered(Outcome),
 }
 
-/// An answer of the pipeline that had to be kept.
+/// An answer that is stored until its request reaches the head.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// To a write.
     Write(OpCode, Answer),
-    /// To a `sync`.
+    /// With the request's body, whose path the reply repeats.
     Synced(Bytes),
-    /// To a `getEphemerals`.
     Ephemerals(Arc<[Box<str>]>),
-}
-
-/// Which answer of the pipeline a request waits for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum AwaitedKind {
-    /// A write.
-    Write,
-    /// A `sync`.
-    Sync,
-    /// A `getEphemerals`.
-    Ephemerals,
 }
 
 impl WaitsFor {
@@ -98,40 +87,26 @@ impl WaitsFor {
     pub(crate) fn is_submitted(&self) -> bool {
         matches!(self, Self::Write(_) | Self::Sync(_) | Self::Ephemerals | Self::Resumption { .. })
     }
-
-    fn is(&self, kind: AwaitedKind) -> bool {
-        match self {
-            Self::Write(_) => kind == AwaitedKind::Write,
-            Self::Sync(_) => kind == AwaitedKind::Sync,
-            Self::Ephemerals => kind == AwaitedKind::Ephemerals,
-            Self::Resumption { .. }
-            | Self::Local(..)
-            | Self::LocalAs(_)
-            | Self::Throttled
-            | Self::Refusal
-            | Self::Answered(_) => false,
-        }
-    }
 }
 
-/// The cost of a request that stands for so many bytes of work. The least cost bounds the number of requests.
+/// The weight of a request with so many bytes of work. Its lower bound limits the number of requests.
 pub(crate) fn cost(bytes: usize) -> u32 {
     let most = bounds::connection_request_bytes();
     bytes.clamp(most.div_ceil(bounds::connection_requests()), most) as u32
 }
 
-/// The work of a request of so many bytes and operations. No operation is faster than one of 128 bytes.
+/// The work of a multi, expressed in bytes. Each of its operations counts as at least 128 bytes.
 pub(crate) fn work_bytes_of_parts(bytes: usize, parts: usize) -> usize {
     (parts * 128).clamp(bytes, bytes * zkfast_config::limits::MULTI_BYTE_COST)
 }
 
-/// The estimate of a read that no write may pass.
+/// An estimate so large that no write may pass the read.
 pub(crate) const BARRIER_BYTES: usize = 1 << 30;
 
 /// The queue. The limit on its cost keeps all numbers within 32 bits.
 #[derive(Debug, Default)]
 pub(crate) struct Outstanding {
-    queue: VecDeque<Waiting>,
+    queue: VecDeque<QueuedRequest>,
     /// The sum of their costs.
     cost: u32,
     /// The sum of the bodies of the writes.
@@ -142,19 +117,18 @@ pub(crate) struct Outstanding {
     /// The number of requests that have an estimate, and the sum of those estimates that are not reserved.
     estimated: u32,
     unreserved_bytes: u32,
-    /// The number of requests at the head that [`Self::peek_ahead`] has returned.
-    shown: u32,
+    /// The number of requests at the head that [`Self::peek_ahead`] has returned for prefetching.
+    peeked: u32,
 }
 
 impl Outstanding {
-    /// Capacity that an empty queue may keep: idle sessions shall be small.
+    /// Capacity that an empty queue may keep: idle sessions must stay small.
     const SLOTS_IDLE_MAX: usize = 4;
 
-    /// Adds the newest request.
     #[inline]
-    pub(crate) fn push(&mut self, waiting: Waiting) {
-        self.cost += waiting.cost;
-        self.queue.push_back(waiting);
+    pub(crate) fn push(&mut self, request: QueuedRequest) {
+        self.cost += request.cost;
+        self.queue.push_back(request);
     }
 
     /// Records that the newest request is a submitted write. Returns the bytes of replies that this reserves.
@@ -168,13 +142,13 @@ impl Outstanding {
     }
 
     /// Reverses [`Self::pop`], for a request that no write has passed.
-    pub(crate) fn push_front(&mut self, waiting: Waiting) {
+    pub(crate) fn push_front(&mut self, request: QueuedRequest) {
         assert!(!self.has_write(), "a read before a write is answered at once");
-        self.cost += waiting.cost;
+        self.cost += request.cost;
         if self.estimated > 0 {
             self.estimated += 1;
         }
-        self.queue.push_front(Waiting { reply_bytes: 0, ..waiting });
+        self.queue.push_front(QueuedRequest { reply_bytes: 0, ..request });
     }
 
     /// Whether a write would pass requests that no earlier write has passed.
@@ -186,13 +160,13 @@ impl Outstanding {
     /// Estimates each request that no write has passed, once, and returns the sum. Stops as soon as that
     /// exceeds `bytes_max`.
     #[inline]
-    pub(crate) fn estimate(&mut self, bytes_max: usize, of: impl Fn(&WaitsFor) -> usize) -> usize {
+    pub(crate) fn estimate(&mut self, bytes_max: usize, reply_size: impl Fn(&WaitsFor) -> usize) -> usize {
         assert!(bytes_max < BARRIER_BYTES);
         while self.unreserved_bytes as usize <= bytes_max
-            && let Some(waiting) = self.queue.get_mut(self.estimated as usize)
+            && let Some(request) = self.queue.get_mut(self.estimated as usize)
         {
-            waiting.reply_bytes = of(&waiting.waits_for).min(BARRIER_BYTES) as u32;
-            self.unreserved_bytes += waiting.reply_bytes;
+            request.reply_bytes = reply_size(&request.waits_for).min(BARRIER_BYTES) as u32;
+            self.unreserved_bytes += request.reply_bytes;
             self.estimated += 1;
         }
         self.unreserved_bytes as usize
@@ -208,12 +182,10 @@ impl Outstanding {
         self.write_bytes as usize
     }
 
-    /// Number of unanswered requests.
     pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// Whether every request has been answered.
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
@@ -227,12 +199,12 @@ impl Outstanding {
 
     /// Whether the client has its handshake, and its resumption is not confirmed yet.
     pub(crate) fn is_resuming(&self) -> bool {
-        matches!(self.head(), Some(Waiting { waits_for: WaitsFor::Resumption { .. }, .. }))
+        matches!(self.head(), Some(QueuedRequest { waits_for: WaitsFor::Resumption { .. }, .. }))
     }
 
     /// Whether the input has ended during the resumption.
     pub(crate) fn is_input_over(&self) -> bool {
-        matches!(self.head(), Some(Waiting { waits_for: WaitsFor::Resumption { is_input_over: true }, .. }))
+        self.head().is_some_and(|head| matches!(head.waits_for, WaitsFor::Resumption { is_input_over: true }))
     }
 
     /// Records the end of the input, if the connection is resuming. Returns whether it is.
@@ -245,35 +217,36 @@ impl Outstanding {
     }
 
     /// The request that may be answered next.
-    pub(crate) fn head(&self) -> Option<&Waiting> {
+    pub(crate) fn head(&self) -> Option<&QueuedRequest> {
         self.queue.front()
     }
 
-    /// Up to `count` requests from the head on, unless the head is alone or was shown before.
-    pub(crate) fn peek_ahead(&mut self, count: usize) -> Option<impl Iterator<Item = &Waiting>> {
-        if self.shown > 0 || self.queue.len() < 2 {
+    /// Up to `count` requests from the head on, for prefetching. `None` if the head is alone or was returned
+    /// before.
+    pub(crate) fn peek_ahead(&mut self, count: usize) -> Option<impl Iterator<Item = &QueuedRequest>> {
+        if self.peeked > 0 || self.queue.len() < 2 {
             return None;
         }
-        self.shown = self.queue.len().min(count) as u32;
-        Some(self.queue.range(..self.shown as usize))
+        self.peeked = self.queue.len().min(count) as u32;
+        Some(self.queue.range(..self.peeked as usize))
     }
 
     /// Takes the head out, to answer it now.
     #[inline]
-    pub(crate) fn pop(&mut self) -> Option<Waiting> {
-        let waiting = self.queue.pop_front()?;
-        self.shown = self.shown.saturating_sub(1);
-        self.cost -= waiting.cost;
+    pub(crate) fn pop(&mut self) -> Option<QueuedRequest> {
+        let request = self.queue.pop_front()?;
+        self.peeked = self.peeked.saturating_sub(1);
+        self.cost -= request.cost;
         self.estimated = self.estimated.saturating_sub(1);
         if self.passed == 0 {
-            self.unreserved_bytes -= waiting.reply_bytes;
+            self.unreserved_bytes -= request.reply_bytes;
         } else {
             self.passed -= 1;
-            self.reserved_bytes -= waiting.reply_bytes;
+            self.reserved_bytes -= request.reply_bytes;
             // A write that the core has refused itself has no body.
-            self.write_bytes -= if waiting.waits_for.is_write() { waiting.body_bytes } else { 0 };
+            self.write_bytes -= if request.waits_for.is_write() { request.body_bytes } else { 0 };
         }
-        Some(waiting)
+        Some(request)
     }
 
     /// Records that the getEphemerals at the head was submitted.
@@ -281,31 +254,31 @@ impl Outstanding {
         self.queue.front_mut().expect("it is the head").waits_for = WaitsFor::Ephemerals;
     }
 
-    /// The place of the oldest request that waits for an answer of this kind, and whether it has this xid; the
-    /// pipeline answers the requests of a connection in the order in which it got them.
-    pub(crate) fn find(&self, kind: AwaitedKind, xid: Xid) -> Option<usize> {
-        let position = self.queue.iter().position(|waiting| waiting.waits_for.is(kind))?;
+    /// The position of the oldest request for which `is_match` is true. It must have this xid, because the
+    /// pipeline answers the requests of a connection in the order in which it received them.
+    pub(crate) fn find(&self, xid: Xid, is_match: impl Fn(&WaitsFor) -> bool) -> Option<usize> {
+        let position = self.queue.iter().position(|request| is_match(&request.waits_for))?;
         assert_eq!(self.queue[position].xid, xid, "the pipeline answered out of order");
         Some(position)
     }
 
-    /// The connection's identities are about to change: what waits keeps those that it came with.
+    /// Stores the present identities with the queued reads. Call before the connection's identities change.
     ///
-    /// A setWatches does not. It only causes events, and those depend on the identities at the time when they
-    /// are sent. The C client restores its watches before it authenticates (W22).
+    /// A setWatches is exempt. It only causes events, and those depend on the identities at the time when
+    /// they are sent. The C client restores its watches before it authenticates (W22).
     pub(crate) fn keep_identities(&mut self, identities: &Arc<[Id<'static>]>) {
-        for waiting in &mut self.queue {
-            if let WaitsFor::Local(op, body) = &mut waiting.waits_for
+        for request in &mut self.queue {
+            if let WaitsFor::Local(op, body) = &mut request.waits_for
                 && !matches!(op, OpCode::SetWatches | OpCode::SetWatches2)
             {
                 let kept = (*op, std::mem::take(body), identities.clone());
-                waiting.waits_for = WaitsFor::LocalAs(Box::new(kept));
+                request.waits_for = WaitsFor::LocalAs(Box::new(kept));
             }
         }
     }
 
-    /// Whether the queue has a submitted write. It has then passed the head, and the request that was last
-    /// taken out.
+    /// Whether the queue has a submitted write. That write has then passed the head, and the request that
+    /// [`Self::pop`] returned last.
     #[inline]
     pub(crate) fn has_write(&self) -> bool {
         self.passed > 0
@@ -314,16 +287,16 @@ impl Outstanding {
     /// Whether an unanswered read precedes the request at `position`.
     pub(crate) fn has_read_before(&self, position: usize) -> bool {
         let is_read =
-            |waits_for: &WaitsFor| waits_for.read().is_some() || waits_for.is(AwaitedKind::Ephemerals);
-        self.queue.range(..position).any(|waiting| is_read(&waiting.waits_for))
+            |waits_for: &WaitsFor| waits_for.read().is_some() || matches!(waits_for, WaitsFor::Ephemerals);
+        self.queue.range(..position).any(|request| is_read(&request.waits_for))
     }
 
     /// Whether a reply would be wrong if it were written after the view has passed the queued writes. A read
     /// must not show a write that follows it (S18), and the reply to a reconfig is read from the tree.
     pub(crate) fn needs_views(&self) -> bool {
         let mut has_read = false;
-        for waiting in &self.queue {
-            match waiting.waits_for {
+        for request in &self.queue {
+            match request.waits_for {
                 WaitsFor::Local(..) | WaitsFor::LocalAs(_) => has_read = true,
                 WaitsFor::Write(op) if has_read || op == OpCode::Reconfig => return true,
                 _ => {}
@@ -334,22 +307,21 @@ impl Outstanding {
 
     /// Stores the answer of the request at `position`, until that request reaches the head of the queue.
     pub(crate) fn keep(&mut self, position: usize, outcome: impl FnOnce(WaitsFor) -> Outcome) {
-        let waiting = &mut self.queue[position];
-        let waits_for = std::mem::replace(&mut waiting.waits_for, WaitsFor::Refusal);
-        waiting.waits_for = WaitsFor::Answered(outcome(waits_for));
+        let request = &mut self.queue[position];
+        let waits_for = std::mem::replace(&mut request.waits_for, WaitsFor::Refusal);
+        request.waits_for = WaitsFor::Answered(outcome(waits_for));
     }
 
-    /// The sum of the costs of all that wait.
     pub(crate) fn cost(&self) -> usize {
         self.cost as usize
     }
 
-    /// All that wait, oldest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Waiting> {
+    /// The requests, oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &QueuedRequest> {
         self.queue.iter()
     }
 
-    /// Gives memory back once nothing waits.
+    /// Frees the queue's memory if it is empty.
     pub(crate) fn shrink(&mut self) {
         if self.queue.is_empty() && self.queue.capacity() > Self::SLOTS_IDLE_MAX {
             self.queue = VecDeque::new();

@@ -2,7 +2,7 @@
 
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Xid, Zxid, frame, request::SetWatchesRequest};
 
-/// The paths of a setWatches that are handled between two looks at the clock.
+/// The paths of a setWatches that are handled between two checks of the time slice.
 const PIECE_PATHS_MAX: usize = 256;
 
 /// The next field of the request. Lists are numbered in their order on the wire.
@@ -71,10 +71,12 @@ impl OversizedRequest {
                     self.relative_zxid = Zxid(decoder.i64("relativeZxid").expect("a whole field"));
                     NextField::Count { list: 0 }
                 }
-                NextField::Count { list } => self.within(list, decoder.i32("count").expect("a whole field")),
+                NextField::Count { list } => {
+                    self.next_in_list(list, decoder.i32("count").expect("a whole field"))
+                }
                 NextField::Path { list, paths_left } => {
                     lists[list].push(decoder.text("path").expect("a whole field"));
-                    self.within(list, paths_left - 1)
+                    self.next_in_list(list, paths_left - 1)
                 }
                 NextField::Ignored(_) => break,
             };
@@ -107,7 +109,7 @@ impl OversizedRequest {
     }
 
     /// The next field, given how many paths of a list are unread.
-    fn within(&self, list: usize, paths_left: i32) -> NextField {
+    fn next_in_list(&self, list: usize, paths_left: i32) -> NextField {
         let list_count = if self.op == OpCode::SetWatches { 3 } else { 5 };
         if paths_left > 0 {
             NextField::Path { list, paths_left }

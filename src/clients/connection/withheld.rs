@@ -1,18 +1,20 @@
-//! The changes that a reconnecting client missed and may not read yet. They are sent if it authenticates (row W22).
+//! The watch events that a reconnecting client has missed, but whose znodes' ACLs deny it READ. They are sent
+//! if the client authenticates and gains that permission (row W22).
 
 use std::collections::BTreeSet;
 
-/// Memory of an entry beside its path.
+/// The memory of an entry without its path's text.
 const ENTRY_BYTES: usize = 48;
 
-/// A path, and the number of an event.
+/// A znode's path, and the wire number of an `EventKind`.
 type Missed = (Box<str>, i32);
 
 /// The withheld changes of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Withheld {
-    changes: BTreeSet<Missed>,
-    bytes: usize,
+    pub(crate) changes: BTreeSet<Missed>,
+    /// The memory of `changes`.
+    pub(crate) bytes: usize,
 }
 
 impl Withheld {
@@ -21,13 +23,5 @@ impl Withheld {
         if self.changes.insert(missed) {
             self.bytes += bytes;
         }
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    pub(crate) fn into_changes(self) -> impl Iterator<Item = Missed> {
-        self.changes.into_iter()
     }
 }

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use std::sync::Mutex;
 use zkfast_config::protection::ConnectionThrottle;
 
-/// The bucket.
+/// The throttle: a token bucket with the rules of the `connection_throttle_*` keys.
 #[derive(Debug)]
 pub(crate) struct Admission {
     rules: ConnectionThrottle,
@@ -18,10 +18,12 @@ pub(crate) struct Admission {
 #[derive(Debug)]
 struct Bucket {
     tokens: i64,
+    /// When tokens were last added.
     filled_ms: u64,
     /// The probability that a handshake is refused although there are tokens.
-    drop: f64,
-    changed_ms: u64,
+    drop_probability: f64,
+    /// When that probability was last adjusted.
+    adjusted_ms: u64,
     random: Rng,
 }
 
@@ -29,11 +31,12 @@ impl Admission {
     /// A full bucket.
     pub(crate) fn new(rules: ConnectionThrottle, seed: u64) -> Self {
         let random = Rng::with_seed(seed);
-        let bucket = Bucket { tokens: rules.tokens, filled_ms: 0, drop: 0.0, changed_ms: 0, random };
+        let bucket =
+            Bucket { tokens: rules.tokens, filled_ms: 0, drop_probability: 0.0, adjusted_ms: 0, random };
         Self { rules, bucket: Mutex::new(bucket) }
     }
 
-    /// Whether a new session may be requested at this time of the server's clock. A refused client is closed
+    /// Whether a handshake may proceed. `is_new` is false if it resumes a session. A refused client is closed
     /// without a reply, and retries here or on another server.
     pub(crate) fn admits(&self, is_new: bool, now_ms: u64) -> bool {
         let rules = &self.rules;
@@ -47,6 +50,7 @@ impl Admission {
             bucket.tokens = bucket.tokens.saturating_add(refill).min(rules.tokens);
             bucket.filled_ms = now_ms;
         }
+        // A freeze time of -1 disables the random refusals.
         if rules.freeze_time_ms != -1 && bucket.is_dropped(rules, now_ms) {
             return false;
         }
@@ -60,18 +64,19 @@ impl Admission {
 }
 
 impl Bucket {
-    /// The chance grows while the bucket is empty and shrinks while it is full, once a freeze time.
+    /// Whether to refuse a handshake at random. Once per `connection_throttle_freeze_time`, the probability
+    /// rises if the bucket is empty, and falls if it is full.
     fn is_dropped(&mut self, rules: &ConnectionThrottle, now_ms: u64) -> bool {
         let missing = rules.tokens - self.tokens;
-        if now_ms.saturating_sub(self.changed_ms) > rules.freeze_time_ms.unsigned_abs() {
+        if now_ms.saturating_sub(self.adjusted_ms) > rules.freeze_time_ms.unsigned_abs() {
             if missing == rules.tokens {
-                self.drop = (self.drop + rules.drop_increase).min(1.0);
+                self.drop_probability = (self.drop_probability + rules.drop_increase).min(1.0);
             } else if missing as f64 <= (rules.tokens as f64 * rules.decrease_ratio).round() {
-                self.drop = (self.drop - rules.drop_decrease).max(0.0);
+                self.drop_probability = (self.drop_probability - rules.drop_decrease).max(0.0);
             }
-            self.changed_ms = now_ms;
+            self.adjusted_ms = now_ms;
         }
-        self.random.f64() < self.drop
+        self.random.f64() < self.drop_probability
     }
 }
 
@@ -93,7 +98,7 @@ mod tests {
         }
     }
 
-    /// R7: a burst takes what the bucket holds, then as much passes as flows in.
+    /// R7: a burst uses up the bucket's tokens. After that, handshakes pass at the refill rate.
     #[test]
     fn bucket_admits_burst_then_refill_rate() {
         let admission = Admission::new(rules(9), 1);
@@ -108,7 +113,7 @@ mod tests {
         assert!(Admission::new(rules(0), 1).admits(true, 0), "0 turns nobody away");
     }
 
-    /// R7: the chance to be turned away grows while the bucket is empty, and goes again.
+    /// R7: the probability of a refusal rises while the bucket is empty, and falls when it is full again.
     #[test]
     fn empty_bucket_raises_drop_probability() {
         let admission = Admission::new(
@@ -120,7 +125,7 @@ mod tests {
             assert!(!admission.admits(true, now_ms), "empty");
         }
         let mut bucket = admission.bucket.lock().unwrap();
-        assert_eq!(bucket.drop, 1.0);
+        assert_eq!(bucket.drop_probability, 1.0);
         bucket.tokens = 2;
         drop(bucket);
         let refused = (4..8).filter(|now_ms| !admission.admits(true, *now_ms)).count();

@@ -9,7 +9,8 @@ use zkfast_wire::{SessionId, Zxid};
 /// The longest pause within a series. kazoo retries after up to 60 s, plus 40 % of jitter.
 const PAUSE_MS_MAX: u64 = 120_000;
 
-/// With fewer attempts, a client that has merely reconnected twice would lose its session.
+/// The attempts that a series needs. With fewer, a client that merely reconnected twice would lose its
+/// session.
 const ATTEMPTS_MIN: u32 = 3;
 
 /// Bounds each generation to 1.3 MB. Further clients are tracked when the next generation begins.
@@ -23,7 +24,7 @@ struct RefusalSeries {
     attempts: u32,
 }
 
-/// The series of all cores, in two generations, so that old entries are dropped without a scan.
+/// The refusals of all cores by session, in two generations, so that old entries are dropped without a scan.
 #[derive(Debug, Default)]
 pub(crate) struct AheadClients {
     newer: HashMap<SessionId, RefusalSeries>,
@@ -32,7 +33,7 @@ pub(crate) struct AheadClients {
 }
 
 impl AheadClients {
-    /// Records a refusal. Returns whether the client has been refused for all of `timeout_ms`.
+    /// Records a refusal. Returns whether the client has been refused for its whole session timeout.
     pub(crate) fn refuse(&mut self, session: SessionId, seen: Zxid, timeout_ms: u64, now_ms: u64) -> bool {
         if now_ms >= self.next_generation_ms {
             self.older = std::mem::take(&mut self.newer);

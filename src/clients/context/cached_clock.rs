@@ -2,15 +2,16 @@
 
 use crate::{clients::flow::bounds, runtime::clock::Clock};
 
-/// Short reads that share one reading of the clock. Their latencies are up to 2 us too small.
+/// The number of short read requests that share one reading of the clock. Their latencies are up to 2 us too
+/// small.
 const SHORT_READS: u32 = 8;
 
-/// The last reading.
+/// The server's clock with its last reading.
 #[derive(Debug)]
 pub(crate) struct CachedClock {
     clock: Clock,
     now_ns: u64,
-    /// Reads that were answered in a row.
+    /// The read requests that were answered since [`Self::refresh`].
     reads: u32,
 }
 
@@ -19,13 +20,14 @@ impl CachedClock {
         Self { clock, now_ns: 0, reads: 0 }
     }
 
-    /// Reads the clock: at the start of each piece of work.
+    /// Reads the clock. Call at the start of each piece of work.
     pub(crate) fn refresh(&mut self) {
         self.now_ns = self.clock.now_ns();
         self.reads = 0;
     }
 
-    /// Reads the clock after a read, for its latency and its connection's time slice; after every eighth if they are short.
+    /// Reads the clock after a read request, for its latency and its connection's time slice. Of short
+    /// requests, only every eighth does so.
     pub(crate) fn refresh_after_read(&mut self, is_short: bool) {
         if !is_short || self.reads.is_multiple_of(SHORT_READS) {
             self.now_ns = self.clock.now_ns();
@@ -37,7 +39,7 @@ impl CachedClock {
         self.now_ns
     }
 
-    /// Milliseconds, from 1.
+    /// The reading in milliseconds, plus 1 as in [`Clock::now_ms`], so that 0 can mean "never".
     pub(crate) fn now_ms(&self) -> u64 {
         self.now_ns / 1_000_000 + 1
     }

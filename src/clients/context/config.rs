@@ -18,11 +18,10 @@ use zkfast_wire::{Acl, Id, Perms};
 /// The configuration of a client core. Each core has its own copy.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
-    /// Number of client cores.
     pub(crate) client_cores: usize,
     /// Whether clients are served from the start. A member of an ensemble waits until it has a role.
     pub serves_from_start: bool,
-    /// Whether a core may busy-poll for a moment before it sleeps: it has a CPU and a thread of its own.
+    /// Whether a core may busy-poll for a moment before it sleeps. That needs a CPU and a thread of its own.
     pub busy_polls: bool,
     /// The server's monotonic clock.
     pub clock: Clock,
@@ -36,7 +35,6 @@ pub struct CoreConfig {
     pub buffers: BufferLimits,
     /// Timeouts of sessions and connections.
     pub timeouts: ClientTimeouts,
-    /// How many connections are accepted.
     pub(crate) connection_limits: ConnectionLimits,
     /// Which four-letter commands are answered.
     pub(crate) whitelist: Whitelist,
@@ -53,7 +51,7 @@ pub struct CoreConfig {
     pub(crate) expires_ahead: bool,
 }
 
-/// A lane holds the submissions of 4 turns of the pipeline at least.
+/// The shortest lane to the pipeline. It holds the submissions for 4 turns of the pipeline.
 const LANE_SLOTS_MIN: usize = 4 * limits::SUBMITS_PER_TURN;
 
 /// The memory of an unanswered request apart from its body: its draft, its transaction, and its entries in
@@ -72,8 +70,8 @@ pub struct BufferLimits {
 }
 
 impl BufferLimits {
-    /// One core's part. However many cores there are, each can work on two requests of the default
-    /// `jute.maxbuffer` while the pool has room.
+    /// One core's part of the budget. However many cores there are, each gets at least 3 MiB. It can then
+    /// work on two requests of the default `jute.maxbuffer` while the pool has room.
     pub(crate) fn new(budget: MemoryBudget, client_cores: usize) -> Self {
         Self {
             request_bytes: (budget.request_bytes() / client_cores)
@@ -87,9 +85,8 @@ impl BufferLimits {
 /// Timeouts of sessions and connections.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientTimeouts {
-    /// Shortest session timeout, milliseconds (C5).
+    /// The bounds of a negotiated session timeout (C5).
     pub session_ms_min: i32,
-    /// Longest session timeout, milliseconds.
     pub session_ms_max: i32,
     /// How long a connection may be without a session, milliseconds (S14).
     pub(crate) sessionless_ms: u64,
@@ -104,7 +101,7 @@ pub(crate) struct ConnectionLimits {
     pub(crate) per_host: u32,
     /// `maxCnxns`: connections in all, 0 for any number (R4).
     pub(crate) total: u32,
-    /// Connections in all for which there are file descriptors (R6).
+    /// The number of connections that the limit on open files allows (R6).
     pub(crate) by_files: u32,
 }
 
@@ -201,7 +198,8 @@ impl CoreConfig {
             .clamp(LANE_SLOTS_MIN, limits::SUBMIT_LANE_SLOTS)
     }
 
-    /// The longest multiRead of Keeper's form, bytes. It may exceed `jute.maxbuffer`, because reads never reach the log.
+    /// The longest multiRead in ClickHouse Keeper's form, bytes. It may exceed `jute.maxbuffer`, because
+    /// reads never reach the log.
     pub(in crate::clients) fn keeper_request_bytes(&self, registry: &MetricsRegistry) -> usize {
         let unused =
             self.buffers.budget.tree_bytes().saturating_sub(registry.memory_facts().pipeline.tree.get());

@@ -1,14 +1,15 @@
-//! Counts a connection's requests in the core's load, from their first bytes to their answers (rows R2, R5,
-//! R9).
+//! Adds a connection's requests to the core's [`Load`] when their first bytes arrive, and removes them when
+//! they are answered (rows R2, R5, R9). The *pool* is the memory that is set aside for buffers.
 
 use super::CoreContext;
 use crate::{
     clients::{
-        connection::{Connection, Connections, close::Disconnect, outstanding::Waiting},
+        connection::{Connection, Connections, close::Disconnect, outstanding::QueuedRequest},
         flow::{bounds, load::Load, scheduler::Scheduler, wait::Wait},
     },
     runtime::reply_address::ConnectionId,
 };
+use std::sync::atomic::Ordering::Relaxed;
 use zkfast_config::limits;
 use zkfast_wire::{RequestHeader, frame};
 
@@ -20,14 +21,16 @@ const MANY_WAITING: usize = 64;
 /// The size of a read while the pool is empty. The kernel refills its own buffer, so each byte counts twice.
 const SHORT_READ_BYTES: usize = 4 << 10;
 
-/// `bytes` are the beginning of a frame. If it is large, it is counted before more of it is read.
+/// Handles an incomplete frame that begins with `bytes`. If the frame is large, its memory is reserved before
+/// more of it is read.
 pub(crate) fn await_rest(
     context: &CoreContext,
     load: &mut Load,
     connection: &mut Connection,
     bytes: &[u8],
 ) -> Result<(), Wait> {
-    // A length alone reserves nothing, unless the beginnings of many requests would overdraw the pool.
+    // Normally only received bytes decide whether a frame is large. While memory is low its announced length
+    // decides, because the beginnings of many requests would overdraw the pool.
     let known_bytes = if context.memory.is_low() { frame_bytes(bytes) } else { bytes.len() };
     if known_bytes < bounds::large_message_bytes() {
         return Ok(());
@@ -36,12 +39,13 @@ pub(crate) fn await_rest(
         context.memory.reserve_input(connection, frame_bytes(bytes))?;
     }
     // The client is not stalled: it may have waited for this server.
-    connection.activity.note_io(context.clock.now_ms());
+    connection.activity.last_io_ms = context.clock.now_ms();
     load.begin_large_frame(&mut connection.hold, frame_bytes(bytes));
     Ok(())
 }
 
-/// How many bytes to read from the socket at once. Input that cannot be handled yet stays in memory.
+/// How many bytes to read from the socket at once. Input that cannot be handled yet stays in memory, so reads
+/// are short while many connections wait or memory is low.
 pub(crate) fn read_bytes(
     context: &CoreContext,
     connections: &mut Connections,
@@ -60,59 +64,56 @@ pub(crate) fn read_bytes(
     missing.max(least).min(bounds::read_bytes())
 }
 
-/// R2: whether a large request may be taken in beside those that are in the server.
+/// Whether `largeRequestMaxBytes` allows one more large request beside those that the server holds (R2).
 pub(crate) fn has_room_for_large(context: &CoreContext, bytes: usize) -> bool {
     // Only bodies are counted, but the header makes no difference at these sizes.
-    let max = context.config.protection.large_requests_bytes_max;
-    context.shared.take_large(bytes, max) && {
-        context.shared.give_back_large(bytes);
-        true
-    }
+    let held = context.shared.large_bytes.load(Relaxed);
+    held + bytes <= context.config.protection.large_requests_bytes_max
 }
 
 /// Counts a request that enters its connection's queue.
 #[inline]
-pub(crate) fn count(context: &CoreContext, load: &mut Load, waiting: &Waiting) {
-    let body_bytes = waiting.body_bytes as usize;
-    load.add_request(body_bytes, waiting.waits_for.is_write());
+pub(crate) fn count(context: &CoreContext, load: &mut Load, request: &QueuedRequest) {
+    let body_bytes = request.body_bytes as usize;
+    load.add_request(body_bytes, request.waits_for.is_write());
     context.counters.outstanding.increment();
     if context.config.protection.is_large(body_bytes + HEADER_BYTES) {
-        context.shared.take_large(body_bytes, usize::MAX);
+        context.shared.large_bytes.fetch_add(body_bytes, Relaxed);
     }
 }
 
 /// Takes the head of the queue out, to be answered now.
 #[inline(always)]
-pub(crate) fn pop_waiting(
+pub(crate) fn pop_request(
     context: &CoreContext,
     load: &mut Load,
     connection: &mut Connection,
-) -> Option<Waiting> {
+) -> Option<QueuedRequest> {
     let is_passed = connection.outstanding.has_write();
-    let waiting = connection.outstanding.pop()?;
+    let request = connection.outstanding.pop()?;
     if is_passed {
-        load.release_replies(waiting.reply_bytes as usize);
+        load.release_replies(request.reply_bytes as usize);
     }
-    release(context, load, &waiting);
+    release(context, load, &request);
     context.counters.outstanding.decrement();
-    Some(waiting)
+    Some(request)
 }
 
 /// Releases a request's part of the limits.
 #[inline]
-fn release(context: &CoreContext, load: &mut Load, waiting: &Waiting) {
-    let body_bytes = waiting.body_bytes as usize;
-    load.remove_request(body_bytes, waiting.waits_for.is_write());
+fn release(context: &CoreContext, load: &mut Load, request: &QueuedRequest) {
+    let body_bytes = request.body_bytes as usize;
+    load.remove_request(body_bytes, request.waits_for.is_write());
     if context.config.protection.is_large(body_bytes + HEADER_BYTES) {
-        context.shared.give_back_large(body_bytes);
+        context.shared.large_bytes.fetch_sub(body_bytes, Relaxed);
     }
 }
 
 /// Drops the unanswered requests of a connection, and releases their part of the limits.
 pub(crate) fn forget_outstanding(context: &CoreContext, load: &mut Load, connection: &mut Connection) {
     load.release_replies(connection.outstanding.reserved_bytes());
-    for waiting in std::mem::take(&mut connection.outstanding).iter() {
-        release(context, load, waiting);
+    for request in std::mem::take(&mut connection.outstanding).iter() {
+        release(context, load, request);
     }
     context.counters.outstanding.set(load.requests() as u64);
 }

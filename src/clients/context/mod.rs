@@ -25,7 +25,7 @@ use cached_clock::CachedClock;
 use std::sync::Arc;
 use zkfast_wire::{OpCode, Xid, Zxid};
 
-/// Passed by shared reference. Only the core itself refreshes the clock.
+/// The parts of a core get this by shared reference, so only the core itself can refresh the clock.
 pub(crate) struct CoreContext {
     pub(crate) config: CoreConfig,
     pub(crate) shared: Arc<SharedCoreState>,
@@ -57,7 +57,8 @@ impl CoreContext {
         connection.close(&self.counters, reason, Closing::AfterOutput { now_ms: self.clock.now_ms() });
     }
 
-    /// Adds the connection to the session log, before a write that follows `view`.
+    /// Adds the connection to the session log, which names the clients in `zkfast history`. Call before a
+    /// write that follows `view`.
     #[cold]
     pub(crate) fn record_writer(&self, connection: &mut Connection, view: Zxid) {
         connection.next_record_ns = self.config.reporting.sessions.as_ref().map_or(u64::MAX, |log| {

@@ -9,7 +9,8 @@ pub(crate) enum ServingMode {
     ReadOnly,
     /// No sessions: this member has no role.
     NotServing,
-    /// No sessions, and the tree keeps nothing for this core's reader. The core waits for a new one.
+    /// No sessions: the core has stalled, so the tree no longer keeps versions for its reader. It waits for a
+    /// new one.
     Evicted,
     /// The server stops. No other mode follows.
     Stopping,
@@ -28,14 +29,14 @@ impl ServingMode {
         }
     }
 
-    /// Ends all sessions. An evicted core stays evicted.
+    /// Changes to `NotServing` if clients were served. An evicted core stays evicted.
     pub(crate) fn stop_serving(&mut self) {
         if self.is_serving() {
             *self = Self::NotServing;
         }
     }
 
-    /// The core has a new reader.
+    /// Leaves `Evicted`, because the core has a new reader.
     pub(crate) fn end_eviction(&mut self) {
         if *self == Self::Evicted {
             *self = Self::NotServing;

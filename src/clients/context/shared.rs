@@ -11,17 +11,15 @@ use crate::{
 use std::{
     collections::HashMap,
     net::IpAddr,
-    sync::{
-        Arc, Mutex, Weak,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, Mutex, Weak, atomic::AtomicUsize},
 };
 use zkfast_config::protection::ConnectionThrottle;
 
-/// How long a listing holds back the next one at most, milliseconds: it may be stuck on a core that does not run.
+/// The longest time for which a listing of watches or sessions delays the next. It may be stuck on a stalled
+/// core.
 const LISTING_MS_MAX: u64 = 10_000;
 
-/// Connections that are still accepted once the ledger is crowded, for probes and operators.
+/// Connections that are still accepted when memory is too short for more, for probes and operators.
 const SPARE_CONNECTIONS: u32 = 64;
 
 /// Connections that an address may have in any case, so that one client cannot use up the spare ones.
@@ -32,18 +30,18 @@ const SPARE_PER_HOST: u32 = 4;
 pub struct SharedCoreState {
     /// Metrics of all cores, for four-letter commands.
     pub registry: Arc<MetricsRegistry>,
-    /// Which connections may become sessions now (R7).
+    /// The throttle for session handshakes (R7).
     pub(crate) admission: Admission,
     /// The lease under which this server answers clients.
     pub lease: Arc<Lease>,
     /// For `maxClientRequestsPerSecond`.
     pub(crate) schedules: Schedules,
     /// Bytes of large requests in the server (R2); untouched while there are none.
-    large_bytes: AtomicUsize,
+    pub(super) large_bytes: AtomicUsize,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) reloads: Reloads,
     pub(crate) departures: Arc<Departures>,
-    /// A client may reach another core with each attempt.
+    /// The clients that have seen a newer zxid than this server. Each attempt may reach another core.
     pub(crate) ahead: Mutex<AheadClients>,
     counts: Mutex<ConnectionCounts>,
     /// The last listing of watches or sessions, and when it began.
@@ -62,13 +60,13 @@ struct ConnectionCounts {
 /// Why a connection was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Refused {
-    /// R3.
+    /// `maxClientCnxns` (R3).
     #[error("there are {0} connections from this address already; the limit is maxClientCnxns")]
     Host(u32),
-    /// R4.
+    /// `maxCnxns` (R4).
     #[error("there are {0} connections already; the limit is maxCnxns")]
     All(u32),
-    /// R6.
+    /// The limit on open files (R6).
     #[error(
         "the limit on open files of this process allows only {0} connections; raise it (ulimit -n, or \
          LimitNOFILE= of its service)"
@@ -87,7 +85,7 @@ impl Refused {
 }
 
 impl SharedCoreState {
-    /// Before the first connection.
+    /// The state before the first connection.
     pub fn new(registry: Arc<MetricsRegistry>, throttle: ConnectionThrottle, lease: Arc<Lease>) -> Self {
         let admission = Admission::new(throttle, u64::from(std::process::id()));
         Self {
@@ -110,7 +108,8 @@ impl SharedCoreState {
         self.ledger.fits(budget)
     }
 
-    /// Whether `gather` may begin: the server makes one listing of watches or sessions at a time. It ends when it is dropped.
+    /// Whether the listing of watches or sessions in `gather` may begin. The server makes one at a time, and
+    /// a listing ends when its `Gather` is dropped.
     pub(crate) fn begin_listing(&self, gather: &Arc<Gather>, now_ms: u64) -> bool {
         let mut last = locked(&self.listing);
         let may_begin = last.0.strong_count() == 0 || now_ms >= last.1 + LISTING_MS_MAX;
@@ -120,18 +119,8 @@ impl SharedCoreState {
         may_begin
     }
 
-    /// Reserves `bytes` for a large request, unless the total would exceed `max` (R2).
-    pub(crate) fn take_large(&self, bytes: usize, max: usize) -> bool {
-        let add = |held: usize| held.checked_add(bytes).filter(|held| *held <= max);
-        self.large_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
-    }
-
-    /// Releases the bytes of a large request.
-    pub(crate) fn give_back_large(&self, bytes: usize) {
-        self.large_bytes.fetch_sub(bytes, Ordering::Relaxed);
-    }
-
-    /// Whether `host` may connect, given whether the ledger is crowded.
+    /// Whether memory allows a connection from `host`. `is_crowded` means that only spare connections are
+    /// left.
     pub(crate) fn has_memory_for(&self, host: IpAddr, is_crowded: bool) -> bool {
         let mut counts = locked(&self.counts);
         counts.before_shortage = if is_crowded { counts.before_shortage.min(counts.all) } else { counts.all };
@@ -144,7 +133,7 @@ impl SharedCoreState {
     }
 
     /// Why new connections are refused, apart from the limit for each address.
-    pub(crate) fn obstacle(&self, limits: ConnectionLimits, is_crowded: bool) -> Option<&'static str> {
+    pub(crate) fn refusal_reason(&self, limits: ConnectionLimits, is_crowded: bool) -> Option<&'static str> {
         let counts = locked(&self.counts);
         if (1..=counts.all).contains(&limits.total) || counts.all >= limits.by_files {
             return Some("This server has reached maxCnxns or its limit on open files");
@@ -153,7 +142,7 @@ impl SharedCoreState {
             .then_some("This server is short of memory")
     }
 
-    /// Counts a connection from `host` in, unless a limit is reached.
+    /// Counts a new connection from `host`, unless a limit is reached.
     pub(crate) fn add_connection(&self, host: IpAddr, limits: ConnectionLimits) -> Result<(), Refused> {
         let mut counts = locked(&self.counts);
         if limits.total > 0 && counts.all >= limits.total {
@@ -162,26 +151,27 @@ impl SharedCoreState {
         if counts.all >= limits.by_files {
             return Err(Refused::Files(limits.by_files));
         }
-        let here = counts.by_host.get(&host).copied().unwrap_or(0);
-        if limits.per_host > 0 && here >= limits.per_host {
-            return Err(Refused::Host(here));
+        let host_count = counts.by_host.get(&host).copied().unwrap_or(0);
+        if limits.per_host > 0 && host_count >= limits.per_host {
+            return Err(Refused::Host(host_count));
         }
         counts.all += 1;
-        counts.by_host.insert(host, here + 1);
+        counts.by_host.insert(host, host_count + 1);
         Ok(())
     }
 
-    /// Assigns a connection to the least loaded core for which `may` is true, or of all cores if there is none.
-    pub(crate) fn assign_core(&self, cores: usize, may: impl Fn(usize) -> bool) -> usize {
+    /// Assigns a connection to the eligible core with the fewest connections. If no core is eligible, all
+    /// are.
+    pub(crate) fn assign_core(&self, cores: usize, is_eligible: impl Fn(usize) -> bool) -> usize {
         let mut counts = locked(&self.counts);
         counts.by_core.resize(cores, 0);
-        let fewest = |core: &usize| (!may(*core), counts.by_core[*core]);
+        let fewest = |core: &usize| (!is_eligible(*core), counts.by_core[*core]);
         let core = (0..cores).min_by_key(fewest).expect("there is one client core at least");
         counts.by_core[core] += 1;
         core
     }
 
-    /// A connection has left its client core.
+    /// Reverses [`Self::assign_core`].
     pub(crate) fn release_core(&self, core: usize) {
         let mut counts = locked(&self.counts);
         counts.by_core[core] -= 1;
@@ -191,9 +181,9 @@ impl SharedCoreState {
     pub(crate) fn remove_connection(&self, host: IpAddr) {
         let mut counts = locked(&self.counts);
         counts.all -= 1;
-        let here = counts.by_host.get_mut(&host).expect("each connection was counted");
-        *here -= 1;
-        if *here == 0 {
+        let host_count = counts.by_host.get_mut(&host).expect("each connection was counted");
+        *host_count -= 1;
+        if *host_count == 0 {
             counts.by_host.remove(&host);
         }
     }

@@ -18,7 +18,7 @@ macro_rules! bounds {
 }
 
 bounds! {
-    /// Requests and replies from this length on wait while memory is low.
+    /// Requests and replies of at least this length wait while memory is low.
     large_message_bytes: usize = LargeMessageBytes(limits::LARGE_MESSAGE_BYTES);
     /// Shorter segments of output are copied together for one send.
     gather_bytes: usize = GatherBytes(send_bytes() / 2);
@@ -28,19 +28,20 @@ bounds! {
     read_bytes: usize = ReadBytes(limits::READ_CHUNK_BYTES);
     /// The unread replies at which a connection's requests wait, while memory is free.
     unread_reply_bytes: usize = UnreadReplyBytes(limits::OUT_BUFFER_BYTES_PAUSE);
-    /// The replies that one connection may have unread or reserved when a write passes its reads. A client
-    /// that gets and deletes values of 100 kB then shares each flush among 40 of them.
+    /// The bytes of replies that one connection may have unread or reserved when a write passes its reads. A
+    /// client that gets and deletes values of 100 kB then shares each log flush among 40 deletes.
     reserved_bytes: usize = ReservedBytes(4 << 20);
     /// The reserved replies of a whole core. One commit can make all of them due, and they take 3 to 20 ms.
     core_reserved_bytes: usize = CoreReservedBytes(8 << 20);
-    /// The most early input of one connection. kazoo sends one request for each reply that it reads, so this
-    /// covers 250 large gets followed by as many large sets.
+    /// The most input that is stored for one waiting connection. kazoo sends one request for each reply that
+    /// it reads, so this covers 250 large gets followed by as many large sets.
     early_input_bytes: usize = EarlyInputBytes(256 << 20);
     /// The unanswered requests of one connection.
     connection_requests: usize = ConnectionRequests(limits::OUTSTANDING_PER_CONNECTION);
     /// The bytes of those requests.
     connection_request_bytes: usize = ConnectionRequestBytes(limits::OUTSTANDING_BYTES_PER_CONNECTION);
-    /// The requests that a core accepts even while memory is low. Reading them frees the kernel's buffers.
+    /// The bytes of requests that a core accepts even while memory is low. Reading them frees the kernel's
+    /// buffers.
     core_write_bytes_min: usize = CoreWriteBytesMin(256 << 10);
     /// The time for the requests of one connection, before the others have their turn.
     connection_ns: u64 = ConnectionNs(limits::TIME_PER_CONNECTION_NS);
@@ -48,7 +49,7 @@ bounds! {
     long_reads_ns: u64 = LongReadsNs(limits::LONG_READS_NS_PER_TURN);
     /// The time that one stage of a turn spends on all connections together.
     stage_ns: u64 = StageNs(10_000_000);
-    /// The children from which a list is cached and shared.
+    /// The number of children from which a list is cached and shared.
     long_list_children: usize = LongListChildren(limits::LIST_KEPT_MIN);
     /// The children that are encoded or counted in one turn.
     list_piece_children: usize = ListPieceChildren(limits::LIST_PIECE_CHILDREN);

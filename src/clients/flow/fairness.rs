@@ -10,41 +10,38 @@ use zkfast_mutation::client_core::Limit;
 /// Requests that a connection may have in flight however full the window is. A write waits for this many of each busy connection.
 pub(crate) const OWN_REQUESTS: usize = 16;
 
-/// The window with a fast disk and network: the pipeline flushes so few small writes itself, without waking a log thread.
-/// It costs a bulk writer most of its rate, so it applies only for [`CONTENDED_NS`] after another client's write.
+/// The window with a fast disk and network. The pipeline flushes this many small writes itself, without
+/// waking a log thread. This window costs a bulk writer most of its rate, so it applies only for
+/// [`CONTENDED_NS`] after another client's write.
 pub(crate) const WINDOW_MIN: usize = 64;
 pub(crate) const CONTENDED_NS: u64 = 20_000_000;
 
-/// Slow commits need more writes in flight for the same rate. Far fewer are added than the pipeline orders in a millisecond,
-/// so the window's own delay does not open it further.
+/// The growth of the window for each millisecond of latency: slow commits need more writes in flight for the
+/// same rate. The pipeline orders far more writes in a millisecond, so the window's own delay does not
+/// enlarge it.
 const WINDOW_PER_MS: usize = 64;
 
 /// The largest window, about Apache's default `globalOutstandingLimit`. It applies while the other clients write rarely.
 pub(crate) const WINDOW_MAX: usize = 1024;
 
-/// How long there is a window after two clients have written.
+/// For how long the window applies after two clients have written.
 pub(crate) const SHARED_NS: u64 = 10_000_000_000;
 
 /// The window of one client core.
 #[derive(Debug, Default)]
 pub(crate) struct Fairness {
-    writes: usize,
+    /// The core's writes in flight.
+    pub(super) writes: usize,
     /// The last connection that changed the tree, unless it was another server's.
     last_writer: Option<ConnectionId>,
+    /// When the window ends: [`SHARED_NS`] after two clients were last seen to write.
     shared_until_ns: u64,
 }
 
 impl Fairness {
-    pub(crate) fn add_write(&mut self) {
-        self.writes += 1;
-    }
-
-    pub(crate) fn remove_write(&mut self) {
-        self.writes -= 1;
-    }
-
     /// Finds out from committed transactions whether several clients write, through any core or server.
     pub(crate) fn note_commits(&mut self, steps: &[Step], now_ns: u64) {
+        // A second writer was seen a moment ago.
         if self.shared_until_ns > now_ns + SHARED_NS - CONTENDED_NS / 2 {
             return;
         }

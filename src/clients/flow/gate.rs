@@ -2,7 +2,7 @@
 //!
 //! | Table | Step |
 //! |---|---|
-//! | [`may_greet`], [`may_take`], [`may_stream`] | The next request leaves the connection's input. |
+//! | [`may_handshake`], [`may_take`], [`may_stream`] | The next request leaves the connection's input. |
 //! | [`may_submit`] | That request is a write, and passes the connection's unanswered reads. |
 //! | [`may_answer`], [`may_run`] | The oldest request is answered. |
 //! | [`may_receive`] | The socket of a waiting connection is read. |
@@ -17,7 +17,7 @@
 
 use super::{bounds, load::Load, wait::Wait};
 
-/// The early input that a connection may have however short memory is: the pings of several minutes.
+/// The input that is stored for a waiting connection however short memory is: the pings of several minutes.
 const EARLY_BYTES_MIN: usize = 4 << 10;
 
 /// The facts for [`may_take`].
@@ -80,7 +80,7 @@ pub(crate) fn may_take(next: &NextRequest, load: &Load) -> Result<(), Wait> {
 
 /// Whether a new connection may start its handshake or four-letter command. `is_lagging` is false for a
 /// command.
-pub(crate) fn may_greet(has_lane_room: bool, is_lagging: bool) -> Result<(), Wait> {
+pub(crate) fn may_handshake(has_lane_room: bool, is_lagging: bool) -> Result<(), Wait> {
     match () {
         () if !has_lane_room => Err(Wait::Lane),
         // The client may have seen a newer zxid on another core.
@@ -103,7 +103,7 @@ pub(crate) fn may_stream(own_requests: usize, is_lagging: bool, is_behind: bool)
 pub(crate) struct EarlierReads {
     /// The session's resumption is not confirmed yet.
     pub(crate) is_resuming: bool,
-    /// One of them is postponed, takes several turns, or is answered by the pipeline.
+    /// One of the earlier reads is postponed, takes several turns, or is answered by the pipeline.
     pub(crate) has_barrier: bool,
     /// For the reads that no write has passed yet.
     pub(crate) new_bytes: usize,
@@ -137,8 +137,8 @@ pub(crate) struct OldestRequest {
     pub(crate) is_slice_over: bool,
 }
 
-/// Whether the head of a connection's queue, which no write has passed, may be answered. A request takes less
-/// memory than its reply.
+/// Whether the head of a connection's queue, which no write has passed, may be answered. It waits while
+/// replies are unread, because a request takes less memory than its reply.
 #[inline(always)]
 pub(crate) fn may_answer(oldest: &OldestRequest) -> Result<(), Wait> {
     match () {
@@ -181,8 +181,8 @@ pub(crate) fn may_run(demand: Demand, turn: LongReadTurn) -> Result<(), Wait> {
 /// such input. kazoo reads nothing while a send blocks, so both sides would otherwise wait for each other.
 /// The pings of a slow reader arrive this way too.
 ///
-/// A connection leaves as much spare memory as it takes. A bulk client that reads slowly looks the same as
-/// one that blocks, and must not use up the memory of the next.
+/// A connection may store only as much input as there is spare memory left. A bulk client that reads slowly
+/// looks the same as one that blocks, and must not use up the memory that other clients need.
 pub(crate) fn may_receive(early_bytes: usize, spare_bytes: usize) -> bool {
     early_bytes < EARLY_BYTES_MIN || early_bytes < spare_bytes.min(bounds::early_input_bytes())
 }

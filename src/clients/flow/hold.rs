@@ -1,4 +1,5 @@
-//! The flow state of one connection. The scheduler changes its wait, and the core's load counts its input.
+//! The flow-control state of one connection: why it waits, and the input that is stored meanwhile. The
+//! scheduler changes the wait, and the core's `Load` counts the input.
 
 use super::{bounds, wait::Wait};
 use std::collections::VecDeque;
@@ -21,9 +22,9 @@ pub(super) struct WaitSeries {
     pub(super) is_retried: bool,
     /// From when the series counts as overload (R8). For [`Wait::RateLimit`], that is the end of the delay.
     pub(super) overload_since_ns: u64,
-    /// Since when the buffered input has waited, at least.
+    /// The latest time at which the buffered input can have arrived.
     pub(super) input_since_ns: u64,
-    /// The longest wait since then, and its length.
+    /// The reason and the length of the longest wait since `input_since_ns`.
     pub(super) longest: (Wait, u64),
 }
 
@@ -32,7 +33,7 @@ pub(super) struct WaitSeries {
 pub(super) struct EarlyInput {
     /// Oldest first. One growing buffer would be copied again and again.
     pieces: VecDeque<Vec<u8>>,
-    /// Their capacities.
+    /// The sum of their capacities.
     pub(super) bytes: usize,
 }
 
@@ -51,7 +52,7 @@ impl EarlyInput {
     }
 }
 
-/// What holds one connection back, and the input that it holds meanwhile.
+/// The wait of one connection, and its stored input.
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
     pub(super) series: Option<Box<WaitSeries>>,
@@ -95,7 +96,7 @@ impl Hold {
         self.series.as_ref().map(|series| (series.longest.0, now_ns.saturating_sub(series.input_since_ns)))
     }
 
-    /// Restarts that time for a piece of early input, which may have arrived only now.
+    /// Restarts the wait of the input, for a piece of early input that may have arrived only now.
     pub(crate) fn restart_input_wait(&mut self, now_ns: u64) {
         if let Some(series) = &mut self.series {
             series.input_since_ns = now_ns;
@@ -118,12 +119,12 @@ impl Hold {
         self.memory_wait.as_ref().map_or(0, |wait| wait.bytes)
     }
 
-    /// Whether that wait has lasted too long.
+    /// Whether the wait for memory has passed its deadline.
     pub(crate) fn is_overdue(&self, now_ms: impl FnOnce() -> u64) -> bool {
         self.memory_wait.as_ref().and_then(|wait| wait.due_ms).is_some_and(|due_ms| now_ms() >= due_ms)
     }
 
-    /// Records the memory that the connection needs. The first `due_ms` is kept.
+    /// Records the memory that the connection needs. The first deadline is kept.
     pub(crate) fn want_memory(&mut self, bytes: usize, due_ms: Option<u64>) {
         let wait = self.memory_wait.get_or_insert_with(|| Box::new(MemoryWait { bytes, due_ms }));
         (wait.bytes, wait.due_ms) = (bytes, wait.due_ms.or(due_ms));

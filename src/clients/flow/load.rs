@@ -8,16 +8,16 @@ pub(crate) struct Load {
     requests: usize,
     /// Request bodies and partly read large frames.
     bytes: usize,
-    /// The part of them in the partly read frames that [are long](is_long).
+    /// The part of `bytes` in partly read frames that [are long](is_long).
     long_frame_bytes: usize,
-    /// The part of them that waits for the pipeline.
+    /// The part of `bytes` in writes that wait for the pipeline.
     write_bytes: usize,
     /// The part of `write_bytes` in long requests.
     long_write_bytes: usize,
-    write_bytes_max: usize,
+    pub(crate) write_bytes_max: usize,
     /// The estimated replies of the reads that a write has passed.
     reserved_bytes: usize,
-    /// The early input of all connections.
+    /// The input that is stored undecoded for all waiting connections.
     early_bytes: usize,
     pub(crate) fairness: Fairness,
 }
@@ -32,10 +32,6 @@ impl Load {
         Self { write_bytes_max, ..Self::default() }
     }
 
-    pub(crate) fn set_write_bytes_max(&mut self, bytes: usize) {
-        self.write_bytes_max = bytes;
-    }
-
     /// Unanswered requests.
     pub(crate) fn requests(&self) -> usize {
         self.requests
@@ -46,7 +42,7 @@ impl Load {
         self.bytes
     }
 
-    /// The same with the early input.
+    /// [`Self::bytes`] plus the stored input of waiting connections.
     pub(crate) fn input_bytes(&self) -> usize {
         self.bytes + self.early_bytes
     }
@@ -55,8 +51,9 @@ impl Load {
         self.reserved_bytes
     }
 
-    /// Whether a large request of `frame_bytes` may begin although memory is low. A shorter one does not wait
-    /// for the longest, whose clients may take seconds to send them.
+    /// Whether the core holds so little that a large request may begin even if memory is low. Unless the
+    /// request is long itself, partly read long frames do not count: their clients may take seconds to send
+    /// them.
     pub(crate) fn is_nearly_empty(&self, frame_bytes: usize) -> bool {
         let ignored = if is_long(frame_bytes) { 0 } else { self.long_frame_bytes };
         self.bytes - ignored < bounds::core_write_bytes_min()
@@ -68,12 +65,13 @@ impl Load {
             || !is_memory_low && self.write_bytes < self.write_bytes_max
     }
 
-    /// The same while writes are slowed. A shorter request does not queue behind all the long ones, each of
-    /// which may take a second.
+    /// As [`Self::has_write_space`], while writes are slowed for a snapshot. Long and shorter requests are
+    /// counted separately, so that a shorter one does not wait for all long ones, each of which may take a
+    /// second.
     pub(super) fn has_braked_space(&self, frame_bytes: usize) -> bool {
         let shorter_bytes = self.write_bytes - self.long_write_bytes;
-        let alike_bytes = if is_long(frame_bytes) { self.long_write_bytes } else { shorter_bytes };
-        alike_bytes < bounds::core_write_bytes_min()
+        let same_class_bytes = if is_long(frame_bytes) { self.long_write_bytes } else { shorter_bytes };
+        same_class_bytes < bounds::core_write_bytes_min()
     }
 
     pub(crate) fn add_request(&mut self, body_bytes: usize, is_write: bool) {
@@ -84,7 +82,7 @@ impl Load {
             if is_long(body_bytes) {
                 self.long_write_bytes += body_bytes;
             }
-            self.fairness.add_write();
+            self.fairness.writes += 1;
         }
     }
 
@@ -96,7 +94,7 @@ impl Load {
             if is_long(body_bytes) {
                 self.long_write_bytes -= body_bytes;
             }
-            self.fairness.remove_write();
+            self.fairness.writes -= 1;
         }
     }
 

@@ -27,27 +27,28 @@ pub(crate) fn delay_until(
     rate: NonZeroU32,
 ) -> Option<u64> {
     let (now_ns, identities) = (context.clock.now_ns(), &connection.identities);
-    let pace = connection.pace.get_or_insert_default();
-    if let Some(due_ns) = pace.due_ns {
-        pace.due_ns = pace.due_ns.filter(|_| now_ns < due_ns);
-        return pace.due_ns;
+    let state = connection.rate_limit.get_or_insert_default();
+    if let Some(due_ns) = state.due_ns {
+        state.due_ns = state.due_ns.filter(|_| now_ns < due_ns);
+        return state.due_ns;
     }
-    if pace.identities != identities.len() {
+    if state.identity_count != identities.len() {
         let is_super = identities.iter().any(|id| id.scheme == "super");
         let client = limited::client_of(identities).filter(|_| !is_super);
-        pace.schedule = client.map(|client| context.shared.schedules.of(client, now_ns));
-        pace.identities = identities.len();
+        state.schedule = client.map(|client| context.shared.schedules.for_client(client, now_ns));
+        state.identity_count = identities.len();
     }
-    let schedule = pace.schedule.as_ref()?;
+    let schedule = state.schedule.as_ref()?;
+    // No delay exceeds 1/6 of the session timeout.
     let latest_ns = now_ns + u64::from(connection.timeout_ms.unsigned_abs()) * 1_000_000 / 6;
     let due_ns = schedule.reserve(rate, now_ns, latest_ns).unwrap_or(latest_ns);
     if due_ns <= now_ns {
         return None;
     }
-    let due_ns = *pace.due_ns.insert(due_ns.max(now_ns + DELAY_NS_MIN));
+    let due_ns = *state.due_ns.insert(due_ns.max(now_ns + DELAY_NS_MIN));
     let client = context.counters.limited.add(Limited::RequestDelayed, identities, 1);
-    if now_ns >= pace.next_log_ns {
-        pace.next_log_ns = now_ns + LOG_INTERVAL_NS;
+    if now_ns >= state.next_log_ns {
+        state.next_log_ns = now_ns + LOG_INTERVAL_NS;
         log::info!(
             "Delaying requests of {}: {client} sends more than maxClientRequestsPerSecond={rate}.",
             connection.name()

@@ -7,7 +7,7 @@ use crate::clients::{
     core::Core,
 };
 
-/// The pieces of early input that one retry handles, as many as a turn reads from a socket.
+/// The pieces of stored input that one retry handles, as many as a turn reads from a socket.
 const PIECES_PER_RETRY: usize = 2;
 
 impl Core {
@@ -20,14 +20,14 @@ impl Core {
         }
     }
 
-    /// A resuming connection keeps reading after a request that waits.
+    /// Returns the wait, unless the connection is resuming its session and must keep reading to answer pings.
     fn confirm_wait(&mut self, connection: &mut Connection, wait: Wait) -> Result<(), Wait> {
         if connection.outstanding.is_resuming() { self.pass_pings(connection, wait) } else { Err(wait) }
     }
 
     fn new_wait(&self, connection: &Connection, reason: Wait) -> NewWait {
-        let pace = connection.pace.as_ref().filter(|_| reason == Wait::RateLimit);
-        NewWait { reason, now_ns: self.context.clock.now_ns(), due_ns: pace.and_then(|pace| pace.due_ns) }
+        let state = connection.rate_limit.as_ref().filter(|_| reason == Wait::RateLimit);
+        NewWait { reason, now_ns: self.context.clock.now_ns(), due_ns: state.and_then(|state| state.due_ns) }
     }
 
     /// Retries the waiting connections for one time slice.
@@ -37,7 +37,7 @@ impl Core {
         for _ in 0..self.scheduler.begin_round() {
             let Some(id) = self.scheduler.pop() else { break };
             let Some(mut connection) = self.connections.borrow(id) else { continue };
-            // The ledger counts a wait for memory again in each round.
+            // A connection that waits for memory is never skipped, because each round records its need anew.
             if slice.is_over(&self.context.clock) && connection.hold.wanted_bytes() == 0 {
                 self.scheduler.skip(id);
             } else {
@@ -68,7 +68,8 @@ impl Core {
             self.load.forget_input(&mut connection.hold);
             outcome = Ok(());
         }
-        // The client has read everything, and its pings are behind a request that this server holds back.
+        // Touch the session: the client has read all output, and its pings are behind a request that this
+        // server delays.
         if matches!(outcome, Err(Wait::RequestMemory | Wait::ReplyMemory | Wait::WriteBytes))
             && connection.output.is_empty()
         {

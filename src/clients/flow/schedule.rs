@@ -1,4 +1,5 @@
-//! The schedules with which `rate_limit` spaces the requests of each client.
+//! The state of `maxClientRequestsPerSecond`: the schedule with which `rate_limit.rs` spaces each client's
+//! requests.
 
 use crate::metrics::mutex::locked;
 use std::{
@@ -18,7 +19,8 @@ pub(crate) const SECOND_NS: u64 = 1_000_000_000;
 pub(crate) struct RequestSchedule(AtomicU64);
 
 impl RequestSchedule {
-    /// Takes the next free time and returns it, unless that is after `latest_ns`.
+    /// Reserves the next free time for a request and returns it, unless that is after `latest_ns`. The time
+    /// is one second ahead of the schedule, which allows a burst.
     pub(crate) fn reserve(&self, rate: NonZeroU32, now_ns: u64, latest_ns: u64) -> Option<u64> {
         let next = |ns: u64| ns.max(now_ns) + SECOND_NS / u64::from(rate.get());
         let due = |ns: u64| next(ns).saturating_sub(SECOND_NS);
@@ -26,12 +28,14 @@ impl RequestSchedule {
     }
 }
 
-/// The schedules of all clients of a server. A connection takes the lock once for each identity that it proves.
+/// The schedules of all clients of a server. A connection takes the lock once for each identity that it
+/// gains.
 #[derive(Debug, Default)]
 pub(crate) struct Schedules(Mutex<HashMap<(String, String), Arc<RequestSchedule>>>);
 
 impl Schedules {
-    pub(crate) fn of(&self, client: &Id<'_>, now_ns: u64) -> Arc<RequestSchedule> {
+    /// The schedule of a client. Expired schedules are dropped whenever the map is about to grow.
+    pub(crate) fn for_client(&self, client: &Id<'_>, now_ns: u64) -> Arc<RequestSchedule> {
         let mut all = locked(&self.0);
         if all.len() == all.capacity() {
             // A schedule outlives its connections until it has run out, so that reconnecting gains nothing.
@@ -43,13 +47,13 @@ impl Schedules {
     }
 }
 
-/// A connection's place in its client's schedule.
+/// A connection's state under `maxClientRequestsPerSecond`.
 #[derive(Debug, Default)]
-pub(crate) struct SchedulePlace {
+pub(crate) struct RateLimitState {
     /// `None` for a super user.
     pub(crate) schedule: Option<Arc<RequestSchedule>>,
     /// The number of identities when `schedule` was chosen.
-    pub(crate) identities: usize,
+    pub(crate) identity_count: usize,
     /// When the request at the start of the input may run, if it was delayed.
     pub(crate) due_ns: Option<u64>,
     pub(crate) next_log_ns: u64,
@@ -74,9 +78,9 @@ mod tests {
     #[test]
     fn schedules_are_dropped_when_they_have_run_out() {
         let (schedules, busy) = (Schedules::default(), Id::new("ip", "::1"));
-        schedules.of(&busy, 0).0.store(SECOND_NS, Relaxed);
-        (0..1000).for_each(|number| drop(schedules.of(&Id::new("digest", &number.to_string()), 1)));
+        schedules.for_client(&busy, 0).0.store(SECOND_NS, Relaxed);
+        (0..1000).for_each(|number| drop(schedules.for_client(&Id::new("digest", &number.to_string()), 1)));
         assert!(schedules.0.lock().unwrap().len() < 10);
-        assert_eq!(schedules.of(&busy, 1).0.load(Relaxed), SECOND_NS);
+        assert_eq!(schedules.for_client(&busy, 1).0.load(Relaxed), SECOND_NS);
     }
 }

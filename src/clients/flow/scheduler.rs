@@ -28,25 +28,25 @@ pub(crate) struct NewWait {
 #[derive(Debug)]
 pub(crate) struct Scheduler {
     counters: Arc<CoreCounters>,
-    /// Includes connections that have closed since.
+    /// The connections to retry. Includes connections that have closed since.
     queue: VecDeque<ConnectionId>,
     /// Connections that made progress in this round of retries, and wait again. They go to the end of the
     /// queue.
     served: Vec<ConnectionId>,
-    /// By their times and slots.
+    /// The rate-limited connections, by due time and slot.
     timers: BTreeMap<(u64, u32), ConnectionId>,
     /// The number of waiting connections, by reason.
     waiting: [u32; Wait::NAMES.len()],
-    /// The number of those whose wait [ends by turns](Wait::ends_by_turns).
+    /// The number of connections that [wait only for a later turn](Wait::ends_by_turns).
     awaiting_turns: u32,
     /// The last round of retries was cut short, or its progress may have ended other waits.
     is_round_due: bool,
     /// Time of the long reads of this turn, nanoseconds.
     long_reads_ns: u64,
-    /// The turns, this one included, in which no long read begins.
+    /// The number of turns, this one included, in which no long read begins.
     short_turns: u8,
-    /// Connections whose sockets may be read again.
-    rearmed: Vec<ConnectionId>,
+    /// Connections that have stopped waiting, so that their sockets may be read again.
+    pub(crate) rearmed: Vec<ConnectionId>,
 }
 
 impl Scheduler {
@@ -95,7 +95,7 @@ impl Scheduler {
         }
     }
 
-    fn count_out(&mut self, reason: Wait) {
+    fn remove_from_counts(&mut self, reason: Wait) {
         self.waiting[reason as usize] -= 1;
         self.awaiting_turns -= u32::from(reason.ends_by_turns());
     }
@@ -108,7 +108,7 @@ impl Scheduler {
     /// Forgets a connection that has closed.
     pub(crate) fn forget(&mut self, id: ConnectionId, hold: &mut Hold) {
         self.cancel_timer(id, hold);
-        hold.series.take().inspect(|series| self.count_out(series.reason));
+        hold.series.take().inspect(|series| self.remove_from_counts(series.reason));
     }
 
     /// When the next timer is due, nanoseconds of the server's clock.
@@ -148,7 +148,7 @@ impl Scheduler {
 
     pub(crate) fn begin_retry(&mut self, hold: &mut Hold, now_ns: u64) {
         let series = hold.series.as_mut().expect("a queued connection waits");
-        self.count_out(series.reason);
+        self.remove_from_counts(series.reason);
         series.is_retried = true;
         let waited_ns = now_ns.saturating_sub(series.reason_since_ns);
         if waited_ns >= series.longest.1 {
@@ -169,7 +169,7 @@ impl Scheduler {
             assert!(hold.early_input.is_none(), "early input precedes the socket's");
             hold.series = None;
             hold.end_memory_wait();
-            return self.rearm(id);
+            return self.rearmed.push(id);
         };
         let series = hold.series.as_mut().expect("its retry has begun");
         if was_served || series.reason != wait.reason {
@@ -188,8 +188,8 @@ impl Scheduler {
         self.queue.extend(self.served.drain(..));
     }
 
-    /// A read that is not short has taken `ns`. After too many, the rest of this turn and the next are for
-    /// other requests.
+    /// Adds the time of a long read. Once a turn's budget is used up, no long read begins in this turn or the
+    /// next.
     pub(crate) fn add_read_time(&mut self, ns: u64) {
         self.long_reads_ns += ns;
         if self.long_reads_ns > bounds::long_reads_ns() {
@@ -197,7 +197,8 @@ impl Scheduler {
         }
     }
 
-    /// The state of long reads for a connection. Unless it is retried, it does not overtake those that wait.
+    /// The state of long reads for a connection. Unless it is being retried, it yields to the connections
+    /// that wait.
     #[inline(always)]
     pub(crate) fn long_read_turn(&self, hold: &Hold, is_building: bool) -> LongReadTurn {
         let yields_to = |reason: Wait| self.waiting[reason as usize] > 0 && !hold.is_retried();
@@ -217,21 +218,12 @@ impl Scheduler {
         self.awaiting_turns > 0 || self.is_round_due && !self.queue.is_empty()
     }
 
-    /// The connection's socket may be read again.
-    pub(crate) fn rearm(&mut self, id: ConnectionId) {
-        self.rearmed.push(id);
-    }
-
-    pub(crate) fn take_rearmed(&mut self, out: &mut Vec<ConnectionId>) {
-        out.append(&mut self.rearmed);
-    }
-
     /// Asserts between two turns that exactly the waiting ones of `connections` will be retried, each once.
     pub(crate) fn check<'a>(&self, connections: impl Iterator<Item = (ConnectionId, &'a Hold)>) {
         let mut listed = Vec::from_iter(self.queue.iter().chain(self.timers.values()));
         let key = |id: &ConnectionId| (id.slot, id.generation);
         listed.sort_unstable_by_key(|id| key(id));
-        assert!(listed.windows(2).all(|pair| pair[0] != pair[1]), "a connection is listed twice");
+        assert!(listed.array_windows().all(|[one, next]| one != next), "a connection is listed twice");
         let mut waiting = [0; Wait::NAMES.len()];
         for (id, hold) in connections {
             let is_listed = listed.binary_search_by_key(&key(&id), |id| key(id)).is_ok();

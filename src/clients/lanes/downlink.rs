@@ -8,13 +8,14 @@ use crate::runtime::{
 use std::sync::Arc;
 use zkfast_mutation::Mutation;
 
-/// A batch whose events did not fit into one turn, and the place at which it continues.
+/// A batch of transactions whose events did not fit into one turn, and the indices at which it continues.
 #[derive(Debug)]
 pub(crate) struct BatchRest {
     pub(crate) batch: Arc<CommitBatch>,
     pub(crate) step: usize,
     pub(crate) change: usize,
-    /// The step's events are in the backlog, and its changes from `change` on are yet to be noted.
+    /// Whether the step's events have moved to the backlog. The watched paths that its changes from `change`
+    /// on trigger are yet to be recorded.
     pub(crate) is_set_aside: bool,
 }
 
@@ -27,10 +28,13 @@ impl BatchRest {
 /// A client core's end of its lane of deliveries.
 #[derive(Debug)]
 pub(crate) struct Downlink {
-    lane: LaneReceiver<Delivery>,
-    is_lagging: bool,
-    may_delay: bool,
-    /// It precedes the lane.
+    pub(crate) lane: LaneReceiver<Delivery>,
+    /// Whether the last drain was incomplete: clients of other cores may have seen more than this core's view
+    /// shows.
+    pub(crate) is_lagging: bool,
+    /// Whether the last drain was incomplete or left a backlog. Each request tests only this flag.
+    pub(crate) may_delay: bool,
+    /// An unfinished batch. It is handled before the lane's next delivery.
     pub(crate) rest: Option<BatchRest>,
     pub(crate) backlog: EventBacklog,
 }
@@ -40,41 +44,24 @@ impl Downlink {
         Self { lane, is_lagging: false, may_delay: false, rest: None, backlog: EventBacklog::default() }
     }
 
-    pub(crate) fn pop(&self) -> Option<Delivery> {
-        self.lane.pop()
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         self.lane.is_empty() && !self.is_interrupted()
     }
 
+    /// Whether an unfinished batch or the backlog keeps the core from taking deliveries.
     pub(crate) fn is_interrupted(&self) -> bool {
-        self.rest.is_some() || self.backlog.blocks_lane()
+        self.rest.is_some() || self.backlog.blocks_lane
     }
 
-    /// Whether the lane holds all that the pipeline has delivered to any core.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.lane.is_whole()
-    }
-
-    /// The lane was drained. `was_whole` is what [`Self::is_whole`] returned before that.
-    pub(crate) fn note_drained(&mut self, was_whole: bool) {
-        self.is_lagging = !was_whole && !Mutation::BehindUnnoticed.is_on() || self.is_interrupted();
+    /// Records a drain of the lane. `was_complete` is whether the lane held, before the drain, all that the
+    /// pipeline had delivered to any core.
+    pub(crate) fn note_drained(&mut self, was_complete: bool) {
+        self.is_lagging = !was_complete && !Mutation::BehindUnnoticed.is_on() || self.is_interrupted();
         self.may_delay = self.is_lagging || !self.backlog.is_empty();
     }
 
-    /// Whether the last drain was incomplete or left a backlog. Each request tests only this flag.
-    pub(crate) fn may_delay(&self) -> bool {
-        self.may_delay
-    }
-
-    /// Whether the last drain was incomplete: clients of other cores may have seen more than this core's view shows.
-    pub(crate) fn is_lagging(&self) -> bool {
-        self.is_lagging
-    }
-
-    /// Whether a turn would change anything.
-    pub(crate) fn has_news(&self) -> bool {
+    /// Whether a turn has deliveries or a backlog to handle, or would end the lag.
+    pub(crate) fn has_work(&self) -> bool {
         !self.is_empty() || !self.backlog.is_empty() || self.is_lagging && self.lane.is_whole()
     }
 }

@@ -1,4 +1,5 @@
-//! Reports to the pipeline which sessions have sent a packet since the last sweep (row S5).
+//! Reports session touches to the pipeline: which sessions have sent a packet since the last sweep (row S5).
+//! A *sweep* is a core's periodic pass over its connections, several times per tick.
 
 use crate::{
     clients::connection::{Connection, Connections},
@@ -15,11 +16,11 @@ pub(crate) struct Liveness {
     /// The touches of those connections in `touched` that have closed since. `Submission::Gone` carries them too, but may wait in
     /// the other lane while sessions expire.
     last_touches: Vec<Touched>,
-    /// One of them must not wait for the next sweep.
+    /// Whether a touch must be sent before the next sweep.
     has_late_touch: bool,
     /// When the last sweep was, milliseconds of the server's clock.
     swept_at_ms: u64,
-    /// Idle times count from here at the earliest.
+    /// No connection's idle time begins earlier than this.
     idle_from_ms: u64,
 }
 
@@ -35,11 +36,11 @@ impl Liveness {
         }
     }
 
-    /// The connection's client is alive.
+    /// Records that the connection's client is alive.
     pub(crate) fn touch(&mut self, connection: &mut Connection, now_ms: u64) {
-        let before_ms = connection.activity.note_packet(now_ms);
-        if !connection.activity.is_touched() && connection.session != SessionId(0) {
-            connection.activity.set_touched(true);
+        let before_ms = std::mem::replace(&mut connection.activity.last_packet_ms, now_ms);
+        if !connection.activity.is_touched && connection.session != SessionId(0) {
+            connection.activity.is_touched = true;
             self.touched.push(connection.id);
             // Clients send three pings per timeout. A late one is reported at once: if this core stalled before the next
             // sweep, the session could expire while its client still trusts the reply.
@@ -50,7 +51,7 @@ impl Liveness {
 
     /// Keeps the unsent touch of a connection that has closed, and returns it.
     pub(crate) fn note_closed(&mut self, connection: &Connection) -> Option<Touched> {
-        let touch = connection.activity.is_touched().then(|| connection.touched())?;
+        let touch = connection.activity.is_touched.then(|| connection.touched())?;
         if !connection.outstanding.ends_session() {
             self.last_touches.push(Touched { is_copy: true, ..touch });
         }
@@ -59,7 +60,7 @@ impl Liveness {
 
     /// Drops the unsent touch of one connection.
     pub(crate) fn forget(&mut self, connection: &mut Connection) {
-        connection.activity.set_touched(false);
+        connection.activity.is_touched = false;
         self.touched.retain(|id| *id != connection.id);
     }
 
@@ -68,7 +69,7 @@ impl Liveness {
         self.last_touches.clear();
         for id in std::mem::take(&mut self.touched) {
             if let Some(connection) = connections.get(id) {
-                connection.activity.set_touched(false);
+                connection.activity.is_touched = false;
             }
         }
     }
@@ -84,11 +85,12 @@ impl Liveness {
     pub(crate) fn send_touches(&mut self, connections: &mut Connections) {
         while !self.touched.is_empty() && self.lane.room() > 0 {
             let rest = self.touched.len().saturating_sub(limits::TOUCHES_PER_SUBMISSION);
-            // Their connections are still named in the list, so it is not empty while there are any.
+            // The closed connections are still in `touched`, so this loop runs whenever there are last
+            // touches.
             let mut touches = std::mem::take(&mut self.last_touches);
             for id in self.touched.drain(rest..) {
                 let Some(connection) = connections.get(id) else { continue };
-                connection.activity.set_touched(false);
+                connection.activity.is_touched = false;
                 // This lane may be quicker than the one with the request. If the session had moved to another server, the
                 // pipeline would close this connection because of the touch, and closeSession would never be answered.
                 if !connection.outstanding.ends_session() {
@@ -97,7 +99,7 @@ impl Liveness {
             }
             self.lane.push(touches).expect("a slot was free, and the lane has one producer");
         }
-        // No session expires because of a touch that the lane did not take.
+        // While the lane is marked as incomplete (`owe`), the pipeline expires no session.
         self.has_late_touch = !self.touched.is_empty();
         if self.has_late_touch { self.lane.owe() } else { self.lane.pay() }
     }

@@ -4,67 +4,68 @@ use crate::runtime::{lanes::LaneSender, submission::Submission};
 use std::collections::VecDeque;
 use zkfast_config::limits;
 
-/// So many writes wake a pipeline that waits for a flush. It prepares fewer in microseconds afterwards.
+/// The number of short writes that wake a pipeline that waits for a log flush. Fewer are left for the end of
+/// the flush, because preparing them takes only microseconds.
 const WRITES_PER_WAKE: usize = 8;
+const SHORT_WRITE_BYTES: usize = 1024;
 
 /// The lane, and the submissions that did not fit into it.
 #[derive(Debug)]
 pub(crate) struct Uplink {
     lane: LaneSender<Submission>,
-    /// Not empty only while the lane is full; then no request is taken in, so this holds at most one request and
-    /// the core's own messages about its connections: bounded by their number.
+    /// Empty unless the lane is full. No request starts then, so this holds at most one request and the
+    /// core's own messages about its connections. The number of connections thus bounds it.
     overflow: VecDeque<Submission>,
     /// The pipeline has work that cannot wait for the end of a flush.
-    must_ring: bool,
-    /// Sent since the lane was last rung.
-    unrung: usize,
+    must_wake: bool,
+    /// The number of submissions since the last call of [`Self::wake_pipeline`].
+    sent_since_wake: usize,
 }
 
 impl Uplink {
-    /// Wraps a lane.
     pub(crate) fn new(lane: LaneSender<Submission>) -> Self {
-        Self { lane, overflow: VecDeque::new(), must_ring: false, unrung: 0 }
+        Self { lane, overflow: VecDeque::new(), must_wake: false, sent_since_wake: 0 }
     }
 
-    /// Sends, or keeps until a slot is free.
+    /// Sends a submission, or keeps it until the lane has a free slot.
     pub(crate) fn send(&mut self, submission: Submission) {
         if !self.overflow.is_empty() {
             return self.overflow.push_back(submission);
         }
-        self.must_ring |= !is_short_write(&submission);
+        self.must_wake |= !is_short_write(&submission);
         if let Err(submission) = self.lane.push(submission) {
             self.overflow.push_back(submission);
         }
-        self.unrung += 1;
-        if self.unrung >= limits::SUBMITS_PER_RING {
-            self.ring();
+        self.sent_since_wake += 1;
+        if self.sent_since_wake >= limits::SUBMITS_PER_RING {
+            self.wake_pipeline();
         }
     }
 
-    /// Whether a request may be taken in.
+    /// Whether the next request may start.
     pub(crate) fn has_room(&self) -> bool {
         self.overflow.is_empty()
     }
 
     /// Moves the overflow into the lane, as far as it fits.
-    pub(crate) fn pump(&mut self) {
+    pub(crate) fn flush_overflow(&mut self) {
         while let Some(submission) = self.overflow.pop_front() {
             if let Err(submission) = self.lane.push(submission) {
                 return self.overflow.push_front(submission);
             }
-            self.must_ring = true;
+            self.must_wake = true;
         }
     }
 
     /// Wakes the pipeline at the end of the turn, because it may be waiting for free slots in this core's delivery lane.
     pub(crate) fn note_free_slots(&mut self) {
-        self.must_ring = true;
+        self.must_wake = true;
     }
 
     /// Wakes the pipeline if there are new submissions. Called at the end of a turn, and periodically during a long one.
-    pub(crate) fn ring(&mut self) {
-        let has_sent = std::mem::take(&mut self.unrung) > 0;
-        if std::mem::take(&mut self.must_ring) {
+    pub(crate) fn wake_pipeline(&mut self) {
+        let has_sent = std::mem::take(&mut self.sent_since_wake) > 0;
+        if std::mem::take(&mut self.must_wake) {
             self.lane.ring();
         } else if has_sent {
             self.lane.ring_lazily(WRITES_PER_WAKE);
@@ -73,5 +74,5 @@ impl Uplink {
 }
 
 fn is_short_write(submission: &Submission) -> bool {
-    matches!(submission, Submission::Write(write) if write.body.len() <= 1024)
+    matches!(submission, Submission::Write(write) if write.body.len() <= SHORT_WRITE_BYTES)
 }

@@ -1,5 +1,8 @@
 //! One client core's access to the memory ledger: it reserves memory for large messages, and decides when a
 //! connection must be closed.
+//!
+//! ARCHITECTURE.md, "Memory", defines charge, grant, pool and review. The *balance* is the grant minus the
+//! charge of all cores. A *holder* is a connection that could be closed to free its buffers or its watches.
 
 use super::ledger::{Balance, Holding, Ledger, Shortfall};
 use crate::{
@@ -12,7 +15,7 @@ use crate::{
         facts::{Charge, CoreFacts},
     },
     metrics::CoreCounters,
-    runtime::{clock::Clock, lanes::Doorbell, memory::is_left_to_host},
+    runtime::{clock::Clock, memory::is_left_to_host},
 };
 use std::{
     cell::Cell,
@@ -20,26 +23,26 @@ use std::{
 };
 use zkfast_config::{MemoryBudget, limits};
 
-/// While output that cannot wait fills the memory, a client that has moved no byte for so many milliseconds
-/// is closed.
+/// A client that has transferred no byte for this long is closed while unpostponable output, such as events,
+/// fills the memory.
 const STALL_MS: u64 = 1000;
 
-/// The same while borrowed memory only keeps the tree from growing. A refused write comes before a closed
+/// The same while borrowed memory only keeps the tree from growing. Refusing a write is better than closing a
 /// connection, so this is longer than the pause of a garbage collector.
 const GROWTH_STALL_MS: u64 = 10_000;
 
 /// A core reports its charge when that has changed by 64 KiB, so short requests access no shared counter.
 #[inline(always)]
-fn chunk_bytes() -> usize {
+fn report_step_bytes() -> usize {
     4 * bounds::large_message_bytes()
 }
 
 /// A wait is overdue after 1/3 of the session timeout. Clients disconnect after 2/3.
-fn patience_ms(connection: &Connection) -> u64 {
+fn wait_ms_max(connection: &Connection) -> u64 {
     u64::from(connection.timeout_ms.unsigned_abs()) / 3
 }
 
-/// All sizes are bytes.
+/// One core's account. All sizes are bytes.
 pub(crate) struct MemoryAccount {
     ledger: Arc<Ledger>,
     core: usize,
@@ -50,18 +53,19 @@ pub(crate) struct MemoryAccount {
     reported: Cell<Charge>,
     /// As of the last report.
     balance: Cell<Balance>,
+    /// The value of [`Self::pause_bytes`].
     pause: Cell<usize>,
-    /// Of the connections that have waited since the last retries began, and as last reported.
+    /// The memory that the connections need which have waited since the last retries began.
     shortfall: Cell<Shortfall>,
     reported_shortfall: Cell<Shortfall>,
-    /// Traffic and growth that are allowed before the next review. Any byte that is sent or received may stay
-    /// in a buffer.
+    /// The bytes of traffic and growth that are left until the next review. Any byte that is sent or received
+    /// may stay in a buffer.
     until_review: Cell<isize>,
     /// Whether a watch was set since the last review, other than by a setWatches.
     has_new_watch: Cell<bool>,
     /// The last `sheds_watches_ms` of the pipeline on which this core has acted.
     shed_ms: Cell<u64>,
-    narrows_sockets: Cell<bool>,
+    limits_send_buffers: Cell<bool>,
     next_warning_ms: Cell<u64>,
 }
 
@@ -88,7 +92,7 @@ impl MemoryAccount {
             until_review: 0.into(),
             has_new_watch: false.into(),
             shed_ms: 0.into(),
-            narrows_sockets: false.into(),
+            limits_send_buffers: false.into(),
             next_warning_ms: 0.into(),
         }
     }
@@ -99,14 +103,9 @@ impl MemoryAccount {
         self.request_review();
     }
 
-    /// Lets other cores wake this one when it has the largest holder.
-    pub(crate) fn set_bell(&self, bell: Doorbell) {
-        self.ledger.set_bell(self.core, bell);
-    }
-
     // The charge
 
-    /// The facts that this core writes.
+    /// The numbers that this core publishes for the server's memory decisions.
     pub(crate) fn facts(&self) -> &CoreFacts {
         &self.ledger.facts.cores[self.core]
     }
@@ -115,11 +114,12 @@ impl MemoryAccount {
     #[inline]
     pub(crate) fn set_charge(&self, charge: Charge) {
         self.charge.set(charge);
-        if charge.total().abs_diff(self.reported.get().total()) >= chunk_bytes() {
+        if charge.total().abs_diff(self.reported.get().total()) >= report_step_bytes() {
             self.report();
         }
     }
 
+    /// Publishes the core's charge, and updates the balance and the limits that follow from it.
     #[cold]
     pub(crate) fn report(&self) {
         let charge = self.charge.get();
@@ -136,13 +136,10 @@ impl MemoryAccount {
         self.pause.set(part.max(least).min(bounds::unread_reply_bytes()));
         // Other cores can reuse freed memory only after a review has returned it to the kernel.
         self.note_traffic(charge.total().abs_diff(before.total()));
-        let has_outgrown =
+        let has_unfit_watch =
             balance.watch_room < 0 && charge.watches > before.watches && self.has_new_watch.get();
-        self.until_review.set(self.until_review.get().min(if has_outgrown {
-            0
-        } else {
-            self.review_interval_bytes()
-        }));
+        let interval_bytes = if has_unfit_watch { 0 } else { self.review_interval_bytes() };
+        self.until_review.update(|left| left.min(interval_bytes));
     }
 
     pub(crate) fn note_accepted(&self) {
@@ -154,14 +151,14 @@ impl MemoryAccount {
         self.facts().connections.set(self.facts().connections.get() - 1);
     }
 
-    /// An upper estimate. Connections are spread evenly over the cores.
+    /// An upper estimate of the server's connections, which are spread evenly over the cores.
     fn all_connections(&self) -> usize {
         self.facts().connections.get().max(1) as usize * self.ledger.core_count()
     }
 
     // Limits that follow from the free memory
 
-    /// Whether the pool is empty.
+    /// Whether the buffers exceed their grant.
     #[inline]
     pub(crate) fn is_low(&self) -> bool {
         self.balance.get().free < 0
@@ -173,7 +170,7 @@ impl MemoryAccount {
         self.balance.get().is_braking
     }
 
-    /// See [`Ledger::is_crowded`].
+    /// Whether memory is too short for more connections.
     pub(crate) fn is_crowded(&self) -> bool {
         self.ledger.is_crowded(self.budget)
     }
@@ -192,7 +189,7 @@ impl MemoryAccount {
         self.balance.get().grant.buffers_max as usize
     }
 
-    /// Whether the reply to a batch fits once the other buffers are free.
+    /// Whether the reply to a multiRead fits once the other buffers are free.
     pub(crate) fn can_hold_reply(&self, bytes: usize) -> bool {
         self.is_within(bytes, || self.capacity_bytes())
     }
@@ -202,7 +199,8 @@ impl MemoryAccount {
         self.is_within(bytes, || self.capacity_bytes().max(self.balance.get().watch_room.max(0) as usize))
     }
 
-    /// A refusal is final, so it needs a new balance: other threads may have freed memory since the last one.
+    /// Whether `bytes` are within `limit`. A refusal is final, so the balance is renewed before one: other
+    /// threads may have freed memory.
     fn is_within(&self, bytes: usize, limit: impl Fn() -> usize) -> bool {
         if bytes > limit() {
             self.report();
@@ -216,8 +214,8 @@ impl MemoryAccount {
         (self.balance.get().free.max(0) as usize).saturating_sub(self.granted_bytes() / 4)
     }
 
-    /// The most replies that a connection may have unread or reserved when a write passes its reads. An equal
-    /// part alone would let many idle connections take group commit from a busy one.
+    /// The most replies that a connection may have unread or reserved when a write passes its reads. With
+    /// only an equal part, many idle connections would cost a busy one its group commit.
     pub(crate) fn reserved_bytes_max(&self) -> usize {
         (self.spare_bytes() / 16).max(self.pause.get()).min(bounds::reserved_bytes())
     }
@@ -237,8 +235,8 @@ impl MemoryAccount {
 
     /// Whether the kernel's send buffers must stay small. They grow by themselves, so this begins before the
     /// pool is empty.
-    pub(crate) fn narrows_sockets(&self) -> bool {
-        self.narrows_sockets.get()
+    pub(crate) fn limits_send_buffers(&self) -> bool {
+        self.limits_send_buffers.get()
     }
 
     /// The memory for a listing of watches or ephemerals. A short one always fits. A listing cannot wait, so
@@ -265,9 +263,9 @@ impl MemoryAccount {
         self.ledger.facts.pipeline.server.get()
     }
 
-    /// Whether streams must drop their views, so that no write is refused for their old versions. `before` is
-    /// [`Self::server_bytes`] without those. A stream that retains little stays, because a full tree must
-    /// be listed to be cleaned.
+    /// Whether the lists that are sent in pieces must be cancelled, so that the old versions which they
+    /// retain cause no refused write. `before` is [`Self::server_bytes`] without those versions. Lists that
+    /// retain little go on, because an operator must list a full tree to clean it up.
     pub(crate) fn must_drop_views(&self, before: u64) -> bool {
         let has_grown = self.server_bytes().saturating_sub(before) > self.pool_bytes() as u64 / 4;
         has_grown && self.ledger.balance(self.budget).grant.old_versions == 0 || self.unused_bytes() < 0
@@ -306,16 +304,18 @@ impl MemoryAccount {
         }
         // A socket usually takes a short reply at once, so that need not wait behind the long ones.
         let is_short = bytes < bounds::gather_bytes() && connection.output.is_empty();
-        let kept = if is_short { -(self.pool_bytes() as isize) / 4 } else { self.awaited_bytes(connection) };
-        self.add(connection, more, |balance| balance.reply_room - kept)
+        let left_for_others =
+            if is_short { -(self.pool_bytes() as isize) / 4 } else { self.awaited_bytes(connection) };
+        self.add(connection, more, |balance| balance.reply_room - left_for_others)
     }
 
     /// As [`Self::reserve_reply`], for input.
     #[cold]
     pub(crate) fn reserve_input(&self, connection: &mut Connection, bytes: usize) -> Result<(), Wait> {
         let more = Charge { input: bytes, ..Charge::default() };
-        let kept = self.awaited_bytes(connection);
-        if bytes < bounds::large_message_bytes() || self.add(connection, more, |balance| balance.free - kept)
+        let left_for_others = self.awaited_bytes(connection);
+        if bytes < bounds::large_message_bytes()
+            || self.add(connection, more, |balance| balance.free - left_for_others)
         {
             return Ok(());
         }
@@ -323,7 +323,7 @@ impl MemoryAccount {
     }
 
     /// The memory that the connection must leave for the replies that have waited longer. Those of other
-    /// cores count only for a newcomer, or two cores would wait for each other.
+    /// cores count only for a connection that is not waiting yet, or two cores would wait for each other.
     fn awaited_bytes(&self, connection: &Connection) -> isize {
         let own = self.shortfall.get().reply_bytes;
         let all =
@@ -336,10 +336,10 @@ impl MemoryAccount {
         let before = self.charge.get();
         let may_fit = || room(self.balance.get()) >= more.total() as isize;
         // Retries use the report of `begin_retries`.
-        if (more.total() >= chunk_bytes() || !may_fit()) && connection.hold.wanted_bytes() == 0 {
+        if (more.total() >= report_step_bytes() || !may_fit()) && connection.hold.wanted_bytes() == 0 {
             self.report();
         }
-        // Other cores would take a charge that cannot fit for an overdraft.
+        // Do not charge bytes that cannot fit: other cores would see them as an overdraft.
         if !may_fit() {
             return false;
         }
@@ -357,12 +357,12 @@ impl MemoryAccount {
     /// has read all earlier output.
     pub(crate) fn note_waiting(&self, connection: &mut Connection, bytes: usize, reason: Wait) -> Wait {
         self.warn();
-        let is_blameless = connection.output.is_empty() && connection.timeout_ms > 0;
-        let patience_ms = patience_ms(connection);
-        connection.hold.want_memory(bytes, is_blameless.then_some(self.clock.now_ms() + patience_ms));
-        if is_blameless {
+        let has_read_all = connection.output.is_empty() && connection.timeout_ms > 0;
+        let wait_ms_max = wait_ms_max(connection);
+        connection.hold.want_memory(bytes, has_read_all.then_some(self.clock.now_ms() + wait_ms_max));
+        if has_read_all {
             let earlier = self.shortfall.get();
-            let overdue_after_ms = self.is_overdue(connection).then_some(patience_ms);
+            let overdue_after_ms = self.is_overdue(connection).then_some(wait_ms_max);
             self.shortfall.set(Shortfall {
                 bytes: earlier.bytes + bytes,
                 reply_bytes: earlier.reply_bytes + if reason == Wait::ReplyMemory { bytes } else { 0 },
@@ -433,7 +433,7 @@ impl MemoryAccount {
     /// Counts bytes that may have changed the size of a buffer that only a review measures.
     #[inline]
     pub(crate) fn note_traffic(&self, bytes: usize) {
-        self.until_review.set(self.until_review.get() - bytes as isize);
+        self.until_review.update(|left| left - bytes as isize);
     }
 
     #[inline]
@@ -452,19 +452,19 @@ impl MemoryAccount {
 
     /// Requests a review if the tree has grown into the memory of watches. Called once a turn.
     #[inline]
-    pub(crate) fn watch_tree(&self) {
+    pub(crate) fn check_tree_growth(&self) {
         let at_ms = self.ledger.facts.pipeline.sheds_watches_ms.get();
         if at_ms > 0 && self.shed_ms.replace(at_ms) != at_ms {
             self.request_review();
         }
     }
 
-    /// Takes the measurements of a review, after the charge is set. `in_transit` are this core's bytes in
-    /// sockets and requests. Sockets are narrowed if twice as many more would not fit.
+    /// Records the result of a review, after the charge is set. `in_transit` are this core's bytes in sockets
+    /// and requests. Send buffers are kept small if twice as many more bytes would not fit.
     pub(crate) fn note_review(&self, in_transit: usize) {
         self.report();
         let balance = self.balance.get();
-        self.narrows_sockets.set((2 * in_transit * self.ledger.core_count()) as isize > balance.free);
+        self.limits_send_buffers.set((2 * in_transit * self.ledger.core_count()) as isize > balance.free);
         if self.has_new_watch.take() || balance.watch_room >= 0 {
             self.ledger.has_unfit_watch.store(balance.watch_room < 0, SeqCst);
         }
@@ -477,9 +477,9 @@ impl MemoryAccount {
                 || self.ledger.facts.pipeline.sheds_watches_ms.get() > 0)
     }
 
-    /// Set if a client that does not keep up must be closed: the milliseconds for which it must have been
-    /// stalled. The first row that applies decides. Most count only at a sweep, so that the clients that were
-    /// served after the last one have had time to read.
+    /// For how many milliseconds a slow client must have stalled to be closed now. `None` if none is closed.
+    /// The first row that applies decides. Most rows apply only at the periodic sweep, so that the clients
+    /// that were served after the last sweep have had time to read.
     pub(crate) fn fatal_stall_ms(&self, is_sweep: bool) -> Option<u64> {
         let (balance, pool) = (self.balance.get(), self.pool_bytes() as isize);
         match () {
@@ -504,8 +504,9 @@ impl MemoryAccount {
         self.balance.get().overdraft > self.overdraft_max()
     }
 
-    /// See [`Ledger::is_largest`]. The core that has a larger one may not be running, so a very large holder
-    /// does not wait for it.
+    /// Whether this core may close a holder of `bytes`, because it is about the server's largest. The core
+    /// that has a larger one may be stalled, so in an emergency a holder above the pool's size is closed
+    /// regardless.
     pub(crate) fn is_largest(&self, holding: Holding, bytes: usize) -> bool {
         let pool = self.pool_bytes();
         let is_urgent = match holding {
@@ -524,6 +525,7 @@ impl MemoryAccount {
         self.until_review.set(self.review_interval_bytes());
     }
 
+    /// Logs the shortage, at most once in 60 s.
     fn warn(&self) {
         if self.clock.now_ms() >= self.next_warning_ms.get() {
             self.next_warning_ms.set(self.clock.now_ms() + 60_000);

@@ -1,8 +1,8 @@
 //! Measures a client core's connections, and closes some if they exceed the grant (row R9).
 //!
-//! The two reasons do not mix. A lack of buffers closes only clients that do not keep up, whatever they
-//! watch. A watch that does not fit closes only the largest holders of watches. So does a tree that grows
-//! into their memory, because the leader does not obey this server's limit.
+//! There are two separate reasons. If buffers lack memory, only slow clients are closed, however many watches
+//! they have. If a new watch does not fit, only the connections with the most watches are closed. The same
+//! happens if the tree grows into the watches' memory, because the leader does not obey this server's limit.
 
 use super::ledger::{FREE_WATCH_BYTES, Holding, SocketMemory};
 use crate::{
@@ -15,14 +15,15 @@ use crate::{
     runtime::reply_address::ConnectionId,
 };
 
-/// The table space of this many watches is worth waiting for: only a later review frees it.
+/// After closing a connection with this many watches, no other is closed until a later review has freed their
+/// part of the table.
 const MANY_WATCHES: usize = 1024;
 
 /// A connection that could be closed.
 #[derive(Clone, Copy)]
 struct Holder {
     id: ConnectionId,
-    /// Its buffers or its watches.
+    /// The size of its buffers or of its watches.
     bytes: usize,
     /// For how long its client has left output unread, or a request unfinished.
     stalled_ms: u64,
@@ -37,8 +38,8 @@ fn last_bytes(holders: &[Holder]) -> usize {
 /// The result of measuring all connections.
 #[derive(Default)]
 struct Holders {
-    /// The connections whose clients do not keep up.
-    behind: Vec<Holder>,
+    /// The connections whose clients are slow to read or send.
+    stalled: Vec<Holder>,
     watchers: Vec<Holder>,
 }
 
@@ -46,17 +47,17 @@ struct Holders {
 /// socket.
 fn stalled_since_ms(connection: &Connection, is_full: bool) -> Option<u64> {
     if is_full && !connection.output.is_empty() {
-        return Some(connection.activity.last_io_ms());
+        return Some(connection.activity.last_io_ms);
     }
     let awaits_rest = connection.hold.large_frame_bytes().is_some() && connection.wants_input();
     awaits_rest.then(|| connection.activity.last_active_ms())
 }
 
 impl Core {
-    /// Updates the core's charge. `unsealed_bytes` are new output that is in no block yet.
+    /// Updates the core's charge. `tail_bytes` are new output that is in no block yet.
     #[inline]
-    pub(crate) fn update_charge(&self, unsealed_bytes: usize) {
-        let replies = self.replies.blocks().used_bytes() + self.load.reserved_bytes() + unsealed_bytes;
+    pub(crate) fn update_charge(&self, tail_bytes: usize) {
+        let replies = self.replies.blocks().used_bytes() + self.load.reserved_bytes() + tail_bytes;
         self.context.memory.set_charge(Charge {
             input: self.measured.input + self.load.input_bytes() + self.load.requests() * REQUEST_BYTES,
             output: self.measured.output + replies,
@@ -75,12 +76,12 @@ impl Core {
         let is_freeing = self.compact_watches();
         // A cached block leaves the ledger with its last user, and other cores then take its memory.
         self.replies.trim_caches();
-        let Holders { behind, watchers } = self.measure(measure_socket);
+        let Holders { stalled, watchers } = self.measure(measure_socket);
         if !is_freeing {
             self.context.memory.set_freeing(false);
         }
         let mut evicted = Vec::new();
-        self.evict_stalled(behind, is_sweep, &mut evicted);
+        self.evict_stalled(stalled, is_sweep, &mut evicted);
         self.evict_watchers(watchers, &mut evicted);
         self.context.memory.end_review();
         evicted
@@ -100,19 +101,15 @@ impl Core {
             let (id, socket) = (connection.id, measure_socket(connection.id));
             let measured = Charge {
                 input: socket.input_bytes + connection.buffered_bytes(),
-                output: socket.output_bytes + connection.output.tail_bytes(),
+                output: socket.output_bytes + connection.output.tail.capacity(),
                 watches: if connection.is_secure { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES },
             };
             sum = sum.plus(measured);
             if let Some(since_ms) = stalled_since_ms(connection, socket.is_full) {
                 let held = connection.request_bytes() + connection.output.held_bytes(self.replies.blocks());
                 let bytes = measured.input + measured.output + held;
-                holders.behind.push(Holder {
-                    id,
-                    bytes,
-                    stalled_ms: now_ms.saturating_sub(since_ms),
-                    measured,
-                });
+                let stalled_ms = now_ms.saturating_sub(since_ms);
+                holders.stalled.push(Holder { id, bytes, stalled_ms, measured });
             }
             let bytes = self.watches.table().bytes_of(id.slot);
             if bytes > FREE_WATCH_BYTES {
@@ -124,13 +121,13 @@ impl Core {
         self.context.memory.facts().sockets.set(buffered_bytes as u64);
         counters.watch_memory_bytes.set(self.watches.bytes() as u64);
         self.replies.note_freed(self.watches.take_freed_bytes());
-        self.measured = Charge { output: sum.output + self.downlink.backlog.copied_bytes(), ..sum };
+        self.measured = Charge { output: sum.output + self.downlink.backlog.copied_bytes, ..sum };
         self.update_charge(0);
         self.context.memory.note_review(buffered_bytes + self.load.bytes());
         holders
     }
 
-    /// Closes clients that do not keep up, the largest of the server first.
+    /// Closes slow clients, beginning with the one that has the largest buffers in the server.
     fn evict_stalled(&mut self, mut holders: Vec<Holder>, is_sweep: bool, evicted: &mut Vec<ConnectionId>) {
         holders.sort_unstable_by_key(|holder| holder.bytes);
         while let Some(stall_ms) = self.context.memory.fatal_stall_ms(is_sweep) {
@@ -160,7 +157,8 @@ impl Core {
             is_settled = self.evict(&holder, Holding::Watches);
             evicted.push(holder.id);
         }
-        // Other cores must not take their own holders for the largest meanwhile.
+        // Until this core's watches are freed, report a maximal holder, so that no other core closes one of
+        // its own.
         let largest = if is_settled {
             holders.iter().map(|holder| holder.bytes).max().unwrap_or(0)
         } else {

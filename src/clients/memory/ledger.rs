@@ -1,5 +1,6 @@
-//! What the client cores share about memory: their charge against the [grant](crate::memory::grant), the
-//! needs of their waiting connections, and their largest holders (row R9).
+//! The memory accounts that all client cores share (row R9): their charge against the
+//! [grant](crate::memory::grant), the needs of their waiting connections, and their largest holders. A
+//! *holder* is a connection that could be closed to free its buffers or its watches.
 
 use crate::{
     clients::connection::CONNECTION_BYTES,
@@ -18,7 +19,7 @@ use zkfast_config::MemoryBudget;
 /// A connection's first watches always fit. Closing it would free too little.
 pub(crate) const FREE_WATCH_BYTES: usize = 4 << 10;
 
-/// The memory that waiting connections need, in bytes. Those whose clients have unread output do not count.
+/// The bytes of memory that waiting connections need. Connections with unread output do not count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Shortfall {
     pub(super) bytes: usize,
@@ -48,6 +49,7 @@ pub(crate) enum Holding {
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct CoreEntry {
+    /// The first three fields are the core's [`Shortfall`].
     wanted: AtomicUsize,
     wanted_for_replies: AtomicUsize,
     /// 0 if no wait is overdue.
@@ -55,7 +57,7 @@ struct CoreEntry {
     /// For each [`Holding`]: the size of the core's largest holder at the last review.
     largest: [AtomicUsize; 2],
     is_review_requested: AtomicBool,
-    bell: OnceLock<Doorbell>,
+    doorbell: OnceLock<Doorbell>,
 }
 
 /// The grant minus the charge of all cores, at one moment. All sizes are bytes, and a negative room is
@@ -65,7 +67,8 @@ pub(super) struct Balance {
     pub(super) grant: Grant,
     /// The room for buffers.
     pub(super) free: isize,
-    /// The room for replies. Input cannot take the pool from them, because it may be freed only after them.
+    /// The room for replies. Input does not reduce their share of the pool, because it may be freed only
+    /// after the replies are sent.
     pub(super) reply_room: isize,
     /// By how much output that cannot wait, such as events, exceeds its grant.
     pub(super) overdraft: isize,
@@ -81,7 +84,7 @@ pub(super) struct Balance {
 pub(crate) struct Ledger {
     pub(super) facts: Arc<SharedFacts>,
     entries: Box<[CoreEntry]>,
-    /// A new watch has not fitted, and no holder has made room yet.
+    /// Whether a new watch did not fit, and no connection has been closed to make room yet.
     pub(super) has_unfit_watch: AtomicBool,
 }
 
@@ -96,8 +99,9 @@ impl Ledger {
         self.entries.len()
     }
 
-    /// Whether there is no room for more connections. They stop earlier than watches, so that they close no
-    /// watcher. Watches cannot keep the first few hundred out.
+    /// Whether memory is too short for more connections. They are refused before the watches' memory is full,
+    /// so that a new connection never closes a watcher. Watches cannot keep out the first few hundred
+    /// connections.
     pub(crate) fn is_crowded(&self, budget: MemoryBudget) -> bool {
         let connections: u64 = self.facts.cores.iter().map(|core| core.connections.get()).sum();
         connections as usize * CONNECTION_BYTES > budget.pool_bytes() / 2
@@ -149,16 +153,17 @@ impl Ledger {
         entry.overdue_after_ms.store(shortfall.overdue_after_ms.unwrap_or(0), SeqCst);
     }
 
-    pub(super) fn set_bell(&self, core: usize, bell: Doorbell) {
-        self.entries[core].bell.get_or_init(|| bell);
+    /// Lets other cores wake `core` when it has the largest holder.
+    pub(crate) fn set_doorbell(&self, core: usize, doorbell: Doorbell) {
+        self.entries[core].doorbell.get_or_init(|| doorbell);
     }
 
     pub(super) fn set_largest(&self, core: usize, holding: Holding, bytes: usize) {
         self.entries[core].largest[holding as usize].store(bytes, SeqCst);
     }
 
-    /// Whether a holder of this size is about the largest of the server. If not, wakes the core that has
-    /// the largest.
+    /// Whether a holder of this size has at least 7/8 of the server's largest. If not, wakes the core that
+    /// has the largest.
     pub(super) fn is_largest(&self, core: usize, holding: Holding, bytes: usize) -> bool {
         self.set_largest(core, holding, bytes);
         let largest = |entry: &CoreEntry| entry.largest[holding as usize].load(SeqCst);
@@ -167,7 +172,7 @@ impl Ledger {
             return true;
         }
         top.is_review_requested.store(true, SeqCst);
-        top.bell.get().inspect(|bell| bell.ring_always());
+        top.doorbell.get().inspect(|doorbell| doorbell.ring_always());
         false
     }
 

@@ -1,4 +1,5 @@
-//! A core's charge against the [grant](crate::memory::grant). `eviction` closes connections beyond it.
+//! Counts the memory of a core's connections against the [grant](crate::memory::grant). `eviction` closes
+//! connections if they exceed it.
 
 pub(super) mod account;
 mod eviction;

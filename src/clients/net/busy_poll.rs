@@ -8,9 +8,11 @@ use crate::runtime::expectation::Expectation;
 /// The recent waits of a client core.
 #[derive(Debug, Default)]
 pub(crate) struct BusyPoller {
-    /// Waits for the client and waits for the pipeline. They are separate because a client may be fast while the disk is slow.
+    /// The history of the waits for the client (index 0) and for the pipeline (index 1). They are separate
+    /// because a client may be fast while the disk is slow.
     expectations: [Expectation; 2],
-    /// Epoll last reported the same single connection twice, and since then only the reply to its request.
+    /// Whether epoll has reported the same single connection twice in a row. The wake-up for its reply keeps
+    /// this set.
     pub(crate) has_single_client: bool,
     /// The epoll data of the connection that was last reported alone.
     last_alone: u64,
@@ -22,8 +24,9 @@ impl BusyPoller {
         self.has_single_client && self.expectation(requests).is_soon()
     }
 
-    /// Epoll has reported only this connection. Returns whether it was the same one last time: at a moderate load, the requests of
-    /// many clients also arrive one at a time, and polling between them would use the whole CPU.
+    /// Records that epoll has reported only this connection. Returns whether it was the same one last time.
+    /// At a moderate load, the requests of many clients also arrive one at a time, and polling between them
+    /// would use the whole CPU.
     pub(crate) const fn is_alone_again(&mut self, connection: u64) -> bool {
         std::mem::replace(&mut self.last_alone, connection) == connection
     }

@@ -3,7 +3,7 @@
 use crate::runtime::inquiry::Inquiry;
 use crossbeam::queue::ArrayQueue;
 use std::{
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -13,17 +13,16 @@ use zkfast_config::limits;
 use zkfast_tls::Stream;
 use zkfast_wire::Id;
 
-/// A connection that was accepted, and is counted.
+/// An accepted connection. It counts against the connection limits already.
 #[derive(Debug)]
 pub(crate) struct Accepted {
     pub(crate) stream: Stream,
     pub(crate) peer: SocketAddr,
-    pub(crate) host: IpAddr,
     /// The identities from its certificate.
-    pub(crate) proved: Vec<Id<'static>>,
+    pub(crate) identities: Vec<Id<'static>>,
 }
 
-/// Where a client core finds its new connections.
+/// The queues from which a client core takes new connections and inquiries.
 #[derive(Clone, Debug)]
 pub struct ClientInbox(pub(crate) Arc<InboxQueues>);
 
@@ -32,11 +31,12 @@ pub(crate) struct InboxQueues {
     pub(crate) waiting: ArrayQueue<Accepted>,
     /// Requests from other threads, such as the AdminServer's.
     inquiries: ArrayQueue<Inquiry>,
-    /// The core has stopped taking connections. It clears this flag when it runs again.
+    /// Set by the accept thread if the core has stopped taking connections. The core clears it when it runs
+    /// again.
     pub(crate) is_stalled: AtomicBool,
 }
 
-/// Inquiries that wait for a core at once.
+/// The most inquiries that wait for one core.
 const INQUIRIES_MAX: usize = 16;
 
 impl Default for ClientInbox {
@@ -55,7 +55,7 @@ impl ClientInbox {
     }
 
     /// Submits a request for all cores through this one. Returns false if the core is stalled or its inbox is
-    /// full. The caller rings the core afterwards.
+    /// full. The caller wakes the core afterwards.
     pub fn inquire(&self, inquiry: &Inquiry) -> bool {
         !self.0.is_stalled.load(Relaxed) && self.0.inquiries.push(inquiry.clone()).is_ok()
     }

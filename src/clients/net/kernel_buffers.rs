@@ -9,8 +9,9 @@
 use socket2::SockRef;
 use std::os::fd::{AsFd, AsRawFd};
 
-/// Linux's default receive buffer, and the smallest that a listener gives its sockets.
+/// Linux's default receive buffer.
 pub(crate) const INPUT_BYTES_DEFAULT: usize = 128 << 10;
+/// The smallest receive buffer that a listener gives its sockets.
 const INPUT_BYTES_MIN: usize = 32 << 10;
 
 /// The largest receive buffer that a process can set, unless `net.core.rmem_max` was changed.
@@ -31,8 +32,8 @@ pub(crate) struct KernelBuffers {
     pub(crate) input_max: usize,
 }
 
-/// `SO_MEMINFO`. `None` where the kernel lacks it, as some sandboxes do.
-pub(crate) fn of(socket: impl AsFd) -> Option<KernelBuffers> {
+/// Reads `SO_MEMINFO`. `None` where the kernel lacks it, as in some sandboxes.
+pub(crate) fn measure(socket: impl AsFd) -> Option<KernelBuffers> {
     let mut values = [0_u32; libc::SK_MEMINFO_WMEM_QUEUED as usize + 1];
     let mut length = size_of_val(&values) as libc::socklen_t;
     let socket = socket.as_fd().as_raw_fd();
@@ -60,7 +61,8 @@ fn set_option(socket: impl AsFd, level: libc::c_int, name: libc::c_int, value: l
     unsafe { libc::setsockopt(socket, level, name, (&raw const value).cast(), length) == 0 }
 }
 
-/// Keeps the kernel from enlarging the receive buffer, or lets it again. Returns whether the kernel can.
+/// Disables or enables the kernel's automatic growth of the receive buffer. Returns whether the kernel
+/// supports that.
 pub(crate) fn lock_input(socket: impl AsFd, is_locked: bool) -> bool {
     set_option(socket, libc::SOL_SOCKET, SO_BUF_LOCK, if is_locked { SOCK_RCVBUF_LOCK } else { 0 })
 }
@@ -71,7 +73,7 @@ pub(crate) fn set_input(socket: impl AsFd, bytes: usize) {
     let _ = SockRef::from(&socket).set_recv_buffer_size(bytes / 2);
 }
 
-/// The same for a larger buffer than the socket has, which its window may then use.
+/// As [`set_input`], for a larger buffer than the socket has. Also lets the TCP window use it.
 pub(crate) fn enlarge_input(socket: impl AsFd, bytes: usize) {
     set_input(&socket, bytes);
     set_option(
@@ -82,7 +84,7 @@ pub(crate) fn enlarge_input(socket: impl AsFd, bytes: usize) {
     );
 }
 
-/// The first receive buffer for a socket that has about `bytes` to spare. There are only three sizes.
+/// The first receive buffer for a socket that has about `bytes` to spare. It has 32, 64 or 128 KiB.
 pub(crate) fn first_input_bytes(bytes: usize) -> usize {
     1 << bytes.clamp(INPUT_BYTES_MIN, INPUT_BYTES_DEFAULT).ilog2()
 }

@@ -18,11 +18,12 @@ use std::collections::VecDeque;
 /// The longest delay of a reply, nanoseconds: about two log flushes under load. A slow disk does not extend it.
 const LINGER_NS_MAX: u64 = 2_000_000;
 
-/// Unanswered requests of other connections that make a core crowded: at 1 ms each, those of 250,000 writes a second.
+/// Replies linger only if the core's other connections have this many unanswered requests. At a latency of 1
+/// ms, that is a rate of 250,000 writes a second.
 pub(crate) const CROWD_REQUESTS: usize = 256;
 
 /// Output of this size is sent at once.
-const WORTH_BYTES: usize = 8 << 10;
+const SEND_AT_ONCE_BYTES: usize = 8 << 10;
 
 /// Whether a connection's output should wait for the replies to its outstanding requests.
 #[inline]
@@ -33,16 +34,16 @@ pub(crate) fn may_linger(connections: &mut Connections, load: &Load, id: Connect
             connection.phase() == Phase::Serving
                 && !connection.outstanding.is_empty()
                 && requests - connection.outstanding.len() >= CROWD_REQUESTS
-                && !connection.output.has_event()
+                && !connection.output.has_event
                 && !connection.hold.is_waiting()
-                && (1..WORTH_BYTES).contains(&connection.output.len())
+                && (1..SEND_AT_ONCE_BYTES).contains(&connection.output.len())
         })
 }
 
-/// Connections whose answers linger. Pure: it is given the time.
+/// The connections whose replies are being delayed. It reads no clock.
 #[derive(Debug, Default)]
 pub(crate) struct Lingering {
-    /// By slot: when its answers are due, nanoseconds; 0 if none linger.
+    /// For each connection slot, when its replies are due. 0 if none are delayed.
     due_ns: Vec<u64>,
     /// Oldest first. Includes stale entries, at most one for each send in the last [`LINGER_NS_MAX`].
     queue: VecDeque<(ConnectionId, u64)>,
@@ -91,7 +92,8 @@ mod tests {
         ConnectionId { core: 0, slot, generation: 0 }
     }
 
-    /// Danger: a connection that is given one answer after the other is never sent any; or the core wakes for what has left.
+    /// Danger: each new reply extends the delay, so that none is sent; or the core wakes for replies that
+    /// were sent.
     #[test]
     fn oldest_reply_sets_deadline() {
         let mut lingering = Lingering::default();

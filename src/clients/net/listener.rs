@@ -1,12 +1,12 @@
 //! Accepts connections on a client port and enforces the connection limits (rows R3, R4, R6, C30).
 //!
-//! `accept` decides on which thread this runs.
+//! The accept thread runs this, or else the only client core (`accept/mod.rs`).
 
 use super::kernel_buffers;
 use crate::{
     clients::{
         CoreConfig, SharedCoreState,
-        connection::close::{self, Disconnect, Line},
+        connection::close::{self, Disconnect, LogLine},
         context::reporting::log_throttle::LogThrottle,
     },
     metrics::CoreCounters,
@@ -18,7 +18,7 @@ use rustix::{
 };
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, SocketAddr, TcpListener},
+    net::{SocketAddr, TcpListener},
     os::fd::{AsRawFd, OwnedFd, RawFd},
     sync::Arc,
     time::Duration,
@@ -27,24 +27,19 @@ use std::{
 /// How long accepting pauses after an error such as "too many open files" (R6), and while all inboxes are full, milliseconds.
 pub(crate) const ACCEPT_PAUSE_MS: u64 = 10;
 
-/// A connection that was accepted, and is counted.
-pub(crate) struct NewSocket {
-    pub(crate) socket: OwnedFd,
-    pub(crate) peer: SocketAddr,
-    pub(crate) host: IpAddr,
-}
-
 /// The result of one call to accept.
 pub(crate) enum AcceptOutcome {
-    New(NewSocket),
-    /// A client that has gone again, or was refused; there may be others.
+    /// An accepted socket and its peer. The connection counts against the limits already.
+    New(OwnedFd, SocketAddr),
+    /// The client has disconnected already, or was refused. Others may be waiting.
     Gone,
+    /// No connection is waiting.
     Empty,
     /// Accepting fails for now, and is retried after [`ACCEPT_PAUSE_MS`].
     Failed,
 }
 
-/// Accepts connections. A server has one, for its counters have one writer.
+/// Accepts connections. A server has only one acceptor, because its counters allow only one writer.
 #[derive(Debug)]
 pub(crate) struct ClientAcceptor {
     pub(crate) config: CoreConfig,
@@ -60,14 +55,10 @@ pub(crate) struct ClientAcceptor {
 
 impl ClientAcceptor {
     /// `counters` are written by no other thread.
-    pub(crate) fn new(
-        config: impl Into<CoreConfig>,
-        shared: Arc<SharedCoreState>,
-        counters: Arc<CoreCounters>,
-    ) -> Self {
+    pub(crate) fn new(config: CoreConfig, shared: Arc<SharedCoreState>, counters: Arc<CoreCounters>) -> Self {
         counters.disconnects.set_names(Disconnect::NAMES);
         Self {
-            config: config.into(),
+            config,
             reloads: shared.reloads.clone(),
             shared,
             counters,
@@ -110,11 +101,12 @@ impl ClientAcceptor {
             log::debug!("{peer}: TCP_NODELAY cannot be set: {error}.");
         }
         self.cap_next_sockets(listener);
-        AcceptOutcome::New(NewSocket { socket, peer, host })
+        AcceptOutcome::New(socket, peer)
     }
 
-    /// The more connections there are, the smaller is the first receive buffer of the next. The tree may
-    /// still grow, so only the pool counts, and as much again of what the gauge leaves for the kernel.
+    /// Sets the initial receive buffer of the listener's next sockets: the more connections, the smaller.
+    /// They share twice the buffer pool, which is the pool itself and as much of the memory that is left for
+    /// the kernel. Free memory does not count, because the tree may still grow.
     fn cap_next_sockets(&mut self, listener: &TcpListener) {
         let pool_bytes = self.config.buffers.budget.pool_bytes();
         let bytes = kernel_buffers::first_input_bytes(
@@ -126,8 +118,8 @@ impl ClientAcceptor {
         }
     }
 
-    /// Closes with a reset (R3), so that the client's connect does not look like a success that was then
-    /// lost.
+    /// Refuses a connection with a TCP reset (R3), so that the client does not see a success followed by a
+    /// close.
     fn refuse(
         &mut self,
         socket: OwnedFd,
@@ -135,7 +127,7 @@ impl ClientAcceptor {
         reason: Disconnect<'_>,
         now_ms: u64,
     ) -> AcceptOutcome {
-        let line = Line::Throttled(self.refusals.entry(reason.name()).or_default().allow(now_ms));
+        let line = LogLine::Throttled(self.refusals.entry(reason.name()).or_default().allow(now_ms));
         close::refuse(&self.counters, peer, reason, line);
         // If it fails the connection closes in the ordinary way.
         let _ = socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO));
@@ -146,22 +138,14 @@ impl ClientAcceptor {
 /// The listener of a client core that accepts its connections itself, and must never block. It is watched
 /// edge-triggered.
 pub(crate) struct OwnListener {
-    acceptor: ClientAcceptor,
-    listener: Arc<TcpListener>,
-    /// From when on to call accept, milliseconds of the server's clock; `None` until epoll reports a connection.
+    pub(crate) acceptor: ClientAcceptor,
+    pub(crate) listener: Arc<TcpListener>,
+    /// When to call accept next, in milliseconds of the server's clock. `None` until epoll reports a
+    /// connection.
     pub(crate) due_ms: Option<u64>,
 }
 
 impl OwnListener {
-    pub(crate) fn new(acceptor: ClientAcceptor, listener: Arc<TcpListener>) -> Self {
-        Self { acceptor, listener, due_ms: None }
-    }
-
-    /// Epoll reports a connection. That does not end a pause.
-    pub(crate) fn note_ready(&mut self) {
-        self.due_ms.get_or_insert(0);
-    }
-
     /// As [`ClientAcceptor::accept`]; `Empty`, without a system call, unless it is due.
     pub(crate) fn accept(&mut self, now_ms: u64) -> AcceptOutcome {
         if self.due_ms.is_none_or(|due_ms| now_ms < due_ms) {
@@ -169,7 +153,7 @@ impl OwnListener {
         }
         let found = self.acceptor.accept(&self.listener, now_ms);
         match found {
-            AcceptOutcome::New(_) | AcceptOutcome::Gone => {}
+            AcceptOutcome::New(..) | AcceptOutcome::Gone => {}
             AcceptOutcome::Empty => self.due_ms = None,
             AcceptOutcome::Failed => self.due_ms = Some(now_ms + ACCEPT_PAUSE_MS),
         }

@@ -1,11 +1,11 @@
-//! Divides a client core's memory among the receive buffers of its sockets. Pure.
+//! Divides a client core's memory among the receive buffers of its sockets. It does no I/O.
 //!
 //! All clients may send at once, also while the server is paused, so the buffers must fit together. Half of
 //! the memory is divided equally. The other half is lent to the clients that need more, such as for large
 //! values from far away. A buffer never shrinks, so a loan ends with its connection.
 //!
-//! One read can make the kernel enlarge a buffer by many MiB. So it may enlarge none, however small, while
-//! nothing is left to lend.
+//! One read can make the kernel enlarge a buffer by many MiB. So while nothing is left to lend, all buffers
+//! are locked at their size, however small they are.
 
 /// One client borrows at most this fraction of what is left.
 const LOAN_DIVISOR: usize = 8;
@@ -13,13 +13,14 @@ const LOAN_DIVISOR: usize = 8;
 /// All sizes are bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct ReceiveBudget {
-    equal_part: usize,
-    /// What can still be lent.
+    /// Each socket's share of the half that is divided equally.
+    pub(crate) equal_part: usize,
+    /// The memory that can still be lent.
     left: usize,
 }
 
 impl ReceiveBudget {
-    /// Before the first measurement.
+    /// The budget before the first measurement.
     pub(crate) const UNLIMITED: Self = Self { equal_part: 0, left: usize::MAX };
 
     /// `sizes` are those of the core's receive buffers.
@@ -29,12 +30,8 @@ impl ReceiveBudget {
         Self { equal_part, left: (capacity / 2).saturating_sub(lent) }
     }
 
-    pub(crate) const fn equal_part(self) -> usize {
-        self.equal_part
-    }
-
-    /// Whether the kernel may enlarge a buffer of this size. A locked one needs a margin, so that it does not
-    /// change at every review.
+    /// Whether the kernel may enlarge a buffer of this size. A loan must cover twice the size, or four times
+    /// for a locked buffer, so that the lock does not change at every review.
     pub(crate) const fn may_grow(self, bytes: usize, is_locked: bool) -> bool {
         self.left / LOAN_DIVISOR >= bytes * if is_locked { 4 } else { 2 }
     }
@@ -54,7 +51,7 @@ mod tests {
             for sender in 0..senders {
                 let budget = ReceiveBudget::new(CAPACITY, sizes.iter().copied());
                 let may_grow = budget.may_grow(sizes[sender], false);
-                sizes[sender] = if may_grow { GROWN_BYTES } else { budget.equal_part() };
+                sizes[sender] = if may_grow { GROWN_BYTES } else { budget.equal_part };
             }
             assert!(sizes.iter().sum::<usize>() <= CAPACITY + GROWN_BYTES, "{senders}");
             assert!(

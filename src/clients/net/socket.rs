@@ -1,4 +1,7 @@
 //! A client's socket as the epoll loop tracks it, and the memory of its buffers.
+//!
+//! While memory is short, a socket is *narrowed*: it gets its output in small pieces, which keeps the
+//! kernel's send buffer small.
 
 use super::{kernel_buffers, receive_budget::ReceiveBudget};
 use crate::{
@@ -6,11 +9,11 @@ use crate::{
     runtime::reply_address::ConnectionId,
 };
 use socket2::SockRef;
-use std::{io::IoSlice, net::IpAddr, time::Duration};
+use std::{collections::VecDeque, io::IoSlice, net::IpAddr, time::Duration};
 use zkfast_config::limits;
 use zkfast_tls::{Received, Sent, Stream};
 
-/// A client's stream with its place among the others of its core.
+/// A client's stream, with the event loop's state for it.
 pub(crate) struct Socket {
     pub(crate) stream: Stream,
     /// The client's address, for the connection counts.
@@ -19,14 +22,14 @@ pub(crate) struct Socket {
     /// The last measurement of its buffers, plus the traffic since.
     pub(crate) buffered_bytes: usize,
     /// The size of its receive buffer at the last measurement, and whether that is locked.
-    input_buffer_bytes: usize,
+    pub(crate) input_buffer_bytes: usize,
     is_input_locked: bool,
     /// Whether the last measurement has found traffic.
     is_active: bool,
     /// Whether its `TCP_NOTSENT_LOWAT` is lowered.
     is_narrowed: bool,
     /// Whether the socket is in the read queue.
-    is_queued: bool,
+    pub(crate) is_queued: bool,
     /// A read has returned the end of input, or an error.
     has_ended: bool,
 }
@@ -58,9 +61,12 @@ impl Socket {
         self.stream.has_input() | self.has_ended
     }
 
-    /// Whether the socket must be queued, which is noted: there may be something to read, and it is not queued yet.
-    pub(crate) fn must_queue(&mut self) -> bool {
-        self.has_input() && !std::mem::replace(&mut self.is_queued, true)
+    /// Adds the socket to the read queue if it may have input, unless it is there already.
+    #[inline]
+    pub(crate) fn queue_if_readable(&mut self, queue: &mut VecDeque<ConnectionId>) {
+        if self.has_input() && !std::mem::replace(&mut self.is_queued, true) {
+            queue.push_back(self.id);
+        }
     }
 
     /// Whether the socket is full for sending while its client may still send. Both sides may then be waiting
@@ -78,14 +84,14 @@ impl Socket {
         received
     }
 
-    /// The bytes in the kernel's buffers and those of TLS.
+    /// Measures the bytes in the kernel's buffers and in those of TLS. An idle socket counts as empty.
     pub(crate) fn measure(&mut self) -> SocketMemory {
         let is_full = self.stream.is_full();
         self.is_active = self.buffered_bytes >= PIECE_BYTES || self.stream.has_input();
         if !self.is_active {
             return SocketMemory { is_full, ..SocketMemory::default() };
         }
-        let kernel = kernel_buffers::of(&self.stream);
+        let kernel = kernel_buffers::measure(&self.stream);
         let guess = if is_full { limits::SEND_BYTES_PER_TURN } else { 0 };
         let (input_bytes, output_bytes) = kernel.map_or((0, guess), |kernel| (kernel.input, kernel.output));
         let output_bytes = output_bytes + self.stream.buffered_bytes();
@@ -114,12 +120,13 @@ impl Socket {
     #[cold]
     fn send_in_pieces(&mut self, bytes: &[u8], narrows: bool) -> Sent {
         if std::mem::replace(&mut self.is_narrowed, narrows) != narrows {
-            let mark = if narrows { PIECE_BYTES / 4 } else { limits::SEND_BYTES_PER_TURN };
+            let low_water_mark = if narrows { PIECE_BYTES / 4 } else { limits::SEND_BYTES_PER_TURN };
             // In-process connections are not TCP.
-            let _ = SockRef::from(&self.stream).set_tcp_notsent_lowat(mark as u32);
+            let _ = SockRef::from(&self.stream).set_tcp_notsent_lowat(low_water_mark as u32);
         }
         let mut taken = 0;
-        // A write alone would not stop at the mark: the kernel appends to its last packet, up to 64 KiB.
+        // Poll before each piece. A write alone would not stop at the low-water mark, because the kernel
+        // appends to its last packet, up to 64 KiB.
         while self.stream.poll_writable() {
             match self.stream.send(&bytes[taken..bytes.len().min(taken + PIECE_BYTES)]) {
                 Sent::Bytes(count) => taken += count,
@@ -132,10 +139,6 @@ impl Socket {
         Sent::Bytes(taken)
     }
 
-    pub(crate) fn input_buffer_bytes(&self) -> usize {
-        self.input_buffer_bytes
-    }
-
     /// Locks the receive buffer unless the budget lets it grow. A locked one still gets its equal part.
     pub(crate) fn limit_input(&mut self, budget: ReceiveBudget) {
         let bytes = self.input_buffer_bytes;
@@ -146,9 +149,9 @@ impl Socket {
         {
             kernel_buffers::set_input(&self.stream, bytes);
         }
-        let is_small = 2 * bytes <= budget.equal_part() && bytes < kernel_buffers::INPUT_BYTES_SETTABLE;
+        let is_small = 2 * bytes <= budget.equal_part && bytes < kernel_buffers::INPUT_BYTES_SETTABLE;
         if must_lock && self.is_active && is_small {
-            kernel_buffers::enlarge_input(&self.stream, budget.equal_part());
+            kernel_buffers::enlarge_input(&self.stream, budget.equal_part);
         }
     }
 
@@ -156,10 +159,5 @@ impl Socket {
     pub(crate) fn discard_on_close(&self) {
         // If it fails the connection closes in the ordinary way.
         let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
-    }
-
-    /// Records that the socket has left the read queue.
-    pub(crate) fn unqueue(&mut self) {
-        self.is_queued = false;
     }
 }

@@ -12,13 +12,14 @@ pub(crate) fn output<'a>(
     let mut translator = connection.translator.take()?;
     translator.encode_replies(replies.front(connection));
     let phase = match connection.phase() {
-        Phase::Finishing if translator.replies.plain_bytes() < connection.output.len() => Phase::Serving,
+        Phase::Finishing if translator.replies.plain_bytes < connection.output.len() => Phase::Serving,
         phase => phase,
     };
     Some((connection.translator.insert(translator).replies.unsent(), phase))
 }
 
-/// The socket took `count` bytes of [`output`]. Returns how many bytes of the connection's plain output that completes.
+/// Records that `count` bytes of [`output`] were sent. Returns how many bytes of the connection's plain
+/// output can be dropped.
 #[inline(never)]
 pub(crate) fn sent(replies: &mut ReplyWriter, connection: &mut Connection, count: usize) -> usize {
     let plain_bytes =

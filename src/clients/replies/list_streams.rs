@@ -1,14 +1,17 @@
-//! Sends a list of children that does not fit into the pool, one piece at a time.
+//! Sends a list of children that is too long for the buffer pool as a *stream*, one piece at a time.
 //!
-//! A pending block keeps the reply's position in the output, and each piece goes in front of it once the last
-//! one is sent. The list is read twice at the view of its request: for the length of its frame, and for its
-//! names. The tree keeps old versions meanwhile.
+//! A placeholder block keeps the reply's position in the output, and each piece goes in front of it once the
+//! last one is sent. The list is read twice at the view of its request: for the length of its frame, and for
+//! its names. The tree keeps old versions meanwhile.
 
 use crate::{
     clients::{
         connection::{
             Connection, Connections,
-            output::blocks::{BlockId, Blocks},
+            output::{
+                blocks::{BlockId, Blocks},
+                lists,
+            },
         },
         flow::bounds,
     },
@@ -21,7 +24,7 @@ use zkfast_wire::{ErrorCode, ReplyHeader, Stat, Zxid, jute, reply};
 
 #[derive(Debug)]
 enum Stage {
-    /// With the bytes of the names so far.
+    /// The first pass, with the length of the names so far.
     Measuring(usize),
     Sending,
     Done,
@@ -31,7 +34,7 @@ enum Stage {
 #[derive(Debug)]
 struct ListStream {
     connection: ConnectionId,
-    /// The pending block. It is retained.
+    /// The placeholder in the connection's output. The stream retains it.
     position: BlockId,
     /// Its zxid is the view of the list.
     header: ReplyHeader,
@@ -41,7 +44,7 @@ struct ListStream {
     stage: Stage,
     /// The path of the last child that this stage has read.
     last_child: Option<String>,
-    /// The smallest size of the process since it began.
+    /// The smallest size of the process since the stream began.
     process_bytes: u64,
 }
 
@@ -49,9 +52,10 @@ impl ListStream {
     /// Does one step. Returns the next bytes of the reply, which may be none yet.
     fn next_piece(&mut self, reader: &Reader) -> Vec<u8> {
         let mut piece = Vec::new();
+        let list = (self.header.zxid, &*self.path);
         match self.stage {
             Stage::Measuring(mut bytes) => {
-                let is_complete = self.read_names(reader, |name| {
+                let is_complete = lists::read_names(reader, list, &mut self.last_child, |name| {
                     bytes += size_of::<i32>() + name.len();
                     true
                 });
@@ -59,7 +63,7 @@ impl ListStream {
                     if is_complete { self.begin_frame(bytes, &mut piece) } else { Stage::Measuring(bytes) };
             }
             Stage::Sending => {
-                let is_complete = self.read_names(reader, |name| {
+                let is_complete = lists::read_names(reader, list, &mut self.last_child, |name| {
                     jute::put_text(&mut piece, name);
                     piece.len() < bounds::gather_bytes()
                 });
@@ -71,19 +75,6 @@ impl ListStream {
             Stage::Done => {}
         }
         piece
-    }
-
-    /// Passes the next names to `take`, while it wants more. Returns whether the list has ended.
-    fn read_names(&mut self, reader: &Reader, mut take: impl FnMut(&str) -> bool) -> bool {
-        let last_child = self.last_child.take();
-        let children = reader.children_at(self.header.zxid, &self.path, last_child.as_deref());
-        for (child, count) in children.zip(1..) {
-            if !take(child.name()) || count == bounds::list_piece_children() {
-                self.last_child = Some(child.path().to_owned());
-                return false;
-            }
-        }
-        true
     }
 
     /// Writes all that precedes the names. Returns the next stage.
@@ -105,7 +96,7 @@ impl ListStream {
 /// The streams of one core.
 #[derive(Debug, Default)]
 pub(super) struct ListStreams {
-    /// In the order of their turns.
+    /// Served round-robin.
     streams: VecDeque<ListStream>,
     /// A stream can go on without waiting for its client.
     has_work_left: bool,
@@ -127,15 +118,15 @@ impl ListStreams {
         blocks: &mut Blocks,
     ) {
         let position = blocks.reserve_position(Self::charge_bytes());
-        blocks.retain(position.block());
+        blocks.retain(position.block);
         connection.output.push_shared(position, blocks);
         self.has_work_left = true;
         self.streams.push_back(ListStream {
             connection: connection.id,
-            position: position.block(),
+            position: position.block,
             header,
             path: node.path().into(),
-            count: node.num_children().unsigned_abs() as usize,
+            count: lists::child_count(node),
             stat,
             stage: Stage::Measuring(0),
             last_child: None,
@@ -148,7 +139,8 @@ impl ListStreams {
         self.streams.iter().map(|stream| stream.header.zxid).min()
     }
 
-    /// Takes the size of the process. Returns its smallest size during the present streams, if there are any.
+    /// Records the present size of the process. Returns its smallest size during the present streams, if
+    /// there are any.
     pub(super) fn least_process_bytes(&mut self, bytes: u64) -> Option<u64> {
         self.streams.iter_mut().for_each(|stream| stream.process_bytes = stream.process_bytes.min(bytes));
         self.streams.iter().map(|stream| stream.process_bytes).min()

@@ -25,16 +25,17 @@ use list_streams::ListStreams;
 use std::{collections::VecDeque, sync::Arc};
 use zkfast_config::limits;
 use zkfast_tree::{NodeRef, Reader};
-use zkfast_wire::{ErrorCode, Id, ReplyHeader, Stat, Xid, Zxid, frame, jute, reply};
+use zkfast_wire::{ErrorCode, ReplyHeader, Stat, Xid, Zxid, frame, jute, reply};
 
 /// Unsent bytes up to which a connection gets its own copy of events.
 const COPIED_EVENT_BYTES: usize = 4 << 10;
 
-/// The same for all copies of one run of events. Their page faults take about 2 ms for each MiB.
+/// The limit for all copies of one series of events together. Their page faults take about 2 ms for each MiB.
 const EVENT_COPIES_BYTES: usize = 4 << 20;
 
-/// Values from this length on are shared once a connection has much output. Gets that a write has passed are
-/// answered however their znode has grown since the estimate, and thousands of them can name the same one.
+/// Values of at least this length are shared, not copied, once a connection has much output. A get that a
+/// write has passed cannot wait, even if its znode has grown, and thousands of such gets can read the same
+/// znode.
 const SHARED_VALUE_BYTES_MIN: usize = 512;
 
 /// The output side of one client core.
@@ -47,7 +48,7 @@ pub(crate) struct ReplyWriter {
     lists: Lists,
     streams: ListStreams,
     values: BlockCache,
-    /// Where short segments are put together for a send.
+    /// A buffer in which short segments are copied together for a send.
     scratch: Vec<u8>,
     /// Connections to flush in this turn.
     answered: Vec<ConnectionId>,
@@ -64,48 +65,48 @@ fn is_worth_copying(connection: &Connection, bytes: usize) -> bool {
 }
 
 impl ReplyWriter {
-    /// `output_bytes` are divided among cached lists, cached values and freed buffers.
     pub(crate) fn new(counters: Arc<CoreCounters>, output_bytes: usize) -> Self {
-        let cache_bytes = limits::LISTS_BYTES_MAX.min(output_bytes / 3);
-        Self {
+        let mut writer = Self {
             counters,
             spare: Vec::new(),
             blocks: Blocks::default(),
-            lists: Lists::new(cache_bytes),
+            lists: Lists::default(),
             streams: ListStreams::default(),
-            values: BlockCache::new(cache_bytes),
+            values: BlockCache::default(),
             scratch: Vec::new(),
             answered: Vec::new(),
             notified: VecDeque::new(),
             freed_bytes: 0,
-            freed_bytes_max: limits::FREED_BYTES_KEPT.min(output_bytes / 3),
-        }
+            freed_bytes_max: 0,
+        };
+        writer.set_output_bytes(output_bytes);
+        writer
     }
 
-    /// Changes the limit that [`Self::new`] takes. The caches shrink at the next sweep.
+    /// Divides `output_bytes` among cached lists, cached values and freed buffers. The caches shrink at the
+    /// next sweep.
     pub(crate) fn set_output_bytes(&mut self, output_bytes: usize) {
         self.freed_bytes_max = limits::FREED_BYTES_KEPT.min(output_bytes / 3);
         self.values.idle_bytes_max = limits::LISTS_BYTES_MAX.min(output_bytes / 3);
         self.lists.cache.idle_bytes_max = self.values.idle_bytes_max;
     }
 
-    /// How much memory the output takes.
     pub(crate) fn blocks(&self) -> &Blocks {
         &self.blocks
     }
 
-    /// Writes one reply. `body` gets the connection's identities.
+    /// Writes one reply.
     #[inline(always)]
     pub(crate) fn write(
         &mut self,
         connection: &mut Connection,
         header: ReplyHeader,
-        body: impl FnOnce(&mut Vec<u8>, &[Id<'static>]),
+        body: impl FnOnce(&mut Vec<u8>),
     ) {
-        connection.output.lend(&mut self.spare);
-        let out = connection.output.tail();
+        connection.output.take_spare(&mut self.spare);
+        let out = &mut connection.output.tail;
         let before = out.len();
-        reply::write(out, header, |out| body(out, &connection.identities));
+        reply::write(out, header, body);
         let reply_bytes = out.len() - before;
         self.count_reply(connection, reply_bytes);
     }
@@ -120,13 +121,13 @@ impl ReplyWriter {
         err: ErrorCode,
         body: impl FnOnce(&mut Vec<u8>),
     ) {
-        self.write(connection, ReplyHeader { xid, zxid: view, err }, |out, _| body(out));
+        self.write(connection, ReplyHeader { xid, zxid: view, err }, body);
     }
 
     /// Writes a reply whose body is already encoded. A long body is not copied.
     pub(crate) fn write_body(&mut self, connection: &mut Connection, header: ReplyHeader, body: Vec<u8>) {
         if is_worth_copying(connection, body.len()) {
-            return self.write(connection, header, |out, _| out.extend_from_slice(&body));
+            return self.write(connection, header, |out| out.extend_from_slice(&body));
         }
         let body = self.blocks.insert_as(body.len(), body);
         self.write_segment(connection, header, body, None, 0);
@@ -148,7 +149,7 @@ impl ReplyWriter {
         {
             return self.write_large_data(memory, connection, header, *node);
         }
-        self.write(connection, header, |out, _| reply::put_data(out, data, &node.stat()));
+        self.write(connection, header, |out| reply::put_data(out, data, &node.stat()));
         Ok(())
     }
 
@@ -168,7 +169,7 @@ impl ReplyWriter {
         }
         memory.reserve_reply(connection, charge)?;
         if is_worth_copying(connection, bytes) && connection.output.len() + bytes < memory.pause_bytes() {
-            self.write(connection, header, |out, _| {
+            self.write(connection, header, |out| {
                 out.reserve(bytes + Stat::ENCODED_BYTES);
                 reply::put_data(out, node.data(), &stat);
             });
@@ -187,17 +188,6 @@ impl ReplyWriter {
         self.reply(connection, view, xid, err, |_| {});
     }
 
-    /// Writes a reply that overtakes the outstanding requests. It carries zxid 0 (C16).
-    pub(crate) fn reply_unordered(
-        &mut self,
-        connection: &mut Connection,
-        xid: Xid,
-        err: ErrorCode,
-        body: impl FnOnce(&mut Vec<u8>),
-    ) {
-        self.reply(connection, Zxid::ZERO, xid, err, body);
-    }
-
     /// As [`Self::write_data`], for a getChildren, or with `stat` a getChildren2. The core's reader must hold [`Self::list_view`]
     /// afterwards.
     pub(crate) fn write_children(
@@ -211,8 +201,8 @@ impl ReplyWriter {
         // A retry uses the size that the first attempt measured.
         let mut bytes = connection.hold.wanted_bytes();
         if bytes == 0 && !lists::is_long(node) {
-            connection.output.lend(&mut self.spare);
-            let out = connection.output.tail();
+            connection.output.take_spare(&mut self.spare);
+            let out = &mut connection.output.tail;
             let before = out.len();
             let (mut names_bytes, bytes_max) = (0, memory.pause_bytes());
             let names = node.children().take_while(|name| {
@@ -290,26 +280,26 @@ impl ReplyWriter {
             out.put_i32(i32::try_from(frame_bytes).expect("a frame is shorter than 2 GiB"));
             header.encode(out);
         };
-        connection.output.lend(&mut self.spare);
+        connection.output.take_spare(&mut self.spare);
         if let Some(waiters) = self.lists.waiters(names) {
             let mut bytes = Vec::new();
             put_header(&mut bytes, other_bytes);
             let pending = self.blocks.insert_pending(bytes);
-            waiters.push((connection.id, pending.block()));
+            waiters.push((connection.id, pending.block));
             connection.output.push_shared(pending, &mut self.blocks);
             connection.output.push_shared(names, &mut self.blocks);
         } else {
-            put_header(connection.output.tail(), other_bytes + names.len());
+            put_header(&mut connection.output.tail, other_bytes + names.len());
             let output_bytes = connection.output.len() + names.len();
             if is_worth_copying(connection, names.len())
                 && output_bytes < bounds::gather_bytes().min(copied_bytes_max)
             {
-                connection.output.tail().extend_from_slice(self.blocks.bytes(names));
+                connection.output.tail.extend_from_slice(self.blocks.bytes(names));
             } else {
                 connection.output.push_shared(names, &mut self.blocks);
             }
         }
-        stat.iter().for_each(|stat| stat.encode(connection.output.tail()));
+        stat.iter().for_each(|stat| stat.encode(&mut connection.output.tail));
         self.count_reply(connection, frame::LENGTH_BYTES + other_bytes + names.len());
     }
 
@@ -318,7 +308,8 @@ impl ReplyWriter {
         self.lists.needed_view().into_iter().chain(self.streams.needed_view()).min()
     }
 
-    /// Whether a shared list or a count is being built. A stream waits for its client, so nobody waits for it.
+    /// Whether a shared list or a count is being built. Streams do not count: they wait for their clients, so
+    /// no other request may wait for them.
     pub(crate) fn is_building_list(&self) -> bool {
         self.lists.needed_view().is_some()
     }
@@ -336,11 +327,8 @@ impl ReplyWriter {
         reader: &mut Reader,
         connections: &mut Connections,
     ) {
-        if self
-            .streams
-            .least_process_bytes(memory.server_bytes())
-            .is_some_and(|bytes| memory.must_drop_views(bytes))
-        {
+        let least_bytes = self.streams.least_process_bytes(memory.server_bytes());
+        if least_bytes.is_some_and(|bytes| memory.must_drop_views(bytes)) {
             self.cancel_old_streams(reader.view(), connections);
         }
         if let Some(connection) = self.streams.step(reader, connections, &mut self.blocks) {
@@ -375,7 +363,7 @@ impl ReplyWriter {
     /// Writes the answer to a four-letter command.
     pub(crate) fn write_text(&mut self, memory: &MemoryAccount, connection: &mut Connection, text: String) {
         if text.len() < bounds::large_message_bytes() {
-            connection.output.tail().put_slice(text.as_bytes());
+            connection.output.tail.put_slice(text.as_bytes());
         } else {
             let text = self.blocks.insert_as(memory.reply_charge(text.len()), text.into_bytes());
             connection.output.push_shared(text, &mut self.blocks);
@@ -383,9 +371,9 @@ impl ReplyWriter {
         self.counters.packets_sent.increment();
     }
 
-    /// Writes the same `count` events to several connections, one call each. `shared` begins as `None`; they are stored there
-    /// for the first connection that has too much output for a copy. `watchers` are the slots of all of them.
-    /// The caller schedules the flush.
+    /// Writes `count` encoded events to one of their watchers. `watchers` are the slots of all of them. A
+    /// connection with too much output for a copy gets the events from a block, which `shared` remembers for
+    /// the next calls. The caller schedules the flush.
     pub(crate) fn write_events(
         &mut self,
         connection: &mut Connection,
@@ -396,14 +384,14 @@ impl ReplyWriter {
         if connection.output.len() + events.len() <= COPIED_EVENT_BYTES
             && events.len() * watchers.len() <= EVENT_COPIES_BYTES
         {
-            connection.output.lend(&mut self.spare);
-            connection.output.tail().put_slice(events);
+            connection.output.take_spare(&mut self.spare);
+            connection.output.tail.put_slice(events);
         } else {
             let key = watchers[0] as usize + watchers.len();
             let events = *shared.get_or_insert_with(|| self.blocks.insert_events(key, events));
             connection.output.push_shared(events, &mut self.blocks);
         }
-        connection.output.note_event();
+        connection.output.has_event = true;
         connection.stats.sent += count;
         self.counters.packets_sent.add(count);
     }
@@ -412,7 +400,7 @@ impl ReplyWriter {
     #[inline]
     pub(crate) fn put_back(&mut self, connections: &mut Connections, mut connection: Box<Connection>) {
         if !connection.output.is_empty() || connection.is_ending() {
-            connection.output.settle(&mut self.blocks);
+            connection.output.move_large_tail(&mut self.blocks);
             self.mark_dirty(&mut connection);
         }
         connection.outstanding.shrink();
@@ -426,10 +414,10 @@ impl ReplyWriter {
         self.mark_dirty(connection);
     }
 
-    /// Writes a packet that is no reply, with its frame.
+    /// Writes a packet that is no reply. `packet` writes the frame's length too.
     pub(crate) fn write_packet(&mut self, connection: &mut Connection, packet: impl FnOnce(&mut Vec<u8>)) {
-        connection.output.lend(&mut self.spare);
-        packet(connection.output.tail());
+        connection.output.take_spare(&mut self.spare);
+        packet(&mut connection.output.tail);
         self.count_packet(connection);
     }
 
@@ -442,7 +430,7 @@ impl ReplyWriter {
         let before = connection.output.len();
         self.write_packet(connection, event);
         connection.output.note_reply(connection.output.len() - before);
-        connection.output.note_event();
+        connection.output.has_event = true;
     }
 
     #[inline(always)]
@@ -457,7 +445,8 @@ impl ReplyWriter {
         self.counters.packets_sent.increment();
     }
 
-    /// The core stops reading this tree, and the history of the next may differ. Connections that wait for a list are closed.
+    /// Drops all cached and unfinished lists and values, because the core's next tree may have another
+    /// history. Closes the connections that wait for a list.
     pub(crate) fn forget_lists(&mut self, connections: &mut Connections, reason: Disconnect<'_>) {
         self.values.clear(&mut self.blocks);
         let waiters = self.lists.clear(&mut self.blocks).into_iter().map(|(id, _)| id);
@@ -474,7 +463,7 @@ impl ReplyWriter {
         self.values.trim(&mut self.blocks);
     }
 
-    /// The connection is flushed when this turn ends.
+    /// Lists the connection as *dirty*, so that it is flushed when this turn ends.
     pub(crate) fn mark_dirty(&mut self, connection: &mut Connection) {
         if connection.output.set_dirty() {
             self.answered.push(connection.id);
@@ -493,7 +482,7 @@ impl ReplyWriter {
     pub(crate) fn take_dirty(&mut self, connections: &mut Connections, out: &mut Vec<ConnectionId>) -> bool {
         let mut take = |id| {
             let connection = connections.get(id)?;
-            connection.output.clear_dirty();
+            connection.output.is_dirty = false;
             out.push(id);
             Some(connection.output.len())
         };
@@ -521,7 +510,7 @@ impl ReplyWriter {
         connection.output.front(&self.blocks, &mut self.scratch)
     }
 
-    /// The connection's socket took `count` bytes.
+    /// Drops the `count` bytes that the connection's socket has accepted.
     pub(crate) fn sent(&mut self, connection: &mut Connection, count: usize) {
         connection.output.advance(count, &mut self.blocks, &mut self.spare);
         // That may have been one piece of a long output, with space left in the socket.

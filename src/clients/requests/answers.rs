@@ -4,7 +4,7 @@ use crate::{
     clients::{
         connection::{
             Connection,
-            outstanding::{AwaitedKind, Outcome, WaitsFor},
+            outstanding::{Outcome, WaitsFor},
         },
         replies::ReplyWriter,
     },
@@ -12,9 +12,9 @@ use crate::{
 };
 use std::sync::Arc;
 use zkfast_tree::{Answer, MultiAnswer, Reader};
-use zkfast_wire::{ErrorCode, OpCode, Xid, jute, multi};
+use zkfast_wire::{ErrorCode, OpCode, Xid, jute, multi, reply};
 
-/// The reply is that of a getData of the configuration (Q65).
+/// Answers a reconfig. The reply is that of a getData of the configuration (Q65).
 #[cold]
 pub(crate) fn answer_reconfig(
     reader: &Reader,
@@ -23,35 +23,26 @@ pub(crate) fn answer_reconfig(
     xid: Xid,
 ) {
     let node = reader.node(zkfast_tree::path::CONFIG).expect("it cannot be deleted");
-    let (text, stat) = (node.data().map(<[u8]>::to_vec), node.stat());
-    replies.reply(connection, reader.view(), xid, ErrorCode::OK, |out| {
-        jute::put_buffer(out, text.as_deref());
-        stat.encode(out);
-    });
+    let body = |out: &mut Vec<u8>| reply::put_data(out, node.data(), &node.stat());
+    replies.reply(connection, reader.view(), xid, ErrorCode::OK, body);
 }
 
 /// An answer from the pipeline.
 pub(crate) enum Completion<'a> {
-    /// To a write, with its transaction if there is one.
+    /// The answer to a write, with its transaction if there is one.
     Write(&'a Answer, Option<&'a Step>),
-    /// To a `sync`.
     Synced,
-    /// To a `getEphemerals`.
     Ephemerals(Arc<[Box<str>]>),
 }
 
 impl Completion<'_> {
-    pub(crate) const fn kind(&self) -> AwaitedKind {
+    /// Whether this is the kind of answer that a request waits for.
+    pub(crate) const fn answers(&self, request: &WaitsFor) -> bool {
         match self {
-            Self::Write(..) => AwaitedKind::Write,
-            Self::Synced => AwaitedKind::Sync,
-            Self::Ephemerals(_) => AwaitedKind::Ephemerals,
+            Self::Write(..) => matches!(request, WaitsFor::Write(_)),
+            Self::Synced => matches!(request, WaitsFor::Sync(_)),
+            Self::Ephemerals(_) => matches!(request, WaitsFor::Ephemerals),
         }
-    }
-
-    /// Whether it is the answer to a transaction.
-    pub(crate) const fn is_applied(&self) -> bool {
-        matches!(self, Self::Write(_, Some(_)))
     }
 
     /// Combines the answer with its request into an owned value that can wait in the queue.
@@ -65,13 +56,13 @@ impl Completion<'_> {
     }
 }
 
-/// The body of a write's reply (T31, T32).
+/// Encodes the body of a write's reply (T31, T32).
 pub(crate) fn put_answer(out: &mut Vec<u8>, op: OpCode, answer: &Answer) {
     match answer {
         Answer::Error(_) | Answer::Empty | Answer::SessionCreated { .. } | Answer::SessionClosed => {}
         Answer::Created { path, stat } => {
             jute::put_text(out, path);
-            if let (true, Some(stat)) = (op != OpCode::Create, stat) {
+            if let Some(stat) = stat.as_ref().filter(|_| op != OpCode::Create) {
                 stat.encode(out);
             }
         }

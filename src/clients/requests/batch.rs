@@ -1,9 +1,10 @@
-//! Charges the reply of a batch read to the ledger while the reply is built: a multiRead, or one of Keeper's lists.
+//! Reserves memory for the reply to a batch read while the reply is built. A *batch read* is a multiRead, or
+//! one of ClickHouse Keeper's lists.
 
 use crate::clients::{connection::Connection, flow::bounds, memory::account::MemoryAccount};
 use zkfast_wire::ErrorCode;
 
-/// A core copies a reply in one turn, and a frame's length has 31 bits.
+/// The longest reply. A core copies a reply in one turn, and a frame's length has 31 bits.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 
 /// The children that one multiRead may list. Each costs a cache miss, so 1 GiB of names would stop the core for many seconds.
@@ -21,11 +22,12 @@ pub(crate) fn require_within(limit: Option<usize>, amount: usize) -> Result<(), 
 pub(crate) struct ReplyBudget<'a> {
     memory: &'a MemoryAccount,
     connection: &'a Connection,
+    /// The length of the reply so far.
     used: usize,
     /// The length for which the caller has allocated its buffer.
     planned: usize,
     charged: usize,
-    /// Set if the read has failed only because other connections hold the memory.
+    /// The bytes to wait for, if the read has failed only because other connections hold the memory.
     pub(crate) wanted: Option<usize>,
 }
 

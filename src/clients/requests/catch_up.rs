@@ -13,7 +13,7 @@ use crate::{
         core::Core,
         flow::bounds,
         lanes::{
-            backlog::{EventBacklog, Owed, OwedChanges, Round},
+            backlog::{BacklogChanges, BacklogEntry, EventBacklog, Round},
             downlink::BatchRest,
         },
         watches::audience::{EventAudience, Recipients},
@@ -25,12 +25,13 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// A transaction is large if it is unfinished after this much work in one turn.
+/// A transaction is large if it is unfinished after this much work, counted in watches, in one turn.
 fn large_work() -> usize {
     bounds::watches_per_turn() / 2
 }
 
-/// The work on the backlog in one turn. A bystander's write waits for up to 3 such turns.
+/// The work on the backlog in one turn. The write of a connection that is not behind waits for up to 3 such
+/// turns.
 fn backlog_work() -> usize {
     bounds::watches_per_turn() / 2
 }
@@ -38,14 +39,16 @@ fn backlog_work() -> usize {
 /// The most large transactions in one backlog. Each keeps its batch in memory.
 const ROUNDS_MAX: Round = 16;
 
-/// A send to each watcher in each turn would cost as much as the events.
+/// Watchers are flushed once in this many turns. A send to each in every turn would cost as much as the
+/// events.
 const TURNS_PER_FLUSH: usize = 16;
 
 impl Core {
-    /// Leaves the rest of a batch to the next turn. Its unfinished transaction has taken `work` in this one.
+    /// Leaves the rest of a batch to the next turn. If its unfinished transaction is large by the `work` that
+    /// it has taken in this turn, that transaction moves to the backlog.
     #[cold]
     pub(super) fn interrupt(&mut self, mut rest: BatchRest, work: usize) {
-        let has_room = self.watches.audience.round() < ROUNDS_MAX && !self.downlink.backlog.blocks_lane();
+        let has_room = self.watches.audience.round < ROUNDS_MAX && !self.downlink.backlog.blocks_lane;
         if work >= large_work() && has_room {
             self.set_aside(&rest);
             rest.is_set_aside = true;
@@ -56,11 +59,11 @@ impl Core {
     fn set_aside(&mut self, rest: &BatchRest) {
         let step = &rest.batch.steps[rest.step];
         self.watches.audience.begin_round();
-        self.downlink.backlog.push(Owed::Events {
+        self.downlink.backlog.entries.push_back(BacklogEntry::Events {
             zxid: step.zxid,
-            changes: OwedChanges::Shared { batch: Arc::clone(&rest.batch), step: rest.step },
+            changes: BacklogChanges::Shared { batch: Arc::clone(&rest.batch), step: rest.step },
             next: rest.change,
-            round: self.watches.audience.round(),
+            round: self.watches.audience.round,
         });
         // The writer waits for its events. Otherwise it could cause them faster than they are fired.
         if let Some((reply_to, _)) = &step.answer
@@ -70,7 +73,7 @@ impl Core {
         }
     }
 
-    /// Notes which watched paths a transaction that was set aside triggers, as far as this turn allows.
+    /// Records the watched paths that a transaction in the backlog triggers, as far as this turn allows.
     #[cold]
     pub(super) fn note_set_aside(&mut self, rest: &mut BatchRest) {
         let changes = &rest.batch.steps[rest.step].changes;
@@ -78,8 +81,8 @@ impl Core {
         rest.is_set_aside = rest.change < changes.len();
     }
 
-    /// Whether the connection's queue must be answered at the views of its writes. `None` unless it is an
-    /// open connection of this core.
+    /// Whether the view must stop at each of the connection's writes, for the replies in its queue. `None`
+    /// unless it is an open connection of this core.
     fn needs_views(&mut self, id: ConnectionId) -> Option<bool> {
         if id.core != self.index() {
             return None;
@@ -96,7 +99,7 @@ impl Core {
         let Some(needs_views) = self.needs_views(id) else { return false };
         self.watches.audience.keep_behind(id.slot);
         if needs_views {
-            self.downlink.backlog.block_lane();
+            self.downlink.backlog.blocks_lane = true;
         }
         true
     }
@@ -106,7 +109,8 @@ impl Core {
     pub(super) fn finish_or_defer(&mut self, batch: &Arc<CommitBatch>, index: usize) {
         let step = &batch.steps[index];
         if step.answer.as_ref().is_some_and(|(reply_to, _)| self.defers_for(reply_to.connection)) {
-            self.downlink.backlog.push(Owed::Answer { batch: Arc::clone(batch), step: index });
+            let answer = BacklogEntry::Answer { batch: Arc::clone(batch), step: index };
+            self.downlink.backlog.entries.push_back(answer);
         } else {
             self.finish_step(step);
         }
@@ -132,7 +136,7 @@ impl Core {
             | Delivery::Tree(_)
             | Delivery::StartOver
             | Delivery::Stop => {
-                self.downlink.backlog.block_lane();
+                self.downlink.backlog.blocks_lane = true;
                 true
             }
             // A batch is deferred step by step. The others are for connections without a session.
@@ -157,34 +161,36 @@ impl Core {
         self.context.clock.refresh();
         self.watches.set_work_left(backlog_work());
         while self.watches.work_left() > 0
-            && let Some(owed) = self.downlink.backlog.pop()
+            && let Some(entry) = self.downlink.backlog.entries.pop_front()
         {
-            self.deliver_owed(owed);
+            self.deliver_entry(entry);
         }
+        self.downlink.backlog.turns += 1;
         if self.downlink.backlog.is_empty() {
             self.end_backlog();
-        } else if !self.downlink.backlog.count_turn().is_multiple_of(TURNS_PER_FLUSH) {
+        } else if !self.downlink.backlog.turns.is_multiple_of(TURNS_PER_FLUSH) {
             return;
         }
-        for connection in self.connections.iter().filter(|connection| connection.output.has_event()) {
+        for connection in self.connections.iter().filter(|connection| connection.output.has_event) {
             self.replies.mark_notified(connection);
         }
     }
 
-    fn deliver_owed(&mut self, owed: Owed) {
-        match owed {
-            Owed::Events { zxid, changes, mut next, round } => {
+    fn deliver_entry(&mut self, entry: BacklogEntry) {
+        match entry {
+            BacklogEntry::Events { zxid, changes, mut next, round } => {
                 let unfired = &changes.as_slice()[next..];
                 next += self.fanout(Recipients::Behind(round)).fire_changes(unfired, zxid);
                 if next < changes.as_slice().len() {
-                    self.downlink.backlog.push_front(Owed::Events { zxid, changes, next, round });
+                    let rest = BacklogEntry::Events { zxid, changes, next, round };
+                    self.downlink.backlog.entries.push_front(rest);
                 }
             }
-            Owed::Answer { batch, step } => {
+            BacklogEntry::Answer { batch, step } => {
                 self.end_backlog_at_view();
                 self.finish_step(&batch.steps[step]);
             }
-            Owed::Delivery { view, delivery } => {
+            BacklogEntry::Delivery { view, delivery } => {
                 self.end_backlog_at_view();
                 self.deliver(delivery, view);
             }
@@ -194,7 +200,7 @@ impl Core {
     /// If the view has stopped at the entry that was just taken, ends the backlog before that entry is
     /// delivered. The reads that wait for the entry are then answered before the view moves on (S18).
     fn end_backlog_at_view(&mut self) {
-        if self.downlink.backlog.is_empty() && self.downlink.backlog.blocks_lane() {
+        if self.downlink.backlog.is_empty() && self.downlink.backlog.blocks_lane {
             self.end_backlog();
         }
     }

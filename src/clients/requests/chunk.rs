@@ -18,7 +18,7 @@ pub(super) struct Chunk<'a> {
 impl<'a> Chunk<'a> {
     const BLOCK_BYTES_MAX: usize = 16 << 10;
 
-    /// A connection that `has_waited` usually gets to start only a few requests.
+    /// A connection that `has_waited` usually starts only a few requests, so its first block has 512 bytes.
     pub(super) fn new(bytes: &'a [u8], has_waited: bool) -> Self {
         Self {
             bytes,
@@ -28,6 +28,7 @@ impl<'a> Chunk<'a> {
         }
     }
 
+    /// A copy of `bytes[range]`, which may share its allocation with neighbouring bodies.
     pub(super) fn share(&mut self, range: Range<usize>) -> Bytes {
         if range.is_empty() {
             return Bytes::new();

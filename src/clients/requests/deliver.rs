@@ -1,7 +1,7 @@
 //! Handles the pipeline's deliveries in order (ARCHITECTURE.md, "The path of a write").
 //!
-//! For each committed transaction that concerns it, the core moves its view, fires the watches, writes the reply, and then answers
-//! the reads that were queued after that write. As a result:
+//! For each committed transaction (a [`Step`]) that concerns it, the core advances its view, fires the
+//! watches, writes the reply, and then answers the reads that were queued after that write. As a result:
 //!
 //! - A client that pipelines write, read, write reads the state after the first write, even if both are in one batch.
 //! - An event precedes every reply that shows its change (W16), including the reply to the write itself (W17).
@@ -9,7 +9,7 @@
 //!
 //! Events that exceed the budget of a turn interrupt the lane, and continue in the next turn. Meanwhile the
 //! core sends output and checks leases, but answers no request. A large transaction would take many such
-//! turns, so `catch_up` sets it aside.
+//! turns, so `catch_up.rs` moves it to the backlog.
 
 use super::{
     answers::{self, Completion},
@@ -28,7 +28,7 @@ use crate::{
             reporting::{slow, traffic},
         },
         core::Core,
-        lanes::{backlog::Owed, downlink::BatchRest},
+        lanes::{backlog::BacklogEntry, downlink::BatchRest},
         watches::{audience::Recipients, events::EventFanout},
     },
     runtime::{
@@ -46,10 +46,10 @@ impl Core {
     /// Handles the deliveries in the lane. Returns whether there were any.
     pub fn drain(&mut self) -> bool {
         // Checked before draining: if true, the lane holds every write that any client had seen when the last bytes arrived.
-        let is_whole = self.downlink.is_whole();
+        let was_complete = self.downlink.lane.is_whole();
         let has_any = self.take_deliveries();
-        self.downlink.note_drained(is_whole);
-        if has_any && !self.downlink.is_whole() {
+        self.downlink.note_drained(was_complete);
+        if has_any && !self.downlink.lane.is_whole() {
             self.uplink.note_free_slots();
         }
         has_any
@@ -68,11 +68,11 @@ impl Core {
             if self.downlink.is_interrupted() {
                 break;
             }
-            let Some(delivery) = self.downlink.pop() else { break };
+            let Some(delivery) = self.downlink.lane.pop() else { break };
             self.audit_delivery(&delivery);
             let view = self.reader.view();
             if !self.downlink.backlog.is_empty() && self.defers(&delivery) {
-                self.downlink.backlog.push(Owed::Delivery { view, delivery });
+                self.downlink.backlog.entries.push_back(BacklogEntry::Delivery { view, delivery });
             } else {
                 self.deliver(delivery, view);
             }
@@ -82,7 +82,7 @@ impl Core {
 
     #[cold]
     fn continue_batch(&mut self) {
-        if self.downlink.backlog.blocks_lane() {
+        if self.downlink.backlog.blocks_lane {
             return;
         }
         let Some(mut rest) = self.downlink.rest.take() else { return };
@@ -98,7 +98,7 @@ impl Core {
 
     /// Writes are audited in the order of the lane, even if their replies wait in the backlog.
     fn audit_delivery(&mut self, delivery: &Delivery) {
-        let Some(audit) = self.request_log.audit() else { return };
+        let Some(audit) = &mut self.request_log.audit else { return };
         match delivery {
             Delivery::Failed { reply_to, code } => audit.answered(*reply_to, &Answer::Error(*code), None),
             Delivery::LocalClosed { reply_to, .. } => audit.answered(*reply_to, &Answer::SessionClosed, None),
@@ -108,9 +108,9 @@ impl Core {
 
     /// As [`Self::audit_delivery`], for a transaction.
     fn audit_step(&mut self, step: &Step) {
-        if let Some(audit) = self.request_log.audit()
+        if let Some(audit) = &mut self.request_log.audit
             && let Some((reply_to, answer)) = &step.answer
-            && reply_to.connection.core == self.connections.core()
+            && reply_to.connection.core == self.connections.core
         {
             audit.answered(*reply_to, answer, Some(step));
         }
@@ -146,16 +146,15 @@ impl Core {
             Delivery::LocalClosed { reply_to, session } => {
                 self.complete(reply_to, view, Completion::Write(&Answer::SessionClosed, None));
                 // A learner closes a local session without its leader, so an earlier sync may still be
-                // unanswered. The stored reply then ends the connection in its turn.
+                // unanswered. The stored reply then closes the connection when it reaches the head of the
+                // queue.
                 if self.connections.get(reply_to.connection).is_none_or(|connection| connection.is_ending()) {
                     self.session_ended(session, Some(reply_to.connection));
                 }
             }
             Delivery::StopServing => self.stop_serving(),
             Delivery::View(view) => self.reader.set_view(view),
-            Delivery::Tree(reader) => {
-                self.take_reader(*reader);
-            }
+            Delivery::Tree(reader) => self.take_reader(*reader),
             Delivery::StartOver => self.start_over(),
             Delivery::Gather(gather) => self.commands().add_rows(gather),
             Delivery::Gathered(gather) => self.commands().answer_gathered(gather),
@@ -163,7 +162,7 @@ impl Core {
         }
     }
 
-    /// A member of an ensemble has a role, or serves reads because it found none.
+    /// Starts to serve clients: this member has a role, or serves only reads because it has no quorum.
     fn begin_serving(&mut self, reader: Reader, mode: ServingMode) {
         assert!(self.watches.is_empty(), "watches went with their connections");
         self.mode.enter(mode);
@@ -179,7 +178,8 @@ impl Core {
         self.activate();
     }
 
-    /// Disconnects all clients when this member loses its role (Q59). Unanswered requests are lost, as in Apache.
+    /// Disconnects all clients when this member loses its role (Q59), and confirms that to the pipeline.
+    /// Unanswered requests are lost, as in Apache.
     fn stop_serving(&mut self) {
         self.drop_clients(Disconnect::RoleLost);
         self.uplink.send(Submission::Quiet);
@@ -191,16 +191,17 @@ impl Core {
         self.uplink.send(Submission::StartedOver);
     }
 
-    /// An evicted core must not read the tree, so it discards the deliveries that would.
+    /// Starts over after the tree has evicted this core's reader. The core must not read the tree, so it
+    /// discards the deliveries that need it.
     pub(crate) fn start_over_evicted(&mut self) {
         self.downlink.rest = None;
-        while let Some(owed) = self.downlink.backlog.pop() {
-            if matches!(owed, Owed::Delivery { delivery: Delivery::Stop, .. }) {
+        while let Some(entry) = self.downlink.backlog.entries.pop_front() {
+            if matches!(entry, BacklogEntry::Delivery { delivery: Delivery::Stop, .. }) {
                 self.mode.enter(ServingMode::Stopping);
             }
         }
         self.end_backlog();
-        while let Some(delivery) = self.downlink.pop() {
+        while let Some(delivery) = self.downlink.lane.pop() {
             match delivery {
                 Delivery::Gather(gather) => self.commands().add_rows(gather),
                 Delivery::Gathered(gather) => self.commands().answer_gathered(gather),
@@ -223,11 +224,11 @@ impl Core {
         }
         self.replies.forget_lists(&mut self.connections, reason);
         self.reader.hold_view(None);
-        self.connections.unbind_all();
+        self.connections.by_session.clear();
         self.liveness.forget_all(&mut self.connections);
     }
 
-    /// The first step from `first` on that may concern this core. With many cores, few do.
+    /// The first step from `first` on that may concern this core. With many cores, most steps concern others.
     #[inline(always)]
     fn next_own_step(&mut self, steps: &[Step], first: usize) -> Option<usize> {
         let (core, mut steps) = (self.index(), steps[first..].iter());
@@ -262,7 +263,7 @@ impl Core {
                 self.finish_step(step);
             } else {
                 self.finish_or_defer(&batch, index);
-                if self.downlink.backlog.blocks_lane() {
+                if self.downlink.backlog.blocks_lane {
                     return self.interrupt(BatchRest::new(batch, next, 0), 0);
                 }
             }
@@ -276,8 +277,8 @@ impl Core {
     /// Fires the changes from index `first` on. Returns the index at which it stopped.
     fn fire_watches(&mut self, step: &Step, first: usize) -> usize {
         let end = first + self.fanout(Recipients::Current).fire_changes(&step.changes[first..], step.zxid);
-        if self.watches.take_owes_events() {
-            let round = self.watches.audience.round();
+        if std::mem::take(&mut self.watches.has_skipped_events) {
+            let round = self.watches.audience.round;
             self.downlink.backlog.push_copy(step.zxid, &step.changes[first..end], round);
         }
         end
@@ -288,27 +289,23 @@ impl Core {
         EventFanout { context, reader, connections, watches, replies, recipients }
     }
 
-    /// The part of a transaction that follows its events.
+    /// Handles a transaction after its events: writes its reply, and closes the connection of a session that
+    /// it ends.
     #[inline(always)]
     pub(super) fn finish_step(&mut self, step: &Step) {
         if let Some((reply_to, answer)) = &step.answer
             && reply_to.connection.core == self.index()
         {
-            self.answer_step(*reply_to, answer, step);
+            match (answer, step.opened_session) {
+                (Answer::SessionCreated { timeout_ms }, Some(session)) => {
+                    self.session_created(reply_to.connection, session, *timeout_ms);
+                }
+                _ => self.complete(*reply_to, step.zxid, Completion::Write(answer, Some(step))),
+            }
         }
         if let Some(session) = step.closed_session {
             let closed_by = step.answer.as_ref().map(|(reply_to, _)| reply_to.connection);
             self.session_ended(session, closed_by);
-        }
-    }
-
-    #[inline(always)]
-    fn answer_step(&mut self, reply_to: ReplyAddress, answer: &Answer, step: &Step) {
-        match (answer, step.opened_session) {
-            (Answer::SessionCreated { timeout_ms }, Some(session)) => {
-                self.session_created(reply_to.connection, session, *timeout_ms);
-            }
-            _ => self.complete(reply_to, step.zxid, Completion::Write(answer, Some(step))),
         }
     }
 
@@ -321,29 +318,29 @@ impl Core {
     }
 
     pub(super) fn session_established(&mut self, id: ConnectionId, session: SessionId, timeout_ms: i32) {
-        match self.connections.borrow(id) {
-            Some(mut connection) => {
-                if self.session_opener().establish(&mut connection, session, timeout_ms) {
-                    self.scheduler.rearm(id);
-                    let outcome = self.consume_buffered(&mut connection);
-                    self.park(&mut connection, outcome);
-                }
-                // The client counts its time from this answer, and could not send while it waited.
-                let waited_ms =
-                    self.context.clock.now_ms().saturating_sub(connection.activity.last_packet_ms());
-                if waited_ms > u64::from(timeout_ms.unsigned_abs()) / 4 {
-                    self.liveness.touch(&mut connection, self.context.clock.now_ms());
-                }
-                self.replies.put_back(&mut self.connections, connection);
-            }
+        let Some(mut connection) = self.connections.borrow(id) else {
             // The client did not wait. The session lives until it expires, as in Apache.
-            None => self.uplink.send(Submission::Gone { connection: id, session, heard: None }),
+            return self.uplink.send(Submission::Gone { connection: id, session, heard: None });
+        };
+        if self.session_opener().establish(&mut connection, session, timeout_ms) {
+            self.scheduler.rearmed.push(id);
+            let outcome = self.consume_buffered(&mut connection);
+            self.park(&mut connection, outcome);
         }
+        // Touch the session after a long handshake. The client's timeout starts with this answer, and it
+        // could not ping while it waited.
+        let now_ms = self.context.clock.now_ms();
+        let waited_ms = now_ms.saturating_sub(connection.activity.last_packet_ms);
+        if waited_ms > u64::from(timeout_ms.unsigned_abs()) / 4 {
+            self.liveness.touch(&mut connection, now_ms);
+        }
+        self.replies.put_back(&mut self.connections, connection);
     }
 
     fn close_for_pipeline(&mut self, id: ConnectionId, reason: CloseReason) {
         if reason == CloseReason::SessionMoved {
-            // Its last touch is out of date: the session may have another timeout where it is now.
+            // The connection's last touch is out of date: the session may have another timeout on its new
+            // connection.
             if let Some(connection) = self.connections.get(id) {
                 self.liveness.forget(connection);
             }
@@ -351,7 +348,7 @@ impl Core {
             self.uplink.send(Submission::Closed { connection: id });
         }
         let reason = match reason {
-            CloseReason::SessionMoved => Disconnect::SessionMoved { how: "came in on another connection" },
+            CloseReason::SessionMoved => Disconnect::SessionMoved { detail: "came in on another connection" },
             CloseReason::ReadOnly => Disconnect::ReadOnlyResume,
             CloseReason::LocalExpired => Disconnect::LocalSessionExpired,
             CloseReason::Undecided => Disconnect::Undecided,
@@ -366,19 +363,14 @@ impl Core {
     /// Sends the earlier replies and closes, without answering the request that the leader skipped.
     fn skipped_by_leader(&mut self, id: ConnectionId) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
-        intake::close_after_flush(
-            &self.context,
-            &mut self.load,
-            &mut connection,
-            Disconnect::SkippedByLeader,
-        );
+        self.close_after_flush(&mut connection, Disconnect::SkippedByLeader);
         self.replies.put_back(&mut self.connections, connection);
     }
 
     /// Closes the connection of an ended session and removes its watches. After closeSession the output is sent first (C24).
     /// After an expiry it is discarded (R13).
     fn session_ended(&mut self, session: SessionId, closed_by: Option<ConnectionId>) {
-        let Some(id) = self.connections.unbind(session) else { return };
+        let Some(id) = self.connections.by_session.remove(&session) else { return };
         let Some(mut connection) = self.connections.borrow(id) else { return };
         intake::forget_outstanding(&self.context, &mut self.load, &mut connection);
         if closed_by == Some(id) {
@@ -397,42 +389,32 @@ impl Core {
         if connection.is_ending() {
             return self.replies.put_back(&mut self.connections, connection);
         }
-        let position = connection.outstanding.find(completion.kind(), reply_to.xid);
+        let position = connection.outstanding.find(reply_to.xid, |request| completion.answers(request));
         let position = position.expect("the pipeline answered what nobody asked");
-        if let Completion::Write(_, Some(step)) = &completion {
+        let transaction = if let Completion::Write(_, step) = completion { step } else { None };
+        if let Some(step) = transaction {
             let body_bytes =
                 || connection.outstanding.iter().nth(position).map_or(0, |write| write.body_bytes as usize);
             traffic::count_write(&self.context.counters, step, body_bytes);
         }
-        match position {
-            0 => {
-                let waiting = intake::pop_waiting(&self.context, &mut self.load, &mut connection)
-                    .expect("found at the head");
-                match (waiting.waits_for, completion) {
-                    (WaitsFor::Write(op), Completion::Write(answer, step)) => {
-                        self.answer_write(
-                            &mut connection,
-                            view,
-                            op,
-                            (waiting.xid, waiting.read_at_ns),
-                            answer,
-                            step,
-                        );
-                    }
-                    (waits_for, completion) => {
-                        let outcome = completion.keep(waits_for);
-                        self.answer_outcome(&mut connection, view, waiting.xid, waiting.read_at_ns, outcome);
-                    }
+        if position == 0 {
+            let head = intake::pop_request(&self.context, &mut self.load, &mut connection)
+                .expect("found at the head");
+            let request = (head.xid, head.read_at_ns);
+            match (head.waits_for, completion) {
+                (WaitsFor::Write(op), Completion::Write(answer, step)) => {
+                    self.answer_write(&mut connection, view, op, request, answer, step);
                 }
-                let outcome = self.answer_queue(&mut connection);
-                self.park(&mut connection, outcome);
+                (waits_for, completion) => {
+                    self.answer_outcome(&mut connection, view, request, completion.keep(waits_for));
+                }
             }
-            position if completion.is_applied() && connection.outstanding.has_read_before(position) => {
-                self.close_overtaken(&mut connection);
-            }
-            position => {
-                connection.outstanding.keep(position, |waits_for| completion.keep(waits_for));
-            }
+            let outcome = self.answer_queue(&mut connection);
+            self.park(&mut connection, outcome);
+        } else if transaction.is_some() && connection.outstanding.has_read_before(position) {
+            self.close_overtaken(&mut connection);
+        } else {
+            connection.outstanding.keep(position, |waits_for| completion.keep(waits_for));
         }
         self.replies.put_back(&mut self.connections, connection);
     }
@@ -443,7 +425,7 @@ impl Core {
     #[cold]
     fn close_overtaken(&mut self, connection: &mut Connection) {
         debug_assert!(false, "a write of {} completed before an earlier read", connection.name());
-        intake::close_after_flush(&self.context, &mut self.load, connection, Disconnect::OrderViolated);
+        self.close_after_flush(connection, Disconnect::OrderViolated);
     }
 
     /// Writes the reply for a request that has left the head of its queue.
@@ -451,16 +433,14 @@ impl Core {
         &mut self,
         connection: &mut Connection,
         view: Zxid,
-        xid: Xid,
-        read_at_ns: u64,
+        (xid, read_at_ns): (Xid, u64),
         outcome: Outcome,
     ) {
-        match outcome {
+        let op = match outcome {
             Outcome::Write(op, answer) => {
-                self.answer_write(connection, view, op, (xid, read_at_ns), &answer, None)
+                return self.answer_write(connection, view, op, (xid, read_at_ns), &answer, None);
             }
             Outcome::Synced(body) => {
-                self.context.counters.latencies.record_untimed(OpCode::Sync);
                 // The path is echoed as it came, null included.
                 let Ok(Request::Sync(path)) = Request::decode(OpCode::Sync, &mut Decoder::new(&body)) else {
                     unreachable!("decoded before it was sent");
@@ -468,16 +448,17 @@ impl Core {
                 self.replies.reply(connection, view, xid, ErrorCode::OK, |out| {
                     jute::put_buffer(out, path.as_deref().map(str::as_bytes));
                 });
-                self.context.note_answer(connection, view, OpCode::Sync, xid, read_at_ns);
+                OpCode::Sync
             }
             Outcome::Ephemerals(paths) => {
-                self.context.counters.latencies.record_untimed(OpCode::GetEphemerals);
                 self.replies.reply(connection, view, xid, ErrorCode::OK, |out| {
                     reply::put_names(out, paths.iter().map(AsRef::as_ref));
                 });
-                self.context.note_answer(connection, view, OpCode::GetEphemerals, xid, read_at_ns);
+                OpCode::GetEphemerals
             }
-        }
+        };
+        self.context.counters.latencies.record_untimed(op);
+        self.context.note_answer(connection, view, op, xid, read_at_ns);
     }
 
     fn answer_write(
@@ -492,8 +473,8 @@ impl Core {
         if is_session_moved(answer) {
             // A client that received SessionMoved would keep sending requests to this server (C28, E26,
             // ZOOKEEPER-710).
-            let reason = Disconnect::SessionMoved { how: "has moved to another server" };
-            return intake::close_after_flush(&self.context, &mut self.load, connection, reason);
+            let reason = Disconnect::SessionMoved { detail: "has moved to another server" };
+            return self.close_after_flush(connection, reason);
         }
         let failure = connection.keeper.as_ref().and_then(|_| keeper::failure_for(connection, answer));
         let answer = failure.as_deref().unwrap_or(answer);
@@ -522,7 +503,7 @@ impl Core {
         if matches!(answer, Answer::SessionClosed) {
             // Requests after closeSession are neither executed nor answered (C26). The pipeline rejects such writes itself
             // (S6).
-            intake::close_after_flush(&self.context, &mut self.load, connection, Disconnect::CloseSession);
+            self.close_after_flush(connection, Disconnect::CloseSession);
         }
     }
 }

@@ -1,4 +1,6 @@
 //! Estimates the time and memory that a read needs at the current view, without answering it (row R9).
+//! `flow/gate.rs` uses the estimates to postpone long reads, and to decide whether a write may pass earlier
+//! reads.
 
 use super::keeper;
 use crate::clients::{
@@ -9,7 +11,7 @@ use crate::clients::{
 use zkfast_tree::{NodeRef, Reader};
 use zkfast_wire::{Decoder, Id, OpCode, Request, jute::leading_buffer};
 
-/// A shorter setWatches costs less than its connection's handshake.
+/// A shorter setWatches is a short read: it costs less than its connection's handshake.
 const FEW_WATCHES_BYTES: usize = 512;
 
 /// The memory of restored watches, as a multiple of their request. It is exact for paths of 7 bytes.
@@ -27,25 +29,14 @@ pub(crate) fn acl_bytes(node: NodeRef<'_>) -> usize {
     node.acl().iter().map(|entry| 3 * size_of::<i32>() + entry.id.scheme.len() + entry.id.id.len()).sum()
 }
 
-/// As [`of_read`], but `None` for a list that is encoded already.
+/// The time that a read needs. `None` if the read is short, or its list is encoded already.
 #[cold]
-pub(super) fn of_uncached_read(
-    reader: &Reader,
-    replies: &ReplyWriter,
-    op: OpCode,
-    body: &[u8],
-) -> Option<Demand> {
-    let is_cached =
-        matches!(op, OpCode::GetChildren | OpCode::GetChildren2) && replies.has_list(&node_of(reader, body)?);
-    if is_cached { None } else { of_read(reader, op, body) }
-}
-
-/// The time that a read needs, unless it is short.
-pub(super) fn of_read(reader: &Reader, op: OpCode, body: &[u8]) -> Option<Demand> {
+pub(super) fn of_read(reader: &Reader, replies: &ReplyWriter, op: OpCode, body: &[u8]) -> Option<Demand> {
     let large_bytes = bounds::large_message_bytes();
     let (is_long, demand) = match op {
         OpCode::GetChildren | OpCode::GetChildren2 => {
-            let node = node_of(reader, body).filter(lists::is_long)?;
+            let node =
+                node_of(reader, body).filter(|node| !replies.has_list(node) && lists::is_long(node))?;
             (true, if lists::needs_pieces(&node) { Demand::Pieces } else { Demand::Walk })
         }
         OpCode::GetAllChildrenNumber => match lists::short_count(&node_of(reader, body)?) {
@@ -66,8 +57,8 @@ pub(super) fn of_read(reader: &Reader, op: OpCode, body: &[u8]) -> Option<Demand
 /// [`BARRIER_BYTES`] or more if no write may pass it.
 ///
 /// The read will also show the connection's submitted writes, which have `write_bytes`. They cannot lengthen
-/// a list or an ACL by more than that. A value that has grown is shared instead, so that a get has no such
-/// addition.
+/// a list or an ACL by more than that. A getData needs no such margin, because a value that has grown is
+/// shared between replies, not copied.
 #[inline]
 pub(super) fn reply_bytes(
     reader: &Reader,
@@ -102,10 +93,11 @@ pub(super) fn list_bytes(node: &NodeRef<'_>) -> usize {
         return BARRIER_BYTES;
     }
     // A short first name would spoil the usual estimate, and a read that a write has passed cannot wait.
-    lists::exact_bytes(node) + node.num_children().unsigned_abs() as usize * NODE_WORK_BYTES
+    lists::exact_bytes(node) + lists::child_count(node) * NODE_WORK_BYTES
 }
 
-/// Adds up the parts of a batch read, until the sum is more than any write may pass.
+/// Adds up the estimates for the parts of a multiRead. Returns [`BARRIER_BYTES`] once no write could pass the
+/// sum.
 pub(super) fn sum_of_parts(mut parts: impl Iterator<Item = usize>) -> usize {
     let add =
         |sum: usize, bytes| Some(sum + REPLY_BYTES + bytes).filter(|sum| *sum <= bounds::reserved_bytes());

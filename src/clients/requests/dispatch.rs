@@ -12,7 +12,7 @@ use crate::{
         connection::{
             Connection,
             close::Disconnect,
-            outstanding::{Outcome, Waiting, WaitsFor, cost, work_bytes_of_parts},
+            outstanding::{Outcome, QueuedRequest, WaitsFor, cost, work_bytes_of_parts},
         },
         context::{intake, mode::ServingMode, reporting::slow},
         core::Core,
@@ -30,8 +30,8 @@ use zkfast_config::limits;
 use zkfast_tree::Answer;
 use zkfast_wire::{Decoder, ErrorCode, OpCode, Request, RequestHeader, Xid, request::next_part};
 
-/// The weight of a multi against its connection's limit. Counting its parts takes time, so it gets the
-/// greatest weight while that is far from the limit.
+/// The weight of a multi against its connection's limit. Counting the parts takes time, so the multi simply
+/// gets the greatest possible weight while the connection is far below its limit.
 fn multi_work_bytes(body: &[u8], own_cost: usize) -> usize {
     let most = body.len() * limits::MULTI_BYTE_COST;
     if own_cost + most < bounds::connection_request_bytes() / 16 {
@@ -59,15 +59,15 @@ impl Core {
         connection.stats.received += 1;
         let payload = &chunk.bytes[range.clone()];
         let Ok(header) = RequestHeader::decode(&mut Decoder::new(payload)) else {
-            let what = format!("a frame of {} bytes has no header", payload.len());
-            self.context.close(connection, Disconnect::Malformed { what: &what });
+            let problem = format!("a frame of {} bytes has no header", payload.len());
+            self.context.close(connection, Disconnect::Malformed { problem: &problem });
             return Ok(());
         };
         let body = &payload[RequestHeader::ENCODED_BYTES..];
         let body_range = range.start + RequestHeader::ENCODED_BYTES..range.end;
         let op = OpCode::from_i32(header.op);
         if !auth::permits(&self.context, connection, op) {
-            self.authenticator().refuse_unauthenticated(connection, header);
+            self.authenticator().refuse_unauthenticated(connection, header.xid);
             return Ok(());
         }
         if self.context.counters.request_picker.picks() {
@@ -80,10 +80,10 @@ impl Core {
             return Ok(());
         }
         if connection.hold.is_retried() {
-            self.log_input_wait(connection, op, body);
+            slow::log_input_wait(&self.context, &mut self.request_log, connection, op, body);
             if self.is_overdue(connection) && op.is_some_and(may_be_throttled) {
                 self.context.counters.throttled.increment();
-                return self.refuse_in_turn(connection, header.xid, WaitsFor::Throttled);
+                return self.answer_in_order(connection, header.xid, WaitsFor::Throttled);
             }
         }
         // S16: closeSession is the only write that a read-only server accepts.
@@ -92,7 +92,7 @@ impl Core {
             && (op == OpCode::Sync || op.is_write() && op != OpCode::CloseSession)
         {
             let refusal = Outcome::Write(op, Answer::Error(ErrorCode::NOT_READ_ONLY));
-            return self.refuse_in_turn(connection, header.xid, WaitsFor::Answered(refusal));
+            return self.answer_in_order(connection, header.xid, WaitsFor::Answered(refusal));
         }
         match op {
             Some(OpCode::Auth) => {
@@ -106,7 +106,7 @@ impl Core {
                 }
             }
             Some(OpCode::Multi | OpCode::MultiRead) | None
-                if keeper::takes(&self.context, connection, header.op, &payload[size_of::<Xid>()..]) =>
+                if keeper::handles(&self.context, connection, header.op, &payload[size_of::<Xid>()..]) =>
             {
                 let request = chunk.share(range.start + size_of::<Xid>()..range.end);
                 self.take_keeper(connection, header, request)?;
@@ -115,9 +115,9 @@ impl Core {
                 self.submit_write(connection, header.xid, op, chunk.share(body_range))
             }
             Some(OpCode::Sync) => self.submit_sync(connection, header.xid, chunk.share(body_range))?,
-            // It is submitted from the head of the queue.
-            Some(OpCode::GetEphemerals) => {
-                self.answer_in_turn(connection, header.xid, OpCode::GetEphemerals, chunk.share(body_range))?
+            // A getEphemerals is submitted only when it reaches the head of the queue.
+            Some(op @ OpCode::GetEphemerals) => {
+                self.answer_in_order(connection, header.xid, WaitsFor::Local(op, chunk.share(body_range)))?
             }
             Some(op) if op.is_local() => {
                 self.take_read(connection, header.xid, op, body, || chunk.share(body_range))?;
@@ -129,21 +129,10 @@ impl Core {
                     connection.name(),
                     header.op
                 );
-                self.refuse_in_turn(connection, header.xid, WaitsFor::Refusal)?;
+                self.answer_in_order(connection, header.xid, WaitsFor::Refusal)?;
             }
         }
         Ok(())
-    }
-
-    /// Logs a request that has waited in the input, if that was slow.
-    #[inline(never)]
-    fn log_input_wait(&mut self, connection: &Connection, op: Option<OpCode>, body: &[u8]) {
-        let Some(waited) = connection.hold.input_wait(self.context.clock.now_ns()) else { return };
-        if waited.1 >= self.context.config.reporting.slow_request_ns {
-            // Keeper's operations have no code of their own.
-            let op = op.unwrap_or(OpCode::Multi);
-            slow::log_input_wait(&self.context, &mut self.request_log, connection, op, waited, body);
-        }
     }
 
     /// Whether overload has held the connection's input back for longer than `throttled_op_wait_time` (R8).
@@ -152,7 +141,7 @@ impl Core {
         most_ms.is_some_and(|most_ms| connection.hold.overload_ms(self.context.clock.now_ns()) > most_ms)
     }
 
-    /// Gives a request its place in the queue. It counts as `work_bytes` against the connection's limit.
+    /// Appends a request to the connection's queue. It counts as `work_bytes` against the connection's limit.
     #[inline(always)]
     pub(super) fn enqueue(
         &mut self,
@@ -162,7 +151,7 @@ impl Core {
         work_bytes: usize,
         waits_for: WaitsFor,
     ) {
-        let waiting = Waiting {
+        let request = QueuedRequest {
             xid,
             read_at_ns: self.context.clock.now_ns(),
             body_bytes: u32::try_from(body_bytes).expect("jute.maxbuffer is below 4 GiB"),
@@ -170,8 +159,8 @@ impl Core {
             reply_bytes: 0,
             waits_for,
         };
-        intake::count(&self.context, &mut self.load, &waiting);
-        connection.outstanding.push(waiting);
+        intake::count(&self.context, &mut self.load, &request);
+        connection.outstanding.push(request);
     }
 
     /// Answers a read at once if it can, and queues it otherwise. `keep` returns its body for the queue.
@@ -215,7 +204,7 @@ impl Core {
         if self.context.clock.now_ns() >= connection.next_record_ns && op != OpCode::CloseSession {
             self.context.record_writer(connection, self.reader.view());
         }
-        if let Some(audit) = self.request_log.audit() {
+        if let Some(audit) = &mut self.request_log.audit {
             audit.note(connection, xid, op, &body);
         }
         self.uplink.send(Submission::Write(Write {
@@ -230,7 +219,7 @@ impl Core {
 
     fn submit_sync(&mut self, connection: &mut Connection, xid: Xid, body: Bytes) -> Result<(), Wait> {
         if Request::decode(OpCode::Sync, &mut Decoder::new(&body)).is_err() {
-            return self.answer_in_turn(connection, xid, OpCode::Sync, body);
+            return self.answer_in_order(connection, xid, WaitsFor::Local(OpCode::Sync, body));
         }
         self.enqueue(connection, xid, body.len(), body.len(), WaitsFor::Sync(body));
         let reply_to = ReplyAddress { connection: connection.id, xid };
@@ -238,26 +227,16 @@ impl Core {
         Ok(())
     }
 
-    /// Handles a read after the connection's outstanding requests.
-    fn answer_in_turn(
+    /// Queues a read or a refusal, and answers it unless earlier requests are outstanding.
+    pub(super) fn answer_in_order(
         &mut self,
         connection: &mut Connection,
         xid: Xid,
-        op: OpCode,
-        body: Bytes,
+        request: WaitsFor,
     ) -> Result<(), Wait> {
-        self.enqueue(connection, xid, body.len(), body.len(), WaitsFor::Local(op, body));
-        self.answer_queue(connection)
-    }
-
-    /// Refuses a request after the connection's outstanding requests. Its body is not kept.
-    pub(super) fn refuse_in_turn(
-        &mut self,
-        connection: &mut Connection,
-        xid: Xid,
-        refusal: WaitsFor,
-    ) -> Result<(), Wait> {
-        self.enqueue(connection, xid, 0, 0, refusal);
+        // The body of a refused request is not kept.
+        let body_bytes = request.read().map_or(0, |(_, body)| body.len());
+        self.enqueue(connection, xid, body_bytes, body_bytes, request);
         self.answer_queue(connection)
     }
 

@@ -42,7 +42,7 @@ impl Core {
         if let Some(frame_bytes) = connection.hold.large_frame_bytes()
             && connection.input.capacity() < frame_bytes
         {
-            // Once, with space for the last read.
+            // Grow the buffer only once, with space for what the last read returns beyond the frame.
             connection.input.reserve_exact(frame_bytes + limits::READ_CHUNK_BYTES - connection.input.len());
         }
         connection.input.extend_from_slice(bytes);
@@ -67,8 +67,9 @@ impl Core {
                 return outcome;
             }
             self.load.end_large_frame(&mut connection.hold);
-            if self.context.memory.narrows_sockets() {
-                // The allocator would keep this buffer, and the body's copy, while the ledger counts neither.
+            if self.context.memory.limits_send_buffers() {
+                // Memory is short. The allocator would keep this buffer and the body's copy, which nothing
+                // counts.
                 self.replies.note_freed(2 * bytes);
             }
         }
@@ -101,7 +102,7 @@ impl Core {
         bytes: &[u8],
         taken: &mut usize,
     ) -> Result<(), Wait> {
-        let (mut chunk, mut fetched) = (Chunk::new(bytes, connection.hold.is_retried()), 0);
+        let (mut chunk, mut prefetched_end) = (Chunk::new(bytes, connection.hold.is_retried()), 0);
         let until_ns = self.context.clock.now_ns() + bounds::connection_ns();
         if connection.oversized.is_some() {
             let outcome;
@@ -131,7 +132,7 @@ impl Core {
             if let Err(wait) = self.may_take(connection, connection.outstanding.len(), rest) {
                 self.may_take_resuming(connection, wait, rest)?;
             }
-            // The clock is read after reads.
+            // The cached time advances as read requests are answered.
             if self.context.clock.now_ns() > until_ns {
                 return Err(Wait::TimeSlice);
             }
@@ -150,11 +151,11 @@ impl Core {
             if connection.outstanding.has_unpassed() && is_write(payload) {
                 self.may_submit(connection)?;
             }
-            self.keep_rate(connection, payload)?;
+            self.limit_rate(connection, payload)?;
             let start = *taken + frame::LENGTH_BYTES;
             let is_last = start + payload.len() == bytes.len();
-            if *taken >= fetched && !is_last && connection.outstanding.is_empty() {
-                fetched = *taken + prefetch::for_frames(&self.reader, rest);
+            if *taken >= prefetched_end && !is_last && connection.outstanding.is_empty() {
+                prefetched_end = *taken + prefetch::for_frames(&self.reader, rest);
             }
             *taken = start + payload.len();
             self.take_frame(connection, &mut chunk, start..*taken)?;
@@ -165,8 +166,8 @@ impl Core {
     /// Whether the gate admits the request at the start of `bytes`.
     #[inline(always)]
     fn may_take(&mut self, connection: &Connection, own_requests: usize, bytes: &[u8]) -> Result<(), Wait> {
-        let may_delay = self.downlink.may_delay();
-        let is_lagging = may_delay && self.downlink.is_lagging();
+        let may_delay = self.downlink.may_delay;
+        let is_lagging = may_delay && self.downlink.is_lagging;
         let next = NextRequest {
             has_lane_room: self.uplink.has_room(),
             is_lagging,
@@ -185,7 +186,8 @@ impl Core {
         gate::may_take(&next, &self.load)
     }
 
-    /// Checks again without the placeholder of a resumption, so that a busy core does not hold up a login.
+    /// Checks a resuming connection again, without counting the placeholder in its queue as a request. So a
+    /// busy core does not hold up its login.
     #[inline(never)]
     fn may_take_resuming(&mut self, connection: &Connection, wait: Wait, bytes: &[u8]) -> Result<(), Wait> {
         if !connection.outstanding.is_resuming() {
@@ -228,23 +230,23 @@ impl Core {
 
     /// Applies `maxClientRequestsPerSecond` to a request.
     #[inline(always)]
-    pub(super) fn keep_rate(&mut self, connection: &mut Connection, payload: &[u8]) -> Result<(), Wait> {
+    pub(super) fn limit_rate(&mut self, connection: &mut Connection, payload: &[u8]) -> Result<(), Wait> {
         let Some(rate) = self.context.config.protection.client_limits.requests_per_second else {
             return Ok(());
         };
-        let is_limited = number_of(payload).and_then(OpCode::from_i32).is_none_or(may_be_throttled);
+        let is_limited = op_number(payload).and_then(OpCode::from_i32).is_none_or(may_be_throttled);
         if is_limited && rate_limit::delay_until(&self.context, connection, rate).is_some() {
             return Err(Wait::RateLimit);
         }
         Ok(())
     }
 
-    /// Looks at the first bytes of a connection; returns how many were taken.
+    /// Detects the protocol from a connection's first bytes, and handles them. Returns the bytes consumed.
     fn begin_handshake(&mut self, connection: &mut Connection, bytes: &[u8]) -> Result<usize, Wait> {
         let Some(first) = bytes.first_chunk::<4>() else { return Ok(0) };
         let protocol = Protocol::of(*first);
         let needs_view = matches!(protocol, Protocol::ZooKeeper) && self.mode.is_serving();
-        gate::may_greet(self.uplink.has_room(), needs_view && self.downlink.is_lagging())?;
+        gate::may_handshake(self.uplink.has_room(), needs_view && self.downlink.is_lagging)?;
         match protocol {
             Protocol::ZooKeeper => return Ok(self.read_handshake(connection, bytes)),
             Protocol::FourLetterCommand(word) => {
@@ -259,14 +261,14 @@ impl Core {
 
 /// The operation number in a request's header.
 #[inline(always)]
-fn number_of(payload: &[u8]) -> Option<i32> {
+fn op_number(payload: &[u8]) -> Option<i32> {
     payload.get(size_of::<Xid>()..)?.first_chunk().copied().map(i32::from_be_bytes)
 }
 
 /// Whether a request may become a transaction.
 #[inline]
 fn is_write(payload: &[u8]) -> bool {
-    number_of(payload).is_some_and(|number| match OpCode::from_i32(number) {
+    op_number(payload).is_some_and(|number| match OpCode::from_i32(number) {
         Some(op) => op.is_write(),
         None => keeper::is_write(number, &payload[size_of::<Xid>()..]),
     })

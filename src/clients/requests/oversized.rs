@@ -1,4 +1,5 @@
-//! Handles requests above `jute.maxbuffer` (R1). The first row that applies decides.
+//! Handles requests above `jute.maxbuffer` (R1). A Keeper client is one that uses ClickHouse Keeper's
+//! extensions. The first row that applies decides.
 //!
 //! | request | result |
 //! |---|---|
@@ -10,7 +11,7 @@
 use super::{input::Consumed, keeper};
 use crate::clients::{
     connection::{Connection, close::Disconnect, oversized::OversizedRequest},
-    context::intake,
+    context::{intake, reporting::slow},
     core::Core,
     flow::{bounds, gate, wait::Wait},
     session::auth,
@@ -21,7 +22,8 @@ use zkfast_wire::{
     frame::{self, FrameTooLong},
 };
 
-/// Millions of watches, and less than any text that is misread as a length.
+/// The longest setWatches. It holds millions of watches, yet is less than any ASCII text that is misread as a
+/// length.
 const SET_WATCHES_BYTES_MAX: usize = 256 << 20;
 
 const BODY_OFFSET: usize = frame::LENGTH_BYTES + RequestHeader::ENCODED_BYTES;
@@ -57,7 +59,7 @@ impl Core {
             }
             _ if is_keeper_frame => return self.take_keeper_frame(connection, bytes),
             Some(op) if is_answered && !matches!(op, OpCode::Auth | OpCode::Sasl) => {
-                if let Err(wait) = self.keep_rate(connection, payload) {
+                if let Err(wait) = self.limit_rate(connection, payload) {
                     return (0, Err(wait));
                 }
                 self.report_oversized(connection, payload, error);
@@ -81,7 +83,7 @@ impl Core {
         if connection.is_ending() {
             return (bytes.len(), Ok(()));
         }
-        let (is_lagging, is_behind) = (self.downlink.is_lagging(), self.watches.is_behind(connection.id));
+        let (is_lagging, is_behind) = (self.downlink.is_lagging, self.watches.is_behind(connection.id));
         if let Err(wait) = gate::may_stream(connection.outstanding.len(), is_lagging, is_behind) {
             return (0, Err(wait));
         }
@@ -124,12 +126,12 @@ impl Core {
         let Ok(Some(payload)) = frame::cut(bytes, usize::MAX) else {
             return (0, intake::await_rest(&self.context, &mut self.load, connection, bytes));
         };
-        if let Err(wait) = self.keep_rate(connection, payload) {
+        if let Err(wait) = self.limit_rate(connection, payload) {
             return (0, Err(wait));
         }
         let is_large = self.context.config.protection.is_large(payload.len());
-        // A second caller would keep `take_frame` from being inlined. Authentication was checked when the
-        // flags were read.
+        // This repeats a part of `take_frame`, because a second caller would keep that from being inlined.
+        // Authentication was checked when the client read Keeper's feature flags.
         self.context.counters.packets_received.increment();
         connection.stats.received += 1;
         let header =
@@ -149,7 +151,7 @@ impl Core {
     fn refuse_frame(&mut self, connection: &mut Connection, bytes: &[u8], error: FrameTooLong) -> Consumed {
         let request = format!("{error}{}", describe(&bytes[frame::LENGTH_BYTES..]));
         let reason = match error.length {
-            ..0 => Disconnect::Malformed { what: &request },
+            ..0 => Disconnect::Malformed { problem: &request },
             0.. => Disconnect::Oversized { request: &request },
         };
         self.context.close(connection, reason);
@@ -162,17 +164,11 @@ fn describe(payload: &[u8]) -> String {
     let mut decoder = Decoder::new(payload);
     let Ok(header) = RequestHeader::decode(&mut decoder) else { return String::new() };
     let Some(op) = OpCode::from_i32(header.op) else { return String::new() };
-    let mut text = format!(", {op:?}");
     if op == OpCode::Multi {
+        // Skip to the path of the first part.
         let _ = zkfast_wire::request::MultiHeader::decode(&mut decoder);
     }
-    if let Ok(path) = decoder.text("path")
-        && path.starts_with('/')
-    {
-        // Quoted, so that a path with a line break in it makes no line of its own.
-        text.push_str(&format!(" of {:?}", path.chars().take(256).collect::<String>()));
-    }
-    text
+    format!(", {op:?}{}", slow::path_text_of(decoder.rest()))
 }
 
 #[cfg(test)]

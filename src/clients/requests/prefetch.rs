@@ -26,9 +26,9 @@ pub(crate) fn for_frames(reader: &Reader, bytes: &[u8]) -> usize {
 
 /// Prefetches for the reads that are queued after writes.
 #[inline]
-pub(crate) fn for_waiting(reader: &Reader, outstanding: &mut Outstanding) {
+pub(crate) fn for_queue(reader: &Reader, outstanding: &mut Outstanding) {
     let Some(next) = outstanding.peek_ahead(limits::PREFETCHED) else { return };
-    reader.prefetch(next.filter_map(|waiting| match &waiting.waits_for {
+    reader.prefetch(next.filter_map(|request| match &request.waits_for {
         WaitsFor::Local(OpCode::GetData | OpCode::Exists, body) => leading_buffer(body),
         _ => None,
     }));

@@ -10,7 +10,7 @@ use crate::{
         connection::{
             Connection,
             close::Disconnect,
-            outstanding::{Waiting, WaitsFor},
+            outstanding::{QueuedRequest, WaitsFor},
         },
         context::{
             intake,
@@ -41,13 +41,13 @@ impl Core {
             && !head.waits_for.is_submitted()
             && !connection.is_ending()
         {
-            self.update_charge(connection.output.tail_bytes());
+            self.update_charge(connection.output.tail.capacity());
             if !connection.outstanding.has_write() {
                 self.may_answer(connection, &head.waits_for, until_ns)?;
             } else if self.context.memory.is_overdrawn()
                 && connection.output.reply_bytes() >= self.context.memory.pause_bytes()
             {
-                self.close_outgrown(connection);
+                self.close_for_read_memory(connection);
                 break;
             }
             if let Some((OpCode::GetEphemerals, body)) = head.waits_for.read()
@@ -56,7 +56,7 @@ impl Core {
                 connection.outstanding.note_ephemerals_submitted();
                 break;
             }
-            prefetch::for_waiting(&self.reader, &mut connection.outstanding);
+            prefetch::for_queue(&self.reader, &mut connection.outstanding);
             self.answer_head(connection)?;
         }
         Ok(())
@@ -81,22 +81,22 @@ impl Core {
         if !(turn.is_paused | turn.is_building) {
             return Ok(());
         }
-        let demand = demand::of_uncached_read(&self.reader, &self.replies, op, body);
+        let demand = demand::of_read(&self.reader, &self.replies, op, body);
         demand.map_or(Ok(()), |demand| gate::may_run(demand, turn))
     }
 
     /// Takes the head out of the queue, and writes its reply.
     #[inline(always)]
     fn answer_head(&mut self, connection: &mut Connection) -> Result<(), Wait> {
-        let head = intake::pop_waiting(&self.context, &mut self.load, connection).expect("it has a head");
+        let head = intake::pop_request(&self.context, &mut self.load, connection).expect("it has a head");
         match head.waits_for {
             WaitsFor::Local(..) | WaitsFor::LocalAs(_) => {
                 if let Err(wait) = self.answer_queued_read(connection, &head) {
-                    return self.put_back_read(connection, head, wait);
+                    return self.requeue_read(connection, head, wait);
                 }
             }
             WaitsFor::Answered(outcome) => {
-                self.answer_outcome(connection, self.reader.view(), head.xid, head.read_at_ns, outcome);
+                self.answer_outcome(connection, self.reader.view(), (head.xid, head.read_at_ns), outcome);
             }
             WaitsFor::Throttled => {
                 let code = keeper::code_for(connection, ErrorCode::THROTTLED_OP);
@@ -104,12 +104,7 @@ impl Core {
             }
             WaitsFor::Refusal => {
                 self.replies.reply_code(connection, Zxid(-1), head.xid, ErrorCode::UNIMPLEMENTED);
-                intake::close_after_flush(
-                    &self.context,
-                    &mut self.load,
-                    connection,
-                    Disconnect::UnknownOperation,
-                );
+                self.close_after_flush(connection, Disconnect::UnknownOperation);
             }
             WaitsFor::Write(_) | WaitsFor::Sync(_) | WaitsFor::Ephemerals | WaitsFor::Resumption { .. } => {
                 unreachable!("the pipeline answers these")
@@ -120,7 +115,7 @@ impl Core {
 
     /// As [`Self::answer_local`], for a read that has left the queue.
     #[inline(always)]
-    fn answer_queued_read(&mut self, connection: &mut Connection, read: &Waiting) -> Result<(), Wait> {
+    fn answer_queued_read(&mut self, connection: &mut Connection, read: &QueuedRequest) -> Result<(), Wait> {
         let (op, body) = read.waits_for.read().expect("only reads are answered by the core");
         let own_identities = match &read.waits_for {
             WaitsFor::LocalAs(kept) => Some(std::mem::replace(&mut connection.identities, kept.2.clone())),
@@ -133,11 +128,17 @@ impl Core {
         outcome
     }
 
-    /// Returns a read for which there is no memory to the queue, unless a write has passed it.
+    /// Puts a read that lacks memory back into the queue. If a write has passed it, closes the connection
+    /// instead.
     #[cold]
-    fn put_back_read(&mut self, connection: &mut Connection, read: Waiting, wait: Wait) -> Result<(), Wait> {
+    fn requeue_read(
+        &mut self,
+        connection: &mut Connection,
+        read: QueuedRequest,
+        wait: Wait,
+    ) -> Result<(), Wait> {
         if connection.outstanding.has_write() {
-            self.close_outgrown(connection);
+            self.close_for_read_memory(connection);
             return Ok(());
         }
         intake::count(&self.context, &mut self.load, &read);
@@ -145,11 +146,11 @@ impl Core {
         Err(wait)
     }
 
-    /// A read that a write has passed does not fit into memory, and cannot wait. Its znode has grown since
-    /// the estimate, or the memory has shrunk.
+    /// Closes a connection because a read that a write has passed does not fit into memory, and cannot wait.
+    /// Its znode has grown since the estimate, or the free memory has shrunk.
     #[cold]
-    fn close_outgrown(&mut self, connection: &mut Connection) {
-        intake::close_after_flush(&self.context, &mut self.load, connection, Disconnect::ReadMemory);
+    fn close_for_read_memory(&mut self, connection: &mut Connection) {
+        self.close_after_flush(connection, Disconnect::ReadMemory);
     }
 
     /// Submits a getEphemerals, unless it is malformed. The pipeline answers from its own tree, so only the
@@ -166,15 +167,12 @@ impl Core {
             None | Some("" | "/") => Box::default(),
             Some(_) => prefix.map(Cow::into_owned).unwrap_or_default().into_boxed_str(),
         };
-        self.uplink.send(Submission::GetEphemerals {
-            reply_to: ReplyAddress { connection: connection.id, xid },
-            session: connection.session,
-            prefix,
-        });
+        let reply_to = ReplyAddress { connection: connection.id, xid };
+        self.uplink.send(Submission::GetEphemerals { reply_to, session: connection.session, prefix });
         true
     }
 
-    /// Answers an operation of `reads` at this core's view. Writes nothing if it must wait for memory.
+    /// Answers a read or a watch operation at this core's view. Writes nothing if it must wait for memory.
     pub(super) fn answer_local(
         &mut self,
         connection: &mut Connection,

@@ -18,7 +18,6 @@ use crate::clients::{
     watches::{Modes, registry::WatchRegistry},
 };
 use bytes::BufMut;
-use std::borrow::Cow;
 use zkfast_config::protection::MultiReadLimits;
 use zkfast_tree::{NodeRef, Reader, acl};
 use zkfast_wire::{
@@ -98,13 +97,24 @@ impl LocalReads<'_> {
         }
         match Request::decode(op, &mut Decoder::new(body)) {
             Ok(request) => self.serve(connection, xid, request),
-            // C27: the connection stays.
+            // C27: a malformed read does not close the connection.
             Err(error) => {
                 log::debug!("{}: {op:?} cannot be read: {error}.", connection.name());
-                self.replies.reply_code(connection, self.reader.view(), xid, ErrorCode::MARSHALLING_ERROR);
+                self.reply_code(connection, xid, ErrorCode::MARSHALLING_ERROR);
                 Ok(())
             }
         }
+    }
+
+    #[inline]
+    fn ok_header(&self, xid: Xid) -> ReplyHeader {
+        ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK }
+    }
+
+    /// Writes a reply without a body.
+    #[inline]
+    pub(super) fn reply_code(&mut self, connection: &mut Connection, xid: Xid, code: ErrorCode) {
+        self.replies.reply_code(connection, self.reader.view(), xid, code);
     }
 
     fn reserve(&self, connection: &mut Connection, bytes: usize) -> Result<(), Wait> {
@@ -116,7 +126,7 @@ impl LocalReads<'_> {
             Request::GetData(PathWatch { path, watch: true })
             | Request::GetChildren(PathWatch { path, watch: true })
             | Request::GetChildren2(PathWatch { path, watch: true })
-                if !self.watches.allows(connection.id, &path) && self.finds(connection, &path) =>
+                if !self.watches.allows(connection.id, &path) && self.finds_readable(connection, &path) =>
             {
                 self.refuse_watch(connection, xid);
             }
@@ -129,36 +139,35 @@ impl LocalReads<'_> {
                 self.refuse_watch(connection, xid);
             }
             Request::GetData(PathWatch { path, watch }) => {
-                let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
                 match ClientView::of(self.context, self.reader, connection).node(&path, Perms::READ) {
                     Ok(node) => {
+                        let header = self.ok_header(xid);
                         self.replies.write_data(&self.context.memory, connection, header, &node)?;
                         if watch {
                             self.add_watch(connection, &path, Modes::DATA);
                         }
                     }
-                    Err(code) => self.replies.reply_code(connection, header.zxid, xid, code),
+                    Err(code) => self.reply_code(connection, xid, code),
                 }
             }
             Request::Exists(PathWatch { path, watch }) => {
-                let left = self.read(connection, xid, |view, out| {
-                    if path.contains('\0') {
-                        return Err(ErrorCode::BAD_ARGUMENTS);
-                    }
-                    view.node(&path, Perms::READ)?.stat().encode(out);
-                    Ok(())
-                });
+                let view = ClientView::of(self.context, self.reader, connection);
+                let stat = match path.contains('\0') {
+                    true => Err(ErrorCode::BAD_ARGUMENTS),
+                    false => view.node(&path, Perms::READ).map(|node| node.stat()),
+                };
+                match &stat {
+                    Ok(stat) => self.replies.write(connection, self.ok_header(xid), |out| stat.encode(out)),
+                    Err(code) => self.reply_code(connection, xid, *code),
+                }
                 // W5: an absent node is watched too.
-                if watch && matches!(left, Ok(()) | Err(ErrorCode::NO_NODE)) {
+                if watch && matches!(stat, Ok(_) | Err(ErrorCode::NO_NODE)) {
                     self.add_watch(connection, &path, Modes::DATA);
                 }
             }
             Request::GetChildren(request) => self.list(connection, xid, &request, false)?,
             Request::GetChildren2(request) => self.list(connection, xid, &request, true)?,
-            Request::GetAcl(path) => {
-                self.reserve(connection, self.reader.node(&path).map_or(0, demand::acl_bytes))?;
-                let _ = self.read(connection, xid, |view, out| put_acl(view, out, &path));
-            }
+            Request::GetAcl(path) => self.get_acl(connection, xid, &path)?,
             Request::GetAllChildrenNumber(path) => self.count(connection, xid, &path),
             Request::MultiRead(parts) => {
                 let limits = self.context.config.multi_read;
@@ -166,10 +175,8 @@ impl LocalReads<'_> {
                     put_parts(view, limits, budget, out, &parts)
                 })?;
             }
-            // C20: whatever the xid was.
-            Request::Ping => {
-                self.replies.reply_code(connection, self.reader.view(), Xid::PING, ErrorCode::OK)
-            }
+            // C20: the reply has the xid of a ping, whatever the request's xid was.
+            Request::Ping => self.reply_code(connection, Xid::PING, ErrorCode::OK),
             Request::AddWatch(path, mode) => match AddWatchMode::from_i32(mode) {
                 Some(mode) => {
                     let modes = match mode {
@@ -177,13 +184,10 @@ impl LocalReads<'_> {
                         AddWatchMode::PersistentRecursive => Modes::RECURSIVE,
                     };
                     self.add_watch(connection, &path, modes);
-                    // G7: the four bytes of an ErrorResponse.
-                    self.replies
-                        .reply(connection, self.reader.view(), xid, ErrorCode::OK, |out| out.put_i32(0));
+                    // G7: Apache replies with an ErrorResponse, which has 4 bytes.
+                    self.replies.write(connection, self.ok_header(xid), |out| out.put_i32(0));
                 }
-                None => {
-                    self.replies.reply_code(connection, self.reader.view(), xid, ErrorCode::MARSHALLING_ERROR)
-                }
+                None => self.reply_code(connection, xid, ErrorCode::MARSHALLING_ERROR),
             },
             Request::CheckWatches(path, kind) => {
                 let code = match WatcherKind::from_i32(kind) {
@@ -193,45 +197,43 @@ impl LocalReads<'_> {
                     Some(_) => ErrorCode::NO_WATCHER,
                     None => ErrorCode::MARSHALLING_ERROR,
                 };
-                self.replies.reply_code(connection, self.reader.view(), xid, code);
+                self.reply_code(connection, xid, code);
             }
             Request::RemoveWatches(path, kind) => {
                 let code = match WatcherKind::from_i32(kind) {
-                    Some(kind) => self.remove_watch(connection, &path, Modes::of_kind(kind)),
+                    Some(kind) if self.remove_watch(connection, &path, Modes::of_kind(kind)) => ErrorCode::OK,
+                    Some(_) => ErrorCode::NO_WATCHER,
                     None => ErrorCode::MARSHALLING_ERROR,
                 };
-                self.replies.reply_code(connection, self.reader.view(), xid, code);
+                self.reply_code(connection, xid, code);
             }
-            Request::SetWatches(request) => self.set_watches(connection, xid, &request),
+            Request::SetWatches(request) => {
+                self.restore_watches(connection, &request);
+                let code = if request.is_cut { ErrorCode::MARSHALLING_ERROR } else { ErrorCode::OK };
+                self.reply_code(connection, xid, code);
+            }
             Request::WhoAmI => {
-                let infos: Vec<_> = connection
-                    .identities
-                    .iter()
-                    .map(|id| Id { scheme: id.scheme.clone(), id: Cow::Owned(user_name(id)) })
-                    .collect();
-                self.replies.reply(connection, self.reader.view(), xid, ErrorCode::OK, |out| {
-                    reply::put_client_infos(out, infos.into_iter());
-                });
+                let shown = |id: &Id<'static>| Id { scheme: id.scheme.clone(), id: user_name(id).into() };
+                let ids = Vec::from_iter(connection.identities.iter().map(shown)).into_iter();
+                self.replies.write(connection, self.ok_header(xid), |out| reply::put_client_infos(out, ids));
             }
             Request::Create(..)
             | Request::Delete(..)
             | Request::Check(..)
-            | Request::DeleteContainer(..)
             | Request::SetData(..)
             | Request::SetAcl(..)
             | Request::Sync(..)
             | Request::Multi(..)
-            | Request::Reconfig(..)
             | Request::Auth(..)
             | Request::Sasl(..)
             | Request::GetEphemerals(..)
-            | Request::CreateSession(..)
-            | Request::CloseSession => unreachable!("`dispatch` sends these elsewhere"),
+            | zkfast_wire::system_write!() => unreachable!("`dispatch` sends these elsewhere"),
         }
         Ok(())
     }
 
-    /// As [`Self::read`], for a reply that may be much larger than any znode. Returns the reply's code.
+    /// Replies with the output of `body`, which may be much larger than any znode. If `body` fails, replies
+    /// with only its error code. Returns the reply's code.
     pub(crate) fn read_batch(
         &mut self,
         connection: &mut Connection,
@@ -263,11 +265,11 @@ impl LocalReads<'_> {
         let node = match view.node(&request.path, Perms::READ) {
             Ok(node) => node,
             Err(code) => {
-                self.replies.reply_code(connection, self.reader.view(), xid, code);
+                self.reply_code(connection, xid, code);
                 return Ok(());
             }
         };
-        let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
+        let header = self.ok_header(xid);
         let stat = with_stat.then(|| node.stat());
         self.replies.write_children(&self.context.memory, connection, header, &node, stat)?;
         self.reader.hold_view(self.replies.list_view());
@@ -277,26 +279,47 @@ impl LocalReads<'_> {
         Ok(())
     }
 
-    /// Answers a getAllChildrenNumber. It walks the subtree, the root's too: the pipeline's count is of another view.
+    /// Answers a getACL. Without the permission ADMIN, the secrets of digest entries are masked (OP10).
+    fn get_acl(&mut self, connection: &mut Connection, xid: Xid, path: &str) -> Result<(), Wait> {
+        self.reserve(connection, self.reader.node(path).map_or(0, demand::acl_bytes))?;
+        let view = ClientView::of(self.context, self.reader, connection);
+        match view.node(path, Perms::READ.or(Perms::ADMIN)).map(|node| (view.may(&node, Perms::ADMIN), node))
+        {
+            Ok((is_admin, node)) => self.replies.write(connection, self.ok_header(xid), |out| {
+                if is_admin {
+                    Acl::encode_list(node.acl(), out);
+                } else {
+                    jute::put_count(out, node.acl().len());
+                    node.acl().iter().for_each(|entry| acl::masked(entry).encode(out));
+                }
+                node.stat().encode(out);
+            }),
+            Err(code) => self.reply_code(connection, xid, code),
+        }
+        Ok(())
+    }
+
+    /// Answers a getAllChildrenNumber. It walks the subtree even for the root, because the pipeline's count
+    /// is of another view.
     fn count(&mut self, connection: &mut Connection, xid: Xid, path: &str) {
         // T25: Java counts the keys that begin with `path/`; with the empty path that is the root's too.
-        let itself = i32::from(path.is_empty());
-        let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
+        let root_count = i32::from(path.is_empty());
+        let header = self.ok_header(xid);
         let view = ClientView::of(self.context, self.reader, connection);
         match view.node(path, Perms::READ).map(|node| (lists::short_count(&node), node)) {
             Ok((Some(count), _)) => {
-                self.replies.write(connection, header, |out, _| out.put_i32(itself + count))
+                self.replies.write(connection, header, |out| out.put_i32(root_count + count))
             }
             Ok((None, node)) => {
-                self.replies.write_long_count(connection, header, &node, itself);
+                self.replies.write_long_count(connection, header, &node, root_count);
                 self.reader.hold_view(self.replies.list_view());
             }
-            Err(code) => self.replies.reply_code(connection, header.zxid, xid, code),
+            Err(code) => self.reply_code(connection, xid, code),
         }
     }
 
     /// Whether a read of `path` finds a node that the connection may read.
-    fn finds(&self, connection: &Connection, path: &str) -> bool {
+    fn finds_readable(&self, connection: &Connection, path: &str) -> bool {
         self.reader.node(path).is_some() && self.may_read(connection, path)
     }
 
@@ -305,29 +328,7 @@ impl LocalReads<'_> {
     pub(crate) fn refuse_watch(&mut self, connection: &mut Connection, xid: Xid) {
         let code = self.watches.refuse(self.context, connection);
         let code = keeper::code_for(connection, code);
-        self.replies.reply_code(connection, self.reader.view(), xid, code);
-    }
-
-    /// Replies with the output of `body`. If `body` fails, replies with only its error code.
-    pub(crate) fn read(
-        &mut self,
-        connection: &mut Connection,
-        xid: Xid,
-        body: impl FnOnce(&ClientView<'_, '_>, &mut Vec<u8>) -> Result<(), ErrorCode>,
-    ) -> Result<(), ErrorCode> {
-        let header = ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK };
-        let mut outcome = Ok(());
-        self.replies.write(connection, header, |out, identities| {
-            let view = ClientView { reader: self.reader, identities, access: &self.context.config.access };
-            let start = out.len();
-            outcome = body(&view, out);
-            if let Err(code) = outcome {
-                out.truncate(start);
-                // The code is the last field of the header in front.
-                out[start - 4..].copy_from_slice(&code.0.to_be_bytes());
-            }
-        });
-        outcome
+        self.reply_code(connection, xid, code);
     }
 
     pub(crate) fn add_watch(&mut self, connection: &Connection, path: &str, modes: Modes) {
@@ -335,9 +336,8 @@ impl LocalReads<'_> {
         self.watches.add(self.reader, connection.id, path, modes);
     }
 
-    fn remove_watch(&mut self, connection: &Connection, path: &str, modes: Modes) -> ErrorCode {
-        let had = self.watches.remove(self.reader, connection.id, path, modes);
-        if had { ErrorCode::OK } else { ErrorCode::NO_WATCHER }
+    fn remove_watch(&mut self, connection: &Connection, path: &str, modes: Modes) -> bool {
+        self.watches.remove(self.reader, connection.id, path, modes)
     }
 
     /// W20: sends the events that a reconnecting client missed and may read, before the reply. Restores its other watches.
@@ -352,12 +352,13 @@ impl LocalReads<'_> {
             return;
         }
         let (since, bytes_before) = (request.relative_zxid, self.watches.bytes());
+        let missed_event = |changed_at: Option<Zxid>, kind| match changed_at {
+            None => Some(EventKind::NodeDeleted),
+            Some(zxid) => (zxid > since).then_some(kind),
+        };
         for path in &request.data {
-            let missed = match self.reader.node(path).map(|node| node.persisted().mzxid) {
-                None => Some(EventKind::NodeDeleted),
-                Some(mzxid) if mzxid > since => Some(EventKind::NodeDataChanged),
-                Some(_) => None,
-            };
+            let mzxid = self.reader.node(path).map(|node| node.persisted().mzxid);
+            let missed = missed_event(mzxid, EventKind::NodeDataChanged);
             self.notify_or_watch(connection, path, missed, Modes::DATA);
         }
         for path in &request.exist {
@@ -365,11 +366,8 @@ impl LocalReads<'_> {
             self.notify_or_watch(connection, path, missed, Modes::DATA);
         }
         for path in &request.child {
-            let missed = match self.reader.node(path).map(|node| node.persisted().pzxid) {
-                None => Some(EventKind::NodeDeleted),
-                Some(pzxid) if pzxid > since => Some(EventKind::NodeChildrenChanged),
-                Some(_) => None,
-            };
+            let pzxid = self.reader.node(path).map(|node| node.persisted().pzxid);
+            let missed = missed_event(pzxid, EventKind::NodeChildrenChanged);
             self.notify_or_watch(connection, path, missed, Modes::CHILD);
         }
         for path in &request.persistent {
@@ -382,21 +380,11 @@ impl LocalReads<'_> {
         if !self.context.memory.add_restored(growth)
             && self.watches.table().bytes_of(connection.id.slot) > FREE_WATCH_BYTES
         {
-            self.refuse_restored(connection);
+            // Closing the connection with the most watches instead would only make its client restore them in
+            // turn, without end.
+            let watches = self.watches.table().count_of(connection.id.slot);
+            self.replies.disconnect(connection, Disconnect::RestoreMemory { watches });
         }
-    }
-
-    /// Closing another holder would only make that one restore its watches in turn, without end.
-    #[cold]
-    fn refuse_restored(&mut self, connection: &mut Connection) {
-        let watches = self.watches.table().count_of(connection.id.slot);
-        self.replies.disconnect(connection, Disconnect::RestoreMemory { watches });
-    }
-
-    fn set_watches(&mut self, connection: &mut Connection, xid: Xid, request: &SetWatchesRequest<'_>) {
-        self.restore_watches(connection, request);
-        let code = if request.is_cut { ErrorCode::MARSHALLING_ERROR } else { ErrorCode::OK };
-        self.replies.reply_code(connection, self.reader.view(), xid, code);
     }
 
     fn notify_or_watch(
@@ -406,22 +394,20 @@ impl LocalReads<'_> {
         missed: Option<EventKind>,
         modes: Modes,
     ) {
-        match missed {
-            Some(kind) if self.may_read(connection, path) => self.put_missed(connection, path, kind),
-            _ => {
-                // With a watch either way, so that checkWatches does not reveal the change.
-                if let Some(kind) = missed {
-                    connection.withheld.get_or_insert_default().insert((path.into(), kind as i32));
-                }
-                self.watches.add(self.reader, connection.id, path, modes);
+        if let Some(kind) = missed {
+            if self.may_read(connection, path) {
+                return self.put_missed(connection, path, kind);
             }
+            connection.withheld.get_or_insert_default().insert((path.into(), kind as i32));
         }
+        // A withheld change leaves the watch too, so that checkWatches does not reveal the change.
+        self.watches.add(self.reader, connection.id, path, modes);
     }
 
-    /// Sends the missed changes that a connection may read with its new identities. The C client sets its watches again before it
-    /// authenticates (W22): without this it would wait for ever.
+    /// Sends the missed events that a connection may read with its new identities. The C client restores its
+    /// watches before it authenticates (W22), and would otherwise wait for ever.
     pub(crate) fn release_withheld(&mut self, connection: &mut Connection) {
-        for (path, number) in connection.withheld.take().unwrap_or_default().into_changes() {
+        for (path, number) in connection.withheld.take().unwrap_or_default().changes {
             if !self.may_read(connection, &path) {
                 connection.withheld.get_or_insert_default().insert((path, number));
                 continue;
@@ -433,7 +419,8 @@ impl LocalReads<'_> {
         }
     }
 
-    /// That a node is absent is no secret: `exists` shows it to any client.
+    /// Whether the connection may read the node at `path`. True if it is absent: `exists` shows that to any
+    /// client.
     fn may_read(&self, connection: &Connection, path: &str) -> bool {
         self.reader.node(path).is_none_or(|node| {
             self.context.config.access.allows(node.acl(), Perms::READ, &connection.identities)
@@ -441,33 +428,20 @@ impl LocalReads<'_> {
     }
 
     fn put_missed(&mut self, connection: &mut Connection, path: &str, kind: EventKind) {
-        // C19: there is no transaction to name.
+        // C19: the event has no transaction, so its zxid is -1.
         self.replies.write_missed_event(connection, |out| put_notification(out, Zxid(-1), kind, path));
     }
 }
 
-/// OP10: without ADMIN the secrets of digest entries are masked.
-fn put_acl(view: &ClientView<'_, '_>, out: &mut Vec<u8>, path: &str) -> Result<(), ErrorCode> {
-    let node = view.node(path, Perms::READ.or(Perms::ADMIN))?;
-    if view.may(&node, Perms::ADMIN) {
-        Acl::encode_list(node.acl(), out);
-    } else {
-        jute::put_count(out, node.acl().len());
-        node.acl().iter().for_each(|entry| acl::masked(entry).encode(out));
-    }
-    node.stat().encode(out);
-    Ok(())
-}
-
 /// The result of one part of a multiRead. Parts fail independently (OP18).
-enum Found<'a> {
+enum PartResult<'a> {
     Data(NodeRef<'a>),
     Children(NodeRef<'a>),
     Error(ErrorCode),
 }
 
-impl<'a> Found<'a> {
-    fn by(view: &ClientView<'a, '_>, part: &Request<'_>) -> Self {
+impl<'a> PartResult<'a> {
+    fn look_up(view: &ClientView<'a, '_>, part: &Request<'_>) -> Self {
         let (Request::GetData(PathWatch { path, .. }) | Request::GetChildren(PathWatch { path, .. })) = part
         else {
             return Self::Error(ErrorCode::MARSHALLING_ERROR);
@@ -516,24 +490,25 @@ fn put_parts(
     parts: &[Request<'_>],
 ) -> Result<(), ErrorCode> {
     require_within(limits.operations, parts.len())?;
-    let results: Vec<_> = parts.iter().map(|part| Found::by(view, part)).collect();
+    let results: Vec<_> = parts.iter().map(|part| PartResult::look_up(view, part)).collect();
     let (mut bytes, mut names, mut counted_bytes) = (0, 0, 0);
-    for found in &results {
+    for result in &results {
         if limits.bytes.is_some() {
-            counted_bytes += found.counted_bytes();
+            counted_bytes += result.counted_bytes();
             require_within(limits.bytes, counted_bytes)?;
         }
-        if let Found::Children(node) = found {
-            names += node.num_children().unsigned_abs() as usize;
+        if let PartResult::Children(node) = result {
+            names += lists::child_count(node);
         }
         if names > NAMES_MAX {
             return Err(TOO_LARGE);
         }
-        bytes += found.bytes();
+        bytes += result.bytes();
     }
     budget.reserve(bytes)?;
+    // 64 bytes cover the header and the lengths of a part.
     out.reserve(bytes + 64 * parts.len());
-    results.iter().for_each(|found| found.put(out));
+    results.iter().for_each(|result| result.put(out));
     multi::put_end(out);
     Ok(())
 }

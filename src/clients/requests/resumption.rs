@@ -5,7 +5,8 @@
 //! connection's queue until the pipeline confirms the resumption:
 //!
 //! - Reads queue up behind it, because they must show the session's earlier writes.
-//! - A write stays in the input. A learner could take an earlier write with the same xid for its answer.
+//! - A write stays in the input. A learner could mistake the commit of an earlier write with the same xid for
+//!   its answer.
 //! - Authentication passes the queue as always. After a long wait, pings pass the queue and the input, so
 //!   the client keeps the connection.
 //!
@@ -42,24 +43,24 @@ impl Core {
     pub(super) fn revalidated(&mut self, id: ConnectionId, session: SessionId, timeout_ms: i32) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
         let now_ms = self.context.clock.now_ms();
-        let age_ms = now_ms.saturating_sub(connection.activity.accepted_ms());
+        let age_ms = now_ms.saturating_sub(connection.activity.accepted_ms);
         if age_ms <= u64::from(timeout_ms.unsigned_abs()) / 3
             && has_lease(self.context.lease(), now_ms, timeout_ms)
             && self.session_opener().establish(&mut connection, session, timeout_ms)
         {
             self.enqueue(&mut connection, Xid(0), 0, 0, WaitsFor::Resumption { is_input_over: false });
             self.liveness.touch(&mut connection, now_ms);
-            self.scheduler.rearm(id);
+            self.scheduler.rearmed.push(id);
             let outcome = self.consume_buffered(&mut connection);
             self.park(&mut connection, outcome);
         }
         self.replies.put_back(&mut self.connections, connection);
     }
 
-    /// The session's move and its earlier writes are committed.
+    /// Handles the confirmation that the session's move and its earlier writes are committed.
     pub(super) fn resumed(&mut self, id: ConnectionId, session: SessionId, timeout_ms: i32) {
-        // A deposed leader resumes sessions by its own table. This one may have expired, and its client would
-        // trust its locks.
+        // A deposed leader resumes sessions from its own table. Without a lease, the session may have expired
+        // elsewhere, while its client would still trust its locks.
         if !has_lease(self.context.lease(), self.context.clock.now_ms(), timeout_ms)
             && let Some(connection) = self.connections.get(id)
         {
@@ -77,7 +78,7 @@ impl Core {
             return self.session_established(id, session, timeout_ms);
         }
         let mut connection = self.connections.borrow(id).expect("it was just found");
-        intake::pop_waiting(&self.context, &mut self.load, &mut connection);
+        intake::pop_request(&self.context, &mut self.load, &mut connection);
         // The scheduler retries a connection that waits.
         if !connection.hold.is_waiting() {
             let outcome =
@@ -139,8 +140,8 @@ impl Core {
         if is_short && !connection.outstanding.is_input_over() { Ok(()) } else { Err(wait) }
     }
 
-    /// Makes a resuming connection wait whose input has ended, so that its last requests are still carried
-    /// out. Returns whether it does.
+    /// Delays the close of a resuming connection whose input has ended, so that its last requests are still
+    /// executed. Returns whether the close is delayed.
     pub(crate) fn postpone_hang_up(&mut self, id: ConnectionId) -> bool {
         let Some(mut connection) = self.connections.borrow(id) else { return false };
         let has_request = matches!(frame::cut(&connection.input, usize::MAX), Ok(Some(_)));

@@ -16,18 +16,22 @@ use zkfast_config::{
     protection::{DigestAlgorithm, NameVerdict},
 };
 use zkfast_host::admin::local_login;
-use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, Request, RequestHeader, Xid};
+use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, Request, Xid, Zxid};
+
+/// The zxid in a reply that overtakes the outstanding requests (C16).
+pub(super) const OVERTAKING_ZXID: Zxid = Zxid::ZERO;
 
 /// Whether `id` is from digest credentials without a colon. Their user name is the whole secret.
 pub(crate) fn reveals_secret(id: &Id<'_>, algorithm: DigestAlgorithm) -> bool {
     id.scheme == "digest" && digest_identity(user_name(id).as_bytes(), algorithm) == id.id
 }
 
-/// The identities that a certificate with this subject proves (A9), that of a super user among them (A7).
-pub(crate) fn certified(subject: String, access: &AccessRules) -> Vec<Id<'static>> {
+/// The identities of a client whose certificate has this subject (A9), including `super` for the super user
+/// (A7).
+pub(crate) fn x509_identities(subject: String, access: &AccessRules) -> Vec<Id<'static>> {
     let is_super = access.super_subject.as_ref() == Some(&subject);
-    let more = is_super.then(|| Id { scheme: Cow::Borrowed("super"), id: Cow::Owned(subject.clone()) });
-    [Id { scheme: Cow::Borrowed("x509"), id: Cow::Owned(subject) }].into_iter().chain(more).collect()
+    let super_id = is_super.then(|| Id { scheme: Cow::Borrowed("super"), id: Cow::Owned(subject.clone()) });
+    [Id { scheme: Cow::Borrowed("x509"), id: Cow::Owned(subject) }].into_iter().chain(super_id).collect()
 }
 
 /// The name that whoAmI shows for an identity: without the digest's secret part (OP29).
@@ -40,14 +44,14 @@ pub(crate) fn user_name(id: &Id<'_>) -> String {
     }
 }
 
-/// Whether a connection with the identities `old` may not have `new` too.
+/// Whether adding `new` to the identities `old` would exceed the limit on their number or their bytes.
 fn are_too_many(old: &[Id<'_>], new: &[Id<'_>]) -> bool {
     let lengths = old.iter().chain(new.iter().filter(|id| !old.contains(id))).map(|id| id.id.len());
     lengths.clone().count() > limits::IDENTITIES_MAX || lengths.sum::<usize>() > limits::IDENTITY_BYTES_MAX
 }
 
 /// Truncates text from an unauthenticated client for a log line.
-fn beginning(text: &str) -> &str {
+fn truncated(text: &str) -> &str {
     &text[..text.floor_char_boundary(64)]
 }
 
@@ -63,21 +67,22 @@ impl ClientAuthenticator<'_> {
     /// Answers an auth packet at once, ahead of the outstanding requests. Returns whether the connection has gained an identity.
     pub(crate) fn authenticate(&mut self, connection: &mut Connection, xid: Xid, body: &[u8]) -> bool {
         let Ok(Request::Auth(request)) = Request::decode(OpCode::Auth, &mut Decoder::new(body)) else {
-            self.context.close(connection, Disconnect::Malformed { what: &"an auth packet cannot be read" });
+            self.context
+                .close(connection, Disconnect::Malformed { problem: &"an auth packet cannot be read" });
             return false;
         };
         let config = &self.context.config;
-        let proved = match (&*request.scheme, request.auth) {
+        let new_ids = match (&*request.scheme, request.auth) {
             ("digest", Some(credentials)) if config.protection.digest_enabled => {
                 let id = digest_identity(credentials, config.protection.digest_algorithm);
                 let is_super =
                     config.access.super_digest.iter().any(|own| own.as_bytes().ct_eq(id.as_bytes()).into());
                 let own = Id { scheme: Cow::Borrowed("digest"), id: Cow::Owned(id) };
                 // A6: a client that knows the password after `superDigest` may do everything.
-                let more = is_super.then_some(Id::new("super", ""));
-                Some(more.into_iter().chain([own]).collect::<Vec<_>>())
+                let super_id = is_super.then_some(Id::new("super", ""));
+                Some(super_id.into_iter().chain([own]).collect::<Vec<_>>())
             }
-            // The address is proved already.
+            // Every connection has the identity of its address already.
             ("ip", _) => Some(Vec::new()),
             ("ensemble", name) => match config.protection.ensemble_names.judge(name) {
                 NameVerdict::NoScheme => None,
@@ -91,13 +96,13 @@ impl ClientAuthenticator<'_> {
                 }
                 NameVerdict::Wrong => {
                     let name = String::from_utf8_lossy(name.unwrap_or_default());
-                    self.context.close(connection, Disconnect::WrongEnsemble { name: beginning(&name) });
+                    self.context.close(connection, Disconnect::WrongEnsemble { name: truncated(&name) });
                     return false;
                 }
             },
             _ => None,
         };
-        let why = match proved {
+        let cause = match new_ids {
             Some(ids) if are_too_many(&connection.identities, &ids) => {
                 "it has too many identities, or too long ones".to_owned()
             }
@@ -105,20 +110,21 @@ impl ClientAuthenticator<'_> {
                 // A new identity costs a pass over the queued requests and the withheld changes; a repeated one must not.
                 let is_new = ids.iter().any(|id| !connection.identities.contains(id));
                 if is_new {
-                    connection.prove(ids);
+                    connection.add_identities(ids);
                 }
-                self.replies.reply_unordered(connection, xid, ErrorCode::OK, |_| {});
+                self.replies.reply_code(connection, OVERTAKING_ZXID, xid, ErrorCode::OK);
                 return is_new;
             }
-            None => format!("authentication failed, scheme {:?}", beginning(&request.scheme)),
+            None => format!("authentication failed, scheme {:?}", truncated(&request.scheme)),
         };
-        self.replies.reply_unordered(connection, xid, ErrorCode::AUTH_FAILED, |_| {});
-        intake::close_after_flush(self.context, self.load, connection, Disconnect::AuthFailed { why: &why });
+        self.replies.reply_code(connection, OVERTAKING_ZXID, xid, ErrorCode::AUTH_FAILED);
+        let reason = Disconnect::AuthFailed { cause: &cause };
+        intake::close_after_flush(self.context, self.load, connection, reason);
         false
     }
 
-    pub(crate) fn refuse_unauthenticated(&mut self, connection: &mut Connection, header: RequestHeader) {
-        self.replies.reply_unordered(connection, header.xid, ErrorCode::SESSION_CLOSED_REQUIRE_AUTH, |_| {});
+    pub(crate) fn refuse_unauthenticated(&mut self, connection: &mut Connection, xid: Xid) {
+        self.replies.reply_code(connection, OVERTAKING_ZXID, xid, ErrorCode::SESSION_CLOSED_REQUIRE_AUTH);
         intake::close_after_flush(self.context, self.load, connection, Disconnect::AuthRequired);
     }
 }
@@ -143,7 +149,7 @@ mod tests {
         assert_eq!(sha1(b"super:test"), "super:D/InIHSb7yEEbrWz8b9l71RjZJU=");
         assert_eq!(sha1(b"user1:password1"), "user1:XDkd2dsEuhc9ImU3q8pa8UOdtpI=");
         assert!(sha1(b"nocolon").starts_with("nocolon:"));
-        // The user ends at the first colon (A4), or no list could name him (A5).
+        // The user name ends at the first colon (A4). Otherwise no ACL could name that user (A5).
         let several = sha1(b"bob:pass:word");
         assert_eq!(several.split(':').collect::<Vec<_>>(), ["bob", "SPSPLmKW+966THWzDOL2lGAgURQ="]);
         // By `printf user1:password1 | openssl dgst -sha256 -binary | base64`.

@@ -12,7 +12,8 @@ use crate::{
 use std::net::SocketAddr;
 use zkfast_wire::SessionId;
 
-/// Call it before the pipeline learns that the connection is gone.
+/// Records why and when the connection ended, unless its client closed the session or the server stops. Call
+/// before the pipeline learns that the connection is gone.
 pub(crate) fn note(context: &CoreContext, connection: &Connection) {
     let Some(reason) = connection.end_reason() else { return };
     let is_any_of = |reasons: &[Disconnect<'_>]| reasons.iter().any(|one| one.name() == reason);
@@ -23,21 +24,21 @@ pub(crate) fn note(context: &CoreContext, connection: &Connection) {
         return;
     }
     let algorithm = context.config.protection.digest_algorithm;
-    let public =
+    let public_identities =
         Vec::from_iter(connection.identities.iter().filter(|id| !reveals_secret(id, algorithm)).cloned());
     let departure = EndedConnection {
         connection: connection.id,
         peer: SocketAddr::new(connection.peer.ip().to_canonical(), connection.peer.port()),
-        user: author_names(&public),
+        user: author_names(&public_identities),
         timeout_ms: connection.timeout_ms,
-        last_packet_ms: connection.activity.last_packet_ms(),
+        last_packet_ms: connection.activity.last_packet_ms,
         ended_ms: context.clock.now_ms(),
         reason,
     };
-    let is_over = is_any_of(&[
+    let has_session_left = is_any_of(&[
         Disconnect::SessionEnded,
         Disconnect::LocalSessionExpired,
-        Disconnect::SessionMoved { how: "" },
+        Disconnect::SessionMoved { detail: "" },
     ]);
-    context.shared.departures.connection_ended(connection.session, departure, !is_over);
+    context.shared.departures.connection_ended(connection.session, departure, !has_session_left);
 }

@@ -43,7 +43,7 @@ impl Protocol {
 pub(crate) fn refuse_http(context: &CoreContext, connection: &mut Connection, bytes: &[u8]) {
     let location = admin_location::header_line(context.registry().admin_server().get(), connection.peer);
     let text = "This is the client port of a ZooKeeper server (zkfast). It does not speak HTTP.\n";
-    let out = connection.output.tail();
+    let out = &mut connection.output.tail;
     out.extend_from_slice(b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n");
     out.extend_from_slice(format!("{location}Content-Length: {}\r\n\r\n{text}", text.len()).as_bytes());
     let reason =
@@ -70,8 +70,8 @@ impl SessionOpener<'_> {
             Ok(None) => return 0,
             Ok(Some(payload)) => payload,
             Err(error) => {
-                let what = &format_args!("does not begin as a ZooKeeper client does ({error})");
-                self.context.close(connection, Disconnect::UnknownProtocol { what });
+                let problem = &format_args!("does not begin as a ZooKeeper client does ({error})");
+                self.context.close(connection, Disconnect::UnknownProtocol { problem });
                 return bytes.len();
             }
         };
@@ -83,8 +83,8 @@ impl SessionOpener<'_> {
                 frame::LENGTH_BYTES + payload.len()
             }
             Err(error) => {
-                let what = &format_args!("sent an unreadable ConnectRequest ({error})");
-                self.context.close(connection, Disconnect::UnknownProtocol { what });
+                let problem = &format_args!("sent an unreadable ConnectRequest ({error})");
+                self.context.close(connection, Disconnect::UnknownProtocol { problem });
                 bytes.len()
             }
         }
@@ -107,14 +107,15 @@ impl SessionOpener<'_> {
             if !self.context.config.expires_ahead || !self.is_stranded(request, timeout_ms) {
                 return self.context.close(connection, Disconnect::ClientAhead { seen, newest });
             }
-            // The client is refused in any case, but the pipeline decides how its connection ends.
+            // The client is refused in any case. The pipeline decides whether it is told that its session has
+            // expired.
             self.context.counters.connections_rejected.increment();
             log::info!(
                 "Checking the session of {}: it has seen zxid {seen}, this server has only seen {newest}.",
                 connection.peer
             );
         }
-        // R7: a client that is turned away tries again, here or on another server.
+        // R7: a throttled client retries, here or on another server.
         let is_new = request.session == SessionId(0);
         if !self.context.shared.admission.admits(is_new, self.context.clock.now_ms()) {
             return self.context.close(connection, Disconnect::Throttled);
@@ -122,27 +123,20 @@ impl SessionOpener<'_> {
         // The answer shows whether this server is read-only, and only to a client that knows the field (C3).
         let read_only = request.read_only.map(|_| self.mode == ServingMode::ReadOnly);
         connection.enter(Phase::Opening { read_only });
-        let id = connection.id;
-        if request.session == SessionId(0) {
+        if is_new {
             self.context.counters.connection_requests.increment();
-            return self.uplink.send(Submission::OpenSession { connection: id, timeout_ms });
+            return self.uplink.send(Submission::OpenSession { connection: connection.id, timeout_ms });
         }
         self.context.counters.session_renewals.increment();
         connection.resumed = Some(Box::new(Resumed { seen, passed_until_ns: u64::MAX }));
-        match <[u8; PASSWORD_BYTES]>::try_from(request.password) {
-            Ok(password) if is_ahead => self.uplink.send(Submission::CheckStranded {
-                connection: id,
-                session: request.session,
-                password,
-            }),
-            Ok(password) => self.uplink.send(Submission::ResumeSession {
-                connection: id,
-                session: request.session,
-                password,
-                timeout_ms,
-            }),
-            Err(_) => self.refuse_session(connection),
-        }
+        let Ok(password) = <[u8; PASSWORD_BYTES]>::try_from(request.password) else {
+            return self.refuse_session(connection);
+        };
+        let (connection, session) = (connection.id, request.session);
+        self.uplink.send(match is_ahead {
+            true => Submission::CheckStranded { connection, session, password },
+            false => Submission::ResumeSession { connection, session, password, timeout_ms },
+        });
     }
 
     /// The newest zxid that a client of this server may have seen. The start of an epoch is later than all of
@@ -156,25 +150,22 @@ impl SessionOpener<'_> {
     fn is_stranded(&self, request: &ConnectRequest<'_>, timeout_ms: i32) -> bool {
         let (session, seen) = (request.session, request.last_zxid_seen);
         let is_standalone = self.context.config.serves_from_start;
-        // This server may have lost its server lines, while the client's ensemble waits for a quorum.
+        // A standalone server may be a member that has lost its `server.N` lines, while the client's ensemble
+        // waits for a quorum.
         let is_from_ensemble = is_standalone && seen.epoch() > self.reader.view().epoch();
         if session == SessionId(0) || is_from_ensemble || self.mode != ServingMode::ReadWrite {
             return false;
         }
         let now_ms = self.context.clock.now_ms();
-        let is_overdue = locked(&self.context.shared.ahead).refuse(
-            session,
-            seen,
-            timeout_ms.unsigned_abs().into(),
-            now_ms,
-        );
-        // A valid lease is younger than the first refusal. A server that merely lagged has caught up with it.
+        let session_ms = u64::from(timeout_ms.unsigned_abs());
+        let is_overdue = locked(&self.context.shared.ahead).refuse(session, seen, session_ms, now_ms);
+        // A valid lease is newer than the first refusal, so a server that merely lagged has caught up by now.
         is_overdue && !self.context.lease().is_over(now_ms, timeout_ms)
     }
 
-    /// C10: the client reads this as "your session has expired".
+    /// Refuses to resume a session. The client reports that as an expired session (C10).
     fn refuse_session(&mut self, connection: &mut Connection) {
-        // A client that has its handshake already learns it from its next attempt.
+        // A client that has its ConnectResponse already gets the refusal at its next attempt.
         let Phase::Opening { read_only } = connection.phase() else {
             return self.context.close(connection, Disconnect::UnknownSession);
         };
@@ -182,7 +173,7 @@ impl SessionOpener<'_> {
         self.context.finish(connection, Disconnect::UnknownSession);
     }
 
-    /// The pipeline will not let the session be resumed.
+    /// Handles the pipeline's refusal to resume a session.
     pub(crate) fn refuse_resume(&mut self, id: ConnectionId) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
         self.refuse_session(&mut connection);
@@ -210,7 +201,7 @@ impl SessionOpener<'_> {
         connection.enter(Phase::Serving);
         connection.session = session;
         connection.timeout_ms = timeout_ms;
-        self.connections.bind(session, connection.id);
+        self.connections.by_session.insert(session, connection.id);
         let password = session::password(session);
         self.put_response(connection, &ConnectResponse { timeout_ms, session, password, read_only });
         log::debug!("Established session {session} with {}, timeout {timeout_ms} ms.", connection.peer);

@@ -9,7 +9,7 @@ use std::{
 use zkfast_sasl::{Accepting, LoginStep, Refusal, TOKEN_BYTES_MAX};
 use zkfast_wire::Xid;
 
-/// Tokens that wait for one thread: less than a second of its work, and 64 MiB at the very most.
+/// The most tokens that wait for one thread: less than a second of its work, and at most 64 MiB.
 const WAITING_MAX: usize = 1024;
 
 /// The result of verifying a token.
@@ -20,15 +20,16 @@ pub(crate) struct VerifiedToken {
     pub(crate) step: Result<LoginStep, Refusal>,
 }
 
-/// The core's end. The thread ends with it.
+/// The client core's end of the thread's two queues. Dropping it ends the thread.
 pub(crate) struct KerberosWorker {
     tokens: SyncSender<(ConnectionId, Xid, Box<Accepting>, Vec<u8>)>,
     verified: Receiver<VerifiedToken>,
 }
 
 impl KerberosWorker {
-    /// For client core `index`, which `bell` wakes.
-    pub(crate) fn start(index: u16, bell: Doorbell) -> io::Result<Self> {
+    /// Starts the thread for client core `index`. The thread wakes the core through `doorbell` after each
+    /// token.
+    pub(crate) fn start(index: u16, doorbell: Doorbell) -> io::Result<Self> {
         let ((tokens, waiting), (answers, verified)) = (sync_channel(WAITING_MAX), sync_channel(WAITING_MAX));
         let kerberos = Self { tokens, verified };
         std::thread::Builder::new().name(format!("kerberos-{index}")).spawn(move || {
@@ -37,7 +38,7 @@ impl KerberosWorker {
                 if answers.send(VerifiedToken { connection, xid, login, step }).is_err() {
                     return;
                 }
-                bell.ring_always();
+                doorbell.ring_always();
             }
         })?;
         Ok(kerberos)

@@ -3,7 +3,10 @@
 //! DIGEST-MD5 takes microseconds and runs on the core. Kerberos tokens go to a worker thread (`kerberos`). The connection's
 //! input is paused meanwhile, so the request after a login has the new identity.
 
-use super::{auth::ClientAuthenticator, kerberos::VerifiedToken};
+use super::{
+    auth::{ClientAuthenticator, OVERTAKING_ZXID},
+    kerberos::VerifiedToken,
+};
 use crate::clients::{
     connection::{Connection, LoginStage, close::Disconnect},
     context::intake,
@@ -15,8 +18,8 @@ use zkfast_wire::{Decoder, ErrorCode, Id, OpCode, Request, Xid, jute};
 impl ClientAuthenticator<'_> {
     /// Verifies the token of a SASL packet. Returns the result if it is available at once.
     ///
-    /// A21: without a SASL configuration a token is answered by a null token, and the client goes on without.
-    /// Without even a token the connection ends, as with Apache.
+    /// A21: without a SASL configuration, a token is answered with a null token, and the client continues
+    /// unauthenticated. A packet without a token closes the connection, as with Apache.
     pub(crate) fn verify_token(
         &mut self,
         connection: &mut Connection,
@@ -24,7 +27,7 @@ impl ClientAuthenticator<'_> {
         body: &[u8],
     ) -> Option<VerifiedToken> {
         let Ok(Request::Sasl(Some(token))) = Request::decode(OpCode::Sasl, &mut Decoder::new(body)) else {
-            self.context.close(connection, Disconnect::Malformed { what: &"a SASL packet has no token" });
+            self.context.close(connection, Disconnect::Malformed { problem: &"a SASL packet has no token" });
             return None;
         };
         let Some(logins) = &self.context.config.access.logins else {
@@ -66,9 +69,9 @@ impl ClientAuthenticator<'_> {
                     identity.escape_debug(),
                     connection.name()
                 );
-                let more = logins.super_users.contains(&identity).then_some(Id::new("super", ""));
+                let super_id = logins.super_users.contains(&identity).then_some(Id::new("super", ""));
                 let own = Id { scheme: Cow::Borrowed("sasl"), id: Cow::Owned(identity) };
-                connection.prove([own].into_iter().chain(more));
+                connection.add_identities([own].into_iter().chain(super_id));
                 self.reply_token(connection, xid, ErrorCode::OK, token.as_deref());
                 return true;
             }
@@ -89,16 +92,12 @@ impl ClientAuthenticator<'_> {
             self.context.counters.auth_failed.increment();
             log::warn!("Client {} failed to SASL authenticate: {refusal}.", connection.name());
         } else {
-            intake::close_after_flush(
-                self.context,
-                self.load,
-                connection,
-                Disconnect::SaslFailed { why: refusal },
-            );
+            let reason = Disconnect::SaslFailed { cause: refusal };
+            intake::close_after_flush(self.context, self.load, connection, reason);
         }
     }
 
     fn reply_token(&mut self, connection: &mut Connection, xid: Xid, code: ErrorCode, token: Option<&[u8]>) {
-        self.replies.reply_unordered(connection, xid, code, |out| jute::put_buffer(out, token));
+        self.replies.reply(connection, OVERTAKING_ZXID, xid, code, |out| jute::put_buffer(out, token));
     }
 }

@@ -267,7 +267,7 @@ fn full_backlog_stops_the_lane() {
     }
     scene.story.commit();
     assert!(scene.story.core.downlink.is_interrupted());
-    assert_eq!(scene.story.core.downlink.backlog.copied_bytes() >> 20, 8);
+    assert_eq!(scene.story.core.downlink.backlog.copied_bytes >> 20, 8);
     scene.finish();
     assert_eq!(scene.after_events(watcher, large).len(), others.len());
 }

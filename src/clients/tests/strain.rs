@@ -292,12 +292,12 @@ fn a_four_letter_answer_is_not_cut_off_while_it_is_read() {
     story.core.received(word, b"srvr");
     story.core.received(gathering, b"cons");
     // It goes on reading, at a moment that is never as long ago as the timeout.
-    story.core.connections.get(word).unwrap().activity.note_io(u64::MAX / 2);
+    story.core.connections.get(word).unwrap().activity.last_io_ms = u64::MAX / 2;
     sweep_for_a_while(&mut story);
     assert_eq!(story.phase(word), Phase::Finishing);
     assert_eq!(story.phase(gathering), Phase::Collecting);
     assert_eq!(story.phase(silent), Phase::Dead);
-    story.core.connections.get(word).unwrap().activity.note_io(1);
+    story.core.connections.get(word).unwrap().activity.last_io_ms = 1;
     sweep_for_a_while(&mut story);
     assert_eq!(story.phase(word), Phase::Dead, "a client that does not read");
 }

@@ -1,15 +1,17 @@
 //! Decides which connections are behind the core's view while there is a backlog (`requests/catch_up.rs`).
 //!
-//! Each large transaction begins a round, in which a connection is behind until a check has cleared it. The
-//! check runs when the connection is about to get a reply or an event. Finding all watchers in advance would
-//! take a cache miss for each of millions of watches.
+//! Each large transaction begins a *round*, in which every connection counts as behind until a check has
+//! *cleared* it. The check finds out whether the connection watches a path that the backlog triggers. It runs
+//! when the connection is about to get a reply or an event. Finding all watchers in advance would take a
+//! cache miss for each of millions of watches.
 
 use super::{Modes, WatchTable};
 use crate::clients::{flow::bounds, lanes::backlog::Round};
 use hashbrown::HashMap;
 use zkfast_wire::EventKind;
 
-/// The most lookups of one check, a few milliseconds. After as many, a turn begins no more checks.
+/// The most hash lookups of one check, which take a few milliseconds. After as many, a turn begins no more
+/// checks.
 fn lookups_max() -> usize {
     4 * bounds::watches_per_turn()
 }
@@ -24,7 +26,7 @@ pub(crate) enum Recipients {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Standing {
+struct BacklogStatus {
     /// The backlog has nothing for the connection from this round or an earlier one.
     cleared_in: Round,
     /// The connection is behind until the backlog is empty.
@@ -34,21 +36,18 @@ struct Standing {
 /// The standing of each connection. The default value is for an empty backlog.
 #[derive(Debug, Default)]
 pub(crate) struct EventAudience {
-    round: Round,
+    /// The current round, or 0 without a backlog.
+    pub(crate) round: Round,
     /// By slot.
-    standings: Vec<Standing>,
+    statuses: Vec<BacklogStatus>,
     /// The modes that the large transactions trigger, by index of the watched path. If an index is used
     /// again, a connection may wait without need.
     triggered: HashMap<u32, Modes>,
     /// The lookups of this turn.
-    lookups: usize,
+    pub(super) lookups: usize,
 }
 
 impl EventAudience {
-    pub(crate) fn round(&self) -> Round {
-        self.round
-    }
-
     /// Puts all connections behind. No check may run until each event has been passed to [`Self::note`].
     pub(crate) fn begin_round(&mut self) {
         self.round += 1;
@@ -59,7 +58,7 @@ impl EventAudience {
         table.find_triggered(path, kind, |index, modes| self.add_triggered(index, modes));
     }
 
-    /// The table has given a path another index.
+    /// Records that the watch table has moved a path to another index.
     pub(super) fn move_path(&mut self, source: u32, target: u32) {
         if let Some(modes) = self.triggered.remove(&source) {
             self.add_triggered(target, modes);
@@ -74,11 +73,11 @@ impl EventAudience {
     /// Whether the backlog may have something for the connection.
     #[cold]
     pub(super) fn is_behind(&mut self, table: &WatchTable, slot: u32) -> bool {
-        let standing = *self.standing(slot);
-        if standing.cleared_in == self.round {
+        let status = *self.status(slot);
+        if status.cleared_in == self.round {
             return false;
         }
-        if standing.stays_behind {
+        if status.stays_behind {
             return true;
         }
         let lookups = table.count_of(slot).min(self.triggered.len());
@@ -89,7 +88,7 @@ impl EventAudience {
         if is_concerned {
             self.keep_behind(slot);
         } else {
-            self.standing(slot).cleared_in = self.round;
+            self.status(slot).cleared_in = self.round;
         }
         is_concerned
     }
@@ -98,7 +97,7 @@ impl EventAudience {
     /// [`Recipients::Current`] to the backlog.
     pub(super) fn includes(&mut self, table: &WatchTable, slot: u32, recipients: Recipients) -> bool {
         match recipients {
-            Recipients::Behind(round) => self.standing(slot).cleared_in < round,
+            Recipients::Behind(round) => self.status(slot).cleared_in < round,
             Recipients::Current => {
                 let is_behind = self.is_behind(table, slot);
                 if is_behind {
@@ -109,27 +108,23 @@ impl EventAudience {
         }
     }
 
-    /// The backlog has something for this connection, so no check may clear it.
+    /// Keeps the connection behind until the backlog is empty, because the backlog has an entry for it.
     pub(crate) fn keep_behind(&mut self, slot: u32) {
-        assert!(self.standing(slot).cleared_in < self.round, "only a new round puts a connection behind");
-        self.standing(slot).stays_behind = true;
+        assert!(self.status(slot).cleared_in < self.round, "only a new round puts a connection behind");
+        self.status(slot).stays_behind = true;
     }
 
-    /// A new connection has this slot.
+    /// Resets the status of a slot for a new connection.
     pub(crate) fn reset(&mut self, slot: u32) {
-        if let Some(standing) = self.standings.get_mut(slot as usize) {
-            *standing = Standing::default();
+        if let Some(status) = self.statuses.get_mut(slot as usize) {
+            *status = BacklogStatus::default();
         }
     }
 
-    pub(super) fn end_turn(&mut self) {
-        self.lookups = 0;
-    }
-
-    fn standing(&mut self, slot: u32) -> &mut Standing {
-        if self.standings.len() <= slot as usize {
-            self.standings.resize(slot as usize + 1, Standing::default());
+    fn status(&mut self, slot: u32) -> &mut BacklogStatus {
+        if self.statuses.len() <= slot as usize {
+            self.statuses.resize(slot as usize + 1, BacklogStatus::default());
         }
-        &mut self.standings[slot as usize]
+        &mut self.statuses[slot as usize]
     }
 }

@@ -9,24 +9,23 @@ use std::{
     ops::{Index, IndexMut},
 };
 
-/// Entries of a piece.
-const LENGTH: usize = 1024;
+/// The number of entries in a chunk.
+const CHUNK_LENGTH: usize = 1024;
 
-/// An array of places that are used again: with 32-bit indices, fewer than 2^32 - 1.
+/// The array. Its indices have 32 bits, so it holds fewer than 2^32 - 1 entries.
 #[derive(Debug)]
 pub(crate) struct Chunks<T> {
-    pieces: Vec<Vec<T>>,
+    chunks: Vec<Vec<T>>,
     len: usize,
 }
 
 impl<T> Default for Chunks<T> {
     fn default() -> Self {
-        Self { pieces: Vec::new(), len: 0 }
+        Self { chunks: Vec::new(), len: 0 }
     }
 }
 
 impl<T> Chunks<T> {
-    /// Number of entries.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -37,33 +36,31 @@ impl<T> Chunks<T> {
         index.expect("a core has fewer than 2^32 - 1 watches")
     }
 
-    /// The entry at `index`, if there is one.
     pub(crate) fn get(&self, index: u32) -> Option<&T> {
-        self.pieces.get(index as usize / LENGTH)?.get(index as usize % LENGTH)
+        self.chunks.get(index as usize / CHUNK_LENGTH)?.get(index as usize % CHUNK_LENGTH)
     }
 
-    /// Appends an entry.
     pub(crate) fn push(&mut self, value: T) {
-        if self.len.is_multiple_of(LENGTH) {
-            self.pieces.push(Vec::with_capacity(LENGTH));
+        if self.len.is_multiple_of(CHUNK_LENGTH) {
+            self.chunks.push(Vec::with_capacity(CHUNK_LENGTH));
         }
-        self.pieces[self.len / LENGTH].push(value);
+        self.chunks[self.len / CHUNK_LENGTH].push(value);
         self.len += 1;
     }
 
     /// Removes the last entry.
     pub(crate) fn pop(&mut self) {
         self.len -= 1;
-        self.pieces[self.len / LENGTH].pop();
-        self.pieces.truncate(self.len.div_ceil(LENGTH));
+        self.chunks[self.len / CHUNK_LENGTH].pop();
+        self.chunks.truncate(self.len.div_ceil(CHUNK_LENGTH));
     }
 }
 
-/// The unused places of an array. The lowest is used first, so that the array's end becomes free.
+/// The free indices of a [`Chunks`]. The lowest is reused first, so that the array's end becomes free.
 #[derive(Debug, Default)]
 pub(crate) struct Vacancies {
-    /// Only the `count` lowest are still in the array.
-    places: BinaryHeap<Reverse<u32>>,
+    /// Only the `count` lowest are still in the array. The others were removed from its end.
+    indices: BinaryHeap<Reverse<u32>>,
     count: usize,
 }
 
@@ -73,22 +70,22 @@ impl Vacancies {
     }
 
     pub(crate) fn push(&mut self, index: u32) {
-        self.places.push(Reverse(index));
+        self.indices.push(Reverse(index));
         self.count += 1;
     }
 
     pub(crate) fn pop(&mut self) -> Option<u32> {
-        let Reverse(lowest) = self.places.pop()?;
+        let Reverse(lowest) = self.indices.pop()?;
         self.count_down();
         Some(lowest)
     }
 
-    /// A place is in use again, or was removed from the end of the array.
+    /// Records that a free index was reused, or removed from the end of the array.
     pub(crate) fn count_down(&mut self) {
         self.count -= 1;
         if self.count == 0 {
-            self.places.clear();
-            self.places.shrink_to(LENGTH);
+            self.indices.clear();
+            self.indices.shrink_to(CHUNK_LENGTH);
         }
     }
 }
@@ -97,13 +94,13 @@ impl<T> Index<u32> for Chunks<T> {
     type Output = T;
 
     fn index(&self, index: u32) -> &T {
-        &self.pieces[index as usize / LENGTH][index as usize % LENGTH]
+        &self.chunks[index as usize / CHUNK_LENGTH][index as usize % CHUNK_LENGTH]
     }
 }
 
 impl<T> IndexMut<u32> for Chunks<T> {
     fn index_mut(&mut self, index: u32) -> &mut T {
-        &mut self.pieces[index as usize / LENGTH][index as usize % LENGTH]
+        &mut self.chunks[index as usize / CHUNK_LENGTH][index as usize % CHUNK_LENGTH]
     }
 }
 
@@ -113,17 +110,23 @@ mod tests {
 
     #[test]
     fn growth_does_not_move_entries() {
-        let mut chunks = Chunks::default();
-        for number in 0..5 * LENGTH as u32 {
-            chunks.push(number);
+        let mut array = Chunks::default();
+        for number in 0..5 * CHUNK_LENGTH as u32 {
+            array.push(number);
         }
-        let first: *const u32 = &raw const chunks[0];
-        chunks.push(7);
-        chunks[0] = 9;
-        assert_eq!((chunks.len(), chunks[0], chunks[LENGTH as u32]), (5 * LENGTH + 1, 9, LENGTH as u32));
-        assert_eq!((chunks.get(5 * LENGTH as u32), chunks.get(5 * LENGTH as u32 + 1)), (Some(&7), None));
-        assert_eq!((chunks.get(u32::MAX), first), (None, &raw const chunks[0]));
-        chunks.pop();
-        assert_eq!((chunks.len(), chunks.pieces.len()), (5 * LENGTH, 5));
+        let first: *const u32 = &raw const array[0];
+        array.push(7);
+        array[0] = 9;
+        assert_eq!(
+            (array.len(), array[0], array[CHUNK_LENGTH as u32]),
+            (5 * CHUNK_LENGTH + 1, 9, CHUNK_LENGTH as u32)
+        );
+        assert_eq!(
+            (array.get(5 * CHUNK_LENGTH as u32), array.get(5 * CHUNK_LENGTH as u32 + 1)),
+            (Some(&7), None)
+        );
+        assert_eq!((array.get(u32::MAX), first), (None, &raw const array[0]));
+        array.pop();
+        assert_eq!((array.len(), array.chunks.len()), (5 * CHUNK_LENGTH, 5));
     }
 }

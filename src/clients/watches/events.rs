@@ -1,18 +1,21 @@
 //! Sends watch events to the connections that watch a changed node and may read it.
+//!
+//! A *run* is a series of consecutive events with the same watchers and the same ACL. It is encoded once, and
+//! written to each watcher in one step.
 
 use super::{audience::Recipients, registry::WatchRegistry};
 use crate::clients::{connection::Connections, context::CoreContext, replies::ReplyWriter};
 use zkfast_tree::{Change, ChangeKind, Reader};
 use zkfast_wire::{Acl, EventKind, Perms, Zxid};
 
-/// Which clients may get an event; `None` for all.
-type Readers<'a> = Option<&'a [Acl<'static>]>;
+/// The ACL that decides which clients may get an event. `None` for all clients.
+type EventAcl<'a> = Option<&'a [Acl<'static>]>;
 
 /// The properties shared by the events of the current run.
 struct RunScope<'a> {
     zxid: Zxid,
-    acl: Readers<'a>,
-    /// Its watchers are exactly those that watch the children of this path recursively.
+    acl: EventAcl<'a>,
+    /// If set, the run's watchers are exactly those that watch the children of this path recursively.
     parent: Option<&'a str>,
 }
 
@@ -67,12 +70,13 @@ impl EventFanout<'_> {
     }
 
     /// Adds one event to the present run, or to a new one. It is encoded once.
-    fn fire<'a>(&mut self, path: &'a str, kind: EventKind, acl: Readers<'a>, scope: &mut RunScope<'a>) {
+    fn fire<'a>(&mut self, path: &'a str, kind: EventKind, acl: EventAcl<'a>, scope: &mut RunScope<'a>) {
         // Equal ACLs usually share one allocation. If they do not, the runs are only shorter.
         let may_join = self.watches.has_open_run() && acl.map(<[_]>::as_ptr) == scope.acl.map(<[_]>::as_ptr);
         // Siblings without watches of their own have the same watchers, which need not be found again for each of a million.
-        let is_plain_child =
-            may_join && kind != EventKind::NodeChildrenChanged && !self.watches.is_watched(path);
+        let is_plain_child = may_join
+            && kind != EventKind::NodeChildrenChanged
+            && self.watches.table().find_path(path).is_none();
         let parent = is_plain_child.then(|| parent_of(path)).flatten();
         if parent.is_none() || parent != scope.parent {
             if !self.watches.fire(self.reader, path, kind, self.recipients) {
@@ -88,7 +92,7 @@ impl EventFanout<'_> {
     }
 
     /// Writes the run to each of its watchers that may read the nodes (W10).
-    fn deliver_run(&mut self, acl: Readers<'_>) {
+    fn deliver_run(&mut self, acl: EventAcl<'_>) {
         self.watches.end_run(|run| {
             let events = (&run.encoded[..], run.counts.iter().sum());
             let (mut shared, mut receivers) = (None, 0);

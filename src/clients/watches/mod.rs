@@ -1,9 +1,10 @@
 //! The watches of one client core's connections (rows W1-W15, W24).
 //!
-//! There is one record per (connection, path) pair, for all watch modes, so a connection receives each event once (W3, W12).
-//! Each record is in two linked lists with 32-bit indices: that of its path and that of its connection. One hash index finds
-//! paths. A second one finds pairs, but only for paths with several watchers. Likewise, recursive watches are counted only
-//! on paths that have several. 1,000,000 watches on distinct paths of 24 bytes take less than 95 MB.
+//! There is one record per (connection, path) pair, for all watch modes, so a connection receives each event
+//! once (W3, W12). A connection is identified by its slot in the core's table. Each record is in two linked
+//! lists with 32-bit indices: that of its path and that of its connection. One hash index finds paths. A
+//! second one finds pairs, but only for paths with several watchers. Likewise, recursive watches are counted
+//! only on paths that have several. 1,000,000 watches on distinct paths of 24 bytes take less than 95 MB.
 //!
 //! The table registers its paths with the tree *before* the caller reads (see [`Interests`]), so that the
 //! pipeline wakes this core for a change that comes later, and this core sees every change that came before.
@@ -23,7 +24,7 @@ use std::hash::BuildHasher;
 use zkfast_tree::{PrefixHasher, sharded::ShardedTable};
 use zkfast_wire::EventKind;
 
-/// Index that stands for "none" in chains.
+/// The index that ends a linked list.
 const NONE: u32 = u32::MAX;
 
 /// The memory of a record, with its part of the indices.
@@ -45,6 +46,7 @@ pub trait Interests {
     fn unwatch(&mut self, path: &str, recursive: bool);
 }
 
+/// The record of one (connection, path) pair. `slot` is the connection's, and `path` is the path's index.
 #[derive(Clone, Debug)]
 struct Watch {
     slot: u32,
@@ -55,15 +57,15 @@ struct Watch {
     previous_of_slot: u32,
 }
 
-/// The rest of a record, in a byte beside it.
+/// A record's modes and one flag. They are in an array of their own, so that a record has no padding.
 #[derive(Clone, Copy, Debug)]
-struct State {
+struct WatchFlags {
     modes: Modes,
 }
 
-impl State {
+impl WatchFlags {
     /// The bit of `modes` that marks a watch as listed in `by_pair`. A watch without it has been alone on its
-    /// path since it was created, so it is the first of the path's chain.
+    /// path since it was created, so it is the first in the path's list.
     const INDEXED: u8 = 1 << 7;
     const NEW: Self = Self { modes: Modes(0) };
 
@@ -93,10 +95,12 @@ enum RecursiveCount {
     Several,
 }
 
+/// The watches of one connection.
 #[derive(Clone, Debug)]
 struct Watcher {
     first: u32,
     count: u32,
+    /// The number of the last event that the connection was notified of.
     notified_at: u32,
     /// The memory of its watches, as if no other connection watched their paths.
     bytes: usize,
@@ -104,28 +108,29 @@ struct Watcher {
 
 const NO_WATCHER: Watcher = Watcher { first: NONE, count: 0, notified_at: 0, bytes: 0 };
 
-/// The table.
+/// The watches of one client core.
 #[derive(Debug, Default)]
 pub struct WatchTable {
     watches: Chunks<Watch>,
     /// By watch.
-    states: Chunks<State>,
+    flags: Chunks<WatchFlags>,
     free_watches: Vacancies,
     paths: PathTexts,
-    /// By path: the first of its watches.
-    firsts: Chunks<u32>,
-    /// By path: what its recursive watches are.
-    below: Chunks<RecursiveCount>,
+    /// By path index: the first record in the path's list.
+    first_of_path: Chunks<u32>,
+    /// By path index: how many recursive watches the path has.
+    recursive: Chunks<RecursiveCount>,
     free_paths: Vacancies,
-    /// Paths that are watched recursively.
+    /// The number of paths that are watched recursively.
     recursive_paths: usize,
-    /// Number of recursive watches by path, where there are several: where there is one, `below` is enough.
+    /// The number of recursive watches of each path that has several.
     recursive_counts: HashMap<u32, u32>,
     /// By connection slot.
     watchers: Vec<Watcher>,
+    /// The hash indices: from a path to its index, and from a pair to its record.
     by_path: ShardedTable<u32>,
     by_pair: ShardedTable<u32>,
-    /// See [`WatchTable::total`].
+    /// The number of watches as Apache counts them.
     total: usize,
     /// The memory of all records and paths.
     bytes: usize,
@@ -135,35 +140,31 @@ pub struct WatchTable {
 }
 
 impl WatchTable {
-    /// Adds `modes` of `slot` on `path`; adding what is there already changes nothing (W4).
+    /// Adds watches in `modes` for the connection in `slot`. Adding an existing watch changes nothing (W4).
     pub fn add(&mut self, slot: u32, path: &str, modes: Modes, interests: &mut impl Interests) {
-        let path_index = match self.find_path(path) {
-            Some(index) => index,
-            None => {
-                interests.watch(path, false);
-                self.new_path(path)
-            }
-        };
-        let watch_index = match self.find_pair(slot, path_index) {
-            Some(index) => index,
-            None => self.new_watch(slot, path_index),
-        };
-        let before = self.states[watch_index].modes();
+        let path_index = self.find_path(path).unwrap_or_else(|| {
+            interests.watch(path, false);
+            self.new_path(path)
+        });
+        let watch_index =
+            self.find_pair(slot, path_index).unwrap_or_else(|| self.new_watch(slot, path_index));
+        let before = self.flags[watch_index].modes();
         if modes.any(Modes::RECURSIVE) && !before.any(Modes::RECURSIVE) {
             self.add_recursive(path_index, interests);
         }
         let after = before.or(modes);
         self.total += after.tables() - before.tables();
-        self.states[watch_index].set_modes(after);
+        self.flags[watch_index].set_modes(after);
     }
 
-    /// Removes `modes` of `slot` from `path`; whether there were any (else -121).
+    /// Removes the connection's watches in `modes` from `path`. Returns false if it had none, for NoWatcher
+    /// (-121).
     pub fn remove(&mut self, slot: u32, path: &str, modes: Modes, interests: &mut impl Interests) -> bool {
         let Some(index) = self.find_path(path).and_then(|path| self.find_pair(slot, path)) else {
             return false;
         };
-        let had = self.states[index].modes().any(modes);
-        self.reduce(index, modes, interests);
+        let had = self.flags[index].modes().any(modes);
+        self.remove_modes(index, modes, interests);
         had
     }
 
@@ -171,14 +172,14 @@ impl WatchTable {
     pub fn contains(&self, slot: u32, path: &str, modes: Modes) -> bool {
         self.find_path(path)
             .and_then(|path| self.find_pair(slot, path))
-            .is_some_and(|index| self.states[index].modes().any(modes))
+            .is_some_and(|index| self.flags[index].modes().any(modes))
     }
 
     /// Forgets up to `count` watches of a connection (W1). Returns how many.
     pub(super) fn remove_some(&mut self, slot: u32, count: usize, interests: &mut impl Interests) -> usize {
         let count = count.min(self.count_of(slot));
         for _ in 0..count {
-            self.reduce(self.watchers[slot as usize].first, Modes::ALL, interests);
+            self.remove_modes(self.watchers[slot as usize].first, Modes::ALL, interests);
         }
         count
     }
@@ -243,7 +244,7 @@ impl WatchTable {
     #[inline]
     fn find_recursive(&self, path: &str, hash: u64) -> Option<u32> {
         let is_match =
-            |index: &u32| self.below[*index] != RecursiveCount::None && self.paths[*index] == *path;
+            |index: &u32| self.recursive[*index] != RecursiveCount::None && self.paths[*index] == *path;
         self.by_path.find(hash, is_match).copied()
     }
 
@@ -253,42 +254,37 @@ impl WatchTable {
         if paths.len() < self.count_of(slot) {
             return paths.iter().any(|(path, modes)| {
                 *lookups += 1;
-                let watch = self.firsts.get(*path).and_then(|_| self.find_pair(slot, *path));
-                watch.is_some_and(|index| self.states[index].modes().any(*modes))
+                let watch = self.first_of_path.get(*path).and_then(|_| self.find_pair(slot, *path));
+                watch.is_some_and(|index| self.flags[index].modes().any(*modes))
             });
         }
-        let mut index = self.watchers.get(slot as usize).map_or(NONE, |watcher| watcher.first);
-        while let Some(watch) = self.watches.get(index) {
+        self.of_connection(slot).any(|(path, own_modes)| {
             *lookups += 1;
-            if paths.get(&watch.path).is_some_and(|modes| self.states[index].modes().any(*modes)) {
-                return true;
-            }
-            index = watch.next_of_slot;
-        }
-        false
+            paths.get(&path).is_some_and(|modes| own_modes.any(*modes))
+        })
     }
 
     fn fire_path(
         &mut self,
         path: u32,
-        concerned: Modes,
+        triggered: Modes,
         interests: &mut impl Interests,
         notified: &mut Vec<u32>,
         includes: &mut impl FnMut(&Self, u32) -> bool,
     ) {
-        let consumed = concerned.without(Modes::PERSISTENT.or(Modes::RECURSIVE));
-        let mut index = self.firsts[path];
+        let consumed = triggered.without(Modes::PERSISTENT.or(Modes::RECURSIVE));
+        let mut index = self.first_of_path[path];
         while index != NONE {
             let Watch { slot, next_of_path, .. } = self.watches[index];
-            let modes = self.states[index].modes();
-            if modes.any(concerned) && includes(self, slot) {
+            let modes = self.flags[index].modes();
+            if modes.any(triggered) && includes(self, slot) {
                 let watcher = &mut self.watchers[slot as usize];
                 if watcher.notified_at != self.event {
                     watcher.notified_at = self.event;
                     notified.push(slot);
                 }
                 if modes.any(consumed) {
-                    self.reduce(index, consumed, interests);
+                    self.remove_modes(index, consumed, interests);
                 }
             }
             index = next_of_path;
@@ -298,7 +294,7 @@ impl WatchTable {
     fn begin_event(&mut self) {
         self.event = self.event.wrapping_add(1);
         if self.event == 0 {
-            // After four billion events the stamps start again.
+            // The counter has wrapped, so old values of `notified_at` must not match again.
             self.watchers.iter_mut().for_each(|watcher| watcher.notified_at = 0);
             self.event = 1;
         }
@@ -335,28 +331,28 @@ impl WatchTable {
         self.free_watches.len() * WATCH_BYTES + self.free_paths.len() * PATH_BYTES + self.paths.vacant_bytes()
     }
 
-    /// One step towards a table without vacant memory: frees the last record or path, moves it to a vacant
-    /// place, or moves a path's text. Returns the work done, which is 0 at the end. Indices of paths change:
+    /// One step towards a table without vacant memory: frees the last record or path, moves it to a free
+    /// index, or moves a path's text. Returns the work done, which is 0 at the end. Indices of paths change:
     /// `moved` gets the old and the new one.
     pub(super) fn shrink(&mut self, moved: impl FnOnce(u32, u32)) -> usize {
         if self.free_watches.len() > 0 {
             let last = self.watches.last_index();
-            let (Watch { slot, path, .. }, modes) = (&self.watches[last], self.states[last].modes());
+            let (Watch { slot, path, .. }, modes) = (&self.watches[last], self.flags[last].modes());
             if !modes.is_empty() {
                 return self.add_again(*path, &[(*slot, modes)], moved);
             }
             self.watches.pop();
-            self.states.pop();
+            self.flags.pop();
             self.free_watches.count_down();
         } else if self.free_paths.len() > 0 {
-            let last = self.firsts.last_index();
-            if self.firsts[last] != NONE {
+            let last = self.first_of_path.last_index();
+            if self.first_of_path[last] != NONE {
                 let watchers = Vec::from_iter(self.watchers_at(last).1);
                 return self.add_again(last, &watchers, moved);
             }
             self.paths.pop();
-            self.firsts.pop();
-            self.below.pop();
+            self.first_of_path.pop();
+            self.recursive.pop();
             self.free_paths.count_down();
         } else {
             return self.paths.shrink();
@@ -364,7 +360,7 @@ impl WatchTable {
         1
     }
 
-    /// Removes watches and adds them again, which gives them the lowest places. Returns the work done.
+    /// Removes watches and adds them again, which gives them the lowest free indices. Returns the work done.
     fn add_again(&mut self, index: u32, watchers: &[(u32, Modes)], moved: impl FnOnce(u32, u32)) -> usize {
         struct Unchanged;
         impl Interests for Unchanged {
@@ -374,7 +370,7 @@ impl WatchTable {
         let path = self.paths[index].to_owned();
         watchers.iter().for_each(|(slot, modes)| _ = self.remove(*slot, &path, *modes, &mut Unchanged));
         watchers.iter().for_each(|(slot, modes)| self.add(*slot, &path, *modes, &mut Unchanged));
-        // The newest watch of a connection is the first of its chain.
+        // The newest watch of a connection is the first in its list.
         let newest = self.watchers[watchers[0].0 as usize].first;
         moved(index, self.watches[newest].path);
         watchers.len() * (2 + path.len() / 256)
@@ -385,15 +381,14 @@ impl WatchTable {
         self.watchers.get(slot as usize).map_or(0, |watcher| watcher.bytes)
     }
 
-    /// The watches of a connection.
-    #[cfg(test)]
-    fn of_connection(&self, slot: u32) -> impl Iterator<Item = (&str, Modes)> {
+    /// The index of each path that a connection watches, with its modes.
+    fn of_connection(&self, slot: u32) -> impl Iterator<Item = (u32, Modes)> {
         let mut index = self.watchers.get(slot as usize).map_or(NONE, |watcher| watcher.first);
         std::iter::from_fn(move || {
             let watch = self.watches.get(index)?;
-            let modes = self.states[index].modes();
+            let modes = self.flags[index].modes();
             index = watch.next_of_slot;
-            Some((&self.paths[watch.path], modes))
+            Some((watch.path, modes))
         })
     }
 
@@ -404,10 +399,10 @@ impl WatchTable {
 
     /// The path with this index, and the slots that watch it, with their modes. The index may be out of use by now.
     pub(super) fn watchers_at(&self, path: u32) -> (&str, impl Iterator<Item = (u32, Modes)>) {
-        let mut index = self.firsts.get(path).copied().unwrap_or(NONE);
+        let mut index = self.first_of_path.get(path).copied().unwrap_or(NONE);
         let watchers = std::iter::from_fn(move || {
             let watch = self.watches.get(index)?;
-            let modes = self.states[index].modes();
+            let modes = self.flags[index].modes();
             index = watch.next_of_path;
             Some((watch.slot, modes))
         });
@@ -419,7 +414,7 @@ impl WatchTable {
     }
 
     fn find_pair(&self, slot: u32, path: u32) -> Option<u32> {
-        let first = self.firsts[path];
+        let first = self.first_of_path[path];
         if self.watches.get(first).is_some_and(|watch| watch.slot == slot) {
             return Some(first);
         }
@@ -434,12 +429,12 @@ impl WatchTable {
         self.bytes += path_bytes(path.len());
         let index = match self.free_paths.pop() {
             Some(index) => {
-                self.firsts[index] = NONE;
+                self.first_of_path[index] = NONE;
                 index
             }
             None => {
-                self.firsts.push(NONE);
-                self.below.push(RecursiveCount::None);
+                self.first_of_path.push(NONE);
+                self.recursive.push(RecursiveCount::None);
                 self.paths.push()
             }
         };
@@ -452,19 +447,19 @@ impl WatchTable {
         if self.watchers.len() <= slot as usize {
             self.watchers.resize(slot as usize + 1, NO_WATCHER);
         }
-        let next_of_path = self.firsts[path];
+        let next_of_path = self.first_of_path[path];
         let next_of_slot = self.watchers[slot as usize].first;
         let watch =
             Watch { slot, path, next_of_path, previous_of_path: NONE, next_of_slot, previous_of_slot: NONE };
         let index = match self.free_watches.pop() {
             Some(index) => {
                 self.watches[index] = watch;
-                self.states[index] = State::NEW;
+                self.flags[index] = WatchFlags::NEW;
                 index
             }
             None => {
                 self.watches.push(watch);
-                self.states.push(State::NEW);
+                self.flags.push(WatchFlags::NEW);
                 self.watches.last_index()
             }
         };
@@ -474,7 +469,7 @@ impl WatchTable {
         if next_of_slot != NONE {
             self.watches[next_of_slot].previous_of_slot = index;
         }
-        self.firsts[path] = index;
+        self.first_of_path[path] = index;
         let watcher = &mut self.watchers[slot as usize];
         watcher.first = index;
         watcher.count += 1;
@@ -489,18 +484,18 @@ impl WatchTable {
 
     /// Puts a record into the index of pairs, if it is not there.
     fn index_pair(&mut self, index: u32) {
-        if !self.states[index].is_indexed() {
-            self.states[index].set_indexed();
+        if !self.flags[index].is_indexed() {
+            self.flags[index].set_indexed();
             self.by_pair
                 .insert(index, |at| pair_hash(&self.hasher, self.watches[*at].slot, self.watches[*at].path));
         }
     }
 
-    /// Takes `modes` from a record, and the record and its path out of the table when nothing is left of them.
-    fn reduce(&mut self, index: u32, modes: Modes, interests: &mut impl Interests) {
-        let before = self.states[index].modes();
+    /// Removes `modes` from a record. Drops the record if no mode is left, and its path if no record is left.
+    fn remove_modes(&mut self, index: u32, modes: Modes, interests: &mut impl Interests) {
+        let before = self.flags[index].modes();
         let left = before.without(modes);
-        self.states[index].set_modes(left);
+        self.flags[index].set_modes(left);
         self.total -= before.tables() - left.tables();
         let path = self.watches[index].path;
         if before.any(Modes::RECURSIVE) && modes.any(Modes::RECURSIVE) {
@@ -508,63 +503,63 @@ impl WatchTable {
         }
         if left.is_empty() {
             self.drop_watch(index);
-            if self.firsts[path] == NONE {
+            if self.first_of_path[path] == NONE {
                 interests.unwatch(&self.paths[path], false);
                 self.drop_path(path);
             }
         }
     }
 
-    /// One more recursive watch on a path.
+    /// Counts one more recursive watch on a path.
     fn add_recursive(&mut self, path: u32, interests: &mut impl Interests) {
-        match self.below[path] {
+        match self.recursive[path] {
             RecursiveCount::None => {
                 interests.watch(&self.paths[path], true);
-                self.below[path] = RecursiveCount::One;
+                self.recursive[path] = RecursiveCount::One;
                 self.recursive_paths += 1;
             }
             RecursiveCount::One => {
                 self.recursive_counts.insert(path, 2);
-                self.below[path] = RecursiveCount::Several;
+                self.recursive[path] = RecursiveCount::Several;
             }
-            RecursiveCount::Several => *self.count_on(path) += 1,
+            RecursiveCount::Several => *self.recursive_count(path) += 1,
         }
     }
 
     /// Reverses [`Self::add_recursive`].
     fn remove_recursive(&mut self, path: u32, interests: &mut impl Interests) {
-        match self.below[path] {
+        match self.recursive[path] {
             RecursiveCount::None => unreachable!("each recursive watch is counted"),
             RecursiveCount::One => {
-                self.below[path] = RecursiveCount::None;
+                self.recursive[path] = RecursiveCount::None;
                 self.recursive_paths -= 1;
                 interests.unwatch(&self.paths[path], true);
             }
             RecursiveCount::Several => {
-                let count_on = self.count_on(path);
-                *count_on -= 1;
-                if *count_on == 1 {
+                let recursive_count = self.recursive_count(path);
+                *recursive_count -= 1;
+                if *recursive_count == 1 {
                     self.recursive_counts.remove(&path);
-                    self.below[path] = RecursiveCount::One;
+                    self.recursive[path] = RecursiveCount::One;
                 }
             }
         }
     }
 
     /// Number of recursive watches on a path that has several.
-    fn count_on(&mut self, path: u32) -> &mut u32 {
+    fn recursive_count(&mut self, path: u32) -> &mut u32 {
         self.recursive_counts.get_mut(&path).expect("several are counted")
     }
 
     fn drop_watch(&mut self, index: u32) {
         let watch = self.watches[index].clone();
-        if self.states[index].is_indexed() {
+        if self.flags[index].is_indexed() {
             self.by_pair.remove(&index, u32::eq, |at| {
                 pair_hash(&self.hasher, self.watches[*at].slot, self.watches[*at].path)
             });
         }
         match watch.previous_of_path {
-            NONE => self.firsts[watch.path] = watch.next_of_path,
+            NONE => self.first_of_path[watch.path] = watch.next_of_path,
             previous => self.watches[previous].next_of_path = watch.next_of_path,
         }
         if watch.next_of_path != NONE {

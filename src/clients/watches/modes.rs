@@ -2,23 +2,25 @@
 
 use zkfast_wire::{EventKind, watch::WatcherKind};
 
-/// In which ways a connection watches a path.
+/// The kinds of watch that a connection has on a path, one bit each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Modes(pub(super) u8);
 
 impl Modes {
-    /// One-shot, left by exists and getData.
+    /// One-shot, set by exists and getData.
     pub const DATA: Self = Self(1);
-    /// One-shot, left by getChildren.
+    /// One-shot, set by getChildren.
     pub(crate) const CHILD: Self = Self(2);
     /// addWatch mode 0: data and children of the path.
     pub(crate) const PERSISTENT: Self = Self(4);
     /// addWatch mode 1: data of the path and all its descendants.
     pub const RECURSIVE: Self = Self(8);
-    /// The modes that the `wch*` commands list: all but child watches (W25).
-    pub(crate) const DATA_TABLE: Self = Self(1 | 4 | 8);
-    const CHILD_TABLE: Self = Self(2 | 4);
-    pub(in crate::clients) const ALL: Self = Self(15);
+    /// The modes in Apache's table of data watches, which the `wch*` commands list: all but child watches
+    /// (W25).
+    pub(crate) const DATA_TABLE: Self = Self::DATA.or(Self::PERSISTENT).or(Self::RECURSIVE);
+    /// The modes in Apache's table of child watches.
+    const CHILD_TABLE: Self = Self::CHILD.or(Self::PERSISTENT);
+    pub(in crate::clients) const ALL: Self = Self::DATA_TABLE.or(Self::CHILD);
 
     pub(super) const fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -37,8 +39,8 @@ impl Modes {
         self.0 == 0
     }
 
-    /// In how many of Apache's two tables, that of data and that of children, a pair with these modes stands. A recursive
-    /// watch is among the data watches alone, as with 3.9; with 3.8 it was in both.
+    /// The number of Apache's two tables that would list a watch with these modes. A recursive watch is only
+    /// in the table of data watches, as in Apache 3.9. In 3.8 it was in both.
     pub(super) const fn tables(self) -> usize {
         self.any(Self::DATA_TABLE) as usize + self.any(Self::CHILD_TABLE) as usize
     }

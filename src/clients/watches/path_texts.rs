@@ -1,8 +1,8 @@
 //! The texts of the watched paths, packed into large blocks.
 //!
-//! With one allocation for each path, the few that outlive a large holder's watches would keep all its pages
-//! from the kernel, and so would any other small allocation among them. Here a text can move, so a sparse
-//! block is emptied and freed whole.
+//! With one allocation for each path, a few surviving paths or other small allocations would pin all the
+//! pages that a connection's many watches had used. Here a text can move, so a sparse block is emptied and
+//! freed whole.
 
 use super::chunks::Chunks;
 use std::ops::Index;
@@ -13,9 +13,9 @@ const BLOCK_BYTES: usize = 128 << 10;
 /// A longer text gets a block of its own, so at most 1/16 of a full block is unused.
 const SHARED_TEXT_BYTES_MAX: usize = BLOCK_BYTES / 16;
 
-/// Where a text is. An empty text is in no block.
+/// The location of a text. An empty text is in no block.
 #[derive(Clone, Copy, Debug, Default)]
-struct Place {
+struct TextRange {
     block: u32,
     start: u32,
     length: u32,
@@ -38,10 +38,10 @@ impl Block {
     }
 }
 
-/// An array of texts, in which an unused index has the empty one.
+/// An array of texts. An unused index has the empty text.
 #[derive(Debug, Default)]
 pub(super) struct PathTexts {
-    places: Chunks<Place>,
+    ranges: Chunks<TextRange>,
     blocks: Vec<Block>,
     /// The numbers of the blocks that have no memory.
     unused: Vec<u32>,
@@ -54,22 +54,22 @@ pub(super) struct PathTexts {
 impl PathTexts {
     /// The number of indices.
     pub(super) fn len(&self) -> usize {
-        self.places.len()
+        self.ranges.len()
     }
 
     pub(super) fn get(&self, index: u32) -> Option<&str> {
-        self.places.get(index).map(|_| &self[index])
+        self.ranges.get(index).map(|_| &self[index])
     }
 
     /// Appends an unused index, and returns it.
     pub(super) fn push(&mut self) -> u32 {
-        self.places.push(Place::default());
-        self.places.last_index()
+        self.ranges.push(TextRange::default());
+        self.ranges.last_index()
     }
 
     /// Removes the last index, which is unused.
     pub(super) fn pop(&mut self) {
-        self.places.pop();
+        self.ranges.pop();
     }
 
     /// Gives a text to an unused index.
@@ -79,8 +79,8 @@ impl PathTexts {
         }
         let number = self.block_for(text.len());
         let block = &mut self.blocks[number as usize];
-        self.places[index] =
-            Place { block: number, start: block.text.len() as u32, length: text.len() as u32 };
+        self.ranges[index] =
+            TextRange { block: number, start: block.text.len() as u32, length: text.len() as u32 };
         block.text.push_str(text);
         block.indices.push(index);
         block.live_bytes += text.len();
@@ -88,12 +88,12 @@ impl PathTexts {
 
     /// Makes an index unused. Returns the length of its text.
     pub(super) fn clear(&mut self, index: u32) -> usize {
-        let place = std::mem::take(&mut self.places[index]);
-        if place.length > 0 {
-            self.blocks[place.block as usize].live_bytes -= place.length as usize;
-            self.check_block(place.block);
+        let range = std::mem::take(&mut self.ranges[index]);
+        if range.length > 0 {
+            self.blocks[range.block as usize].live_bytes -= range.length as usize;
+            self.check_block(range.block);
         }
-        place.length as usize
+        range.length as usize
     }
 
     /// An upper bound of the memory that [`Self::shrink`] can free, bytes.
@@ -101,8 +101,8 @@ impl PathTexts {
         self.sparse.len() * BLOCK_BYTES
     }
 
-    /// One step towards no sparse block, which moves at most one text. Returns the work done, which is 0 at
-    /// the end.
+    /// Does one step of emptying the sparse blocks, which moves at most one text. Returns the work done,
+    /// counting 256 bytes of text as one watch, or 0 if none is left.
     pub(super) fn shrink(&mut self) -> usize {
         let Some(&number) = self.sparse.last() else { return 0 };
         let block = &mut self.blocks[number as usize];
@@ -112,8 +112,8 @@ impl PathTexts {
             return 1;
         }
         let index = block.indices.pop().expect("a block without a live text is freed");
-        let is_here = |place: &&Place| place.block == number && place.length > 0;
-        let Some(&Place { length, .. }) = self.places.get(index).filter(is_here) else { return 1 };
+        let is_here = |range: &&TextRange| range.block == number && range.length > 0;
+        let Some(&TextRange { length, .. }) = self.ranges.get(index).filter(is_here) else { return 1 };
         let text = self[index].to_owned();
         self.clear(index);
         self.set(index, &text);
@@ -166,7 +166,7 @@ impl Index<u32> for PathTexts {
 
     #[inline]
     fn index(&self, index: u32) -> &str {
-        let Place { block, start, length } = self.places[index];
+        let TextRange { block, start, length } = self.ranges[index];
         self.blocks.get(block as usize).map_or("", |block| &block.text[start as usize..][..length as usize])
     }
 }

@@ -1,4 +1,7 @@
 //! Keeps a client core's watch table consistent with the tree's interest masks and the watch count metric.
+//!
+//! The *interest masks* tell the pipeline which cores watch a path. The registry also limits the *work* of
+//! each turn, in units of one fired or removed watch.
 
 use super::{
     Interests, Modes, WatchTable,
@@ -27,22 +30,23 @@ const RUN_BYTES: usize = 16 << 10;
 /// Bytes of a listing that are copied in one turn, if its paths are long.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// More vacant memory is freed even without a memory limit.
+/// The table shrinks when it has more unused memory than this, even without a memory limit.
 const VACANT_BYTES_MAX: usize = 1 << 20;
 
 /// Writing an event to so many connections costs as much as removing one watch.
 const WATCHERS_PER_WORK: usize = 16;
 
-/// The same for leaving out the watches of so many connections, each of which may miss the CPU's cache.
+/// The same for skipping so many connections that are behind. Each may cause a CPU cache miss.
 const SKIPS_PER_WORK: usize = 4;
 
-/// Consecutive events that go to the same connections, which get them in one step each.
+/// Consecutive events that go to the same connections, and are written to each in one step.
 #[derive(Debug, Default)]
 pub(crate) struct EventRun {
     /// The slots of those connections. Empty if there is no run.
     pub(crate) watchers: Vec<u32>,
     pub(crate) encoded: Vec<u8>,
-    /// The number of events: created, deleted, data changed, children changed.
+    /// The number of events of each kind, in the order of their numbers on the wire, 1 to 4: created,
+    /// deleted, data changed, children changed.
     pub(crate) counts: [u64; 4],
 }
 
@@ -54,7 +58,7 @@ pub(crate) struct WatchRegistry {
     table: WatchTable,
     /// The memory of the table, bytes.
     bytes: usize,
-    /// The same at the last [`Self::take_freed_bytes`].
+    /// The value of `bytes` at the last [`Self::take_freed_bytes`].
     earlier_bytes: usize,
     /// `maxSessionWatches`.
     per_session: usize,
@@ -63,8 +67,9 @@ pub(crate) struct WatchRegistry {
     watchers: Vec<u32>,
     run: EventRun,
     pub(crate) audience: EventAudience,
-    /// An event has left out a connection that is behind.
-    owes_events: bool,
+    /// Set when an event skips a connection that is behind. The caller clears it, and adds the event to the
+    /// backlog.
+    pub(crate) has_skipped_events: bool,
     /// The slots of closed connections that have watches left. They are not used again before those are gone.
     closing: VecDeque<u32>,
     is_shrinking: bool,
@@ -85,7 +90,7 @@ impl WatchRegistry {
             watchers: Vec::new(),
             run: EventRun::default(),
             audience: EventAudience::default(),
-            owes_events: false,
+            has_skipped_events: false,
             closing: VecDeque::new(),
             is_shrinking: false,
             work: 0,
@@ -150,11 +155,11 @@ impl WatchRegistry {
 
     pub(crate) fn end_turn(&mut self) {
         self.work = 0;
-        self.audience.end_turn();
+        self.audience.lookups = 0;
     }
 
     fn has_backlog(&self) -> bool {
-        self.audience.round() > 0
+        self.audience.round > 0
     }
 
     /// Whether the backlog may have something for the connection.
@@ -163,15 +168,10 @@ impl WatchRegistry {
         self.has_backlog() && self.audience.is_behind(&self.table, id.slot)
     }
 
-    /// Notes an event of a transaction that was set aside.
+    /// Records the watched paths that an event in the backlog triggers.
     pub(crate) fn note(&mut self, path: &str, kind: EventKind) {
         self.work += 1;
         self.audience.note(&self.table, path, kind);
-    }
-
-    /// Whether an event since the last call has left out a connection that is behind.
-    pub(crate) fn take_owes_events(&mut self) -> bool {
-        std::mem::take(&mut self.owes_events)
     }
 
     /// Begins to free the table's vacant memory, if that exceeds `spare_bytes`.
@@ -241,7 +241,8 @@ impl WatchRegistry {
         self.table.contains(id.slot, path, modes)
     }
 
-    /// One turn's worth of what the `wch*` commands list (W25), from the front of `left`. `session` maps slots to sessions.
+    /// Lists one turn's worth of watches for the `wch*` commands (W25), from the front of the path indices
+    /// `left`. `session` maps a slot to its session.
     pub(crate) fn list_piece(
         &self,
         left: &mut Range<u32>,
@@ -326,15 +327,15 @@ impl WatchRegistry {
             is_included
         });
         self.work += skipped / SKIPS_PER_WORK;
-        self.owes_events |= skipped > 0 && matches!(recipients, Recipients::Current);
+        self.has_skipped_events |= skipped > 0 && matches!(recipients, Recipients::Current);
     }
 
-    /// Whether that event has the watchers of the present run.
+    /// Whether the event of the last [`Self::fire`] has the same watchers as the present run.
     pub(crate) fn has_watchers_of_run(&self) -> bool {
         self.run.watchers == self.watchers
     }
 
-    /// Begins a run for that event's watchers. The last run has ended.
+    /// Begins a run for the watchers of the last [`Self::fire`]. The previous run must have ended.
     pub(crate) fn begin_run(&mut self) {
         std::mem::swap(&mut self.run.watchers, &mut self.watchers);
     }
@@ -344,20 +345,10 @@ impl WatchRegistry {
         (1..RUN_BYTES).contains(&self.run.encoded.len())
     }
 
-    /// Whether there is any watch on this very path.
-    pub(crate) fn is_watched(&self, path: &str) -> bool {
-        self.table.find_path(path).is_some()
-    }
-
     pub(crate) fn add_to_run(&mut self, path: &str, kind: EventKind, zxid: Zxid) {
         self.work += 1;
         watch::put_notification(&mut self.run.encoded, zxid, kind, path);
-        self.run.counts[match kind {
-            EventKind::NodeCreated => 0,
-            EventKind::NodeDeleted => 1,
-            EventKind::NodeDataChanged => 2,
-            EventKind::NodeChildrenChanged => 3,
-        }] += 1;
+        self.run.counts[kind as usize - 1] += 1;
     }
 
     /// Ends the run, if there is one, after `deliver` has seen it.
@@ -377,7 +368,7 @@ impl WatchRegistry {
     }
 }
 
-/// The tree's masks of which core watches what.
+/// Registers a core's watched paths in the tree's interest masks.
 struct TreeInterests<'a> {
     reader: &'a Reader,
     core: u16,

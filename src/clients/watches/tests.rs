@@ -6,9 +6,9 @@ use zkfast_wire::watch::WatcherKind;
 
 /// The interests registered with the tree.
 #[derive(Default)]
-struct PendingWrite(BTreeSet<(String, bool)>);
+struct RecordedInterests(BTreeSet<(String, bool)>);
 
-impl Interests for PendingWrite {
+impl Interests for RecordedInterests {
     fn watch(&mut self, path: &str, recursive: bool) {
         assert!(self.0.insert((path.into(), recursive)), "{path} was noted twice");
     }
@@ -17,7 +17,7 @@ impl Interests for PendingWrite {
     }
 }
 
-fn fired(table: &mut WatchTable, noted: &mut PendingWrite, path: &str, kind: EventKind) -> Vec<u32> {
+fn fired(table: &mut WatchTable, noted: &mut RecordedInterests, path: &str, kind: EventKind) -> Vec<u32> {
     let mut notified = Vec::new();
     table.fire(path, kind, noted, &mut notified);
     notified.sort_unstable();
@@ -34,7 +34,7 @@ fn event_fires_matching_modes_only() {
         (NodeDataChanged, true, false, true, true),
         (NodeChildrenChanged, false, true, true, false),
     ] {
-        let (mut table, mut noted) = (WatchTable::default(), PendingWrite::default());
+        let (mut table, mut noted) = (WatchTable::default(), RecordedInterests::default());
         table.add(1, "/a", Modes::DATA, &mut noted);
         table.add(2, "/a", Modes::CHILD, &mut noted);
         table.add(3, "/a", Modes::PERSISTENT, &mut noted);
@@ -53,7 +53,7 @@ fn event_fires_matching_modes_only() {
 /// G10, W3: a connection that watches a path in several ways gets one event.
 #[test]
 fn a_connection_gets_an_event_once() {
-    let (mut table, mut noted) = (WatchTable::default(), PendingWrite::default());
+    let (mut table, mut noted) = (WatchTable::default(), RecordedInterests::default());
     for (path, modes) in [
         ("/a/b", Modes::DATA),
         ("/a/b", Modes::CHILD),
@@ -78,7 +78,7 @@ fn a_connection_gets_an_event_once() {
 /// Danger: a table that was large and is empty again has lost its watchers, or keeps the memory.
 #[test]
 fn emptied_large_table_frees_memory() {
-    let (mut table, mut noted) = (WatchTable::default(), PendingWrite::default());
+    let (mut table, mut noted) = (WatchTable::default(), RecordedInterests::default());
     for round in 0..3 {
         for number in 0..6_000_u32 {
             table.add(number % 7, &format!("/{number}"), Modes::DATA, &mut noted);
@@ -101,7 +101,7 @@ fn emptied_large_table_frees_memory() {
 
 #[test]
 fn remove_watches_takes_the_modes_of_its_kind() {
-    let (mut table, mut noted) = (WatchTable::default(), PendingWrite::default());
+    let (mut table, mut noted) = (WatchTable::default(), RecordedInterests::default());
     let all = Modes::ALL;
     for (kind, left) in [
         (WatcherKind::Children, all.without(Modes::CHILD)),
@@ -122,7 +122,7 @@ fn remove_watches_takes_the_modes_of_its_kind() {
 /// (path, connection) to modes.
 #[test]
 fn table_matches_naive_model() {
-    let (mut table, mut noted) = (WatchTable::default(), PendingWrite::default());
+    let (mut table, mut noted) = (WatchTable::default(), RecordedInterests::default());
     let mut naive = BTreeMap::<(String, u32), u8>::new();
     let mut random = fastrand::Rng::with_seed(1);
     let mut draw = |below: u64| random.u64(..below);

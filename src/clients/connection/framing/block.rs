@@ -1,4 +1,4 @@
-//! ClickHouse's compressed block.
+//! Packs and unpacks ClickHouse's compressed blocks, in which a Keeper client may wrap its frames.
 //!
 //! | bytes | content, little-endian |
 //! |---|---|
@@ -13,6 +13,7 @@ use lz4_flex::block as lz4;
 
 const CHECKSUM_BYTES: usize = 16;
 const HEADER_BYTES: usize = 9;
+/// The methods of a block: no compression, and LZ4.
 const STORED: u8 = 0x02;
 const LZ4: u8 = 0x82;
 

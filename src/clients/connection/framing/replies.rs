@@ -6,34 +6,29 @@ use super::{Framing, VERSION_END, block, xids::LongXids};
 use bytes::{Buf, BufMut};
 use zkfast_wire::{ReplyHeader, Xid, frame};
 
-/// A piece ends when its plain or its translated form reaches this size. It is also the reach of an LZ4 match.
+/// A piece ends when its plain or its translated form reaches this size. It is also LZ4's window.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// A plain reply's frame up to the end of its xid.
+/// The offset in a plain reply's frame at which its xid ends.
 const XID_END: usize = frame::LENGTH_BYTES + 4;
 
 /// The output of one connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ReplyEncoder {
     framing: Framing,
     has_answered_handshake: bool,
     /// Plain bytes of the current frame that are not translated yet.
     frame_bytes_left: usize,
+    /// The translated bytes, of which the first `sent_bytes` are sent.
     piece: Vec<u8>,
     sent_bytes: usize,
-    plain_bytes: usize,
+    /// The number of plain bytes that `piece` was translated from.
+    pub(crate) plain_bytes: usize,
 }
 
 impl ReplyEncoder {
     pub(super) fn new(framing: Framing) -> Self {
-        Self {
-            framing,
-            has_answered_handshake: false,
-            frame_bytes_left: 0,
-            piece: Vec::new(),
-            sent_bytes: 0,
-            plain_bytes: 0,
-        }
+        Self { framing, ..Self::default() }
     }
 
     pub(super) fn buffered_bytes(&self) -> usize {
@@ -43,11 +38,6 @@ impl ReplyEncoder {
     /// The bytes to send.
     pub(crate) fn unsent(&self) -> &[u8] {
         &self.piece[self.sent_bytes..]
-    }
-
-    /// The number of plain bytes that the current piece was translated from.
-    pub(crate) fn plain_bytes(&self) -> usize {
-        self.plain_bytes
     }
 
     /// The socket took `count` bytes. Returns the number of plain bytes to drop, which is 0 until the whole piece is sent.
@@ -60,6 +50,7 @@ impl ReplyEncoder {
         std::mem::take(&mut self.plain_bytes)
     }
 
+    /// Translates the start of `plain` into a new piece, unless the last piece is still unsent.
     pub(super) fn encode(&mut self, xids: &mut LongXids, plain: &[u8]) {
         if !self.piece.is_empty() {
             return;
@@ -99,6 +90,7 @@ impl ReplyEncoder {
     fn begin_frame(&mut self, xids: &mut LongXids, length: u32, xid: Xid) {
         self.frame_bytes_left = frame::LENGTH_BYTES + length as usize - XID_END;
         if self.framing.has_long_xids {
+            // The xid grows from 4 to 8 bytes.
             self.piece.put_u32(length + 4);
             self.piece.put_i64(xids.restore(xid));
         } else {

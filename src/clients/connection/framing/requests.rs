@@ -51,7 +51,8 @@ impl Input {
 #[derive(Debug)]
 pub struct RequestDecoder {
     framing: Framing,
-    frame_bytes_limit: usize,
+    /// The limit for the frames that are not taken yet.
+    pub(crate) frame_bytes_limit: usize,
     blocks: Input,
     unpacked: Input,
     expected: Expected,
@@ -65,11 +66,6 @@ impl RequestDecoder {
 
     pub(super) fn buffered_bytes(&self) -> usize {
         self.blocks.bytes.capacity() + self.unpacked.bytes.capacity()
-    }
-
-    /// Changes the limit for the frames that are not taken yet.
-    pub(in crate::clients) fn set_frame_bytes_limit(&mut self, bytes: usize) {
-        self.frame_bytes_limit = bytes;
     }
 
     /// Stores bytes from the socket.
@@ -90,12 +86,14 @@ impl RequestDecoder {
         Ok(true)
     }
 
-    /// Whether much of an unpacked block is left. Unlike the bytes of one socket read, it must remain counted.
+    /// Whether much of an unpacked block is left. It is far larger than a socket read, so its reservation
+    /// must stay.
     pub(crate) fn holds_unpacked_block(&self) -> bool {
         self.framing.is_compressed && self.unpacked.unread().len() >= LARGE_MESSAGE_BYTES
     }
 
-    /// The memory to reserve before more is read or unpacked, in bytes; `None` while the next request takes little.
+    /// The memory to reserve before more is read or unpacked, in bytes; `None` while the next request is
+    /// small.
     ///
     /// A compressed request's length is unknown until its first block is unpacked. The reservation therefore covers a packed
     /// block, an unpacked one and a request of the same size, so that a request never waits for memory halfway.

@@ -12,8 +12,9 @@ const IDLE_SLOTS_MAX: usize = 16;
 /// The long xids of the requests whose replies are not translated yet.
 #[derive(Debug, Default)]
 pub(super) struct LongXids {
-    /// Oldest first.
+    /// Each short xid with the client's long one, oldest first.
     pending: VecDeque<(Xid, i64)>,
+    /// The short xid that was assigned last.
     last: i32,
 }
 
@@ -45,7 +46,7 @@ impl LongXids {
         if short.0 < 0 {
             return short.0.into();
         }
-        // It is the oldest, unless a reply to authentication has overtaken others.
+        // The entry is the oldest, unless a reply to authentication has overtaken others.
         let position = self.pending.iter().position(|(pending, _)| *pending == short);
         let entry = position.and_then(|position| self.pending.remove(position));
         if self.pending.is_empty() {

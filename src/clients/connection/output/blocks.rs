@@ -6,29 +6,26 @@
 /// Bytes of a block of events.
 const EVENT_BLOCK_BYTES: usize = 64 << 10;
 
-/// Blocks that take new events at a time. Each set of watchers keeps to one of them, so that its events make one segment.
+/// The number of blocks to which events are appended at a time. Each set of watchers always uses the same
+/// one, so that its consecutive events form one segment.
 const OPEN_BLOCKS: usize = 8;
 
 /// Memory that a segment takes in a queue that grows by doubling.
 const SEGMENT_BYTES: usize = 2 * size_of::<BlockSegment>();
 
-/// Names a block.
+/// The index of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct BlockId(u32);
 
-/// A range of a block. It is valid while the block is retained or cached.
+/// A range of a block. It is valid while the block is [retained](Blocks::retain) or cached.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BlockSegment {
-    block: BlockId,
+    pub(crate) block: BlockId,
     start: u32,
     end: u32,
 }
 
 impl BlockSegment {
-    pub(crate) fn block(self) -> BlockId {
-        self.block
-    }
-
     pub(crate) fn len(self) -> usize {
         (self.end - self.start) as usize
     }
@@ -55,11 +52,11 @@ struct Block {
     /// The accounted size: the actual or expected capacity of `bytes`.
     size: usize,
     has_events: bool,
-    /// Segments of it that wait to be sent.
+    /// The reference count: the number of its segments that wait to be sent.
     users: usize,
-    /// The cache of lists keeps it, with users or without.
+    /// Whether a cache keeps the block, even without users.
     is_cached: bool,
-    /// It stands for bytes that are not known yet. Neither it nor what follows it can be sent.
+    /// Whether the block's bytes are not known yet. Neither it nor the output after it can be sent.
     is_pending: bool,
 }
 
@@ -68,6 +65,7 @@ struct Block {
 pub(crate) struct Blocks {
     blocks: Vec<Block>,
     free: Vec<BlockId>,
+    /// The blocks to which events are appended.
     open: [Option<BlockId>; OPEN_BLOCKS],
     used_bytes: usize,
     freed_bytes: usize,
@@ -113,14 +111,14 @@ impl Blocks {
         BlockSegment { block: id, start: 0, end }
     }
 
-    /// Stores the beginning of a frame whose length lacks that of a list.
+    /// Stores the header of a reply as a pending block. Its frame length does not include the list yet.
     pub(crate) fn insert_pending(&mut self, header: Vec<u8>) -> BlockSegment {
         let segment = self.insert(header);
         self.blocks[segment.block.0 as usize].is_pending = true;
         segment
     }
 
-    /// Adds the list's length to that frame's, which can be sent then.
+    /// Adds the list's length to the frame length in that header, which can then be sent.
     pub(crate) fn complete_pending(&mut self, id: BlockId, list_bytes: usize) {
         let block = &mut self.blocks[id.0 as usize];
         let length = block.bytes.first_chunk_mut().expect("a frame begins with its length");
@@ -160,7 +158,7 @@ impl Blocks {
         self.blocks[id.0 as usize].users > 0
     }
 
-    /// One more segment of the block waits to be sent.
+    /// Increments the reference count, for one more segment that waits to be sent.
     pub(crate) fn retain(&mut self, id: BlockId) {
         let block = &mut self.blocks[id.0 as usize];
         self.used_bytes += SEGMENT_BYTES + if block.users == 0 { block.size } else { 0 };
@@ -175,7 +173,7 @@ impl Blocks {
         self.free_if_unused(id);
     }
 
-    /// Whether the block stays without users.
+    /// Sets whether a cache keeps the block. An uncached block without users is freed.
     pub(crate) fn set_cached(&mut self, id: BlockId, is_cached: bool) {
         self.blocks[id.0 as usize].is_cached = is_cached;
         self.free_if_unused(id);

@@ -13,34 +13,54 @@ use zkfast_config::limits;
 use zkfast_tree::{NodeRef, Reader};
 use zkfast_wire::{Zxid, jute, reply};
 
-/// Bytes of the names of the children of `node`, roughly: those of one parent are of about one length.
-pub(crate) fn estimated_bytes(node: &NodeRef<'_>) -> usize {
-    node.num_children().unsigned_abs() as usize * (4 + node.children().next().map_or(0, str::len))
+pub(crate) fn child_count(node: &NodeRef<'_>) -> usize {
+    node.num_children().unsigned_abs() as usize
 }
 
-/// As [`estimated_bytes`], from all names.
+/// Estimates the encoded length of the children of `node` from the first name. Siblings have similar lengths.
+pub(crate) fn estimated_bytes(node: &NodeRef<'_>) -> usize {
+    child_count(node) * (4 + node.children().next().map_or(0, str::len))
+}
+
+/// The exact encoded length of those names. Each follows a length of 4 bytes.
 pub(crate) fn exact_bytes(node: &NodeRef<'_>) -> usize {
     node.children().map(|name| 4 + name.len()).sum()
 }
 
 /// Whether the list of the children of `node` is worth sharing.
 pub(crate) fn is_long(node: &NodeRef<'_>) -> bool {
-    node.num_children().unsigned_abs() as usize >= bounds::long_list_children()
+    child_count(node) >= bounds::long_list_children()
         || estimated_bytes(node) >= bounds::large_message_bytes()
 }
 
 /// Whether that list takes several turns to encode.
 pub(crate) fn needs_pieces(node: &NodeRef<'_>) -> bool {
-    node.num_children().unsigned_abs() as usize > bounds::list_piece_children()
-        || estimated_bytes(node) > bounds::list_piece_bytes()
+    child_count(node) > bounds::list_piece_children() || estimated_bytes(node) > bounds::list_piece_bytes()
 }
 
 /// The number of descendants of `node`, unless there are too many to count at once.
 pub(crate) fn short_count(node: &NodeRef<'_>) -> Option<i32> {
     let most = bounds::short_count_nodes();
-    let is_short = node.num_children().unsigned_abs() as usize <= most;
-    let count = is_short.then(|| node.descendants().take(most + 1).count());
+    let count = (child_count(node) <= most).then(|| node.descendants().take(most + 1).count());
     count.filter(|count| *count <= most).map(|count| count as i32)
+}
+
+/// Passes the names of the next piece of children to `take`, until that returns false. `last_child` is the
+/// path at which the previous piece ended, and is updated. Returns whether the list has ended.
+pub(crate) fn read_names(
+    reader: &Reader,
+    (view, parent): (Zxid, &str),
+    last_child: &mut Option<String>,
+    mut take: impl FnMut(&str) -> bool,
+) -> bool {
+    let after = last_child.take();
+    for (child, count) in reader.children_at(view, parent, after.as_deref()).zip(1..) {
+        if !take(child.name()) || count == bounds::list_piece_children() {
+            *last_child = Some(child.path().to_owned());
+            return false;
+        }
+    }
+    true
 }
 
 /// A list or a count that is being built in pieces.
@@ -48,7 +68,7 @@ pub(crate) fn short_count(node: &NodeRef<'_>) -> Option<i32> {
 struct Build {
     path: Box<str>,
     view: Zxid,
-    /// Reserved for it, and retained.
+    /// The block that will hold the result. The build retains it.
     block: BlockId,
     bytes: Vec<u8>,
     /// For a count: the number so far.
@@ -63,7 +83,8 @@ impl Build {
     fn add_piece(&mut self, reader: &Reader) -> bool {
         let Some(count) = &mut self.count else { return self.add_names(reader) };
         let first_child = |path: &str| reader.children_at(self.view, path, None).next();
-        let top = first_child(&self.path).and_then(|child| child.parent()).expect("it has many descendants");
+        let subtree_root =
+            first_child(&self.path).and_then(|child| child.parent()).expect("it has many descendants");
         let last = self.last_child.take();
         let last = last.as_deref().unwrap_or(&self.path);
         // The walk goes on with the first child of the last node, or the next sibling of that node or of an ancestor.
@@ -79,7 +100,7 @@ impl Build {
                 self.last_child = Some(node.path().to_owned());
                 return false;
             }
-            next = node.next_in_walk(top);
+            next = node.next_in_walk(subtree_root);
         }
         self.bytes.extend(count.to_be_bytes());
         true
@@ -87,18 +108,14 @@ impl Build {
 
     fn add_names(&mut self, reader: &Reader) -> bool {
         let piece_end = self.bytes.len() + bounds::list_piece_bytes();
-        for (child, count) in reader.children_at(self.view, &self.path, self.last_child.as_deref()).zip(1..) {
-            jute::put_text(&mut self.bytes, child.name());
-            if count == bounds::list_piece_children() || self.bytes.len() >= piece_end {
-                self.last_child = Some(child.path().to_owned());
-                return false;
-            }
-        }
-        true
+        read_names(reader, (self.view, &self.path), &mut self.last_child, |name| {
+            jute::put_text(&mut self.bytes, name);
+            self.bytes.len() < piece_end
+        })
     }
 }
 
-/// A connection that waits for a list, and the pending header of its reply.
+/// A connection that waits for a list, and the block with its reply's header, whose length is not known yet.
 pub(crate) type Waiter = (ConnectionId, BlockId);
 
 fn key<'a>(node: &NodeRef<'a>) -> CacheKey<'a> {
@@ -106,7 +123,7 @@ fn key<'a>(node: &NodeRef<'a>) -> CacheKey<'a> {
 }
 
 /// The lists of one core.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Lists {
     pub(crate) cache: BlockCache,
     /// Oldest view first.
@@ -114,17 +131,13 @@ pub(crate) struct Lists {
 }
 
 impl Lists {
-    pub(crate) fn new(cache_bytes: usize) -> Self {
-        Self { cache: BlockCache::new(cache_bytes), builds: VecDeque::new() }
-    }
-
-    /// The encoded names of the children of `node`, if they are kept.
+    /// The encoded names of the children of `node`, if they are cached.
     pub(crate) fn find(&self, node: &NodeRef<'_>) -> Option<BlockSegment> {
         self.cache.find(key(node))
     }
 
-    /// Encodes a list or starts to, and caches it. The segment is a placeholder while [`Self::waiters`] finds
-    /// it. `node` is read at `view`, and its names take about `expected_bytes`.
+    /// Encodes a list or starts to, and caches it. The segment is a placeholder until the list is complete.
+    /// `node` is read at `view`, and its names take about `expected_bytes`.
     pub(crate) fn encode(
         &mut self,
         node: &NodeRef<'_>,
@@ -134,19 +147,19 @@ impl Lists {
     ) -> BlockSegment {
         let estimate = expected_bytes.min(limits::OUTPUT_BYTES);
         let mut bytes = Vec::with_capacity(4 + estimate + estimate / 8);
-        let count = node.num_children().unsigned_abs() as usize;
         let names = if !needs_pieces(node) {
             reply::put_names(&mut bytes, node.children());
             blocks.insert(bytes)
         } else {
-            jute::put_count(&mut bytes, count);
+            jute::put_count(&mut bytes, child_count(node));
             self.begin_build(node, view, (bytes, estimate), None, blocks)
         };
         self.cache.insert(key(node), names, blocks);
         names
     }
 
-    /// Starts to count the descendants of `node`, from `first` on. Returns a placeholder, as [`Self::encode`] does.
+    /// Starts to count the descendants of `node`, beginning with the number `first`. Returns a placeholder,
+    /// as [`Self::encode`] does.
     pub(crate) fn begin_count(
         &mut self,
         node: &NodeRef<'_>,
@@ -166,23 +179,16 @@ impl Lists {
         blocks: &mut Blocks,
     ) -> BlockSegment {
         let placeholder = blocks.reserve_list(expected_bytes);
-        let (path, block) = (node.path().into(), placeholder.block());
+        let (path, block) = (node.path().into(), placeholder.block);
         blocks.retain(block);
-        self.builds.push_back(Build {
-            path,
-            view,
-            block,
-            bytes,
-            count,
-            last_child: None,
-            waiters: Vec::new(),
-        });
+        let build = Build { path, view, block, bytes, count, last_child: None, waiters: Vec::new() };
+        self.builds.push_back(build);
         placeholder
     }
 
     /// The connections that wait for these names, if they are still being built.
     pub(crate) fn waiters(&mut self, names: BlockSegment) -> Option<&mut Vec<Waiter>> {
-        self.builds.iter_mut().find(|build| build.block == names.block()).map(|build| &mut build.waiters)
+        self.builds.iter_mut().find(|build| build.block == names.block).map(|build| &mut build.waiters)
     }
 
     /// The view that the core's reader must hold: that of the oldest list that is being built.
@@ -190,7 +196,8 @@ impl Lists {
         self.builds.front().map(|build| build.view)
     }
 
-    /// Adds a piece to that list. If that completes it, `deliver` gets it for each waiter.
+    /// Adds a piece to the oldest list. If that completes it, calls `deliver` for each waiter. `charge` maps
+    /// the list's length to the bytes that count against the memory limit.
     pub(crate) fn build_piece(
         &mut self,
         reader: &Reader,
@@ -208,7 +215,7 @@ impl Lists {
         blocks.release(build.block);
     }
 
-    /// Drops all lists. Returns the connections that waited for one, which will never come.
+    /// Drops all lists. Returns the connections that were waiting for one.
     pub(crate) fn clear(&mut self, blocks: &mut Blocks) -> Vec<Waiter> {
         self.cache.clear(blocks);
         self.builds.iter().for_each(|build| blocks.release(build.block));
@@ -277,7 +284,8 @@ mod tests {
     fn cached_list_is_never_stale() {
         let config = TreeConfig { local_sessions: true, ..TreeConfig::default() };
         let mut world = World { tree: Tree::new(config), zxid: 0, blocks: Blocks::default() };
-        let mut lists = Lists::new(limits::LISTS_BYTES_MAX);
+        let mut lists = Lists::default();
+        lists.cache.idle_bytes_max = limits::LISTS_BYTES_MAX;
         world.create("/long");
         for child in 0..limits::LIST_KEPT_MIN {
             world.create(&format!("/long/{child}"));

@@ -5,5 +5,6 @@ pub(in crate::clients) mod cache;
 pub(in crate::clients) mod lists;
 pub(in crate::clients) mod out_buffer;
 
-/// Bytes of one write to a socket while it is narrowed. Smaller buffers are part of a connection's fixed cost.
+/// The size of one write to a socket while memory is short. Smaller buffers count as a connection's fixed
+/// cost.
 pub(crate) const PIECE_BYTES: usize = 4 << 10;

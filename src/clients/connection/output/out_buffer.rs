@@ -13,39 +13,33 @@ const SPARES_MAX: usize = 256;
 /// The unsent output of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct OutBuffer {
-    sealed: Option<Box<SealedOutput>>,
-    /// Bytes of its segments.
-    sealed_bytes: usize,
-    /// Follows the sealed output.
-    tail: Vec<u8>,
-    /// The unsent bytes up to the end of the last reply, and at most how many of them belong to replies.
+    queue: Option<Box<SegmentQueue>>,
+    /// The total length of the segments in `queue`.
+    segment_bytes: usize,
+    /// The connection's own buffer, to which replies and events are appended. It follows the segments.
+    pub(crate) tail: Vec<u8>,
+    /// The number of unsent bytes up to the end of the last reply.
     replies_end: usize,
+    /// An upper bound for the part of them that is replies, not events.
     reply_bytes: usize,
-    /// It is in the core's list of connections to flush.
-    is_dirty: bool,
-    /// A watch event is among the unsent bytes.
-    has_event: bool,
+    /// Whether the connection is in the core's list of connections to flush.
+    pub(crate) is_dirty: bool,
+    /// Whether a watch event is among the unsent bytes.
+    pub(crate) has_event: bool,
 }
 
 /// The output that has moved into blocks.
 #[derive(Debug, Default)]
-struct SealedOutput {
+struct SegmentQueue {
     /// Never empty; each is retained.
     segments: VecDeque<BlockSegment>,
 }
 
 impl OutBuffer {
-    /// Where replies and events are appended.
-    pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
-        &mut self.tail
-    }
-
-    /// Bytes that have not been sent.
     pub(crate) fn len(&self) -> usize {
-        self.sealed_bytes + self.tail.len()
+        self.segment_bytes + self.tail.len()
     }
 
-    /// Whether everything has been sent.
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -55,35 +49,20 @@ impl OutBuffer {
         self.reply_bytes
     }
 
-    /// The last `bytes` of the output were caused by a request.
+    /// Records that the last `bytes` of the output are a reply.
     #[inline]
     pub(crate) fn note_reply(&mut self, bytes: usize) {
         self.reply_bytes += bytes;
         self.replies_end = self.len();
     }
 
-    /// Marks it as listed for a flush. Returns false if it was.
+    /// Sets `is_dirty`. Returns false if it was set already.
     pub(crate) fn set_dirty(&mut self) -> bool {
         !std::mem::replace(&mut self.is_dirty, true)
     }
 
-    /// Records that the connection has left the flush list.
-    pub(crate) fn clear_dirty(&mut self) {
-        self.is_dirty = false;
-    }
-
-    /// A watch event was appended.
-    pub(crate) fn note_event(&mut self) {
-        self.has_event = true;
-    }
-
-    /// Whether a watch event is among the unsent bytes.
-    pub(crate) fn has_event(&self) -> bool {
-        self.has_event
-    }
-
-    /// Takes a spare buffer, if it has none.
-    pub(crate) fn lend(&mut self, spare: &mut Vec<Vec<u8>>) {
+    /// Takes one of the core's spare buffers as the tail, unless the tail has memory.
+    pub(crate) fn take_spare(&mut self, spare: &mut Vec<Vec<u8>>) {
         if self.tail.capacity() == 0
             && let Some(buffer) = spare.pop()
         {
@@ -91,26 +70,26 @@ impl OutBuffer {
         }
     }
 
-    /// Moves a buffer that has outgrown its size into a block.
-    pub(crate) fn settle(&mut self, blocks: &mut Blocks) {
+    /// Moves the tail into a block if it has grown large.
+    pub(crate) fn move_large_tail(&mut self, blocks: &mut Blocks) {
         if self.tail.capacity() > bounds::large_message_bytes() {
-            self.seal(blocks);
+            self.move_tail_to_block(blocks);
         }
     }
 
     /// Appends bytes that other connections may get too.
     pub(crate) fn push_shared(&mut self, segment: BlockSegment, blocks: &mut Blocks) {
         if !self.tail.is_empty() {
-            self.seal(blocks);
+            self.move_tail_to_block(blocks);
         }
         self.push(segment, blocks);
     }
 
     /// Puts a finished list in place of the placeholder that follows the pending block `header`.
     pub(crate) fn complete_list(&mut self, header: BlockId, names: BlockSegment, blocks: &mut Blocks) {
-        let segments = self.sealed.iter_mut().flat_map(|sealed| &mut sealed.segments);
-        if let Some(placeholder) = segments.skip_while(|segment| segment.block() != header).nth(1) {
-            self.sealed_bytes = self.sealed_bytes - placeholder.len() + names.len();
+        let segments = self.queue.iter_mut().flat_map(|queue| &mut queue.segments);
+        if let Some(placeholder) = segments.skip_while(|segment| segment.block != header).nth(1) {
+            self.segment_bytes = self.segment_bytes - placeholder.len() + names.len();
             self.replies_end = self.replies_end - placeholder.len() + names.len();
             self.reply_bytes = self.reply_bytes - placeholder.len() + names.len();
             *placeholder = names;
@@ -120,13 +99,13 @@ impl OutBuffer {
 
     /// The block that the next send begins with.
     pub(crate) fn first_block(&self) -> Option<BlockId> {
-        self.sealed.as_ref().map(|sealed| sealed.segments[0].block())
+        self.queue.as_ref().map(|queue| queue.segments[0].block)
     }
 
     /// Drops the segment of [`Self::first_block`].
     pub(crate) fn drop_first(&mut self, blocks: &mut Blocks) {
-        let bytes = self.sealed.as_ref().map_or(0, |sealed| sealed.segments[0].len());
-        self.advance_sealed(bytes, blocks);
+        let bytes = self.queue.as_ref().map_or(0, |queue| queue.segments[0].len());
+        self.advance_segments(bytes, blocks);
     }
 
     /// Puts a piece of a reply in front of all unsent bytes.
@@ -135,15 +114,15 @@ impl OutBuffer {
             return;
         }
         let segment = blocks.insert(piece);
-        blocks.retain(segment.block());
-        self.sealed.get_or_insert_default().segments.push_front(segment);
-        self.sealed_bytes += segment.len();
+        blocks.retain(segment.block);
+        self.queue.get_or_insert_default().segments.push_front(segment);
+        self.segment_bytes += segment.len();
         self.replies_end += segment.len();
         self.reply_bytes += segment.len();
     }
 
     #[cold]
-    fn seal(&mut self, blocks: &mut Blocks) {
+    fn move_tail_to_block(&mut self, blocks: &mut Blocks) {
         let mut bytes = std::mem::take(&mut self.tail);
         if bytes.len() < bytes.capacity() / 4 {
             bytes.shrink_to_fit();
@@ -154,27 +133,27 @@ impl OutBuffer {
     }
 
     fn push(&mut self, segment: BlockSegment, blocks: &mut Blocks) {
-        self.sealed_bytes += segment.len();
-        let segments = &mut self.sealed.get_or_insert_default().segments;
+        self.segment_bytes += segment.len();
+        let segments = &mut self.queue.get_or_insert_default().segments;
         if !segments.back_mut().is_some_and(|last| last.extend(segment)) {
-            blocks.retain(segment.block());
+            blocks.retain(segment.block);
             segments.push_back(segment);
         }
     }
 
-    /// The bytes for the next send: all that are ready, or [`bounds::gather_bytes`] at least. They may be
-    /// copied into `scratch`.
+    /// The bytes for the next send: all that are ready, or [`bounds::gather_bytes`] at least. Short segments
+    /// are copied together into `scratch`.
     pub(crate) fn front<'a>(&'a self, blocks: &'a Blocks, scratch: &'a mut Vec<u8>) -> &'a [u8] {
-        let Some(sealed) = &self.sealed else { return &self.tail };
-        if blocks.is_pending(sealed.segments[0].block()) {
+        let Some(queue) = &self.queue else { return &self.tail };
+        if blocks.is_pending(queue.segments[0].block) {
             return &[];
         }
-        let first = blocks.bytes(sealed.segments[0]);
+        let first = blocks.bytes(queue.segments[0]);
         if first.len() >= bounds::gather_bytes().min(self.len()) {
             return &first[..first.len().min(bounds::send_bytes())];
         }
         scratch.clear();
-        for bytes in self.ready(sealed, blocks) {
+        for bytes in self.ready(queue, blocks) {
             let free = bounds::send_bytes() - scratch.len();
             scratch.extend_from_slice(&bytes[..bytes.len().min(free)]);
             if bytes.len() >= free {
@@ -192,7 +171,7 @@ impl OutBuffer {
         slices: &mut [IoSlice<'a>],
     ) -> Option<usize> {
         let (mut count, mut free) = (0, bounds::send_bytes());
-        for bytes in self.ready(self.sealed.as_ref()?, blocks) {
+        for bytes in self.ready(self.queue.as_ref()?, blocks) {
             let bytes = &bytes[..bytes.len().min(free)];
             if bytes.is_empty() {
                 break;
@@ -205,17 +184,18 @@ impl OutBuffer {
     }
 
     /// The unsent bytes up to the first pending block.
-    fn ready<'a>(&'a self, sealed: &'a SealedOutput, blocks: &'a Blocks) -> impl Iterator<Item = &'a [u8]> {
-        let segments = sealed.segments.iter();
+    fn ready<'a>(&'a self, queue: &'a SegmentQueue, blocks: &'a Blocks) -> impl Iterator<Item = &'a [u8]> {
+        let segments = queue.segments.iter();
         let ready =
-            segments.map(|segment| (!blocks.is_pending(segment.block())).then(|| blocks.bytes(*segment)));
+            segments.map(|segment| (!blocks.is_pending(segment.block)).then(|| blocks.bytes(*segment)));
         ready.chain([Some(&self.tail[..])]).map_while(|bytes| bytes)
     }
 
-    /// The socket took `count` bytes. A buffer that is empty then goes back to `spare`, so that an idle connection has none.
+    /// Drops the `count` bytes that were sent. An empty tail returns to `spare`, so an idle connection has no
+    /// buffer.
     pub(crate) fn advance(&mut self, count: usize, blocks: &mut Blocks, spare: &mut Vec<Vec<u8>>) {
-        if self.sealed.is_some() || count != self.tail.len() {
-            return self.advance_sealed(count, blocks);
+        if self.queue.is_some() || count != self.tail.len() {
+            return self.advance_segments(count, blocks);
         }
         (self.has_event, self.replies_end, self.reply_bytes) = (false, 0, 0);
         let mut buffer = std::mem::take(&mut self.tail);
@@ -226,40 +206,31 @@ impl OutBuffer {
     }
 
     #[cold]
-    fn advance_sealed(&mut self, mut count: usize, blocks: &mut Blocks) {
-        self.seal(blocks);
-        assert!(count <= self.sealed_bytes, "more was sent than there was");
-        self.sealed_bytes -= count;
+    fn advance_segments(&mut self, mut count: usize, blocks: &mut Blocks) {
+        self.move_tail_to_block(blocks);
+        assert!(count <= self.segment_bytes, "more was sent than there was");
+        self.segment_bytes -= count;
         self.replies_end = self.replies_end.saturating_sub(count);
         self.reply_bytes = self.reply_bytes.min(self.replies_end);
-        let Some(sealed) = &mut self.sealed else { return };
-        while let Some(segment) = sealed.segments.pop_front_if(|segment| segment.len() <= count) {
+        let Some(queue) = &mut self.queue else { return };
+        while let Some(segment) = queue.segments.pop_front_if(|segment| segment.len() <= count) {
             count -= segment.len();
-            blocks.release(segment.block());
+            blocks.release(segment.block);
         }
-        match sealed.segments.front_mut() {
+        match queue.segments.front_mut() {
             Some(segment) => segment.advance(count),
-            None => (self.sealed, self.has_event) = (None, false),
+            None => (self.queue, self.has_event) = (None, false),
         }
     }
 
-    /// Drops all that is unsent.
+    /// Drops all unsent output.
     pub(crate) fn discard(&mut self, blocks: &mut Blocks) {
-        self.advance_sealed(self.len(), blocks);
+        self.advance_segments(self.len(), blocks);
     }
 
-    /// The memory of its own buffer, bytes.
-    pub(crate) fn tail_bytes(&self) -> usize {
-        self.tail.capacity()
-    }
-
-    /// Its part of the blocks, bytes.
+    /// This connection's share of the memory of its blocks, in bytes.
     pub(crate) fn held_bytes(&self, blocks: &Blocks) -> usize {
-        self.sealed
-            .iter()
-            .flat_map(|sealed| &sealed.segments)
-            .map(|segment| blocks.part_bytes(*segment))
-            .sum()
+        self.queue.iter().flat_map(|queue| &queue.segments).map(|segment| blocks.part_bytes(*segment)).sum()
     }
 }
 
@@ -280,9 +251,9 @@ mod tests {
             let (buffer, expected) = &mut buffers[random.usize(..3)];
             match random.u8(..8) {
                 0 => {
-                    buffer.lend(&mut spare);
-                    buffer.tail().extend_from_slice(bytes);
-                    buffer.settle(&mut blocks);
+                    buffer.take_spare(&mut spare);
+                    buffer.tail.extend_from_slice(bytes);
+                    buffer.move_large_tail(&mut blocks);
                     expected.extend_from_slice(bytes);
                 }
                 1 => {

@@ -23,26 +23,27 @@ use zkfast_wire::{
     system_write,
 };
 
-/// A write that is under way.
+/// A write in flight.
 #[derive(Debug)]
 struct PendingWrite {
     xid: Xid,
-    /// The line if it fails, and if it succeeds alone.
-    whole: AuditEvent,
-    /// The lines of a multi that succeeds, with the place of each among its answers.
+    /// The audit event of the request as a whole. It is logged unless the request is a multi that succeeds.
+    request_event: AuditEvent,
+    /// The events of a multi that succeeds, each with the index of its operation.
     parts: Vec<(usize, AuditEvent)>,
-    /// Of each operation of a Keeper write, whose answer has other parts than its request. Otherwise empty.
+    /// The extension of each operation of a ClickHouse Keeper write, whose answer has other parts than its
+    /// request. Empty for other writes.
     extensions: Vec<Extension>,
 }
 
 #[derive(Debug, Default)]
 struct ConnectionWrites {
-    noted: VecDeque<PendingWrite>,
+    pending: VecDeque<PendingWrite>,
     /// When its connection was closed, milliseconds of the server's clock.
     closed_ms: Option<u64>,
 }
 
-/// The writes of this core's clients that are under way.
+/// The audit events of this core's writes in flight, by connection.
 #[derive(Debug)]
 pub(crate) struct AuditNotes {
     sender: AuditSender,
@@ -54,16 +55,16 @@ impl AuditNotes {
         Self { sender, in_flight: HashMap::new() }
     }
 
-    /// A write goes to the pipeline.
+    /// Prepares the audit events of a write that is being submitted to the pipeline.
     pub(crate) fn note(&mut self, connection: &Connection, xid: Xid, op: OpCode, body: &[u8]) {
         let keeper = (op == OpCode::KEEPER).then(|| KeeperRequest::decode(body).ok()).flatten();
-        let whole_op = match &keeper {
+        let request_op = match &keeper {
             Some(KeeperRequest::Alone(only)) => only.request.op(),
             Some(_) => OpCode::Multi,
             None => op,
         };
-        let Some(operation) = operation(whole_op) else { return };
-        let mut whole = AuditEvent {
+        let Some(operation) = operation(request_op) else { return };
+        let mut request_event = AuditEvent {
             session: Some(connection.session),
             client: Some(AuditedClient {
                 identities: connection.identities.clone(),
@@ -80,41 +81,46 @@ impl AuditNotes {
         };
         let parts = match request {
             Ok(Request::Multi(parts)) => {
-                if whole_op != OpCode::Multi {
-                    describe(&mut whole, &parts[0]);
+                if request_op != OpCode::Multi {
+                    describe(&mut request_event, &parts[0]);
                 }
-                let parts = parts.iter().enumerate().filter_map(|(place, part)| {
-                    let mut event = whole.clone();
-                    describe(&mut event, part).then_some((place, event))
+                let parts = parts.iter().enumerate().filter_map(|(index, part)| {
+                    let mut event = request_event.clone();
+                    describe(&mut event, part).then_some((index, event))
                 });
                 parts.collect()
             }
             Ok(request) => {
-                describe(&mut whole, &request);
+                describe(&mut request_event, &request);
                 Vec::new()
             }
             // The pipeline will reject this request.
             Err(_) => Vec::new(),
         };
         let extensions = operations.iter().map(|operation| operation.extension).collect();
-        self.in_flight.entry(connection.id).or_default().noted.push_back(PendingWrite {
+        self.in_flight.entry(connection.id).or_default().pending.push_back(PendingWrite {
             xid,
-            whole,
+            request_event,
             parts,
             extensions,
         });
     }
 
-    /// The pipeline has answered. `step` is the transaction, if there is one.
+    /// Logs a write that the pipeline has answered. `step` is its transaction, if there is one.
     pub(crate) fn answered(&mut self, reply_to: ReplyAddress, answer: &Answer, step: Option<&Step>) {
         let Some(writes) = self.in_flight.get_mut(&reply_to.connection) else { return };
         // Answers arrive in order. A request that the leader skipped gets none, and its connection is closed.
-        let Some(place) = writes.noted.iter().position(|noted| noted.xid == reply_to.xid) else { return };
-        writes.noted.drain(..place);
-        let noted = writes.noted.pop_front().expect("the one at that place");
-        let own = (!noted.extensions.is_empty()).then(|| answer.for_keeper(noted.extensions.iter().copied()));
-        let changes = step.filter(|_| own.is_some()).map_or(&[][..], |step| &step.changes[..]);
-        emit_all(noted, own.as_ref().unwrap_or(answer), changes, |event| self.sender.record(event));
+        let Some(index) = writes.pending.iter().position(|pending| pending.xid == reply_to.xid) else {
+            return;
+        };
+        writes.pending.drain(..index);
+        let pending = writes.pending.pop_front().expect("the one at that place");
+        let keeper_answer =
+            (!pending.extensions.is_empty()).then(|| answer.for_keeper(pending.extensions.iter().copied()));
+        let changes = step.filter(|_| keeper_answer.is_some()).map_or(&[][..], |step| &step.changes[..]);
+        emit_all(pending, keeper_answer.as_ref().unwrap_or(answer), changes, |event| {
+            self.sender.record(event)
+        });
     }
 
     /// Records that the connection has closed. Its writes may still commit.
@@ -128,14 +134,15 @@ impl AuditNotes {
     pub(crate) fn sweep(&mut self, now_ms: u64) {
         self.in_flight.retain(|_, writes| {
             let is_recent = |closed_ms| now_ms < closed_ms + limits::AUDITED_MS_MAX;
-            !writes.noted.is_empty() && writes.closed_ms.is_none_or(is_recent)
+            !writes.pending.is_empty() && writes.closed_ms.is_none_or(is_recent)
         });
     }
 }
 
-/// The lines of a write with this answer. The `changes` of a Keeper write name the descendants that it deleted.
-fn emit_all(noted: PendingWrite, answer: &Answer, changes: &[Change], mut emit: impl FnMut(AuditEvent)) {
-    let done = |mut event: AuditEvent, path: Option<&str>| {
+/// Emits the audit events of a write with this answer. The `changes` of a Keeper write name the descendants
+/// that it deleted.
+fn emit_all(pending: PendingWrite, answer: &Answer, changes: &[Change], mut emit: impl FnMut(AuditEvent)) {
+    let succeeded = |mut event: AuditEvent, path: Option<&str>| {
         event.result = AuditResult::Success;
         // A sequential node has a different name than the request's.
         if let Some(path) = path.filter(|path| event.znode.as_deref() != Some(path)) {
@@ -145,20 +152,20 @@ fn emit_all(noted: PendingWrite, answer: &Answer, changes: &[Change], mut emit: 
     };
     let failed = |answer: &MultiAnswer| matches!(answer, MultiAnswer::Error(code) if *code != ErrorCode::OK);
     match answer {
-        Answer::Error(_) => emit(noted.whole),
-        Answer::Multi(answers) if answers.iter().any(failed) => emit(noted.whole),
+        Answer::Error(_) => emit(pending.request_event),
+        Answer::Multi(answers) if answers.iter().any(failed) => emit(pending.request_event),
         Answer::Multi(answers) => {
             let mut deleted = changes
                 .iter()
                 .filter(|change| change.kind == ChangeKind::Deleted)
                 .map(|change| &*change.path);
-            for (place, part) in noted.parts {
-                let path = match answers.get(place) {
+            for (index, part) in pending.parts {
+                let path = match answers.get(index) {
                     Some(MultiAnswer::Created { path, .. }) => Some(&**path),
                     Some(MultiAnswer::Deleted) => {
                         // The znode that a part names is deleted after its descendants.
                         for path in deleted.by_ref().take_while(|path| part.znode.as_deref() != Some(*path)) {
-                            emit(done(part.clone(), Some(path)));
+                            emit(succeeded(part.clone(), Some(path)));
                         }
                         None
                     }
@@ -166,12 +173,12 @@ fn emit_all(noted: PendingWrite, answer: &Answer, changes: &[Change], mut emit: 
                     Some(MultiAnswer::Checked) => continue,
                     _ => None,
                 };
-                emit(done(part, path));
+                emit(succeeded(part, path));
             }
         }
-        Answer::Created { path, .. } => emit(done(noted.whole, Some(path))),
+        Answer::Created { path, .. } => emit(succeeded(pending.request_event, Some(path))),
         Answer::Empty | Answer::Stat(_) | Answer::SessionCreated { .. } | Answer::SessionClosed => {
-            emit(done(noted.whole, None));
+            emit(succeeded(pending.request_event, None));
         }
     }
 }
@@ -188,7 +195,8 @@ const fn operation(op: OpCode) -> Option<Audited> {
     }
 }
 
-/// Puts what a request, or a part of one, is about into its line; false for a part that changes nothing.
+/// Sets the event's operation and znode from a request, or a part of a multi. Returns false if it changes no
+/// znode.
 fn describe(event: &mut AuditEvent, request: &Request<'_>) -> bool {
     let Some(operation) = operation(request.op()) else { return false };
     let path = match request {
@@ -209,7 +217,7 @@ fn describe(event: &mut AuditEvent, request: &Request<'_>) -> bool {
     true
 }
 
-/// As Apache writes an entry (`ZKUtil.aclToString`), with nothing between two of them.
+/// One ACL entry in Apache's form (`ZKUtil.aclToString`). Entries follow each other without a separator.
 fn acl_text(acl: &Acl<'_>) -> String {
     format!("{}:{}:{}", acl.id.scheme, acl.id.id, acl.perms.letters())
 }

@@ -1,11 +1,12 @@
 //! Limits a frequent log message to one line per second.
 //!
-//! The logger sums up every repeated line. Use this only where formatting each line would slow an overloaded
-//! server, or fill the logger's queue.
+//! The logger itself already summarizes repeated lines. Use this only where formatting each line would slow
+//! an overloaded server, or fill the logger's queue.
 
 /// The state of one kind of line.
 #[derive(Debug, Default)]
 pub(crate) struct LogThrottle {
+    /// When the last line was logged, or 0.
     last_ms: u64,
     suppressed: u64,
 }

@@ -6,23 +6,14 @@ use crate::runtime::audit::AuditSender;
 /// The state of those logs.
 #[derive(Debug)]
 pub(crate) struct RequestLog {
-    audit: Option<AuditNotes>,
-    slow: LogThrottle,
+    /// `None` without an audit log.
+    pub(crate) audit: Option<AuditNotes>,
+    /// Limits the warnings about slow requests.
+    pub(super) slow: LogThrottle,
 }
 
 impl RequestLog {
     pub(crate) fn new(audit: Option<AuditSender>) -> Self {
-        let audit = audit.map(AuditNotes::new);
-        Self { audit, slow: LogThrottle::default() }
-    }
-
-    /// `None` without an audit log.
-    pub(crate) fn audit(&mut self) -> Option<&mut AuditNotes> {
-        self.audit.as_mut()
-    }
-
-    /// As [`LogThrottle::allow`], for the line of a slow request.
-    pub(crate) fn allow_slow(&mut self, now_ms: u64) -> Option<u64> {
-        self.slow.allow(now_ms)
+        Self { audit: audit.map(AuditNotes::new), slow: LogThrottle::default() }
     }
 }

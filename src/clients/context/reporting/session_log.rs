@@ -25,15 +25,16 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// A connection that still writes is recorded again after this time, because old lines are removed.
 const REPEAT_NS: u64 = 3600 * 1_000_000_000;
 
-/// A session, the core's view before its write, and its client.
+/// A session, the core's view before its write, and its client's address and identities.
 type WritingClient = (SessionId, Zxid, SocketAddr, Arc<[Id<'static>]>);
 
-/// The queue of the thread. `None` ends it.
+/// The cores' end of the thread's queue. Sending `None` ends the thread.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionRecorder(SyncSender<Option<WritingClient>>);
 
 impl SessionRecorder {
-    /// Returns the nanoseconds after which the connection's next write must be recorded.
+    /// Queues a line. Returns the nanoseconds until the connection must be recorded again, which is soon if
+    /// the queue was full.
     pub(crate) fn record(&self, client: WritingClient) -> u64 {
         if self.0.try_send(Some(client)).is_ok() { REPEAT_NS } else { PAUSE.as_nanos() as u64 }
     }
@@ -59,12 +60,14 @@ impl SessionLog {
         };
         let thread = thread::Builder::new().name("session-log".to_owned()).spawn(move || {
             memory::stay_small();
-            let (mut is_failing, mut is_over) = (false, false);
-            while !is_over && let Ok(first @ Some(_)) = queue.recv() {
+            let (mut is_failing, mut must_stop) = (false, false);
+            while !must_stop && let Ok(first @ Some(_)) = queue.recv() {
                 let batch = [first].into_iter().chain(queue.try_iter()).take(BATCH_LINES);
-                let clients = batch.inspect(|client| is_over |= client.is_none()).flatten().map(&describe);
+                let clients = batch.inspect(|client| must_stop |= client.is_none()).flatten().map(&describe);
                 let written = session_log::append(&path, &calendar::date_time(calendar::wall_ms()), clients);
-                if let (false, Err(error)) = (std::mem::replace(&mut is_failing, written.is_err()), written) {
+                // Only the first of consecutive failures is logged.
+                let was_failing = std::mem::replace(&mut is_failing, written.is_err());
+                if !was_failing && let Err(error) = written {
                     log::warn!(
                         "cannot write to {}: {error}, so zkfast history cannot name clients. Check its free \
                          space and permissions",
@@ -77,7 +80,7 @@ impl SessionLog {
         Ok(Self { recorder: SessionRecorder(sender), thread })
     }
 
-    /// Writes the queued lines.
+    /// Writes the queued lines, and ends the thread.
     pub(crate) fn finish(self) {
         // Both calls fail only after a panic, which has ended the process.
         let _ = self.recorder.0.send(None);

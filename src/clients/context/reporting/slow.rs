@@ -17,7 +17,7 @@ use zkfast_wire::{Decoder, OpCode, Zxid};
 const PATH_CHARS_MAX: usize = 256;
 
 /// Where each of the [`STAGES`] ends; the last one ends with the answer.
-const ENDS: [Milestone; STAGES.len() - 1] = [
+const STAGE_ENDS: [Milestone; STAGES.len() - 1] = [
     Milestone::Taken,
     Milestone::Ordered,
     Milestone::Proposed,
@@ -40,7 +40,7 @@ pub(crate) fn count_stages(context: &CoreContext, read_at_ns: u64, step: Option<
     }
 }
 
-/// A write was slow. `step` is its transaction, if that has just been answered.
+/// Logs a slow write. `step` is its transaction, if that has just been answered.
 #[cold]
 pub(crate) fn log_write(
     context: &CoreContext,
@@ -50,17 +50,17 @@ pub(crate) fn log_write(
     latency_ns: u64,
     step: Option<&Step>,
 ) {
-    let path = step.and_then(|step| step.changes.iter().next()).map(|change| change.path.to_string());
-    let spans = match step {
+    let path = step.and_then(|step| step.changes.iter().next()).map(|change| path_text(&change.path));
+    let explanation = match step {
         Some(step) => context.config.reporting.stage_times.as_ref().map_or_else(String::new, |stage_times| {
-            spans(stage_times, step.zxid, latency_ns / 1_000_000, context.clock.now_ms())
+            stages_text(stage_times, step.zxid, latency_ns / 1_000_000, context.clock.now_ms())
         }),
         None => "it waited for an earlier request of its session".to_owned(),
     };
-    log_slow(context, request_log, connection, op, path, latency_ns, &spans);
+    log_slow(context, request_log, connection, op, &path.unwrap_or_default(), latency_ns, &explanation);
 }
 
-/// A read was slow.
+/// Logs a slow read.
 #[cold]
 pub(crate) fn log_read(
     context: &CoreContext,
@@ -72,28 +72,37 @@ pub(crate) fn log_read(
 ) {
     let reason = connection.hold.main_reason();
     let cause = reason.map_or("an earlier write or sync of its session, or for this core", Wait::text);
-    let spans = format!("it waited for {cause}");
-    log_slow(context, request_log, connection, op, path_of(body), latency_ns, &spans);
+    let explanation = format!("it waited for {cause}");
+    log_slow(context, request_log, connection, op, &path_text_of(body), latency_ns, &explanation);
 }
 
-/// A request was slow before it left its connection's input. That time is no part of its latency.
-#[cold]
+/// Logs a request if it has waited long in its connection's input. That time is no part of its latency.
+#[inline(never)]
 pub(crate) fn log_input_wait(
     context: &CoreContext,
     request_log: &mut RequestLog,
     connection: &Connection,
-    op: OpCode,
-    (reason, waited_ns): (Wait, u64),
+    op: Option<OpCode>,
     body: &[u8],
 ) {
-    let spans = format!("before it could start, it waited for {}", reason.text());
-    log_slow(context, request_log, connection, op, path_of(body), waited_ns, &spans);
+    let Some((reason, waited_ns)) = connection.hold.input_wait(context.clock.now_ns()) else { return };
+    if waited_ns >= context.config.reporting.slow_request_ns {
+        // ClickHouse Keeper's operations have no `OpCode` of their own.
+        let op = op.unwrap_or(OpCode::Multi);
+        let explanation = format!("before it could start, it waited for {}", reason.text());
+        log_slow(context, request_log, connection, op, &path_text_of(body), waited_ns, &explanation);
+    }
 }
 
-/// The path with which a request's body begins, if it has one.
-fn path_of(body: &[u8]) -> Option<String> {
+/// ` of "/path"` for a log line. The quotes keep a line break in the path from starting a line of its own.
+fn path_text(path: &str) -> String {
+    format!(" of {:?}", path.chars().take(PATH_CHARS_MAX).collect::<String>())
+}
+
+/// [`path_text`] for the path with which a request's body begins. Empty if it has none.
+pub(crate) fn path_text_of(body: &[u8]) -> String {
     let path = Decoder::new(body).text("path").ok().filter(|path| path.starts_with('/'));
-    path.map(|path| path.into_owned())
+    path.map_or_else(String::new, |path| path_text(&path))
 }
 
 fn log_slow(
@@ -101,30 +110,26 @@ fn log_slow(
     request_log: &mut RequestLog,
     connection: &Connection,
     op: OpCode,
-    path: Option<String>,
+    path: &str,
     latency_ns: u64,
-    spans: &str,
+    explanation: &str,
 ) {
     context.counters.slow_requests.increment();
-    let Some(suppressed) = request_log.allow_slow(context.clock.now_ms()) else { return };
-    let path = path.map_or(String::new(), |path| {
-        // Quoted, so that a path with a line break in it makes no line of its own.
-        format!(" of {:?}", path.chars().take(PATH_CHARS_MAX).collect::<String>())
-    });
+    let Some(suppressed) = request_log.slow.allow(context.clock.now_ms()) else { return };
     let others = if suppressed > 0 {
         format!(" ({suppressed} others were as slow since the last such line)")
     } else {
         String::new()
     };
     log::warn!(
-        "slow request: {op:?}{path} by {} took {} ms: {spans}{others}",
+        "slow request: {op:?}{path} by {} took {} ms: {explanation}{others}",
         connection.name(),
         latency_ns / 1_000_000
     );
 }
 
-/// Such as `queue 2, prepare 0, disk 1203, quorum 4, apply 0, reply 1 ms`.
-fn spans(stage_times: &StageTimes, zxid: Zxid, latency_ms: u64, now_ms: u64) -> String {
+/// The time of each stage, such as `queue 2, prepare 0, disk 1203, quorum 4, apply 0, reply 1 ms`.
+fn stages_text(stage_times: &StageTimes, zxid: Zxid, latency_ms: u64, now_ms: u64) -> String {
     let stages = STAGES.iter().zip(stages_ms(stage_times, zxid, latency_ms, now_ms));
     stages.filter_map(|(name, ms)| Some(format!("{name} {}", ms?))).collect::<Vec<_>>().join(", ") + " ms"
 }
@@ -140,7 +145,7 @@ fn stages_ms(
     let mut age_ms = latency_ms;
     let committed_ms = stage_times.age_ms(Milestone::Committed, zxid, now_ms);
     let mut stages = [None; STAGES.len()];
-    for (milestone, stage) in ENDS.into_iter().zip(&mut stages) {
+    for (milestone, stage) in STAGE_ENDS.into_iter().zip(&mut stages) {
         let Some(mut next_ms) = stage_times.age_ms(milestone, zxid, now_ms) else { continue };
         // If a quorum committed before the local flush, the request did not wait for this disk.
         if milestone == Milestone::Durable {
@@ -150,7 +155,7 @@ fn stages_ms(
         *stage = Some(age_ms - next_ms);
         age_ms = next_ms;
     }
-    stages[ENDS.len()] = Some(age_ms);
+    stages[STAGE_ENDS.len()] = Some(age_ms);
     stages
 }
 
@@ -168,7 +173,7 @@ mod tests {
             for (milestone, age_ms) in milestones {
                 stage_times.note(*milestone, Zxid(7), NOW_MS - age_ms);
             }
-            assert_eq!(spans(&stage_times, Zxid(7), latency_ms, NOW_MS), expected);
+            assert_eq!(stages_text(&stage_times, Zxid(7), latency_ms, NOW_MS), expected);
         };
         let all = [(Taken, 90), (Ordered, 89), (Durable, 40), (Committed, 10), (Applied, 9)];
         check(100, &all, "queue 10, prepare 1, disk 49, quorum 30, apply 1, reply 9 ms");

@@ -10,16 +10,16 @@ pub(in crate::clients) mod ports;
 
 use super::{
     inbox::{Accepted, ClientInbox},
-    listener::{ACCEPT_PAUSE_MS, AcceptOutcome, ClientAcceptor, NewSocket},
+    listener::{ACCEPT_PAUSE_MS, AcceptOutcome, ClientAcceptor},
 };
 use crate::{
     clients::{
         ClientCore, CoreConfig,
-        connection::close::{self, Disconnect, Line},
+        connection::close::{self, Disconnect, LogLine},
         context::reporting::log_throttle::LogThrottle,
-        session::auth::certified,
+        session::auth::x509_identities,
     },
-    runtime::{clock::Clock, lanes::Doorbell, memory},
+    runtime::{lanes::Doorbell, memory},
 };
 use crossbeam::queue::SegQueue;
 use ports::MovablePorts;
@@ -29,27 +29,29 @@ use rustix::{
 };
 use std::{
     io,
-    net::{IpAddr, SocketAddr, TcpListener},
-    os::fd::{AsFd, OwnedFd},
+    net::{SocketAddr, TcpListener},
+    os::fd::OwnedFd,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 use zkfast_config::limits;
 use zkfast_tls::{Credentials, Greeted, HandshakeError, Handshakes, OnFinished, Opening, Stream};
 
-/// How long a core may leave its new connections where they are, milliseconds. Then others get them.
+/// If a core takes no connection from its inbox for this long, its new connections go to other cores.
 const STALL_MS: u64 = 1000;
 
-/// Between two checks of what the cores have taken while their inboxes are not empty, and of a full handshake queue.
+/// How often to check for stalled cores while an inbox is not empty, and for room in a full handshake queue.
 const CHECK_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// The accept thread's end of an inbox.
 #[derive(Debug)]
 struct InboxSender {
     inbox: ClientInbox,
+    /// Wakes the core.
     doorbell: Doorbell,
+    /// The number of connections that were put into the inbox.
     given: u64,
-    /// The number taken at the last check, and since when it has not changed, milliseconds of the server's clock.
+    /// The number that had left the inbox at the last check, and since when that number has not changed.
     taken: u64,
     taken_since_ms: u64,
 }
@@ -59,8 +61,8 @@ impl InboxSender {
         self.inbox.0.is_stalled.load(Relaxed)
     }
 
-    /// Whether the core has taken nothing for too long.
-    fn stalls(&mut self, now_ms: u64) -> bool {
+    /// Updates `taken`. Returns whether the core has taken no connection for [`STALL_MS`].
+    fn detect_stall(&mut self, now_ms: u64) -> bool {
         let waiting = self.inbox.0.waiting.len() as u64;
         let taken = self.given - waiting;
         if waiting == 0 || taken != self.taken {
@@ -74,46 +76,45 @@ impl InboxSender {
 /// A port for clients.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientPort {
-    /// Where they connect.
     pub(crate) listener: Arc<TcpListener>,
-    /// How their connections begin if TLS is spoken there, or may be.
+    /// Whether TLS is required or optional on this port. `None` for a plain port.
     pub(crate) opening: Option<Opening>,
 }
 
-/// Handshakes that are over, by address and host, with their results.
-type FinishedHandshakes = SegQueue<((SocketAddr, IpAddr), Result<Greeted, HandshakeError>)>;
+/// The peer and the result of each finished TLS handshake.
+type FinishedHandshakes = SegQueue<(SocketAddr, Result<Greeted, HandshakeError>)>;
 
-/// Where connections go that begin with TLS, and come back.
+/// The threads that do TLS handshakes, and the queue of their results.
 #[derive(Debug)]
 struct PendingHandshakes {
-    handshakes: Handshakes<(SocketAddr, IpAddr)>,
-    over: Arc<FinishedHandshakes>,
-    /// Rung for each.
-    bell: Arc<OwnedFd>,
+    handshakes: Handshakes<SocketAddr>,
+    finished: Arc<FinishedHandshakes>,
+    /// An eventfd that is signalled for each finished handshake.
+    wake_fd: Arc<OwnedFd>,
 }
 
 impl PendingHandshakes {
     fn open(credentials: Credentials, config: &CoreConfig) -> io::Result<Self> {
-        let over = Arc::new(FinishedHandshakes::new());
-        let bell = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
-        let on_finished: OnFinished<(SocketAddr, IpAddr)> = {
-            let (over, bell) = (Arc::clone(&over), Arc::clone(&bell));
-            Arc::new(move |sender, result| {
-                over.push((sender, result));
+        let finished = Arc::new(FinishedHandshakes::new());
+        let wake_fd = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
+        let on_finished: OnFinished<SocketAddr> = {
+            let (finished, wake_fd) = (Arc::clone(&finished), Arc::clone(&wake_fd));
+            Arc::new(move |peer, result| {
+                finished.push((peer, result));
                 // This fails only if the eventfd's counter overflows.
-                let _ = rustix::io::write(&bell, &1u64.to_ne_bytes());
+                let _ = rustix::io::write(&wake_fd, &1u64.to_ne_bytes());
             })
         };
         let handshakes = Handshakes::start(credentials, config.timeouts.tls_detection, &on_finished)?;
-        Ok(Self { handshakes, over, bell })
+        Ok(Self { handshakes, finished, wake_fd })
     }
 }
 
-/// Accepts connections and hands them out.
+/// The state of the accept thread.
 #[derive(Debug)]
 pub(crate) struct AcceptThread {
     ports: Vec<ClientPort>,
-    /// Where `ports` are replaced, if a reconfiguration may move them.
+    /// The source of new `ports`, if a reconfig may move the client port.
     movable: Option<Arc<MovablePorts>>,
     pending: Option<PendingHandshakes>,
     senders: Vec<InboxSender>,
@@ -149,7 +150,7 @@ impl AcceptThread {
         Ok(Some(Self { ports, movable: None, pending, senders, acceptor, failures: LogThrottle::default() }))
     }
 
-    /// Goes on with the listeners of `ports` whenever its own are shut down.
+    /// Makes the thread switch to the current listeners of `ports` whenever its own are shut down.
     pub(crate) fn following(self, ports: Arc<MovablePorts>) -> Self {
         Self { movable: Some(ports), ..self }
     }
@@ -160,16 +161,16 @@ impl AcceptThread {
     /// If `poll` fails with an error other than EINTR.
     pub(crate) fn run(mut self) {
         memory::stay_small();
-        let clock: Clock = self.acceptor.config.clock;
+        let clock = self.acceptor.config.clock;
         while self.is_open() {
             let has_waiting = self.senders.iter().any(|sender| !sender.inbox.0.waiting.is_empty());
             let may_handshake = self.pending.as_ref().is_none_or(|pending| pending.handshakes.has_room());
-            let ready =
-                match self.wait((has_waiting || !may_handshake).then_some(&CHECK_INTERVAL), may_handshake) {
-                    Ok(ready) => ready,
-                    Err(Errno::INTR) => Vec::new(),
-                    Err(error) => panic!("the client port cannot be waited for: {error}"),
-                };
+            let timeout = (has_waiting || !may_handshake).then_some(&CHECK_INTERVAL);
+            let ready = match self.wait(timeout, may_handshake) {
+                Ok(ready) => ready,
+                Err(Errno::INTR) => Vec::new(),
+                Err(error) => panic!("the client port cannot be waited for: {error}"),
+            };
             for port in ready {
                 self.accept(&port, clock.now_ms());
             }
@@ -178,6 +179,7 @@ impl AcceptThread {
         }
     }
 
+    /// Whether the server still listens. Switches to the new listeners if the port has moved.
     fn is_open(&mut self) -> bool {
         if ports::are_open(&self.ports) {
             return true;
@@ -187,16 +189,14 @@ impl AcceptThread {
         true
     }
 
-    /// Waits for a connection. Returns the ports that have one; those for TLS only if another handshake may begin.
+    /// Waits for a connection. Returns the ports that have one. TLS ports are left out unless
+    /// `may_handshake`.
     fn wait(&self, limit: Option<&Timespec>, may_handshake: bool) -> Result<Vec<ClientPort>, Errno> {
         let open: Vec<&ClientPort> =
             self.ports.iter().filter(|port| may_handshake || port.opening.is_none()).collect();
-        let bell = self
-            .pending
-            .as_ref()
-            .map(|pending| PollFd::from_borrowed_fd(pending.bell.as_fd(), PollFlags::IN));
+        let wake_fd = self.pending.as_ref().map(|pending| PollFd::new(&pending.wake_fd, PollFlags::IN));
         let mut polled: Vec<PollFd<'_>> =
-            open.iter().map(|port| PollFd::new(&port.listener, PollFlags::IN)).chain(bell).collect();
+            open.iter().map(|port| PollFd::new(&port.listener, PollFlags::IN)).chain(wake_fd).collect();
         poll(&mut polled, limit)?;
         let is_ready = |(polled, _): &(&PollFd<'_>, _)| !polled.revents().is_empty();
         Ok(polled.iter().zip(open).filter(is_ready).map(|(_, port)| port.clone()).collect())
@@ -210,18 +210,18 @@ impl AcceptThread {
             {
                 return;
             }
-            let NewSocket { socket, peer, host } = match self.acceptor.accept(&port.listener, now_ms) {
-                AcceptOutcome::New(new) => new,
+            let (socket, peer) = match self.acceptor.accept(&port.listener, now_ms) {
+                AcceptOutcome::New(socket, peer) => (socket, peer),
                 AcceptOutcome::Gone => continue,
                 AcceptOutcome::Empty => return,
                 AcceptOutcome::Failed => return std::thread::sleep(Duration::from_millis(ACCEPT_PAUSE_MS)),
             };
             match (port.opening, &self.pending) {
-                (Some(opening), Some(pending)) => pending.handshakes.submit(socket, opening, (peer, host)),
-                _ => {
-                    let (stream, proved) = (Stream::plain(socket), Vec::new());
-                    self.hand_out(Accepted { stream, peer, host, proved }, now_ms);
-                }
+                (Some(opening), Some(pending)) => pending.handshakes.submit(socket, opening, peer),
+                _ => self.hand_out(
+                    Accepted { stream: Stream::plain(socket), peer, identities: Vec::new() },
+                    now_ms,
+                ),
             }
         }
     }
@@ -230,34 +230,29 @@ impl AcceptThread {
     fn take_finished_handshakes(&mut self, now_ms: u64) {
         let Some(pending) = &self.pending else { return };
         self.acceptor.counters.tls_handshakes.set(pending.handshakes.count() as u64);
-        // Before the queue is read: a handshake that ends afterwards rings again.
-        let _ = rustix::io::read(&pending.bell, &mut [0; 8]);
-        let over = Arc::clone(&pending.over);
-        while let Some(((peer, host), result)) = over.pop() {
+        // Reset the eventfd before the queue is read, so that a handshake that ends later signals it again.
+        let _ = rustix::io::read(&pending.wake_fd, &mut [0; 8]);
+        let finished = Arc::clone(&pending.finished);
+        while let Some((peer, result)) = finished.pop() {
             match result {
                 Ok(Greeted { stream, subject }) => {
-                    let proved = subject
-                        .map_or_else(Vec::new, |subject| certified(subject, &self.acceptor.config.access));
-                    if let Some(id) = proved.first() {
+                    let identities = subject.map_or_else(Vec::new, |subject| {
+                        x509_identities(subject, &self.acceptor.config.access)
+                    });
+                    if let Some(id) = identities.first() {
                         log::info!("Authenticated Id '{}' for scheme 'x509' ({peer}).", id.id);
                     }
-                    self.hand_out(Accepted { stream, peer, host, proved }, now_ms);
+                    self.hand_out(Accepted { stream, peer, identities }, now_ms);
                 }
                 Err(error) => {
-                    self.acceptor.shared.remove_connection(host);
-                    let line = Line::Throttled(self.failures.allow(now_ms));
-                    close::refuse(
-                        &self.acceptor.counters,
-                        peer,
-                        Disconnect::TlsHandshake { error: &error },
-                        line,
-                    );
+                    let line = LogLine::Throttled(self.failures.allow(now_ms));
+                    self.refuse(peer, Disconnect::TlsHandshake { error: &error }, line);
                 }
             }
         }
     }
 
-    /// Gives a connection to the core that has the fewest, of those that run.
+    /// Gives a connection to the core with the fewest connections, among those that are not stalled.
     fn hand_out(&mut self, mut accepted: Accepted, mut now_ms: u64) {
         loop {
             let core =
@@ -280,22 +275,23 @@ impl AcceptThread {
             now_ms = self.acceptor.config.clock.now_ms();
             self.reassign_stalled(now_ms);
             if !self.is_open() {
-                self.acceptor.shared.remove_connection(accepted.host);
-                return close::refuse(
-                    &self.acceptor.counters,
-                    accepted.peer,
-                    Disconnect::Shutdown,
-                    Line::Written,
-                );
+                return self.refuse(accepted.peer, Disconnect::Shutdown, LogLine::Always);
             }
         }
     }
 
-    /// Takes connections back from cores that do not run.
+    /// Stops counting a connection that will reach no core, and records the reason.
+    #[track_caller]
+    fn refuse(&self, peer: SocketAddr, reason: Disconnect<'_>, line: LogLine) {
+        self.acceptor.shared.remove_connection(peer.ip().to_canonical());
+        close::refuse(&self.acceptor.counters, peer, reason, line);
+    }
+
+    /// Moves the connections in the inboxes of stalled cores to other cores.
     fn reassign_stalled(&mut self, now_ms: u64) {
         for core in 0..self.senders.len() {
             let sender = &mut self.senders[core];
-            if !sender.stalls(now_ms) {
+            if !sender.detect_stall(now_ms) {
                 continue;
             }
             sender.inbox.0.is_stalled.store(true, Relaxed);
@@ -317,7 +313,10 @@ mod tests {
     use crate::{
         clients::SharedCoreState,
         metrics::MetricsRegistry,
-        runtime::lanes::{BellEnd, doorbell},
+        runtime::{
+            clock::Clock,
+            lanes::{BellEnd, doorbell},
+        },
     };
     use std::{net::TcpStream, path::Path};
     use zkfast_config::{Config, JavaFlags};
@@ -365,16 +364,16 @@ mod tests {
         }
     }
 
-    /// Danger: one core of seven has a quarter of the clients.
+    /// Danger: the cores are loaded unevenly, so that one of seven has a quarter of the clients.
     #[test]
     fn connections_are_balanced_across_cores() {
         let mut fixture = Fixture::new(7);
         fixture.connect(70);
         assert_eq!(fixture.waiting(), [10; 7]);
-        // Two clients of one core leave; the next two are its.
+        // Two clients of one core leave, so that core gets the next two.
         for _ in 0..2 {
             let accepted = fixture.inboxes[3].take().expect("one of ten");
-            fixture.thread.acceptor.shared.remove_connection(accepted.host);
+            fixture.thread.acceptor.shared.remove_connection(accepted.peer.ip());
             fixture.thread.acceptor.shared.release_core(3);
         }
         fixture.connect(2);

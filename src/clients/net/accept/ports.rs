@@ -1,7 +1,8 @@
 //! The listeners of a running server, shared by the accept thread and the threads that move or close them.
 //!
-//! Shutting a listener down wakes the accept thread, which then looks here for its successor. The lock is held from before that
-//! until the successor is in place, so a listener that is found shut down here means that the server stops.
+//! A reconfig may move the client port. Shutting the old listener down wakes the accept thread, which then
+//! looks here for the new one. The lock is held from before the shutdown until the new listener is in place.
+//! So if the accept thread finds a closed listener here, the server is stopping.
 
 use crate::{clients::ClientPort, metrics::mutex::locked};
 use rustix::net::{Shutdown, listen, shutdown, sockopt::socket_acceptconn};
@@ -30,7 +31,7 @@ impl MovablePorts {
         are_open(&ports).then(|| ports.clone())
     }
 
-    /// New clients are refused from now on, and the accept thread ends.
+    /// Shuts all listeners down. New clients are refused, and the accept thread ends.
     pub(crate) fn close(&self) {
         for port in locked(&self.0).iter() {
             let _ = shutdown(&port.listener, Shutdown::Both);
@@ -44,11 +45,8 @@ impl MovablePorts {
         ports.len() > 1 && at.is_some_and(|at| shutdown(ports.remove(at).listener, Shutdown::Both).is_ok())
     }
 
-    /// Puts what `bind` returns in the place of the listener at `old`. If the two addresses `overlap`, the old one has to stop
-    /// listening first.
-    ///
-    /// # Errors
-    /// That of `bind`. The old listener goes on then, with `backlog`.
+    /// Replaces the listener at `old` with the one that `bind` returns. If the two addresses `overlap`, the
+    /// old listener is shut down first. If `bind` fails, the old listener is restored with `backlog`.
     pub(crate) fn replace(
         &self,
         old: SocketAddr,
@@ -60,7 +58,7 @@ impl MovablePorts {
         let is_open = are_open(&ports);
         let port =
             ports.iter_mut().find(|port| is_open && port.listener.local_addr().is_ok_and(|own| own == old));
-        // The server stops.
+        // No open listener means that the server is stopping.
         let Some(port) = port else { return Ok(()) };
         if overlap {
             shutdown(&port.listener, Shutdown::Both)?;
@@ -89,7 +87,7 @@ pub(crate) fn are_open(ports: &[ClientPort]) -> bool {
 /// Sets the options that every listener for clients has.
 pub(crate) fn prepare(listener: &TcpListener) -> io::Result<()> {
     listener.set_nonblocking(true)?;
-    // Accepted sockets inherit it. Where the kernel refuses, a client that does not read takes more of its memory.
+    // Accepted sockets inherit this option. Without it, a client that does not read uses more kernel memory.
     let _ = socket2::SockRef::from(listener).set_tcp_notsent_lowat(limits::SEND_BYTES_PER_TURN as u32);
     Ok(())
 }

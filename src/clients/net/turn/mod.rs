@@ -14,20 +14,21 @@ use super::{
     busy_poll::BusyPoller,
     inbox::{Accepted, ClientInbox},
     linger::{self, Lingering},
-    listener::{AcceptOutcome, ClientAcceptor, NewSocket, OwnListener},
+    listener::{AcceptOutcome, ClientAcceptor, OwnListener},
     receive_budget::ReceiveBudget,
     socket::Socket,
 };
 use crate::{
     clients::{
+        ConnectionLimits,
         commands::listings::Listings,
         connection::{
             Phase,
-            close::{self, Disconnect, Line},
+            close::{self, Disconnect, LogLine},
         },
         context::{cached_clock::TimeSlice, intake},
         core::{Core, CoreSetup},
-        session::{auth::certified, kerberos::KerberosWorker},
+        session::{auth::x509_identities, kerberos::KerberosWorker},
     },
     metrics::activity::TurnMeter,
     runtime::{
@@ -60,35 +61,38 @@ const READS_PER_TURN: usize = 2;
 /// Sockets that are flushed or closed between two readings of the clock.
 const FLUSHES_PER_CHECK: usize = 128;
 
-/// All requests wait while the lane is interrupted. Sending after each such turn would lengthen that wait.
+/// While a transaction's events take several turns, all requests wait. Flushing after each of those turns
+/// would lengthen the wait, so only one in this many flushes.
 const EVENT_TURNS_PER_FLUSH: usize = 8;
 
 /// The slices of one send: enough for a turn's output of the shortest shared values, with their headers.
 const SLICES_PER_SEND: usize = 2 * limits::SEND_BYTES_PER_TURN / limits::LARGE_MESSAGE_BYTES + 2;
 
 /// Epoll tokens that are not connection ids.
-const BELL: u64 = u64::MAX;
-const LISTENER: u64 = u64::MAX - 1;
+const DOORBELL_TOKEN: u64 = u64::MAX;
+const LISTENER_TOKEN: u64 = u64::MAX - 1;
 
 /// A client core with its sockets. Lives on one thread.
 pub struct ClientCore {
     core: Core,
-    bell: BellEnd,
+    /// The eventfd through which other threads wake this core.
+    doorbell: BellEnd,
     inbox: ClientInbox,
     listener: Option<OwnListener>,
     epoll: OwnedFd,
     /// By slot.
     sockets: Vec<Option<Socket>>,
-    /// Sockets that may be read, each once, those first that have waited longest.
+    /// The read queue: sockets that may have input, oldest first. Each is listed once.
     queued: VecDeque<ConnectionId>,
     /// The read buffer for all sockets of this core.
     buffer: Box<[u8]>,
+    /// Scratch space for [`Self::end_turn`].
     ids: Vec<ConnectionId>,
     lingering: Lingering,
     /// As of the last review.
     receive_budget: ReceiveBudget,
     next_sweep_ms: u64,
-    /// Something is left for the next turn, which therefore must not wait.
+    /// Whether work is left for the next turn, which therefore must not sleep.
     has_work_left: bool,
     /// More watchers have an event to send than the last turn flushed.
     has_unflushed_events: bool,
@@ -100,27 +104,27 @@ pub struct ClientCore {
 }
 
 impl ClientCore {
-    /// Creates a core that sleeps on `bell`, and finds its new connections in `inbox`.
+    /// Creates a core that `doorbell` wakes, and that takes its new connections from `inbox`.
     ///
     /// # Errors
     /// If the process has no file descriptors or threads left.
-    pub fn new(setup: CoreSetup, inbox: ClientInbox, bell: BellEnd) -> io::Result<Self> {
+    pub fn new(setup: CoreSetup, inbox: ClientInbox, doorbell: BellEnd) -> io::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-        bell.watch_in(&epoll, BELL)?;
+        doorbell.watch_in(&epoll, DOORBELL_TOKEN)?;
         let mut core = Core::new(setup);
-        core.context.memory.set_bell(bell.doorbell());
+        core.context.shared.ledger.set_doorbell(core.index().into(), doorbell.doorbell());
         let next_sweep_ms = core.context.config.clock.now_ms() + core.sweep_interval_ms();
         let has_kerberos =
             core.context.config.access.logins.as_ref().is_some_and(|logins| logins.acceptor.is_kerberos());
         let tasks = BackgroundTasks::new(core.context.config.clock);
         // These threads start before this one is pinned.
         core.kerberos =
-            has_kerberos.then(|| KerberosWorker::start(core.index(), bell.doorbell())).transpose()?;
-        core.listings = Listings::with_threads(tasks, bell.doorbell());
+            has_kerberos.then(|| KerberosWorker::start(core.index(), doorbell.doorbell())).transpose()?;
+        core.listings = Listings::with_threads(tasks, doorbell.doorbell());
         Ok(Self {
             reloads: core.context.shared.reloads.clone(),
             core,
-            bell,
+            doorbell,
             inbox,
             listener: None,
             epoll,
@@ -146,15 +150,12 @@ impl ClientCore {
         listener: Arc<TcpListener>,
     ) -> io::Result<()> {
         let flags = epoll::EventFlags::IN | epoll::EventFlags::ET;
-        epoll::add(&self.epoll, &listener, EventData::new_u64(LISTENER), flags)?;
-        self.listener = Some(OwnListener::new(acceptor, listener));
+        epoll::add(&self.epoll, &listener, EventData::new_u64(LISTENER_TOKEN), flags)?;
+        self.listener = Some(OwnListener { acceptor, listener, due_ms: None });
         Ok(())
     }
 
-    /// Takes turns until the pipeline delivers `Stop`.
-    ///
-    /// # Panics
-    /// As [`Self::turn`].
+    /// Runs turns until the pipeline delivers `Stop`. Panics if [`Self::turn`] does.
     pub fn run(mut self) {
         while !self.is_stopping() {
             self.turn(Duration::MAX, || true);
@@ -167,7 +168,8 @@ impl ClientCore {
         self.core.is_stopping()
     }
 
-    /// Runs one turn, waiting up to `limit` for work. `may_sleep` is called after the bell is armed, and can veto the sleep.
+    /// Runs one turn, waiting up to `limit` for work. `may_sleep` is called after the doorbell is armed, and
+    /// can veto the sleep.
     ///
     /// # Panics
     /// If `epoll_wait` fails with an error other than EINTR.
@@ -182,7 +184,7 @@ impl ClientCore {
         self.take_new();
         self.accept_own(now_ms);
         self.core.take_verified_tokens();
-        self.core.context.memory.watch_tree();
+        self.core.context.memory.check_tree_growth();
         if now_ms >= self.next_sweep_ms {
             self.core.sweep();
             self.review_memory(true);
@@ -209,23 +211,21 @@ impl ClientCore {
             self.core.context.memory.request_review();
             self.has_work_left = true;
         }
-        let sizes = self.sockets.iter().flatten().map(Socket::input_buffer_bytes);
+        let sizes = self.sockets.iter().flatten().map(|socket| socket.input_buffer_bytes);
         self.receive_budget = ReceiveBudget::new(self.core.context.memory.socket_input_bytes(), sizes);
         self.sockets.iter_mut().flatten().for_each(|socket| socket.limit_input(self.receive_budget));
         match self.core.has_freed_much() {
             true => memory::give_back(),
-            // The pipeline frees the requests.
+            // The pipeline frees the requests that this thread has allocated. Make that memory reusable here.
             false => memory::reuse_freed(),
         }
         memory::give_back_if_requested();
     }
 
-    /// Queues the sockets whose early input may have stopped for lack of memory.
+    /// Queues the sockets that are full for sending. Reading them may have stopped for lack of memory.
     fn queue_blocked(&mut self) {
-        for socket in self.sockets.iter_mut().flatten() {
-            if socket.is_blocked() && socket.must_queue() {
-                self.queued.push_back(socket.id);
-            }
+        for socket in self.sockets.iter_mut().flatten().filter(|socket| socket.is_blocked()) {
+            socket.queue_if_readable(&mut self.queued);
         }
     }
 
@@ -246,7 +246,7 @@ impl ClientCore {
 
     fn read(&mut self, id: ConnectionId) {
         let Some(socket) = socket(&mut self.sockets, id) else { return };
-        socket.unqueue();
+        socket.is_queued = false;
         for _ in 0..READS_PER_TURN {
             if !socket.has_input() {
                 return;
@@ -279,16 +279,14 @@ impl ClientCore {
                 }
             }
         }
-        if socket.must_queue() {
-            self.queued.push_back(id);
-        }
+        socket.queue_if_readable(&mut self.queued);
     }
 
     /// Takes new connections and inquiries from the inbox.
     fn take_new(&mut self) {
         while let Some(inquiry) = self.inbox.take_inquiry() {
             match inquiry {
-                Inquiry::Rows(gather) => self.core.commands().inquire(gather),
+                Inquiry::Rows(gather) => self.core.commands().answer_inquiry(gather),
                 Inquiry::Tree(handle_request) => self.core.uplink.send(Submission::Lend(handle_request)),
                 Inquiry::Connection(local) => self.take_local(&local),
             }
@@ -304,34 +302,33 @@ impl ClientCore {
     fn take_local(&mut self, local: &LocalConnection) {
         let (host, context) = (local.peer.ip().to_canonical(), &self.core.context);
         let refuse =
-            |reason: Disconnect<'_>| close::refuse(&context.counters, local.peer, reason, Line::Written);
+            |reason: Disconnect<'_>| close::refuse(&context.counters, local.peer, reason, LogLine::Always);
         let socket = match local.socket.try_clone() {
             Ok(socket) => socket,
             Err(error) => return refuse(Disconnect::FileLimit { limit: &error }),
         };
         let config = &context.config;
-        let unlimited =
-            crate::clients::context::config::ConnectionLimits { per_host: 0, total: 0, by_files: u32::MAX };
+        let unlimited = ConnectionLimits { per_host: 0, total: 0, by_files: u32::MAX };
         let limits = if local.is_operator { unlimited } else { config.connection_limits };
         if let Err(refused) = context.shared.add_connection(host, limits) {
             return refuse(refused.reason());
         }
-        let mut proved =
-            local.subject.clone().map_or_else(Vec::new, |subject| certified(subject, &config.access));
+        let mut identities =
+            local.subject.clone().map_or_else(Vec::new, |subject| x509_identities(subject, &config.access));
         if local.is_operator {
-            proved.extend(local_login::identities());
+            identities.extend(local_login::identities());
         }
         self.assign_here();
-        self.register(Accepted { stream: Stream::plain(socket), peer: local.peer, host, proved });
+        self.register(Accepted { stream: Stream::plain(socket), peer: local.peer, identities });
     }
 
     /// Accepts the connections that wait at this core's own listener.
     fn accept_own(&mut self, now_ms: u64) {
         for _ in 0..limits::OWN_ACCEPTS_PER_TURN {
             match self.listener.as_mut().map_or(AcceptOutcome::Empty, |listener| listener.accept(now_ms)) {
-                AcceptOutcome::New(NewSocket { socket, peer, host }) => {
+                AcceptOutcome::New(socket, peer) => {
                     self.assign_here();
-                    self.register(Accepted { stream: Stream::plain(socket), peer, host, proved: Vec::new() });
+                    self.register(Accepted { stream: Stream::plain(socket), peer, identities: Vec::new() });
                 }
                 AcceptOutcome::Gone => {}
                 AcceptOutcome::Empty | AcceptOutcome::Failed => return,
@@ -342,30 +339,26 @@ impl ClientCore {
 
     /// Counts a connection that did not come through its inbox as this core's.
     fn assign_here(&self) {
-        self.core.context.shared.assign_core(self.core.context.config.client_cores, |core| {
-            core == usize::from(self.core.index())
-        });
+        let (context, own) = (&self.core.context, usize::from(self.core.index()));
+        context.shared.assign_core(context.config.client_cores, |core| core == own);
     }
 
-    fn register(&mut self, accepted: Accepted) {
-        let Accepted { stream, peer, host, proved } = accepted;
+    fn register(&mut self, Accepted { stream, peer, identities }: Accepted) {
         let id = self.core.accepted(peer);
-        if stream.is_secure() || !proved.is_empty() {
-            self.core.secured(id, proved);
+        if stream.is_secure() || !identities.is_empty() {
+            self.core.secured(id, identities);
         }
         let slot = id.slot as usize;
         if self.sockets.len() <= slot {
             self.sockets.resize_with(slot + 1, || None);
         }
         assert!(self.sockets[slot].is_none(), "a free slot has a socket");
-        let name = EventData::new_u64(u64::from(id.slot) | u64::from(id.generation) << 32);
-        let watched = epoll::add(&self.epoll, &stream, name, WATCHED);
-        let socket = self.sockets[slot].insert(Socket::new(stream, host, id));
+        let token = EventData::new_u64(u64::from(id.slot) | u64::from(id.generation) << 32);
+        let watched = epoll::add(&self.epoll, &stream, token, WATCHED);
+        let socket = self.sockets[slot].insert(Socket::new(stream, peer.ip().to_canonical(), id));
         socket.limit_input(self.receive_budget);
         // Epoll does not report data that was read together with the end of a TLS handshake.
-        if socket.must_queue() {
-            self.queued.push_back(id);
-        }
+        socket.queue_if_readable(&mut self.queued);
         if let Err(error) = watched {
             self.abort(id, Disconnect::SocketSetup { error: &error });
         }
@@ -401,8 +394,8 @@ impl ClientCore {
         }
         self.core.take_rearmed(&mut ids);
         for id in ids.drain(..) {
-            if socket(&mut self.sockets, id).is_some_and(Socket::must_queue) {
-                self.queued.push_back(id);
+            if let Some(socket) = socket(&mut self.sockets, id) {
+                socket.queue_if_readable(&mut self.queued);
             }
         }
         self.ids = ids;
@@ -416,14 +409,14 @@ impl ClientCore {
         if self.core.context.memory.is_review_due() {
             self.review_memory(false);
         }
-        let narrows = self.core.context.memory.narrows_sockets();
+        let narrows = self.core.context.memory.limits_send_buffers();
         let Some(socket) = socket(&mut self.sockets, id) else { return };
         self.lingering.forget(id);
         // Epoll reports when it is writable, and the connection is flushed again.
         if socket.stream.is_full() && self.core.has_unsent(id) {
             return;
         }
-        if self.core.has_output_in_blocks()
+        if self.core.replies.blocks().used_bytes() > 0
             && !narrows
             && let Some(sent) = send_in_place(&mut self.core, socket)
         {
@@ -457,8 +450,8 @@ impl ClientCore {
             self.core.sent(id, count);
             self.has_work_left |= self.core.has_held();
         }
-        if socket(&mut self.sockets, id).is_some_and(|socket| socket.is_blocked() && socket.must_queue()) {
-            self.queued.push_back(id);
+        if let Some(socket) = socket(&mut self.sockets, id).filter(|socket| socket.is_blocked()) {
+            socket.queue_if_readable(&mut self.queued);
         }
     }
 
@@ -477,7 +470,7 @@ impl ClientCore {
         self.core.context.shared.release_core(usize::from(id.core));
         self.core.closed(id);
         self.core.context.memory.note_traffic(socket.buffered_bytes);
-        // Its memory may be what another connection waits for.
+        // Another connection may be waiting for the memory that this one has freed.
         self.has_work_left |= self.core.has_held();
     }
 
@@ -501,7 +494,7 @@ fn send_in_place(core: &mut Core, socket: &mut Socket) -> Option<Sent> {
     socket.send_slices(&slices[..count])
 }
 
-/// The socket of a connection that is still there.
+/// The socket of a connection, unless it has closed.
 fn socket(sockets: &mut [Option<Socket>], id: ConnectionId) -> Option<&mut Socket> {
     let socket = sockets.get_mut(id.slot as usize)?.as_mut()?;
     (socket.id == id).then_some(socket)

@@ -1,10 +1,9 @@
 //! The start of a client core's turn: busy-polls or sleeps until there is work. Every wait calls `epoll_wait` at least once.
 
-use super::{BELL, ClientCore, LISTENER, socket};
+use super::{ClientCore, DOORBELL_TOKEN, LISTENER_TOKEN, socket};
 use crate::{
-    clients::net::listener::OwnListener,
     metrics::Doing,
-    runtime::{expectation::POLL_NS_MAX, lanes::timespec},
+    runtime::{expectation::POLL_NS_MAX, lanes::timespec, reply_address::ConnectionId},
 };
 use rustix::{
     event::epoll::{self, Event},
@@ -13,14 +12,16 @@ use rustix::{
 use std::{mem::MaybeUninit, time::Duration};
 use zkfast_config::limits;
 
-/// How often to retry a request that waits for another core: for its memory, or for its listing.
-const RETRY: Duration = Duration::from_millis(5);
+/// How often to retry a request that waits for another core: for memory that it holds, or for the end of its
+/// listing.
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How late the sweep of a core without connections may be, milliseconds. It only frees memory then.
+/// A core without connections delays its periodic sweep by this much, because the sweep only frees memory
+/// then.
 const EMPTY_SWEEP_DELAY_MS: u64 = 1000;
 
 impl ClientCore {
-    /// Waits until there is something to do, and notes what epoll reports.
+    /// Waits until there is work, and queues the sockets that epoll reports.
     pub(super) fn wait(&mut self, limit: Duration, may_sleep: impl FnOnce() -> bool) {
         let begun_ns = self.core.context.config.clock.now_ns();
         self.core.context.counters.activity.turn(begun_ns / 1_000_000);
@@ -75,7 +76,7 @@ impl ClientCore {
 
     /// Sleeps until epoll has an event or something is due, unless there is something to do already.
     fn sleep(&mut self, begun_ns: u64, limit: Duration, may_sleep: impl FnOnce() -> bool) {
-        let Some(asleep) = self.bell.fall_asleep(|| self.is_idle() && may_sleep()) else {
+        let Some(asleep) = self.doorbell.fall_asleep(|| self.is_idle() && may_sleep()) else {
             self.poll_once();
             return;
         };
@@ -87,7 +88,7 @@ impl ClientCore {
         let left_ms = sweep_ms.min(accept_ms).saturating_sub(self.core.context.config.clock.now_ms());
         let limit = limit.min(Duration::from_millis(left_ms)).min(due_ns.map_or(limit, Duration::from_nanos));
         let must_retry = self.core.listings.has_waiting() || self.core.context.memory.has_waiters();
-        let limit = if must_retry { limit.min(RETRY) } else { limit };
+        let limit = if must_retry { limit.min(RETRY_INTERVAL) } else { limit };
         self.core.idle();
         self.core.context.counters.activity.go_on(Doing::Asleep);
         let mut buffer = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];
@@ -100,7 +101,7 @@ impl ClientCore {
         self.note_events(events);
     }
 
-    /// Waits up to `limit` for events.
+    /// Waits up to `limit` for epoll events. It takes fewer while watch events wait to be flushed.
     fn events<'a>(&self, buffer: &'a mut [MaybeUninit<Event>], limit: Duration) -> &'a [Event] {
         let most = if self.has_unflushed_events { limits::EVENTS_WHILE_TELLING } else { buffer.len() };
         match epoll::wait(&self.epoll, &mut buffer[..most], Some(&timespec(limit))) {
@@ -110,24 +111,27 @@ impl ClientCore {
         }
     }
 
+    /// Queues the readable sockets, and lists for a flush those that have become writable.
     fn note_events(&mut self, events: &[Event]) {
         self.poller.has_single_client = match events {
-            [event] if event.data.u64() != BELL => self.poller.is_alone_again(event.data.u64()),
+            [event] if event.data.u64() != DOORBELL_TOKEN => self.poller.is_alone_again(event.data.u64()),
             [] | [_] => self.awaits_single_reply(),
             _ => false,
         };
         for event in events {
             match event.data.u64() {
-                BELL => {}
-                LISTENER => self.listener.iter_mut().for_each(OwnListener::note_ready),
-                name => {
-                    let id = self.core.id_of(name as u32, (name >> 32) as u32);
+                DOORBELL_TOKEN => {}
+                // A new connection does not end a pause after an error.
+                LISTENER_TOKEN => {
+                    self.listener.iter_mut().for_each(|own| own.due_ms = own.due_ms.or(Some(0)))
+                }
+                token => {
+                    let (slot, generation) = (token as u32, (token >> 32) as u32);
+                    let id = ConnectionId { core: self.core.index(), slot, generation };
                     let Some(socket) = socket(&mut self.sockets, id) else { continue };
-                    let is_awaited = socket.stream.note_ready(event.flags);
-                    if socket.must_queue() {
-                        self.queued.push_back(id);
-                    }
-                    if is_awaited {
+                    let must_flush = socket.stream.note_ready(event.flags);
+                    socket.queue_if_readable(&mut self.queued);
+                    if must_flush {
                         self.core.mark_dirty(id);
                     }
                 }

@@ -1,4 +1,5 @@
-//! Replaces the error codes that ClickHouse does not know. On such a code, 25.8 aborts and 26.3 hangs.
+//! Replaces the error codes that ClickHouse does not know. On such a code, ClickHouse 25.8 aborts and 26.3
+//! hangs.
 
 use crate::clients::connection::Connection;
 use zkfast_tree::{Answer, MultiAnswer};
@@ -23,7 +24,7 @@ pub(in crate::clients) fn code_for(connection: &Connection, code: ErrorCode) -> 
     }
 }
 
-/// The same for a write's answer. `None` if the write has succeeded.
+/// The answer to a failed write, with its codes replaced by [`code_for`]. `None` if the write has succeeded.
 #[inline(never)]
 pub(in crate::clients) fn failure_for(connection: &Connection, answer: &Answer) -> Option<Box<Answer>> {
     let part = |part: &MultiAnswer| match part {

@@ -1,4 +1,4 @@
-//! Queues, submits or answers the requests that use Keeper's extensions.
+//! Queues, submits or answers the requests that use ClickHouse Keeper's extensions.
 
 use super::{counted_as, nodes, reads};
 use crate::clients::{
@@ -7,7 +7,7 @@ use crate::clients::{
         close::Disconnect,
         outstanding::{Outcome, WaitsFor},
     },
-    context::{intake, mode::ServingMode},
+    context::mode::ServingMode,
     core::Core,
     flow::wait::Wait,
 };
@@ -19,7 +19,8 @@ use zkfast_wire::{
 };
 
 impl Core {
-    /// Queues or submits a request that this module [`takes`](super::takes).
+    /// Queues, submits or refuses a request for which [`handles`](super::handles) is true. `request` is its
+    /// frame after the xid.
     #[cold]
     pub(in crate::clients) fn take_keeper(
         &mut self,
@@ -28,19 +29,21 @@ impl Core {
         request: Bytes,
     ) -> Result<(), Wait> {
         let (xid, (op, _)) = (header.xid, counted_as(OpCode::KEEPER, &request));
-        let is_alone = OPERATION_NUMBERS.contains(&header.op);
-        let alone = is_alone
+        let is_single = OPERATION_NUMBERS.contains(&header.op);
+        // `None` for a multi or a multiRead.
+        let single_extension = is_single
             .then(|| KeeperRequest::decode(&request).map(|request| request.operations()[0].extension));
         let refusal = |code| WaitsFor::Answered(Outcome::Write(op, Answer::Error(code)));
         let waits_for = if self.is_overdue(connection) {
             self.context.counters.throttled.increment();
             WaitsFor::Throttled
-        } else if alone == Some(Ok(Extension::FilteredList(Filter::All))) {
+        } else if single_extension == Some(Ok(Extension::FilteredList(Filter::All))) {
             // The list may be of any length, and shares the cache of getChildren2.
-            return self.take_keeper_read(connection, xid, op, request.slice(size_of::<i32>()..));
+            let body = request.slice(size_of::<i32>()..);
+            return self.take_read(connection, xid, op, &body, || body.clone());
         } else if !op.is_write() {
-            return self.take_keeper_read(connection, xid, OpCode::KEEPER, request);
-        } else if matches!(alone, Some(Err(_))) {
+            return self.take_read(connection, xid, OpCode::KEEPER, &request, || request.clone());
+        } else if matches!(single_extension, Some(Err(_))) {
             refusal(ErrorCode::MARSHALLING_ERROR)
         } else if self.mode == ServingMode::ReadOnly {
             refusal(ErrorCode::NOT_READ_ONLY)
@@ -49,17 +52,12 @@ impl Core {
             self.submit_write(connection, xid, OpCode::KEEPER, request);
             return Ok(());
         } else if connection.keeper_features().has(Features::WRITES) {
-            intake::close_after_flush(
-                &self.context,
-                &mut self.load,
-                connection,
-                Disconnect::KeeperWritesLost,
-            );
+            self.close_after_flush(connection, Disconnect::KeeperWritesLost);
             return Ok(());
         } else {
             refusal(ErrorCode::UNIMPLEMENTED)
         };
-        self.refuse_in_turn(connection, xid, waits_for)
+        self.answer_in_order(connection, xid, waits_for)
     }
 
     /// Fails a request above `jute.maxbuffer`, but keeps its connection. ClickHouse would retry after a MarshallingError.
@@ -78,17 +76,7 @@ impl Core {
         );
         let op = OpCode::from_i32(header.op).filter(|op| op.is_write() && op.is_multi_part());
         let refusal = Outcome::Write(op.unwrap_or(OpCode::Multi), Answer::Error(ErrorCode::BAD_ARGUMENTS));
-        self.refuse_in_turn(connection, header.xid, WaitsFor::Answered(refusal))
-    }
-
-    fn take_keeper_read(
-        &mut self,
-        connection: &mut Connection,
-        xid: Xid,
-        op: OpCode,
-        body: Bytes,
-    ) -> Result<(), Wait> {
-        self.take_read(connection, xid, op, &body, || body.clone())
+        self.answer_in_order(connection, header.xid, WaitsFor::Answered(refusal))
     }
 
     /// Answers a read of a virtual node, or one with the code [`OpCode::KEEPER`]. Returns false for any other.
@@ -101,15 +89,7 @@ impl Core {
         body: &[u8],
     ) -> Result<bool, Wait> {
         if op != OpCode::KEEPER {
-            return Ok(nodes::answer(
-                &self.context,
-                &self.reader,
-                &mut self.replies,
-                connection,
-                op,
-                xid,
-                body,
-            ));
+            return Ok(nodes::answer(self.local_reads(), connection, op, xid, body));
         }
         if !reads::answer(&mut self.local_reads(), connection, xid, body)? {
             log::warn!(

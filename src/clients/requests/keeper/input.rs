@@ -50,6 +50,8 @@ impl Core {
         outcome
     }
 
+    /// Unpacks, translates and handles requests until the input ends or one must wait, which is the inner
+    /// error.
     fn translate(
         &mut self,
         connection: &mut Connection,
@@ -58,9 +60,7 @@ impl Core {
         let until_ns = self.context.clock.now_ns() + bounds::connection_ns();
         while connection.phase() == Phase::Serving {
             if connection.input.is_empty() {
-                translator
-                    .requests
-                    .set_frame_bytes_limit(keeper::frame_bytes_limit(&self.context, connection));
+                translator.requests.frame_bytes_limit = keeper::frame_bytes_limit(&self.context, connection);
                 translator.take_requests(&mut connection.input)?;
             }
             if !connection.input.is_empty() {
@@ -98,7 +98,7 @@ impl Core {
         Ok(Ok(()))
     }
 
-    /// Counts `bytes` for the connection's translator.
+    /// Changes the memory that is reserved for the connection's translator to `bytes`.
     fn reserve(&mut self, connection: &mut Connection, bytes: Option<usize>) -> Result<(), Wait> {
         let reserved = connection.hold.large_frame_bytes();
         if bytes == reserved {

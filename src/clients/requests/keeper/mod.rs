@@ -33,7 +33,7 @@ pub(super) fn frame_bytes_limit(context: &CoreContext, connection: &Connection) 
 
 /// Whether a multi, a multiRead or an operation unknown to Apache goes to `Core::take_keeper`. `request` is its frame after the xid.
 #[inline]
-pub(super) fn takes(context: &CoreContext, connection: &Connection, number: i32, request: &[u8]) -> bool {
+pub(super) fn handles(context: &CoreContext, connection: &Connection, number: i32, request: &[u8]) -> bool {
     match OpCode::from_i32(number) {
         None => OPERATION_NUMBERS.contains(&number) && context.registry().keeper().is_enabled(),
         _ if connection.keeper_features() == Features::NONE => false,
@@ -47,7 +47,7 @@ fn has_extension(request: &[u8]) -> bool {
     KeeperRequest::decode(request).is_ok_and(|request| request.operations().iter().any(is_extended))
 }
 
-/// Whether a read is worth passing to `Core::answer_keeper_read`.
+/// A quick test whether a read may be Keeper's: a Keeper operation, or a path below `/keeper`.
 #[inline]
 pub(super) fn may_answer(op: OpCode, body: &[u8]) -> bool {
     op == OpCode::KEEPER

@@ -1,18 +1,17 @@
-//! The virtual nodes under `/keeper`, from which a client learns what this server offers.
+//! The virtual nodes under `/keeper`, from which a ClickHouse client reads this server's features.
 //!
-//! They are neither stored nor listed, and only getData and exists find them. A real znode with the same path hides one, unless it
-//! is a copy of another server's flags. `/keeper` itself is not virtual, so that clients that check for a parent before they create
-//! it keep working.
+//! They are neither stored nor listed, and only getData and exists find them. A real znode with the same path
+//! hides one, unless it is a copy of another server's feature flags, such as after an import. `/keeper`
+//! itself is not virtual, so that clients that check for a parent before they create it keep working.
 
 use crate::{
     clients::{
         connection::{Connection, keeper_client::KnownErrors},
-        context::CoreContext,
-        replies::ReplyWriter,
+        requests::reads::LocalReads,
     },
     metrics::keeper::API_VERSION,
 };
-use zkfast_tree::{NodeRef, Reader};
+use zkfast_tree::NodeRef;
 use zkfast_wire::{
     Decoder, ErrorCode, OpCode, Perms, Request, Stat, Xid, keeper::ZOOKEEPER_ERRORS_PATH, reply,
 };
@@ -30,9 +29,7 @@ fn is_bitmap(data: &[u8]) -> bool {
 
 /// Answers the request if it reads a virtual node. Returns whether it did.
 pub(super) fn answer(
-    context: &CoreContext,
-    reader: &Reader,
-    replies: &mut ReplyWriter,
+    LocalReads { context, reader, replies, .. }: LocalReads<'_>,
     connection: &mut Connection,
     op: OpCode,
     xid: Xid,
@@ -45,14 +42,14 @@ pub(super) fn answer(
     if read.path == ZOOKEEPER_ERRORS_PATH {
         connection.keeper.get_or_insert_default().errors = Some(KnownErrors::ZooKeeper);
     }
-    let (config, offer) = (&context.config, context.registry().keeper());
-    let features = offer.features();
+    let (config, keeper_support) = (&context.config, context.registry().keeper());
+    let features = keeper_support.features();
     let (name, stored) = (read.path.strip_prefix(PREFIX), reader.node(&read.path));
     let is_copy = |node: NodeRef<'_>| read.path == FLAGS_PATH && node.data().is_some_and(is_bitmap);
     if !stored.is_none_or(is_copy) {
         return false;
     }
-    let (data, shows_flags) = match (name, &offer.availability_zone) {
+    let (data, shows_flags) = match (name, &keeper_support.availability_zone) {
         (Some("feature_flags"), _) => (features.to_bytes().to_vec(), true),
         (Some("api_version"), _) => (API_VERSION.into(), true),
         (Some("max_request_size"), _) => {
@@ -66,8 +63,9 @@ pub(super) fn answer(
         client.offered = client.offered.with(features);
         client.errors.get_or_insert(KnownErrors::Keeper);
     }
-    // With the extensions off, a copy must still be replaced: by no flags.
-    if !offer.is_enabled() && stored.is_none() {
+    // With the extensions off, the virtual nodes do not exist. A stored copy is still replaced, by empty
+    // flags.
+    if !keeper_support.is_enabled() && stored.is_none() {
         return false;
     }
     let readable =

@@ -29,12 +29,13 @@ pub(super) const NODES_MAX: usize = READ_PARTS_MAX;
 /// A longer reply is measured in advance, because a buffer that grows by doubling takes up to three times the memory.
 const DOUBLED_BYTES_MAX: usize = 1 << 20;
 
-/// One request: the tree as its client may see it, and the budget that is left.
+/// The state of one request: the tree as its client may see it, and the budgets that are left.
 struct KeeperRead<'a, 'c> {
     view: &'a ClientView<'a, 'a>,
-    nodes: usize,
-    /// In plain lists, which examine no znode.
-    names: usize,
+    /// The znodes that may still be examined.
+    nodes_left: usize,
+    /// The names that plain lists, which examine no znode, may still return.
+    names_left: usize,
     bytes: &'a mut ReplyBudget<'c>,
 }
 
@@ -47,7 +48,7 @@ fn target<'r>(operation: &'r KeeperOperation<'_>) -> (&'r PathWatch<'r>, Modes) 
     }
 }
 
-/// See [`demand::of_read`].
+/// The time that a Keeper read needs, unless it is short. [`demand::of_read`] calls this.
 pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Demand> {
     if request.len() >= bounds::large_message_bytes() {
         return Some(Demand::Walk);
@@ -68,7 +69,7 @@ pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Dema
     (reply_bytes >= bounds::large_message_bytes()).then_some(Demand::Walk)
 }
 
-/// See [`demand::reply_bytes`].
+/// The bytes to reserve before a write passes a Keeper read. [`demand::reply_bytes`] calls this.
 pub(in crate::clients) fn reply_bytes(reader: &Reader, request: &[u8]) -> usize {
     let bytes = |operation: &KeeperOperation<'_>| {
         let (read, modes) = target(operation);
@@ -89,13 +90,14 @@ pub(in crate::clients) fn reply_bytes(reader: &Reader, request: &[u8]) -> usize 
     demand::sum_of_parts(request.operations().iter().map(|operation| bytes(operation).unwrap_or(0)))
 }
 
-/// The estimate of a read that examines `nodes`. It is a barrier if the estimate itself would take long.
+/// The estimate of a read that examines `nodes`. If there are too many to estimate quickly, no write may pass
+/// it.
 fn walked_bytes<'a>(
     mut nodes: impl Iterator<Item = NodeRef<'a>>,
     bytes: impl Fn(NodeRef<'a>) -> usize,
 ) -> usize {
-    let some = nodes.by_ref().take(bounds::short_count_nodes());
-    let sum = some.map(|node| demand::NODE_WORK_BYTES + bytes(node)).sum();
+    let first_nodes = nodes.by_ref().take(bounds::short_count_nodes());
+    let sum = first_nodes.map(|node| demand::NODE_WORK_BYTES + bytes(node)).sum();
     if nodes.next().is_some() { BARRIER_BYTES } else { sum }
 }
 
@@ -109,7 +111,7 @@ pub(super) fn answer(
     let request = match KeeperRequest::decode(request) {
         Ok(request) => request,
         Err(error) => {
-            reads.replies.reply_code(connection, reads.reader.view(), xid, ErrorCode::MARSHALLING_ERROR);
+            reads.reply_code(connection, xid, ErrorCode::MARSHALLING_ERROR);
             return Ok(error.expected != FEWER_PARTS);
         }
     };
@@ -121,7 +123,7 @@ pub(super) fn answer(
     }
     let (mut codes, limits) = (Vec::new(), reads.context.config.multi_read);
     let outcome = reads.read_batch(connection, xid, |view, bytes, out| {
-        let mut read = KeeperRead { view, nodes: NODES_MAX, names: NAMES_MAX, bytes };
+        let mut read = KeeperRead { view, nodes_left: NODES_MAX, names_left: NAMES_MAX, bytes };
         if let KeeperRequest::Alone(operation) = &request {
             codes.push(ErrorCode::OK);
             return read.put_result(out, operation);
@@ -162,8 +164,9 @@ pub(super) fn answer(
 }
 
 impl<'a> KeeperRead<'a, '_> {
-    fn take(&mut self, nodes: usize, bytes: usize) -> Result<(), ErrorCode> {
-        self.nodes = self.nodes.checked_sub(nodes).ok_or(TOO_LARGE)?;
+    /// Deducts examined znodes and reply bytes from the budgets.
+    fn spend(&mut self, nodes: usize, bytes: usize) -> Result<(), ErrorCode> {
+        self.nodes_left = self.nodes_left.checked_sub(nodes).ok_or(TOO_LARGE)?;
         self.bytes.take(bytes)
     }
 
@@ -181,7 +184,7 @@ impl<'a> KeeperRead<'a, '_> {
 
     fn put_result(&mut self, out: &mut Vec<u8>, operation: &KeeperOperation<'_>) -> Result<(), ErrorCode> {
         let node = self.view.node(&target(operation).0.path, Perms::READ)?;
-        self.take(0, Stat::ENCODED_BYTES)?;
+        self.spend(0, Stat::ENCODED_BYTES)?;
         match (operation.extension, &operation.request) {
             (Extension::ListRecursive { limit }, _) => {
                 let nodes = self.descendants(node, limit as usize)?;
@@ -189,12 +192,10 @@ impl<'a> KeeperRead<'a, '_> {
             }
             (Extension::ListWithData { filter, stats, data }, _) => {
                 let nodes = self.children(node, filter)?;
-                let (with_stat, with_data) = (
-                    &nodes[..if stats { nodes.len() } else { 0 }],
-                    &nodes[..if data { nodes.len() } else { 0 }],
-                );
+                let with_stat = if stats { &nodes[..] } else { &[] };
+                let with_data = if data { &nodes[..] } else { &[] };
                 let data_bytes: usize = with_data.iter().map(|child| 4 + child.data_bytes()).sum();
-                self.take(0, with_stat.len() * Stat::ENCODED_BYTES + data_bytes)?;
+                self.spend(0, with_stat.len() * Stat::ENCODED_BYTES + data_bytes)?;
                 reply::put_names(out, nodes.iter().map(NodeRef::name));
                 out.reserve((with_stat.len() + 2) * Stat::ENCODED_BYTES + data_bytes);
                 node.stat().encode(out);
@@ -209,14 +210,13 @@ impl<'a> KeeperRead<'a, '_> {
             }
             (_, Request::Exists(_)) => node.stat().encode(out),
             (_, Request::GetData(_)) => {
-                self.take(0, node.data_bytes())?;
+                self.spend(0, node.data_bytes())?;
                 put_data(out, &node);
                 node.stat().encode(out);
             }
             (_, request) => {
-                self.names =
-                    self.names.checked_sub(node.num_children().unsigned_abs() as usize).ok_or(TOO_LARGE)?;
-                self.take(0, lists::exact_bytes(&node))?;
+                self.names_left = self.names_left.checked_sub(lists::child_count(&node)).ok_or(TOO_LARGE)?;
+                self.spend(0, lists::exact_bytes(&node))?;
                 reply::put_names(out, node.children());
                 if matches!(request, Request::GetChildren2(_)) {
                     node.stat().encode(out);
@@ -228,7 +228,7 @@ impl<'a> KeeperRead<'a, '_> {
 
     /// The children that pass the filter. The filter and the reply reveal something of each child, so all must be readable.
     fn children(&mut self, parent: NodeRef<'a>, filter: Filter) -> Result<Vec<NodeRef<'a>>, ErrorCode> {
-        self.take(parent.num_children().unsigned_abs() as usize, 0)?;
+        self.spend(lists::child_count(&parent), 0)?;
         let mut nodes = Vec::new();
         for child in parent.child_nodes() {
             if !self.view.may(&child, Perms::READ) {
@@ -237,7 +237,7 @@ impl<'a> KeeperRead<'a, '_> {
             if filter == Filter::All
                 || (filter == Filter::Ephemeral) == matches!(child.owner(), Owner::Session(_))
             {
-                self.take(0, 4 + child.name().len())?;
+                self.spend(0, 4 + child.name().len())?;
                 nodes.push(child);
             }
         }
@@ -252,7 +252,7 @@ impl<'a> KeeperRead<'a, '_> {
                 if nodes.len() == limit {
                     return Ok(nodes);
                 }
-                self.take(1, 4 + child.path().len())?;
+                self.spend(1, 4 + child.path().len())?;
                 if self.view.may(&child, Perms::READ) {
                     nodes.push(child);
                     parents.push_back(child);

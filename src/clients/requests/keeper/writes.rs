@@ -1,4 +1,5 @@
-//! Builds the replies to Keeper's writes from their requests. The records are multis whose parts may differ from the request's.
+//! Builds the replies to ClickHouse Keeper's writes. Each is logged as an ordinary multi, whose parts may
+//! differ from the request's. So the reply is built from the stored request.
 
 use super::counted_as;
 use crate::clients::{
