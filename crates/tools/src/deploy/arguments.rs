@@ -31,7 +31,6 @@ pub(super) struct Ports {
     pub(super) admin: u16,
 }
 
-/// The arguments of `zkfast ensemble`.
 #[derive(Clone, Debug, Args)]
 #[command(mut_args = with_status_only)]
 pub(crate) struct EnsembleArguments {
@@ -137,7 +136,7 @@ fn setting(text: &str) -> Result<(String, String), &'static str> {
 }
 
 fn ports(text: &str) -> Result<Ports, &'static str> {
-    // Up to nine servers on this machine count up from each.
+    // Server N on this machine adds N - 1 to each port, and N is at most 9.
     let port = |word: &str| word.trim().parse().ok().filter(|port| (1..=u16::MAX - 8).contains(port));
     match text.split(',').map(port).collect::<Vec<_>>()[..] {
         [Some(client), Some(quorum), Some(election), Some(admin)] => {

@@ -25,7 +25,7 @@ use crate::{
 use arguments::{Action, EnsembleArguments};
 use plan::{Host, HostPlan, Planner};
 use program::Program;
-use rollout::{Report, Rollout, failures};
+use rollout::{Report, Rollout, SkippedServer, failures};
 use servers::Server;
 use transport::{Failure, Transport};
 use zkfast_config::{StartError, admin};
@@ -39,9 +39,6 @@ use zkfast_host::{
 const INTERRUPTED: u8 = 130;
 
 /// Runs the command in `arguments`. Exit code 1 if a host blocks the plan or a step fails.
-///
-/// # Errors
-/// The arguments, the host list or a program file are wrong.
 pub(crate) fn run(arguments: &EnsembleArguments) -> Result<ExitCode, StartError> {
     let action = arguments.action;
     let configures = !matches!(action, Action::Stop | Action::Status);
@@ -57,7 +54,7 @@ pub(crate) fn run(arguments: &EnsembleArguments) -> Result<ExitCode, StartError>
     if let Some((option, _, actions)) = misplaced.iter().find(|(_, is_misplaced, _)| *is_misplaced) {
         return Err(StartError::configuration(format!("{option} is only for {actions}"), "Leave it out."));
     }
-    let servers = servers::of(arguments)?;
+    let servers = servers::from_arguments(arguments)?;
     let transport = Transport::new(arguments, &servers)?;
     let own = [transport.own_program.clone()];
     let files = match (&arguments.hosts, action, &arguments.program[..]) {
@@ -88,31 +85,31 @@ fn carry_out(
     servers: &[Server],
     programs: &[Program],
 ) -> Result<ExitCode, Report> {
-    let outcomes = look(arguments, transport, servers);
-    let SurveyedHosts { hosts, skipped } = accept_survey(arguments, servers, outcomes)?;
+    let outcomes = survey_hosts(arguments, transport, servers);
+    let (hosts, skipped) = accept_survey(arguments, servers, outcomes)?;
     let planner = Planner::new(arguments, programs, servers, &hosts);
     let rollout =
         Rollout { transport, hosts: &hosts, skipped: &skipped, members: planner.members(), changes: &[] };
+    if arguments.action == Action::Status {
+        return Ok(show_status(arguments, rollout));
+    }
+    for (server, failure) in &skipped {
+        print(&format!("Skipping {server}: {failure}\n"));
+    }
     match arguments.action {
-        Action::Status => return Ok(show_status(arguments, rollout)),
         Action::Stop => stop(arguments, &rollout)?,
-        Action::Start | Action::Restart | Action::Upgrade => launch(arguments, &planner, rollout, programs)?,
+        _ => launch(arguments, &planner, rollout, programs)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// The hosts that a command works on, and the servers that it leaves out.
-struct SurveyedHosts {
-    hosts: Vec<Host>,
-    skipped: Vec<(Server, Failure)>,
-}
-
-/// Fails if the command needs a host that could not be inspected, or an ensemble that does not exist.
+/// Splits the servers into inspected and skipped ones. Fails if the command needs a host that could not be
+/// inspected, or an ensemble that does not exist.
 fn accept_survey(
     arguments: &EnsembleArguments,
     servers: &[Server],
     outcomes: Vec<Result<Host, Failure>>,
-) -> Result<SurveyedHosts, Report> {
+) -> Result<(Vec<Host>, Vec<SkippedServer>), Report> {
     let action = arguments.action;
     let may_skip = |failure: &Failure| match failure {
         Failure::Unreachable(_) => arguments.skip_unreachable || action == Action::Status,
@@ -132,13 +129,13 @@ fn accept_survey(
         }
     }
     if action != Action::Start && skipped.is_empty() && hosts.iter().all(|host| host.found.config.is_none()) {
-        let place = if arguments.hosts.is_some() { "on these hosts" } else { "on this machine" };
+        let location = if arguments.hosts.is_some() { "on these hosts" } else { "on this machine" };
         return Err(vec![format!(
-            "there is no ensemble in {} {place}. Name its --dir and --hosts, or run zkfast ensemble start.",
+            "there is no ensemble in {} {location}. Name its --dir and --hosts, or run zkfast ensemble start.",
             arguments.dir
         )]);
     }
-    Ok(SurveyedHosts { hosts, skipped })
+    Ok((hosts, skipped))
 }
 
 /// The ensemble as the survey found it.
@@ -156,7 +153,6 @@ fn show_status(arguments: &EnsembleArguments, mut rollout: Rollout<'_>) -> ExitC
 }
 
 fn stop(arguments: &EnsembleArguments, rollout: &Rollout<'_>) -> Result<(), Report> {
-    show_skipped(rollout);
     let step = |host: &Host| if host.is_running() { "stop" } else { "does not run" };
     show_plan(rollout.hosts.iter().map(|host| (host, step(host))));
     if arguments.dry_run {
@@ -168,7 +164,7 @@ fn stop(arguments: &EnsembleArguments, rollout: &Rollout<'_>) -> Result<(), Repo
     Ok(())
 }
 
-/// How the servers come to run with their new files.
+/// How the servers are started with their new files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum LaunchMode {
     /// The stopped servers start together.
@@ -184,13 +180,12 @@ fn launch<'a>(
     rollout: Rollout<'a>,
     programs: &[Program],
 ) -> Result<(), Report> {
-    show_skipped(&rollout);
     let mut changes = plan_hosts(planner, rollout.hosts)?;
-    let now = surveyed_cluster(&rollout);
-    let mode = choose_mode(arguments.action, &rollout, &now)?;
+    let current = surveyed_cluster(&rollout);
+    let mode = choose_mode(arguments.action, &rollout, &current)?;
     if mode == LaunchMode::Rolling {
         assert!(rollout.skipped.is_empty(), "a rolling restart reaches every host");
-        changes.sort_by_key(|change| rollout::restart_rank(&now, change.host));
+        changes.sort_by_key(|change| rollout::restart_rank(&current, change.host));
     }
 
     show_plan(changes.iter().map(|change| (change.host, describe_launch(change, mode))));
@@ -210,7 +205,7 @@ fn launch<'a>(
         LaunchMode::Rolling => rollout.roll(Duration::from_secs(arguments.pause.into()))?,
     };
     print("\n");
-    // The rollout has succeeded, whatever the status says.
+    // Ignore the exit code of the status, because the rollout has succeeded.
     let _ = cluster_status::print(&cluster, false, &[], &[]);
     show_addresses(&rollout, &cluster);
     Ok(())
@@ -232,10 +227,10 @@ fn plan_hosts<'a>(planner: &Planner<'a>, hosts: &'a [Host]) -> Result<Vec<HostPl
 }
 
 /// Fails if the launch would endanger the ensemble's quorum or its data.
-fn choose_mode(action: Action, rollout: &Rollout<'_>, now: &Cluster) -> Result<LaunchMode, Report> {
+fn choose_mode(action: Action, rollout: &Rollout<'_>, current: &Cluster) -> Result<LaunchMode, Report> {
     // With all servers stopped there is nothing to roll.
     let (mode, refusal) = if action != Action::Start && rollout.hosts.iter().any(Host::is_running) {
-        (LaunchMode::Rolling, refusal_to_roll(now))
+        (LaunchMode::Rolling, refusal_to_roll(current))
     } else {
         (LaunchMode::Together, refusal_to_start(rollout.members, rollout.hosts, rollout.skipped.is_empty()))
     };
@@ -251,12 +246,6 @@ fn describe_launch(change: &HostPlan<'_>, mode: LaunchMode) -> String {
     [change.steps(), vec![last_step]].concat().join(", ")
 }
 
-fn show_skipped(rollout: &Rollout<'_>) {
-    for (server, failure) in rollout.skipped {
-        print(&format!("Skipping {server}: {failure}\n"));
-    }
-}
-
 fn show_kept_programs(hosts: &[Host], programs: &[Program]) {
     let mut installed = hosts.iter().filter_map(|host| host.found.checksum.as_ref());
     if installed.any(|sum| programs.iter().all(|program| program.checksum != *sum)) {
@@ -264,8 +253,8 @@ fn show_kept_programs(hosts: &[Host], programs: &[Program]) {
     }
 }
 
-/// Looks at all hosts.
-fn look(
+/// Inspects the files, the data and the server of each host, in parallel.
+fn survey_hosts(
     arguments: &EnsembleArguments,
     transport: &Transport,
     servers: &[Server],
@@ -281,7 +270,8 @@ fn look(
     })
 }
 
-/// Servers without data could elect one another, and begin an empty ensemble in place of the one that has the data.
+/// Refuses a start unless the servers with data are a quorum, or the ensemble is new. Servers without data
+/// could elect one another, and replace the existing ensemble with an empty one.
 fn refusal_to_start(members: &Ensemble, hosts: &[Host], reaches_all: bool) -> Option<String> {
     let has_data = |id| hosts.iter().any(|host| host.server.id == id && host.data.exists);
     let is_new = reaches_all && !hosts.iter().any(|host| host.data.exists);
@@ -300,11 +290,11 @@ fn refusal_to_start(members: &Ensemble, hosts: &[Host], reaches_all: bool) -> Op
     })
 }
 
-fn refusal_to_roll(now: &Cluster) -> Option<String> {
-    if now.leader().is_none() {
+fn refusal_to_roll(current: &Cluster) -> Option<String> {
+    if current.leader().is_none() {
         return Some("the ensemble has no leader. Run zkfast ensemble start first, or stop all servers and repeat this command.".to_owned());
     }
-    (cluster::failure_tolerance(&now.ensemble, |_| true) == Some(0))
+    (cluster::failure_tolerance(&current.ensemble, |_| true) == Some(0))
         .then(|| "this ensemble loses its quorum when one server restarts. Stop all servers, and repeat this command.".to_owned())
 }
 
@@ -314,7 +304,7 @@ fn show_plan<'a>(rows: impl Iterator<Item = (&'a Host, impl Into<String>)>) {
     print(&format!("Plan\n{}", table::render("  ", &rows)));
 }
 
-/// The new files, without passwords; one that several hosts get is shown once.
+/// Prints each new zoo.cfg without its passwords. A file that several hosts get is printed once.
 fn show_configs(changes: &[HostPlan<'_>]) {
     let written: Vec<_> = changes.iter().filter(|change| change.writes_config).collect();
     for group in written.chunk_by(|one, other| one.config == other.config) {
@@ -340,13 +330,13 @@ fn show_addresses(rollout: &Rollout<'_>, cluster: &Cluster) {
         let scheme =
             if setting("admin.forceHttps").is_some_and(|value| value == "true") { "https" } else { "http" };
         let port = printable(&setting("admin.serverPort").unwrap_or("8080".to_owned()));
-        let place = match (&server.ssh, setting("admin.serverAddress")) {
+        let location = match (&server.ssh, setting("admin.serverAddress")) {
             (Some(ssh), None) => {
                 format!("{scheme}://localhost:{port}/ after ssh -L {port}:127.0.0.1:{port} {ssh}")
             }
             _ if server.host.contains(':') => format!("{scheme}://[{}]:{port}/", server.host),
             _ => format!("{scheme}://{}:{port}/", server.host),
         };
-        print(&format!("Console of server {}: {place}\n", server.id));
+        print(&format!("Console of server {}: {location}\n", server.id));
     }
 }

@@ -1,4 +1,5 @@
-//! Decides what is written on each host, or why nothing may be. It touches no host.
+//! Decides which files `zkfast ensemble` writes on each host, or why it must not change that host. The input
+//! is the result of `survey.rs`; this file accesses no host.
 
 use zkfast_wire::Ensemble;
 
@@ -16,7 +17,7 @@ use zkfast_host::{status::cluster::State, text::shell_word};
 /// The files in `conf` that give a server its Java flags. These can require logins or TLS.
 const FLAG_SCRIPTS: [&str; 2] = ["java.env", "zookeeper-env.sh"];
 
-/// A server, and all that was found on its host.
+/// A server, and the results of the survey of its host.
 #[derive(Clone, Debug)]
 pub(super) struct Host {
     pub(super) server: Server,
@@ -41,7 +42,7 @@ impl Host {
 
     /// Refuses a directory that seems to have been moved or copied.
     fn check_data_dir(&self) -> Result<(), String> {
-        if self.data.is_passed_over && self.found.config.is_some() {
+        if self.data.has_unused_data_dir && self.found.config.is_some() {
             return Err(format!(
                 "{} has dataDir={}, but there is also {}/data. If this directory was moved or copied, \
                  correct dataDir. Otherwise move the unused directory away",
@@ -67,16 +68,16 @@ enum FileStep {
 pub(super) struct HostPlan<'a> {
     pub(super) host: &'a Host,
     pub(super) program: Option<&'a Program>,
-    /// The zoo.cfg that it will have.
+    /// The zoo.cfg that the host will have.
     pub(super) config: ConfigText,
     pub(super) writes_config: bool,
-    /// Whether a new zoo.cfg is for its owner alone, as that of another server is.
+    /// Whether only its owner may read a new zoo.cfg. That is so if it is so on any other host.
     pub(super) is_config_private: bool,
     pub(super) writes_id: bool,
 }
 
 impl HostPlan<'_> {
-    /// The steps in words.
+    /// The steps, as the printed plan names them.
     pub(super) fn steps(&self) -> Vec<&'static str> {
         let Host { found, data, .. } = self.host;
         let steps = [
@@ -84,13 +85,14 @@ impl HostPlan<'_> {
             (self.writes_config, found.config.is_some(), "write zoo.cfg", "change zoo.cfg"),
             (self.writes_id, data.my_id.is_some(), "write myid", "replace myid"),
         ];
-        let due = steps.into_iter().filter(|(is_due, ..)| *is_due);
-        due.map(|(_, exists, new, old)| if exists { old } else { new }).collect()
+        let needed = steps.into_iter().filter(|(is_needed, ..)| *is_needed);
+        needed.map(|(_, exists, create, replace)| if exists { replace } else { create }).collect()
     }
 }
 
-/// The zoo.cfg of `server`, with `--unset` and `--set` applied and the members still to be settled. A host without one gets a copy of `sibling`'s,
-/// so that a replaced host has the settings of the others.
+/// The zoo.cfg of `server` after `--unset` and `--set`, before its member lines are updated. A host without a
+/// zoo.cfg gets a copy from the installation `sibling`, so that a replaced host has the settings of the
+/// others.
 pub(super) fn base_config(
     arguments: &EnsembleArguments,
     server: &Server,
@@ -113,7 +115,7 @@ pub(super) fn base_config(
                 }
                 copy
             }
-            (None, None) => ConfigText::template(server, arguments.ports),
+            (None, None) => zoo_cfg::template(server, arguments.ports),
         };
     for key in &arguments.unset {
         config.unset(key);
@@ -127,7 +129,7 @@ pub(super) fn base_config(
     config
 }
 
-/// All that is decided for the ensemble as a whole.
+/// Plans each host's changes, with knowledge of all hosts.
 pub(super) struct Planner<'a> {
     arguments: &'a EnsembleArguments,
     programs: &'a [Program],
@@ -146,12 +148,14 @@ impl<'a> Planner<'a> {
         Self { arguments, programs, hosts, listed: zoo_cfg::new_members(servers, arguments.ports) }
     }
 
-    /// The members: as an installed zoo.cfg has them, with its ports, roles and weights, if they are those of the list.
+    /// The membership to use. An installed one wins if it has the servers of the host list, because it also
+    /// has their ports, roles and weights.
     pub(super) fn members(&self) -> &Ensemble {
         let found = self.hosts.iter().map(|host| &host.data.members);
         config_text::newest(found.filter(|members| self.is_listed(members))).unwrap_or(&self.listed)
     }
 
+    /// Whether `members` are exactly the servers of the host list.
     fn is_listed(&self, members: &Ensemble) -> bool {
         let is_same = |(found, listed): (&Member, &Member)| {
             let wanted = &listed.addresses[0];

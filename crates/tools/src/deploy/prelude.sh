@@ -9,7 +9,7 @@ stage=$dir/.staging-$token
 cd "$dir" 2> /dev/null || true
 
 # Moves the staged file $1, if there is one, to $2.
-place() {
+install_staged() {
     [ -e "$stage/$1" ] || return 0
     mkdir -p "${2%/*}"
     if [ -e "$2" ]; then
@@ -21,7 +21,7 @@ place() {
     sync "$2" "${2%/*}" 2> /dev/null || true
 }
 
-# Takes back what `place` did.
+# Reverts `install_staged` for the same arguments.
 restore() {
     if [ -e "$stage/$1.saved" ]; then
         mv -f "$stage/$1.old" "$2"
@@ -31,8 +31,8 @@ restore() {
     rm -f "$stage/$1.saved" "$stage/$1.placed"
 }
 
-# Keeps the file that `place` replaced beside the new one.
-keep() {
+# Keeps the file that `install_staged` has replaced, as $2.previous.
+keep_previous() {
     if [ -e "$stage/$1.saved" ]; then mv -f "$stage/$1.old" "$2.previous"; fi
 }
 

@@ -1,4 +1,4 @@
-//! The program files that can be copied, and which of them suits a host.
+//! The zkfast binaries that `zkfast ensemble` can copy to a host, and the choice among them by architecture.
 
 use std::{
     fs::File,
@@ -9,7 +9,7 @@ use std::{
 
 use zkfast_config::StartError;
 
-/// `e_machine` of elf(5), and what `uname -m` prints for it.
+/// Each `e_machine` value of elf(5), with the output of `uname -m` on that architecture.
 const MACHINES: [(u16, &str); 6] = [
     (62, "x86_64"),
     (183, "aarch64"),
@@ -19,11 +19,11 @@ const MACHINES: [(u16, &str); 6] = [
     (258, "loongarch64"),
 ];
 
-/// A file on this machine.
+/// A binary on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Program {
     pub(super) path: PathBuf,
-    /// What `cksum` prints for it: every host has that tool.
+    /// The output of `cksum`, which is used because every host has that tool.
     pub(super) checksum: String,
     /// The architecture; `None` if the file's header does not identify it. The program is tested on the host in any case.
     pub(super) machine: Option<&'static str>,
@@ -35,6 +35,7 @@ impl Program {
             let mut header = [0; 20];
             File::open(path)?.read_exact(&mut header)?;
             let output = Command::new("cksum").stdin(File::open(path)?).output()?;
+            // In an ELF header, bytes 18 and 19 are `e_machine`, and byte 5 is 2 for big-endian.
             let bytes = [header[18], header[19]];
             let number = if header[5] == 2 { u16::from_be_bytes(bytes) } else { u16::from_le_bytes(bytes) };
             let known = MACHINES.iter().find(|(known, _)| header.starts_with(b"\x7fELF") && *known == number);

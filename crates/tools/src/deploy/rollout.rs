@@ -20,21 +20,22 @@ use super::{
 use crate::text::table::print;
 use zkfast_storage::diverged::REASON as DIVERGED;
 
-/// The interval at which all servers are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Why a command stopped, a line for each cause and one for the state that it left.
+/// The lines of an error message: one for each cause, and one for the state in which the ensemble was left.
 pub(super) type Report = Vec<String>;
+
+/// A server that a command leaves out, and why its host could not be inspected.
+pub(super) type SkippedServer = (Server, Failure);
 
 /// The ensemble that a command works on.
 pub(super) struct Rollout<'a> {
     pub(super) transport: &'a Transport,
     /// The reachable hosts.
     pub(super) hosts: &'a [Host],
-    /// The unreachable servers, each with the reason.
-    pub(super) skipped: &'a [(Server, Failure)],
+    pub(super) skipped: &'a [SkippedServer],
     pub(super) members: &'a Ensemble,
-    /// The zoo.cfg that each host will have, where it changes.
+    /// The planned files of each host. Empty for `status` and `stop`.
     pub(super) changes: &'a [HostPlan<'a>],
 }
 
@@ -61,7 +62,7 @@ impl Rollout<'_> {
         *state == State::NotServing && survey::has_diverged(self.transport, &host.server, &host.data)
     }
 
-    /// The ensemble with these states of `hosts`.
+    /// The status of the ensemble. `states` has one entry for each of `self.hosts`.
     pub(super) fn cluster_of(&self, states: impl IntoIterator<Item = State>) -> Cluster {
         let reached =
             self.hosts.iter().zip(states).map(|(host, state)| (self.id_of(host), &host.server, state));
@@ -71,12 +72,12 @@ impl Rollout<'_> {
             .map(|(server, failure)| (server.id, server, State::Unknown(failure.to_string())));
         let member = |(id, server, state): (ServerId, &Server, State)| {
             let line = self.members.member(id);
-            let key = |key| self.setting(server, key)?.parse().ok();
+            let port_setting = |key| self.setting(server, key)?.parse().ok();
             let port = line
                 .and_then(|line| Some(line.client.as_ref()?.port))
-                .or_else(|| key("clientPort"))
-                .or_else(|| Some(self.members.member(id)?.secure.as_ref()?.port))
-                .or_else(|| key("secureClientPort"));
+                .or_else(|| port_setting("clientPort"))
+                .or_else(|| Some(line?.secure.as_ref()?.port))
+                .or_else(|| port_setting("secureClientPort"));
             let (host, is_observer) = (server.host.clone(), line.is_some_and(|line| line.observer));
             let address = port.map(|port| HostPort { host: host.clone(), port });
             MemberStatus { target: Target { id, host, is_observer, address, is_tls: false }, state }
@@ -84,14 +85,15 @@ impl Rollout<'_> {
         let mut members: Vec<_> = reached.chain(skipped).map(member).collect();
         members.sort_by_key(|member| member.target.id);
         let cluster = Cluster { ensemble: self.members.clone(), members, reasons: Default::default() };
-        let is_silent = |host: &Host| {
+        // With leaderServes=no, the leader replies like a server without a quorum.
+        let hides_leader = |host: &Host| {
             let before = host.found.config.as_ref().and_then(|config| config.get("leaderServes"));
             [before, self.setting(&host.server, "leaderServes")].contains(&Some("no".to_owned()))
         };
-        if self.hosts.iter().any(is_silent) { cluster.with_silent_leader() } else { cluster }
+        if self.hosts.iter().any(hides_leader) { cluster.with_silent_leader() } else { cluster }
     }
 
-    /// A value in the zoo.cfg of `server`, as it will be.
+    /// The value of `key` in the planned zoo.cfg of `server`, or else in its installed one.
     pub(super) fn setting(&self, server: &Server, key: &str) -> Option<String> {
         let changed =
             self.changes.iter().find(|change| change.host.server == *server).map(|change| &change.config);
@@ -100,15 +102,15 @@ impl Rollout<'_> {
             .get(key)
     }
 
-    /// Asks all servers until `is_done`, for `--timeout` at most. `goal` completes "waiting for".
+    /// Polls all servers until `is_done`, at most for `--timeout`. In messages, `goal` follows "waiting for".
     fn wait_for(&self, goal: &str, is_done: impl Fn(&Cluster) -> bool) -> Result<Cluster, Report> {
         let deadline = Instant::now() + self.transport.timeout;
         loop {
-            let ask = |host: &Host| {
+            let query = |host: &Host| {
                 survey::state(self.transport, &host.server)
                     .unwrap_or_else(|failure| State::Unknown(failure.to_string()))
             };
-            let cluster = self.cluster_of(in_parallel(self.hosts, ask));
+            let cluster = self.cluster_of(in_parallel(self.hosts, query));
             if self.transport.is_interrupted() {
                 return Err(vec![format!("interrupted while waiting for {goal}")]);
             }
@@ -130,7 +132,7 @@ impl Rollout<'_> {
         }
     }
 
-    /// Does one step on all these hosts at once.
+    /// Runs `step` on all `hosts` in parallel.
     fn on_each(
         &self,
         hosts: &[&Host],
@@ -141,19 +143,17 @@ impl Rollout<'_> {
         if report.is_empty() { Ok(()) } else { Err(report) }
     }
 
-    /// Rolls the files back, and adds any failures to `report`.
+    /// Rolls the files back, and adds any failures to `report`. Returns whether all hosts were rolled back.
     fn undo(&self, hosts: &[&Host], report: &mut Report) -> bool {
         let left = self.on_each(hosts, steps::undo).err().unwrap_or_default();
         report.extend(left.iter().map(|line| format!("not cleaned up, which the next run does: {line}")));
         left.is_empty()
     }
 
-    fn give_up(&self, hosts: &[&Host], mut report: Report) -> Report {
-        let is_clean = self.undo(hosts, &mut report);
-        report.push(
-            if is_clean { "Nothing was changed." } else { "Nothing was changed on the other hosts." }
-                .to_owned(),
-        );
+    /// Rolls the files back, and ends `report` with the state in which the hosts were left.
+    fn abort(&self, hosts: &[&Host], mut report: Report) -> Report {
+        let scope = if self.undo(hosts, &mut report) { "" } else { " on the other hosts" };
+        report.push(format!("Nothing was changed{scope}."));
         report
     }
 
@@ -166,7 +166,7 @@ impl Rollout<'_> {
             report.push("interrupted".to_owned());
         }
         if !report.is_empty() {
-            return Err(self.give_up(&hosts, report));
+            return Err(self.abort(&hosts, report));
         }
         for (host, warnings) in hosts.iter().zip(outcomes.iter().flatten()) {
             warnings.iter().for_each(|warning| print(&format!("Warning from {}: {warning}\n", host.server)));
@@ -179,11 +179,11 @@ impl Rollout<'_> {
         let changes: Vec<_> = self.changes.iter().filter(|change| !change.host.is_running()).collect();
         let hosts: Vec<_> = changes.iter().map(|change| change.host).collect();
         self.stage(&changes)?;
-        self.on_each(&hosts, steps::install).map_err(|report| self.give_up(&hosts, report))?;
+        self.on_each(&hosts, steps::install).map_err(|report| self.abort(&hosts, report))?;
         let is_new = !self.hosts.iter().any(|host| host.data.exists || host.is_running());
-        let (old, empty): (Vec<&Host>, Vec<&Host>) = hosts.iter().partition(|host| host.data.exists);
+        let (with_data, empty): (Vec<&Host>, Vec<&Host>) = hosts.iter().partition(|host| host.data.exists);
         let start = |transport: &Transport, host: &Host| steps::run_verb(transport, host, "start");
-        let outcome = self.on_each(&old, start).and_then(|()| {
+        let outcome = self.on_each(&with_data, start).and_then(|()| {
             if !empty.is_empty() && self.hosts.iter().any(|host| host.data.exists) {
                 self.wait_for("the servers with data to elect a leader", |cluster| {
                     cluster.leader().is_some()
@@ -233,7 +233,7 @@ impl Rollout<'_> {
         }
     }
 
-    /// Chooses by the roles of this moment, for the leader may have changed meanwhile.
+    /// Restarts the next server. It is chosen by the current roles, because the leader may have changed.
     fn roll_next(&self, pending: &mut Vec<&HostPlan<'_>>, done: &mut Vec<String>) -> Result<Cluster, Report> {
         let is_known = |member: &MemberStatus| !matches!(member.state, State::Unknown(_));
         let before = self.wait_for("a leader, and a reply from every host", |cluster| {
@@ -253,9 +253,9 @@ impl Rollout<'_> {
             before.member(host.server.id).map_or("down", MemberStatus::role)
         ));
         let has_rejoined = |cluster: &Cluster| {
-            let is_due = |other: &&Host| other.server == host.server || before.serves(other.server.id);
+            let must_serve = |other: &&Host| other.server == host.server || before.serves(other.server.id);
             cluster.leader().is_some()
-                && self.hosts.iter().filter(is_due).all(|other| cluster.serves(other.server.id))
+                && self.hosts.iter().filter(must_serve).all(|other| cluster.serves(other.server.id))
         };
         let restart = |transport: &Transport, host: &Host| steps::run_verb(transport, host, "restart");
         self.on_each(&[host], steps::install)?;
@@ -264,9 +264,9 @@ impl Rollout<'_> {
         let outcome =
             restarted.and_then(|()| self.wait_for(&format!("{} to rejoin", host.server), has_rejoined));
         pending.remove(0);
-        // Neither Ctrl-C nor the failure of another host shows that the new files are faulty, and a second restart could then
-        // lose the quorum.
-        let is_sound = || {
+        // Roll back only if this server has failed. Ctrl-C or the failure of another host does not show that
+        // the new files are faulty, and a second restart could then lose the quorum.
+        let new_files_work = || {
             has_restarted
                 && matches!(
                     survey::state(self.transport, &host.server),
@@ -274,19 +274,16 @@ impl Rollout<'_> {
                 )
         };
         match outcome {
-            Err(mut report) if !is_sound() => {
+            Err(mut report) if !new_files_work() => {
                 if self.undo(&[host], &mut report)
                     && !change.steps().is_empty()
                     && before.serves(host.server.id)
                 {
-                    match self.on_each(&[host], restart) {
-                        Ok(()) => {
-                            report.push(format!("{} was started again with its old files.", host.server))
-                        }
-                        Err(lines) => {
-                            report.extend(lines.iter().map(|line| format!("with its old files, too: {line}")))
-                        }
+                    let failed = self.on_each(&[host], restart).err().unwrap_or_default();
+                    if failed.is_empty() {
+                        report.push(format!("{} was started again with its old files.", host.server));
                     }
+                    report.extend(failed.iter().map(|line| format!("with its old files, too: {line}")));
                 }
                 Err(report)
             }
@@ -298,7 +295,8 @@ impl Rollout<'_> {
         }
     }
 
-    /// Stops the servers that can be reached. One whose ports are closed may still be loading its data.
+    /// Stops the server on every reachable host. That includes a server whose ports are closed, because it
+    /// may still be loading its data.
     pub(super) fn stop(&self) -> Result<(), Report> {
         let is_installed = |host: &&Host| {
             host.found.config.is_some() && (host.server.ssh.is_none() || host.found.checksum.is_some())
@@ -307,10 +305,9 @@ impl Rollout<'_> {
     }
 }
 
-/// Servers that do not serve come first, for their restart costs nothing. The leader is last, so there is one election.
+/// The sort key of a rolling restart. Servers that do not serve come first, because their restart affects no
+/// client. The leader comes last, so that there is only one election.
 pub(super) fn restart_rank(cluster: &Cluster, host: &Host) -> (bool, bool) {
-    (
-        cluster.serves(host.server.id),
-        cluster.leader().is_some_and(|leader| leader.target.id == host.server.id),
-    )
+    let is_leader = cluster.leader().is_some_and(|leader| leader.target.id == host.server.id);
+    (cluster.serves(host.server.id), is_leader)
 }

@@ -1,4 +1,4 @@
-//! Which servers a command is about: those of a host list, or those in a directory of this machine.
+//! Finds the servers of `zkfast ensemble`: in the list of `--hosts`, or else in a directory on this machine.
 
 use std::{collections::BTreeSet, fmt, fs, io::Read, net::Ipv6Addr, path::Path};
 
@@ -13,7 +13,9 @@ use zkfast_text::encoding;
 /// The most voters that an ensemble can have.
 const HOSTS_MAX: usize = 64;
 
-/// The maximum size of a host list file.
+/// The highest id of a server on this machine.
+const LOCAL_ID_MAX: u8 = 9;
+
 const LIST_BYTES_MAX: u64 = 1 << 20;
 
 /// One server, and how to reach its host.
@@ -24,7 +26,7 @@ pub(super) struct Server {
     pub(super) host: String,
     /// `[USER@]HOST` for ssh; `None` on this machine.
     pub(super) ssh: Option<String>,
-    /// Has `conf/zoo.cfg` and `data/`, and on other hosts `bin/zkfast`.
+    /// The server's directory. It has `conf/zoo.cfg` and `data/`, and on a remote host `bin/zkfast`.
     pub(super) dir: String,
     /// Whether its line in the host list ends with `observer`.
     pub(super) is_observer: bool,
@@ -37,8 +39,7 @@ impl fmt::Display for Server {
     }
 }
 
-/// The servers that `arguments` name.
-pub(super) fn of(arguments: &EnsembleArguments) -> Result<Vec<Server>, StartError> {
+pub(super) fn from_arguments(arguments: &EnsembleArguments) -> Result<Vec<Server>, StartError> {
     let Some(list) = &arguments.hosts else { return on_this_machine(arguments) };
     let text = match fs::File::open(list) {
         Err(_) if list.to_string_lossy().contains(',') => Ok(list.to_string_lossy().replace(',', "\n")),
@@ -57,7 +58,7 @@ pub(super) fn of(arguments: &EnsembleArguments) -> Result<Vec<Server>, StartErro
     // The remote shell starts in the home directory.
     let dir = arguments.dir.strip_prefix("~/").unwrap_or(&arguments.dir);
     parse(&text, dir)
-        .map_err(|(place, fix)| StartError::configuration(format!("{}{place}", list.display()), fix))
+        .map_err(|(problem, fix)| StartError::configuration(format!("{}{problem}", list.display()), fix))
 }
 
 fn on_this_machine(arguments: &EnsembleArguments) -> Result<Vec<Server>, StartError> {
@@ -68,13 +69,14 @@ fn on_this_machine(arguments: &EnsembleArguments) -> Result<Vec<Server>, StartEr
             "Give --dir an absolute path.",
         )
     })?;
-    let configs = (1..=9).filter_map(|id| Some((id, fs::read(format!("{root}/{id}/conf/zoo.cfg")).ok()?)));
+    let configs =
+        (1..=LOCAL_ID_MAX).filter_map(|id| Some((id, fs::read(format!("{root}/{id}/conf/zoo.cfg")).ok()?)));
     let installed: Vec<_> =
         configs.map(|(id, bytes)| (id, members_in(&root, id, &ConfigText(bytes)))).collect();
     let newest = config_text::newest(installed.iter().map(|(_, members)| members));
     let mut ids: BTreeSet<u8> = match (arguments.servers, newest) {
         (None, Some(newest)) => {
-            (1..=9).filter(|id| newest.member(ServerId((*id).into())).is_some()).collect()
+            (1..=LOCAL_ID_MAX).filter(|id| newest.member(ServerId((*id).into())).is_some()).collect()
         }
         (count, _) => (1..=count.unwrap_or(3)).collect(),
     };
@@ -99,7 +101,7 @@ fn members_in(root: &str, id: u8, config: &ConfigText) -> Ensemble {
     ConfigText(bytes.unwrap_or_default()).dynamic_members(&dynamic)
 }
 
-/// Parses lines of `[ID=][USER@]HOST [ADDRESS] [ROLE]`. The error has the location with the problem, and the fix.
+/// Parses lines of `[ID=][USER@]HOST [ADDRESS] [ROLE]`. An error has the line with its problem, and the fix.
 fn parse(text: &str, dir: &str) -> Result<Vec<Server>, (String, &'static str)> {
     let mut servers: Vec<Server> = Vec::new();
     for (number, line) in (1..).zip(text.replace("\r\n", "\n").split(['\n', '\r'])) {
@@ -133,7 +135,7 @@ fn parse(text: &str, dir: &str) -> Result<Vec<Server>, (String, &'static str)> {
         let (user, name) =
             destination.rsplit_once('@').map_or((None, destination), |(user, name)| (Some(user), name));
         let (Some(name), Some(host), true) =
-            (host(name), host(address.unwrap_or(name)), user.is_none_or(|user| is_name(user, "@")))
+            (bare_host(name), bare_host(address.unwrap_or(name)), user.is_none_or(|user| is_name(user, "@")))
         else {
             let has_port = name.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
             return Err(match has_port {
@@ -168,14 +170,14 @@ fn parse(text: &str, dir: &str) -> Result<Vec<Server>, (String, &'static str)> {
 }
 
 /// A name or an address, without brackets.
-fn host(text: &str) -> Option<&str> {
+fn bare_host(text: &str) -> Option<&str> {
     let bare = text.strip_circumfix('[', ']').unwrap_or(text);
     (bare.parse::<Ipv6Addr>().is_ok() || is_name(text, "")).then_some(bare)
 }
 
 /// Rejects text that ssh would parse as an option, or that the shell of its `ProxyCommand` would interpret.
-fn is_name(text: &str, also: &str) -> bool {
-    let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char) || also.contains(char);
+fn is_name(text: &str, extra: &str) -> bool {
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char) || extra.contains(char);
     (1..=253).contains(&text.len()) && !text.starts_with('-') && text.chars().all(is_plain)
 }
 
@@ -184,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_list_is_read_as_people_write_it() {
+    fn host_list_accepts_comments_users_addresses_and_ids() {
         let text = "# three hosts\r\nzoo1\r\n\r\n  admin@zoo2.example.org   10.0.0.2 # behind NAT\rme@corp@[fd00::3]\n";
         let servers = parse(text, "d").expect("a list");
         let found: Vec<_> =
@@ -200,7 +202,7 @@ mod tests {
         assert_eq!(ids, [1, 4, 5], "after members were replaced");
     }
 
-    /// Danger: a line of the list becomes an option of ssh, a command, or a further line of zoo.cfg.
+    /// Danger: a line of the list could inject an option of ssh, a command, or a line of zoo.cfg.
     #[test]
     fn invalid_host_is_refused_with_its_line() {
         for (line, expected) in [

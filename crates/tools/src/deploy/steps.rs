@@ -1,4 +1,10 @@
-//! The steps that change one host. New files are staged and checked first; until [`finish`], [`undo`] restores the old ones.
+//! The steps of `zkfast ensemble` that change one host. [`stage`] copies new files into a staging directory
+//! and checks them, [`install`] moves them into place, and [`finish`] removes that directory. Until then,
+//! [`undo`] restores the old files.
+//!
+//! Each step is a shell script that runs after `prelude.sh`. That file defines the functions
+//! `install_staged`, `keep_previous`, `undo` and `fail`, and the paths `$dir`, `$stage`, `$config` and
+//! `$program`. The other variables are set with [`ShellJob::with`] below.
 
 use std::{fs::File, io::Read, time::Duration};
 
@@ -12,8 +18,9 @@ use super::{
 use crate::launch::daemon;
 use zkfast_host::{check::PEER_DOWN, status::cluster::State, text::printable};
 
-/// Takes zoo.cfg and the program from standard input, and prints what `zkfast check` finds with them. `myid` goes to its place at
-/// once, for `check` reads it there; only a server without data gets one.
+/// Reads zoo.cfg and the program from standard input into `$stage`, and prints the JSON of `zkfast check` for
+/// them. `myid` is installed already in this step, because `zkfast check` reads it from the data directory.
+/// Only a server without data gets a new `myid`.
 const STAGE: &str = r#"
 mkdir -p "$dir"
 cd "$dir"
@@ -24,12 +31,12 @@ mkdir "$stage" || { [ -d "$stage" ] && fail "$dir is also the directory of anoth
 trap undo EXIT
 trap 'exit 1' HUP PIPE
 if [ "$config_bytes" != 0 ]; then
-    # It may hold passwords.
+    # zoo.cfg may hold passwords, so it keeps the old file's mode, or gets a restrictive one.
     if [ -e "$config" ]; then cp -p "$config" "$stage/zoo.cfg"; cksum < "$config" > "$stage/seen"; else (umask "$mask"; : > "$stage/zoo.cfg"); fi
     dd bs=1 count="$config_bytes" of="$stage/zoo.cfg" 2> /dev/null || fail "cannot write $stage/zoo.cfg: is the disk full?"
     [ "$(wc -c < "$stage/zoo.cfg")" -eq "$config_bytes" ] || fail "zoo.cfg arrived incomplete"
     cp "$dir/conf/java.env" "$dir/conf/zookeeper-env.sh" "$stage" 2> /dev/null || true
-    tried=$stage/zoo.cfg
+    staged_config=$stage/zoo.cfg
 fi
 if [ -n "$checksum" ]; then
     program=$stage/zkfast
@@ -42,22 +49,24 @@ It needs glibc, no older than where it was built, and a file system without noex
 if [ -n "$id" ]; then
     [ -d "$data" ] || : > "$stage/made-data"
     echo "$id" > "$stage/myid"
-    place myid "$data/myid"
+    install_staged myid "$data/myid"
 fi
-ZOOCFGDIR=$dir/conf "$program" check --json $options "${tried:-$config}" || true
+ZOOCFGDIR=$dir/conf "$program" check --json $options "${staged_config:-$config}" || true
 trap - EXIT
 "#;
 
+/// Moves the staged files into place, unless zoo.cfg has changed since it was staged.
 const INSTALL: &str = r#"
 [ -d "$stage" ] || fail "its staged files are gone: is another zkfast ensemble at work?"
 if [ -e "$stage/seen" ] && [ "$(cksum < "$config")" != "$(cat "$stage/seen")" ]; then
     fail "$config has changed since this command read it, as it does when the members change. Repeat the command"
 fi
-place zkfast "$dir/bin/zkfast"
-place zoo.cfg "$config"
+install_staged zkfast "$dir/bin/zkfast"
+install_staged zoo.cfg "$config"
 "#;
 
-/// The output is collected on the host: a connection that drops must not end `restart` between its stop and its start.
+/// Runs `zkfast $verb`. Its output is captured on the host, because a write to a dropped ssh connection could
+/// end `restart` between its stop and its start.
 const RUN_VERB: &str = r#"
 output=$("$program" "$verb" $options "$config" 2>&1) && exit
 case $output in
@@ -67,13 +76,15 @@ printf '%s\n' "$output" >&2
 exit 1
 "#;
 
+/// Keeps each replaced file as `NAME.previous`, and removes the staging directory.
 const FINISH: &str = r#"
-keep zkfast "$dir/bin/zkfast"
-keep zoo.cfg "$config"
-keep myid "$data/myid"
+keep_previous zkfast "$dir/bin/zkfast"
+keep_previous zoo.cfg "$config"
+keep_previous myid "$data/myid"
 rm -rf "$stage"
 "#;
 
+/// A job with the variables that all steps use. Ctrl-C does not interrupt it.
 fn job<'a>(script: &'a str, host: &Host) -> ShellJob<'a> {
     // Servers on this machine share its CPUs.
     let options = if host.server.ssh.is_none() { "--overprovisioned --cores 2" } else { "" };
@@ -103,28 +114,28 @@ pub(super) fn stage(transport: &Transport, change: &HostPlan<'_>) -> Result<Vec<
             "its program has no zkfast check: it is too old for this command, or another program".to_owned(),
         )
     })?;
-    let of = |severity: &str| -> Vec<String> {
-        let text = |finding: &Value| {
-            let [message, fix] = ["message", "cure"].map(|name| finding[name].as_str().unwrap_or_default());
-            let stop = if message.ends_with(['.', '?']) { "" } else { "." };
-            // The hint names the option of a single server; this command uses a different option.
-            let fix = fix.replace("--client-port or clientPort", "--ports");
-            printable(format!("{message}{stop} {fix}").trim_end())
-        };
-        findings
-            .iter()
-            .filter(|finding| finding["severity"] == severity && finding["topic"] != PEER_DOWN)
-            .map(text)
-            .filter(|text| !text.starts_with(zkfast_host::check::running::PREFIX))
-            .collect()
-    };
-    match of("error") {
-        errors if errors.is_empty() => Ok(of("warning")),
+    match messages(findings, "error") {
+        errors if errors.is_empty() => Ok(messages(findings, "warning")),
         errors => Err(Failure::Failed(errors.join("\n    "))),
     }
 }
 
-/// Puts the staged files in their places. A running server goes on with the old ones.
+/// The findings of one severity, each with its fix. Leaves out those that the rollout itself corrects:
+/// members that are down, and problems that only the running server has.
+fn messages(findings: &[Value], severity: &str) -> Vec<String> {
+    let text = |finding: &Value| {
+        let [message, fix] = ["message", "cure"].map(|name| finding[name].as_str().unwrap_or_default());
+        let full_stop = if message.ends_with(['.', '?']) { "" } else { "." };
+        // The fix names the option of a single server. `zkfast ensemble` has `--ports` instead.
+        let fix = fix.replace("--client-port or clientPort", "--ports");
+        printable(format!("{message}{full_stop} {fix}").trim_end())
+    };
+    let selected =
+        findings.iter().filter(|finding| finding["severity"] == severity && finding["topic"] != PEER_DOWN);
+    selected.map(text).filter(|text| !text.starts_with(zkfast_host::check::running::PREFIX)).collect()
+}
+
+/// Moves the staged files into place. A running server continues with the old ones.
 pub(super) fn install(transport: &Transport, host: &Host) -> Result<(), Failure> {
     transport.run(&host.server, job(INSTALL, host)).map(drop)
 }
@@ -136,7 +147,7 @@ pub(super) fn run_verb(transport: &Transport, host: &Host, verb: &str) -> Result
     transport.run(&host.server, job).map(drop)
 }
 
-/// Stops the server, and makes sure of it: `zkfast stop` always exits with 0.
+/// Stops the server, and checks that its client port is closed, because `zkfast stop` always exits with 0.
 pub(super) fn stop(transport: &Transport, host: &Host) -> Result<(), Failure> {
     run_verb(transport, host, "stop")?;
     match survey::state(transport, &host.server) {
@@ -148,7 +159,7 @@ pub(super) fn stop(transport: &Transport, host: &Host) -> Result<(), Failure> {
     }
 }
 
-/// Removes the staging directory. Replaced files stay, as `NAME.previous`.
+/// Ends a successful change. After this, [`undo`] has no effect.
 pub(super) fn finish(transport: &Transport, host: &Host) -> Result<(), Failure> {
     transport.run(&host.server, job(FINISH, host)).map(drop)
 }

@@ -1,4 +1,5 @@
-//! Inspects a host without changing it: its architecture, files, data and server state.
+//! Inspects a host without changing it: its architecture, files, data and server state. The scripts run after
+//! `prelude.sh`, which defines `fail`, `$dir`, `$config` and `$program`.
 
 use zkfast_host::{status::cluster::State, text::printable};
 use zkfast_wire::Ensemble;
@@ -9,7 +10,7 @@ use super::{
 };
 use crate::{installation::config_text::ConfigText, status::cluster_status::state_from_json};
 
-/// Eight lines, then zoo.cfg.
+/// Prints the eight lines that [`installation`] names, then zoo.cfg.
 const INSTALLATION: &str = r#"
 uname -sm
 printf '%s\n' "$dir"
@@ -31,7 +32,8 @@ ls -lL "$config" 2> /dev/null | cut -c 5 | grep . || echo none
 if [ -e "$config" ]; then echo yes; cat "$config"; else echo no; fi
 "#;
 
-/// Three lines, then the dynamic configuration file. A server that has never been part of a quorum has no log and epoch 0.
+/// Prints the three lines that [`data`] names, then the dynamic configuration file. A server that has never
+/// been part of a quorum has no log and epoch 0, and so counts as having no data.
 const DATA: &str = r#"
 if [ -e "$data/myid" ]; then
     [ -r "$data/myid" ] || fail "cannot read $data/myid: log in as the user that runs the server"
@@ -53,7 +55,7 @@ if [ -e "$dir/data/myid" ] && ! [ "$dir/data" -ef "$data" ]; then echo yes; else
 if [ -n "$dynamic" ]; then cat "$dynamic"; fi
 "#;
 
-/// JSON, or nothing where no server is installed.
+/// Prints the server's status as JSON, or nothing if no server is installed.
 const STATE: &str = r#"
 if [ -f "$program" ] && [ -f "$config" ]; then "$program" status --json "$config" || true; fi
 "#;
@@ -61,7 +63,7 @@ if [ -f "$program" ] && [ -f "$config" ]; then "$program" status --json "$config
 /// What is installed on a host.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Installed {
-    /// `Linux x86_64`.
+    /// The output of `uname -sm`, such as `Linux x86_64`.
     pub(super) system: String,
     /// The server's directory, as an absolute path.
     pub(super) dir: String,
@@ -84,15 +86,15 @@ pub(super) struct Data {
     pub(super) dir: String,
     /// The digits in `myid`.
     pub(super) my_id: Option<String>,
-    /// Whether it has taken part in an ensemble, or served alone.
+    /// Whether the server has data: it has taken part in an ensemble, or served alone.
     pub(super) exists: bool,
     /// Whether the server's directory has a `data` of its own that `dataDir` does not name, as after a move or a copy.
-    pub(super) is_passed_over: bool,
+    pub(super) has_unused_data_dir: bool,
     /// The members in its zoo.cfg or its dynamic configuration file.
     pub(super) members: Ensemble,
 }
 
-/// The first `N` lines, and the rest.
+/// Splits a script's output into its first `N` lines and the rest.
 fn split<const N: usize>(reply: &[u8]) -> Result<([String; N], &[u8]), Failure> {
     let mut parts: Vec<&[u8]> = reply.splitn(N + 1, |byte| *byte == b'\n').collect();
     let rest = parts.pop().unwrap_or_default();
@@ -117,7 +119,7 @@ pub(super) fn installation(transport: &Transport, server: &Server) -> Result<Ins
     })
 }
 
-/// Looks where `config` keeps its data. That is the installed zoo.cfg, or the one that will be.
+/// Inspects the data directories that `config` names. `config` is the installed or the planned zoo.cfg.
 pub(super) fn data(
     transport: &Transport,
     server: &Server,
@@ -135,7 +137,7 @@ pub(super) fn data(
         .with("logs", path("dataLogDir").unwrap_or_else(|| dir.clone()))
         .with("dynamic", dynamic.as_deref().unwrap_or_default());
     let reply = transport.run(server, job)?;
-    let ([my_id, has_data, is_passed_over], lines) = split(&reply)?;
+    let ([my_id, has_data, has_unused_data_dir], lines) = split(&reply)?;
     let members = match &dynamic {
         Some(path) => ConfigText(lines.to_vec()).dynamic_members(path),
         None => found.config.as_ref().map(ConfigText::members).unwrap_or_default(),
@@ -144,7 +146,7 @@ pub(super) fn data(
         dir,
         my_id: (my_id != "none").then_some(my_id),
         exists: has_data == "yes",
-        is_passed_over: is_passed_over == "yes",
+        has_unused_data_dir: has_unused_data_dir == "yes",
         members,
     })
 }

@@ -1,7 +1,8 @@
 //! Runs a shell script on a server's host, over ssh or on this machine, with a time limit.
 //!
-//! The command that ssh is given is a constant. Script and values travel on standard input, so no login shell, whichever it is,
-//! parses a user's text. All scripts for one host share one connection: firewalls limit how often ssh may connect.
+//! The remote command is always [`BOOTSTRAP`]. The script and its variables are sent on standard input, so
+//! the login shell never parses a user's text. All scripts for one host share one connection, because
+//! firewalls limit how often ssh may connect.
 
 use std::{
     collections::BTreeSet,
@@ -37,7 +38,7 @@ use zkfast_host::{
 const BOOTSTRAP: &str =
     r#"read -r n; s=$(dd bs=1 count=$n 2>/dev/null); case $s in *"exit 0") eval "$s";; esac; exit 1"#;
 
-/// Printed before a script's own output: a login script may print, too.
+/// Separates a script's output from anything that a login script has printed before it.
 const MARKER: &str = "-- zkfast ensemble --";
 
 const NO_MESSAGE: &str = "it ended without a message";
@@ -60,15 +61,14 @@ const NEUTRAL_SETTINGS: [(&str, &str); 4] = [
     ("forkafterauthentication", "no"),
 ];
 
-/// A script and its inputs.
 pub(super) struct ShellJob<'a> {
     pub(super) script: &'a str,
     pub(super) variables: Vec<(&'static str, String)>,
     /// The script's standard input.
     pub(super) input: Box<dyn Read + 'a>,
-    /// Whether it runs to its end in spite of Ctrl-C.
+    /// Whether the script runs to its end in spite of Ctrl-C.
     pub(super) must_finish: bool,
-    /// Time that it may take beyond `--timeout`.
+    /// The time that the script may take beyond `--timeout`.
     pub(super) extra_time: Duration,
 }
 
@@ -83,13 +83,13 @@ impl<'a> ShellJob<'a> {
         }
     }
 
+    /// Sets a shell variable for the script.
     pub(super) fn with(mut self, name: &'static str, value: impl ToString) -> Self {
         self.variables.push((name, value.to_string()));
         self
     }
 }
 
-/// Why a job did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
     /// No connection, a lost one, or no reply in time.
@@ -98,7 +98,7 @@ pub(super) enum Failure {
     /// The script failed, with this message.
     #[error("{0}")]
     Failed(String),
-    /// By Ctrl-C.
+    /// The user has pressed Ctrl-C.
     #[error("interrupted")]
     Interrupted,
 }
@@ -127,7 +127,7 @@ impl Drop for Transport {
 }
 
 impl Transport {
-    /// From here on the first Ctrl-C asks for an orderly end, and the second one ends the process.
+    /// Also handles signals: the first Ctrl-C requests an orderly end, and the second ends the process.
     pub(super) fn new(arguments: &EnsembleArguments, servers: &[Server]) -> Result<Self, StartError> {
         let interrupted = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
@@ -168,7 +168,7 @@ impl Transport {
             let has = |name: &str| settings.contains(&format!("\n{name} "));
             let known = NEUTRAL_SETTINGS.iter().filter(|(name, _)| has(name));
             transport.overrides.extend(known.map(|(name, value)| format!("-o{name}={value}")));
-            // A user's own shared connection stays in use: it may be the only way past a second factor.
+            // Keep the user's own ControlPath. It may be the only way to log in without a second factor.
             if transport.sockets.is_some() && !has("controlpath") {
                 transport.shared.push(server.clone());
             }
@@ -180,7 +180,7 @@ impl Transport {
         self.interrupted.load(Relaxed)
     }
 
-    /// The script's standard output.
+    /// Runs `prelude.sh` and the job's script on the host of `server`. Returns the script's standard output.
     pub(super) fn run(&self, server: &Server, job: ShellJob<'_>) -> Result<Vec<u8>, Failure> {
         let program =
             if server.ssh.is_none() { self.own_program.display().to_string() } else { String::new() };
@@ -195,13 +195,13 @@ impl Transport {
         let input = io::Cursor::new(format!("{}\n{script}", script.len())).chain(job.input);
 
         let mut command = self.command(server);
-        // In a process group of its own it does not get the terminal's Ctrl-C.
+        // In its own process group, the child does not receive the terminal's Ctrl-C.
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| {
             let fix = if server.ssh.is_some() { " Install OpenSSH's client." } else { "" };
             Failure::Failed(format!("cannot run {}: {error}.{fix}", command.get_program().display()))
         })?;
-        let outcome = self.converse(&mut child, input, self.timeout + job.extra_time, job.must_finish);
+        let outcome = self.communicate(&mut child, input, self.timeout + job.extra_time, job.must_finish);
         if outcome.is_err() {
             let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         }
@@ -211,6 +211,7 @@ impl Transport {
         let start = memchr::memmem::find(&out, marker.as_bytes()).map(|at| at + marker.len());
         match (code, start) {
             (Some(0), Some(start)) => Ok(out[start..].to_vec()),
+            // ssh exits with 255 for its own errors.
             (Some(255) | None, _) if server.ssh.is_some() => {
                 Err(Failure::Unreachable(ssh_reason(server, &message(&err))))
             }
@@ -235,7 +236,7 @@ impl Transport {
         shell
     }
 
-    /// ssh with these flags, up to its destination.
+    /// The ssh command for `server`, with `flags` and without a remote command.
     fn ssh(&self, server: &Server, flags: &[&str]) -> Command {
         let mut ssh = Command::new("ssh");
         if let Some(file) = &self.ssh_config {
@@ -265,7 +266,7 @@ impl Transport {
 
     /// Writes the child's input and collects stdout and stderr until it exits. The timeout restarts whenever the child accepts
     /// input, so a large transfer does not time out while it makes progress.
-    fn converse(
+    fn communicate(
         &self,
         child: &mut Child,
         mut input: impl Read,
@@ -274,14 +275,14 @@ impl Transport {
     ) -> Result<(Vec<u8>, Vec<u8>), Failure> {
         let broken = |error: io::Error| Failure::Failed(format!("cannot talk to it: {error}"));
         let mut stdin = child.stdin.take();
-        let (mut stdout, mut stderr) = (Output::of(child.stdout.take()), Output::of(child.stderr.take()));
+        let (mut stdout, mut stderr) = (Output::new(child.stdout.take()), Output::new(child.stderr.take()));
         stdin
             .iter()
             .try_for_each(|pipe| rustix::io::ioctl_fionbio(pipe, true))
             .map_err(|error| broken(error.into()))?;
         let (mut pending, mut deadline) = (Vec::new(), Instant::now() + limit);
         loop {
-            // Not "until the pipes close": a master connection of ssh keeps them open.
+            // Wait for the exit, because a master connection of ssh keeps the pipes open after it.
             let has_ended = child.try_wait().map_err(broken)?.is_some();
             stdout.read();
             stderr.read();
@@ -338,7 +339,7 @@ struct Output<Pipe> {
 }
 
 impl<Pipe: Read + AsFd> Output<Pipe> {
-    fn of(pipe: Option<Pipe>) -> Self {
+    fn new(pipe: Option<Pipe>) -> Self {
         Self { pipe: pipe.filter(|pipe| rustix::io::ioctl_fionbio(pipe, true).is_ok()), bytes: Vec::new() }
     }
 

@@ -11,20 +11,18 @@ const REMOTE_PORTS: Ports = Ports { client: 2181, quorum: 2888, election: 3888, 
 /// Ports that do not conflict with a standalone server on the default ports.
 const LOCAL_PORTS: Ports = Ports { client: 2191, quorum: 2881, election: 3881, admin: 8081 };
 
-impl ConfigText {
-    /// The settings of the usual installation guide, except for `dataDir` and the members.
-    pub(super) fn template(server: &Server, ports: Option<Ports>) -> Self {
-        let mut text = Self(b"tickTime=2000\ninitLimit=10\nsyncLimit=5\n".to_vec());
-        let ports = ports_of(server, ports);
-        if server.ssh.is_some() {
-            text.set("clientPort", &ports.client.to_string());
-        }
-        text.set("admin.serverPort", &ports.admin.to_string());
-        text
+/// The settings of the usual installation guide, except for `dataDir` and the members.
+pub(super) fn template(server: &Server, ports: Option<Ports>) -> ConfigText {
+    let mut text = ConfigText(b"tickTime=2000\ninitLimit=10\nsyncLimit=5\n".to_vec());
+    let ports = ports_of(server, ports);
+    if server.ssh.is_some() {
+        text.set("clientPort", &ports.client.to_string());
     }
+    text.set("admin.serverPort", &ports.admin.to_string());
+    text
 }
 
-/// The ports of one server of a new ensemble.
+/// The ports of one server of a new ensemble. Server N on this machine adds N - 1 to each.
 pub(super) fn ports_of(server: &Server, chosen: Option<Ports>) -> Ports {
     if server.ssh.is_some() {
         return chosen.unwrap_or(REMOTE_PORTS);
