@@ -1,5 +1,8 @@
-//! The user that runs the server. New volumes belong to root, so a container starts as root, hands them to
-//! that user, and gives up root.
+//! The user that runs the server in a container. New volumes belong to root, so the container starts as root,
+//! changes their owner to that user, and then drops its privileges.
+//!
+//! By default that user is `zookeeper`, as in the official ZooKeeper image. If the data is in the directory
+//! of Bitnami's or Confluent's image, `image_owner` has that image's user and group instead.
 
 use rustix::{
     process::{Gid, Uid, geteuid},
@@ -17,7 +20,7 @@ use zkfast_storage::{DataDirs, lock::await_vacancy};
 pub(super) struct ServerAccount {
     user: u32,
     group: u32,
-    further_groups: Vec<u32>,
+    supplementary_groups: Vec<u32>,
 }
 
 impl ServerAccount {
@@ -26,22 +29,22 @@ impl ServerAccount {
         program: &Path,
         directories: &ServerDirectories,
     ) -> Result<Option<Self>, String> {
-        // The official image runs a script as root if the command has its path.
+        // As in the official image, a script that is called by its path keeps running as root.
         let name =
             if directories.image_owner.is_some() { program.file_name() } else { Some(program.as_os_str()) };
         if !geteuid().is_root() || !name.is_some_and(|name| name == "zkServer.sh" || name == "zkfast") {
             return Ok(None);
         }
         let Some(image_owner) = directories.image_owner else {
-            return Self::of_image().map(Some).ok_or("the user zookeeper does not exist.".to_owned());
+            return Self::zookeeper_user().map(Some).ok_or("the user zookeeper does not exist.".to_owned());
         };
-        // The files keep their owner, so that the other image can use them again.
+        // Run as the owner of existing data, so that the replaced image can use the files again.
         let existing = fs::metadata(directories.data.join("version-2")).ok().filter(|dir| dir.uid() != 0);
         let (user, group) = existing.map_or(image_owner, |dir| (dir.uid(), dir.gid()));
-        Ok(Some(Self { user, group, further_groups: Vec::new() }))
+        Ok(Some(Self { user, group, supplementary_groups: Vec::new() }))
     }
 
-    fn of_image() -> Option<Self> {
+    fn zookeeper_user() -> Option<Self> {
         let numbers = |option| -> Option<Vec<u32>> {
             let output = Command::new("id").args([option, "zookeeper"]).output().ok()?;
             String::from_utf8(output.stdout)
@@ -51,11 +54,11 @@ impl ServerAccount {
                 .collect()
         };
         let groups = numbers("-G")?;
-        Some(Self { user: *numbers("-u")?.first()?, group: *groups.first()?, further_groups: groups })
+        Some(Self { user: *numbers("-u")?.first()?, group: *groups.first()?, supplementary_groups: groups })
     }
 
     /// Makes this user the owner of the server's files, unless Apache still runs on them.
-    pub(super) fn take_files(&self, translation: &Translation, jaas_file: Option<&Path>) {
+    pub(super) fn chown_files(&self, translation: &Translation, jaas_file: Option<&Path>) {
         let ServerDirectories { data, logs, image_owner, .. } = &translation.directories;
         if await_vacancy(DataDirs::new(data, Some(logs)).distinct()).is_err() {
             return;
@@ -72,7 +75,8 @@ impl ServerAccount {
         }
     }
 
-    /// A script that runs as root may start the server later, which must then read the private `file`.
+    /// Makes the server's user the owner of the private `file`. The command may be a script that runs as root
+    /// and starts the server later.
     pub(super) fn give_to_later_server(file: &Path, directories: &ServerDirectories) {
         if let Ok(Some(account)) = Self::for_program(Path::new("zkfast"), directories) {
             // If this fails, that server reports the file.
@@ -80,9 +84,9 @@ impl ServerAccount {
         }
     }
 
-    /// Gives up root. The calls affect one thread, and the entry point has no other.
-    pub(super) fn assume(&self) -> Result<(), String> {
-        let groups: Vec<_> = self.further_groups.iter().copied().map(Gid::from_raw).collect();
+    /// Changes to this user and its groups. The calls affect one thread, and the entry point has no other.
+    pub(super) fn drop_privileges(&self) -> Result<(), String> {
+        let groups: Vec<_> = self.supplementary_groups.iter().copied().map(Gid::from_raw).collect();
         set_thread_groups(&groups)
             .and_then(|()| set_thread_gid(Gid::from_raw(self.group)))
             .and_then(|()| set_thread_uid(Uid::from_raw(self.user)))

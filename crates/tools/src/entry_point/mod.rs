@@ -1,5 +1,6 @@
-//! The entry point of the container image. It carries out the translation of `zkfast_config::container`, and
-//! then becomes the container's command.
+//! The entry point of the container image. `zkfast_host::container` translates the container's environment
+//! variables into zoo.cfg, `myid` and a JAAS file. This module writes those files, drops root, and then
+//! executes the container's command.
 
 mod account;
 mod root_acl;
@@ -18,6 +19,7 @@ use std::{
 };
 use zkfast_config::{Environment, sasl::JAAS_KEY};
 use zkfast_host::container::{self, Translation};
+use zkfast_host::launch::program::this_program;
 use zkfast_host::text::{printable, shell_word};
 use zkfast_storage::private;
 
@@ -70,16 +72,17 @@ fn translate() -> Result<Translation, EntryFailure> {
     Ok(translation.ok_or("ZOO_CONF_DIR and ZOO_DATA_DIR must not be empty.".to_owned())?)
 }
 
+/// Prepares the files, and replaces this process with the command in `words`.
 fn enter(words: &[OsString]) -> Result<Infallible, EntryFailure> {
     let translation = translate()?;
     // Scripts call the entry point without a command to have the files written.
     let program = words.first().map_or(Path::new("true"), Path::new);
-    let may_serve = words
+    let may_start_server = words
         .iter()
         .map(|word| word.to_string_lossy())
         .any(|word| word.contains("zkServer.sh") || word.contains("zkfast"));
     let remarks = &translation.remarks;
-    remarks.notices.iter().filter(|_| may_serve).for_each(|text| print(text));
+    remarks.notices.iter().filter(|_| may_start_server).for_each(|text| print(text));
     remarks.warnings.iter().for_each(|text| warn(text));
     if let Some((last, others)) = remarks.refusals.split_last() {
         others.iter().for_each(|text| print(text));
@@ -97,12 +100,13 @@ fn enter(words: &[OsString]) -> Result<Infallible, EntryFailure> {
     if let Some(marker) = marker.as_deref().filter(|_| directories.is_empty) {
         write_if_missing(marker, "", PUBLIC_MODE)?;
     }
-    if may_serve && marker.is_some_and(|marker| marker.exists()) {
-        root_acl::start().map_err(|error| format!("cannot start the process that restricts /: {error}"))?;
+    if may_start_server && marker.is_some_and(|marker| marker.exists()) {
+        let spawned = this_program().arg(root_acl::ARGUMENT).spawn();
+        spawned.map_err(|error| format!("cannot start the process that restricts /: {error}"))?;
     }
     if let Some(account) = ServerAccount::for_program(program, directories)? {
-        account.take_files(&translation, jaas_file.as_deref());
-        account.assume()?;
+        account.chown_files(&translation, jaas_file.as_deref());
+        account.drop_privileges()?;
     }
     if let Some(created) = write_if_missing(&translation.file, &translation.zoo_cfg(), private::FILE_MODE)? {
         ServerAccount::give_to_later_server(&created, directories);
@@ -128,8 +132,7 @@ fn variables(translation: &Translation) -> Vec<(&'static str, OsString)> {
     variables
 }
 
-/// Brings the JAAS file up to date, so that a changed password takes effect. Returns the file, unless it is
-/// the user's.
+/// Rewrites the JAAS file if a password has changed. Returns its path, unless the user has mounted it.
 fn write_logins(translation: &Translation) -> Result<Option<PathBuf>, String> {
     let Translation { logins, jaas_file, is_jaas_file_mounted, .. } = translation;
     if logins.jaas.is_empty() {
@@ -149,8 +152,8 @@ fn write_logins(translation: &Translation) -> Result<Option<PathBuf>, String> {
     Ok(Some(jaas_file.clone()))
 }
 
-/// Replaces nothing. As with a shell's redirection, a dangling link gets its target created. Returns the file
-/// if it is new.
+/// Creates the file unless it exists, and returns its path if it is new. As with a shell's redirection, a
+/// dangling link gets its target created.
 fn write_if_missing(path: &Path, text: &str, mode: u32) -> Result<Option<PathBuf>, String> {
     let follow = |link: &PathBuf| Some(link.with_file_name(fs::read_link(link).ok()?));
     let target = iter::successors(Some(path.to_owned()), follow).take(LINKS_MAX).last().unwrap_or_default();
@@ -161,8 +164,7 @@ fn write_if_missing(path: &Path, text: &str, mode: u32) -> Result<Option<PathBuf
     }
 }
 
-/// Writes a file whole or not at all, because the next start would keep half a file. The umask applies to
-/// `mode`.
+/// Writes a file atomically, because the next start would keep a partial one. The umask applies to `mode`.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), String> {
     let attempt = || -> io::Result<()> {
         let mut builder = tempfile::Builder::new();

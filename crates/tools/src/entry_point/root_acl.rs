@@ -1,9 +1,9 @@
-//! As Bitnami's image does, server 1 of a new ensemble restricts the root znode to `ZOO_SERVER_USERS`. A
-//! process beside the server does that, as soon as the ensemble has formed.
+//! Restricts the ACL of the root znode to `ZOO_SERVER_USERS`, as Bitnami's image does. In a new ensemble, the
+//! entry point of server 1 starts a background process, which sets the ACL as soon as there is a quorum.
 
 use std::{
     error::Error,
-    fs, io,
+    fs,
     net::Ipv4Addr,
     path::PathBuf,
     thread,
@@ -11,15 +11,11 @@ use std::{
 };
 use zkfast_client::{Client, ClientOptions};
 use zkfast_config::Config;
-use zkfast_host::container::Translation;
-use zkfast_host::{
-    installation::scripts,
-    launch::{address, program::this_program},
-};
+use zkfast_host::{container::Translation, installation::scripts, launch::address};
 use zkfast_sasl::{Audience, Initiator, Jaas, Section};
 use zkfast_wire::{Acl, ErrorCode, Id, Perms};
 
-/// The argument that starts the process.
+/// The first argument of that background process.
 pub(super) const ARGUMENT: &str = "--restrict-root";
 
 const PATHS: [&str; 3] = ["/", "/zookeeper", "/zookeeper/quota"];
@@ -27,15 +23,11 @@ const PATHS: [&str; 3] = ["/", "/zookeeper", "/zookeeper/quota"];
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The file that exists until the ACL is set, so that it survives an interrupted first start. `None` if this
-/// server sets no ACL.
+/// The path of a file that exists until the ACL is set, so that an interrupted first start is completed by
+/// the next one. `None` if this server sets no ACL.
 pub(super) fn marker(translation: &Translation) -> Option<PathBuf> {
     let is_responsible = translation.is_first_server && !translation.logins.users.is_empty();
     is_responsible.then(|| translation.directories.data.join("restrict-root"))
-}
-
-pub(super) fn start() -> io::Result<()> {
-    this_program().arg(ARGUMENT).spawn().map(drop)
 }
 
 /// Tries until the ACL is set, or the server has ended.
@@ -43,8 +35,9 @@ pub(super) fn restrict(translation: &Translation, warn: fn(&str)) -> Result<(), 
     let Some(marker) = marker(translation) else { return Ok(()) };
     let server = rustix::process::getppid();
     let mut warned_at = Instant::now();
-    // The server may read the user's own JAAS file, which need not have the password from the variables. The
-    // open znodes need no login, unless the server requires one of all clients.
+    // Try with the first user's login, and then without one. The login may fail, because the server may use a
+    // mounted JAAS file with other passwords. The znodes are still open, so no login is needed unless the
+    // server requires one of all clients.
     let attempt = || -> Result<(), Box<dyn Error>> {
         let cfg = Config::load(&translation.file, &scripts::server_flags(&translation.file), None)?;
         let owners = owners(&cfg, &translation.logins.users);
@@ -56,6 +49,7 @@ pub(super) fn restrict(translation: &Translation, warn: fn(&str)) -> Result<(), 
         Ok(())
     };
     while let Err(error) = attempt() {
+        // The server is this process's parent.
         if rustix::process::getppid() != server {
             return Ok(());
         }
@@ -79,17 +73,15 @@ fn set_acls(mut client: Client, owners: &[String]) -> Result<(), Box<dyn Error>>
     let entry =
         |user: &String| Acl { perms: Perms::ALL, id: Id { scheme: "sasl".into(), id: user.clone().into() } };
     let acl: Vec<_> = owners.iter().map(entry).collect();
-    for path in PATHS {
-        // Version 0: a server that has lost its volume must not overwrite an ACL that was set later.
-        if let Err(error) = client.set_acl(path, &acl, 0)
-            && !matches!(error.code(), Some(ErrorCode::BAD_VERSION | ErrorCode::NO_AUTH))
-        {
-            client.close();
-            return Err(error.into());
+    // Version 0: a server that has lost its volume must not overwrite an ACL that was set later.
+    let outcome = PATHS.into_iter().try_for_each(|path| match client.set_acl(path, &acl, 0) {
+        Err(error) if !matches!(error.code(), Some(ErrorCode::BAD_VERSION | ErrorCode::NO_AUTH)) => {
+            Err(error)
         }
-    }
+        _ => Ok(()),
+    });
     client.close();
-    Ok(())
+    Ok(outcome?)
 }
 
 fn first_login(translation: &Translation) -> Result<Initiator, Box<dyn Error>> {
@@ -103,7 +95,7 @@ fn connect(cfg: &Config, login: Option<Initiator>) -> Result<Client, Box<dyn Err
     if server.ip().is_unspecified() {
         server.set_ip(Ipv4Addr::LOCALHOST.into());
     }
-    // The client would pause for up to 1 s after a refused connection.
+    // Fail fast while the port is closed: the client would pause for up to 1 s after a refused connection.
     std::net::TcpStream::connect(server)?;
     Ok(Client::connect(
         server.to_string().parse()?,

@@ -10,7 +10,6 @@ The command finds its fencing token in ZKFAST_LOCK_TOKEN, and the path of its zn
 The exit code is the command's, or: 123 the lock was lost, 124 the lock stayed busy, 125 another failure,
 126 the command cannot be run, 127 the command was not found, 128+N signal N.";
 
-/// The arguments of `zkfast lock`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct LockArguments {

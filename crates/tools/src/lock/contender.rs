@@ -1,7 +1,8 @@
 //! The guard's second thread: queues for the lock, confirms it periodically and releases it.
 //!
-//! This thread may block on the network or on DNS for any time. It only reports; the guard enforces
-//! deadlines.
+//! This thread may block on the network or on DNS for any time. So it only sends reports, and the guard's
+//! main thread enforces the deadlines. `mod.rs` describes the guard. `deadline.rs` defines a *round*, and how
+//! it proves that the session is alive.
 
 use super::{
     arguments::LockArguments,
@@ -26,7 +27,6 @@ use zkfast_config::StartError;
 
 /// How soon an idle thread notices that it must release the lock.
 const RELEASE_POLL: Duration = Duration::from_millis(50);
-/// The pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Which lock to acquire, and how to reach it.
@@ -105,14 +105,14 @@ pub(super) fn run(request: &LockRequest, link: &GuardLink) {
     contender.close();
 }
 
-/// One session.
+/// One ZooKeeper session that waits for the lock or holds it.
 struct LockContender<'a> {
     request: &'a LockRequest,
     link: &'a GuardLink,
     client: Client,
     is_logged_in: bool,
     touches: TouchLog,
-    /// The handshake of the connection that `touches` describes.
+    /// The time of the handshake of the connection that `touches` describes. It identifies that connection.
     connection: Option<Instant>,
 }
 
@@ -126,7 +126,7 @@ impl<'a> LockContender<'a> {
     fn acquire(&mut self) -> Option<LockNews> {
         let began = Instant::now();
         let timeout = self.request.timeout.unwrap_or(Duration::MAX);
-        // A mistyped address must not block a script forever.
+        // Limit the retries until the first connection. A mistyped address must not block a script forever.
         let mut retry_limit = self.request.timeout.unwrap_or(self.request.session_timeout);
         let mut has_warned = false;
         while !self.link.is_released() {
@@ -171,7 +171,8 @@ impl<'a> LockContender<'a> {
             && error.code().is_none_or(|code| transient.contains(&code))
     }
 
-    /// Starts from the list of children, so it can be repeated after any failure. `Busy` leaves a watch.
+    /// One attempt to acquire the lock. It starts by listing the children, so it can be repeated after any
+    /// failure. If it returns `Busy`, a watch is set on the znode that blocks it.
     fn try_acquire(&mut self) -> Result<LockNews, ClientError> {
         let parent = self.request.path.as_str();
         loop {
@@ -181,7 +182,8 @@ impl<'a> LockContender<'a> {
                         let chroot = &self.request.servers.chroot;
                         return Ok(LockNews::Failed(format!("the chroot {chroot} does not exist")));
                     }
-                    // No container: kazoo creates a lock's znode only once, and fails if it disappears later.
+                    // Create a persistent znode and no container: kazoo creates a lock's znode only once, and
+                    // fails if it disappears later.
                     match inherited_acl::create(&mut self.client, parent, Some(b"")) {
                         Ok(()) => continue,
                         Err(InheritError::Request(error, _)) => return Err(error),
@@ -198,7 +200,7 @@ impl<'a> LockContender<'a> {
                     // The next contender needs READ to watch the znode, whichever identity it has.
                     match self.client.create(&node, owner, &[Acl::READ_ONLY], CreateMode::EphemeralSequential)
                     {
-                        // The path is valid, because its parent was listed.
+                        // The parent's path is valid, so only the sequence number can be the cause.
                         Err(ClientError::Refused(ErrorCode::BAD_ARGUMENTS)) => return Ok(counter_overflow()),
                         created => _ = created?,
                     }
@@ -225,7 +227,8 @@ impl<'a> LockContender<'a> {
         }
     }
 
-    /// The parent and the name of a contender whose recipe does not queue with ours, whenever it has arrived.
+    /// Finds a contender whose lock recipe ignores our place in the queue, so that it may hold the lock even
+    /// with a newer znode. Returns its parent and its name.
     fn find_rival(&mut self, children: &[String]) -> Result<Option<(String, String)>, ClientError> {
         let parent = self.request.path.as_str();
         for name in children.iter().filter(|name| queue::may_overtake(name)) {
@@ -239,7 +242,7 @@ impl<'a> LockContender<'a> {
         if !children.iter().any(|name| name == leases) {
             return Ok(None);
         }
-        // In this order, a contender that moves from the first to the second is seen.
+        // List `locks` before `leases`, so that a contender that moves from one to the other is not missed.
         for folder in queue::SEMAPHORE_FOLDERS.map(|folder| path::child(parent, folder)) {
             let names = match self.client.children(&folder, false) {
                 Err(ClientError::Refused(ErrorCode::NO_NODE)) => continue,
@@ -268,6 +271,7 @@ impl<'a> LockContender<'a> {
         }
     }
 
+    /// Confirms the lock in each round, until the guard releases it or it is lost.
     fn hold(&mut self, lock: &HeldLock) {
         let mut outcome = Ok(lock.tenure);
         let cause = loop {
@@ -292,7 +296,7 @@ impl<'a> LockContender<'a> {
         self.link.send(LockNews::Failed(cause));
     }
 
-    /// Commits a transaction that changes nothing and fires no watch.
+    /// Confirms the lock by committing a multi that changes nothing and fires no watch.
     fn confirm(&mut self, node: &str) -> Result<Tenure, ClientError> {
         self.round(|client| Ok(client.multi(MultiWrite::new().check(node, -1))?))?;
         Ok(self.touches.committed())
@@ -323,7 +327,7 @@ impl<'a> LockContender<'a> {
             // A handshake from before this call proves nothing: the machine may have been suspended since.
             let sent_at = handshake.checked_duration_since(began).map(|delay| began_at + delay);
             self.touches.connected(sent_at.unwrap_or_default(), timeout);
-            // Leaves time to skip two silent servers before the command must end.
+            // These timeouts leave time to skip two unresponsive servers before the command must end.
             self.client.set_timeouts(timeout / 8, timeout / 6);
         }
         if let Some(digest) = self.request.digest.as_ref().filter(|_| !self.is_logged_in) {

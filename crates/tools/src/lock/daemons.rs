@@ -1,7 +1,9 @@
-//! Tells a daemon, such as gpg-agent, from the command's work. A daemon neither keeps the lock nor is killed.
+//! Distinguishes a daemon that the locked command has started, such as gpg-agent, from the command's other
+//! processes. A daemon does not keep the lock held, and is not killed when the lock is lost.
 //!
-//! flock(1) looks only at its descriptor, which Python, Java and sudo close in every child. Here a daemon
-//! must also have lost its parent, left the command's session, and closed the command's standard streams.
+//! flock(1) holds its lock while any process has its descriptor open, but Python, Java and sudo close that in
+//! every child. So here a daemon must also have lost its parent, left the command's process session
+//! (setsid(2)), and closed the command's standard streams.
 
 use nix::{errno::Errno, unistd};
 use rustix::{
@@ -16,7 +18,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A pipe that the command inherits in place of flock's file. It works where `/proc` shows no descriptors.
+/// The *marker*: a pipe that the command inherits in place of flock's file. Polling it shows whether any
+/// process still has it open, even where `/proc` hides descriptors.
 pub(super) struct MarkerPipe {
     inherited: PipeReader,
     kept: PipeWriter,
@@ -31,14 +34,14 @@ impl MarkerPipe {
     }
 }
 
-/// What the processes of one command have in common.
+/// The files and sessions that the processes of one command share. A daemon shares none of them.
 pub(super) struct DaemonRule {
     marker: PipeWriter,
     /// The marker and the standard streams, as `/proc` names them. A `stat` could hang on a network mount.
     files: Vec<PathBuf>,
     /// The session in which the command starts, and the one that it would lead after `setsid`.
     sessions: [Option<i32>; 2],
-    /// The sessions of the daemons, once their list is closed.
+    /// The sessions of the daemons, once [`Self::freeze_daemons`] has been called.
     spared: Option<Vec<i32>>,
 }
 
@@ -63,15 +66,15 @@ impl DaemonRule {
         !ends[0].revents().contains(PollFlags::ERR)
     }
 
-    /// `family` is a child of this process, followed by its descendants.
+    /// Whether `family` is a daemon. It lists a child of this process, followed by that child's descendants.
     pub(super) fn is_daemon(&self, family: &[Pid]) -> bool {
         let Some(Ok(own)) = family.first().copied().map(session) else { return false };
         self.spared.as_ref().is_none_or(|spared| spared.contains(&own))
-            && family.iter().all(|pid| self.has_left_session(*pid) && !self.shows_shared_file(*pid))
+            && family.iter().all(|pid| self.has_left_session(*pid) && !self.has_shared_file(*pid))
     }
 
-    /// From now on, only `daemons` are daemons. A worker must not become one because its parent is killed.
-    pub(super) fn close_list(&mut self, daemons: &[Pid]) {
+    /// Fixes the set of daemons. Otherwise a worker could become a daemon when its parent is killed.
+    pub(super) fn freeze_daemons(&mut self, daemons: &[Pid]) {
         self.spared.get_or_insert_with(|| daemons.iter().filter_map(|pid| session(*pid).ok()).collect());
     }
 
@@ -82,13 +85,14 @@ impl DaemonRule {
         }
     }
 
-    /// Agents that hold keys forbid this look at their descriptors. Then only the marker counts.
-    fn shows_shared_file(&self, pid: Pid) -> bool {
+    /// Whether `pid` has one of the command's files open. Agents that hold keys hide their descriptors; for
+    /// them only the poll of the marker counts.
+    fn has_shared_file(&self, pid: Pid) -> bool {
         open_files(pid).any(|file| self.files.contains(&file))
     }
 }
 
-/// The rule for a child of `guard`, as far as the process that has started the guard can apply it.
+/// An approximation of [`DaemonRule`] for the parent process of `guard`, which does not have the marker.
 pub(super) fn looks_like_daemon(child: Pid, guard: Pid) -> bool {
     let shared = Vec::from_iter(open_files(guard).filter(|file| file != Path::new("/dev/null")));
     session(child) != session(rustix::process::getpid())

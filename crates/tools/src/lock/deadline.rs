@@ -1,4 +1,5 @@
-//! Until when a session with timeout T cannot expire, on zkfast and on Apache.
+//! Computes the time until which a session with timeout T cannot expire, on zkfast and on Apache. `zkfast
+//! lock` ends its command before that time.
 //!
 //! A leader expires a session no earlier than T after its last touch, or after the leader's own start. A
 //! reply alone proves no touch. Apache's cut-off followers answer pings, and its cut-off leaders answer
@@ -22,7 +23,7 @@ pub(super) fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
-/// The session lives at least for `timeout` after `touched_at`, which is a time of [`now`].
+/// A guarantee that the session lives at least for `timeout` after `touched_at`, which is a time of [`now`].
 #[derive(Clone, Copy)]
 pub(super) struct Tenure {
     touched_at: Duration,
@@ -35,21 +36,24 @@ impl Tenure {
         now() < self.touched_at + self.timeout / 2
     }
 
-    /// In good health the touch is at most 3/8 T old, so the command outlasts 0.4 T without a commit.
+    /// When the command gets SIGTERM. The proven touch is normally at most 3/8 T old, so the command survives
+    /// 0.4 T without a commit.
     pub(super) fn terminate_at(self) -> Duration {
         self.touched_at + self.timeout * 8 / 10
     }
 
-    /// The last T/10 is for scheduling delays, the exit of the processes, and clocks of different speeds.
+    /// When the command gets SIGKILL. The last T/10 allows for scheduling delays, the exit of the processes,
+    /// and clock drift.
     pub(super) fn kill_at(self) -> Duration {
         self.touched_at + self.timeout * 9 / 10
     }
 }
 
-/// The touches of one session.
+#[derive(Default)]
 pub(super) struct TouchLog {
     /// The shortest timeout that any server has granted.
     timeout: Duration,
+    /// The newest touch that a commit has proven.
     proven: Duration,
     /// The newest touch that the next commit on this connection proves.
     reported: Duration,
@@ -59,12 +63,7 @@ pub(super) struct TouchLog {
 
 impl TouchLog {
     pub(super) fn new() -> Self {
-        Self {
-            timeout: Duration::MAX,
-            proven: Duration::ZERO,
-            reported: Duration::ZERO,
-            rounds: VecDeque::new(),
-        }
+        Self { timeout: Duration::MAX, ..Self::default() }
     }
 
     /// The pause between two rounds.
@@ -87,7 +86,7 @@ impl TouchLog {
         self.rounds.push_back(round);
     }
 
-    /// The last round has ended with a committed write.
+    /// Call this when the last round has ended with a committed write.
     pub(super) fn committed(&mut self) -> Tenure {
         self.proven = self.proven.max(self.reported);
         Tenure { touched_at: self.proven, timeout: self.timeout }

@@ -1,4 +1,5 @@
-//! Finds and signals the processes below this one, also those that have lost their parent.
+//! Finds and signals the descendants of this process, including orphans. They are either daemons
+//! (`daemons.rs`), which are spared, or the command's *work*.
 //!
 //! With `hidepid`, `/proc` omits even a user's own process if it has a file capability or forbids tracing.
 //! `waitid` still tells whether a PID is a child of ours, so such children are found by trying PIDs. A hidden
@@ -16,15 +17,14 @@ use rustix::{
 use std::{fs, io, path::Path, time::Duration};
 use zkfast_procfs::Mount;
 
-/// The processes of the command.
 pub(super) struct Descendants {
     /// Children from before an exec, such as the `tee` of a shell's redirection. They are not the command's.
     inherited: Vec<Pid>,
     /// The children that the last search has found.
     known: Vec<Pid>,
-    /// Only if `/proc` may hide processes.
+    /// The PIDs to try. Set only if `/proc` may hide processes.
     recent: Option<RecentPids>,
-    /// Without a rule, every process is work.
+    /// `None` until the command has started, and in the front process. Every process then counts as work.
     rule: Option<DaemonRule>,
 }
 
@@ -70,7 +70,7 @@ impl Descendants {
         }
     }
 
-    /// Keeps the search for hidden processes short. Returns how soon to call again.
+    /// Updates the recent PIDs, to keep the search for hidden processes short. Returns when to call again.
     pub(super) fn track(&mut self) -> Duration {
         let Some(recent) = &mut self.recent else { return Duration::MAX };
         recent.update();
@@ -88,11 +88,11 @@ impl Descendants {
         survey.work.is_empty() && !survey.daemons.is_empty()
     }
 
-    /// Call this before the command is terminated by another way than [`Self::signal`].
-    pub(super) fn close_list_of_daemons(&mut self) {
+    /// Fixes the set of daemons. Call this before terminating the command without [`Self::signal`].
+    pub(super) fn freeze_daemons(&mut self) {
         let survey = self.survey();
         if let Some(rule) = &mut self.rule {
-            rule.close_list(&survey.daemons);
+            rule.freeze_daemons(&survey.daemons);
         }
     }
 
@@ -100,7 +100,7 @@ impl Descendants {
     pub(super) fn signal(&mut self, signal: Signal) -> SignalCounts {
         let survey = self.survey();
         if let Some(rule) = self.rule.as_mut().filter(|_| signal == Signal::TERM || signal == Signal::KILL) {
-            rule.close_list(&survey.daemons);
+            rule.freeze_daemons(&survey.daemons);
         }
         let mut counts = SignalCounts::default();
         for pid in survey.work {
@@ -111,7 +111,7 @@ impl Descendants {
         counts
     }
 
-    /// A child that ends meanwhile stays a zombie, so work cannot slip through by forking.
+    /// Lists the descendants. A child that exits meanwhile stays a zombie, so work cannot escape by forking.
     fn survey(&mut self) -> Survey {
         let mut survey = Survey::default();
         if !can_wait_for(WaitId::All) {
@@ -143,7 +143,8 @@ impl Descendants {
             }
         }
         self.known = own;
-        // One of them may have the marker and not show it. Otherwise its holder has just lost its parent.
+        // The marker pipe is open, but no work was found. If a daemon hides its descriptors, it may have the
+        // marker, so all count as work. Otherwise the marker's holder has just lost its parent.
         if survey.work.is_empty()
             && self.rule.as_ref().is_some_and(DaemonRule::is_marker_open)
             && survey.daemons.iter().copied().any(hides_descriptors)
@@ -164,7 +165,7 @@ fn is_child(pid: Pid) -> bool {
     can_wait_for(WaitId::Pid(pid))
 }
 
-/// Neither waits nor reaps.
+/// Whether `id` matches a child of this process. The call neither blocks nor reaps.
 fn can_wait_for(id: WaitId<'_>) -> bool {
     process::waitid(id, WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT).is_ok()
 }

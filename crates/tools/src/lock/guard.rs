@@ -1,4 +1,5 @@
-//! The guard's main thread: starts the command, and ends all its processes before the lock can pass on.
+//! The main thread of the *guard*, the process of `zkfast lock` that owns the session (see `mod.rs`). It
+//! starts the command, and ends all its processes before the lock can pass to another client.
 //!
 //! While any of those processes runs, this thread blocks neither on the network nor on stderr.
 
@@ -24,14 +25,14 @@ use zkfast_host::launch::program::this_program;
 /// The name in `ps`. It lacks "zkfast", so that killing by that name leaves the guard to clean up.
 pub(super) const NAME: &str = "lock-guard";
 
-/// The longest wait between two looks at the clock. The timeout of `poll` stops during a suspend.
+/// The longest time between two reads of the clock. The timeout of `poll` stops during a suspend.
 const CLOCK_POLL: Duration = Duration::from_millis(250);
 /// From the command's exit to the message that its remaining processes still hold the lock.
 const LEFTOVER_NOTICE: Duration = Duration::from_secs(5);
 /// How long closing the session may take. After that, the session is left to expire.
 const RELEASE_LIMIT: Duration = Duration::from_secs(5);
 
-/// Returns the exit code.
+/// Returns the exit code. `front` is the PID of the parent, the process that the user has started.
 pub(super) fn run(arguments: &LockArguments, request: LockRequest, front: i32) -> io::Result<u8> {
     rustix::thread::set_name(&CString::new(NAME)?)?;
     let marker = MarkerPipe::open()?;
@@ -62,7 +63,7 @@ struct CommandGuard<'a> {
 }
 
 impl CommandGuard<'_> {
-    /// An error is the exit code.
+    /// Waits until the lock is held. An error is the exit code.
     fn await_lock(&self) -> Result<HeldLock, u8> {
         let LockArguments { path, conflict_exit_code, .. } = self.arguments;
         while processes::is_child_of(self.front) {
@@ -95,7 +96,8 @@ impl CommandGuard<'_> {
         command.env("ZKFAST_LOCK_NODE", &lock.node);
         let command = Pid::from_child(&command.spawn()?);
         self.descendants.follow(command, DaemonRule::new(marker, command));
-        // Ctrl-Z and a SIGKILL of the job must miss the guard. This fails only in the leader of a group.
+        // Leave the job, so that neither Ctrl-Z nor a SIGKILL of the job reaches the guard. This fails only
+        // in the leader of a process group.
         let _ = setsid();
         // The job may have received these before the command existed.
         for received in self.inbox.wait(Duration::ZERO) {
@@ -106,7 +108,8 @@ impl CommandGuard<'_> {
 
     /// Returns the exit code once no process of the command is left, except for daemons.
     fn supervise(&mut self, command: Pid, mut tenure: Tenure) -> u8 {
-        let mut ending = CommandEnding::new();
+        let mut ending =
+            CommandEnding { terminate_at: Duration::MAX, kill_at: Duration::MAX, ..Default::default() };
         let mut code = None;
         let mut loss = None;
         let mut was_terminated = false;
@@ -143,7 +146,7 @@ impl CommandGuard<'_> {
                 break;
             }
             if notice_at.take_if(|at| now() >= *at).is_some() {
-                report_aside("the command has exited. The lock is held until its background processes end.");
+                spawn_report("the command has exited. The lock is held until its background processes end.");
             }
             let mut wake_at = ending.send_due_signals(&mut self.descendants);
             if loss.is_none() {
@@ -152,12 +155,12 @@ impl CommandGuard<'_> {
             let pause = self.descendants.track().min(CLOCK_POLL);
             for received in self.inbox.wait(wake_at.saturating_sub(now()).min(pause)) {
                 match code {
-                    // A signal to all processes of a service has reached the command too.
+                    // Any other sender has signalled all processes of the service, and so the command.
                     _ if received.sender != self.front => {}
                     None => {
                         if received.signal == Signal::TERM && !was_terminated {
                             was_terminated = true;
-                            self.descendants.close_list_of_daemons();
+                            self.descendants.freeze_daemons();
                         }
                         let _ = kill_process(command, received.signal);
                     }
@@ -176,11 +179,12 @@ impl CommandGuard<'_> {
 }
 
 /// Prints from another thread, because stderr may block.
-fn report_aside(message: &'static str) {
+fn spawn_report(message: &'static str) {
     let _ = thread::Builder::new().spawn(move || report(message));
 }
 
 /// When the command's processes get SIGTERM and SIGKILL. Neither is ever postponed.
+#[derive(Default)]
 struct CommandEnding {
     terminate_at: Duration,
     kill_at: Duration,
@@ -189,23 +193,19 @@ struct CommandEnding {
 }
 
 impl CommandEnding {
-    fn new() -> Self {
-        Self { terminate_at: Duration::MAX, kill_at: Duration::MAX, has_terminated: false, has_warned: false }
-    }
-
     fn no_later_than(&mut self, terminate_at: Duration, kill_at: Duration) {
         self.terminate_at = self.terminate_at.min(terminate_at);
         self.kill_at = self.kill_at.min(kill_at);
     }
 
-    /// Returns when to call again.
+    /// Sends the signals whose time has come. Returns when to call again.
     fn send_due_signals(&mut self, descendants: &mut Descendants) -> Duration {
         if now() >= self.kill_at {
             if descendants.signal(Signal::KILL).denied > 0 && !self.has_warned {
                 self.has_warned = true;
                 let warning = "cannot kill a process of the command, because it belongs to another user. \
                                End it yourself: it may be running without the lock.";
-                report_aside(warning);
+                spawn_report(warning);
             }
             return now() + KILL_INTERVAL;
         }

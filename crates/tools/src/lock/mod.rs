@@ -39,7 +39,8 @@ use witness::SignalWitness;
 use zkfast_config::StartError;
 use zkfast_host::launch::program::this_program;
 
-/// Runs whichever of the processes this is. An error is one in the connection options.
+/// Runs the front, the guard, the witness or the command, as the hidden options select. Only invalid
+/// connection options return an error.
 pub(crate) fn run(arguments: &LockArguments) -> Result<ExitCode, StartError> {
     let outcome = match (arguments.command_of, arguments.guard_of) {
         (Some(guard), _) => become_command(arguments, guard),
@@ -68,7 +69,7 @@ fn run_front() -> io::Result<u8> {
                 signals.push(received.signal);
             }
             if witness.has_received(received.signal) {
-                // Our own group has the signal already.
+                // The whole job was signalled, so only children in other process groups lack the signal.
                 processes::signal_children_in_other_groups(guard, received.signal);
             } else {
                 let _ = kill_process(guard, received.signal);
@@ -92,8 +93,8 @@ fn run_front() -> io::Result<u8> {
     }
     let code = outcome::of_status(status);
     if let Some(signal) = signals.into_iter().find(|signal| code == outcome::of_signal(signal.as_raw())) {
-        // A shell leaves its loop after Ctrl-C, and systemd counts a stop as clean, only if their child has
-        // died of the signal. A core dump of this process would only be noise.
+        // The command has died of a forwarded signal, so die of it too. Only then does a shell leave its loop
+        // after Ctrl-C, and systemd count a stop as clean. A core dump of this process would be useless.
         set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
         SigSet::empty().thread_set_mask()?;
         kill_process(rustix::process::getpid(), signal)?;
@@ -101,7 +102,8 @@ fn run_front() -> io::Result<u8> {
     Ok(code)
 }
 
-/// Does the work between fork and exec, which would need `unsafe` in the guard. Returns only on a failure.
+/// Sets the parent death signal and the signal mask, and executes the command. In the guard, doing that
+/// between fork and exec would need `unsafe`. Returns only on a failure.
 fn become_command(arguments: &LockArguments, guard: i32) -> io::Result<u8> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
     if !processes::is_child_of(guard) {

@@ -1,4 +1,4 @@
-//! Receives signals, lists the processes, and reaps children.
+//! Receives signals through a signalfd, and lists and reaps child processes, for `zkfast lock`.
 
 use super::daemons::looks_like_daemon;
 use crate::ignored_signals::IgnoredSignals;
@@ -27,7 +27,7 @@ pub(super) struct ReceivedSignal {
     pub(super) sender: i32,
 }
 
-/// The signals that are passed on, and SIGCHLD, which only ends a wait.
+/// Receives the signals that are forwarded to the command. SIGCHLD only ends a [`Self::wait`].
 pub(super) struct SignalInbox(SignalFd);
 
 impl SignalInbox {
@@ -60,7 +60,8 @@ impl SignalInbox {
     }
 }
 
-/// Signals the children of `parent` that have left our group, as timeout(1) does. Daemons are spared.
+/// Signals the children of `parent` that have left our process group, except daemons. timeout(1) is an
+/// example of a program that leaves it.
 pub(super) fn signal_children_in_other_groups(parent: Pid, signal: Signal) {
     for child in children_by_parent().remove(&parent).unwrap_or_default() {
         let id = Some(unistd::Pid::from_raw(child.as_raw_pid()));

@@ -2,14 +2,18 @@
 
 use zkfast_client::SessionId;
 
-/// The text in front of the sequence number: Curator's and ours, that of kazoo's write and read locks, and
-/// that of the shared locks in Apache's "Recipes and Solutions".
+/// The text in front of the sequence number, in the lock recipes that share our queue: Curator's and ours,
+/// kazoo's write and read locks, and the shared locks of Apache's "Recipes and Solutions".
 const MARKERS: [&str; 5] = ["lock-", "__lock__", "__rlock__", "write-", "read-"];
-/// The same for Curator's `InterProcessReadWriteLock` and `LeaderLatch`, which sort our znodes behind theirs.
+/// The text in front of the sequence number in Curator's `InterProcessReadWriteLock` and `LeaderLatch`. They
+/// sort our znodes after theirs, whatever the numbers.
 const OVERTAKING_MARKERS: [&str; 3] = ["__WRIT__", "__READ__", "latch-"];
 
 /// The child under which Curator's semaphores queue, and the one under which they then hold a lease.
 pub(super) const SEMAPHORE_FOLDERS: [&str; 2] = ["locks", "leases"];
+
+/// A server pads a sequence number to this length.
+const SEQUENCE_DIGITS: usize = 10;
 
 /// Where a session is in the queue.
 #[derive(PartialEq, Eq, Debug)]
@@ -30,7 +34,7 @@ pub(super) fn prefix(session: SessionId) -> String {
 }
 
 fn number(digits: &str) -> Option<i32> {
-    digits.parse().ok().filter(|_| digits.len() >= 10)
+    digits.parse().ok().filter(|_| digits.len() >= SEQUENCE_DIGITS)
 }
 
 fn number_after(markers: &[&str], name: &str) -> Option<i32> {
@@ -90,7 +94,7 @@ mod tests {
         }
     }
 
-    /// Danger: a contender that waits for us is taken for one that does not, and both wait forever.
+    /// Danger: if we waited for a contender that queues behind us, both would wait forever.
     #[test]
     fn only_recipes_outside_the_queue_may_overtake() {
         for name in ["_c_1-__WRIT__0000000001", "_c_1-__READ__0000000001", "_c_1-latch-0000000001"] {

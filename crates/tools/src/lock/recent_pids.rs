@@ -1,7 +1,8 @@
-//! Lists the processes that have started since some moment, without `/proc`.
+//! Lists the processes that have started since a given one, for hosts where `/proc` hides processes.
 //!
-//! Trying all 4 million PIDs takes seconds, which the guard does not have when it must end a command. The
-//! kernel assigns PIDs in a circle, so it is enough to try the new ones regularly and keep those that exist.
+//! Trying all 4 million PIDs takes seconds, which is too long when `zkfast lock` must end its command. The
+//! kernel assigns PIDs in rising order and wraps around. So it is enough to try the new PIDs regularly, and
+//! to keep those that exist.
 
 use super::deadline::now;
 use rustix::{
@@ -15,10 +16,10 @@ pub(super) const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// The kernel's `PID_MAX_LIMIT`.
 const PID_LIMIT: i32 = 1 << 22;
 
-/// The PIDs from a first one on, of any user.
+/// The processes of any user that have started since a given one.
 pub(super) struct RecentPids {
     alive: HashSet<Pid>,
-    /// Where the last two updates have ended, the older one first.
+    /// The next unused PID at each of the last two updates, the older one first.
     marks: [i32; 2],
     updated_at: Duration,
 }
@@ -41,7 +42,7 @@ impl RecentPids {
         self.updated_at = now();
     }
 
-    /// Includes duplicates, and PIDs that are not in use.
+    /// The PIDs to try. They include duplicates, and PIDs that are not in use.
     pub(super) fn candidates(&self) -> impl Iterator<Item = Pid> {
         let start = self.marks[0];
         self.alive.iter().copied().chain(between(start, next_pid().unwrap_or(start)))
@@ -52,7 +53,7 @@ pub(super) fn all_pids() -> impl Iterator<Item = Pid> {
     between(1, 1)
 }
 
-/// Excludes `end`. If that equals `start`, the result is the full circle.
+/// The PIDs from `start` up to but excluding `end`, with wraparound. If both are equal, all PIDs.
 fn between(start: i32, end: i32) -> impl Iterator<Item = Pid> {
     let limit = zkfast_procfs::sysctl("kernel/pid_max");
     let limit: i32 = limit.and_then(|text| text.parse().ok()).unwrap_or(PID_LIMIT);
@@ -60,7 +61,8 @@ fn between(start: i32, end: i32) -> impl Iterator<Item = Pid> {
     (start..first_end).chain(1..wrapped_end).filter_map(Pid::from_raw)
 }
 
-/// A number just after the newest process. A new thread has one, also where `subset=pid` hides `loadavg`.
+/// A PID just after that of the newest process. The id of a new thread is one, and is available also where
+/// the mount option `subset=pid` hides `/proc/loadavg`.
 fn next_pid() -> Option<i32> {
     match thread::Builder::new().spawn(rustix::thread::gettid) {
         Ok(thread) => thread.join().ok().map(Pid::as_raw_pid),
@@ -90,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn range_continues_at_the_start_of_the_circle() {
+    fn range_wraps_around() {
         let numbers = |start, end| between(start, end).map(Pid::as_raw_pid).collect::<Vec<_>>();
         assert_eq!(numbers(5, 8), [5, 6, 7]);
         assert_eq!(numbers(PID_LIMIT, 3), [1, 2]);

@@ -1,7 +1,9 @@
-//! Distinguishes a signal to the front from a signal to the whole job, such as Ctrl-C or systemd's stop.
+//! Distinguishes a signal to `zkfast lock` alone (the *front* process) from a signal to the whole job, such
+//! as Ctrl-C or systemd's stop. Only the first kind is forwarded to the command.
 //!
 //! The command receives the second kind itself, and many programs skip their cleanup at a second signal. A
-//! signal does not name its target, so an idle process in the same group reports whether it received it too.
+//! signal does not name its target. So the *witness*, an idle process in the same process group, reports
+//! whether it has received the signal too.
 
 use super::processes::SignalInbox;
 use rustix::process::Signal;
@@ -20,7 +22,7 @@ use zkfast_host::launch::program::this_program;
 
 /// The name in `ps`. It lacks "zkfast", so that a signal sent by that name is passed on.
 const NAME: &str = "lock-witness";
-/// systemd signals the processes of a service one after another.
+/// How long the witness waits for a signal, because systemd signals the processes of a service one by one.
 const SPREAD_TIME: Duration = Duration::from_millis(50);
 /// Without a reply in this time, the signal is passed on.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);

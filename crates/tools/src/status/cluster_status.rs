@@ -26,7 +26,7 @@ use zkfast_host::{
 /// How long the members have to reply.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Asks the members that `config` names, and prints the result. This host need not be one of them.
+/// Queries the members that `config` names, and prints the result. This host need not be one of them.
 pub(crate) fn run(
     config: &Path,
     arguments: &Arguments,
@@ -34,7 +34,8 @@ pub(crate) fn run(
     json: bool,
 ) -> Result<ExitCode, StartError> {
     let environment = scripts::environment(config);
-    // The server may have this flag in an environment of its own.
+    // Assume a JAAS file, which the server's own environment may name. Without one, a zoo.cfg with SASL would
+    // be invalid.
     let flags = JavaFlags::of(&environment).assuming(JAAS_KEY, "");
     let data_dir = arguments.data_dir.as_deref();
     let mut cfg =
@@ -47,10 +48,10 @@ pub(crate) fn run(
     let client = connection.added_to(JavaFlags::of_client_variable(&environment))?;
     let known = known_members::at_start(&cfg, None);
     let Probed { cluster: mut found, mut obstacles, tls } = probe(&cfg, &known, &client)?;
-    // With two leaders, the newest configuration could hide one of them.
+    // Look for a newer membership, unless two leaders were found: that membership could hide one of them.
     if cfg.member.reconfig_enabled && found.leaders().len() < 2 {
         let serving = found.members.iter().filter(|member| member.is_in_ensemble());
-        // Stops at the first failure, which may take seconds. So the leader comes first.
+        // This stops at the first failure, which may take seconds. So the leader comes first.
         let serving = found.leader().into_iter().chain(serving.filter(|member| member.role() != "leader"));
         let committed: Vec<_> =
             serving.map_while(|member| known_members::committed_at(&member.target, tls.as_ref())).collect();
@@ -72,7 +73,6 @@ pub(crate) fn run(
     Ok(print(&found, json, &[], &obstacles))
 }
 
-/// The replies of the members.
 pub(crate) struct Probed {
     pub(crate) cluster: Cluster,
     obstacles: Vec<Obstacle>,
@@ -80,7 +80,7 @@ pub(crate) struct Probed {
     tls: Option<Arc<ClientConfig>>,
 }
 
-/// Asks the members of `ensemble`.
+/// Queries the members of `ensemble`. The key stores in `client` override the server's own.
 pub(crate) fn probe(cfg: &Config, ensemble: &Ensemble, client: &JavaFlags) -> Result<Probed, StartError> {
     let targets = cluster::targets_of(cfg, ensemble);
     let mut tls = None;
@@ -134,7 +134,6 @@ pub(crate) fn configuration_text(ensemble: &Ensemble) -> String {
     format!("Configuration {:x}\n{}", ensemble.version, indented_lines(ensemble))
 }
 
-/// The `server` lines of `ensemble`, indented.
 pub(crate) fn indented_lines(ensemble: &Ensemble) -> String {
     let text = ensemble.to_string();
     let lines = text.lines().filter(|line| !line.starts_with("version="));
@@ -173,13 +172,13 @@ fn as_text(cluster: &Cluster, diverged: &[ServerId], obstacles: &[Obstacle]) -> 
     let mut text = table::render("", &rows) + "\n";
     for member in &cluster.members {
         let is_explained = obstacles.iter().any(|obstacle| obstacle.explains_absence_of(member.target.id));
-        let waits = (member.state == State::NotServing && !is_explained)
+        let not_serving = (member.state == State::NotServing && !is_explained)
             .then_some("it runs, but has no quorum or is still starting");
-        let is_apart = member.role() == "standalone" && !is_standalone(cluster);
-        let apart = is_apart.then_some("it runs standalone, and takes writes that the others never see. Stop it, and restore its server lines");
-        let stays_out = diverged.contains(&member.target.id).then_some(DIVERGED);
+        let is_wrongly_standalone = member.role() == "standalone" && !is_standalone(cluster);
+        let standalone = is_wrongly_standalone.then_some("it runs standalone, and takes writes that the others never see. Stop it, and restore its server lines");
+        let divergence = diverged.contains(&member.target.id).then_some(DIVERGED);
         let reason = cluster.reasons.get(&member.target.id).map(String::as_str);
-        if let Some(problem) = apart.or(stays_out).or(member.problem()).or(reason).or(waits) {
+        if let Some(problem) = standalone.or(divergence).or(member.problem()).or(reason).or(not_serving) {
             text += &format!("Server {}: {problem}\n", member.target.id);
         }
     }

@@ -23,7 +23,8 @@ pub(crate) fn run(connection: &ConnectionOptions, json: bool) -> Result<ExitCode
     Ok(if all_serve { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Prints the table of `members`. Without a quorum they cannot be read, and the named servers are shown instead.
+/// `status --cluster --server`: prints the table of `members`. The membership cannot be read without a
+/// quorum; the named servers are then printed instead.
 pub(crate) fn run_cluster(
     connection: &ConnectionOptions,
     members: Result<(Cluster, Vec<Obstacle>), ToolError>,
@@ -40,7 +41,7 @@ pub(crate) fn run_cluster(
     Ok(cluster_status::print(&cluster, json, &[], &obstacles))
 }
 
-/// The servers are numbered in the order in which they were named.
+/// Queries the named servers. Their real ids are unknown, so they are numbered in the order of `--server`.
 fn probe(connection: &ConnectionOptions) -> Result<Cluster, ToolError> {
     let tls = connection.client_settings(None)?.options.tls;
     let target = |(ServerAddress { host, port }, id)| Target {

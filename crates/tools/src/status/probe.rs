@@ -1,4 +1,4 @@
-//! `zkfast status`: finds the client port as `zkServer.sh` finds it, asks `srvr`, prints the mode.
+//! `zkfast status`: finds the client port as `zkServer.sh` does, sends `srvr`, and prints the server's mode.
 
 use std::io::{self, IsTerminal};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of an answer that are read at most: `srvr` has some 300.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
-/// What the configuration says about where clients connect.
+/// The client address in the configuration files.
 #[derive(Debug, PartialEq, Eq)]
 struct ClientPort {
     host: String,
@@ -69,7 +69,7 @@ impl Identity {
         zkfast_tls::client_config(&TlsKeys { speaks_1_2: true, ..keys }, false).map(Self::AsClient)
     }
 
-    fn ask(&self, mut socket: TcpStream) -> io::Result<String> {
+    fn send_srvr(&self, mut socket: TcpStream) -> io::Result<String> {
         let config = match self {
             Self::AsServer(keys) => {
                 return zkfast_tls::four_letter_command(&mut socket, keys, "srvr", ANSWER_BYTES_MAX);
@@ -96,7 +96,7 @@ impl Identity {
 
 /// Prints the client port and the server's mode. Exit code 0 if the server reports a mode, else 1.
 pub fn status(server: &LocalServer) -> ExitCode {
-    let (notes, found) = find(&server.lines, &server.arguments);
+    let (notes, found) = find_port(&server.lines, &server.arguments);
     for note in notes {
         println!("{note}");
     }
@@ -128,7 +128,7 @@ pub fn status(server: &LocalServer) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Prints the console's address with the local login, for a person. Output to a pipe may end in a log.
+/// Prints the web console's address with its password, only at a terminal: piped output may reach a log.
 fn show_console(server: &LocalServer) {
     if io::stdout().is_terminal()
         && Script::of_process().is_none()
@@ -140,7 +140,8 @@ fn show_console(server: &LocalServer) {
 
 /// As [`status`], but prints one JSON object.
 pub(crate) fn status_json(server: &LocalServer) -> ExitCode {
-    let state = match find(&server.lines, &server.arguments).1.map(|port| (contact(&port, server), port)) {
+    let state = match find_port(&server.lines, &server.arguments).1.map(|port| (contact(&port, server), port))
+    {
         None => State::Down("its configuration names no client port".to_owned()),
         Some((Ok(Some(answer)), _)) => cluster::parse(&answer),
         Some((Ok(None), ClientPort { port, .. })) => {
@@ -153,7 +154,7 @@ pub(crate) fn status_json(server: &LocalServer) -> ExitCode {
 }
 
 /// The client port, and the messages that `zkServer.sh` prints while it looks for it.
-fn find(lines: &Lines, arguments: &Arguments) -> (Vec<&'static str>, Option<ClientPort>) {
+fn find_port(lines: &Lines, arguments: &Arguments) -> (Vec<&'static str>, Option<ClientPort>) {
     let mut notes = Vec::new();
     let own_host = arguments.client_address.map(|address| address.to_string());
     let host = own_host.as_deref().or(lines.get("clientPortAddress")).unwrap_or("localhost").to_owned();
@@ -205,10 +206,8 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// The reply to `srvr`; `None` if there is no reply. A TLS port is asked with the certificate that it needs.
-///
-/// # Errors
-/// There is no certificate, or somebody listens and TLS fails: why, and what to do.
+/// The reply to `srvr`, or `None` if there is no reply. On a TLS port, it presents a client certificate.
+/// Fails if there is no such certificate, or if the handshake fails.
 fn contact(found: &ClientPort, server: &LocalServer) -> Result<Option<String>, String> {
     let identity = found.is_secure.then(|| Identity::of(server)).transpose();
     let identity = identity.map_err(|error| format!("No certificate to ask it with: {error}"))?;
@@ -223,7 +222,7 @@ fn contact(found: &ClientPort, server: &LocalServer) -> Result<Option<String>, S
         let advice = identity.advice();
         let explain =
             |error| format!("A server listens on {address}, but TLS with it failed: {error}. {advice}");
-        identity.ask(stream).map_err(|error| failure = Some(explain(error))).ok()
+        identity.send_srvr(stream).map_err(|error| failure = Some(explain(error))).ok()
     });
     failure.filter(|_| answer.is_none()).map_or(Ok(answer), Err)
 }
@@ -247,15 +246,15 @@ mod tests {
         fs::write(&dynamic, "server.7=a:1:2;[fe80::1]:2187\n").expect("dynamic file");
         let text = text.replace("DYNAMIC", &dynamic.display().to_string());
         fs::write(&file, format!("dataDir={}\n{text}", dir.path().display())).expect("zoo.cfg");
-        find(&Lines::read(&file).expect("readable"), &Arguments::default())
+        find_port(&Lines::read(&file).expect("readable"), &Arguments::default())
     }
 
     #[test]
     fn the_port_is_found_where_zk_server_sh_finds_it() {
         let check = |text: &str, my_id: Option<&str>, host: &str, port: &str, notes: usize| {
-            let (said, found) = found(text, my_id);
+            let (printed, found) = found(text, my_id);
             let expected = ClientPort { host: host.to_owned(), port: port.to_owned(), is_secure: false };
-            assert_eq!((said.len(), found), (notes, Some(expected)), "{text}: {said:?}");
+            assert_eq!((printed.len(), found), (notes, Some(expected)), "{text}: {printed:?}");
         };
         check("clientPort=2181\n", None, "localhost", "2181", 0);
         check("clientPort=2181\nclientPortAddress=10.0.0.1\n", None, "10.0.0.1", "2181", 0);
@@ -263,10 +262,10 @@ mod tests {
         check("server.1=a:1:2;10.0.0.2:2182\n", Some("1"), "10.0.0.2", "2182", 0);
         check("server.1=a:1:2:observer;[::1]:2182\n", Some("1"), "::1", "2182", 0);
         check("dynamicConfigFile=DYNAMIC\n", Some("7"), "fe80::1", "2187", 1);
-        let (said, none) = found("server.1=a:1:2;2182\n", None);
-        assert!(none.is_none() && said[0].starts_with("myid could not be determined"), "{said:?}");
-        let (said, none) = found("server.1=a:1:2\n", Some("1"));
-        assert!(none.is_none() && said.len() == 3, "{said:?}");
+        let (printed, none) = found("server.1=a:1:2;2182\n", None);
+        assert!(none.is_none() && printed[0].starts_with("myid could not be determined"), "{printed:?}");
+        let (printed, none) = found("server.1=a:1:2\n", Some("1"));
+        assert!(none.is_none() && printed.len() == 3, "{printed:?}");
         let (_, secure) = found("secureClientPort=2281\n", Some("1"));
         assert!(secure.is_some_and(|found| found.is_secure));
     }

@@ -3,8 +3,8 @@
 use serde::{Serialize, Serializer};
 use std::fmt::Display;
 
-/// A value that JSON has as a string. Zxids and session ids are, because many readers of JSON round numbers of
-/// 64 bits.
+/// Serializes a value as its `Display` string. Zxids and session ids use it, because many JSON parsers round
+/// 64-bit numbers.
 pub(crate) struct AsText<T>(pub(crate) T);
 
 impl<T: Display> Serialize for AsText<T> {
@@ -13,12 +13,12 @@ impl<T: Display> Serialize for AsText<T> {
     }
 }
 
-/// One line, without its end.
+/// JSON on one line, without a line break.
 pub(crate) fn compact(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("all keys are strings")
 }
 
-/// Indented lines, with the end of the last one.
+/// Indented JSON, with a final line break.
 pub(crate) fn indented(value: &impl Serialize) -> String {
     serde_json::to_string_pretty(value).expect("all keys are strings") + "\n"
 }

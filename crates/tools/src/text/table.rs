@@ -1,4 +1,4 @@
-//! Columns of text for a terminal.
+//! Formats tables, and prints text to standard output.
 
 /// The rows, each cell padded to the width of its column, each line after `indent`.
 pub(crate) fn render<const N: usize>(indent: &str, rows: &[[String; N]]) -> String {
@@ -11,7 +11,7 @@ pub(crate) fn render<const N: usize>(indent: &str, rows: &[[String; N]]) -> Stri
     rows.iter().map(line).collect()
 }
 
-/// Prints to standard output. A reader that has gone, as after `| head`, is no reason to stop halfway.
+/// Prints to standard output, ignoring errors. A closed pipe, as after `| head`, must not stop a command.
 pub(crate) fn print(text: &str) {
     use std::io::Write;
     let mut out = std::io::stdout().lock();
