@@ -1,4 +1,4 @@
-//! A backup from a server's files: a snapshot, and the whole log after it.
+//! `zkfast backup --from`: copies a snapshot and the whole log after it from a server's files.
 //!
 //! The log of a member can end in proposals that were never committed. They do no harm, because a client has
 //! to expect that an unanswered write took effect. Without them, the backup could lack acknowledged writes.
@@ -33,7 +33,7 @@ pub(super) struct CopyOptions<'a> {
     pub(super) until: Option<Zxid>,
 }
 
-/// Copies a snapshot and the transactions after it, and commits them. Returns the last of them.
+/// Copies a snapshot and the transactions after it, and commits the backup. Returns the last copied zxid.
 pub(super) fn copy_files(
     dirs: &DataDirs,
     options: &CopyOptions<'_>,
@@ -43,18 +43,16 @@ pub(super) fn copy_files(
 ) -> Result<Zxid, ToolError> {
     let copy = || {
         writer.roll_back()?;
-        let mut copy = FileCopy { dirs, printer, writer, found: FileAssessment::default() };
+        let mut copy = FileCopy { dirs, printer, writer, assessment: FileAssessment::default() };
         let last = copy.run(options, salvage.is_given())?;
-        Ok::<_, ToolError>((last, copy.found))
+        Ok::<_, ToolError>((last, copy.assessment))
     };
-    let (last, found) = forecast::read_steadily(dirs, copy, |outcome| {
-        !outcome.as_ref().is_ok_and(|(_, found)| found.losses.is_empty())
+    let (last, assessment) = forecast::read_steadily(dirs, copy, |outcome| {
+        !outcome.as_ref().is_ok_and(|(_, assessment)| assessment.losses.is_empty())
     })?;
-    found.losses.iter().try_for_each(|loss| salvage.accept(loss, printer))?;
-    found.warnings.iter().for_each(|warning| printer.note(format_args!("warning: {warning}")));
-    if found.lacks_history && options.until.is_none() {
-        salvage.note_loss();
-    }
+    assessment.losses.iter().try_for_each(|loss| salvage.accept(loss, printer))?;
+    assessment.warnings.iter().for_each(|warning| printer.note(format_args!("warning: {warning}")));
+    salvage.has_loss |= assessment.lacks_history && options.until.is_none();
     writer.commit(None)?;
     Ok(last)
 }
@@ -64,7 +62,7 @@ struct FileCopy<'a> {
     dirs: &'a DataDirs,
     printer: &'a Printer,
     writer: &'a mut BackupWriter,
-    found: FileAssessment,
+    assessment: FileAssessment,
 }
 
 /// Why the logs were not read to their end.
@@ -75,17 +73,18 @@ enum CopyStop {
 }
 
 impl FileCopy<'_> {
-    /// Returns the last transaction that it has copied. Ends at the first loss, unless it `may_salvage`.
+    /// Returns the last copied zxid. If acknowledged writes are lost, it copies only with `may_salvage`.
     fn run(&mut self, options: &CopyOptions<'_>, may_salvage: bool) -> Result<Zxid, ToolError> {
         let snapshots = list_snapshots(self.dirs, options)?;
-        // The files after an earlier state may be damaged. The caller compares the digests of that state.
+        // For an earlier state, skip the assessment: damage in later files does not matter. The caller
+        // compares the digests of that state.
         let nearest =
             options.until.and_then(|until| Some((self.snapshot_through(&snapshots, until)?, until)));
         let (snapshot, end) = if let Some((snapshot, until)) = nearest {
             (Some(snapshot), until)
         } else {
-            self.found = FileAssessment::of(self.dirs, self.printer);
-            if !may_salvage && !self.found.losses.is_empty() {
+            self.assessment = FileAssessment::of(self.dirs, self.printer);
+            if !may_salvage && !self.assessment.losses.is_empty() {
                 return Ok(Zxid::ZERO);
             }
             (self.choose_snapshot(options.history)?, Zxid(i64::MAX))
@@ -107,42 +106,42 @@ impl FileCopy<'_> {
                 self.dirs.snapshots.display()
             )));
         }
-        if last < self.found.last {
-            let (logs, expected) = (self.dirs.logs.display(), self.found.last);
-            self.found
+        if last < self.assessment.last {
+            let (logs, expected) = (self.dirs.logs.display(), self.assessment.last);
+            self.assessment
                 .losses
                 .push(format!("the logs in {logs} could be copied through {last}, not {expected}"));
         }
         Ok(last)
     }
 
-    /// The last snapshot through `until`, if it is whole and has no part of a later transaction.
+    /// The newest snapshot at or before `until`, if it is valid and has no part of a later transaction.
     fn snapshot_through(&self, snapshots: &[NamedFile], until: Zxid) -> Option<NamedFile> {
         let file = snapshots.iter().rfind(|file| file.zxid <= until)?;
         let facts = self.printer.check_snapshot(&file.path).ok()?;
         (facts.newest <= until).then(|| file.clone())
     }
 
-    /// The snapshot that a start loads, or the oldest one from which the logs lead to that. `None` stands for
-    /// the empty tree, if there are only logs.
+    /// The snapshot that the server would load. With `wants_oldest`, the oldest snapshot from which the logs
+    /// reach that one without a gap. `None` stands for the empty tree, if there are only logs.
     fn choose_snapshot(&mut self, wants_oldest: bool) -> Result<Option<NamedFile>, ToolError> {
-        let Self { dirs, printer, found, .. } = self;
+        let Self { dirs, printer, assessment, .. } = self;
         let snapshots = place::files(dirs)?.0;
         let Some(first) = snapshots.first() else { return Ok(None) };
         printer.stage("choosing a snapshot", None);
-        let is_whole = |file: &&NamedFile| printer.check_snapshot(&file.path).is_ok();
-        let loaded = snapshots.iter().find(|file| found.snapshot.as_ref() == Some(&file.path));
-        let newest = loaded.or_else(|| snapshots.iter().rfind(is_whole)).ok_or_else(|| no_snapshot(dirs))?;
+        let is_valid = |file: &&NamedFile| printer.check_snapshot(&file.path).is_ok();
+        let loaded = snapshots.iter().find(|file| assessment.snapshot.as_ref() == Some(&file.path));
+        let newest = loaded.or_else(|| snapshots.iter().rfind(is_valid)).ok_or_else(|| no_snapshot(dirs))?;
         if !wants_oldest {
             return Ok(Some(newest.clone()));
         }
         let history = history::before(dirs, newest.zxid, u64::MAX).map_err(ToolError::at(&dirs.logs))?;
         let reached = history.map_or(newest.zxid, |(oldest, _)| oldest)..newest.zxid;
         let oldest =
-            snapshots.iter().filter(|file| reached.contains(&file.zxid)).find(is_whole).unwrap_or(newest);
+            snapshots.iter().filter(|file| reached.contains(&file.zxid)).find(is_valid).unwrap_or(newest);
         if first.zxid < oldest.zxid {
-            found.lacks_history = true;
-            found.warnings.push(format!(
+            assessment.lacks_history = true;
+            assessment.warnings.push(format!(
                 "the history starts at {}, not at {}, because an older file is damaged or transactions are \
                  missing. Earlier states cannot be restored",
                 oldest.zxid,
@@ -152,7 +151,7 @@ impl FileCopy<'_> {
         Ok(Some(oldest.clone()))
     }
 
-    /// Returns the first zxid with an exact state: a snapshot may have parts of later transactions.
+    /// Returns the first zxid that can be restored. A fuzzy snapshot has parts of later transactions.
     fn copy_snapshot(&mut self, snapshot: Option<&NamedFile>, logs: &[NamedFile]) -> Result<Zxid, ToolError> {
         let Self { printer, writer, .. } = self;
         printer.stage("copying", Some(place::bytes(logs.iter().chain(snapshot))));
@@ -170,7 +169,7 @@ impl FileCopy<'_> {
 
     /// Copies the transactions after `base`, until one has reached `end` or the logs are damaged.
     fn copy_transactions(&mut self, logs: &[NamedFile], base: Zxid, end: Zxid) -> Result<Zxid, ToolError> {
-        let Self { printer, writer, found, .. } = self;
+        let Self { printer, writer, assessment, .. } = self;
         let mut last = base;
         let options = ScanOptions { checks_ends: true, ..ScanOptions::after(base) };
         let scanned = log_scan::scan(logs, options, &printer.on_read(), |event| {
@@ -184,14 +183,14 @@ impl FileCopy<'_> {
                 LogEvent::Finding(finding) if finding.is_damage => {
                     return Err(CopyStop::Damage(finding.to_string()));
                 }
-                LogEvent::Finding(finding) => found.warnings.push(finding.to_string()),
+                LogEvent::Finding(finding) => assessment.warnings.push(finding.to_string()),
             }
             Ok(())
         });
         match scanned {
-            Ok(skipped) => found.warnings.extend(skipped.iter().map(ToString::to_string)),
+            Ok(skipped) => assessment.warnings.extend(skipped.iter().map(ToString::to_string)),
             Err(CopyStop::PastEnd) => {}
-            Err(CopyStop::Damage(loss)) => found.losses.push(loss),
+            Err(CopyStop::Damage(loss)) => assessment.losses.push(loss),
             Err(CopyStop::Failed(error)) => return Err(error),
         }
         Ok(last)
@@ -231,14 +230,16 @@ fn no_snapshot(dirs: &DataDirs) -> ToolError {
     ToolError::Failed(format!("there is no usable snapshot in {}", dirs.snapshots.display()))
 }
 
-/// A time at which the server had the state at `zxid`, if the logs have that transaction or a later one.
+/// A time at which the server had the state at `zxid`: that of the transaction itself, or else 1 ms before
+/// the next one. `None` if the logs have neither.
 fn time_of_state(logs: &[NamedFile], zxid: Zxid) -> Option<i64> {
     let options = ScanOptions { checks_ends: true, ..ScanOptions::after(zxid) };
-    let found = log_scan::scan(logs, options, &|_| {}, |event| match event {
+    let scanned = log_scan::scan(logs, options, &|_| {}, |event| match event {
         LogEvent::Record(record, _) if record.zxid >= zxid => {
             Err(TxnHeader::time_of(record.transaction).map(|time_ms| time_ms - i64::from(record.zxid > zxid)))
         }
         LogEvent::Record(..) | LogEvent::Finding(_) => Ok(()),
     });
-    found.err().flatten()
+    // The visitor's error ends the scan, and carries the time.
+    scanned.err().flatten()
 }

@@ -1,7 +1,8 @@
-//! `zkfast backup`: writes a backup from a running server or from files. `follow` keeps it current.
+//! `zkfast backup`: writes a backup from a running server (`follow.rs`) or from its files (`copy.rs`).
 //!
-//! It is written as `NAME.partial`, and gets its name when it is complete. A backup for standard output is completed in a temporary
-//! file first: its header has its length, a failed download can be repeated, and a slow reader does not hold up the server.
+//! A backup is written as `NAME.partial`, and renamed when it is complete. A backup for standard output is
+//! first completed in a temporary file, for three reasons: its header has its length, a failed download can
+//! be repeated, and a slow reader does not stall the server.
 
 use super::{
     arguments::BackupArguments,
@@ -121,7 +122,7 @@ fn refuse_foreign_partial(path: &Path) -> Result<(), ToolError> {
     Ok(())
 }
 
-/// Reports the stored backup to its server, which cannot tell from a complete download that the file was written.
+/// Confirms the stored backup to its server. A complete download does not prove that the file was written.
 fn confirm(remote: &Remote, printer: &Printer) {
     if let Err((_, error)) = remote.query(&format!("{}?stored=true", routes::LOG_PATH)) {
         printer.note(format_args!(
@@ -145,7 +146,7 @@ struct Description<'a> {
     created: String,
 }
 
-/// Makes a new backup at `path`, which `fill` writes and commits.
+/// Creates a new backup at `path`. `fill` writes and commits its contents.
 fn create<T>(
     path: &Path,
     source: &str,
@@ -164,7 +165,7 @@ fn create<T>(
             .map_err(ToolError::Output)?;
         return Ok((writer, filled));
     }
-    let _replaced = BackupWriter::exclude_writers(path)?;
+    let _lock_on_old_backup = BackupWriter::exclude_writers(path)?;
     let partial = path.with_added_extension("partial");
     let mut writer = BackupWriter::create(&partial, &description)?;
     let finished = fill(&mut writer).and_then(|filled| {

@@ -1,4 +1,4 @@
-//! A backup from running servers: a snapshot, and then the committed transactions, from whichever server has them.
+//! Takes a backup from running servers: a snapshot, then with `--follow` the committed transactions.
 //!
 //! The servers keep no state about a backup and retain no logs for it. Each request names the backup's last transaction, so the
 //! backup can switch servers at any time. If all servers have purged the logs that it needs, it continues from a new snapshot.
@@ -27,8 +27,8 @@ use zkfast_wire::Zxid;
 /// The poll interval of an up-to-date backup, and the delay between two rounds over failing servers.
 const POLL: Duration = Duration::from_millis(200);
 
-/// How long to wait for servers that are not ready before failing the first snapshot, warning, or treating transactions that they
-/// might still have as purged. It is longer than an election.
+/// How long servers may be unavailable before the first snapshot fails, a warning is printed, or transactions
+/// that only they might have count as purged. It is longer than an election.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// The interval between warnings that the backup is not up to date.
@@ -57,25 +57,25 @@ pub(crate) fn first_snapshot(
     loop {
         let mut errors = Vec::new();
         for _ in 0..remote.len() {
-            match snapshot(remote, writer, None)? {
+            match append_snapshot(remote, writer, None)? {
                 Ok(position) => return Ok(position),
                 Err(error) => errors.push(error),
             }
             remote.next_server();
         }
         if begun.elapsed() >= GRACE || !errors.iter().any(|error| matches!(error, RemoteError::NotReady(_))) {
-            return Err(ToolError::Failed(format!("no backup was written: {}", listed(&errors))));
+            return Err(ToolError::Failed(format!("no backup was written: {}", join_errors(&errors))));
         }
         std::thread::sleep(POLL);
     }
 }
 
-fn listed(errors: &[RemoteError]) -> String {
+fn join_errors(errors: &[RemoteError]) -> String {
     crate::admin::remote::with_advice(&Vec::from_iter(errors.iter().map(ToString::to_string)), "; ")
 }
 
 /// Appends a snapshot of the current server, which must be newer than `after`.
-fn snapshot(remote: &mut Remote, writer: &mut BackupWriter, after: Option<Zxid>) -> Attempt<Position> {
+fn append_snapshot(remote: &mut Remote, writer: &mut BackupWriter, after: Option<Zxid>) -> Attempt<Position> {
     let server = remote.url().to_string();
     let mut download = match remote.snapshot() {
         Ok(download) if Some(download.zxid) <= after => return Ok(Err(behind(&server, download.zxid))),
@@ -100,8 +100,8 @@ fn behind(server: &str, zxid: Zxid) -> RemoteError {
     RemoteError::NotReady(format!("{server} is at {zxid}, behind the backup"))
 }
 
-/// Appends what the current server has committed since `position`, or a part of it. Returns whether that was all.
-fn append(remote: &mut Remote, writer: &mut BackupWriter, position: &mut Position) -> Attempt<bool> {
+/// Appends committed transactions after `position`. Returns whether the backup is now up to date.
+fn append_log(remote: &mut Remote, writer: &mut BackupWriter, position: &mut Position) -> Attempt<bool> {
     let server = remote.url().to_string();
     let mut download = match remote.log(position.last, position.checksum, position.offset) {
         Ok(download) if download.zxid < position.last => return Ok(Err(behind(&server, download.zxid))),
@@ -144,21 +144,21 @@ pub(crate) fn follow(
             .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&stop)))
             .map_err(|error| ToolError::Failed(format!("cannot wait for signals: {error}")))?;
     }
-    let (mut served, mut next_warning) = (Instant::now(), GRACE);
-    // The server that was named last as the source.
+    let (mut last_success, mut next_warning) = (Instant::now(), GRACE);
+    // The server that the last "following" message has named.
     let mut announced = None;
     let (mut errors, mut has_gap) = (Vec::new(), false);
     // Set when the signal arrives. Transactions committed by then are still fetched.
     let mut stopping: Option<Instant> = None;
     loop {
         stopping = stopping.or_else(|| stop.load(Ordering::Relaxed).then(Instant::now));
-        let error = match append(remote, writer, position)? {
+        let error = match append_log(remote, writer, position)? {
             Ok(is_current) => {
                 if announced.as_ref() != Some(remote.url()) {
                     printer.note(format_args!("following {} at {}", remote.url(), position.last));
                     announced = Some(remote.url().clone());
                 }
-                (served, next_warning) = (Instant::now(), GRACE);
+                (last_success, next_warning) = (Instant::now(), GRACE);
                 errors.clear();
                 match stopping {
                     Some(_) if is_current => return Ok(has_gap),
@@ -170,7 +170,9 @@ pub(crate) fn follow(
                 }
                 continue;
             }
-            Err(error @ RemoteError::OtherHistory(_)) => return Err(stale(position, &error.to_string())),
+            Err(error @ RemoteError::OtherHistory(_)) => {
+                return Err(stale(position, &error.to_string()));
+            }
             Err(error) => error,
         };
         errors.push(error);
@@ -184,20 +186,20 @@ pub(crate) fn follow(
         let errors = std::mem::take(&mut errors);
         let is_gone = |error: &RemoteError| matches!(error, RemoteError::Gone(_));
         if stopping.is_some() || errors.iter().all(|error| matches!(error, RemoteError::Refused(_))) {
-            return Err(stale(position, &listed(&errors)));
+            return Err(stale(position, &join_errors(&errors)));
         }
         if let Some(index) = errors.iter().position(is_gone)
-            && (errors.iter().all(is_gone) || served.elapsed() >= GRACE)
+            && (errors.iter().all(is_gone) || last_success.elapsed() >= GRACE)
         {
             (0..index).for_each(|_| remote.next_server());
-            match snapshot(remote, writer, Some(position.last))? {
+            match append_snapshot(remote, writer, Some(position.last))? {
                 Ok(new) => {
                     printer.note(format_args!(
                         "warning: no server has the transactions after {} any more. The backup goes on from a snapshot of {}; the \
                          states in between cannot be restored",
                         position.last, new.last
                     ));
-                    (*position, served, has_gap) = (new, Instant::now(), true);
+                    (*position, last_success, has_gap) = (new, Instant::now(), true);
                     continue;
                 }
                 Err(error) => {
@@ -209,18 +211,19 @@ pub(crate) fn follow(
                 }
             }
         }
-        if served.elapsed() >= next_warning {
+        if last_success.elapsed() >= next_warning {
             printer.note(format_args!(
                 "warning: the backup stays at {}, and tries again: {}",
                 position.last,
-                listed(&errors)
+                join_errors(&errors)
             ));
-            (next_warning, announced) = (served.elapsed() + WARN_EVERY, None);
+            (next_warning, announced) = (last_success.elapsed() + WARN_EVERY, None);
         }
         std::thread::sleep(POLL);
     }
 }
 
+/// The error for a backup that is valid, but may lack the newest transactions.
 fn stale(position: &Position, why: &str) -> ToolError {
     ToolError::Failed(format!("the backup is whole through {}, but may not be current: {why}", position.last))
 }

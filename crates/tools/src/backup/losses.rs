@@ -1,7 +1,7 @@
-//! Whether a data directory still has every write that its server acknowledged. The start's own code decides.
+//! Checks whether a data directory still has every write that its server acknowledged. It runs the server's
+//! own recovery code, read-only.
 //!
-//! The server's settings play no part: a backup must not fail for a wrong key, or because the server is
-//! running.
+//! The check ignores zoo.cfg: neither an invalid key nor a running server must make a backup fail.
 
 use crate::files::{output::Printer, place, tree_config};
 use std::path::PathBuf;
@@ -20,8 +20,9 @@ use zkfast_storage::{
 };
 use zkfast_wire::Zxid;
 
-/// A member with other voters notices the most. The digests are compared for all servers alike.
-const MEMBER: HealthRules = HealthRules {
+/// The rules of an ensemble member, because they detect the most losses. Digests are off here, because
+/// `note_recovered` compares them for every kind of server.
+const AS_MEMBER: HealthRules = HealthRules {
     has_peers: true,
     repairs: true,
     is_durable: true,
@@ -29,23 +30,23 @@ const MEMBER: HealthRules = HealthRules {
     has_local_sessions: false,
 };
 
-/// What the files show.
+/// The result of a read-only recovery.
 #[derive(Default)]
 pub(super) struct FileAssessment {
-    /// The snapshot that a start loads.
+    /// The snapshot that the server would load.
     pub(super) snapshot: Option<PathBuf>,
-    /// The last transaction that a start recovers.
+    /// The last transaction that the server would recover.
     pub(super) last: Zxid,
-    /// The signs that acknowledged writes are gone.
+    /// A message for each sign that acknowledged writes are lost.
     pub(super) losses: Vec<String>,
-    /// `--history` has had to leave earlier states out.
+    /// `--history` cannot include the oldest states, because their files are damaged or missing.
     pub(super) lacks_history: bool,
-    /// The faults that lose no write of the last state.
+    /// A message for each fault that does not affect the latest state.
     pub(super) warnings: Vec<String>,
 }
 
 impl FileAssessment {
-    /// The caller has checked that logs without a snapshot continue the empty tree.
+    /// If there is no snapshot, the caller must have checked that the logs begin with the empty tree.
     pub(super) fn of(dirs: &DataDirs, printer: &Printer) -> Self {
         let mut this = Self::default();
         this.note_lost_logs(dirs);
@@ -54,7 +55,7 @@ impl FileAssessment {
         printer.stage("recovering", None);
         let tree_bytes_max = forecast::tree_bytes_max(None);
         let rules = ReadRules { is_durable: true, access: FileAccess::Shared { tree_bytes_max } };
-        // Only a server without other voters records a needed log.
+        // Only a server without other voters writes this marker, which names a log that it needs.
         let is_only_copy = needed_log::read(&dirs.snapshots) != Zxid::ZERO;
         let options = RecoveryOptions { trusts_empty: true, is_only_copy, ..RecoveryOptions::default() };
         match RecoveryPlan::read(dirs, &tree_config(), &options, rules) {
@@ -92,16 +93,16 @@ impl FileAssessment {
             format!("{path} is passed over, because {reason}. An older snapshot and the logs have its data")
         }));
         self.losses.extend(digest_finding(tree, &dirs.logs).map(|finding| finding.to_string()));
-        // Only a later digest shows that a gap had no writes.
+        // A gap between zxids is harmless only if a digest after it has matched.
         let (compared, _) = tree.digest_comparison();
         let gaps = replayed.gaps.iter().filter(|gap| matches!(gap.cause, GapCause::Unknown { .. }));
         self.losses.extend(gaps.filter(|gap| compared < gap.found).map(|gap| {
             let (after, found, path) = (gap.after, gap.found, gap.path.display());
             format!("a log may be missing before {path}: there is no transaction between {after} and {found}")
         }));
-        // A standalone server has stored that all is committed.
+        // A standalone server stores `ALL` as its committed zxid. The rules for members do not apply to it.
         if committed != proven::ALL {
-            match health::judge((recovered, None), dirs, MEMBER, committed).map(|verdict| verdict.cause) {
+            match health::judge((recovered, None), dirs, AS_MEMBER, committed).map(|verdict| verdict.cause) {
                 Ok(None) => {}
                 Ok(Some(cause)) => self.losses.push(format!(
                     "this member may lack acknowledged writes, because {cause}. Back up another member"

@@ -1,7 +1,7 @@
-//! Keeps `--force` from replacing a backup by one of a server that has lost its data.
+//! Prevents `backup --force` from replacing a good backup with that of a server that has lost its data.
 //!
-//! The zxids alone do not show that: an ensemble that starts again on empty volumes soon has a higher epoch
-//! than before. Its clients may also recreate their znodes. So the children of `/` are compared as well.
+//! Comparing zxids is not enough: an ensemble that restarts on empty volumes soon has a higher epoch than
+//! before, and its clients may recreate their znodes. So the children of `/` are compared as well.
 
 use super::salvage::own_command;
 use crate::{error::ToolError, files::replay::mode_of};
@@ -43,18 +43,19 @@ pub(super) fn check(old: &Path, new: &Path) -> Result<(), ToolError> {
     )))
 }
 
-/// The last state of a backup, as far as the comparison needs it.
+/// The last zxid of a backup, and the children of `/` at that zxid.
 struct Outline {
     last: Zxid,
-    /// The zxid and the time of the creation of each lasting child of `/`, by the hash of its path.
+    /// The czxid and ctime of each non-ephemeral child of `/`, by the hash of its path.
     top_znodes: HashMap<u32, (Zxid, i64)>,
     /// The number of children that were ever created below `/`: its stored `cversion`.
     top_creates: i32,
 }
 
 impl Outline {
-    /// Whether all children of `/` in `earlier` are gone, unless the same history has replaced them, as a
-    /// restore of a subtree does. Their successors then have later zxids, and `/` has counted them.
+    /// Whether all children of `/` in `earlier` are gone. It is no loss if the same history has deleted and
+    /// recreated them, as a restore of a subtree does. The new children then have later zxids, and the
+    /// cversion of `/` includes their creates.
     fn has_lost_znodes_of(&self, earlier: &Self) -> bool {
         let is_kept = |(key, creation)| self.top_znodes.get(key) == Some(creation);
         let new_creates = usize::try_from(self.top_creates.wrapping_sub(earlier.top_creates)).unwrap_or(0);
@@ -63,7 +64,7 @@ impl Outline {
         !earlier.top_znodes.is_empty() && !earlier.top_znodes.iter().any(is_kept) && !are_replaced
     }
 
-    /// Of the part before any damage. `None` if that has no state.
+    /// Reads the backup up to its first damage. `None` if no state can be restored from that part.
     fn of(backup: &Path) -> Option<Self> {
         let mut reader = BackupReader::open(backup).ok()?;
         let span = reader.index(|_| {}).spans.pop()?;
@@ -101,7 +102,7 @@ impl Outline {
     }
 }
 
-/// `None` unless `path` is a child of `/` that a client has created.
+/// The hash of `path`. `None` unless it is a child of `/` that a client has created.
 fn top_key(path: &str) -> Option<u32> {
     let is_top = path::split(path).is_some_and(|(parent, name)| parent == "/" && name != "zookeeper");
     is_top.then(|| crc32fast::hash(path.as_bytes()))

@@ -1,10 +1,11 @@
-//! `zkfast restore`: a state of a backup becomes the data directories of one server or of an ensemble.
+//! `zkfast restore`: creates the data directories of one server or of an ensemble from a backup.
 //!
 //! The restored state has no sessions, and an epoch above all that clients have seen. It depends on nothing but the backup and the
 //! command line, so each host of an ensemble can restore by itself.
 //!
-//! The members are not rolled back with the data: hosts that still have their first `zoo.cfg` could elect a second leader. A directory
-//! keeps its members, and gets the backup's in a file that only a server of the same ensemble uses (`known_members`).
+//! The membership is not rolled back with the data: hosts that still have their first `zoo.cfg` could elect a
+//! second leader. A data directory keeps its own membership. The backup's membership goes into a separate
+//! file, which only a server of the same ensemble uses (`known_members` in zkfast-host).
 
 use super::{arguments::RestoreArguments, salvage::Salvage};
 use crate::{
@@ -50,16 +51,16 @@ struct Destination {
     options: SnapshotOptions,
 }
 
-/// A state of the backup.
+/// The tree at one point of a backup.
 pub(super) struct SavedState {
     pub(super) tree: Tree,
-    /// When it was reached, if that is known.
+    /// The time of that point, if it is known.
     pub(super) time_ms: Option<i64>,
     /// The highest epoch in the backup, also after that state.
     epoch: Epoch,
 }
 
-/// A tree that does not match its digests lacks writes or has wrong data, so it takes `--salvage`.
+/// A tree that does not match its digests lacks writes or has wrong data, so it requires `--salvage`.
 pub(super) fn check_digest(
     tree: &mut Tree,
     source: &Path,
@@ -108,11 +109,12 @@ pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
         .collect::<Result<Vec<_>, _>>()?;
     let epoch = choose_epoch(arguments.epoch, epoch, &destinations, &targets)?;
     let (restored, sessions) = (tree.last_applied(), tree.sessions().len());
-    // Derive the counter from the state, so that hosts restored from different backups or points get different zxids.
+    // Derive the counter of the new zxid from the state, so that hosts restored from different backups or
+    // points get different zxids.
     let counter = crc32fast::hash(&[restored.0, tree.digest()].map(i64::to_be_bytes).concat()) >> 4;
     let members = tree.members().filter(|members| is_reconfigured(members) && !arguments.new_members);
     end_sessions(&mut tree, Zxid::new(epoch, counter + 1)).map_err(ToolError::at(path))?;
-    // Each server fills this in at its start.
+    // Clear /zookeeper/config. Each server sets it at its start.
     tree.set_config("", Zxid::ZERO, 0);
 
     printer.stage("writing", None);
@@ -172,10 +174,10 @@ fn destinations(arguments: &RestoreArguments) -> Result<Vec<Destination>, ToolEr
         all.push(plain(out.join(id.to_string()), Some(ServerId((*id).into()))));
     }
     for file in &arguments.config {
-        // The server may have this flag set in its own environment.
+        // The server's Java flags apply too.
         let flags = scripts::server_flags(file);
         let cfg = Config::read(file, &flags, None).map_err(|error| ToolError::Usage(error.to_string()))?;
-        check_working_directory(&cfg).map_err(|error| ToolError::Usage(error.to_string()))?;
+        check_working_directory(&cfg)?;
         let options = snapshot_options(&cfg.storage);
         let dirs = DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
         all.push(Destination { data_dir: cfg.data_dir, dirs, id: None, options });
@@ -211,31 +213,33 @@ fn open(destination: &Destination, may_replace: bool) -> Result<RestoreTarget, T
     }
 }
 
+/// The epoch of the restored state. It must be above every epoch in the backup and in the `targets`, because
+/// a server refuses a client that has seen a later zxid than its own.
 fn choose_epoch(
-    asked: Option<i64>,
-    of_backup: Epoch,
+    requested: Option<i64>,
+    backup_epoch: Epoch,
     destinations: &[Destination],
     targets: &[RestoreTarget],
 ) -> Result<Epoch, ToolError> {
-    // Rounded up, so that hosts agree although `--follow` has gone on between their restores.
+    // Round up, so that all hosts agree even if `--follow` extends the backup between their restores.
     let round = |epoch: Epoch| Epoch((epoch.0 / RECOVERY_EPOCH_GAP + 1) * RECOVERY_EPOCH_GAP);
-    let above = |epoch| new_history_epoch(round(epoch)).unwrap_or(Epoch::LAST);
-    let chosen = asked.map_or(above(of_backup), Epoch);
-    let mut seen = of_backup;
+    let epoch_above = |epoch| new_history_epoch(round(epoch)).unwrap_or(Epoch::LAST);
+    let chosen = requested.map_or(epoch_above(backup_epoch), Epoch);
+    let mut seen = backup_epoch;
     for (destination, target) in destinations.iter().zip(targets) {
         seen = seen.max(target.highest_epoch().map_err(ToolError::at(&destination.data_dir))?);
     }
     // An ensemble member cannot raise the epoch by itself, because all hosts must restore the same state.
     let is_alone =
         matches!(destinations, [only] if only.id.is_none() && !only.data_dir.join("myid").exists());
-    let chosen = if chosen <= seen && is_alone && asked.is_none() { above(seen) } else { chosen };
+    let chosen = if chosen <= seen && is_alone && requested.is_none() { epoch_above(seen) } else { chosen };
     if chosen <= seen {
         return Err(ToolError::Failed(format!(
             "clients may have seen epoch {}, so a server in epoch {} would refuse them; nothing was restored. Restore every server with \
              --epoch {}",
             seen.0,
             chosen.0,
-            above(seen).0
+            epoch_above(seen).0
         )));
     }
     if chosen >= Epoch::LAST {
@@ -272,8 +276,8 @@ pub(super) fn load_backup(
     let mut reader = BackupReader::open(path)?;
     printer.stage("verifying", Some(reader.length()));
     let index = reader.index(|offset| printer.bar.set_position(offset));
-    let whole = index.spans.last().filter(|span| span.last >= span.base.exact_from);
-    let last = match (index.damage, whole) {
+    let restorable = index.spans.last().filter(|span| span.last >= span.base.exact_from);
+    let last = match (index.damage, restorable) {
         (None, Some(span)) => span.last,
         (Some(damage), Some(span)) => {
             salvage.accept(format_args!("{damage}. All after {} is lost", span.last), printer)?;
@@ -303,13 +307,14 @@ pub(super) fn load_backup(
     Ok(SavedState { tree, time_ms: Some(time_ms), epoch: last.epoch() })
 }
 
-/// The span that has the state at `point`. The nearest state would not do: the operator would take it for the one at `point`.
+/// The span that has the state at `point`. A span is a snapshot and the transactions that follow it. There is
+/// no fallback to the nearest state, which the operator would mistake for the requested one.
 fn choose_span(spans: &[BackupSpan], point: HistoryPoint) -> Result<&BackupSpan, String> {
-    let has = |span: &&BackupSpan| {
+    let has_point = |span: &&BackupSpan| {
         point.compare(span.base.exact_from, span.base.time_ms).is_ge()
             && point.compare(span.last, span.end_ms).is_le()
     };
-    spans.iter().rfind(has).ok_or_else(|| {
+    spans.iter().rfind(has_point).ok_or_else(|| {
         let spans = spans.iter().map(span_text).collect::<Vec<_>>().join(", and ");
         format!("this backup does not have the state at {point}. It restores {spans}")
     })

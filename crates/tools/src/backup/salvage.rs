@@ -7,27 +7,24 @@ use crate::{
 use std::{fmt::Display, process::ExitCode};
 use zkfast_host::text::shell_word;
 
-/// Decides whether a command goes on after it has found a loss, and remembers that it has.
+/// Decides whether a command continues after it has found a loss, and records the loss for the exit code.
 pub(crate) struct Salvage {
-    /// The end of a refusal; `None` if the option was given.
+    /// The last sentences of the error for a loss. `None` if `--salvage` was given.
     advice: Option<String>,
-    has_loss: bool,
+    /// The result lacks a part of the data, and a warning was printed.
+    pub(crate) has_loss: bool,
 }
 
 impl Salvage {
-    /// For this process's own command line.
+    /// For `zkfast backup` and `zkfast restore`. The advice repeats their command line with `--salvage`.
     pub(super) fn of_process(is_given: bool) -> Self {
         // The command ends its line, so that it can be copied.
         let how = format!("run: {} --salvage\nThat command exits with code {WARNINGS}.", own_command());
         Self::new(is_given, &how)
     }
 
-    /// For a command of the shell.
-    pub(crate) fn of_shell(is_given: bool) -> Self {
-        Self::new(is_given, "add -salvage.")
-    }
-
-    fn new(is_given: bool, how: &str) -> Self {
+    /// `how` ends the sentence that tells the operator how to give the option.
+    pub(crate) fn new(is_given: bool, how: &str) -> Self {
         let advice = format!("Nothing was written. To use the remaining data anyway, {how}");
         Self { advice: (!is_given).then_some(advice), has_loss: false }
     }
@@ -42,17 +39,8 @@ impl Salvage {
             return Err(ToolError::Failed(format!("{loss}. {advice}")));
         }
         printer.note(format_args!("warning: {loss}"));
-        self.note_loss();
-        Ok(())
-    }
-
-    /// The result is only a part, and the caller has warned of that.
-    pub(super) fn note_loss(&mut self) {
         self.has_loss = true;
-    }
-
-    pub(crate) fn has_loss(&self) -> bool {
-        self.has_loss
+        Ok(())
     }
 
     pub(super) fn exit_code(&self) -> ExitCode {

@@ -36,12 +36,13 @@ pub(crate) fn load(
     let SavedState { mut tree, time_ms, .. } = match &input {
         ToolInput::File(FileKind::Backup) => load_backup(source, until, salvage, &printer)?,
         ToolInput::File(FileKind::Snapshot) if until.is_none() => load_snapshot(source, &printer)?,
-        // Through a temporary backup, so that the same rules decide whether the files are complete.
+        // Go through a temporary backup, so that `backup --from` decides whether the files are complete.
         ToolInput::Directories(dirs) => {
             let private = Permissions::from_mode(0o700);
             let directory = tempfile::Builder::new().prefix("zkfast-restore-").permissions(private).tempdir();
             let directory = directory.map_err(ToolError::at(&env::temp_dir()))?;
             let backup = directory.path().join("backup");
+            // A member sets its old files aside when it receives a snapshot. They may have the wanted state.
             let superseded = dirs.superseded();
             let parts = superseded.iter().map(|(_, part)| part).chain([dirs]);
             let zxid = until.map(|until| zxid_at(until, parts, source)).transpose()?.flatten();
@@ -77,17 +78,17 @@ fn zxid_at<'a>(
     }
     let (mut crossings, mut found) = (TimeCrossings::after(point), None);
     for logs in parts.filter_map(|part| part.logs().ok()) {
-        let mut last_early = None;
+        let mut last_before_point = None;
         let options = ScanOptions::thorough(Zxid::ZERO);
         let Ok(_) = log_scan::scan::<Infallible>(&logs, options, &|_| {}, |event| {
-            let previous = last_early.take();
+            let previous = last_before_point.take();
             if let LogEvent::Record(record, _) = event
                 && let Some(time_ms) = TxnHeader::time_of(record.transaction)
             {
                 crossings.iter_mut().for_each(|crossings| crossings.add(record.zxid, time_ms));
                 match point.compare(record.zxid, time_ms).is_lt() {
                     true => found = found.or(previous),
-                    false => last_early = Some(record.zxid),
+                    false => last_before_point = Some(record.zxid),
                 }
             }
             Ok(())

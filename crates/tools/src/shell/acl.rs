@@ -18,7 +18,7 @@ fn permission(letter: char) -> Option<Perms> {
     Perms::LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, bit)| *bit)
 }
 
-/// Reads `scheme:id:perms,...`. As zkCli does, it leaves out what it cannot read and says so (`AclParser`).
+/// Parses `scheme:id:perms,...`. As zkCli does, it skips an invalid part with a warning (`AclParser`).
 pub(super) fn parse<'a>(shell: &mut Shell, text: &'a str) -> Vec<Acl<'a>> {
     let mut acl = Vec::new();
     for entry in text.trim_end_matches(',').split(',') {
@@ -39,7 +39,7 @@ pub(super) fn parse<'a>(shell: &mut Shell, text: &'a str) -> Vec<Acl<'a>> {
     acl
 }
 
-/// The error for a list without entries. Java's client refuses that itself, and has no path to name.
+/// The error for an empty ACL. Java's client refuses that itself, so zkCli prints `null` as the path.
 pub(super) fn empty() -> CommandError {
     CommandError::refused(ErrorCode::INVALID_ACL, "null")
 }
@@ -94,11 +94,13 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     shell.output.node_stat(path, &stat, invocation.has("s"))
 }
 
-/// As zkCli does, changes a node before it lists it: the new ACL may be what allows that. Goes on after a refused change.
+/// `setAcl -R`. As zkCli does, it sets a node's ACL before it lists the children, because the new ACL may be
+/// needed for that. It continues after a refused change.
 fn set_recursively(shell: &mut Shell, root: &str, acl: &[Acl<'_>], version: i32) -> CommandResult {
     shell.client().get(root, false).at(root)?;
-    let mut change = AclChange { acl, version, has_failed: false };
-    change.apply(shell, vec![root.to_owned()])?;
+    let mut has_failed = false;
+    let mut change = |shell: &mut Shell, paths| set_each(shell, paths, acl, version, &mut has_failed);
+    change(shell, vec![root.to_owned()])?;
     // For each level: the names that are not changed yet, and the changed nodes that are not listed yet.
     let mut levels = vec![(ChildNames::default(), vec![root.to_owned()])];
     while let Some((names, unlisted)) = levels.last_mut() {
@@ -119,43 +121,40 @@ fn set_recursively(shell: &mut Shell, root: &str, acl: &[Acl<'_>], version: i32)
         if paths.is_empty() {
             levels.pop();
         } else {
-            unlisted.extend(change.apply(shell, paths)?.into_iter().rev());
+            unlisted.extend(change(shell, paths)?.into_iter().rev());
         }
     }
-    if change.has_failed { Err(CommandError::Reported) } else { Ok(()) }
+    if has_failed { Err(CommandError::Reported) } else { Ok(()) }
 }
 
-/// The change that `setAcl -R` makes to each node.
-struct AclChange<'a> {
-    acl: &'a [Acl<'a>],
+/// Sets the ACL of each node, and prints each refusal. Returns the nodes that may have children.
+fn set_each(
+    shell: &mut Shell,
+    paths: Vec<String>,
+    acl: &[Acl<'_>],
     version: i32,
-    has_failed: bool,
-}
-
-impl AclChange<'_> {
-    /// Changes the nodes, and reports each failure. Returns those that may have children.
-    fn apply(&mut self, shell: &mut Shell, paths: Vec<String>) -> Result<Vec<String>, CommandError> {
-        let submit = |path: &String| {
-            let (acl, version) = (Some(self.acl.to_vec()), self.version);
-            shell.client().submit(Request::SetAcl(SetAclRequest { path: path.into(), acl, version }))
-        };
-        let replies = Vec::from_iter(paths.iter().map(submit));
-        let mut parents = Vec::new();
-        for (path, pending) in paths.into_iter().zip(replies) {
-            let changed = shell.client().wait(pending).at(&path)?.stat().at(&path);
-            match changed {
-                Ok(stat) if stat.num_children == 0 => {}
-                Ok(_) => parents.push(path),
-                Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {}
-                Err(error) => {
-                    shell.output.error(&error);
-                    self.has_failed = true;
-                    parents.push(path);
-                }
+    has_failed: &mut bool,
+) -> Result<Vec<String>, CommandError> {
+    let submit = |path: &String| {
+        let acl = Some(acl.to_vec());
+        shell.client().submit(Request::SetAcl(SetAclRequest { path: path.into(), acl, version }))
+    };
+    let replies = Vec::from_iter(paths.iter().map(submit));
+    let mut parents = Vec::new();
+    for (path, pending) in paths.into_iter().zip(replies) {
+        let changed = shell.client().wait(pending).at(&path)?.stat().at(&path);
+        match changed {
+            Ok(stat) if stat.num_children == 0 => {}
+            Ok(_) => parents.push(path),
+            Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {}
+            Err(error) => {
+                shell.output.error(&error);
+                *has_failed = true;
+                parents.push(path);
             }
         }
-        Ok(parents)
     }
+    Ok(parents)
 }
 
 pub(super) fn add_auth(shell: &mut Shell, invocation: &Invocation) -> CommandResult {

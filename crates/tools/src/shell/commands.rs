@@ -1,4 +1,4 @@
-//! The table of commands, and those that concern the shell itself.
+//! The table of the shell's commands, their dispatch, and the commands that control the shell itself.
 
 use super::{
     acl,
@@ -15,21 +15,24 @@ use crate::text::spelling::closest;
 use zkfast_client::ConnectString;
 use zkfast_config::version;
 
+/// The number of commands that `history` prints, as in zkCli.
+const HISTORY_LINES: usize = 11;
+
 type Action = fn(&mut Shell, &Invocation) -> CommandResult;
 
 pub(super) struct ShellCommand {
     pub(super) name: &'static str,
-    /// What follows the name. For zkCli's commands this is zkCli's text.
+    /// The arguments, as a usage message shows them. For zkCli's commands this is zkCli's text.
     synopsis: &'static str,
     summary: &'static str,
-    /// As [`Invocation::parse`] takes them.
+    /// The names of the options. A name ends in `:` if the option takes a value.
     pub(super) options: &'static [&'static str],
     /// Lines on the options, which follow the synopsis in a usage message.
     details: &'static str,
     /// Lines that only `help` prints, so that the usage message stays zkCli's.
     more_help: &'static str,
     operands_min: usize,
-    /// Set where ignoring further operands, as zkCli does, would write something else than the user meant.
+    /// Set if ignoring extra operands, as zkCli does, would write something that the user did not mean.
     operands_max: usize,
     needs_server: bool,
     action: Action,
@@ -72,13 +75,9 @@ impl ShellCommand {
         Self { operands_max, ..self }
     }
 
+    /// The command runs without a connection.
     const fn local(self) -> Self {
         Self { needs_server: false, ..self }
-    }
-
-    /// zkCli ignores extra operands, and scripts rely on that. Only zkfast's own commands and options refuse them.
-    fn ignores_surplus(&self, invocation: &Invocation) -> bool {
-        !matches!(self.name, "check" | "restore") && !invocation.has("file")
     }
 
     fn usage(&self) -> String {
@@ -206,7 +205,8 @@ pub(super) fn execute(shell: &mut Shell, words: &[String]) -> CommandResult {
     if operands > command.operands_max && !is_zk_cli() {
         let usage = format!("{name} {}", command.synopsis);
         let advice = "Put quotes around an argument that contains spaces.";
-        if !command.ignores_surplus(&invocation) {
+        // zkCli ignores extra operands, and scripts rely on that. Only zkfast's additions refuse them.
+        if matches!(command.name, "check" | "restore") || invocation.has("file") {
             return Err(CommandError::invalid(format!("Too many arguments. {advice}\n{usage}")));
         }
         let hint = if command.options.contains(&"v:") { " To require a version, use -v." } else { "" };
@@ -225,7 +225,8 @@ pub(super) fn execute(shell: &mut Shell, words: &[String]) -> CommandResult {
     })
 }
 
-/// It does not repeat the typed arguments: without this shell's options, they might reach another server.
+/// Points to a command of `zkfast` itself. It omits the typed arguments, because without this shell's options
+/// they might reach another server.
 fn outside_hint(verb: &str) -> String {
     format!("Use 'zkfast {verb}' outside this shell. For its options, run: zkfast help {verb}")
 }
@@ -291,8 +292,8 @@ fn connect(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
 }
 
 fn history(shell: &mut Shell, _: &Invocation) -> CommandResult {
-    let count = shell.history.count();
-    for number in count.saturating_sub(11)..count {
+    let count = shell.history.count;
+    for number in count.saturating_sub(HISTORY_LINES)..count {
         if let Some(line) = shell.history.get(number) {
             shell
                 .output
@@ -306,7 +307,7 @@ fn redo(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let Some(number) = invocation.operand(0) else { return Ok(()) };
     // The last line of the history is this command.
     let number =
-        number.parse::<usize>().ok().filter(|number| *number < shell.history.count().saturating_sub(1));
+        number.parse::<usize>().ok().filter(|number| *number < shell.history.count.saturating_sub(1));
     let line = number.and_then(|number| shell.history.get(number));
     let line = line.ok_or_else(|| CommandError::invalid("Command index out of range"))?.to_owned();
     let words = syntax::words(&line);

@@ -15,15 +15,15 @@ const ANSWER_BYTES_MAX: u64 = 1024;
 /// Fails unless the answer is `yes`. The error begins with `subject`. Standard input must be a terminal.
 pub(super) fn ask(shell: &mut Shell, prompt: &str, subject: &str) -> CommandResult {
     shell.output.flush()?;
-    // A redirected prompt would look like a hang.
+    // If standard error is redirected, prompt on the terminal. An invisible prompt would look like a hang.
     match File::options().write(true).open("/dev/tty") {
         Ok(mut terminal) if !io::stderr().is_terminal() => {
             writeln!(terminal, "{prompt}").map_err(CommandError::Output)?
         }
         Ok(_) | Err(_) => shell.output.note(prompt),
     }
-    // The reader of the shell's commands may hold the lock of standard input. A terminal returns one line
-    // for each read, so this takes no command from it.
+    // Read from a duplicate of the descriptor, because the shell's command reader may hold the lock of
+    // `Stdin`. A terminal returns one line for each read, so this consumes no later command.
     let mut answer = String::new();
     let read = io::stdin()
         .as_fd()

@@ -58,7 +58,7 @@ pub(super) fn run(shared: &SharedShell) -> Result<(), StartError> {
     flag::register(SIGINT, Arc::clone(&interrupt)).map_err(StartError::signals)?;
 
     loop {
-        // Completion can wait for a server too.
+        // Tab completion can block on a server, so a second Ctrl-C must end the shell here too.
         signals::exit_at_second_interrupt(true).map_err(StartError::signals)?;
         let prompt = shared.lock().prompt();
         let text = match editor.readline(&prompt) {
@@ -91,13 +91,13 @@ pub(super) fn run(shared: &SharedShell) -> Result<(), StartError> {
     }
 }
 
-/// The names that Tab offers. A parent may have more than fit into the memory.
+/// The most names that Tab offers. A parent may have more children than fit into memory.
 const COMPLETIONS_MAX: usize = 1000;
 
 struct Completion(SharedShell);
 
 impl Completion {
-    /// The children that `typed` may be the start of. A name that is complete and has children is continued with a slash.
+    /// The paths that begin with `typed`. A complete name that has children is continued with a slash.
     fn paths(&self, typed: &str, open_quote: Option<char>) -> Vec<Pair> {
         let (parent, prefix) = path::split(typed).unwrap_or(("/", ""));
         let mut client = self.0.client();
@@ -108,7 +108,7 @@ impl Completion {
         let mut names = Vec::new();
         while let Ok(Some(name)) = children.next(&mut client) {
             if name.starts_with(prefix) {
-                // The last match stays, so that the common start of the names is that of all matches.
+                // Keep the last of the sorted matches, so that the list has the common prefix of all.
                 names.truncate(COMPLETIONS_MAX - 1);
                 names.push(name);
             } else if name.as_str() > prefix {

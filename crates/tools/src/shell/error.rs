@@ -9,7 +9,7 @@ pub(super) type CommandResult = Result<(), CommandError>;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CommandError {
-    /// The whole message.
+    /// Any other failure, with its complete message.
     #[error("{0}")]
     Invalid(String),
     /// The arguments do not fit the command.
@@ -21,10 +21,10 @@ pub(super) enum CommandError {
     /// A request about this path failed. The path may be empty.
     #[error("{}", request_failure(.0, .1))]
     Request(ClientError, String),
-    /// There is no such command: the whole message.
+    /// There is no such command. Holds the complete message.
     #[error("{0}")]
     Unknown(String),
-    /// The command has printed what went wrong.
+    /// The command has failed, and has already printed the error.
     #[error("Failed")]
     Reported,
     /// The command has done a part of its work, and has warned of the rest.
@@ -129,15 +129,16 @@ pub(super) fn keeper_message(code: ErrorCode, path: &str) -> String {
         ErrorCode::RECONFIG_DISABLED => "Reconfig is disabled",
         ErrorCode::SESSION_CLOSED_REQUIRE_AUTH => "Session closed because client failed to authenticate",
         ErrorCode::THROTTLED_OP => "Op throttled due to high load",
-        other => return keeper(&other.to_string(), path),
+        other => return exception_text(&other.to_string(), path),
     };
-    keeper(name, path)
+    exception_text(name, path)
 }
 
-fn keeper(name: &str, path: &str) -> String {
+fn exception_text(name: &str, path: &str) -> String {
     format!("KeeperErrorCode = {name}{}{path}", if path.is_empty() { "" } else { " for " })
 }
 
+/// zkCli's message for an error code of the server.
 fn refusal(code: ErrorCode, path: &str) -> String {
     let words = match code {
         ErrorCode::NO_NODE => "Node does not exist:",
@@ -164,7 +165,8 @@ fn refusal(code: ErrorCode, path: &str) -> String {
     format!("{words} {path}")
 }
 
-/// What a failure to connect usually means. Options have two hyphens, which `zkfast undo` accepts too.
+/// The likely cause of a failure to connect. It spells options with two hyphens, which both the shell and
+/// `zkfast undo` accept.
 fn advice(attempts: &[(String, ConnectionError)]) -> &'static str {
     let is_up =
         |error: &&ConnectionError| !matches!(error, ConnectionError::Io(io::ErrorKind::ConnectionRefused, _));
@@ -184,7 +186,7 @@ fn advice(attempts: &[(String, ConnectionError)]) -> &'static str {
 }
 
 fn request_failure(error: &ClientError, path: &str) -> String {
-    let lost = keeper("ConnectionLoss", path);
+    let lost = exception_text("ConnectionLoss", path);
     match error {
         ClientError::Refused(code) => refusal(*code, path),
         ClientError::Connection(ConnectionError::SessionExpired) => refusal(ErrorCode::SESSION_EXPIRED, path),

@@ -1,6 +1,7 @@
-//! `export`: a subtree as lines of JSON. A header, the nodes with parents before their children, and a trailer that counts them, by
-//! which `import` knows that the file is complete. docs/reference/shell.md, "Export and import", describes the format.
-//! With `-snapshot`, the same nodes form a snapshot file instead.
+//! The shell's `export`: writes a subtree as lines of JSON. The file has a header, the nodes with parents
+//! before their children, and a trailer with their count, which shows `import` that the file is complete.
+//! docs/reference/shell.md, "Export and import", describes the format. With `-snapshot`, the command writes a
+//! snapshot file instead.
 
 use super::{
     error::{AtPath, CommandError, CommandResult},
@@ -28,6 +29,9 @@ const COUNTER_HIGH: i32 = 1 << 30;
 
 pub(super) const KEEPER_WARNING: &str = "Warning: these nodes seem to come from ClickHouse Keeper. 'import' loses the versions and \
     sequence counters that replicated tables need. To migrate ClickHouse, see docs/clickhouse-keeper-migration.md.";
+
+/// The number of exported nodes, and of the ephemeral nodes that were left out.
+type NodeCounts = (u64, u64);
 
 pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let root = invocation.path();
@@ -59,12 +63,12 @@ fn unwritable(file: &Path) -> impl Fn(io::Error) -> CommandError + Copy {
     move |error| CommandError::invalid(format!("Cannot write {}: {error}", file.display()))
 }
 
-/// The file appears when it is complete, readable by its owner alone: it holds all data and password digests.
+/// Creates `file` atomically. Only its owner may read it, because it holds all data and password digests.
 fn write_file(
     file: &Path,
     may_replace: bool,
-    fill: impl FnOnce(&mut BufWriter<File>) -> Result<(u64, u64), CommandError>,
-) -> Result<(u64, u64), CommandError> {
+    fill: impl FnOnce(&mut BufWriter<File>) -> Result<NodeCounts, CommandError>,
+) -> Result<NodeCounts, CommandError> {
     let failed = unwritable(file);
     match file.symlink_metadata() {
         Ok(found) if !found.is_file() => {
@@ -80,7 +84,7 @@ fn write_file(
         _ => {}
     }
     let directory = file.parent().filter(|directory| *directory != Path::new("")).unwrap_or(Path::new("."));
-    // Without a name during the walk, so that Ctrl-C or a kill leaves no hidden copy of the data.
+    // Write to an unnamed file first, so that Ctrl-C or a kill leaves no hidden copy of the data.
     let mut out = BufWriter::new(tempfile::tempfile_in(directory).map_err(failed)?);
     let counts = fill(&mut out)?;
     let mut nameless = out.into_inner().map_err(|error| failed(error.into_error()))?;
@@ -97,11 +101,12 @@ fn write_lines(
     shell: &mut Shell,
     root: &str,
     mut put: impl FnMut(&mut Shell, ExportLine<'_>) -> CommandResult,
-) -> Result<(u64, u64), CommandError> {
+) -> Result<NodeCounts, CommandError> {
     // Nothing is written until the root has been read.
     let (mut header, mut is_keeper) = (Some(ExportLine::header(root)), false);
     let (nodes, ephemerals) = read_nodes(shell, root, |shell, path, node| {
         header.take().map_or(Ok(()), |header| put(shell, header))?;
+        // Only ClickHouse Keeper has empty ACLs.
         is_keeper |= node.acl.is_empty();
         put(shell, ExportLine::node(path, node.data.as_deref(), &open_if_empty(node.acl)))
     })?;
@@ -116,7 +121,7 @@ fn write_lines(
 fn write_snapshot(
     shell: &mut Shell,
     put: impl FnOnce(&[u8]) -> CommandResult,
-) -> Result<(u64, u64), CommandError> {
+) -> Result<NodeCounts, CommandError> {
     let mut snapshot = SnapshotBuilder::default();
     let counts = read_nodes(shell, "/", |shell, path, node| {
         if !(0..COUNTER_HIGH).contains(&node.stat.cversion) {
@@ -134,13 +139,13 @@ fn write_snapshot(
     Ok(counts)
 }
 
-/// Passes each node to `put`, with its path relative to `root`. Returns their number, and how many ephemeral ones were left out.
+/// Passes each node to `put`, with its path relative to `root`.
 fn read_nodes(
     shell: &mut Shell,
     root: &str,
     mut put: impl FnMut(&mut Shell, &str, WalkedNode) -> CommandResult,
-) -> Result<(u64, u64), CommandError> {
-    // A follower may lag. A read-only server refuses to sync, and serves what it has.
+) -> Result<NodeCounts, CommandError> {
+    // Sync, because a follower may lag. A read-only server refuses the sync; export its state anyway.
     shell
         .client()
         .sync(root)

@@ -1,6 +1,8 @@
-//! What an ACL allows the shell's session, and the temporary entry that allows it the rest.
+//! Evaluates ACLs for the shell's own session, and builds the *temporary entry*. `import`, `restore` and
+//! `undo` add that entry to a node's ACL while the final ACL would forbid their own writes.
 //!
-//! That entry names one SASL or digest login. It never names an address or a certificate, which other clients may share.
+//! The entry names one SASL or digest login. It never names an address or a certificate, which other clients
+//! may share.
 
 use super::{error::CommandError, state::Shell};
 use std::cell::OnceCell;
@@ -39,7 +41,8 @@ impl ShellIdentity {
                 || self.digests.iter().any(|ids| allowed(acl, one, ids))
                 || allowed(acl, one, self.reported(shell))
         };
-        (0..5).map(|bit| Perms(1 << bit)).filter(|one| wanted.any(*one) && !has(*one)).reduce(Perms::or)
+        let each = Perms::LETTERS.into_iter().map(|(_, one)| one);
+        each.filter(|one| wanted.any(*one) && !has(*one)).reduce(Perms::or)
     }
 
     /// The temporary entries. `None` without a login.

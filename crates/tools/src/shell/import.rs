@@ -14,7 +14,6 @@ use super::{
     syntax::Invocation,
     writer::{
         self, BATCH_BYTES, BATCH_NODES, SubtreeWriter,
-        extensions::LeaderExtensions,
         target::{NodeChange, TargetNode},
     },
 };
@@ -36,11 +35,11 @@ const LINE_BYTES_MAX: u64 = 256 << 20;
 /// The most JSON values in a line. Parsed, each takes up to 100 times its text. An ACL of 1 MiB has fewer.
 const LINE_VALUES_MAX: usize = 250_000;
 
-/// Servers answer reads of these paths without storing a node.
+/// ClickHouse Keeper's virtual nodes. A server answers reads of these paths without storing a node.
 const VIRTUAL_NODES: [&str; 4] =
     ["/keeper/api_version", "/keeper/availability_zone", "/keeper/feature_flags", "/keeper/max_request_size"];
 
-/// About the number of values in a JSON text.
+/// Estimates the number of values in a JSON text, without parsing it.
 fn count_values(text: &[u8]) -> usize {
     let (mut count, mut is_quoted, mut is_escaped) = (0, false, false);
     for byte in text {
@@ -78,14 +77,9 @@ struct ExportReader<'a> {
 impl<'a> ExportReader<'a> {
     fn open(name: &'a str, mut file: &'a File) -> Result<Self, CommandError> {
         file.rewind().map_err(|error| CommandError::unreadable(name, &error))?;
-        let mut reader = Self {
-            name,
-            input: BufReader::new(file),
-            line_number: 0,
-            nodes: 0,
-            lineage: Vec::new(),
-            skipped: Vec::new(),
-        };
+        let input = BufReader::new(file);
+        let mut reader =
+            Self { name, input, line_number: 0, nodes: 0, lineage: Vec::new(), skipped: Vec::new() };
         let fix = match reader.input.fill_buf().map_err(|error| CommandError::unreadable(name, &error))? {
             [] => Some("is empty"),
             [0x1f, 0x8b, ..] => Some("is compressed with gzip. Unpack it first"),
@@ -99,13 +93,14 @@ impl<'a> ExportReader<'a> {
         match header.ok_or_else(|| CommandError::invalid(format!("{name} was not written by 'export'.")))? {
             header if header["version"] == VERSION => Ok(reader),
             header => {
-                Err(reader.wrong(&format!("format version {} needs a newer zkfast", header["version"])))
+                Err(reader.error(&format!("format version {} needs a newer zkfast", header["version"])))
             }
         }
     }
 
-    fn wrong(&self, what: &str) -> CommandError {
-        CommandError::invalid(format!("{}, line {}: {what}.", self.name, self.line_number))
+    /// An error about the current line.
+    fn error(&self, problem: &str) -> CommandError {
+        CommandError::invalid(format!("{}, line {}: {problem}.", self.name, self.line_number))
     }
 
     /// The next line that is not blank.
@@ -119,17 +114,17 @@ impl<'a> ExportReader<'a> {
             self.line_number += 1;
             let text = zkfast_text::encoding::without_mark(&line).trim_ascii();
             if line.len() as u64 == LINE_BYTES_MAX {
-                return Err(self.wrong(&format!("the line is longer than {} MiB", LINE_BYTES_MAX >> 20)));
+                return Err(self.error(&format!("the line is longer than {} MiB", LINE_BYTES_MAX >> 20)));
             }
             if text.len() > LINE_VALUES_MAX && count_values(text) > LINE_VALUES_MAX {
-                return Err(self.wrong(&format!(
+                return Err(self.error(&format!(
                     "the line has more than {LINE_VALUES_MAX} JSON values, so it is no znode"
                 )));
             }
             if !text.is_empty() {
                 return serde_json::from_slice(text)
                     .map(Some)
-                    .map_err(|_| self.wrong("this is not a whole line of JSON"));
+                    .map_err(|_| self.error("this is not a whole line of JSON"));
             }
         }
     }
@@ -155,16 +150,16 @@ impl<'a> ExportReader<'a> {
     /// The next node; `None` at the trailer, after which this must not be called again.
     fn next(&mut self) -> Result<Option<Entry>, CommandError> {
         let Some(line) = self.line()? else {
-            return Err(self.wrong("the file ends before the line that counts its nodes"));
+            return Err(self.error("the file ends before the line that counts its nodes"));
         };
         if let Some(count) = line.get("nodes") {
             if *count != self.nodes {
-                return Err(self.wrong(&format!("\"nodes\" is {count}, but the file has {}", self.nodes)));
+                return Err(self.error(&format!("\"nodes\" is {count}, but the file has {}", self.nodes)));
             }
-            return self.line()?.map_or(Ok(None), |_| Err(self.wrong("this follows the end of the export")));
+            return self.line()?.map_or(Ok(None), |_| Err(self.error("this follows the end of the export")));
         }
-        let path = line["path"].as_str().ok_or_else(|| self.wrong("\"path\" is missing"))?;
-        path::validate(path).map_err(|error| self.wrong(&error.to_string()))?;
+        let path = line["path"].as_str().ok_or_else(|| self.error("\"path\" is missing"))?;
+        path::validate(path).map_err(|error| self.error(&error.to_string()))?;
         let data = match (line.get("dataBase64"), line.get("data")) {
             (None, Some(Value::Null)) => Ok(None),
             (None, Some(Value::String(text))) => Ok(Some(text.clone().into_bytes())),
@@ -172,9 +167,9 @@ impl<'a> ExportReader<'a> {
             _ => Err(()),
         };
         let data =
-            data.map_err(|()| self.wrong("a node needs either \"data\" or \"dataBase64\", as a string"))?;
+            data.map_err(|()| self.error("a node needs either \"data\" or \"dataBase64\", as a string"))?;
         let acl =
-            acl::from_json(&line["acl"]).ok_or_else(|| self.wrong("\"acl\" is missing or malformed"))?;
+            acl::from_json(&line["acl"]).ok_or_else(|| self.error("\"acl\" is missing or malformed"))?;
         let depth = match path::split(path) {
             None => (self.nodes == 0).then_some(0),
             Some((parent, _)) => {
@@ -182,7 +177,7 @@ impl<'a> ExportReader<'a> {
             }
         };
         let depth = depth
-            .ok_or_else(|| self.wrong(&format!("{path} is not among the lines that follow its parent")))?;
+            .ok_or_else(|| self.error(&format!("{path} is not among the lines that follow its parent")))?;
         self.lineage.truncate(depth);
         self.lineage.push(path.to_owned());
         self.nodes += 1;
@@ -208,19 +203,20 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (root, name) = (invocation.path(), invocation.operand(1).unwrap_or_default());
     path::validate(root).at(root)?;
     shell.check_input(name)?;
-    let counter_max = sequence::limit(invocation)?;
+    let counter_max = sequence::named_limit(invocation)?.unwrap_or(sequence::COUNTER_MAX);
     let file = open(name).map_err(|error| CommandError::unreadable(name, &error))?;
     let name = if name == "-" { "standard input" } else { name };
     let overwrites = invocation.has("f");
 
     let mut reader = ExportReader::open(name, &file)?;
-    // For each parent, the sequence counter that follows the names of its children.
+    // The first pass validates the file. For each parent, it finds the sequence counter that follows the
+    // numbers in its children's names.
     let (mut counters, mut above_limit) = (BTreeMap::new(), BTreeMap::new());
     let mut is_protected = false;
-    let (destination, mut all, mut is_keeper) = (path::under(&shell.servers.chroot, root), 0_u64, false);
+    let (destination, mut total, mut is_keeper) = (path::under(&shell.servers.chroot, root), 0_u64, false);
     while let Some(entry) = reader.next_to_import(&destination)? {
         shell.check_interrupt()?;
-        all += 1;
+        total += 1;
         is_keeper |= entry.acl.is_empty();
         is_protected |= !entry.acl.is_empty() && entry.acl != [Acl::OPEN];
         if let Some((parent, child)) = path::split(&entry.path)
@@ -254,22 +250,23 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     }
 
     let (importer, identity) = (Importer { root, overwrites, counters }, ShellIdentity::of(shell));
+    // Without a digest login, check before the first write that the ACLs allow the import.
     if is_protected && shell.session.passwords.is_empty() {
-        importer.visit(shell, ExportReader::open(name, &file)?, |node| {
-            node.extra_entries(shell, &identity).map(drop)
+        importer.for_each_target(shell, ExportReader::open(name, &file)?, |node| {
+            node.plan_writes(shell, &identity).map(drop)
         })?;
     }
-    let mut writer = SubtreeWriter::new(shell, LeaderExtensions::default());
+    let mut writer = SubtreeWriter::new(shell);
     writer.warn_of_steps(shell, importer.counters.keys().next())?;
     signals::deferred(shell, |shell| {
-        let written =
-            importer.visit(shell, ExportReader::open(name, &file)?, |node| writer.write(shell, node));
+        let written = importer
+            .for_each_target(shell, ExportReader::open(name, &file)?, |node| writer.write(shell, node));
         written.and_then(|()| writer.finish(shell)).inspect_err(|_| {
             // No node may keep more permissions than the file gives it.
             writer.abandon(shell);
             let done = counted(writer.written, "node");
             shell.output.note(&format!(
-                "The import stopped after {done} of {all}. 'import -f' completes it. Protected nodes need a login for that."
+                "The import stopped after {done} of {total}. 'import -f' completes it. Protected nodes need a login for that."
             ));
             writer.warn_of_extra_entries(shell);
         })
@@ -293,7 +290,8 @@ struct Importer<'a> {
 }
 
 impl Importer<'_> {
-    fn visit(
+    /// Reads the file in batches, and calls `visit` with the write that each node needs.
+    fn for_each_target(
         &self,
         shell: &Shell,
         mut reader: ExportReader<'_>,
@@ -331,6 +329,7 @@ impl Importer<'_> {
         Ok(())
     }
 
+    /// The server's node for each entry of `batch`. Without `-f`, all nodes are known to be new.
     fn existing(
         &self,
         shell: &Shell,

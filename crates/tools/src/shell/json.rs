@@ -65,13 +65,8 @@ pub(super) enum JsonLine<'a> {
         zxid: AsText<Zxid>,
         time: Option<String>,
         preview: bool,
-        created: usize,
-        changed: usize,
-        deleted: usize,
-        kept: usize,
-        ephemerals: u64,
-        unreadable: usize,
-        conflicts: usize,
+        #[serde(flatten)]
+        totals: &'a WriteTotals,
     },
     /// `help`.
     Help { help: &'a str },
@@ -97,6 +92,18 @@ pub(super) enum JsonLine<'a> {
         #[serde(skip_serializing_if = "str::is_empty")]
         path: &'a str,
     },
+}
+
+/// The numbers of nodes in the summary of `restore` or `undo`.
+#[derive(Default, Serialize)]
+pub(super) struct WriteTotals {
+    pub(super) created: usize,
+    pub(super) changed: usize,
+    pub(super) deleted: usize,
+    pub(super) kept: usize,
+    pub(super) ephemerals: u64,
+    pub(super) unreadable: usize,
+    pub(super) conflicts: usize,
 }
 
 #[derive(Serialize)]

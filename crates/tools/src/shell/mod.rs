@@ -1,7 +1,8 @@
 //! `zkfast cli`: the commands, output and exit codes of Apache's `zkCli.sh` (rows O117-O119), and some more.
 //!
-//! One command from the command line, lines from a pipe, or a line editor at a terminal. Commands run on the main thread; a second
-//! thread keeps the session alive and prints watch events between them. What differs from zkCli is listed in docs/reference/shell.md.
+//! The shell runs one command from its arguments, lines from a pipe, or a line editor at a terminal. Commands
+//! run on the main thread. A second thread keeps the session alive, and prints watch events between commands.
+//! docs/reference/shell.md lists the differences from zkCli.
 
 mod acl;
 mod commands;
@@ -48,7 +49,6 @@ use crate::{
 };
 use error::CommandError;
 use options::ShellOptions;
-use output::ShellOutput;
 use state::{SharedShell, Shell};
 use std::{
     ffi::OsString,
@@ -63,15 +63,14 @@ use zkfast_host::installation::scripts::Script;
 /// The longest line of a script: many times the largest value that a server takes by default.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 
-/// The exit code of `zkfast undo` if a part of the accident remains.
+/// The exit code of `zkfast undo` if it could not reverse all selected changes.
 const INCOMPLETE: u8 = 3;
 
-/// Whether `word` is a command of the shell.
 pub(crate) fn has_command(word: &str) -> bool {
     commands::find(word).is_some()
 }
 
-/// Whether the program was called as `zkCli.sh`. It then accepts the doubtful input that Apache's shell accepts.
+/// Whether the program was called as `zkCli.sh`. It then accepts malformed input as Apache's shell does.
 fn is_zk_cli() -> bool {
     Script::of_process() == Some(Script::Cli)
 }
@@ -86,7 +85,7 @@ pub(crate) fn run(words: &[OsString], is_verb: fn(&str) -> bool) -> Result<ExitC
         println!("{HELP}\n\nCommands:\n{}", overview());
         return Ok(ExitCode::SUCCESS);
     };
-    let shared = open(&options)?;
+    let shared = SharedShell::new(Shell::new(&options)?);
     let has_command = !options.command.is_empty();
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
 
@@ -115,7 +114,6 @@ pub(crate) fn run(words: &[OsString], is_verb: fn(&str) -> bool) -> Result<ExitC
     Ok(ExitCode::from(shell.exit_code))
 }
 
-/// Runs `zkfast undo`.
 pub(crate) fn run_undo(arguments: &UndoArguments, source: &Path) -> Result<ExitCode, ToolError> {
     let source = place::file_or_standard_input(source)?;
     let request = UndoRequest::of_arguments(arguments, source)?;
@@ -127,11 +125,11 @@ pub(crate) fn run_undo(arguments: &UndoArguments, source: &Path) -> Result<ExitC
     // As in the shell, the last --server wins, so that it can be appended to a printed command.
     let server = connection.server.pop().or_else(|| connection.named_servers());
     connection.server = Vec::from_iter(server.or(own_server));
-    let mut options = ShellOptions::new(connection, options::TIMEOUT_MS, arguments.format.is_json())?;
-    // The paths are those of the source, as `history` prints them.
-    options.servers.chroot = "/".to_owned();
+    // The paths are those in the server's files, as `history` prints them, so a chroot does not apply.
+    let is_json = arguments.format.is_json();
+    let options = ShellOptions { connection, is_json, ignores_chroot: true, ..ShellOptions::default() };
 
-    let shared = open(&options)?;
+    let shared = SharedShell::new(Shell::new(&options)?);
     let mut shell = shared.lock();
     shared.keep_alive(|_| {});
     shell.has_free_stdin = true;
@@ -142,14 +140,7 @@ pub(crate) fn run_undo(arguments: &UndoArguments, source: &Path) -> Result<ExitC
     Ok(ExitCode::from(if is_incomplete && shell.exit_code == 0 { INCOMPLETE } else { shell.exit_code }))
 }
 
-/// A shell that has not connected yet.
-fn open(options: &ShellOptions) -> Result<SharedShell, StartError> {
-    let mut settings = options.connection.client_settings(options.config_dir.as_deref())?;
-    settings.options.session = options.session.clone();
-    let output = ShellOutput::new(options.is_json, is_zk_cli());
-    Ok(SharedShell::new(Shell::new(options, settings, output)))
-}
-
+/// Prints the banner, and connects if zkCli would connect before the first command.
 fn greet(shell: &mut Shell, has_command: bool, is_terminal: bool) -> Result<(), CommandError> {
     if shell.output.has_banner {
         shell.output.text(&format!("Connecting to {}", shell.server_text))?;

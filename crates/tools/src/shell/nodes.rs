@@ -1,4 +1,4 @@
-//! Commands on single nodes.
+//! The shell's commands on single nodes: `create`, `delete`, `get`, `set`, `ls`, `stat` and others.
 
 use super::{
     acl,
@@ -121,7 +121,7 @@ pub(super) fn delete(shell: &mut Shell, invocation: &Invocation) -> CommandResul
         shell.output.note(
             "'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.",
         );
-        // zkCli ignores this version, and deletes a node that the caller meant to protect.
+        // Obey this version. zkCli ignores it, and may delete a node that the caller meant to protect.
         if !invocation.has("v") {
             version = second.parse().unwrap_or(version);
         }
@@ -197,7 +197,8 @@ pub(super) fn ls(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         return subtree::list(shell, path, watch);
     }
     let (mut names, stat) = ChildNames::read(&mut shell.client(), path, watch).at(path)?;
-    // The line is written in parts, because it may not fit into the memory.
+    // The list may not fit into memory. So format the line with an empty list, split it inside the brackets,
+    // and stream the names between the two halves.
     let is_json = shell.output.is_json;
     let opening = if is_json { r#""children":["# } else { "[" };
     let empty = match is_json {

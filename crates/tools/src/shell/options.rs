@@ -1,11 +1,11 @@
-//! The options in front of the command. Those of zkCli have one hyphen; two are accepted as well.
+//! Parses the options of `zkfast cli`, which precede its command. zkCli's options have one hyphen, and are
+//! accepted with two as well.
 
 use crate::{
     connection::{self, ConnectionOptions},
     text::{format::FormatOption, spelling::closest},
 };
-use std::{ffi::OsString, path::PathBuf, time::Duration};
-use zkfast_client::{ConnectString, SessionOptions};
+use std::{ffi::OsString, path::PathBuf};
 use zkfast_config::StartError;
 
 /// What `zkfast help cli` prints.
@@ -33,22 +33,17 @@ Options:
 pub(super) const NOT_UTF8: &str =
     "A command must be UTF-8; write other bytes with 'set -file', or in base64 with 'set -b'.";
 
-/// The default session timeout.
-pub(super) const TIMEOUT_MS: i32 = 30_000;
-
+/// The names from which a mistyped option gets its suggestion.
 const NAMES: [&str; 7] =
     ["-server", "-timeout", "-waitforconnection", "-r", "-client-configuration", "--config", "--output"];
 
-#[derive(Debug)]
+#[derive(Default)]
 pub(super) struct ShellOptions {
-    /// The server list as the user typed it.
-    pub(super) server_text: String,
-    pub(super) servers: ConnectString,
-    pub(super) session: SessionOptions,
-    pub(super) waits_for_connection: bool,
     pub(super) connection: ConnectionOptions,
-    /// USER:PASSWORD.
-    pub(super) digest: Option<String>,
+    pub(super) session_timeout_ms: Option<i32>,
+    pub(super) accepts_read_only: bool,
+    pub(super) waits_for_connection: bool,
+    pub(super) ignores_chroot: bool,
     pub(super) stops_on_error: bool,
     pub(super) config_dir: Option<PathBuf>,
     pub(super) is_json: bool,
@@ -56,8 +51,8 @@ pub(super) struct ShellOptions {
     pub(super) command: Vec<String>,
 }
 
-fn wrong(what: impl Into<String>) -> StartError {
-    StartError::configuration(what, "'zkfast help cli' lists the options.")
+fn misuse(message: impl Into<String>) -> StartError {
+    StartError::configuration(message, "'zkfast help cli' lists the options.")
 }
 
 impl ShellOptions {
@@ -68,10 +63,8 @@ impl ShellOptions {
         let mut words = words.into_iter();
         let mut timeout = None;
         let mut format = if FormatOption::default().is_json() { "json" } else { "text" };
-        let (mut accepts_read_only, mut waits_for_connection) = (false, false);
-        let (mut connection, mut config_dir) = (ConnectionOptions::default(), None);
-        let mut command: Vec<String> = Vec::new();
-        let mut stops_on_error = false;
+        let mut options = Self::default();
+        let (connection, command) = (&mut options.connection, &mut options.command);
         while let Some(word) = words.next() {
             let (name, attached) =
                 word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
@@ -83,7 +76,7 @@ impl ShellOptions {
                 continue;
             }
             let mut value =
-                || attached.or_else(|| words.next()).ok_or_else(|| wrong(format!("{name} needs a value")));
+                || attached.or_else(|| words.next()).ok_or_else(|| misuse(format!("{name} needs a value")));
             match name.trim_start_matches('-') {
                 "server" => connection.server = vec![value()?.into()],
                 "admin-server" => connection.admin_server = vec![value()?.into()],
@@ -92,62 +85,30 @@ impl ShellOptions {
                 "digest-file" => connection.digest_file = Some(value()?.into()),
                 "json" if attached.is_none() => format = "json",
                 "timeout" => timeout = Some(value()?),
-                "r" => accepts_read_only = true,
-                "waitforconnection" => waits_for_connection = true,
+                "r" => options.accepts_read_only = true,
+                "waitforconnection" => options.waits_for_connection = true,
                 "client-configuration" => connection.client_configuration = Some(value()?.into()),
-                "config" => config_dir = Some(value()?.into()),
+                "config" => options.config_dir = Some(value()?.into()),
                 "output" => format = value()?,
-                "e" | "stop-on-error" => stops_on_error = true,
+                "e" | "stop-on-error" => options.stops_on_error = true,
                 // zkCli skips `--` in front of the command.
                 "" if word == "--" => {}
                 "h" | "help" => return Ok(None),
                 _ => {
                     let guess = closest(name, NAMES.into_iter().chain(connection::NAMES))
                         .map(|name| format!(" (did you mean {name}?)"));
-                    return Err(wrong(format!("there is no option {name}{}", guess.unwrap_or_default())));
+                    return Err(misuse(format!("there is no option {name}{}", guess.unwrap_or_default())));
                 }
             }
         }
         let milliseconds = |text: &str| {
             let number = text.parse::<i32>().ok().filter(|ms| *ms > 0);
-            number.ok_or_else(|| wrong(format!("-timeout {text} is not a number of milliseconds")))
+            number.ok_or_else(|| misuse(format!("-timeout {text} is not a number of milliseconds")))
         };
-        let timeout_ms = timeout.map_or(Ok(TIMEOUT_MS), milliseconds)?;
+        let session_timeout_ms = timeout.map(milliseconds).transpose()?;
         if !["text", "json"].contains(&format) {
-            return Err(wrong(format!("--output {format} is neither text nor json")));
+            return Err(misuse(format!("--output {format} is neither text nor json")));
         }
-        let mut options = Self::new(connection, timeout_ms, format == "json")?;
-        options.session.accepts_read_only = accepts_read_only;
-        Ok(Some(Self { waits_for_connection, stops_on_error, config_dir, command, ..options }))
-    }
-
-    /// All other options have their defaults.
-    pub(super) fn new(
-        connection: ConnectionOptions,
-        timeout_ms: i32,
-        is_json: bool,
-    ) -> Result<Self, StartError> {
-        let servers = connection.servers()?;
-        // As in Java, each server gets its share of the session timeout.
-        let timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
-        let share = timeout / u32::try_from(servers.servers.len()).unwrap_or(u32::MAX);
-        let connect_timeout = share.clamp(Duration::from_secs(1), Duration::from_secs(10));
-        Ok(Self {
-            server_text: connection.server_text(),
-            servers,
-            session: SessionOptions {
-                timeout_ms,
-                accepts_read_only: false,
-                connect_timeout,
-                reply_timeout: None,
-            },
-            waits_for_connection: false,
-            digest: connection.digest()?,
-            connection,
-            stops_on_error: false,
-            config_dir: None,
-            is_json,
-            command: Vec::new(),
-        })
+        Ok(Some(Self { session_timeout_ms, is_json: format == "json", ..options }))
     }
 }

@@ -21,11 +21,12 @@ pub(super) struct ShellOutput {
     pub(super) has_banner: bool,
     is_terminal: bool,
     out: BufWriter<Stdout>,
-    progress: WalkProgress,
+    pub(super) progress: WalkProgress,
 }
 
 impl ShellOutput {
-    /// `is_zk_cli` asks for what zkCli prints around the results, which scripts written for it skip by position.
+    /// With `is_zk_cli`, the output has zkCli's banner and events, because scripts for zkCli skip a fixed
+    /// number of lines.
     pub(super) fn new(is_json: bool, is_zk_cli: bool) -> Self {
         let has_banner = is_zk_cli && !is_json;
         Self {
@@ -44,10 +45,6 @@ impl ShellOutput {
             self.progress.show();
         }
         Ok(())
-    }
-
-    pub(super) fn end_progress(&mut self) {
-        self.progress.end();
     }
 
     /// A line on standard output in text format; nothing in JSON format.
@@ -72,7 +69,7 @@ impl ShellOutput {
         writeln!(self.out).map_err(CommandError::Output)
     }
 
-    /// The same without the line's end.
+    /// As [`Self::line`], without the line break.
     pub(super) fn part(&mut self, text: &str) -> CommandResult {
         if self.is_terminal {
             self.progress.hide();
@@ -129,7 +126,7 @@ impl ShellOutput {
     /// A note with its own object in JSON format.
     pub(super) fn remark(&mut self, text: &str, json: &JsonLine<'_>) {
         self.progress.hide();
-        // A failure shows at the flush that ends the command.
+        // Ignore an error here. The flush at the end of the command reports it.
         let _ = self.out.flush();
         let text = if self.is_json { compact(json).into() } else { printable(text) };
         let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
@@ -139,7 +136,7 @@ impl ShellOutput {
         self.out.flush().map_err(CommandError::Output)
     }
 
-    /// What is printed for an event, without the last line break.
+    /// The text or JSON of an event, without the last line break.
     pub(super) fn event(&self, event: &ClientEvent) -> String {
         let (state, kind, path, zxid) = match event {
             ClientEvent::State(state) => (state_name(*state), "None", None, Zxid(-1)),
@@ -201,7 +198,7 @@ fn printable(text: &str) -> Cow<'_, str> {
     text.replace("\r\n", "\n").chars().map(escape).collect::<String>().into()
 }
 
-/// Row O119.
+/// A stat as zkCli prints it (row O119).
 fn stat_text(stat: &Stat) -> String {
     let Stat {
         czxid,

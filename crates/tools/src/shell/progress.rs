@@ -15,6 +15,7 @@ const CLEAR: &str = "\r\x1b[K";
 pub(super) struct WalkProgress {
     is_wanted: bool,
     nodes: u64,
+    /// When the line is shown next. It is set by the first node after each update.
     due: Option<Instant>,
     is_shown: bool,
 }
@@ -36,7 +37,7 @@ impl WalkProgress {
         (self.due, self.is_shown) = (None, true);
     }
 
-    /// Makes room for other output.
+    /// Erases the line, so that other output can be printed.
     pub(super) fn hide(&mut self) {
         if std::mem::take(&mut self.is_shown) {
             let _ = io::stderr().write_all(CLEAR.as_bytes());

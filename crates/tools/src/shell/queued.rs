@@ -7,7 +7,7 @@ use zkfast_wire::{
     request::{PathVersion, SetDataRequest},
 };
 
-/// Memory for queued commands: many times the largest request that a server takes by default.
+/// The memory limit for queued commands: many times the largest request that a server accepts by default.
 const BYTES_MAX: usize = 64 << 20;
 
 pub(super) enum QueuedOperation {

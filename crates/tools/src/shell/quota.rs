@@ -19,7 +19,7 @@ const STATS: &str = "zookeeper_stats";
 const KEYS: [(&str, &str); 4] =
     [("n", "count"), ("b", "bytes"), ("N", "countHardLimit"), ("B", "byteHardLimit")];
 
-/// The data of either node (`StatsTrack`). -1 is no limit.
+/// The data of a `zookeeper_limits` or `zookeeper_stats` node (`StatsTrack`). -1 means no limit.
 struct Amounts(BTreeMap<String, i64>);
 
 impl Amounts {
@@ -30,7 +30,7 @@ impl Amounts {
             let mut parts = pair.split('=');
             Some((parts.next()?.to_owned(), parts.next()?.parse().ok()?))
         };
-        // The server ignores malformed entries too. Without them, `setquota` repairs the node.
+        // Skip malformed entries, as the server does. `setquota` then writes the node back without them.
         Ok(Self(text.split([',', ';']).filter_map(pair).filter(|(key, _)| !key.is_empty()).collect()))
     }
 
@@ -63,8 +63,7 @@ fn exists(shell: &Shell, node: &str) -> Result<bool, CommandError> {
     Ok(shell.client().exists(node, false).at(node)?.is_some())
 }
 
-/// Creates a node unless it exists.
-fn ensure(shell: &Shell, node: &str, data: Option<&str>) -> CommandResult {
+fn create_if_missing(shell: &Shell, node: &str, data: Option<&str>) -> CommandResult {
     if exists(shell, node)? {
         return Ok(());
     }
@@ -72,7 +71,7 @@ fn ensure(shell: &Shell, node: &str, data: Option<&str>) -> CommandResult {
 }
 
 /// `path` and its ancestors but the root, from the top.
-fn lineage(path: &str) -> impl Iterator<Item = &str> {
+fn path_and_ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').skip(1).map(|(end, _)| &path[..end]).chain([path])
 }
 
@@ -115,7 +114,7 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     }
     let parent = format!("{QUOTA_ROOT}{path}");
     refuse_nesting(shell, path, &parent)?;
-    ensure(shell, &parent, None)?;
+    create_if_missing(shell, &parent, None)?;
     let [limits_node, stats_node] = [LIMITS, STATS].map(|name| path::child(&parent, name));
     let is_new = !exists(shell, &limits_node)?;
     let mut limits = match is_new {
@@ -124,12 +123,12 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     };
     limits.0.insert(key_of(option).to_owned(), limit);
     if is_new {
-        ensure(shell, &limits_node, Some(&limits.to_string()))?;
+        create_if_missing(shell, &limits_node, Some(&limits.to_string()))?;
     } else {
         limits.write(shell, &limits_node)?;
     }
     // The server counts the subtree when this node is created.
-    ensure(shell, &stats_node, Some("count=0,bytes=0"))?;
+    create_if_missing(shell, &stats_node, Some("count=0,bytes=0"))?;
     let stats = Amounts::read(shell, &stats_node)?;
     for (soft, hard) in [("count", "countHardLimit"), ("bytes", "byteHardLimit")] {
         let used = stats.get(soft);
@@ -143,11 +142,11 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
 }
 
 /// A server applies one quota to a node, so no quota may lie above or below another.
-fn refuse_nesting(shell: &mut Shell, path: &str, own: &str) -> CommandResult {
+fn refuse_nesting(shell: &mut Shell, path: &str, quota_node: &str) -> CommandResult {
     let nested = |relation: &str, other: &str| {
         Err(CommandError::invalid(format!("{path} has a {relation} {other} which has a quota")))
     };
-    let mut walk = Walk::new(own, WalkOptions::default());
+    let mut walk = Walk::new(quota_node, WalkOptions::default());
     while let Some(visit) = shell.step(&mut walk)? {
         let children = match visit.node.at(&visit.path) {
             Err(error) if error.code() == Some(ErrorCode::NO_NODE) => continue,
@@ -157,7 +156,7 @@ fn refuse_nesting(shell: &mut Shell, path: &str, own: &str) -> CommandResult {
             return nested("child", &visit.path[QUOTA_ROOT.len()..]);
         }
     }
-    for ancestor in lineage(path).filter(|ancestor| *ancestor != path) {
+    for ancestor in path_and_ancestors(path).filter(|ancestor| *ancestor != path) {
         if exists(shell, &format!("{QUOTA_ROOT}{ancestor}/{LIMITS}"))? {
             return nested("parent", ancestor);
         }
@@ -184,7 +183,8 @@ pub(super) fn delete(shell: &mut Shell, invocation: &Invocation) -> CommandResul
         let node = path::child(&parent, &name);
         client.delete(&node, -1).at(&node)?;
     }
-    let directories: Vec<_> = lineage(&parent).filter(|node| node.len() > QUOTA_ROOT.len()).collect();
+    let directories: Vec<_> =
+        path_and_ancestors(&parent).filter(|node| node.len() > QUOTA_ROOT.len()).collect();
     for node in directories.into_iter().rev() {
         if !client.children(node, false).at(node)?.0.is_empty() {
             break;

@@ -4,16 +4,16 @@
 
 use super::{
     error::{AtPath, CommandError, CommandResult},
+    json::WriteTotals,
     output::counted,
-    restore_plan::{RestorePlan, RestoreRules, create_mode, is_system},
+    restore_plan::{RestorePlan, RestoreRules, is_system},
     sequence,
     state::Shell,
     syntax::Invocation,
     undo::{self, request::UndoRequest},
     writer::{
         self, SubtreeWriter,
-        extensions::LeaderExtensions,
-        run::{WriteTotals, apply, check, print_change, print_write},
+        run::{apply, check, print_change, print_write},
     },
 };
 use crate::{
@@ -21,6 +21,7 @@ use crate::{
     files::{
         place,
         point::{self, HistoryPoint},
+        replay::mode_of,
     },
 };
 use std::path::Path;
@@ -46,7 +47,7 @@ pub(super) const OPTIONS_HELP: &str = "
  -salvage            Use a source that is damaged or does not match its digests, and exit with 3
  -whole-log          No effect: the whole log of a data directory is always used";
 
-/// The point to load.
+/// The point in the source's history that `-until`, `-before` or `-undo` selects.
 fn history_point(invocation: &Invocation) -> Result<Option<HistoryPoint>, &'static str> {
     let before = |text| point::zxid(text).map(|zxid| Some(HistoryPoint::Zxid(Zxid(zxid.0 - 1))));
     match ["until", "before", "undo"].map(|name| invocation.value(name)) {
@@ -63,7 +64,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (root, source) = (invocation.path(), invocation.operand(1).unwrap_or_default());
     let until = history_point(invocation)
         .map_err(|hint| CommandError::invalid(format!("Invalid point in time: {hint}.")))?;
-    let counter_max = sequence::limit(invocation)?;
+    let counter_max = sequence::named_limit(invocation)?.unwrap_or(sequence::COUNTER_MAX);
     let rules = RestoreRules { only_missing: invocation.has("missing"), counter_max };
     if rules.only_missing && invocation.has("delete") {
         return Err(CommandError::invalid("Use either -missing or -delete."));
@@ -78,24 +79,24 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let log_dir = invocation.value("data-log-dir").map(Path::new);
     shell.check_input(source)?;
     let file = place::file_or_standard_input(Path::new(if source == "/dev/stdin" { "-" } else { source }))?;
-    // Under another path there is nothing to reverse, so that path gets a copy of the state before the accident.
+    // With -from, the destination has nothing to reverse, and gets the state before the changes.
     let request = UndoRequest::of_invocation(invocation, saved_root, &shell.servers.chroot, file)?;
     if let Some(request) = request.filter(|_| saved_root == server_root) {
         // Scripts rely on exit code 0 after a conflict.
         return undo::run(shell, &request).map(drop);
     }
-    let mut salvage = Salvage::of_shell(invocation.has("salvage"));
+    let mut salvage = Salvage::new(invocation.has("salvage"), "add -salvage.");
     let (tree, time_ms) = saved_state::load(file, log_dir, until, &mut salvage)?;
     let (zxid, time) = (tree.last_applied(), time_ms.map(time_text));
     let state = time.as_ref().map_or(zxid.to_string(), |time| format!("{zxid} ({time})"));
-    let top = tree.node(saved_root).filter(|top| create_mode(*top).is_some()).ok_or_else(|| {
+    let top = tree.node(saved_root).filter(|top| mode_of(top.owner()).is_some()).ok_or_else(|| {
         CommandError::invalid(format!(
             "{source} has no persistent node {saved_root} at {state}. Choose another point with -before or -until; \
              'zkfast log dump {source} --path {saved_root}' lists the changes."
         ))
     })?;
 
-    // A follower may lag.
+    // Sync, because a follower may lag.
     shell.client().sync(root).at(root)?;
     writer::require_parent(shell, root, "Nothing was restored; restore or create the parent first.")?;
     let mut plan = RestorePlan::new(shell, top, root, rules)?;
@@ -104,7 +105,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     }
     execute(shell, invocation, &plan, &format!("as of {state}"), (zxid, time))?;
     // The warnings have named the causes.
-    let is_partial = salvage.has_loss() || !plan.low_counters.is_empty();
+    let is_partial = salvage.has_loss || !plan.low_counters.is_empty();
     if is_partial { Err(CommandError::Partial) } else { Ok(()) }
 }
 
@@ -123,7 +124,7 @@ fn execute(
         preview(shell, plan)?;
     }
     check(shell, &writes, is_preview)?;
-    let mut writer = SubtreeWriter::new(shell, LeaderExtensions::default());
+    let mut writer = SubtreeWriter::new(shell);
     writer.warn_of_steps(shell, writes.iter().find(|node| node.counter > 0).map(|node| &node.path))?;
     if !is_preview {
         apply(shell, &mut writer, &writes, &plan.deletions)?;
@@ -147,7 +148,7 @@ fn execute(
     })
 }
 
-/// Says what the plan overwrites or leaves out, before anything is written.
+/// Warns of the nodes that the plan overwrites or leaves out, before anything is written.
 fn warn(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
     for (path, counter) in &plan.low_counters {
         sequence::warn_above_limit(shell, path, *counter);

@@ -1,4 +1,5 @@
-//! Compares a saved subtree with the server's, and lists the writes of a `restore`. It only reads.
+//! Compares a saved subtree with the server's, and lists the writes of a `restore`. It only reads. A node's
+//! *counter* numbers its sequential children; `sequence.rs` describes how it is raised.
 
 use super::{
     error::{AtPath, CommandError, CommandResult},
@@ -17,7 +18,7 @@ use zkfast_client::{ClientError, CreateMode, PendingReply, Walk, WalkOptions, pa
 use zkfast_tree::{NodeRef, acl::masked};
 use zkfast_wire::{Acl, ErrorCode, Perms, Request, SessionId, request::PathWatch};
 
-/// Nodes that are read together. With data of 1 MiB a node, this bounds the memory.
+/// The number of nodes whose reads are in flight together. It bounds the memory if each has 1 MiB of data.
 const READ_NODES: usize = 128;
 /// The conflict of a saved node whose path now belongs to an ephemeral node.
 const EPHEMERAL: &str = "ephemeral";
@@ -56,11 +57,6 @@ pub(super) fn is_system(path: &str) -> bool {
     path::relative("/zookeeper", path).is_some()
 }
 
-/// `None` for an ephemeral node.
-pub(super) fn create_mode(node: NodeRef<'_>) -> Option<CreateMode> {
-    mode_of(node.owner())
-}
-
 /// `None` if the node's ACL forbids the read.
 fn if_permitted<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match read {
@@ -69,8 +65,9 @@ fn if_permitted<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientErro
     }
 }
 
-/// A server drops duplicates from a request, and masks password digests for a client without the admin permission.
-/// A duplicate that only `live` has is a difference: it can be the extra entry of an interrupted run.
+/// Whether `live` is the result of setting `saved`. A server drops duplicate entries from a request, and
+/// masks password digests for a client without ADMIN. A duplicate that only `live` has is a difference,
+/// because it can be the temporary entry of an interrupted run.
 fn is_same_acl(saved: &[Acl<'static>], live: &[Acl<'static>]) -> bool {
     let matches = |acl: &[Acl<'static>]| acl == live || acl.iter().map(masked).eq(live.iter().cloned());
     let mut seen = BTreeSet::new();
@@ -78,24 +75,26 @@ fn is_same_acl(saved: &[Acl<'static>], live: &[Acl<'static>]) -> bool {
 }
 
 fn restored_children(saved: NodeRef<'_>) -> usize {
-    saved.child_nodes().filter(|child| create_mode(*child).is_some() && !is_system(child.path())).count()
+    saved.child_nodes().filter(|child| mode_of(child.owner()).is_some() && !is_system(child.path())).count()
 }
 
-/// The saved counter, which also covers deleted and ephemeral children. 0 if creating the children reaches
-/// it, and no producer can take one of their names meanwhile.
+/// The saved counter, which also counts deleted and ephemeral children. Returns 0 if the counter need not be
+/// raised: creating the children reaches it, and none of them has a sequence number that another client could
+/// take meanwhile.
 fn counter_to_restore(saved: NodeRef<'_>) -> u32 {
     let reached = saved.persisted().cversion.cast_unsigned();
     let restored = restored_children(saved);
     let is_needed = reached as usize > restored || counter_after_children(saved) > 0;
     // The server would delete an empty container with a raised counter, and the counter with it.
-    let is_empty_container = restored == 0 && create_mode(saved) == Some(CreateMode::Container);
+    let is_empty_container = restored == 0 && mode_of(saved.owner()) == Some(CreateMode::Container);
     if is_needed && !is_empty_container { reached } else { 0 }
 }
 
-/// The counter that follows the restored children. A number that the saved counter never reached is no sequence number.
+/// The counter after the highest sequence number among the restored children. A number above the saved
+/// counter, such as a Unix time, is no sequence number.
 fn counter_after_children(saved: NodeRef<'_>) -> u32 {
     let reached = saved.persisted().cversion.cast_unsigned();
-    let restored = saved.child_nodes().filter(|child| create_mode(*child).is_some());
+    let restored = saved.child_nodes().filter(|child| mode_of(child.owner()).is_some());
     let counters = restored.filter_map(|child| sequence::counter_after(child.name()));
     counters.filter(|counter| *counter <= reached).max().unwrap_or(0)
 }
@@ -133,7 +132,7 @@ impl<'a> RestorePlan<'a> {
                 if is_system(saved.path()) || is_system(&path::under(&shell.servers.chroot, &path)) {
                     continue;
                 }
-                let Some(mode) = create_mode(saved) else {
+                let Some(mode) = mode_of(saved.owner()) else {
                     plan.ephemerals += 1;
                     continue;
                 };
@@ -161,6 +160,7 @@ impl<'a> RestorePlan<'a> {
                 }
             }
         }
+        // Mark each node under which a child is created, because that needs CREATE on it.
         let mut parents = HashSet::new();
         for node in plan.writes.iter_mut().rev() {
             node.for_children = if parents.remove(&*node.path) { Perms::CREATE } else { Perms(0) };
@@ -207,6 +207,7 @@ impl<'a> RestorePlan<'a> {
                 "{path} is now an ephemeral node. Nothing was restored; delete it, or stop its client."
             )));
         }
+        // An interrupted run has created the node, and has not removed its temporary ACL entry.
         let is_unfinished = acl.as_ref().is_some_and(|(acl, stat)| {
             stat.aversion == 0 && self.identity.has_extended(shell, target.acl, acl)
         });

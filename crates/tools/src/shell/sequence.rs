@@ -24,23 +24,20 @@ const MULTI_BYTES: usize = 64 << 10;
 /// Bytes of a create and a delete in a multi, without their paths.
 const STEP_OVERHEAD_BYTES: usize = 65;
 
-/// The counter that follows a child of this name, if the name ends in a sequence number.
+/// The sequence number at the end of `name`, plus 1. `None` if the name has none.
 pub(super) fn counter_after(name: &str) -> Option<u32> {
     let digits = name.get(name.len().checked_sub(DIGITS)?..)?;
     let number: i32 = digits.parse().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
     Some(number.checked_add(1)?.cast_unsigned())
 }
 
-/// The cversion that clients see counts creations and deletions (T9).
+/// Derives the counter from a stat. The cversion that clients see counts creations and deletions (T9), and
+/// their difference is the number of children.
 pub(super) fn counter_of(stat: &Stat) -> u32 {
     stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2
 }
 
-/// The highest value to which this command raises a counter.
-pub(super) fn limit(invocation: &Invocation) -> Result<u32, CommandError> {
-    Ok(named_limit(invocation)?.unwrap_or(COUNTER_MAX))
-}
-
+/// `-counter-max`: the highest value to which the command raises a counter.
 pub(super) fn named_limit(invocation: &Invocation) -> Result<Option<u32>, CommandError> {
     invocation.number("counter-max", "an unsigned")
 }

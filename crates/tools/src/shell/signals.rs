@@ -19,7 +19,8 @@ use std::{
     },
 };
 
-/// Removing a handler does not bring the default action back, so the handlers stay, and emulate it while this is set.
+/// Whether the handlers emulate the default action, which ends the process. They are never removed, because
+/// that would not restore the default action.
 static IS_FATAL: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 /// The deferred signal, or 0.
 static RECEIVED: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
@@ -34,7 +35,7 @@ pub(super) fn exit_at_second_interrupt(is_wanted: bool) -> io::Result<()> {
     }
     if is_wanted {
         let has_had_first = Arc::default();
-        handlers.push(flag::register_conditional_shutdown(SIGINT, 130, Arc::clone(&has_had_first))?);
+        handlers.push(flag::register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&has_had_first))?);
         handlers.push(flag::register(SIGINT, has_had_first)?);
     }
     Ok(())
@@ -42,6 +43,7 @@ pub(super) fn exit_at_second_interrupt(is_wanted: bool) -> io::Result<()> {
 
 /// Runs `write`. A signal interrupts it, and ends the process only after it has returned.
 pub(super) fn deferred(shell: &mut Shell, write: impl FnOnce(&mut Shell) -> CommandResult) -> CommandResult {
+    // Only the first call finds the flag unset.
     let is_registered = IS_FATAL.swap(false, Ordering::SeqCst);
     let failed = |error| CommandError::invalid(format!("Cannot handle signals: {error}"));
     exit_at_second_interrupt(false).map_err(failed)?;

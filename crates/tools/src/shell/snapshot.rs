@@ -18,8 +18,9 @@ impl SnapshotBuilder {
     /// Adds a persistent node. Nodes must come depth first, from `/`.
     pub(super) fn add(&mut self, path: &str, node: WalkedNode) {
         let Stat { czxid, mzxid, ctime_ms, mtime_ms, version, cversion, aversion, pzxid, .. } = node.stat;
-        // The stored cversion is the sequence counter. The visible one is its only safe bound: in a Keeper whose data was converted
-        // from ZooKeeper's, it lacks the earlier deletions, so `sequence::counter_of` would repeat numbers.
+        // A snapshot's cversion is the sequence counter. Store the cversion that clients see, which is a safe
+        // upper bound of it. `sequence::counter_of` could be too low and repeat numbers: in a ClickHouse
+        // Keeper whose data was converted from ZooKeeper's, the cversion lacks the earlier deletions.
         let stat = StatPersisted {
             czxid,
             mzxid,
@@ -48,6 +49,7 @@ impl SnapshotBuilder {
             Acl::encode_list(acl, &mut head);
         }
         self.nodes.splice(..0, head);
+        // The path "/" ends the nodes. `sealed` adds the file's header and checksum.
         jute::put_text(&mut self.nodes, "/");
         zkfast_storage::snapshot::sealed(self.nodes)
     }

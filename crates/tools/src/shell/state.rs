@@ -18,18 +18,22 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_client::{ChildNames, Client, ClientError, ClientEvent, ClientState, ConnectString, Visit, Walk};
-use zkfast_config::{ContainerMemory, available_memory};
+use zkfast_config::{ContainerMemory, StartError, available_memory};
 
+/// zkCli's default session timeout.
+const TIMEOUT_MS_DEFAULT: i32 = 30_000;
 /// How long a command waits for a session that has lost its server: enough for an election.
 pub(super) const RECONNECT_WAIT: Duration = Duration::from_secs(5);
-/// How often that wait looks for Ctrl-C.
+/// How often that wait checks for Ctrl-C.
 const CONNECT_SLICE: Duration = Duration::from_millis(500);
-/// How often the second thread looks at the session.
+/// How often the keep-alive thread reads events and sends due pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(50);
 /// Bytes of earlier commands that `history` and `redo` can reach.
 const HISTORY_BYTES_MAX: usize = 4 << 20;
-/// Smaller pages of names would need too many requests for the whole list.
+/// A long list of children is read in pages. Smaller pages than this would need too many requests.
 const PAGE_BYTES_MIN: usize = 1 << 20;
+/// The keep-alive thread prints events in pieces of about this size.
+const IDLE_TEXT_BYTES_MAX: usize = 1 << 16;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -40,15 +44,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(super) struct CommandHistory {
     lines: VecDeque<String>,
     bytes: usize,
-    count: usize,
+    /// The number of the next command.
+    pub(super) count: usize,
 }
 
 impl CommandHistory {
-    /// The number of the next command.
-    pub(super) fn count(&self) -> usize {
-        self.count
-    }
-
     pub(super) fn get(&self, number: usize) -> Option<&str> {
         self.lines.get(number.checked_sub(self.count - self.lines.len())?).map(String::as_str)
     }
@@ -80,10 +80,12 @@ pub(super) struct SessionFacts {
 }
 
 pub(super) struct Shell {
-    /// Locked for one request at a time, and never while printing: a reader that stalls must not cost the session.
+    /// Locked for one request at a time, and never while printing. A stalled reader of the output must not
+    /// block the pings, or the session would expire.
     client: Arc<Mutex<Client>>,
     settings: ClientSettings,
     digest: Option<String>,
+    /// The server list as the user typed it.
     pub(super) server_text: String,
     pub(super) servers: ConnectString,
     /// For a printed command that connects as this shell does.
@@ -108,17 +110,31 @@ pub(super) struct Shell {
 }
 
 impl Shell {
-    pub(super) fn new(options: &ShellOptions, settings: ClientSettings, output: ShellOutput) -> Self {
-        Self {
-            client: Arc::new(Mutex::new(new_client(&options.servers, &settings))),
+    /// A shell that has not connected yet.
+    pub(super) fn new(options: &ShellOptions) -> Result<Self, StartError> {
+        let mut servers = options.connection.servers()?;
+        if options.ignores_chroot {
+            servers.chroot = "/".to_owned();
+        }
+        let digest = options.connection.digest()?;
+        let mut settings = options.connection.client_settings(options.config_dir.as_deref())?;
+        let session = &mut settings.options.session;
+        session.timeout_ms = options.session_timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
+        session.accepts_read_only = options.accepts_read_only;
+        // As in Java, each server gets its share of the session timeout.
+        let timeout = Duration::from_millis(session.timeout_ms.unsigned_abs().into());
+        let share = timeout / u32::try_from(servers.servers.len()).unwrap_or(u32::MAX);
+        session.connect_timeout = share.clamp(Duration::from_secs(1), Duration::from_secs(10));
+        Ok(Self {
+            client: Arc::new(Mutex::new(new_client(&servers, &settings))),
             session: SessionFacts::default(),
             settings,
-            digest: options.digest.clone(),
-            server_text: options.server_text.clone(),
-            servers: options.servers.clone(),
+            digest,
+            server_text: options.connection.server_text(),
+            servers,
             credential_options: options.connection.credential_options(),
             waits_for_connection: options.waits_for_connection,
-            output,
+            output: ShellOutput::new(options.is_json, super::is_zk_cli()),
             history: CommandHistory::default(),
             transaction: None,
             prints_watches: true,
@@ -128,14 +144,14 @@ impl Shell {
             exit_code: 0,
             has_quit: false,
             is_verb: |_| false,
-        }
+        })
     }
 
     pub(super) fn client(&self) -> MutexGuard<'_, Client> {
         lock(&self.client)
     }
 
-    /// Connects unless connected. `path` is what the command is about.
+    /// Connects and logs in, unless that is done. `path` is only for error messages.
     pub(super) fn connect(&mut self, path: &str) -> CommandResult {
         let is_new = self.client().granted().timeout_ms == 0;
         let timeout = match (self.waits_for_connection, is_new) {
@@ -202,19 +218,19 @@ impl Shell {
 
     /// Ends a command: prints its error and the events that came with it, and keeps its exit code.
     pub(super) fn report(&mut self, outcome: CommandResult) {
-        self.output.end_progress();
+        self.output.progress.end();
         // `quit` keeps the code of the command before it.
         if !self.has_quit {
             self.exit_code = 0;
         }
-        self.keep(outcome);
+        self.record_error(outcome);
         if !self.has_quit {
             let printed = self.print_events().and_then(|()| self.output.flush());
-            self.keep(printed);
+            self.record_error(printed);
         }
     }
 
-    fn keep(&mut self, outcome: CommandResult) {
+    fn record_error(&mut self, outcome: CommandResult) {
         let Err(error) = outcome else { return };
         if let Some(transaction) = &mut self.transaction {
             transaction.has_failed = true;
@@ -247,7 +263,7 @@ impl Shell {
             ClientState::Expired | ClientState::Closed => "CLOSED",
         };
         let multi = if self.transaction.is_some() { " multi" } else { "" };
-        format!("[zk: {}({state}) {}{multi}] ", self.server_text, self.history.count())
+        format!("[zk: {}({state}) {}{multi}] ", self.server_text, self.history.count)
     }
 
     pub(super) fn print_events(&mut self) -> CommandResult {
@@ -263,7 +279,7 @@ impl Shell {
 
     /// `None` for an event that is not shown. Without zkCli's banner, the expected start and end of a session are not shown.
     fn event_text(&mut self, event: &ClientEvent) -> Option<String> {
-        let is_news = match event {
+        let is_unexpected = match event {
             ClientEvent::State(ClientState::Disconnected) => {
                 self.session.has_been_disconnected = true;
                 true
@@ -272,8 +288,8 @@ impl Shell {
             ClientEvent::State(ClientState::Closed) | ClientEvent::LoggedIn => false,
             _ => true,
         };
-        // The output of a single command is its result alone; its error says if the session was lost.
-        let is_wanted = is_news && !(self.has_free_stdin && matches!(event, ClientEvent::State(_)));
+        // A single command from the arguments prints no state changes. Its error reports a lost session.
+        let is_wanted = is_unexpected && !(self.has_free_stdin && matches!(event, ClientEvent::State(_)));
         (self.prints_watches && (is_wanted || self.output.has_banner)).then(|| self.output.event(event))
     }
 
@@ -283,7 +299,7 @@ impl Shell {
         // A script that has not needed a server yet does not connect.
         let is_wanted = self.client().granted().timeout_ms != 0 || self.output.has_banner;
         while is_wanted
-            && text.len() < 1 << 16
+            && text.len() < IDLE_TEXT_BYTES_MAX
             && let Some(event) = { self.client().next_event(Duration::ZERO) }
         {
             text.extend(self.event_text(&event).map(|line| line + "\n"));

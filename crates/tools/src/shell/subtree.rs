@@ -41,7 +41,8 @@ pub(super) fn list(shell: &mut Shell, root: &str, watch: bool) -> CommandResult 
     Ok(())
 }
 
-/// At a terminal, ends with the undo command. Scripts rely on the silence of zkCli.
+/// `deleteall`. At a terminal it also prints the undo command. Otherwise it prints nothing, because scripts
+/// expect that of zkCli.
 pub(super) fn delete_all(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
     if !shell.has_editor && (!has_terminal || shell.output.has_banner) {
@@ -62,7 +63,8 @@ pub(super) fn delete_all(shell: &mut Shell, invocation: &Invocation) -> CommandR
 
 /// As zkCli does, deletes nothing unless it can list everything, and then deletes the deepest nodes first, in atomic batches.
 ///
-/// Without `-b`, it first tries Keeper's recursive remove. If that is refused, the batches find and report the cause.
+/// Without `-b`, it first tries ClickHouse Keeper's recursive remove, which zkfast has too. If that is
+/// refused, the batches find and report the cause.
 fn delete_subtree(shell: &mut Shell, invocation: &Invocation, may_have_deleted: &mut bool) -> CommandResult {
     let batch_size = invocation.number::<i32>("b", "an int")?;
     if batch_size.is_none() {
@@ -84,7 +86,7 @@ fn delete_subtree(shell: &mut Shell, invocation: &Invocation, may_have_deleted: 
     }
     if bytes > KEPT_BYTES_MAX {
         drop(nodes);
-        shell.output.end_progress();
+        shell.output.progress.end();
         return delete_while_walking(shell, invocation.path(), batch_size, may_have_deleted);
     }
     nodes.sort_by_key(|(depth, _)| *depth);
@@ -99,21 +101,21 @@ fn delete_while_walking(
     may_have_deleted: &mut bool,
 ) -> CommandResult {
     let mut walk = Walk::without_names(root, WalkOptions::default());
-    let (mut open, mut closed, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let (mut ancestors, mut finished, mut bytes) = (Vec::new(), Vec::new(), 0);
     while let Some(Visit { path, depth, node, .. }) = shell.step(&mut walk)? {
         node.at(&path)?;
-        closed.extend(open.drain(depth..).rev());
+        finished.extend(ancestors.drain(depth..).rev());
         bytes += path.len();
-        open.push(path);
-        if closed.len() >= batch_size.max(1) as usize || bytes >= KEPT_BYTES_MAX {
-            delete_paths(shell, closed.iter().map(String::as_str), batch_size, may_have_deleted)?;
-            closed.clear();
+        ancestors.push(path);
+        if finished.len() >= batch_size.max(1) as usize || bytes >= KEPT_BYTES_MAX {
+            delete_paths(shell, finished.iter().map(String::as_str), batch_size, may_have_deleted)?;
+            finished.clear();
             bytes = 0;
         }
     }
     delete_paths(
         shell,
-        closed.iter().chain(open.iter().rev()).map(String::as_str),
+        finished.iter().chain(ancestors.iter().rev()).map(String::as_str),
         batch_size,
         may_have_deleted,
     )
@@ -200,7 +202,7 @@ pub(super) fn name_of(path: &str) -> &str {
     path::split(path).map_or(path, |(_, name)| name)
 }
 
-/// These commands take one path. A second one is more likely a pattern without its option than something to ignore.
+/// The path of `tree` or `du`. A second operand is refused: it is probably a value without its option.
 pub(super) fn single_path(invocation: &Invocation) -> Result<&str, CommandError> {
     invocation
         .operand(1)
@@ -209,7 +211,7 @@ pub(super) fn single_path(invocation: &Invocation) -> Result<&str, CommandError>
 
 pub(super) fn tree(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let depth_max = invocation.number("d", "an unsigned")?;
-    // For each ancestor below the root, the line that leads on to its next sibling.
+    // For each ancestor below the root, its column of the drawing: a vertical line if it has a later sibling.
     let mut rails: Vec<&str> = Vec::new();
     let options = WalkOptions { depth_max, ..WalkOptions::default() };
     survey(shell, single_path(invocation)?, options, |shell, visit, node| {
@@ -244,14 +246,14 @@ struct Usage {
 pub(super) fn du(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let depth_shown: usize = invocation.number("d", "an unsigned")?.unwrap_or(1);
     let mut open: Vec<Usage> = Vec::new();
-    let close_to = |shell: &mut Shell, open: &mut Vec<Usage>, depth: usize| {
+    let print_finished = |shell: &mut Shell, open: &mut Vec<Usage>, depth: usize| {
         open.drain(depth.min(open.len())..).rev().try_for_each(|Usage { path, bytes, nodes }| {
             let line = format!("{bytes}\t{nodes}\t{path}");
             shell.output.result(&line, &JsonLine::Usage { path: &path, bytes, nodes })
         })
     };
     let outcome = survey(shell, single_path(invocation)?, WalkOptions::default(), |shell, visit, node| {
-        close_to(shell, &mut open, visit.depth)?;
+        print_finished(shell, &mut open, visit.depth)?;
         if visit.depth <= depth_shown {
             open.push(Usage { path: visit.path.clone(), bytes: 0, nodes: 0 });
         }
@@ -262,7 +264,7 @@ pub(super) fn du(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         Ok(())
     });
     if matches!(outcome, Ok(()) | Err(CommandError::Reported)) {
-        close_to(shell, &mut open, 0)?;
+        print_finished(shell, &mut open, 0)?;
     }
     outcome
 }

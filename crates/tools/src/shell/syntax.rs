@@ -1,4 +1,5 @@
-//! A line as words, and words as options and operands, by the rules of zkCli and its parser (Commons CLI's `DefaultParser`).
+//! Splits a line into words, and parses words into options and operands. The rules are those of zkCli and its
+//! parser, Commons CLI's `DefaultParser`.
 
 use super::error::CommandError;
 use std::str::FromStr;
@@ -80,7 +81,8 @@ impl Invocation {
                 parsed.options.push((name, Some(value.to_owned())));
                 continue;
             }
-            // A whole name, or letters in a row of which the last may have its value attached.
+            // `rest` is one option's name, or several one-letter options such as `-sw`. The last may have its
+            // value attached.
             while !rest.is_empty() {
                 let (name, takes_value) = find_leading(rest).ok_or_else(unknown)?;
                 rest = &rest[name.len()..];

@@ -1,4 +1,4 @@
-//! The undo command with which a bulk deletion of the shell ends.
+//! Prints the `zkfast undo` command that reverses a `deleteall` or a `find -delete`.
 //!
 //! The session writes nothing else while a command runs. So the session, and a zxid on each side of the
 //! command, select exactly its deletes, also those whose replies were lost.
@@ -16,7 +16,7 @@ use zkfast_host::{
 use zkfast_wire::Zxid;
 
 pub(super) struct UndoAdvice {
-    /// As the session sees it.
+    /// The root of the deletion, without the chroot.
     root: String,
     /// The last transaction before the command.
     pub(super) before: Zxid,

@@ -36,7 +36,7 @@ pub(super) fn remove(shell: &mut Shell, invocation: &Invocation) -> CommandResul
     let kind =
         kinds.iter().find(|(name, _)| invocation.has(name)).map_or(WatcherKind::Any, |(_, kind)| *kind);
     let path = invocation.path();
-    // Watches end with their connection, so forgetting them is enough.
+    // Without a connection the server has no watches, so it is enough to remove the client's record of them.
     if invocation.has("l") && !shell.client().state().is_connected() {
         let had_any = shell.client().forget_watches(path, kind);
         return if had_any { Ok(()) } else { Err(CommandError::refused(ErrorCode::NO_WATCHER, path)) };

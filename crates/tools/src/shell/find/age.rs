@@ -1,12 +1,13 @@
-//! Turns an age into a zxid. Pure.
+//! Converts the age in `find -delete` to a zxid, to tell whether a node's children have changed within that
+//! age. A transaction is *old* if it is at least that old, and otherwise *young*.
 //!
-//! A change of a child leaves a zxid in its parent, `pzxid`, but no time. Each stat pairs two other zxids
-//! with their times, though. A `pzxid` is known to be old if it is no greater than an old zxid that lies
-//! below every young one.
+//! A change of a child records a zxid in its parent, `pzxid`, but no time. However, each stat pairs `czxid`
+//! and `mzxid` with their times. So a `pzxid` is known to be old if it is at most an old zxid that is below
+//! every young one.
 
 use zkfast_wire::{Stat, Zxid};
 
-/// What the stats of a walk show about the last transaction that is old.
+/// Finds the last old transaction from the stats of a walk over a subtree.
 pub(super) struct AgeBoundary {
     /// Later times are young.
     old_until_ms: i64,
@@ -29,8 +30,8 @@ impl AgeBoundary {
         }
     }
 
-    /// The greatest old zxid below every young one. `None` if a leader's clock has gone back, so that the
-    /// stats must be added once more. That saves keeping all old zxids.
+    /// The greatest old zxid below every young one. `None` if a leader's clock has gone back; the caller must
+    /// then add all stats again. That second walk avoids storing all old zxids.
     pub(super) fn end_walk(&mut self) -> Option<Zxid> {
         let last_old = std::mem::replace(&mut self.last_old, Zxid::ZERO);
         (last_old < self.first_young).then_some(last_old)

@@ -82,8 +82,8 @@ impl<'a> Test<'a> {
 }
 
 impl Condition<'_> {
-    /// Whether it fails to exclude nodes, as after an unset variable or with a relative path.
-    fn is_void(&self) -> bool {
+    /// Whether the condition cannot exclude any node, as after an unset variable or with a relative path.
+    fn is_ineffective(&self) -> bool {
         match (&self.test, self.is_negated) {
             (Test::Data(text), _) => text.needle().is_empty(),
             (Test::Name(pattern), true) => pattern.is_empty() || pattern.contains(&'/'),
@@ -97,6 +97,7 @@ impl Condition<'_> {
         }
     }
 
+    /// Whether the condition is a pattern of only `*`, which every node matches.
     fn passes_all(&self) -> bool {
         let (Test::Name(pattern) | Test::Path(pattern)) = &self.test else { return false };
         let pattern = pattern.strip_prefix(&['/']).unwrap_or(pattern);
@@ -165,8 +166,8 @@ impl<'a> FindConditions<'a> {
     }
 
     /// Why the conditions look like a mistake in a deletion.
-    pub(super) fn doubt(&self) -> Option<String> {
-        match self.all.iter().find(|condition| condition.is_void()) {
+    pub(super) fn likely_mistake(&self) -> Option<String> {
+        match self.all.iter().find(|condition| condition.is_ineffective()) {
             Some(Condition { test: Test::Data(_), text, .. }) => Some(format!("{text} names no text")),
             Some(Condition { text, .. }) => Some(format!("{text} excludes no node")),
             None => self.all.iter().all(Condition::passes_all).then(|| "no test excludes a node".to_owned()),
@@ -250,20 +251,21 @@ mod tests {
         read(&FindConditions::parse(&invocation).expect(line))
     }
 
-    /// Danger: an unset variable widens a deletion silently, or an ordinary command asks.
+    /// Danger: an unset variable widens a deletion without a warning, or an ordinary command prompts.
     #[test]
-    fn conditions_that_exclude_nothing_are_doubted() {
-        let is_doubted = |line: &str| with_conditions(line, |conditions| conditions.doubt().is_some());
-        let void = "/a|/a -mindepth 1|/a -name *|/a -path /*|/a -empty -data ''|/a -empty ! -name ''|\
+    fn conditions_that_exclude_nothing_are_flagged() {
+        let is_flagged =
+            |line: &str| with_conditions(line, |conditions| conditions.likely_mistake().is_some());
+        let ineffective = "/a|/a -mindepth 1|/a -name *|/a -path /*|/a -empty -data ''|/a -empty ! -name ''|\
                     /a ! -path ''|/a ! -path locks/*|/a ! -path /a/locks/|/a ! -path /a//*|\
                     /a ! -name a/locks";
-        void.split('|').for_each(|line| assert!(is_doubted(line), "{line}"));
+        ineffective.split('|').for_each(|line| assert!(is_flagged(line), "{line}"));
         let sound =
             "/a -empty|/a -name * -mtime +1|/a -name ''|/a ! -path */locks/*|/a ! -path /a|/a -data x";
-        sound.split('|').for_each(|line| assert!(!is_doubted(line), "{line}"));
+        sound.split('|').for_each(|line| assert!(!is_flagged(line), "{line}"));
     }
 
-    /// Danger: one way to write an age does not protect the parents of locks.
+    /// Danger: with some spelling of an age, `-delete` does not spare the recently used parents of locks.
     #[test]
     fn each_way_to_ask_for_old_nodes_gives_an_age() {
         for (line, expected) in [

@@ -2,9 +2,9 @@
 //! goes on.
 //!
 //! A delete carries the version that was tested, and the server refuses it for a node with children. Neither
-//! protects the parent of a lock between two holders, so a node also stays if its children change while
-//! the command runs, or have changed within the age that the command tests. `parents.rs` gives them the time
-//! for the first, and `age.rs` tells the second.
+//! check protects the parent of a lock, which is empty between two holders. So a node is deleted only if it
+//! is *idle*: its children have changed neither while the command runs, nor within the age that the command
+//! tests. `parents.rs` waits so that locks in use can show the first, and `age.rs` decides the second.
 
 use super::{
     age::AgeBoundary,
@@ -53,16 +53,16 @@ pub(super) struct Deletion {
     advice: UndoAdvice,
     /// A node stays if its children have changed after this transaction.
     idle_since: Zxid,
-    open: Vec<Ancestor>,
+    ancestors: Vec<Ancestor>,
     batch: Vec<MatchedNode>,
     /// The end of the last pause.
     busy_since: Instant,
     visited: usize,
-    /// The room while the locks were observed. `None` until this walk needs to know.
+    /// Whether the tree accepted creates while the locks were observed. `None` until this walk needs to know.
     observed: Option<TreeRoom>,
     waiting: WaitingParents,
     /// The matches of this walk that are not deleted.
-    staying: u64,
+    undeleted: u64,
     deleted: u64,
     deleted_with_data: u64,
     /// The reply to a delete was lost.
@@ -76,13 +76,13 @@ impl Deletion {
         Ok(Self {
             idle_since: advice.before,
             advice,
-            open: Vec::new(),
+            ancestors: Vec::new(),
             batch: Vec::new(),
             busy_since: Instant::now(),
             visited: 0,
             observed: None,
             waiting: WaitingParents::default(),
-            staying: 0,
+            undeleted: 0,
             deleted: 0,
             deleted_with_data: 0,
             is_unconfirmed: false,
@@ -106,13 +106,13 @@ impl Deletion {
                     // A server stamps /zookeeper/config at its start, without a transaction.
                     Ok(_) if is_system(shell, &visit.path) => {}
                     Ok(node) => boundary.add(&node.stat),
-                    // The walk that deletes reports it.
+                    // The later walk, which deletes, reports this error.
                     Err(ClientError::Refused(_)) => {}
                     Err(error) => return Err(error).at(&visit.path),
                 }
                 self.count_visit();
             }
-            shell.output.end_progress();
+            shell.output.progress.end();
             last_old = boundary.end_walk();
             if last_old.is_some() {
                 break;
@@ -124,12 +124,12 @@ impl Deletion {
 
     /// Takes the next node of the walk, with its stat if it has `matched`.
     pub(super) fn visit(&mut self, shell: &mut Shell, visit: &Visit, matched: Option<Stat>) -> CommandResult {
-        self.close_to(shell, visit.depth)?;
-        self.staying += u64::from(matched.is_some());
+        self.finish_subtrees(shell, visit.depth)?;
+        self.undeleted += u64::from(matched.is_some());
         let is_system = is_system(shell, &visit.path);
         let stat =
             matched.filter(|stat| !is_system && stat.ephemeral_owner == SessionId(0) && self.is_idle(stat));
-        self.open.push(Ancestor {
+        self.ancestors.push(Ancestor {
             candidate: stat.map(|stat| MatchedNode { path: visit.path.clone(), stat }),
             children_left: stat.map_or(0, |stat| stat.num_children),
         });
@@ -162,12 +162,13 @@ impl Deletion {
         }
         if outcome.is_err() && self.visited > 0 {
             text += " The command has not finished. Run it again for the rest.";
-        } else if self.waiting.count() > 0 {
+        } else if self.waiting.count > 0 {
             let room = self.observed.unwrap_or(TreeRoom::Full);
-            text += &format!(" {}", room.explain(self.waiting.count()));
+            text += &format!(" {}", room.explain(self.waiting.count));
             self.has_failed = true;
-        } else if self.staying > 0 {
-            text += &format!(" Matches that stay, such as nodes in use or with children: {}.", self.staying);
+        } else if self.undeleted > 0 {
+            text +=
+                &format!(" Matches that stay, such as nodes in use or with children: {}.", self.undeleted);
         }
         shell.output.note(&text);
         if self.deleted > 0 || self.is_unconfirmed {
@@ -176,21 +177,22 @@ impl Deletion {
         outcome.and(if self.has_failed { Err(CommandError::Reported) } else { Ok(()) })
     }
 
+    /// Walks again while former parents wait for room in the tree, and the last walk has deleted something.
     fn walk_repeatedly(
         &mut self,
         shell: &mut Shell,
         mut walk: impl FnMut(&mut Shell, &mut Self) -> CommandResult,
     ) -> CommandResult {
         for _ in 0..WALKS_MAX {
-            (self.observed, self.waiting, self.staying) = (None, WaitingParents::default(), 0);
+            (self.observed, self.waiting, self.undeleted) = (None, WaitingParents::default(), 0);
             let deleted_before = self.deleted;
             match walk(shell, self) {
                 Err(CommandError::Reported) => self.has_failed = true,
                 outcome => outcome?,
             }
-            self.close_to(shell, 0)?;
+            self.finish_subtrees(shell, 0)?;
             self.delete_batch(shell)?;
-            if self.waiting.count() > 0 && parents::probe(shell)? != TreeRoom::Free {
+            if self.waiting.count > 0 && parents::probe(shell)? != TreeRoom::Free {
                 let mut leaked = self.waiting.take_leaked().into_iter().peekable();
                 while leaked.peek().is_some() {
                     shell.check_interrupt()?;
@@ -203,27 +205,27 @@ impl Deletion {
                     self.delete_idle(shell, batch)?;
                 }
             }
-            if self.waiting.count() == 0 || self.deleted == deleted_before {
+            if self.waiting.count == 0 || self.deleted == deleted_before {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Judges a stat from before the command deleted the node's children.
+    /// Whether the node's children have not changed recently. `stat` must precede this command's deletes.
     fn is_idle(&self, stat: &Stat) -> bool {
-        // The tests have seen the time of the creation.
+        // The node has never had a child, and the conditions have already tested its own age.
         let is_unchanged = stat.pzxid == stat.czxid && stat.czxid <= self.advice.before;
         is_unchanged || stat.pzxid <= self.idle_since
     }
 
-    /// Ends the subtrees at `depth` and below it.
-    fn close_to(&mut self, shell: &mut Shell, depth: usize) -> CommandResult {
-        while self.open.len() > depth {
-            let Some(Ancestor { candidate: Some(candidate), children_left: 0 }) = self.open.pop() else {
+    /// Call this when the walk has left the subtrees at `depth` and below. Queues their deletable roots.
+    fn finish_subtrees(&mut self, shell: &mut Shell, depth: usize) -> CommandResult {
+        while self.ancestors.len() > depth {
+            let Some(Ancestor { candidate: Some(candidate), children_left: 0 }) = self.ancestors.pop() else {
                 continue;
             };
-            if let Some(parent) = self.open.last_mut() {
+            if let Some(parent) = self.ancestors.last_mut() {
                 parent.children_left -= 1;
             }
             self.batch.push(candidate);
@@ -234,7 +236,7 @@ impl Deletion {
         Ok(())
     }
 
-    /// Rests for as long as the work since the last pause has taken, which leaves half of the time to others.
+    /// Sleeps as long as the work since the last pause has taken, to leave half of the time to others.
     fn pause(&mut self) {
         thread::sleep(self.busy_since.elapsed().min(PAUSE_MAX));
         self.busy_since = Instant::now();
@@ -270,7 +272,7 @@ impl Deletion {
                 Ok(()) => {
                     self.deleted += 1;
                     self.deleted_with_data += u64::from(stat.data_length > 0);
-                    self.staying -= 1;
+                    self.undeleted -= 1;
                     outcome = outcome.and_then(|()| shell.output.found(path, Some(stat)));
                 }
                 Err(ClientError::Refused(
@@ -286,7 +288,7 @@ impl Deletion {
                 }
             }
         }
-        // A signal must not lose the list of what is gone.
+        // Flush now, so that a signal cannot lose the list of deleted nodes.
         outcome.and(shell.output.flush())?;
         self.pause();
         Ok(())
@@ -300,20 +302,20 @@ impl Deletion {
         batch: Vec<MatchedNode>,
     ) -> Result<Vec<MatchedNode>, CommandError> {
         let Some(first) = batch.first() else { return Ok(batch) };
-        // A follower may lag.
+        // Sync, because a follower may lag.
         shell.client().sync(&first.path).at(&first.path)?;
         let replies = call_each(shell, &batch, exists);
         // The counter rises with each new child, and not with the command's own deletes.
-        let marks = |stat: &Stat| (stat.czxid, stat.mzxid, counter_of(stat));
+        let key = |stat: &Stat| (stat.czxid, stat.mzxid, counter_of(stat));
         let (mut idle, mut changed) = (Vec::new(), Vec::<String>::new());
         let is_above = |changed: &[String], node: &MatchedNode| {
             changed.iter().any(|path| path::relative(&node.path, path).is_some())
         };
         for (node, reply) in batch.into_iter().zip(replies) {
-            let is_same = reply.at(&node.path)?.stat().is_ok_and(|stat| marks(&stat) == marks(&node.stat));
+            let is_same = reply.at(&node.path)?.stat().is_ok_and(|stat| key(&stat) == key(&node.stat));
             if is_same && !is_above(&changed, &node) { idle.push(node) } else { changed.push(node.path) }
         }
-        for ancestor in &mut self.open {
+        for ancestor in &mut self.ancestors {
             ancestor.candidate.take_if(|node| is_above(&changed, node));
         }
         Ok(idle)

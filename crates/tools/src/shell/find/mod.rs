@@ -42,8 +42,8 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     if conditions.root.is_none() {
         return Err(CommandError::invalid("With -delete, name the path to search."));
     }
-    if let Some(doubt) = conditions.doubt() {
-        let warning = format!("Warning: {doubt}, so this can delete more in {root} than you mean to.");
+    if let Some(mistake) = conditions.likely_mistake() {
+        let warning = format!("Warning: {mistake}, so this can delete more in {root} than you mean to.");
         if io::stdin().is_terminal() {
             let prompt = format!("{warning}\nType 'yes' to delete on {}:", shell.server_text);
             confirmation::ask(shell, &prompt, "The deletion")?;

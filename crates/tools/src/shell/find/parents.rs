@@ -1,9 +1,10 @@
 //! Decides whether `find -delete` may delete a *former parent*: a node that has had children and has none
 //! now.
 //!
-//! It may be the parent of a lock between two holders, and kazoo does not create that parent again. So the
-//! command first gives each lock some time to show that it is in use. A full tree may refuse the creates of
-//! locks too, and then silence proves nothing. The former parents then wait for another walk.
+//! Such a node may be the parent of a lock between two holders, and kazoo does not create that parent again.
+//! So the command first waits for 5 s, in which a lock in use gets a new child. That proves nothing if the
+//! tree is full, because the server then refuses those creates. In that case the former parents wait for
+//! another walk.
 
 use crate::shell::{
     error::{AtPath, CommandError},
@@ -21,14 +22,15 @@ use zkfast_wire::{Acl, ErrorCode, Request, Stat, Zxid, request::PathVersion};
 /// The seconds for which the server must accept creates while the locks are observed.
 const OBSERVATION_SECONDS: usize = 5;
 
-/// That wait looks for Ctrl-C so many times a second.
+/// How often in a second that wait checks for Ctrl-C.
 const CHECKS_PER_SECOND: u32 = 10;
 
 /// A multi creates and deletes this node, to see whether creates are accepted. No application watches its
 /// parent.
 const PROBE: &str = "/zookeeper/zkfast-probe";
 
-/// A former parent has leaked if this many others were created after its last use.
+/// A former parent counts as *leaked*, that is, abandoned by its application, if this many others were
+/// created after its last use.
 const NEWER_PARENTS: usize = 1000;
 
 /// The memory for the waiting nodes that have been unused the longest.
@@ -50,7 +52,7 @@ impl MatchedNode {
     }
 }
 
-/// What the probe shows.
+/// Whether the server accepts creates, as [`probe`] finds it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TreeRoom {
     Free,
@@ -112,19 +114,15 @@ pub(super) fn probe(shell: &Shell) -> Result<TreeRoom, CommandError> {
 /// The former parents that one walk has left because the tree was or may have been full.
 #[derive(Default)]
 pub(super) struct WaitingParents {
-    count: u64,
-    /// By their last use. One multi may have used several, so the key also has a serial number.
+    pub(super) count: u64,
+    /// The longest unused nodes, by pzxid and a serial number, because one multi may have used several.
     oldest: BTreeMap<(Zxid, u64), MatchedNode>,
     oldest_bytes: usize,
-    /// The creations of the [`NEWER_PARENTS`] newest.
+    /// The czxids of the [`NEWER_PARENTS`] newest nodes.
     newest: BinaryHeap<Reverse<Zxid>>,
 }
 
 impl WaitingParents {
-    pub(super) fn count(&self) -> u64 {
-        self.count
-    }
-
     pub(super) fn add(&mut self, parent: MatchedNode) {
         self.count += 1;
         self.newest.push(Reverse(parent.stat.czxid));
@@ -140,7 +138,7 @@ impl WaitingParents {
         }
     }
 
-    /// Some that have certainly leaked. They make room in a tree that only former parents fill.
+    /// Removes the leaked nodes. Deleting them makes room in a tree that only former parents fill.
     pub(super) fn take_leaked(&mut self) -> Vec<MatchedNode> {
         let used_before = self.newest.peek().filter(|_| self.newest.len() == NEWER_PARENTS);
         let has_leaked = |parent: &MatchedNode| used_before.is_some_and(|zxid| parent.stat.pzxid < zxid.0);

@@ -1,5 +1,7 @@
-//! `zkfast undo` and the shell's `restore -undo`: plans the reversal of an accident, prints the plan, and
-//! carries out that plan and nothing else.
+//! `zkfast undo` and the shell's `restore -undo`. They reverse an *accident*: the transactions that the
+//! operator has selected. `files/undo.rs` computes each znode's target state from the *source*, a server's
+//! files or a backup. This module compares that with the server, prints the plan, and carries out exactly
+//! that plan.
 
 mod plan;
 mod planner;
@@ -9,15 +11,10 @@ use super::{
     confirmation,
     error::{AtPath, CommandError, CommandResult},
     identity::ShellIdentity,
-    json::JsonLine,
+    json::{JsonLine, WriteTotals},
     output::counted,
     state::Shell,
-    writer::{
-        SubtreeWriter,
-        extensions::LeaderExtensions,
-        run::{self, WriteTotals},
-        target::NodeChange,
-    },
+    writer::{SubtreeWriter, extensions::LeaderExtensions, run, target::NodeChange},
 };
 use crate::{
     files::undo::{self, AccidentInverse},
@@ -96,7 +93,7 @@ pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOu
 fn print_temporary_access(shell: &mut Shell, plan: &UndoPlan<'_>, detail: PlanDetail) -> bool {
     let identity = ShellIdentity::of(shell);
     for write in plan.writes() {
-        let Ok(entries) = write.extra_entries(shell, &identity) else { return false };
+        let Ok((_, entries)) = write.plan_writes(shell, &identity) else { return false };
         if !entries.is_empty() && detail >= PlanDetail::Writes {
             shell
                 .output
@@ -106,7 +103,7 @@ fn print_temporary_access(shell: &mut Shell, plan: &UndoPlan<'_>, detail: PlanDe
     true
 }
 
-/// Reads the source. The second sync ensures that the server is not behind the source.
+/// Computes the target states. The second sync ensures that the server is not behind the source.
 fn invert(shell: &Shell, request: &UndoRequest<'_>) -> Result<AccidentInverse, CommandError> {
     let UndoRequest { root, source, log_dir, .. } = *request;
     shell.client().sync(root).at(root)?;
@@ -178,7 +175,8 @@ fn carry_out(
     outdated: RefusedWrites,
 ) -> Result<RefusedWrites, CommandError> {
     shell.output.flush()?;
-    let mut writer = SubtreeWriter::new(shell, extensions);
+    let mut writer = SubtreeWriter::new(shell);
+    writer.extensions = extensions;
     let mut writes = plan.writes();
     writes.retain(|write| !outdated.contains_key(&write.path));
     writer.refused = Some(outdated);

@@ -1,4 +1,5 @@
-//! The plan of an undo: one entry for each znode. The same value is printed and carried out.
+//! The plan of `zkfast undo`: one entry for each znode. The same value is printed and carried out. The
+//! *accident* is the set of changes to reverse, and the *source* is the files that recorded them.
 
 use crate::{
     files::{diff, replay::PastState},

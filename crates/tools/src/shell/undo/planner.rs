@@ -1,4 +1,9 @@
-//! Compares the inverse of an accident with the server, and builds the plan. It changes no znode.
+//! Builds the plan of `zkfast undo`. It changes no znode.
+//!
+//! The *accident* is the set of changes to reverse, and the *source* is the logs that recorded them. From
+//! those, `files/undo.rs` has computed each znode's [`NodeInverse`], with its target state. This file
+//! compares that with the *live* znode on the server, and decides its write or its conflict. It also plans
+//! the *counters* that number sequential children (`shell/sequence.rs`).
 
 use super::plan::{UndoConflict, UndoEntry, UndoPlan};
 use crate::{
@@ -30,7 +35,7 @@ enum LiveZnode {
     Missing,
     Unreadable,
     Present(Stat),
-    /// It has the temporary ACL of an interrupted run.
+    /// The znode has the temporary ACL of an interrupted undo.
     Unfinished(Stat),
 }
 
@@ -43,7 +48,7 @@ impl LiveZnode {
     }
 }
 
-/// One fact about the data of a znode, and the same fact about its ACL.
+/// A flag for the data of a znode, and one for its ACL.
 #[derive(Clone, Copy)]
 struct DataAndAcl {
     data: bool,
@@ -76,13 +81,13 @@ struct ChildWrites {
     next_number: u32,
 }
 
-/// An entry, with the facts from which the phases complete it.
+/// An entry of the plan, with the inputs that the phases of [`UndoPlanner::plan`] need.
 struct PlannedZnode<'a> {
     path: &'a str,
     /// The index of the parent among the planned znodes.
     parent: Option<usize>,
-    /// The znode at the end of the source.
-    now: &'a PastState,
+    /// The znode's state after the source's last transaction.
+    logged: &'a PastState,
     inverse: &'a NodeInverse,
     live: LiveZnode,
     children: ChildWrites,
@@ -93,11 +98,11 @@ impl<'a> PlannedZnode<'a> {
     fn new(
         path: &'a str,
         parent: Option<usize>,
-        (now, inverse): &'a (PastState, NodeInverse),
+        (logged, inverse): &'a (PastState, NodeInverse),
         live: LiveZnode,
         live_acl: Vec<Acl<'static>>,
     ) -> Self {
-        let target = inverse.target.as_ref().or(now.as_ref());
+        let target = inverse.target.as_ref().or(logged.as_ref());
         let data = target.and_then(|target| target.data.as_deref());
         let final_state = if let LiveZnode::Unfinished(_) = live { inverse.before.as_ref() } else { target };
         let acl = final_state.map_or(&[][..], |state| &state.acl);
@@ -106,26 +111,27 @@ impl<'a> PlannedZnode<'a> {
         if live_acl != acl {
             write.live_acl = live_acl;
         }
-        let states = [now, &inverse.target];
+        let states = [logged, &inverse.target];
         let entry = UndoEntry { write, conflict: None, overwrites: false, counter_above_limit: None, states };
-        Self { path, parent, now, inverse, live, children: ChildWrites::default(), entry }
+        Self { path, parent, logged, inverse, live, children: ChildWrites::default(), entry }
     }
 
     /// The fields that have changed on the server after the end of the source.
     fn outdated(&self) -> DataAndAcl {
-        match (self.now, self.live.stat()) {
-            (Some(now), Some(live)) if now.stat.czxid == live.czxid => {
-                DataAndAcl { data: now.stat.mzxid != live.mzxid, acl: now.stat.aversion != live.aversion }
-            }
-            (now, live) => DataAndAcl::both(now.is_some() || live.is_some()),
+        match (self.logged, self.live.stat()) {
+            (Some(logged), Some(live)) if logged.stat.czxid == live.czxid => DataAndAcl {
+                data: logged.stat.mzxid != live.mzxid,
+                acl: logged.stat.aversion != live.aversion,
+            },
+            (logged, live) => DataAndAcl::both(logged.is_some() || live.is_some()),
         }
     }
 
     fn change(&self) -> NodeChange {
-        let wrong = DataAndAcl::differing(self.now, &self.inverse.target);
+        let differs = DataAndAcl::differing(self.logged, &self.inverse.target);
         let outdated = self.outdated();
-        let data = wrong.data && !outdated.data;
-        let acl = wrong.acl && !outdated.acl;
+        let data = differs.data && !outdated.data;
+        let acl = differs.acl && !outdated.acl;
         match (&self.inverse.target, self.live) {
             (Some(target), LiveZnode::Missing) if data => {
                 target.mode.map_or(NodeChange::NONE, NodeChange::Create)
@@ -163,7 +169,7 @@ impl<'a> PlannedZnode<'a> {
             && !is_public(&write.live_acl)
     }
 
-    fn leave(&mut self, conflict: UndoConflict) {
+    fn skip(&mut self, conflict: UndoConflict) {
         self.entry.write.change = NodeChange::NONE;
         self.entry.conflict = Some(conflict);
     }
@@ -181,7 +187,7 @@ impl<'a> PlannedZnode<'a> {
     }
 
     fn counter_in_source(&self) -> u32 {
-        self.now.as_ref().map_or(0, |now| now.stat.cversion.cast_unsigned())
+        self.logged.as_ref().map_or(0, |logged| logged.stat.cversion.cast_unsigned())
     }
 
     fn live_counter(&self) -> u32 {
@@ -267,6 +273,7 @@ impl UndoPlanner<'_> {
         Ok(znodes)
     }
 
+    /// Whether `acl` is one of the temporary ACLs that an interrupted undo of this znode leaves.
     fn is_unfinished(&self, inverse: &NodeInverse, acl: &[Acl<'static>], stat: &Stat) -> bool {
         let Some(before) = &inverse.before else { return false };
         let first_aversion = inverse.after.as_ref().map_or(0, |after| after.stat.aversion.wrapping_add(1));
@@ -281,7 +288,7 @@ impl UndoPlanner<'_> {
                 || inverse.after.as_ref().is_some_and(|after| is_interim(&after.acl)))
     }
 
-    /// Parents first: each child's create repeats the counter that its parent is to have.
+    /// Visits parents first, because each child's create carries the counter that its parent must have.
     fn plan_counters(&self, znodes: &mut [PlannedZnode<'_>]) -> CommandResult {
         for index in 0..znodes.len() {
             self.plan_counter(&mut znodes[index])?;
@@ -319,7 +326,7 @@ impl UndoPlanner<'_> {
     /// Fails if the ACL of an existing znode forbids the writes.
     fn require_access(&self, znodes: &[PlannedZnode<'_>]) -> CommandResult {
         for znode in znodes.iter().rev() {
-            let Some(now) = znode.now else { continue };
+            let Some(logged) = znode.logged else { continue };
             if znode.live != LiveZnode::Unreadable && znode.outdated().acl {
                 continue;
             }
@@ -327,17 +334,17 @@ impl UndoPlanner<'_> {
                 NodeChange::Update { acl: true, .. } => Perms::ADMIN,
                 _ => znode.entry.write.needs(),
             };
-            let Some(lacking) = self.identity.lacks(self.shell, &now.acl, needs) else { continue };
-            if self.skips_acls(znode.path, &now.acl) {
+            let Some(lacking) = self.identity.lacks(self.shell, &logged.acl, needs) else { continue };
+            if self.skips_acls(znode.path, &logged.acl) {
                 break;
             }
-            return Err(login_needed(self.shell, znode.path, &now.acl, lacking, ""));
+            return Err(login_needed(self.shell, znode.path, &logged.acl, lacking, ""));
         }
         Ok(())
     }
 
-    /// With skipACL, the usual way out of a bad setAcl, the server refuses the impossible version instead of
-    /// the session.
+    /// Whether the server runs with skipACL, which is the usual remedy for a bad setAcl. The probe is a
+    /// setAcl with the impossible version -2. Such a server replies BadVersion instead of NoAuth.
     fn skips_acls(&self, path: &str, acl: &[Acl<'_>]) -> bool {
         self.identity.lacks(self.shell, acl, Perms::ADMIN).is_some()
             && self.shell.client().set_acl(path, acl, -2) == Err(ClientError::Refused(ErrorCode::BAD_VERSION))
@@ -347,30 +354,30 @@ impl UndoPlanner<'_> {
 /// Decides the write and the conflict of each znode, regardless of the others.
 fn decide_each(shell: &Shell, znodes: &mut [PlannedZnode<'_>]) -> CommandResult {
     for znode in znodes {
-        if let (LiveZnode::Unreadable, Some(now)) = (znode.live, znode.now)
-            && DataAndAcl::differing(znode.now, &znode.inverse.target).any()
+        if let (LiveZnode::Unreadable, Some(logged)) = (znode.live, znode.logged)
+            && DataAndAcl::differing(znode.logged, &znode.inverse.target).any()
         {
-            return Err(login_needed(shell, znode.path, &now.acl, Perms::READ, ""));
+            return Err(login_needed(shell, znode.path, &logged.acl, Perms::READ, ""));
         }
         if znode.inverse.is_withheld {
-            znode.leave(UndoConflict::Public);
+            znode.skip(UndoConflict::Public);
         } else {
             znode.entry.write.change = znode.change();
             znode.entry.conflict = znode.conflict();
             if znode.publishes_later_data() {
-                znode.leave(UndoConflict::Protected);
+                znode.skip(UndoConflict::Protected);
             }
         }
     }
     Ok(())
 }
 
-/// Parents first: a znode returns only under a parent that exists or returns.
+/// Cancels each create whose parent neither exists nor is created. Visits parents first.
 fn require_parents(znodes: &mut [PlannedZnode<'_>]) {
     let mut childless = HashSet::new();
     for (index, znode) in znodes.iter_mut().enumerate() {
         if znode.is_created() && znode.parent.is_some_and(|parent| childless.contains(&parent)) {
-            znode.leave(UndoConflict::NoParent);
+            znode.skip(UndoConflict::NoParent);
         }
         if !znode.takes_children() {
             childless.insert(index);
@@ -378,7 +385,8 @@ fn require_parents(znodes: &mut [PlannedZnode<'_>]) {
     }
 }
 
-/// Children first: their writes decide whether a parent is needed, and whether it can be deleted.
+/// Counts the planned writes of each znode's children, which decide whether it is needed, and whether it can
+/// be deleted. Visits children first.
 fn count_children(znodes: &mut [PlannedZnode<'_>]) {
     for index in (0..znodes.len()).rev() {
         let znode = &mut znodes[index];
@@ -395,7 +403,7 @@ fn count_children(znodes: &mut [PlannedZnode<'_>]) {
             NodeChange::Create(_) if znode.inverse.is_only_parent && created == 0 => {
                 write.change = NodeChange::NONE
             }
-            NodeChange::Delete if keeps_children => znode.leave(UndoConflict::Children),
+            NodeChange::Delete if keeps_children => znode.skip(UndoConflict::Children),
             _ => {}
         }
         let (path, change) = (znode.path, znode.entry.write.change);

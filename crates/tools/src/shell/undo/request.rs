@@ -1,4 +1,5 @@
-//! The undo that the arguments of `zkfast undo`, or the options of `restore -undo`, describe.
+//! Converts the arguments of `zkfast undo`, or the options of the shell's `restore -undo`, to an
+//! [`UndoRequest`]. Its *accident* is the set of changes to reverse.
 
 use super::plan::PlanDetail;
 use crate::{
@@ -29,25 +30,22 @@ pub(super) enum UndoMode {
     Write,
 }
 
-pub(in crate::shell) struct UndoRequest<'a> {
-    /// The accident's root, as the shell's session sees it.
+pub(crate) struct UndoRequest<'a> {
+    /// The root of the accident's subtree, without the shell's chroot.
     pub(super) root: &'a str,
     pub(super) accident: Accident<'a>,
     pub(super) source: &'a Path,
     pub(super) log_dir: Option<&'a Path>,
     pub(super) overwrites: OverwrittenNodes,
     pub(super) counter_max: Option<u32>,
-    /// If set, the output begins with the accident's authors.
+    /// The addresses and users of sessions. If set, the output first names who made the changes.
     pub(super) clients: Option<KnownClients>,
     pub(super) detail: PlanDetail,
     pub(super) mode: UndoMode,
 }
 
 impl<'a> UndoRequest<'a> {
-    pub(in crate::shell) fn of_arguments(
-        arguments: &'a UndoArguments,
-        source: &'a Path,
-    ) -> Result<Self, ToolError> {
+    pub(crate) fn of_arguments(arguments: &'a UndoArguments, source: &'a Path) -> Result<Self, ToolError> {
         let log_dir = arguments.source.data_log_dir.as_deref();
         let mut accident = Accident {
             root: &arguments.path,
@@ -79,7 +77,7 @@ impl<'a> UndoRequest<'a> {
     }
 
     /// `None` without `-undo`. `saved_root` includes the `chroot`.
-    pub(in crate::shell) fn of_invocation(
+    pub(crate) fn of_invocation(
         invocation: &'a Invocation,
         saved_root: &'a str,
         chroot: &str,

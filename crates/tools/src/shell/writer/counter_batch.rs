@@ -1,12 +1,13 @@
-//! The transaction that raises a parent's sequence counter. It also creates the parent and the first nodes
-//! below it, so that no producer can take an old name, and the server cannot remove a container as empty.
+//! Builds the multi that raises a parent's sequence counter (`shell/sequence.rs`). The same multi creates the
+//! parent and the first nodes below it. So no other client can take a restored child's name, and the server
+//! cannot remove a container as empty.
 
 use super::extensions::{EXTENDED_BYTES_MAX, NodeCreation};
 use crate::shell::sequence;
 use zkfast_client::{CreateMode, path};
 use zkfast_wire::Request;
 
-/// The size up to which further nodes join. It is far below any usual `jute.maxbuffer`.
+/// Nodes join a batch until it has this size, which is far below any usual `jute.maxbuffer`.
 const BYTES_MAX: usize = 4000;
 /// Bytes of a part of a multi besides its path, data and ACL, with room for a counter's entry.
 const PART_OVERHEAD_BYTES: usize = 80;
@@ -17,7 +18,7 @@ pub(super) struct BatchedNode {
     pub(super) creation: Option<NodeCreation>,
     /// 0 leaves the counter as it is.
     pub(super) counter: u32,
-    /// See [`super::target::TargetNode::may_step`].
+    /// The counter may be raised by one create and delete for each number, if one transaction cannot do it.
     pub(super) may_step: bool,
 }
 

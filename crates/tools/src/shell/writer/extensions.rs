@@ -1,4 +1,6 @@
-//! The client's side of [`zkfast_wire::restoring`]: detects the extensions, and builds their requests.
+//! The client's side of two extensions that a zkfast leader has for restores ([`zkfast_wire::restoring`]). A
+//! create can raise its parent's sequence counter. A check can require an *incarnation*: a znode with a given
+//! czxid and ACL version, and not a later one of the same path.
 
 use crate::shell::{
     error::{AtPath, CommandError},
@@ -12,15 +14,15 @@ use zkfast_wire::{
     restoring::{ZnodeIncarnation, counter_entry},
 };
 
-/// A write of more data is sent without additions, which could take it over `jute.maxbuffer`.
+/// A write of more data is sent without the extensions, whose bytes could take it over `jute.maxbuffer`.
 pub(super) const EXTENDED_BYTES_MAX: usize = 512 << 10;
 
 /// Whether the leader has the extensions. The leader is probed at the first use.
 #[derive(Clone, Default)]
-pub(in crate::shell) struct LeaderExtensions(Cell<Option<bool>>);
+pub(crate) struct LeaderExtensions(Cell<Option<bool>>);
 
 impl LeaderExtensions {
-    pub(in crate::shell) fn are_present(&self, shell: &Shell) -> Result<bool, CommandError> {
+    pub(crate) fn are_present(&self, shell: &Shell) -> Result<bool, CommandError> {
         if let Some(are_present) = self.0.get() {
             return Ok(are_present);
         }
@@ -48,7 +50,7 @@ pub(super) struct NodeCreation {
     pub(super) acl: Vec<Acl<'static>>,
     /// The ACL includes the temporary entry for this login.
     pub(super) has_extra_entry: bool,
-    /// See [`super::target::TargetNode::parent_counter`].
+    /// If above 0, the create raises its parent's sequence counter to at least this value.
     pub(super) parent_counter: u32,
 }
 

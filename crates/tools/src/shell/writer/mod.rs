@@ -1,8 +1,9 @@
 //! Writes a subtree with pipelined requests, for `import`, `restore` and `undo`.
 //!
-//! A parent's sequence counter is raised before any child is visible. The parent gets its final ACL after its
-//! children exist. Until then, an ACL that forbids these writes has one more entry, for this client's login.
-//! No other client gets more than the final ACL gives it, and none reads a value under the wrong ACL.
+//! A parent's sequence counter is raised before any child is visible (`counter_batch.rs`). The parent gets
+//! its final ACL after its children exist. If that ACL would forbid these writes, it has an *extra entry* for
+//! this client's login until then. No other client ever has more permissions than the final ACL gives it, and
+//! none reads a value under the wrong ACL (`WriteOrder` in `target.rs`).
 
 mod counter_batch;
 pub(super) mod extensions;
@@ -48,8 +49,9 @@ type AclReply = Result<(Vec<Acl<'static>>, Stat), ClientError>;
 /// The state of a node that a set or a delete requires.
 #[derive(Clone, Copy)]
 enum Precondition {
-    /// -1 matches any.
+    /// This data version. -1 matches any.
     Version(i32),
+    /// This data version and this czxid, so that a recreated node does not match. Needs a zkfast leader.
     Incarnation(Stat),
 }
 
@@ -65,13 +67,14 @@ impl Precondition {
 /// A write that must wait for other writes.
 enum LaterWrite {
     Data(Option<Vec<u8>>, Precondition),
-    /// With the version of the ACL that it requires.
+    /// An ACL, and the ACL version that the write requires.
     Acl(Vec<Acl<'static>>, i32),
-    /// The same, in place of a temporary ACL.
+    /// As `Acl`, but it replaces a temporary ACL.
     FinalAcl(Vec<Acl<'static>>, i32),
     Delete(Precondition),
 }
 
+/// A node whose `last` write, its final ACL or its delete, must wait for the writes of its children.
 struct UnfinishedParent {
     path: String,
     last: LaterWrite,
@@ -88,14 +91,14 @@ struct WriteInFlight {
     path: String,
     pending: PendingReply,
     kind: WriteKind,
-    /// It is sent only if this write succeeds.
+    /// The node's next write, which is sent only if this one succeeds.
     next: Option<LaterWrite>,
 }
 
 #[derive(Default)]
 pub(super) struct SubtreeWriter {
     identity: ShellIdentity,
-    extensions: LeaderExtensions,
+    pub(super) extensions: LeaderExtensions,
     /// The nodes of a [`counter_batch`] that has not been sent.
     batch: Vec<BatchedNode>,
     /// Unfinished ancestors of the current node, from the root.
@@ -133,8 +136,8 @@ pub(super) fn require_parent(shell: &Shell, root: &str, advice: &str) -> Command
 }
 
 impl SubtreeWriter {
-    pub(super) fn new(shell: &Shell, extensions: LeaderExtensions) -> Self {
-        Self { identity: ShellIdentity::of(shell), extensions, ..Self::default() }
+    pub(super) fn new(shell: &Shell) -> Self {
+        Self { identity: ShellIdentity::of(shell), ..Self::default() }
     }
 
     /// Warns if the counter of `parent`, the first one to be raised, takes more than one transaction.
@@ -191,7 +194,7 @@ impl SubtreeWriter {
         }
         shell.client().wait_connected(Duration::ZERO).at(path)?;
         self.in_flight_bytes += node.data.map_or(0, <[u8]>::len);
-        let (order, extra) = node.procedure(shell, &self.identity)?;
+        let (order, extra) = node.plan_writes(shell, &self.identity)?;
         let creation = if let NodeChange::Create(mode) = node.change {
             let has_extra_entry = !extra.is_empty();
             if has_extra_entry {
@@ -271,7 +274,7 @@ impl SubtreeWriter {
         }
         // The writes of the children may need the new ACL.
         let is_awaited = sets_acl && is_data_first && node.needs_for_children() != Perms(0);
-        if is_awaited { self.settle(shell) } else { Ok(()) }
+        if is_awaited { self.await_replies(shell) } else { Ok(()) }
     }
 
     /// A node with a counter begins a batch, and the nodes below it join while they fit.
@@ -314,7 +317,7 @@ impl SubtreeWriter {
             return Ok(());
         }
         shell.check_interrupt()?;
-        self.settle(shell)?;
+        self.await_replies(shell)?;
         let mut batch = mem::take(&mut self.batch);
         while !batch.is_empty() && self.extensions.are_present(shell)? {
             let Some((index, code)) = self.call_batch(shell, &batch)? else { return Ok(()) };
@@ -333,7 +336,7 @@ impl SubtreeWriter {
         }
         let outcome = self.send_singly(shell, &batch);
         if outcome.is_err() {
-            // For `suspend`.
+            // `suspend` needs to know which nodes were not written.
             self.batch = batch;
         }
         outcome
@@ -365,7 +368,7 @@ impl SubtreeWriter {
     /// Writes a batch without a common transaction, each counter before the children.
     fn send_singly(&mut self, shell: &Shell, batch: &[BatchedNode]) -> CommandResult {
         let has_extensions = self.extensions.are_present(shell)?;
-        // Before the parent exists, because a producer would take the old names under it.
+        // Fail before the parent exists. With a low counter, other clients would take its children's names.
         if !has_extensions && let Some(node) = batch.iter().find(|node| node.counter > 0 && !node.may_step) {
             return Err(CommandError::Invalid(format!(
                 "The new leader cannot raise the sequence counter of {} as planned. Stop the clients that \
@@ -396,7 +399,7 @@ impl SubtreeWriter {
         if counter == 0 {
             return Ok(());
         }
-        self.settle(shell)?;
+        self.await_replies(shell)?;
         let path = &node.path;
         if self.extensions.are_present(shell)? {
             let jump = Request::Multi(sequence::jump(path, counter).into());
@@ -424,23 +427,23 @@ impl SubtreeWriter {
     pub(super) fn finish(&mut self, shell: &Shell) -> CommandResult {
         self.submitted.extend(self.ancestors.drain(..).rev());
         self.finish_submitted(shell)?;
-        self.settle(shell)
+        self.await_replies(shell)
     }
 
     /// After a failure, removes the extra ACL entries as far as the server can be reached.
     pub(super) fn abandon(&mut self, shell: &Shell) {
         self.submitted.extend(self.ancestors.drain(..).rev());
         // The caller reports the first failure.
-        let _ = self.settle(shell);
+        let _ = self.await_replies(shell);
         if shell.client().wait_connected(Duration::ZERO).is_ok() {
             self.submit_last_writes(shell);
         }
-        let _ = self.settle(shell);
+        let _ = self.await_replies(shell);
     }
 
     /// After an interrupt, removes the extra ACL entries that the next run does not need.
     fn suspend(&mut self, shell: &Shell) {
-        if self.settle(shell).is_ok() {
+        if self.await_replies(shell).is_ok() {
             self.ancestors.clear();
             let is_unwritten =
                 |parent: &str| self.batch.iter().any(|node| path::relative(parent, &node.path).is_some());
@@ -461,9 +464,9 @@ impl SubtreeWriter {
     }
 
     fn finish_submitted(&mut self, shell: &Shell) -> CommandResult {
-        // A final ACL may forbid a second attempt, so the children must be acknowledged first.
+        // Wait for the children first, because the final ACL may forbid a retry of their writes.
         self.send_batch(shell)?;
-        self.settle(shell)?;
+        self.await_replies(shell)?;
         self.submit_last_writes(shell);
         Ok(())
     }
@@ -511,7 +514,7 @@ impl SubtreeWriter {
     }
 
     /// Waits for all requests, and returns the first failure.
-    fn settle(&mut self, shell: &Shell) -> CommandResult {
+    fn await_replies(&mut self, shell: &Shell) -> CommandResult {
         let mut outcome = Ok(());
         self.in_flight_bytes = 0;
         while let Some(WriteInFlight { path, pending, kind, next }) = self.in_flight.pop_front() {

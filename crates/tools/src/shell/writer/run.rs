@@ -8,7 +8,7 @@ use crate::{
     shell::{
         error::{AtPath, CommandError, CommandResult},
         identity::ShellIdentity,
-        json::JsonLine,
+        json::{JsonLine, WriteTotals},
         output::counted,
         signals,
         state::Shell,
@@ -22,20 +22,8 @@ use zkfast_wire::{Acl, ErrorCode, Zxid};
 /// Progress is reported after this many batches of nodes.
 const REPORT_BATCHES: usize = 40;
 
-/// The numbers of nodes in the summary of a command.
-#[derive(Default)]
-pub(in crate::shell) struct WriteTotals {
-    pub(in crate::shell) created: usize,
-    pub(in crate::shell) changed: usize,
-    pub(in crate::shell) deleted: usize,
-    pub(in crate::shell) kept: usize,
-    pub(in crate::shell) ephemerals: u64,
-    pub(in crate::shell) unreadable: usize,
-    pub(in crate::shell) conflicts: usize,
-}
-
 impl WriteTotals {
-    pub(in crate::shell) fn of(changes: impl Iterator<Item = NodeChange>) -> Self {
+    pub(crate) fn of(changes: impl Iterator<Item = NodeChange>) -> Self {
         let mut totals = Self::default();
         for change in changes {
             match change {
@@ -49,7 +37,7 @@ impl WriteTotals {
     }
 
     /// Prints the summary. `state` describes the point in the history that `zxid` and `time` name.
-    pub(in crate::shell) fn print(
+    pub(crate) fn print(
         &self,
         shell: &mut Shell,
         root: &str,
@@ -58,29 +46,18 @@ impl WriteTotals {
         is_preview: bool,
     ) -> CommandResult {
         let verb = if is_preview { "Would restore" } else { "Restored" };
-        let Self { created, changed, deleted, kept, unreadable, conflicts, .. } = *self;
+        let Self { created, changed, deleted, kept, .. } = *self;
         let ephemerals = counted(self.ephemerals, "ephemeral node");
         shell.output.text_note(&format!(
             "{verb} {root} {state}: {created} created, {changed} changed, {deleted} deleted, {kept} newer \
              kept; left out {ephemerals}."
         ));
-        shell.output.json(&JsonLine::Restored {
-            path: root,
-            zxid: AsText(zxid),
-            time,
-            preview: is_preview,
-            created,
-            changed,
-            deleted,
-            kept,
-            ephemerals: self.ephemerals,
-            unreadable,
-            conflicts,
-        })
+        let zxid = AsText(zxid);
+        shell.output.json(&JsonLine::Restored { path: root, zxid, time, preview: is_preview, totals: self })
     }
 }
 
-pub(in crate::shell) fn print_change(
+pub(crate) fn print_change(
     shell: &mut Shell,
     change: &str,
     path: &str,
@@ -92,7 +69,7 @@ pub(in crate::shell) fn print_change(
     shell.output.result(&line, &JsonLine::Change { change, path, detail })
 }
 
-pub(in crate::shell) fn print_write(shell: &mut Shell, node: &TargetNode<'_>) -> CommandResult {
+pub(crate) fn print_write(shell: &mut Shell, node: &TargetNode<'_>) -> CommandResult {
     let mut print = |change: &str, detail: Option<&str>| print_change(shell, change, &node.path, detail);
     match node.change {
         NodeChange::Create(CreateMode::Container) => print("create", Some("container")),
@@ -110,13 +87,9 @@ pub(in crate::shell) fn print_write(shell: &mut Shell, node: &TargetNode<'_>) ->
 }
 
 /// Fails if the writes need a login or a feature that is missing. A preview only warns of the login.
-pub(in crate::shell) fn check(
-    shell: &mut Shell,
-    writes: &[&TargetNode<'_>],
-    is_preview: bool,
-) -> CommandResult {
+pub(crate) fn check(shell: &mut Shell, writes: &[&TargetNode<'_>], is_preview: bool) -> CommandResult {
     let identity = ShellIdentity::of(shell);
-    let access = writes.iter().try_for_each(|node| node.extra_entries(shell, &identity).map(drop));
+    let access = writes.iter().try_for_each(|node| node.plan_writes(shell, &identity).map(drop));
     if !is_preview {
         return access.and_then(|()| require_ttl_support(shell, writes));
     }
@@ -126,8 +99,8 @@ pub(in crate::shell) fn check(
     Ok(())
 }
 
-/// A TTL of 0 creates nothing, and a server checks for the feature before it checks the value
-/// (`PrepRequestProcessor`).
+/// Fails if TTL nodes are to be created, and the server has them disabled. The probe has a TTL of 0, so it
+/// creates nothing. A server checks for the feature before it checks the value (`PrepRequestProcessor`).
 fn require_ttl_support(shell: &Shell, writes: &[&TargetNode<'_>]) -> CommandResult {
     let count =
         writes.iter().filter(|node| matches!(node.change, NodeChange::Create(CreateMode::Ttl(_)))).count();
@@ -142,7 +115,7 @@ fn require_ttl_support(shell: &Shell, writes: &[&TargetNode<'_>]) -> CommandResu
 }
 
 /// Carries out `writes`. The `deletions` come last, because the server removes an empty container.
-pub(in crate::shell) fn apply(
+pub(crate) fn apply(
     shell: &mut Shell,
     writer: &mut SubtreeWriter,
     writes: &[&TargetNode<'_>],

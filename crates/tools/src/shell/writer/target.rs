@@ -1,4 +1,6 @@
-//! A node as it should be on the server, and the permissions that its writes need.
+//! The state that `import`, `restore` or `undo` gives one node, and the order and permissions of its writes.
+//! If the final ACL would forbid those writes, the node temporarily gets *extra entries* for this client's
+//! login.
 
 use crate::shell::{
     error::CommandError,
@@ -9,11 +11,11 @@ use zkfast_client::CreateMode;
 use zkfast_tree::acl::allowed;
 use zkfast_wire::{Acl, Perms, Stat};
 
-/// The permissions with which a counter can be raised under any leader.
+/// The permissions with which a sequence counter can be raised under any leader (`shell/sequence.rs`).
 const RAISE: Perms = Perms::CREATE.or(Perms::DELETE).or(Perms::READ);
 
 /// Names the parts of a node that differ.
-pub(in crate::shell) fn difference(data: bool, acl: bool) -> Option<&'static str> {
+pub(crate) fn difference(data: bool, acl: bool) -> Option<&'static str> {
     match (data, acl) {
         (true, true) => Some("data, acl"),
         (true, false) => Some("data"),
@@ -24,13 +26,13 @@ pub(in crate::shell) fn difference(data: bool, acl: bool) -> Option<&'static str
 
 /// The writes that a node needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::shell) enum NodeChange {
+pub(crate) enum NodeChange {
     Create(CreateMode),
     Update {
         data: bool,
         acl: bool,
     },
-    /// The node has its ACL with the extra entry of an interrupted run.
+    /// Removes the extra entry that an interrupted run has left in the ACL.
     Finish {
         data: bool,
     },
@@ -38,12 +40,12 @@ pub(in crate::shell) enum NodeChange {
 }
 
 impl NodeChange {
-    pub(in crate::shell) const NONE: Self = Self::Update { data: false, acl: false };
+    pub(crate) const NONE: Self = Self::Update { data: false, acl: false };
 }
 
 /// The order in which a node gets its data and its ACL. No transaction can set both, and no client may read
 /// the old data under the new ACL, or the new data under the old one.
-pub(super) enum WriteOrder {
+pub(crate) enum WriteOrder {
     /// The new ACL adds no reader.
     AclFirst,
     /// The new ACL keeps all readers.
@@ -55,10 +57,7 @@ pub(super) enum WriteOrder {
 /// `acl`, without the permissions by which a client could read what `other` hides from it. ADMIN is such a
 /// permission, because its holder can grant READ. Identities are compared as text, so a range of addresses
 /// does not cover its parts. That costs only a further write.
-pub(in crate::shell) fn without_new_readers(
-    acl: &[Acl<'static>],
-    other: &[Acl<'static>],
-) -> Vec<Acl<'static>> {
+pub(crate) fn without_new_readers(acl: &[Acl<'static>], other: &[Acl<'static>]) -> Vec<Acl<'static>> {
     if other.is_empty() || acl == other {
         return acl.to_vec();
     }
@@ -76,31 +75,30 @@ pub(in crate::shell) fn without_new_readers(
     acl.iter().map(limit).collect()
 }
 
-/// A node as it should be on the server.
 #[derive(Clone)]
-pub(in crate::shell) struct TargetNode<'a> {
-    pub(in crate::shell) path: String,
-    pub(in crate::shell) data: Option<&'a [u8]>,
-    pub(in crate::shell) acl: &'a [Acl<'static>],
-    /// The ACL on the server. It may be empty if it is the same, or unreadable.
-    pub(in crate::shell) live_acl: Vec<Acl<'static>>,
+pub(crate) struct TargetNode<'a> {
+    pub(crate) path: String,
+    pub(crate) data: Option<&'a [u8]>,
+    pub(crate) acl: &'a [Acl<'static>],
+    /// The ACL on the server. It may be empty if that equals `acl`, or is unreadable.
+    pub(crate) live_acl: Vec<Acl<'static>>,
     /// The permissions that the writes of its children need on it.
-    pub(in crate::shell) for_children: Perms,
+    pub(crate) for_children: Perms,
     /// The lowest number that the next sequential child may get.
-    pub(in crate::shell) counter: u32,
-    /// The counter may be raised in steps, if one transaction cannot do it.
-    pub(in crate::shell) may_step: bool,
-    /// If above 0, the create requires this counter of its parent. The node then blocks no sequential create,
-    /// even if another client has replaced the parent meanwhile.
-    pub(in crate::shell) parent_counter: u32,
-    pub(in crate::shell) change: NodeChange,
-    /// If set, the writes require its versions.
-    pub(in crate::shell) expected: Option<Stat>,
+    pub(crate) counter: u32,
+    /// The counter may be raised by one create and delete for each number, if one transaction cannot do it.
+    pub(crate) may_step: bool,
+    /// If above 0, the create raises its parent's counter to at least this value. The node's name then cannot
+    /// collide with a later sequential create, even if another client has replaced the parent meanwhile.
+    pub(crate) parent_counter: u32,
+    pub(crate) change: NodeChange,
+    /// If set, the writes succeed only while the node has the versions in this stat.
+    pub(crate) expected: Option<Stat>,
 }
 
 impl<'a> TargetNode<'a> {
     /// A node without children, counters and required versions.
-    pub(in crate::shell) fn new(
+    pub(crate) fn new(
         path: String,
         data: Option<&'a [u8]>,
         acl: &'a [Acl<'static>],
@@ -120,12 +118,12 @@ impl<'a> TargetNode<'a> {
         }
     }
 
-    pub(in crate::shell) fn has_effect(&self) -> bool {
+    pub(crate) fn has_effect(&self) -> bool {
         self.change != NodeChange::NONE || self.counter > 0
     }
 
     /// Whether the final ACL, or a temporary entry, lets this client raise the node's counter.
-    pub(in crate::shell) fn may_raise(&self, shell: &Shell, identity: &ShellIdentity) -> bool {
+    pub(crate) fn may_raise(&self, shell: &Shell, identity: &ShellIdentity) -> bool {
         identity.lacks(shell, self.acl, RAISE).is_none()
             || self.sets_acl() && identity.entries(shell).is_some()
     }
@@ -135,7 +133,7 @@ impl<'a> TargetNode<'a> {
     }
 
     /// The permissions that the writes need on this node, apart from setting its ACL.
-    pub(in crate::shell) fn needs(&self) -> Perms {
+    pub(crate) fn needs(&self) -> Perms {
         let perms = self.needs_for_children();
         if self.sets_data() { perms.or(Perms::WRITE) } else { perms }
     }
@@ -145,7 +143,7 @@ impl<'a> TargetNode<'a> {
     }
 
     /// Whether its ACL would show the data on the server to further clients.
-    pub(in crate::shell) fn adds_readers(&self) -> bool {
+    pub(crate) fn adds_readers(&self) -> bool {
         without_new_readers(self.acl, &self.live_acl) != self.acl
     }
 
@@ -153,17 +151,8 @@ impl<'a> TargetNode<'a> {
         matches!(self.change, NodeChange::Update { data: true, .. } | NodeChange::Finish { data: true })
     }
 
-    /// The entries that let this client finish the node, if its final ACL does not.
-    pub(in crate::shell) fn extra_entries(
-        &self,
-        shell: &Shell,
-        identity: &ShellIdentity,
-    ) -> Result<Vec<Acl<'static>>, CommandError> {
-        Ok(self.procedure(shell, identity)?.1)
-    }
-
-    /// The order of the writes, and the extra entries of the first ACL that they set.
-    pub(super) fn procedure(
+    /// The order of the writes, and the extra entries of their first ACL. Fails if those lack a login.
+    pub(crate) fn plan_writes(
         &self,
         shell: &Shell,
         identity: &ShellIdentity,
