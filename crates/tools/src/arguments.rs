@@ -1,4 +1,5 @@
-//! The command line of `zkfast`: its commands, and the arguments of those that have no folder of their own.
+//! The command line of `zkfast`: its commands, which the code calls *verbs*, and the arguments of those that
+//! have no folder of their own.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -72,11 +73,13 @@ pub(crate) enum Verb {
     /// Remove old snapshots and logs, as zkCleanup.sh does.
     Cleanup(CleanupArguments),
     /// Move leadership to the most up-to-date follower. Clients keep their connections.
-    Handover(crate::admin::arguments::HandoverArguments),
+    Handover(crate::admin::arguments::AdminAccess),
     /// List, add, promote or remove members of a running ensemble, or recover one that has lost its quorum.
-    Members(crate::members::arguments::MembersArguments),
+    #[command(subcommand)]
+    Members(crate::members::arguments::MembersCommand),
     /// List the sessions of a running ensemble, or close them. Needs an administrator.
-    Sessions(crate::admin::arguments::SessionsArguments),
+    #[command(subcommand)]
+    Sessions(crate::admin::arguments::SessionsVerb),
     /// Print a shell completion script.
     Completions {
         /// The shell.
@@ -114,7 +117,6 @@ pub(crate) enum Verb {
     Lock(Box<crate::lock::arguments::LockArguments>),
 }
 
-/// The arguments of `zkfast status`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct StatusArguments {
     #[command(flatten)]
@@ -131,7 +133,6 @@ pub(crate) struct StatusArguments {
     pub(crate) connection: ConnectionOptions,
 }
 
-/// The arguments of `zkfast check`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CheckArguments {
     /// What the server would be started with.
@@ -154,7 +155,6 @@ pub(crate) struct CheckArguments {
     pub(crate) format: FormatOption,
 }
 
-/// The arguments of `zkfast reload`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ReloadArguments {
     #[command(flatten)]
@@ -164,7 +164,6 @@ pub(crate) struct ReloadArguments {
     pub(crate) format: FormatOption,
 }
 
-/// The arguments of `zkfast cleanup`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CleanupArguments {
     /// The server's configuration.
@@ -199,7 +198,6 @@ pub(crate) struct InitializeArguments {
     pub(crate) force: bool,
 }
 
-/// The arguments of `zkfast secure`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SecureArguments {
     /// The configuration whose servers get a certificate. It is not changed.
@@ -230,7 +228,7 @@ pub(crate) struct SecureArguments {
     pub(crate) format: FormatOption,
 }
 
-/// A name that fits a file and a certificate (RFC 5280, `ub-common-name`), and is nobody else's.
+/// The name must fit a file and a certificate (RFC 5280, `ub-common-name`), and be no server's or CA's.
 fn client_name(name: &str) -> Result<String, &'static str> {
     let is_plain = name.chars().all(|letter| letter.is_alphanumeric() || "._-@".contains(letter));
     if !is_plain || !(1..=64).contains(&name.len()) {
@@ -255,14 +253,14 @@ impl CommandLine {
         }
         let words = with_long_counter_option(verb_first(words));
         let first = words.get(1).map(|word| word.to_string_lossy()).unwrap_or_default();
-        let complaint = match script {
+        let message = match script {
             _ if is_verb(&first) => None,
-            // Without a verb the script starts no server.
+            // Called as zkServer.sh, the program requires a verb, as that script does.
             Some(_) => Some(format!("Usage: {} {ZK_SERVER_USAGE}", words[0].display())),
             None => mistyped_verb(&first),
         };
-        if let Some(complaint) = complaint {
-            eprintln!("{complaint}");
+        if let Some(message) = message {
+            eprintln!("{message}");
             std::process::exit(2);
         }
         let matches = manual::with_grouped_help(Self::command()).get_matches_from(words);
@@ -285,14 +283,14 @@ fn hiding(groups: &'static [&[&str]]) -> impl FnMut(Arg) -> Arg {
 const ZK_SERVER_USAGE: &str =
     "[--config <conf-dir>] {start|start-foreground|stop|version|restart|status|print-cmd}";
 
-fn verbs() -> impl Iterator<Item = String> {
+fn verb_names() -> impl Iterator<Item = String> {
     let verbs: Vec<_> =
         CommandLine::command().get_subcommands().map(|verb| verb.get_name().to_owned()).collect();
     verbs.into_iter().chain(["help".to_owned()])
 }
 
 pub(crate) fn is_verb(word: &str) -> bool {
-    verbs().any(|verb| verb == word)
+    verb_names().any(|verb| verb == word)
 }
 
 /// The error message for a first word that is no command and does not look like a configuration file.
@@ -302,7 +300,7 @@ fn mistyped_verb(word: &str) -> Option<String> {
     }
     let in_shell = || shell::has_command(word).then(|| format!("cli {word}"));
     let guess = in_shell()
-        .or_else(|| closest(word, verbs()))
+        .or_else(|| closest(word, verb_names()))
         .map(|verb| format!(" Did you mean 'zkfast {verb}'?"))
         .unwrap_or_default();
     Some(format!(
@@ -310,7 +308,8 @@ fn mistyped_verb(word: &str) -> Option<String> {
     ))
 }
 
-/// Moves the verb in front of the shared options: `zkServer.sh --config DIR start`, `zkfast --server zoo1 members list`.
+/// Moves the verb in front of the shared options, where clap expects it. Users may write `zkServer.sh
+/// --config DIR start` or `zkfast --server zoo1 members list`.
 fn verb_first(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut end = 1;
     while let Some(word) = words.get(end).map(|word| word.to_string_lossy()) {
@@ -332,7 +331,7 @@ fn verb_first(mut words: Vec<OsString>) -> Vec<OsString> {
     words
 }
 
-/// `zkfast undo` shares the shell's warning, which says to add `-counter-max` with one hyphen.
+/// Lets `zkfast undo` accept `-counter-max`, which a warning that it shares with the shell recommends.
 fn with_long_counter_option(mut words: Vec<OsString>) -> Vec<OsString> {
     if words.get(1).is_some_and(|verb| verb == "undo") {
         for word in words.iter_mut().filter(|word| *word == "-counter-max") {
@@ -351,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_that_is_documented_is_read() {
+    fn documented_options_are_parsed_and_invalid_ones_refused() {
         CommandLine::command().debug_assert();
         let all = parse(
             "zkfast --cores 8 --config zoo.cfg --data-dir /d --client-port 0 --client-address ::1 --overprovisioned",
@@ -382,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn the_verbs_of_zk_server_sh_are_read_with_its_order_of_words() {
+    fn verbs_of_zk_server_sh_are_parsed_in_its_argument_order() {
         let verb = |words: &str| parse(words).expect(words).verb;
         assert!(matches!(verb("zkfast start"), Some(Verb::Start(_))));
         assert!(matches!(verb("zkfast start-foreground"), Some(Verb::StartForeground(_))));

@@ -47,6 +47,7 @@ fn as_text(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
     let mut rows = Vec::new();
     for (index, Diagnosis { severity, topic, what, fix }) in findings.iter().enumerate() {
         rows.push([severity.name().to_owned(), (*topic).to_owned(), printable(what)]);
+        // Consecutive findings with the same fix print it once.
         let is_shared = findings.get(index + 1).is_some_and(|next| next.fix == *fix);
         if !fix.is_empty() && !is_shared {
             rows.push([String::new(), String::new(), format!("Cure: {}", printable(fix))]);

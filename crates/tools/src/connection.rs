@@ -1,6 +1,6 @@
 //! The options with which every command reaches an ensemble: servers, TLS and credentials.
 //!
-//! An option wins over its environment variable, that over `--client-configuration`, and that over `CLIENT_JVMFLAGS`.
+//! The order of precedence is: an option, its variable, `--client-configuration`, and `CLIENT_JVMFLAGS`.
 
 use clap::Args;
 use rustls::ClientConfig;
@@ -73,7 +73,8 @@ pub(crate) fn offer_admin_server(option: clap::Arg) -> clap::Arg {
     if option.get_id() == "admin_server" { option.hide(false) } else { option }
 }
 
-/// A variable that stands for an option. Under the names of Apache's scripts the program ignores them, as those scripts do.
+/// The environment variable that stands for an option. It is ignored if the program was called by the name of
+/// one of Apache's scripts, because those scripts ignore it.
 pub(crate) fn variable(name: &str) -> Option<OsString> {
     env::var_os(name).filter(|value| !value.is_empty() && Script::of_process().is_none())
 }
@@ -82,7 +83,7 @@ fn text_variable(name: &str) -> Option<String> {
     variable(name).map(|value| value.to_string_lossy().into_owned())
 }
 
-fn file(option: &Option<PathBuf>, name: &str) -> Option<PathBuf> {
+fn path_option(option: &Option<PathBuf>, name: &str) -> Option<PathBuf> {
     option.clone().or_else(|| variable(name).map(PathBuf::from))
 }
 
@@ -123,13 +124,14 @@ impl ConnectionOptions {
         files.into_iter().filter_map(option).collect()
     }
 
-    /// AdminServers, or client addresses that lead to them. `--server` wins over both variables, which may name another ensemble.
+    /// The addresses of AdminServers, or of client ports that report their AdminServer. `--server` wins over
+    /// both variables, which may name another ensemble.
     pub(crate) fn named_admin_servers(&self) -> Option<String> {
         let typed = joined(&self.admin_server).or_else(|| joined(&self.server));
         typed.or_else(|| text_variable("ZKFAST_ADMIN_SERVER")).or_else(|| self.named_servers())
     }
 
-    /// The same, or else the default client port of this host, as for every other command.
+    /// As [`Self::named_admin_servers`], with this host's default client port as the default.
     pub(crate) fn admin_text(&self) -> String {
         self.named_admin_servers().unwrap_or_else(|| "127.0.0.1".to_owned())
     }
@@ -139,12 +141,13 @@ impl ConnectionOptions {
         !self.admin_server.is_empty() || self.server.is_empty() && variable("ZKFAST_ADMIN_SERVER").is_some()
     }
 
-    /// USER:PASSWORD. It is never on the command line, where other users would see it.
+    /// The USER:PASSWORD of a digest login. It is never on the command line, where other users would see it.
     pub(crate) fn digest(&self) -> Result<Option<String>, StartError> {
         self.digest_from(&["ZKFAST_LOGIN"])
     }
 
-    /// The same for `backup`, `handover`, `members` and `sessions`. Their own variable often names the super user, so no other command reads it.
+    /// The login of `backup`, `handover`, `members` and `sessions`. Only they read `ZKFAST_DIGEST`, because
+    /// it often names the super user.
     pub(crate) fn admin_digest(&self) -> Result<Option<String>, StartError> {
         self.digest_from(&["ZKFAST_DIGEST", "ZKFAST_LOGIN"])
     }
@@ -156,7 +159,7 @@ impl ConnectionOptions {
                 Err(StartError::configuration(format!("cannot use {}: {error}", file.display()), ""))
             }
         };
-        let digest = file(&self.digest_file, "ZKFAST_DIGEST_FILE").map(read).transpose()?;
+        let digest = path_option(&self.digest_file, "ZKFAST_DIGEST_FILE").map(read).transpose()?;
         let digest = digest.or_else(|| variables.iter().copied().find_map(text_variable));
         let Some(digest) = digest.as_deref().map(str::trim) else { return Ok(None) };
         if !digest.contains(':') || !digest.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -171,12 +174,12 @@ impl ConnectionOptions {
 
     /// Adds the options to `flags`, as properties of the Java client.
     pub(crate) fn added_to(&self, mut flags: JavaFlags) -> Result<JavaFlags, StartError> {
-        if let Some(properties) = file(&self.client_configuration, "ZKFAST_CLIENT_CONFIGURATION") {
+        if let Some(properties) = path_option(&self.client_configuration, "ZKFAST_CLIENT_CONFIGURATION") {
             client::add_properties(&mut flags, &properties)?;
         }
         for (option, store, location) in [
-            ("--ca", "trustStore", file(&self.ca, "ZKFAST_CA")),
-            ("--cert", "keyStore", file(&self.cert, "ZKFAST_CERT")),
+            ("--ca", "trustStore", path_option(&self.ca, "ZKFAST_CA")),
+            ("--cert", "keyStore", path_option(&self.cert, "ZKFAST_CERT")),
         ] {
             let Some(location) = location else { continue };
             flags.define("zookeeper.client.secure", "true", option.as_ref());
@@ -189,7 +192,8 @@ impl ConnectionOptions {
         Ok(flags)
     }
 
-    /// TLS for AdminServers. `CLIENT_JVMFLAGS` does not count: it may turn TLS on although the AdminServer speaks plain HTTP.
+    /// The TLS settings for AdminServers. They ignore `CLIENT_JVMFLAGS`, which may turn TLS on for the client
+    /// port although the AdminServer uses plain HTTP.
     pub(crate) fn admin_tls(&self) -> Result<Option<Arc<ClientConfig>>, StartError> {
         tls(&ClientKeys::read(&self.added_to(JavaFlags::default())?)?)
     }
@@ -231,7 +235,7 @@ fn tls(keys: &ClientKeys) -> Result<Option<Arc<ClientConfig>>, StartError> {
     Ok(keys.tls.as_ref().map(|tls| zkfast_tls::client_config(tls, keys.verifies_host)).transpose()?)
 }
 
-/// The name that the host's address resolves back to, or else the host as it is (`SaslServerPrincipal`).
+/// The reverse DNS name of the host's address, or else `host` itself (`SaslServerPrincipal`).
 fn canonical_name(host: &str) -> String {
     let address = AddressPreference::default().resolve(host, 0).ok().and_then(|all| all.first().copied());
     address.and_then(|address| dns_lookup::lookup_addr(&address.ip()).ok()).unwrap_or_else(|| host.to_owned())

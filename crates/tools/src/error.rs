@@ -4,7 +4,7 @@ use std::{fmt::Display, io, path::Path, process::ExitCode};
 use zkfast_config::StartError;
 use zkfast_storage::backup_file::BackupError;
 
-/// Why a tool ends early. The texts are whole messages.
+/// Why a tool ends early. Each string is the complete message for the user.
 #[derive(Debug)]
 pub(crate) enum ToolError {
     /// The operation failed: exit code 1.
@@ -16,7 +16,7 @@ pub(crate) enum ToolError {
 }
 
 impl ToolError {
-    /// For `map_err` of a file operation.
+    /// For `map_err` of a file operation: puts `path` in front of the error.
     pub(crate) fn at<E: Display>(path: &Path) -> impl FnOnce(E) -> Self {
         move |error| Self::Failed(format!("{}: {error}", path.display()))
     }
@@ -28,19 +28,19 @@ impl From<BackupError> for ToolError {
     }
 }
 
-/// For wrong options.
+/// A tool gets a `StartError` only from invalid options or settings.
 impl From<StartError> for ToolError {
     fn from(error: StartError) -> Self {
         Self::Usage(error.to_string())
     }
 }
 
-/// Turns a tool's outcome into that of the process.
+/// Converts a tool's result to the exit code or the error that `main` reports.
 pub(crate) fn finish(outcome: Result<ExitCode, ToolError>) -> Result<ExitCode, StartError> {
     outcome.or_else(|error| match error {
         ToolError::Failed(message) => Err(StartError::new(message, "")),
         ToolError::Usage(message) => Err(StartError::configuration(message, "")),
-        // As a shell reports SIGPIPE: `| head` gets no message, and a script no success.
+        // 141 is a shell's code for SIGPIPE. After `| head`, print no message, but report no success either.
         ToolError::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(ExitCode::from(141)),
         ToolError::Output(error) => Err(StartError::new(format!("cannot write the output: {error}"), "")),
     })

@@ -1,8 +1,10 @@
-//! The signals that this process was started to ignore, as under `nohup`. A handler would end that.
+//! The signals that this process has inherited as ignored, such as SIGHUP under `nohup`. Callers install no
+//! handler for them, so that they stay ignored.
 
 use std::io;
 use zkfast_procfs::Fields;
 
+/// A bit mask, in which bit 0 is signal 1.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct IgnoredSignals(u64);
 

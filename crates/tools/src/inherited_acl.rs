@@ -1,4 +1,4 @@
-//! Creates the znodes that a command needs but the user gives no ACL, such as the parents of `create -p`.
+//! Creates znodes for which the user has given no ACL, such as the parents of `create -p`.
 //!
 //! Each gets the ACL of its parent. With the open ACL, any client could delete and replace its children,
 //! even inside a protected subtree.
@@ -10,7 +10,7 @@ use zkfast_tree::acl::masked;
 pub(crate) enum InheritError {
     /// A request about this path failed.
     Request(ClientError, String),
-    /// The session may not read the ACL that it would have to copy: the whole message.
+    /// The session may not read the ACL that it would have to copy. Holds the complete message.
     Hidden(String),
 }
 

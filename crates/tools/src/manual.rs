@@ -1,4 +1,4 @@
-//! Help, manual pages and shell completions, made from the definition of the command line so that they cannot fall behind it.
+//! Generates the help, the manual pages and the shell completions from the clap definition.
 
 use crate::shell;
 use clap::Command;
@@ -8,6 +8,7 @@ use std::{
     fs,
     io::{self, Write},
     path::Path,
+    process::ExitCode,
 };
 use zkfast_config::StartError;
 
@@ -44,7 +45,7 @@ pub(crate) fn with_grouped_help(program: Command) -> Command {
 }
 
 /// Prints the script with which `shell` completes `program`.
-pub(crate) fn completions(mut program: Command, shell: Shell) -> Result<(), StartError> {
+pub(crate) fn completions(mut program: Command, shell: Shell) -> Result<ExitCode, StartError> {
     // The generator panics if it cannot write.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut program, "zkfast", &mut script);
@@ -53,12 +54,12 @@ pub(crate) fn completions(mut program: Command, shell: Shell) -> Result<(), Star
             format!("cannot print the completions: {error}"),
             "Check where the output goes.",
         )),
-        _ => Ok(()),
+        _ => Ok(ExitCode::SUCCESS),
     }
 }
 
 /// Writes `zkfast.1`, and a page for each verb, into `directory`.
-pub(crate) fn pages(program: Command, directory: &Path) -> Result<(), StartError> {
+pub(crate) fn pages(program: Command, directory: &Path) -> Result<ExitCode, StartError> {
     let mut program = program.disable_help_subcommand(true);
     program.build();
     fs::create_dir_all(directory).and_then(|()| write_pages(&program, directory)).map_err(|error| {
@@ -66,7 +67,8 @@ pub(crate) fn pages(program: Command, directory: &Path) -> Result<(), StartError
             format!("cannot write the manual pages to {}: {error}", directory.display()),
             "Name a directory that you may write.",
         )
-    })
+    })?;
+    Ok(ExitCode::SUCCESS)
 }
 
 fn write_pages(command: &Command, directory: &Path) -> io::Result<()> {

@@ -14,7 +14,7 @@ use crate::{
         arguments::{HistoryFiles, LogVerb, SnapshotVerb},
         cleanup, history, log, snapshot, verify,
     },
-    installation::search::{find_config, locate_config},
+    installation::search::{find_config, find_named_config, locate_config},
     launch::{daemon::Daemon, reload},
     manual, secure, shell,
     status::{cluster_status, named_servers, probe},
@@ -37,9 +37,6 @@ struct VersionJson {
 }
 
 /// Runs the command of `line`. Without a command, and for `start-foreground`, it calls `run_server`.
-///
-/// # Errors
-/// Why the command failed, or why the server did not start.
 pub fn run(
     line: &CommandLine,
     run_server: fn(&Arguments) -> Result<ExitCode, StartError>,
@@ -64,31 +61,15 @@ pub fn run(
         Verb::Status(arguments) => status(arguments),
         Verb::Check(arguments) => Ok(check::run(arguments, &find_config(&arguments.server)?)),
         Verb::Ensemble(arguments) => deploy::run(arguments),
-        Verb::Secure(arguments) => {
-            let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
-            let config = find_config(&Arguments { config, config_file, ..Arguments::default() })?;
-            secure::run(arguments, &config)?;
-            Ok(ExitCode::SUCCESS)
-        }
+        Verb::Secure(arguments) => secure::run(arguments),
         Verb::Cli { words } => shell::run(words, is_verb),
-        Verb::Cleanup(arguments) => {
-            let named_dir = arguments.config_file.as_deref().filter(|path| path.is_dir());
-            let config_file = arguments.config_file.clone().filter(|_| named_dir.is_none());
-            let config = arguments.config.clone();
-            let config = find_config(&Arguments { config, config_file, ..Arguments::default() })?;
-            cleanup::run(&config, named_dir, arguments.count as usize, arguments.format.is_json())?;
-            Ok(ExitCode::SUCCESS)
-        }
+        Verb::Cleanup(arguments) => cleanup::run(arguments),
         Verb::Handover(arguments) => finish(crate::admin::handover::run(arguments)),
         Verb::Members(arguments) => crate::members::run(arguments),
         Verb::Sessions(arguments) => finish(crate::admin::sessions::run(arguments)),
-        Verb::Completions { shell } => {
-            manual::completions(CommandLine::command(), *shell).map(|()| ExitCode::SUCCESS)
-        }
+        Verb::Completions { shell } => manual::completions(CommandLine::command(), *shell),
         Verb::Initialize(arguments) => crate::launch::initialize::run(arguments),
-        Verb::Manual { directory } => {
-            manual::pages(CommandLine::command(), directory).map(|()| ExitCode::SUCCESS)
-        }
+        Verb::Manual { directory } => manual::pages(CommandLine::command(), directory),
         Verb::PrintCmd(arguments) => {
             println!("{}", daemon(arguments)?.command_line());
             Ok(ExitCode::SUCCESS)
@@ -102,10 +83,7 @@ pub fn run(
         Verb::Backup(arguments) => finish(backup::create::run(arguments)),
         Verb::Restore(arguments) => finish(backup::restore::run(arguments)),
         Verb::History(arguments) => finish(history::run(arguments, &source_path(&arguments.source)?)),
-        Verb::Reload(arguments) => {
-            let server = daemon(&arguments.server)?;
-            finish(reload::run(&server.config, &server.data_dir, arguments.format))
-        }
+        Verb::Reload(arguments) => finish(reload::run(&daemon(&arguments.server)?, arguments.format)),
         Verb::Undo(arguments) => {
             arguments.require_selection()?;
             finish(shell::run_undo(arguments, &source_path(&arguments.source)?))
@@ -117,7 +95,7 @@ pub fn run(
 fn status(status: &StatusArguments) -> Result<ExitCode, StartError> {
     let StatusArguments { local: arguments, cluster, format, connection } = status;
     let (cluster, json) = (*cluster, format.is_json());
-    // A server that the command line describes wins over ZKFAST_SERVER.
+    // A zoo.cfg or a server option selects the local server, even if ZKFAST_SERVER is set.
     let is_local =
         arguments.config.is_some() || arguments.config_file.is_some() || !arguments.options().is_empty();
     if is_local && !connection.server.is_empty() {
@@ -140,7 +118,7 @@ fn status(status: &StatusArguments) -> Result<ExitCode, StartError> {
     }
     let environment = scripts::environment(&config);
     let cfg = Config::load(&config, &scripts::server_flags(&config), arguments.data_dir.as_deref());
-    // The client port may have moved since the files were written.
+    // A reconfig may have changed the client port since zoo.cfg was written.
     let moved = cfg
         .as_ref()
         .ok()
@@ -157,8 +135,9 @@ fn status(status: &StatusArguments) -> Result<ExitCode, StartError> {
     Ok(if json { probe::status_json(&server) } else { probe::status(&server) })
 }
 
-/// Re-executes `zkServer.sh start-foreground` with the main class and the path of `zoo.cfg` as arguments, keeping the PID. Apache's JVM
-/// has both, and watchdogs and preStop hooks search the output of `ps` for them. Returns if that is done already, or on a failure.
+/// Re-executes `zkServer.sh start-foreground` with Apache's main class and the path of `zoo.cfg` as further
+/// arguments, keeping the PID. Watchdogs and preStop hooks search the output of `ps` for both. Returns if
+/// they are there already, or if the exec fails.
 fn show_apache_command_line(arguments: &Arguments) {
     let words: Vec<_> = std::env::args_os().skip(1).collect();
     if Script::of_process() != Some(Script::Server) || words.first().is_some_and(|word| word == MAIN_CLASS) {
@@ -189,6 +168,6 @@ fn daemon(arguments: &Arguments) -> Result<Daemon, StartError> {
 fn source_path(named: &HistoryFiles) -> Result<PathBuf, StartError> {
     match &named.source {
         Some(source) => Ok(source.clone()),
-        None => find_config(&Arguments { config: named.config.clone(), ..Arguments::default() }),
+        None => find_named_config(named.config.as_deref(), None),
     }
 }

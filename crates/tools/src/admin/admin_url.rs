@@ -1,4 +1,4 @@
-//! The address of an AdminServer, or of a client port that leads to one.
+//! The address of an AdminServer, or of a client port that reports where its AdminServer listens.
 
 use hyper::Uri;
 use std::{fmt, str::FromStr};
@@ -6,7 +6,7 @@ use std::{fmt, str::FromStr};
 /// An address as it is written after `--server` or `--admin-server`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct AdminUrl {
-    /// `None` without a scheme. Only then may it be a client port.
+    /// Whether the scheme is https. `None` if no scheme was written; the address may then be a client port.
     pub(crate) is_secure: Option<bool>,
     /// With brackets if it is an IPv6 address.
     pub(crate) host: String,

@@ -5,17 +5,10 @@ use clap::{Args, Subcommand};
 use zkfast_host::admin::session_list::{LIMIT_DEFAULT, LIMIT_MAX, SessionOrder, parse_session};
 use zkfast_wire::SessionId;
 
-/// The words of `zkfast handover`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct HandoverArguments {
-    #[command(flatten)]
-    pub(super) access: AdminAccess,
-}
-
 /// The options of every command that uses the AdminServer's commands.
 #[derive(Clone, Debug, Args)]
 #[command(mut_args = crate::connection::offer_admin_server)]
-pub(super) struct AdminAccess {
+pub(crate) struct AdminAccess {
     #[command(flatten)]
     pub(super) connection: ConnectionOptions,
 
@@ -33,16 +26,9 @@ impl AdminAccess {
     }
 }
 
-/// The arguments of `zkfast sessions`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct SessionsArguments {
-    #[command(subcommand)]
-    pub(super) verb: SessionsVerb,
-}
-
 /// The rows that `zkfast sessions list` prints.
 #[derive(Clone, Debug, Args)]
-pub(super) struct ListSelection {
+pub(crate) struct ListSelection {
     /// The column to sort by. Default: rate, or with --by-address opened.
     #[arg(long, value_name = "COLUMN", value_enum)]
     pub(super) sort: Option<SessionOrder>,
@@ -59,7 +45,7 @@ pub(super) struct ListSelection {
 }
 
 #[derive(Clone, Debug, Subcommand)]
-pub(super) enum SessionsVerb {
+pub(crate) enum SessionsVerb {
     /// Print the sessions of all members, with address, identities, requests, bytes, watches and ephemerals.
     /// Exit code 3 if a member does not answer.
     List {

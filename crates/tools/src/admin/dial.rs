@@ -1,4 +1,7 @@
-//! Connects to an AdminServer, given its own address or a client address of its server. Errors name the setting to change.
+//! Connects to an AdminServer, given its own address or the client address of its server.
+//!
+//! The *probe* is an HTTP request to which a zkfast client port replies with the address of its AdminServer.
+//! The *local login* is a password in the data directory, for tools on the server's own host.
 
 use super::admin_url::AdminUrl;
 use bytes::Bytes;
@@ -29,7 +32,7 @@ use zkfast_host::admin::local_login::{self, LocalLogin};
 /// How long a server may take to accept a connection, and again for the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a server may send nothing. It may have to read a whole log before it responds.
+/// The longest wait for the next bytes of a response. A server may have to read a whole log first.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An AdminServer answers the probe with 3 bytes.
@@ -37,6 +40,7 @@ const PROBE_BYTES_MAX: usize = 64;
 
 const DEFAULT_CLIENT_PORT: u16 = 2181;
 
+// Hints that are appended to error messages.
 const UNREACHABLE: &str = "check that the server runs, and the port. Other hosts reach an AdminServer only if admin.serverAddress is set";
 const NO_HANDSHAKE: &str =
     "check --ca, and that this port speaks TLS. --admin-server takes the URL of an AdminServer";
@@ -48,7 +52,6 @@ fn with_hint(error: &io::Error, hint: &str) -> io::Error {
     io::Error::new(error.kind(), format!("{} ({hint})", zkfast_tls::io_reason(error)))
 }
 
-/// One HTTP connection.
 pub(super) struct HttpLink {
     sender: SendRequest<Empty<Bytes>>,
     /// The value of the header `Host`.
@@ -87,9 +90,9 @@ impl HttpLink {
             Some(tls) => {
                 let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
                 let stream = timeout(CONNECT_TIMEOUT, tls.connect(name, stream)).await?;
-                speak_http(stream.map_err(|error| with_hint(&error, NO_HANDSHAKE))?).await?
+                http_handshake(stream.map_err(|error| with_hint(&error, NO_HANDSHAKE))?).await?
             }
-            None => speak_http(stream).await?,
+            None => http_handshake(stream).await?,
         };
         Ok(Self { sender, authority: format!("{host}:{port}"), is_secure: tls.is_some(), local, peer })
     }
@@ -109,45 +112,38 @@ impl HttpLink {
 /// Connects to the AdminServer at `url`, or to the one that the client port at `url` reports. Also returns
 /// its local login, if this user can read it. Sends no credentials.
 ///
-/// Without `tls`, the certificate of an AdminServer on this host is not verified. Its login file vouches for
-/// its address instead.
+/// Without `tls`, the certificate of an AdminServer on this host is not verified. Instead, its login file
+/// must name the address that was connected to.
 pub(super) async fn connect(
     url: &AdminUrl,
     tls: Option<&TlsConnector>,
 ) -> io::Result<(HttpLink, Option<LocalLogin>)> {
-    let (link, login) = connect_and_find_login(url, tls).await?;
+    let mut link = open_admin_server(url, tls).await?;
+    let mut login = None;
+    if local_login::is_same_host(link.local.ip(), link.peer.ip()) {
+        let (head, body) = link.send(Request::get(admin_location::TARGET)).await?.into_parts();
+        // The connection takes no further request before this reply is read.
+        let _ = timeout(READ_TIMEOUT, Limited::new(body, PROBE_BYTES_MAX).collect()).await;
+        if let Some(header) = head.headers.get(local_login::DIRECTORY_HEADER) {
+            let directory = local_login::decode_directory(header.as_bytes());
+            login = directory.and_then(|directory| LocalLogin::read(&directory));
+            login = login.filter(|login| login.is_for(link.local.ip(), link.peer));
+        } else {
+            // The port may belong to another program, which may have closed the connection.
+            link = open_admin_server(url, tls).await?;
+        }
+    }
     if link.is_secure && tls.is_none() && login.is_none() {
         return Err(io::Error::other(needs_https(&url.host, link.peer.port())));
     }
     Ok((link, login))
 }
 
-async fn connect_and_find_login(
-    url: &AdminUrl,
-    tls: Option<&TlsConnector>,
-) -> io::Result<(HttpLink, Option<LocalLogin>)> {
-    let mut link = open_admin_server(url, tls).await?;
-    if !local_login::is_same_host(link.local.ip(), link.peer.ip()) {
-        return Ok((link, None));
-    }
-    let response = link.send(Request::get(admin_location::TARGET)).await?;
-    let (head, body) = response.into_parts();
-    // The connection takes no further request before this reply is read.
-    let _ = timeout(READ_TIMEOUT, Limited::new(body, PROBE_BYTES_MAX).collect()).await;
-    let Some(directory) = head.headers.get(local_login::DIRECTORY_HEADER) else {
-        // Another program may have closed the connection.
-        return Ok((open_admin_server(url, tls).await?, None));
-    };
-    let login = local_login::decode_directory(directory.as_bytes()).and_then(|dir| LocalLogin::read(&dir));
-    let login = login.filter(|login| login.is_for(link.local.ip(), link.peer));
-    Ok((link, login))
-}
-
 async fn open_admin_server(url: &AdminUrl, tls: Option<&TlsConnector>) -> io::Result<HttpLink> {
     let (host, port) = (&*url.host, url.port.unwrap_or(DEFAULT_CLIENT_PORT));
-    let any_tls = || tls.cloned().unwrap_or_else(|| zkfast_tls::unverified_client_config().into());
+    let tls_or_unverified = || tls.cloned().unwrap_or_else(|| zkfast_tls::unverified_client_config().into());
     if let Some(is_secure) = url.is_secure {
-        return HttpLink::open(host, port, None, is_secure.then(any_tls).as_ref()).await;
+        return HttpLink::open(host, port, None, is_secure.then(tls_or_unverified).as_ref()).await;
     }
     let probe = async |tls| {
         let mut link = HttpLink::open(host, port, None, tls).await?;
@@ -177,7 +173,7 @@ async fn open_admin_server(url: &AdminUrl, tls: Option<&TlsConnector>) -> io::Re
     let tls = match location.https {
         Https::Off => None,
         Https::Offered => tls.cloned(),
-        Https::Forced => Some(any_tls()),
+        Https::Forced => Some(tls_or_unverified()),
     };
     let opened = HttpLink::open(host, address.port(), Some(address), tls.as_ref());
     opened.await.map_err(|error| io::Error::other(format!("its AdminServer at {address}: {error}")))
@@ -191,21 +187,21 @@ fn choose_address(
     has_tls: bool,
 ) -> Result<SocketAddr, String> {
     let (bound, port) = (location.address, location.address.port());
-    let is_here = local_login::is_same_host(link.local.ip(), link.peer.ip());
+    let is_local = local_login::is_same_host(link.local.ip(), link.peer.ip());
     // The reported port could belong to another server on this machine.
-    if is_here && location.caller_port != link.local.port() {
+    if is_local && location.caller_port != link.local.port() {
         return Err(format!(
             "this is a forwarded port. Forward its AdminServer at {bound} too, and name that with --admin-server"
         ));
     }
-    if bound.ip().to_canonical().is_loopback() && !is_here {
+    if bound.ip().to_canonical().is_loopback() && !is_local {
         return Err(format!(
             "its AdminServer listens on {bound} only. Set admin.serverAddress, or run this on that host"
         ));
     }
     match (location.https, has_tls) {
-        (Https::Forced, false) if !is_here => Err(needs_https(host, port)),
-        (Https::Off, true) if !is_here => Err(format!(
+        (Https::Forced, false) if !is_local => Err(needs_https(host, port)),
+        (Https::Off, true) if !is_local => Err(format!(
             "its AdminServer does not speak TLS. Set admin.forceHttps=true, or allow plain text with --admin-server http://{host}:{port}"
         )),
         _ if bound.ip().is_unspecified() => Ok(SocketAddr::new(link.peer.ip(), port)),
@@ -220,7 +216,7 @@ fn needs_https(host: &str, port: u16) -> String {
     )
 }
 
-async fn speak_http(
+async fn http_handshake(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> io::Result<SendRequest<Empty<Bytes>>> {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(explain)?;
@@ -229,7 +225,7 @@ async fn speak_http(
     Ok(sender)
 }
 
-/// hyper's own text leaves the cause out.
+/// Appends the error's cause, which hyper's own message omits.
 pub(super) fn explain(error: hyper::Error) -> io::Error {
     io::Error::other(
         std::error::Error::source(&error)

@@ -4,19 +4,20 @@ use crate::{connection::ConnectionOptions, members};
 use std::net::ToSocketAddrs;
 use zkfast_host::status::cluster::MemberStatus;
 
-/// The members that have a client address which is usable from here. Empty if the named servers are no client ports that answer.
+/// The members whose client address is usable from this host. Empty unless one of the named addresses is the
+/// client port of a running member.
 pub(super) fn reachable_members(connection: &ConnectionOptions) -> Vec<MemberStatus> {
     let cluster = connection.admin_digest().ok().and_then(|digest| members::probe(connection, digest).ok());
-    let is_local = |host: &str| {
+    let is_loopback = |host: &str| {
         let addresses = (host.trim_matches(['[', ']']), 0).to_socket_addrs();
         addresses.is_ok_and(|mut all| all.any(|address| address.ip().is_loopback()))
     };
-    let is_here =
-        connection.servers().is_ok_and(|named| named.servers.iter().all(|server| is_local(&server.host)));
+    let is_ensemble_local =
+        connection.servers().is_ok_and(|named| named.servers.iter().all(|server| is_loopback(&server.host)));
     let mut members = cluster.map(|(cluster, _)| cluster.members).unwrap_or_default();
     // A loopback address in the configuration of another host would lead to a different ensemble.
     members.retain(|member| {
-        member.target.address.as_ref().is_some_and(|address| is_here || !is_local(&address.host))
+        member.target.address.as_ref().is_some_and(|address| is_ensemble_local || !is_loopback(&address.host))
     });
     members
 }

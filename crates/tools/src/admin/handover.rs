@@ -1,7 +1,7 @@
-//! `zkfast handover`: finds the leader from some members, and has it hand over.
+//! `zkfast handover`: finds the leader among the named members, and requests that it hand leadership over.
 
 use super::{
-    arguments::{AdminAccess, HandoverArguments},
+    arguments::AdminAccess,
     discovery,
     remote::{Remote, with_advice},
 };
@@ -13,15 +13,14 @@ use serde::Serialize;
 use std::process::ExitCode;
 use zkfast_host::admin::routes::HANDOVER;
 
-/// # Errors
-/// None of the servers leads, or the leader could not hand over.
-pub(crate) fn run(arguments: &HandoverArguments) -> Result<ExitCode, ToolError> {
-    hand_over(&arguments.access, true)
+pub(crate) fn run(access: &AdminAccess) -> Result<ExitCode, ToolError> {
+    hand_over(access, true)
 }
 
 /// The leader's client address, if the servers were named by their client addresses.
 fn find_leader(connection: &ConnectionOptions) -> Option<String> {
-    // Stop hooks name no server, or a host without a port, and rely on that having no effect on a follower.
+    // A stop hook names no server, or a host without a port. On a follower it must not move leadership, so
+    // the leader is searched only if an address has a port.
     let has_port =
         |server: &str| server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     connection
@@ -36,6 +35,8 @@ struct NewLeader {
     leader: i64,
 }
 
+/// Posts the command to each named server until one accepts it. If all are followers and `may_search` is set,
+/// finds the leader and posts the command there.
 fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, ToolError> {
     let mut remote = Remote::new(&arguments.connection)?;
     let target = arguments.path_of(HANDOVER);
@@ -66,7 +67,7 @@ fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, Tool
         }
         remote.next_server();
     }
-    // A server that gave no answer may have handed over.
+    // Search only if all servers have replied as followers. One without a reply may have handed over.
     if may_search
         && followers == remote.len()
         && let Some(leader) = find_leader(&arguments.connection)

@@ -1,4 +1,5 @@
-//! A blocking HTTP client for AdminServers, with or without TLS. On the server, `admin/feed` handles the backup requests.
+//! A blocking HTTP client for AdminServers, with or without TLS. `zkfast backup` downloads snapshots and logs
+//! with it, and `handover` and `sessions` send commands.
 
 use super::{
     admin_url::AdminUrl,
@@ -37,7 +38,7 @@ pub(crate) enum RemoteError {
     /// The server refuses the request, and will until its configuration changes.
     #[error("{0}")]
     Refused(String),
-    /// Its logs do not continue the backup.
+    /// The server has purged the logs that follow the backup's last zxid.
     #[error("{0}")]
     Gone(String),
     /// The server has a different transaction at the backup's last zxid.
@@ -55,7 +56,7 @@ const LISTING_BYTES_MAX: usize = 64 << 20;
 /// The first words of a server's refusal of a caller who is no administrator.
 const REFUSALS: [&str; 2] = ["Not authorized", "Not authenticated"];
 
-/// The shell's `set -C` keeps an existing file.
+/// The advice after such a refusal. `set -C` keeps the shell from overwriting an existing file.
 const NEEDS_ADMINISTRATOR: &str = r#"If you have given a login, it is wrong, or no administrator's.
 On the server's own host, run this command as the server's user or as root, who can read that file.
 From another host, log in as a super user with --digest-file. These lines create one:
@@ -71,24 +72,24 @@ pub(crate) fn with_advice(failures: &[String], separator: &str) -> String {
 }
 
 /// A connection, and the values of the header `Authorization` on it.
-struct Login {
+struct AuthorizedLink {
     link: HttpLink,
     authorizations: Vec<String>,
 }
 
-/// The servers, and a connection to the current one.
+/// A list of AdminServers, and a connection to the current one.
 pub(crate) struct Remote {
     runtime: Runtime,
     urls: Vec<AdminUrl>,
     current: usize,
-    connection: Option<Login>,
+    connection: Option<AuthorizedLink>,
     authorization: String,
     tls: Option<TlsConnector>,
     /// Whether no option or variable names a server.
     is_default: bool,
 }
 
-/// An answer whose body is still to be read.
+/// A response whose body is still to be read.
 pub(crate) struct Download<'a> {
     runtime: &'a Runtime,
     body: Incoming,
@@ -140,7 +141,7 @@ impl Remote {
         })
     }
 
-    /// One for each of the servers.
+    /// One `Remote` for each named server, with that server as its current one.
     pub(crate) fn each(options: &ConnectionOptions) -> Result<Vec<Self>, ToolError> {
         (0..Self::new(options)?.len()).map(|current| Ok(Self { current, ..Self::new(options)? })).collect()
     }
@@ -157,12 +158,13 @@ impl Remote {
         (self.current, self.connection) = ((self.current + 1) % self.urls.len(), None);
     }
 
-    /// A snapshot of a committed state. The server counts it as a backup only after a later request shows that it was stored.
+    /// Requests a snapshot of a committed state. The server counts it as a backup only after a later request
+    /// confirms that it was stored.
     pub(crate) fn snapshot(&mut self) -> Result<Download<'_>, RemoteError> {
         self.get(&format!("{}?confirms=true", routes::SNAPSHOT_PATH))
     }
 
-    /// The committed log records after `last`.
+    /// Requests the committed log records after `last`, whose record `checksum` and `offset` describe.
     pub(crate) fn log(
         &mut self,
         last: Zxid,
@@ -177,10 +179,10 @@ impl Remote {
 
     fn get(&mut self, target: &str) -> Result<Download<'_>, RemoteError> {
         let url = self.url().clone();
-        let kept = self.connection.take();
+        let idle = self.connection.take();
         let (connection, response) = self
             .runtime
-            .block_on(self.exchange(kept, Method::GET, target))
+            .block_on(self.exchange(idle, Method::GET, target))
             .map_err(|error| RemoteError::Failed(format!("{url}: {error}")))?;
         self.connection = Some(connection);
         let (head, body) = response.into_parts();
@@ -192,15 +194,15 @@ impl Remote {
             return Ok(Download { runtime: &self.runtime, body, chunk: Bytes::new(), zxid, time_ms, offset });
         }
         let fields = self.fields(body, REPLY_BYTES_MAX);
-        let said =
+        let message =
             fields["error"].as_str().map_or(head.status.to_string(), |error| escaped(error).into_owned());
-        let said = format!("{url}: {}", said.trim_end_matches('.'));
+        let message = format!("{url}: {}", message.trim_end_matches('.'));
         Err(match head.status {
-            StatusCode::GONE => RemoteError::Gone(said),
-            StatusCode::CONFLICT => RemoteError::OtherHistory(said),
-            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => RemoteError::NotReady(said),
+            StatusCode::GONE => RemoteError::Gone(message),
+            StatusCode::CONFLICT => RemoteError::OtherHistory(message),
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => RemoteError::NotReady(message),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_IMPLEMENTED => {
-                RemoteError::Refused(said)
+                RemoteError::Refused(message)
             }
             StatusCode::OK | StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => {
                 RemoteError::Refused(format!(
@@ -208,7 +210,7 @@ impl Remote {
                      be read with --from"
                 ))
             }
-            _ => RemoteError::Failed(said),
+            _ => RemoteError::Failed(message),
         })
     }
 
@@ -249,13 +251,14 @@ impl Remote {
         serde_json::from_slice(&body).unwrap_or_default()
     }
 
+    /// Sends one request, over the `idle` connection if that still works.
     async fn exchange(
         &self,
-        kept: Option<Login>,
+        idle: Option<AuthorizedLink>,
         method: Method,
         target: &str,
-    ) -> io::Result<(Login, Response<Incoming>)> {
-        let send = async |mut login: Login| {
+    ) -> io::Result<(AuthorizedLink, Response<Incoming>)> {
+        let send = async |mut login: AuthorizedLink| {
             let mut request = Request::builder().method(&method).uri(target);
             for authorization in &login.authorizations {
                 request = request.header(AUTHORIZATION, authorization);
@@ -263,8 +266,8 @@ impl Remote {
             let response = login.link.send(request.header(TE, "trailers")).await?;
             io::Result::Ok((login, response))
         };
-        if let Some(kept) = kept {
-            match send(kept).await {
+        if let Some(idle) = idle {
+            match send(idle).await {
                 // The server may have closed the idle connection.
                 Err(error) if error.kind() != io::ErrorKind::TimedOut => {}
                 outcome => return outcome,
@@ -280,10 +283,10 @@ impl Remote {
     }
 
     /// Connects to the current server. Its local login, if readable, is added to `authorization`.
-    async fn log_in(&self, authorization: &str) -> io::Result<Login> {
+    async fn log_in(&self, authorization: &str) -> io::Result<AuthorizedLink> {
         let tls = self.tls.as_ref();
         let (authorization, (link, local)) = match dial::connect(self.url(), tls).await {
-            // Nobody has named that port, so it gets no password but its own.
+            // The user has not named this server, so it must not receive the user's password.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && self.is_default => {
                 ("ip", connect_to_installed_server(tls).await?)
             }
@@ -291,7 +294,7 @@ impl Remote {
         };
         let authorizations = [authorization.to_owned()].into_iter();
         let authorizations = authorizations.chain(local.as_ref().map(LocalLogin::authorization)).collect();
-        Ok(Login { link, authorizations })
+        Ok(AuthorizedLink { link, authorizations })
     }
 }
 

@@ -1,7 +1,7 @@
 //! `zkfast sessions`: lists the sessions of an ensemble, and closes them, through the members' AdminServers.
 
 use super::{
-    arguments::{AdminAccess, ListSelection, SessionsArguments, SessionsVerb},
+    arguments::{AdminAccess, ListSelection, SessionsVerb},
     discovery,
     remote::{CommandFailure, Remote, with_advice},
 };
@@ -30,16 +30,15 @@ use zkfast_wire::SessionId;
 /// The exit code of a listing that lacks the connections of some member.
 const INCOMPLETE: u8 = 3;
 
-/// # Errors
-/// No server has answered, or the options are unusable.
-pub(crate) fn run(arguments: &SessionsArguments) -> Result<ExitCode, ToolError> {
-    match &arguments.verb {
+pub(crate) fn run(verb: &SessionsVerb) -> Result<ExitCode, ToolError> {
+    match verb {
         SessionsVerb::List { selection, access } => list(access, selection),
         SessionsVerb::Close { ids, access } => close(access, ids),
     }
 }
 
-/// The members beside `known`, if the servers were named by their client addresses and there are any.
+/// Connection options for the members that are not in `known`. `None` if there are none, or if the user has
+/// named AdminServers and no client ports.
 fn other_members(connection: &ConnectionOptions, known: &BTreeSet<i64>) -> Option<ConnectionOptions> {
     if connection.names_admin_servers() {
         return None;
@@ -85,12 +84,12 @@ struct FailedClose {
     errors: Vec<String>,
 }
 
-/// The replies of the members, merged.
 struct MergedListing {
     filter: ClientFilter,
     sessions: SessionRanking,
     /// `None` without `--by-address`.
     addresses: Option<AddressRanking>,
+    /// Whether a member has left out rows because of the limit.
     is_cut: bool,
     answered: BTreeSet<i64>,
     members: BTreeSet<i64>,
@@ -98,8 +97,8 @@ struct MergedListing {
 }
 
 impl MergedListing {
-    /// Asks all servers at once, because each counts requests for a second.
-    fn ask(&mut self, connection: &ConnectionOptions, target: &str) -> Result<(), ToolError> {
+    /// Queries all servers in parallel, because each measures its request rates for 1 s before it replies.
+    fn query_all(&mut self, connection: &ConnectionOptions, target: &str) -> Result<(), ToolError> {
         for outcome in in_parallel(Remote::each(connection)?, |remote| remote.query(target)) {
             match outcome {
                 Ok(reply) => self.add(&reply),
@@ -144,11 +143,11 @@ fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, Too
     let order = sort.unwrap_or(if by_address { SessionOrder::Opened } else { SessionOrder::Rate });
     let order =
         order.check(by_address).map_err(|words| ToolError::Usage(format!("{words}; see --by-address")))?;
-    // The sums over the members need all addresses of each.
-    let (key, asked) = if by_address { ("addresses", LIMIT_MAX) } else { ("sort", limit) };
+    // With --by-address, the rows of all members are summed, so each member must return all of its rows.
+    let (key, member_limit) = if by_address { ("addresses", LIMIT_MAX) } else { ("sort", limit) };
     let encoded = utf8_percent_encode(filter, NON_ALPHANUMERIC);
     let target =
-        format!("{}?{key}={}&limit={asked}&filter={encoded}", access.path_of(SESSIONS), order.name());
+        format!("{}?{key}={}&limit={member_limit}&filter={encoded}", access.path_of(SESSIONS), order.name());
     let mut listing = MergedListing {
         filter: ClientFilter::new(filter),
         sessions: SessionRanking::new(order, limit),
@@ -158,11 +157,11 @@ fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, Too
         members: BTreeSet::new(),
         failures: BTreeSet::new(),
     };
-    listing.ask(&access.connection, &target)?;
+    listing.query_all(&access.connection, &target)?;
     if (listing.answered.is_empty() || !listing.missing().is_empty())
         && let Some(others) = other_members(&access.connection, &listing.answered)
     {
-        listing.ask(&others, &target)?;
+        listing.query_all(&others, &target)?;
     }
     let (missing, failures) = (listing.missing(), Vec::from_iter(listing.failures));
     if listing.answered.is_empty() {
@@ -248,7 +247,7 @@ fn close(access: &AdminAccess, ids: &[SessionId]) -> Result<ExitCode, ToolError>
         let target = format!("{}?session={id}", access.path_of(CLOSE_SESSION));
         let mut failures = Vec::new();
         let mut is_closed = close_through(&named, &target, &mut failures);
-        // Any zkfast member closes a global session, but only its own server has a local one.
+        // Any zkfast member can close a global session, but only the owning server can close a local session.
         if !is_closed {
             if others.is_none() {
                 let found = other_members(&access.connection, &BTreeSet::new());
@@ -271,7 +270,7 @@ fn close(access: &AdminAccess, ids: &[SessionId]) -> Result<ExitCode, ToolError>
     Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Asks the servers in turn until one has closed the session. Returns whether one has.
+/// Tries the servers in turn until one has closed the session. Returns whether one has.
 fn close_through<'a>(
     remotes: impl IntoIterator<Item = &'a Remote>,
     target: &str,

@@ -58,7 +58,7 @@ pub(crate) struct RangeOptions {
 }
 
 impl RangeOptions {
-    /// One for each end that is a time.
+    /// A check against backward clock jumps, for each end of the range that is a time.
     pub(super) fn crossings(&self) -> Vec<TimeCrossings> {
         let ends = [self.since.and_then(TimeCrossings::before), self.until.and_then(TimeCrossings::after)];
         ends.into_iter().flatten().collect()
@@ -157,7 +157,7 @@ pub(crate) struct UndoArguments {
 }
 
 impl UndoArguments {
-    /// An undo never guesses which changes were the accident.
+    /// Requires `--zxid` or `--by`, because an undo never guesses which changes to reverse.
     pub(crate) fn require_selection(&self) -> Result<(), StartError> {
         if self.zxid.is_none() && self.selection.by.is_empty() {
             return Err(StartError::configuration(

@@ -1,4 +1,5 @@
-//! Builds the tree of one span of a backup, for `restore` and `verify`.
+//! Builds the tree of one *span* of a backup, for `restore` and `verify`. A span is a snapshot and the
+//! transactions that follow it without a gap.
 
 use super::{output::Printer, point::HistoryPoint, tree_config};
 use crate::error::ToolError;
@@ -16,8 +17,8 @@ use zkfast_storage::{
 use zkfast_tree::Tree;
 use zkfast_wire::TxnHeader;
 
-/// The tree at `until`, or else at the end of `span`, and its time. Its digests are settled. `None` if it
-/// needs more than `bytes_max` of memory.
+/// The tree at `until`, or else at the end of `span`, and the time of that state. Its digests are ready to be
+/// compared. `None` if it needs more than `bytes_max` of memory.
 pub(crate) fn load(
     path: &Path,
     span: &BackupSpan,
@@ -28,16 +29,16 @@ pub(crate) fn load(
     let mut reader = BackupReader::open(path)?;
     printer.stage("loading", Some(reader.length()));
     reader.seek(span);
-    let mut plain = Vec::new();
+    let mut snapshot = Vec::new();
     while let Some(BackupItem::SnapshotPiece(piece)) = reader.next_item()? {
-        plain.extend_from_slice(piece);
+        snapshot.extend_from_slice(piece);
         printer.bar.set_position(reader.offset());
-        // The snapshot is in memory beside its tree.
-        if !snapshot_fits(path, plain.len() as u64, bytes_max.saturating_sub(plain.len() as u64)) {
+        // The snapshot's bytes and the tree that is built from them must fit at the same time.
+        if !snapshot_fits(path, snapshot.len() as u64, bytes_max.saturating_sub(snapshot.len() as u64)) {
             return Ok(None);
         }
     }
-    let loaded = SnapshotFile::of_bytes(plain).and_then(|file| file.load(tree_config(), span.base.zxid));
+    let loaded = SnapshotFile::of_bytes(snapshot).and_then(|file| file.load(tree_config(), span.base.zxid));
     let (mut tree, mut time_ms) = (loaded.map_err(ToolError::at(path))?, span.base.time_ms);
     let rules = ReadRules { is_durable: true, access: FileAccess::Shared { tree_bytes_max: bytes_max } };
     let mut checked_offset = reader.offset();
@@ -52,7 +53,7 @@ pub(crate) fn load(
         }
         tree.apply(&Bytes::copy_from_slice(record.transaction)).map_err(ToolError::at(path))?;
         time_ms = time_of_record;
-        // Once for each frame.
+        // The offset changes once for each frame of the file, which holds many transactions.
         if std::mem::replace(&mut checked_offset, reader.offset()) != reader.offset() {
             printer.bar.set_position(reader.offset());
             if !rules.has_room_for(&tree) {
@@ -64,7 +65,7 @@ pub(crate) fn load(
     Ok(Some((tree, time_ms)))
 }
 
-/// The states that a span has.
+/// The first and the last state that can be restored from `span`.
 pub(crate) fn span_text(span: &BackupSpan) -> String {
     let (from, through) = (time_text(span.base.time_ms), time_text(span.end_ms));
     format!("{} ({from}) to {} ({through})", span.base.exact_from, span.last)

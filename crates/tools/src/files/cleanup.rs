@@ -1,6 +1,10 @@
-//! `zkfast cleanup`, which is `zkCleanup.sh`: removes old snapshots and logs, also beside a running zkfast server.
+//! `zkfast cleanup`, our `zkCleanup.sh`: removes old snapshots and logs, also while a zkfast server runs.
 
-use crate::text::{json::compact, local_time};
+use crate::{
+    arguments::CleanupArguments,
+    installation::search::find_named_config,
+    text::{json::compact, local_time},
+};
 use serde::Serialize;
 use std::{
     collections::HashMap,
@@ -8,6 +12,7 @@ use std::{
     io::{self, Write},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
+    process::ExitCode,
 };
 use zkfast_config::StartError;
 use zkfast_host::{installation::lines::Lines, launch::directories::refuse_occupied};
@@ -21,14 +26,13 @@ struct RemovedFile<'a> {
     removed: &'a str,
 }
 
-/// Keeps the `count` newest valid snapshots of the server that `config` describes. `named_dir` is a data directory from the command
-/// line, which Apache's script accepts: it must be that server's.
-pub(crate) fn run(
-    config: &Path,
-    named_dir: Option<&Path>,
-    count: usize,
-    json: bool,
-) -> Result<(), StartError> {
+/// Keeps the `--count` newest valid snapshots of a server, and the logs that continue them.
+pub(crate) fn run(arguments: &CleanupArguments) -> Result<ExitCode, StartError> {
+    // Apache's script accepts a data directory in place of the file. It must be the dataDir of the zoo.cfg.
+    let named = arguments.config_file.as_deref();
+    let named_dir = named.filter(|path| path.is_dir());
+    let config = &find_named_config(arguments.config.as_deref(), named.filter(|_| named_dir.is_none()))?;
+    let is_json = arguments.format.is_json();
     let lines = Lines::read(config)?;
     let Some(data_dir) = lines.get("dataDir").map(Path::new) else {
         let what = format!("{}: dataDir is not set", config.display());
@@ -52,7 +56,7 @@ pub(crate) fn run(
     let entries = [&dirs.snapshots, &dirs.logs].into_iter().flat_map(fs::read_dir).flatten().flatten();
     let modified: HashMap<PathBuf, i64> =
         entries.filter_map(|entry| Some((entry.path(), entry.metadata().ok()?.mtime()))).collect();
-    let purged = purge(&dirs, count, &PurgeMark::default())
+    let purged = purge(&dirs, arguments.count as usize, &PurgeMark::default())
         .map_err(|error| StartError::new(error.to_string(), hint))?;
     for path in &purged.invalid {
         eprintln!("zkfast: {} is damaged and does not count among the snapshots to keep.", path.display());
@@ -61,10 +65,10 @@ pub(crate) fn run(
     for path in &purged.removed {
         let date = local_time::medium_date(modified.get(path).copied().unwrap_or_default());
         // Ignore output errors: the files are already deleted.
-        let _ = match json {
+        let _ = match is_json {
             true => writeln!(out, "{}", compact(&RemovedFile { removed: &path.to_string_lossy() })),
             false => writeln!(out, "Removing file: {date}\t{}", path.display()),
         };
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }

@@ -31,9 +31,11 @@ pub(crate) fn describe(path: &str, states: [&PastState; 2], text: &mut Vec<Strin
     rows
 }
 
-/// A value for the text output. JSON has all of it.
+/// The text output shows this many characters of a value. JSON has all of it.
+const SHOWN_CHARS_MAX: usize = 1000;
+
 fn shortened(value: String) -> String {
-    match value.char_indices().nth(1000) {
+    match value.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => {
             format!("{}... ({} more bytes in the JSON output)", &value[..end], value.len() - end)
         }

@@ -1,4 +1,7 @@
-//! `zkfast history`: who changed a subtree, when and from where, and the command that undoes each accident.
+//! `zkfast history`: lists who changed a subtree, when and from where, and how to undo each change.
+//!
+//! `zkfast_host::history` merges related changes into *lines*, and lines into *groups* that one undo command
+//! reverses. At a terminal, a routine group that a later one repeats is *folded*: it is only counted.
 
 use super::{
     arguments::HistoryArguments,
@@ -87,43 +90,43 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
         undo.server = undo.server.or_else(|| client_address(source));
     }
     let clients = input.clients(&arguments.source.sessions)?;
-    // With --diff, the values are what differs between the repeats.
+    // --diff folds nothing, because repeated changes differ in their values.
     let may_fold = io::stdout().is_terminal() && !arguments.diff;
     let list = |limit| {
         ChangeList::new(&arguments.path, limit, clients.authors())
             .selecting(arguments.selection.by.clone(), arguments.selection.only.clone())
     };
     let mut changes = list(arguments.limit);
-    let mut longer = may_fold.then(|| list(arguments.limit.saturating_mul(FOLDED_FACTOR)));
+    let mut extended = may_fold.then(|| list(arguments.limit.saturating_mul(FOLDED_FACTOR)));
     let (parts, mut spans) = (HistoryPart::all(source, input)?, Vec::new());
     for part in &parts {
         let span = log::read(&part.input, source, None, &mut printer, |_, (header, txn, _)| {
-            for list in longer.iter_mut().chain([&mut changes]) {
+            for list in extended.iter_mut().chain([&mut changes]) {
                 list.add(&header, &txn, arguments.range.holds(&header));
             }
             Ok(())
         })?;
-        longer.iter_mut().chain([&mut changes]).for_each(|list| list.end_runs(i64::MAX));
+        extended.iter_mut().chain([&mut changes]).for_each(|list| list.end_runs(i64::MAX));
         undo.states.push(part.oldest.zip(span).map(|(oldest, span)| oldest..span.last.0).unwrap_or_default());
         spans.extend(span);
     }
     let mut groups = changes.finish();
-    // Lines that are folded anyway must not push an unusual one out of the limit.
-    if let Some(mut longer) = longer {
-        let all = longer.finish();
+    // Folded lines must not count against --limit. So use the extended list if its other lines fit.
+    if let Some(mut extended) = extended {
+        let all = extended.finish();
         let shown = all.iter().zip(routine::foldable(&all)).filter(|(_, is_foldable)| !is_foldable);
         if shown.map(|(group, _)| group.lines.len()).sum::<usize>() <= arguments.limit {
-            (changes, groups) = (longer, all);
+            (changes, groups) = (extended, all);
         }
     }
     let dropped = changes.dropped;
     let lines = Vec::from_iter(groups.iter().flat_map(|group| &group.lines));
     let mut diffs = vec![LineDiff::new(); lines.len()];
     for (index, part) in parts.iter().enumerate().filter(|_| arguments.diff) {
-        let own = lines.iter().zip(&mut diffs).filter(|(line, _)| undo.part_of(line) == Some(index));
+        let in_part = lines.iter().zip(&mut diffs).filter(|(line, _)| undo.part_of(line) == Some(index));
         fill_diffs(
             part,
-            own.map(|(line, diff)| (*line, changes.accident(line), diff)).collect(),
+            in_part.map(|(line, diff)| (*line, changes.accident(line), diff)).collect(),
             &mut printer,
         )?;
     }
@@ -132,7 +135,7 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
     let (mut diffs, command) = (diffs.iter(), |line| undo.command(line, &changes.accident(line)));
     let mut folded = FoldedLines::new();
     for (group, is_foldable) in groups.iter().zip(routine::foldable(&groups)) {
-        let (whole, count, start) = (command(&group.sum), group.lines.len(), text.len());
+        let (group_command, count, start) = (command(&group.sum), group.lines.len(), text.len());
         for (line, diff) in group.lines.iter().zip(&mut diffs) {
             let client = clients.during(line.session, LogSpan { first: line.first, last: line.last });
             servers.extend(
@@ -153,20 +156,20 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
                 address: client.map(|client| &*client.address),
                 user: client.map(|client| &*client.user),
                 undo: command(line),
-                undo_group: whole.clone(),
+                undo_group: group_command.clone(),
                 diff,
             });
         }
         text.extend(
-            (whole.is_some() && count > 1).then(|| {
+            (group_command.is_some() && count > 1).then(|| {
                 format!("  One command reverses these {count} lines ({} changes).", group.sum.count)
             }),
         );
-        text.extend((whole.is_some() && changes.may_mix_users(&group.sum)).then(|| {
+        text.extend((group_command.is_some() && changes.may_mix_users(&group.sum)).then(|| {
             "  Warning: these sessions may belong to different users. Check the command with -n first."
                 .to_owned()
         }));
-        text.extend(whole.map(|command| format!("  undo: {command}")));
+        text.extend(group_command.map(|command| format!("  undo: {command}")));
         if may_fold && is_foldable {
             text.truncate(start);
             let sum = &group.sum;
@@ -200,7 +203,7 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
     printer.finish()
 }
 
-/// At a terminal, so many times `--limit` lines are searched for the unusual ones.
+/// If lines may be folded, the extended list holds this multiple of `--limit`.
 const FOLDED_FACTOR: usize = 250;
 
 /// For each session, the number of its folded lines and their range.
@@ -223,6 +226,7 @@ fn describe_folded(folded: &FoldedLines, clients: &KnownClients) -> Vec<String> 
 /// The states of a line's znodes before and after it.
 type LineDiff = BTreeMap<String, [PastState; 2]>;
 
+/// Replays `part`, and stores in each line's diff the states before its first change and after its last.
 fn fill_diffs(
     part: &HistoryPart<'_>,
     mut lines: Vec<(&GroupedChange, Accident<'_>, &mut LineDiff)>,

@@ -35,7 +35,7 @@ pub(crate) fn dump(arguments: &LogDumpArguments) -> Result<ExitCode, ToolError> 
     let path = &*arguments.source;
     let mut printer = Printer::streaming(arguments.format);
     let span = read(&ToolInput::of(path, None)?, path, None, &mut printer, |printer, decoded| {
-        if arguments.range.holds(&decoded.0) { print(printer, arguments, decoded) } else { Ok(()) }
+        if arguments.range.holds(&decoded.0) { print_record(printer, arguments, decoded) } else { Ok(()) }
     })?;
     // An empty result must not suggest that nothing ever happened.
     if arguments.subtree.path != "/" || arguments.range.since.or(arguments.range.until).is_some() {
@@ -49,7 +49,8 @@ pub(crate) fn dump(arguments: &LogDumpArguments) -> Result<ExitCode, ToolError> 
 
 type DecodedRecord<'a> = (TxnHeader, Txn<'a>, Option<TxnDigest>);
 
-/// Visits the transactions, and reports gaps and damage. `path` is the name of `input`. With `after`, older logs are not read.
+/// Calls `visit` for each transaction of `input`, and reports gaps and damage. `path` is the name of `input`.
+/// With `after`, only later transactions are visited. Returns the first and last transaction that was read.
 pub(super) fn read(
     input: &ToolInput,
     path: &Path,
@@ -121,17 +122,17 @@ fn read_backup(
     Ok(())
 }
 
-/// The finding for a gap between two spans of a backup.
+/// The warning for missing transactions in a backup, between `last` and the next snapshot.
 pub(super) fn gap(backup: &Path, last: Zxid, next: Zxid) -> Finding {
     Finding::warning(backup, format!("has no transactions between {last} and its snapshot of {next}"))
 }
 
-/// A record with a good checksum that holds no transaction.
+/// The finding for a record that has a valid checksum, but cannot be decoded.
 pub(super) fn undecodable(path: &Path, record: Record<'_>, error: impl std::fmt::Display) -> Finding {
     Finding::damage(path, format!("transaction {} cannot be decoded: {error}", record.zxid)).at(record.offset)
 }
 
-fn print(
+fn print_record(
     printer: &mut Printer,
     arguments: &LogDumpArguments,
     (header, txn, digest): DecodedRecord<'_>,
@@ -144,7 +145,7 @@ fn print(
         let (zxid, session, cxid) = (header.zxid, header.session, header.cxid);
         return printer.line(format_args!(
             "{time} {zxid} session {session} cxid {cxid:#x} {}",
-            text(&txn, arguments.data)
+            txn_text(&txn, arguments.data)
         ));
     }
     let mut fields = JsonFields::new();
@@ -167,7 +168,7 @@ fn touches(txn: &Txn<'_>, is_wanted: &dyn Fn(&str) -> bool) -> bool {
     }
 }
 
-/// The name that Apache's tools have for it.
+/// The name of the transaction's type in Apache's tools.
 fn operation(txn: &Txn<'_>) -> &'static str {
     match txn {
         Txn::Create(create) => match create.mode {
@@ -189,7 +190,7 @@ fn operation(txn: &Txn<'_>) -> &'static str {
     }
 }
 
-fn text(txn: &Txn<'_>, with_data: bool) -> String {
+fn txn_text(txn: &Txn<'_>, with_data: bool) -> String {
     let details = match txn {
         Txn::Create(create) => {
             let mode = match create.mode {
@@ -211,7 +212,7 @@ fn text(txn: &Txn<'_>, with_data: bool) -> String {
             paths.iter().flatten().map(|path| format!(" {}", escaped(path))).collect()
         }
         Txn::Multi(parts) => {
-            let list = parts.iter().map(|part| text(part, with_data)).collect::<Vec<_>>().join("; ");
+            let list = parts.iter().map(|part| txn_text(part, with_data)).collect::<Vec<_>>().join("; ");
             format!("{} [{list}]", if has_failed(parts) { " failed" } else { "" })
         }
         Txn::Error(code) => format!(" {} {}", code.0, code.name()),
@@ -293,7 +294,7 @@ struct LossJson {
     through: Option<AsText<Zxid>>,
 }
 
-/// Repairs one log. Transactions are discarded only if an option selects how.
+/// Repairs one log. It discards transactions only with `--cut` or `--skip`.
 pub(crate) fn repair(arguments: &LogRepairArguments) -> Result<ExitCode, ToolError> {
     let path = &*arguments.log;
     match ToolInput::of(path, None)? {
@@ -380,7 +381,7 @@ fn loss_text(lost: &LostStretch) -> String {
     }
 }
 
-/// The zxid of the newest whole snapshot in `data_dir`, or else beside the log; 0 if there is none.
+/// The zxid of the newest valid snapshot in `data_dir`, or else in `log_dir`. 0 if there is none.
 fn newest_snapshot(data_dir: Option<&Path>, log_dir: &Path, printer: &Printer) -> Result<Zxid, ToolError> {
     let directory = data_dir.unwrap_or(log_dir);
     let snapshots = match ToolInput::of(directory, None)? {
@@ -395,6 +396,6 @@ fn newest_snapshot(data_dir: Option<&Path>, log_dir: &Path, printer: &Printer) -
         )));
     }
     printer.stage("checking snapshots", None);
-    let whole = snapshots.iter().rfind(|snapshot| printer.check_snapshot(&snapshot.path).is_ok());
-    Ok(whole.map_or(Zxid::ZERO, |snapshot| snapshot.zxid))
+    let valid = snapshots.iter().rfind(|snapshot| printer.check_snapshot(&snapshot.path).is_ok());
+    Ok(valid.map_or(Zxid::ZERO, |snapshot| snapshot.zxid))
 }

@@ -1,6 +1,6 @@
 //! The verbs that work on files: `history`, `log`, `snapshot`, `verify` and `cleanup`.
 //!
-//! They choose, print and decide on exit codes. Only `storage` knows the formats.
+//! These commands select, print and set exit codes. The file formats are in `zkfast-storage`.
 
 pub(crate) mod arguments;
 pub(crate) mod backup_span;

@@ -32,12 +32,12 @@ const BAR_DELAY: Duration = Duration::from_secs(1);
 /// A JSON object whose fields depend on what a file contains. They keep their order.
 pub(super) type JsonFields = Map<String, Value>;
 
-/// Standard output and standard error of one run.
+/// The output of one command. It also counts findings, for the exit code.
 pub(crate) struct Printer {
     out: BufWriter<StdoutLock<'static>>,
     pub(super) is_json: bool,
     pub(crate) bar: ProgressBar,
-    /// Shows the bar after a while; dropping the sender ends it.
+    /// The thread that shows and animates the bar. Dropping the sender ends it.
     timer: Option<(Sender<()>, JoinHandle<()>)>,
     pub(super) has_damage: bool,
     has_warnings: bool,
@@ -68,7 +68,7 @@ impl Printer {
         }
     }
 
-    /// For a tool that prints as it reads. On a terminal its lines are the progress.
+    /// For a tool that prints while it reads. If its output goes to a terminal, it shows no progress bar.
     pub(super) fn streaming(format: FormatOption) -> Self {
         let mut this = Self::new(format);
         if io::stdout().is_terminal() {
@@ -77,7 +77,7 @@ impl Printer {
         this
     }
 
-    /// Begins a stage of the work, of so many bytes if that is known.
+    /// Restarts the progress bar for a new stage. `bytes` is the size of its input, if that is known.
     pub(crate) fn stage(&self, name: &'static str, bytes: Option<u64>) {
         let template = match bytes {
             Some(_) => "{msg} {wide_bar} {bytes}/{total_bytes}, {eta} left",
@@ -95,7 +95,7 @@ impl Printer {
         move |bytes| bar.inc(bytes)
     }
 
-    /// The plain bytes of a snapshot file; reading them moves the bar.
+    /// Opens a snapshot file, and decompresses it if needed. Reading advances the progress bar.
     pub(crate) fn open_snapshot(&self, path: &Path) -> io::Result<impl Read + use<>> {
         snapshot_scan::plain(self.bar.wrap_read(File::open(path)?))
     }
@@ -175,7 +175,7 @@ pub(super) fn severity(finding: &Finding) -> &'static str {
     if finding.is_damage { "damage" } else { "warning" }
 }
 
-/// `12 bytes`, and the data itself if it `is_wanted`: quoted if it is UTF-8, else in base64.
+/// The data if it `is_wanted`, quoted if it is UTF-8 and else in base64. Otherwise its length: `12 bytes`.
 pub(super) fn data_text(data: Option<&[u8]>, is_wanted: bool) -> String {
     match data.map(|data| (data, is_wanted.then(|| std::str::from_utf8(data)))) {
         None => "null".to_owned(),

@@ -1,4 +1,4 @@
-//! What a path on the command line stands for: a server's directories, or one file.
+//! Resolves the path that a tool is given: to a server's data directories, or to one log, snapshot or backup.
 
 use crate::error::ToolError;
 use std::{
@@ -20,6 +20,9 @@ use zkfast_storage::{
 };
 use zkfast_wire::Zxid;
 
+/// A file of this size or more is not tried as a zoo.cfg.
+const CONFIG_BYTES_LIMIT: u64 = 1 << 20;
+
 pub(crate) enum ToolInput {
     Directories(DataDirs),
     File(FileKind),
@@ -29,11 +32,11 @@ impl ToolInput {
     /// `path` is a dataDir, its `version-2`, a `zoo.cfg`, or a file of data. `log_dir` takes the place of `dataLogDir`.
     pub(crate) fn of(path: &Path, log_dir: Option<&Path>) -> Result<Self, ToolError> {
         let unusable = |error| ToolError::Usage(format!("cannot read {}: {error}", path.display()));
-        let facts = fs::metadata(path).map_err(unusable)?;
-        if facts.is_dir() {
+        let metadata = fs::metadata(path).map_err(unusable)?;
+        if metadata.is_dir() {
             return directories(path, log_dir.unwrap_or(path)).map(Self::Directories);
         }
-        if !facts.is_file() {
+        if !metadata.is_file() {
             return Err(ToolError::Usage(format!(
                 "{} is not a regular file. Save it to one first",
                 path.display()
@@ -46,7 +49,7 @@ impl ToolInput {
         if let Some(kind) = FileKind::of(path).map_err(unusable)?.or(by_name) {
             return Ok(Self::File(kind));
         }
-        let lines = (facts.len() < 1 << 20).then(|| Lines::read(path).ok()).flatten();
+        let lines = (metadata.len() < CONFIG_BYTES_LIMIT).then(|| Lines::read(path).ok()).flatten();
         let Some((lines, data_dir)) = lines.as_ref().and_then(|lines| Some((lines, lines.get("dataDir")?)))
         else {
             return Err(ToolError::Failed(format!(
@@ -66,7 +69,7 @@ impl ToolInput {
 
     /// The error for an input of the wrong kind; the tool expects `wanted`.
     pub(crate) fn refuse(&self, path: &Path, wanted: &str) -> ToolError {
-        let (what, fix) = match self {
+        let (kind, fix) = match self {
             Self::Directories(_) => {
                 ("names a data directory", "zkfast verify names the files that are damaged")
             }
@@ -74,11 +77,11 @@ impl ToolInput {
             Self::File(FileKind::Snapshot) => ("is a snapshot", "zkfast snapshot dump prints it"),
             Self::File(FileKind::Backup) => ("is a backup", "zkfast restore makes a data directory of it"),
         };
-        ToolError::Usage(format!("{} {what}, and {wanted} is needed; {fix}", path.display()))
+        ToolError::Usage(format!("{} {kind}, and {wanted} is needed; {fix}", path.display()))
     }
 }
 
-/// A file without a name, so that no data is left behind if the process is killed; and a label for error messages.
+/// An unnamed file, so that no data is left behind if the process is killed, and a label for messages.
 pub(crate) fn temporary_file() -> Result<(File, PathBuf), ToolError> {
     let label = PathBuf::from(format!("a temporary file in {} (TMPDIR)", env::temp_dir().display()));
     Ok((tempfile::tempfile().map_err(ToolError::at(&label))?, label))
@@ -125,7 +128,7 @@ pub(crate) fn check_without_snapshot(dirs: &DataDirs, source: &Path) -> Result<(
             )
         });
     }
-    // The server may have this flag set in its own environment.
+    // zoo.cfg or a Java flag may set snapshot.trust.empty.
     let flags = scripts::server_flags(source);
     let cfg = Config::read(source, &flags, None)
         .map_err(|error| format!("there is no snapshot, and snapshot.trust.empty cannot be read: {error}"))?;
@@ -139,19 +142,18 @@ pub(crate) fn files(dirs: &DataDirs) -> Result<(Vec<NamedFile>, Vec<NamedFile>),
     Ok((snapshots, dirs.logs().map_err(ToolError::at(&dirs.logs))?))
 }
 
-/// Whether there is no log, although the server has written some: a new or restored directory has one
-/// snapshot.
+/// Whether there is no log, although the server must have written some. Several snapshots show that, because
+/// a new or restored directory has only one.
 pub(crate) fn has_outlived_logs(dirs: &DataDirs) -> bool {
     files(dirs).is_ok_and(|(snapshots, logs)| snapshots.len() > 1 && logs.is_empty())
 }
 
-/// Their size on the disk.
 pub(crate) fn bytes<'a>(files: impl IntoIterator<Item = &'a NamedFile>) -> u64 {
     files.into_iter().map(|file| file_bytes(&file.path)).sum()
 }
 
 pub(crate) fn file_bytes(path: &Path) -> u64 {
-    fs::metadata(path).map_or(0, |facts| facts.len())
+    fs::metadata(path).map_or(0, |metadata| metadata.len())
 }
 
 /// The zxid in the name of a snapshot.

@@ -18,7 +18,6 @@ pub(crate) enum HistoryPoint {
 }
 
 impl HistoryPoint {
-    /// How this point compares with a transaction.
     pub(crate) fn compare(self, zxid: Zxid, time_ms: i64) -> std::cmp::Ordering {
         match self {
             Self::Zxid(own) => own.cmp(&zxid),
@@ -36,47 +35,47 @@ impl fmt::Display for HistoryPoint {
     }
 }
 
-/// The places at which a history passes one time. A leader's wrong clock can cause several, and then the
-/// time names no single state.
+/// Detects that the times in a log cross one point in time more than once. That happens after a leader's
+/// clock was wrong, and the time then identifies no single state.
 pub(crate) struct TimeCrossings {
     point: HistoryPoint,
-    /// The latest time on the early side.
+    /// Transactions up to this time are before the boundary.
     early_until_ms: i64,
     /// The zxid and the time of the latest transaction.
     last: Option<(Zxid, i64)>,
     has_gone_back: bool,
-    /// A line for each of the first places, and for the last one.
-    places: Vec<String>,
+    /// A line for each of the first forward crossings, and for the last one.
+    crossings: Vec<String>,
 }
 
 impl TimeCrossings {
-    const PLACES_MAX: usize = 10;
+    const LINES_MAX: usize = 10;
 
     /// For the boundary just after `point`. `None` for a zxid, which is never ambiguous.
     pub(crate) fn after(point: HistoryPoint) -> Option<Self> {
         let HistoryPoint::Time(early_until_ms) = point else { return None };
-        Some(Self { point, early_until_ms, last: None, has_gone_back: false, places: Vec::new() })
+        Some(Self { point, early_until_ms, last: None, has_gone_back: false, crossings: Vec::new() })
     }
 
-    /// The same for the boundary just before `point`.
+    /// As [`Self::after`], for the boundary just before `point`.
     pub(super) fn before(point: HistoryPoint) -> Option<Self> {
         Self::after(point).map(|after| Self { early_until_ms: after.early_until_ms - 1, ..after })
     }
 
-    /// Takes the transactions in their order. Ignores one that a source has twice.
+    /// Call this for each transaction, in zxid order. A repeated transaction is ignored.
     pub(crate) fn add(&mut self, zxid: Zxid, time_ms: i64) {
         if self.last.is_some_and(|(last, _)| zxid <= last) {
             return;
         }
         let is_late = time_ms > self.early_until_ms;
-        let place = match self.last.replace((zxid, time_ms)) {
+        let previous = match self.last.replace((zxid, time_ms)) {
             Some((_, last_ms)) if last_ms > self.early_until_ms => return self.has_gone_back |= !is_late,
             _ if !is_late => return,
             Some((last, last_ms)) => format!("{last} ({}) is followed by", time_text(last_ms)),
             None => "the first transaction is".to_owned(),
         };
-        self.places.truncate(Self::PLACES_MAX - 1);
-        self.places.push(format!("{place} {zxid} ({})", time_text(time_ms)));
+        self.crossings.truncate(Self::LINES_MAX - 1);
+        self.crossings.push(format!("{previous} {zxid} ({})", time_text(time_ms)));
     }
 
     /// Fails if the times have gone back across the point.
@@ -86,24 +85,24 @@ impl TimeCrossings {
         }
         let early_end = self.last.filter(|(_, time_ms)| *time_ms <= self.early_until_ms);
         let end = early_end.map(|(zxid, ms)| format!("{zxid} ({}) is the last transaction", time_text(ms)));
-        let places = Vec::from_iter(self.places.iter().cloned().chain(end)).join("\n  ");
+        let crossings = Vec::from_iter(self.crossings.iter().cloned().chain(end)).join("\n  ");
         Err(ToolError::Failed(format!(
             "the times in {} go back across {}, because a leader's clock was wrong. Nothing was changed. \
-             Give one of these zxids instead of the time:\n  {places}",
+             Give one of these zxids instead of the time:\n  {crossings}",
             source.display(),
             self.point
         )))
     }
 }
 
-/// Only with `0x`: file names have hex without it, and JSON has decimal.
+/// Parses a zxid. It requires `0x`, because file names have hex without it, and JSON has decimal.
 pub(crate) fn zxid(text: &str) -> Result<Zxid, &'static str> {
     let digits = text.strip_prefix("0x").or(text.strip_prefix("0X"));
     let number = digits.and_then(|digits| i64::from_str_radix(digits, 16).ok());
     number.filter(|number| *number >= 0).map(Zxid).ok_or("write a zxid in hex with 0x, such as 0x100000007")
 }
 
-/// A time must name its zone: an hour's error would restore the wrong state.
+/// Parses a zxid or a time. A time must name its zone, or a restore could be off by hours.
 pub(crate) fn parse(text: &str) -> Result<HistoryPoint, &'static str> {
     let Some((date, rest)) = text.split_once(['T', 't', ' ']) else {
         return zxid(text).map(HistoryPoint::Zxid).map_err(|_| FORMS);
@@ -118,7 +117,7 @@ pub(crate) fn parse(text: &str) -> Result<HistoryPoint, &'static str> {
 pub(super) fn parse_or_age(text: &str) -> Result<HistoryPoint, String> {
     let age_ms = duration::parse::<u32>(text, &["s", "m", "h", "d"])
         .map(|(count, unit)| (unit * count).as_millis() as i64);
-    // A zxid without 0x, such as 10000000d, would lie before 1970.
+    // A zxid without 0x, such as 10000000d, looks like an age in days. Refuse it, as it lies before 1970.
     match age_ms.map(|age_ms| wall_ms() - age_ms) {
         Some(time_ms @ 0..) => Ok(HistoryPoint::Time(time_ms)),
         _ => parse(text).map_err(|hint| format!("{hint}; or write an age such as 90s, 30m, 1h or 7d")),
@@ -144,7 +143,7 @@ mod tests {
 
     /// Danger: a restore stops at another moment than the operator meant.
     #[test]
-    fn points_are_read_as_people_write_them_or_refused() {
+    fn valid_points_are_parsed_and_ambiguous_ones_refused() {
         const NOON: i64 = 1_772_366_400_000;
         for (text, ms) in [
             ("2026-03-01T12:00:00Z", NOON),

@@ -1,4 +1,5 @@
-//! Follows a few znodes through a server's history, without a tree: one pass over a snapshot, then the logs after it.
+//! Replays the history of selected znodes without building a tree, for `history --diff` and `undo`. It reads
+//! one snapshot, and then the logs after it.
 
 use super::{
     log,
@@ -34,7 +35,7 @@ pub(crate) type PastState = Option<Rc<PastNode>>;
 /// The followed znodes by path, each with its current state and the caller's notes.
 pub(crate) type FollowedNodes<T> = HashMap<String, (PastState, T)>;
 
-/// `None` for an ephemeral node.
+/// The mode with which a znode of this `ephemeralOwner` is created again. `None` for an ephemeral node.
 pub(crate) fn mode_of(owner: Owner) -> Option<CreateMode> {
     match owner {
         Owner::Nobody => Some(CreateMode::Persistent),
@@ -67,7 +68,8 @@ fn state_after(change: &LoggedChange<'_>, old: Option<&PastNode>) -> PastState {
     }))
 }
 
-/// A range of a source's history without a gap. A member begins a new one when it receives a snapshot.
+/// A part of a server's history that has no gap. A member begins a new part when it receives a leader's
+/// snapshot, and sets the files of the previous part aside.
 pub(super) struct HistoryPart<'a> {
     pub(super) source: &'a Path,
     pub(super) input: ToolInput,
@@ -92,7 +94,8 @@ impl<'a> HistoryPart<'a> {
         Ok(parts)
     }
 
-    /// Sets `nodes` to their states in the newest snapshot that has no trace of `first`. Returns the zxid of that snapshot.
+    /// Sets `nodes` to their states in the newest snapshot that has no part of transaction `first` or a later
+    /// one. Returns the zxid of that snapshot.
     pub(super) fn load<T>(
         &self,
         nodes: &mut FollowedNodes<T>,

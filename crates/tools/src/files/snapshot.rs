@@ -33,7 +33,7 @@ use zkfast_wire::{Acl, SessionId, StatPersisted, Zxid};
 
 /// The snapshot that `path` stands for. If that may not be the server's current tree, a note goes to standard
 /// error, so that the results and the exit code stay the same for scripts.
-fn find(path: &Path, printer: &Printer) -> Result<PathBuf, ToolError> {
+fn locate(path: &Path, printer: &Printer) -> Result<PathBuf, ToolError> {
     match ToolInput::of(path, None)? {
         ToolInput::File(FileKind::Snapshot) => Ok(path.to_owned()),
         ToolInput::Directories(dirs) => {
@@ -66,7 +66,7 @@ fn has_transaction_after(logs: &[NamedFile], zxid: Zxid) -> bool {
     scanned.is_err()
 }
 
-/// `source` is the directory or the zoo.cfg in which `snapshot` is the newest.
+/// The note that the log is newer than `snapshot`. `source` is the directory or zoo.cfg that the user named.
 fn outdated_text(snapshot: &NamedFile, source: &Path) -> String {
     let mut lines = vec![format!(
         "the log is newer than {}, so the changes after {} are not included.",
@@ -89,13 +89,12 @@ fn outdated_text(snapshot: &NamedFile, source: &Path) -> String {
     lines.join("\n")
 }
 
-/// Why a scan ended early.
-enum Halt {
+enum ScanError {
     Invalid(InvalidSnapshot),
     Tool(ToolError),
 }
 
-impl From<InvalidSnapshot> for Halt {
+impl From<InvalidSnapshot> for ScanError {
     fn from(reason: InvalidSnapshot) -> Self {
         Self::Invalid(reason)
     }
@@ -108,11 +107,12 @@ fn scan(
 ) -> Result<SnapshotFacts, ToolError> {
     printer.stage("reading", Some(place::file_bytes(path)));
     let plain = printer.open_snapshot(path).map_err(ToolError::at(path))?;
-    snapshot_scan::scan(plain, |entry| visit(printer, entry).map_err(Halt::Tool)).map_err(|halt| match halt {
-        Halt::Invalid(reason) => {
-            ToolError::Failed(format!("{} is a damaged snapshot: {reason}", path.display()))
+    let scanned = snapshot_scan::scan(plain, |entry| visit(printer, entry).map_err(ScanError::Tool));
+    scanned.map_err(|error| match error {
+        ScanError::Invalid(why) => {
+            ToolError::Failed(format!("{} is a damaged snapshot: {why}", path.display()))
         }
-        Halt::Tool(error) => error,
+        ScanError::Tool(error) => error,
     })
 }
 
@@ -129,7 +129,7 @@ struct SessionJson {
 
 pub(crate) fn dump(arguments: &SnapshotDumpArguments) -> Result<ExitCode, ToolError> {
     let mut printer = Printer::streaming(arguments.format);
-    let path = find(&arguments.snapshot, &printer)?;
+    let path = locate(&arguments.snapshot, &printer)?;
     scan(&path, &mut printer, |printer, entry| match entry {
         SnapshotEntry::Session { .. } if arguments.subtree.path != "/" => Ok(()),
         SnapshotEntry::Session { session, timeout_ms } if printer.is_json => {
@@ -195,7 +195,7 @@ struct ChangeJson<'a> {
     differs: &'a [&'a str],
 }
 
-/// What a znode is compared by.
+/// The parts of a znode that `diff` compares. The data is kept as its SHA-256.
 struct Fingerprint {
     data: Option<[u8; 32]>,
     acl: Arc<[Acl<'static>]>,
@@ -208,7 +208,7 @@ impl Fingerprint {
     }
 }
 
-/// Exit codes as diff(1) has them. Servers write znodes in different orders, so the paths of one side are held in memory.
+/// Exits as diff(1) does: with 1 for a difference, and with 2 for any error.
 pub(crate) fn diff(arguments: &SnapshotDiffArguments) -> Result<ExitCode, ToolError> {
     compare(arguments).map_err(|error| match error {
         ToolError::Failed(message) => ToolError::Usage(message),
@@ -216,10 +216,11 @@ pub(crate) fn diff(arguments: &SnapshotDiffArguments) -> Result<ExitCode, ToolEr
     })
 }
 
+/// Holds the old snapshot's paths in memory, because servers write znodes in different orders.
 fn compare(arguments: &SnapshotDiffArguments) -> Result<ExitCode, ToolError> {
     let mut printer = Printer::new(arguments.format);
-    let (old_path, new_path) = (find(&arguments.old, &printer)?, find(&arguments.new, &printer)?);
-    let mut each = |path, visit: &mut dyn FnMut(StoredNode<'_>)| {
+    let (old_path, new_path) = (locate(&arguments.old, &printer)?, locate(&arguments.new, &printer)?);
+    let mut for_each_node = |path, visit: &mut dyn FnMut(StoredNode<'_>)| {
         scan(path, &mut printer, |_, entry| {
             match entry {
                 SnapshotEntry::Node(node) if arguments.subtree.holds(node.path) => visit(node),
@@ -229,9 +230,9 @@ fn compare(arguments: &SnapshotDiffArguments) -> Result<ExitCode, ToolError> {
         })
     };
     let mut old: HashMap<Box<str>, Fingerprint> = HashMap::new();
-    each(&old_path, &mut |node| drop(old.insert(node.path.into(), Fingerprint::of(node))))?;
+    for_each_node(&old_path, &mut |node| drop(old.insert(node.path.into(), Fingerprint::of(node))))?;
     let mut changes: BTreeMap<Box<str>, (&str, Vec<&str>)> = BTreeMap::new();
-    each(&new_path, &mut |node| {
+    for_each_node(&new_path, &mut |node| {
         let path = node.path;
         let Some(old) = old.remove(path) else {
             return drop(changes.insert(path.into(), ("added", Vec::new())));
@@ -300,7 +301,7 @@ struct SubtreeJson<'a> {
 
 pub(crate) fn summary(arguments: &SnapshotSummaryArguments) -> Result<ExitCode, ToolError> {
     let mut printer = Printer::new(arguments.format);
-    let (path, root) = (find(&arguments.snapshot, &printer)?, &*arguments.subtree.path);
+    let (path, root) = (locate(&arguments.snapshot, &printer)?, &*arguments.subtree.path);
     let mut subtrees: HashMap<String, Totals> = HashMap::new();
     let mut largest = LargestZnode { path: root.to_owned(), data_length: 0 };
     let facts = scan(&path, &mut printer, |_, entry| {
@@ -312,6 +313,7 @@ pub(crate) fn summary(arguments: &SnapshotSummaryArguments) -> Result<ExitCode, 
         if data_bytes > largest.data_length {
             largest = LargestZnode { path: node.path.to_owned(), data_length: data_bytes };
         }
+        // The node counts for the root, for its ancestors down to --depth, and for itself within that depth.
         let ends = node
             .path
             .match_indices('/')

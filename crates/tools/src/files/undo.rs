@@ -1,7 +1,10 @@
-//! Computes the inverse of an *accident*, a set of transactions, from a server's files.
+//! Computes how to reverse an *accident*: the transactions that the operator has selected for `zkfast undo`.
+//! The result is a target state for each affected znode. This file only reads a server's files; `shell/undo`
+//! compares the result with the running server.
 //!
-//! Any other change wins over the accident, for data and ACL separately. The logs are read to their end, so an earlier undo is such
-//! a change too. That is why a second undo does not revive a job that the application has finished since the first.
+//! A change outside the accident is kept, for data and ACL separately. The logs are read to their end, so an
+//! earlier undo counts as such a change. A second undo therefore does not recreate a queue item that the
+//! application has consumed since the first.
 
 use super::{
     arguments::RangeOptions,
@@ -38,7 +41,7 @@ const LOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// server in the same container grows too.
 const ZNODE_BYTES: u64 = 1500;
 
-/// The znodes in which the accident's inverse wins over later changes.
+/// The znodes whose later changes the undo discards.
 pub(crate) enum OverwrittenNodes {
     Named(BTreeSet<String>),
     All,
@@ -53,35 +56,37 @@ impl OverwrittenNodes {
     }
 
     /// A named path that the accident did not change.
-    fn stray(&self, nodes: &FollowedNodes<NodeInverse>) -> Option<&String> {
+    fn find_unaffected(&self, nodes: &FollowedNodes<NodeInverse>) -> Option<&String> {
         let Self::Named(paths) = self else { return None };
-        paths.iter().find(|path| nodes.get(*path).is_none_or(|(_, node)| !node.is_touched))
+        paths.iter().find(|path| nodes.get(*path).is_none_or(|(_, node)| !node.is_affected))
     }
 }
 
 /// What an accident did to one znode.
 #[derive(Default)]
 pub(crate) struct NodeInverse {
-    /// The states without the accident and with it, at its last change of this znode.
+    /// The znode's state without the accident and with it, at the accident's last change of this znode.
     pub(crate) before: PastState,
     pub(crate) after: PastState,
-    /// `before`, with the later changes of other clients.
+    /// The state to restore: `before`, with the later changes of other clients.
     pub(crate) target: PastState,
-    /// The sequence counter that the accident has deleted.
+    /// The sequence counter (stored cversion) that the znode had when the accident deleted it.
     pub(crate) deleted_counter: u32,
-    /// The highest sequence counter that any client has deleted since the start of the accident.
+    /// The highest such counter at any delete of the znode since the accident began, by any client.
     pub(crate) any_deleted_counter: u32,
-    /// The znode returns only if a child does. It is above the accident's root, or it is a container or TTL
-    /// node that the server has deleted.
+    /// The znode is recreated only if one of its children is. It is above the accident's root, or it is a
+    /// container or TTL node that the server has deleted.
     pub(crate) is_only_parent: bool,
     /// `target` discards a later change.
     pub(crate) is_overwritten: bool,
     /// The old data stays out of `target`, because it was protected and any client could read it now.
     pub(crate) is_withheld: bool,
+    /// Before the accident, the ACL kept anonymous clients from reading the data.
     was_protected: bool,
-    is_touched: bool,
+    is_affected: bool,
 }
 
+/// Whether any client can read the data. ADMIN counts, because it allows a client to grant itself READ.
 fn is_public(node: &PastNode) -> bool {
     allowed(&node.acl, Perms::READ.or(Perms::ADMIN), &[])
 }
@@ -103,8 +108,8 @@ fn follows_gap(change: &LoggedChange<'_>, states: [&PastState; 2]) -> bool {
 }
 
 impl NodeInverse {
-    fn add_own(&mut self, [old, new]: [&PastState; 2]) {
-        if !std::mem::replace(&mut self.is_touched, true) {
+    fn add_accident_change(&mut self, [old, new]: [&PastState; 2]) {
+        if !std::mem::replace(&mut self.is_affected, true) {
             self.target.clone_from(old);
             self.was_protected = old.as_ref().is_some_and(|old| !is_public(old));
         }
@@ -112,7 +117,7 @@ impl NodeInverse {
         self.deleted_counter = self.deleted_counter.max(lost_counter([old, new]));
     }
 
-    fn add_foreign(&mut self, action: &str, new: &PastState) {
+    fn add_other_change(&mut self, action: &str, new: &PastState) {
         self.target = match (action, self.target.as_deref(), new) {
             ("set", Some(kept), Some(new)) => {
                 Some(Rc::new(PastNode { data: new.data.clone(), ..kept.clone() }))
@@ -124,7 +129,7 @@ impl NodeInverse {
         };
     }
 
-    /// Sets the final target. With `overrides`, the accident's inverse wins over later changes, except in an ephemeral node.
+    /// Sets the final target. With `overrides`, later changes are discarded, except in an ephemeral node.
     fn conclude(&mut self, now: &PastState, overrides: bool) {
         if overrides && now.as_ref().is_none_or(|now| now.mode.is_some()) {
             let content =
@@ -144,7 +149,7 @@ impl NodeInverse {
         let reveals =
             |target: &PastNode| is_public(target) && now.as_ref().is_none_or(|now| now.data != target.data);
         self.is_withheld = self.was_protected && self.target.as_deref().is_some_and(reveals);
-        if self.is_withheld || !self.is_touched {
+        if self.is_withheld || !self.is_affected {
             self.target.clone_from(now);
         }
     }
@@ -188,25 +193,25 @@ impl AccidentInverse {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ChangeOrigin {
     Accident,
-    /// See [`NodeInverse::is_only_parent`].
+    /// The accident has deleted an ancestor of its root, or the server an empty container or TTL node.
     LostParent,
-    Foreign,
+    Other,
 }
 
-fn failed(source: &Path, what: &str) -> ToolError {
-    ToolError::Failed(format!("{} {what}. Nothing was changed.", source.display()))
+fn failed(source: &Path, problem: &str) -> ToolError {
+    ToolError::Failed(format!("{} {problem}. Nothing was changed.", source.display()))
 }
 
 fn origin(accident: &Accident<'_>, change: &LoggedChange<'_>, new: &PastState) -> ChangeOrigin {
     // An ephemeral node belongs to its session, and may be a lock.
     let is_lock = change.action == "create" && new.as_ref().is_some_and(|new| new.mode.is_none());
-    let is_reaped = change.action == "deleteContainer" && change.header.zxid > *accident.zxids.start();
+    let is_server_delete = change.action == "deleteContainer" && change.header.zxid > *accident.zxids.start();
     if accident.includes(change) && !is_lock {
         ChangeOrigin::Accident
-    } else if is_reaped || accident.deletes_ancestor(change) {
+    } else if is_server_delete || accident.deletes_ancestor(change) {
         ChangeOrigin::LostParent
     } else {
-        ChangeOrigin::Foreign
+        ChangeOrigin::Other
     }
 }
 
@@ -253,7 +258,8 @@ fn survey(
     printer: &mut Printer,
 ) -> Result<AccidentInverse, ToolError> {
     let first = *accident.zxids.start();
-    // With named sessions the first zxid is only a bound, which a new epoch may have skipped.
+    // The transactions that the log must have. With named sessions the first zxid is only a lower bound, and
+    // need not exist.
     let mut missing = Vec::from_iter(accident.sessions.is_empty().then_some(first));
     missing.push(*accident.zxids.end());
     let mut inverse = AccidentInverse::default();
@@ -300,12 +306,12 @@ fn trace(
         }
         let origin = origin(accident, change, states[1]);
         match origin {
-            ChangeOrigin::Foreign => return node.add_foreign(change.action, states[1]),
+            ChangeOrigin::Other => return node.add_other_change(change.action, states[1]),
             ChangeOrigin::Accident => has_gap |= follows_gap(change, states),
             ChangeOrigin::LostParent => {}
         }
         node.is_only_parent = origin == ChangeOrigin::LostParent;
-        node.add_own(states);
+        node.add_accident_change(states);
     };
     let base = part.load(nodes, first, printer)?;
     let mut end = part.follow(nodes, base, printer, &mut visit)?;
@@ -319,13 +325,13 @@ fn trace(
         part.follow(nodes, part.oldest.unwrap_or(end), printer, &mut visit)?;
     }
     if has_gap || printer.has_damage {
-        let what = format!("has damaged or missing transactions after {base}; use another member's files");
-        return Err(failed(part.source, &what));
+        let problem = format!("has damaged or missing transactions after {base}; use another member's files");
+        return Err(failed(part.source, &problem));
     }
     Ok(end)
 }
 
-/// `live` is the server's last zxid.
+/// Computes the target state of each znode of `accident`. `live` is the running server's last zxid.
 pub(crate) fn invert(
     mut accident: Accident<'_>,
     source: &Path,
@@ -348,7 +354,7 @@ pub(crate) fn invert(
              is restored too"
         ));
     }
-    if let Some(path) = overwrites.stray(&inverse.nodes) {
+    if let Some(path) = overwrites.find_unaffected(&inverse.nodes) {
         return Err(ToolError::Usage(format!(
             "--overwrite names {}, which the selected changes do not include. Nothing was changed.",
             escaped(path)

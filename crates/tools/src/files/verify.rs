@@ -1,6 +1,7 @@
 //! `zkfast verify`: reads all of a data directory, a log, a snapshot or a backup, and changes nothing.
 //!
-//! For a directory, the start's own code rebuilds the tree and decides whether a server would start.
+//! For a directory, the server's own recovery code rebuilds the tree and predicts whether the server would
+//! start. That prediction is the *forecast*.
 
 use super::{
     arguments::VerifyArguments,
@@ -38,7 +39,6 @@ use zkfast_storage::{
 use zkfast_wire::{Txn, Zxid};
 use zkfast_zab::Health;
 
-/// What was found so far.
 struct Verifier {
     printer: Printer,
     findings: Vec<Finding>,
@@ -76,12 +76,12 @@ pub(crate) fn run(arguments: &VerifyArguments) -> Result<ExitCode, ToolError> {
     match input {
         ToolInput::Directories(dirs) => {
             let server = (!path.is_dir()).then(|| read_server(path, &dirs, arguments.data_log_dir.is_some()));
-            let read = || verifier.directories(&dirs, server.as_ref());
+            let read = || verifier.verify_dirs(&dirs, server.as_ref());
             forecast::read_steadily(&dirs, read, |outcome| matches!(outcome, Ok(true)))?;
         }
-        ToolInput::File(FileKind::Log) => verifier.logs(&[log_scan::alone(path)], Zxid(i64::MAX)),
-        ToolInput::File(FileKind::Backup) => verifier.backup(path),
-        ToolInput::File(FileKind::Snapshot) => verifier.single_snapshot(path),
+        ToolInput::File(FileKind::Log) => verifier.verify_logs(&[log_scan::alone(path)], Zxid(i64::MAX)),
+        ToolInput::File(FileKind::Backup) => verifier.verify_backup(path),
+        ToolInput::File(FileKind::Snapshot) => verifier.verify_single_snapshot(path),
     }
     verifier.finish()
 }
@@ -101,8 +101,9 @@ fn read_server(config: &Path, found: &DataDirs, has_log_dir: bool) -> ServerSett
 }
 
 impl Verifier {
-    /// Replaces the results of an earlier reading. Returns whether it has found a fault in the files.
-    fn directories(&mut self, dirs: &DataDirs, server: Option<&ServerSettings>) -> Result<bool, ToolError> {
+    /// Verifies a server's directories, and returns whether they have a fault. It is called again if a
+    /// running server changes the files meanwhile, so it first discards earlier results.
+    fn verify_dirs(&mut self, dirs: &DataDirs, server: Option<&ServerSettings>) -> Result<bool, ToolError> {
         (self.lines, self.fields) = (Vec::new(), JsonFields::new());
         // Read the committed zxid before the logs, so that they reach it.
         let committed = proven::read(&dirs.snapshots);
@@ -130,12 +131,12 @@ impl Verifier {
             self.findings.push(Finding::warning(&dirs.snapshots.join(proven::NAME), message));
         }
         self.printer.stage("verifying", Some(place::bytes(snapshots.iter().chain(&logs))));
-        let whole: Vec<&NamedFile> =
-            snapshots.iter().filter(|file| self.snapshot(&file.path).is_some()).collect();
-        self.lines.push(format!("snapshots: {} of {} are whole", whole.len(), snapshots.len()));
+        let valid: Vec<&NamedFile> =
+            snapshots.iter().filter(|file| self.verify_snapshot(&file.path).is_some()).collect();
+        self.lines.push(format!("snapshots: {} of {} are whole", valid.len(), snapshots.len()));
         put(&mut self.fields, "snapshots", snapshots.len());
         let without_snapshot = if start.state.is_some() { Zxid::ZERO } else { Zxid(i64::MAX) };
-        self.logs(&logs, whole.last().map_or(without_snapshot, |newest| newest.zxid));
+        self.verify_logs(&logs, valid.last().map_or(without_snapshot, |newest| newest.zxid));
         if server.is_none() {
             self.findings.extend(unread_logs(dirs).into_iter().chain(earlier_fault(dirs)));
         }
@@ -152,16 +153,16 @@ impl Verifier {
         if let Some(RecoveredState { last, counts, .. }) = &start.state {
             self.findings.extend(missing_end(dirs, committed, *last));
             if let Some((znodes, sessions)) = counts {
-                self.state(*last, *znodes, *sessions);
+                self.report_state(*last, *znodes, *sessions);
             }
         }
         let has_fault = start.has_fault() || !self.findings.is_empty();
-        self.start(&start, &dirs.snapshots, server);
+        self.report_start(&start, &dirs.snapshots, server);
         Ok(has_fault)
     }
 
     /// Reports whether a server starts on the data in `directory`.
-    fn start(&mut self, start: &StartForecast, directory: &Path, server: Option<&ServerSettings>) {
+    fn report_start(&mut self, start: &StartForecast, directory: &Path, server: Option<&ServerSettings>) {
         if let Some(refusal) = &start.refusal {
             self.findings.push(Finding::damage(directory, refusal));
             self.lines.extend(start.advice_while_running(directory).map(str::to_owned));
@@ -189,9 +190,9 @@ impl Verifier {
         put(&mut self.fields, "start", outcome);
     }
 
-    fn single_snapshot(&mut self, path: &Path) {
-        let Some(facts) = self.snapshot(path) else { return };
-        self.state(place::named_zxid(path).unwrap_or(facts.newest), facts.znodes, facts.sessions);
+    fn verify_single_snapshot(&mut self, path: &Path) {
+        let Some(facts) = self.verify_snapshot(path) else { return };
+        self.report_state(place::named_zxid(path).unwrap_or(facts.newest), facts.znodes, facts.sessions);
         let bytes_max = forecast::tree_bytes_max(None);
         if !snapshot_fits(path, facts.bytes, bytes_max) {
             return self.findings.push(Finding::warning(path, forecast::too_large(bytes_max)));
@@ -200,15 +201,16 @@ impl Verifier {
             Some(zxid) => file.load(tree_config(), zxid),
             None => file.load_nameless(tree_config()),
         });
-        // A nameless file without a digest cannot be loaded, and has nothing to compare.
+        // A file with neither a zxid in its name nor a digest cannot be loaded, and has nothing to compare.
         if let Ok(mut tree) = loaded {
             tree.settle_digest();
             self.findings.extend(digest_finding(&tree, path));
         }
     }
 
-    fn invalid(&mut self, path: &Path, reason: &InvalidSnapshot) {
-        // A running server may have purged it, and Apache writes a snapshot under its final name.
+    fn report_invalid(&mut self, path: &Path, reason: &InvalidSnapshot) {
+        // It is no damage if a running server has purged the file, or is still writing it. Apache writes a
+        // snapshot under its final name.
         let is_gone = matches!(reason, InvalidSnapshot::Io(error) if error.kind() == io::ErrorKind::NotFound);
         let is_purged = is_gone && !path.is_symlink();
         if !is_purged && !has_writer(path) {
@@ -216,12 +218,12 @@ impl Verifier {
         }
     }
 
-    fn snapshot(&mut self, path: &Path) -> Option<SnapshotFacts> {
-        self.printer.check_snapshot(path).inspect_err(|reason| self.invalid(path, reason)).ok()
+    fn verify_snapshot(&mut self, path: &Path) -> Option<SnapshotFacts> {
+        self.printer.check_snapshot(path).inspect_err(|reason| self.report_invalid(path, reason)).ok()
     }
 
-    /// Decodes every record. A snapshot has the state at `base`.
-    fn logs(&mut self, logs: &[NamedFile], base: Zxid) {
+    /// Decodes every record. The logs must continue the snapshot at `base`.
+    fn verify_logs(&mut self, logs: &[NamedFile], base: Zxid) {
         let (mut count, mut range) = (0_u64, None);
         let options = ScanOptions::thorough(base);
         let Ok(_) = log_scan::scan::<Infallible>(logs, options, &self.printer.on_read(), |event| {
@@ -243,14 +245,14 @@ impl Verifier {
         put(&mut self.fields, "transactions", count);
     }
 
-    fn state(&mut self, zxid: Zxid, znodes: u64, sessions: u64) {
+    fn report_state(&mut self, zxid: Zxid, znodes: u64, sessions: u64) {
         self.lines.push(format!("state: zxid {zxid}, {znodes} znodes, {sessions} sessions"));
         put(&mut self.fields, "last", zxid.to_string());
         put(&mut self.fields, "znodes", znodes);
         put(&mut self.fields, "sessions", sessions);
     }
 
-    fn backup(&mut self, path: &Path) {
+    fn verify_backup(&mut self, path: &Path) {
         let damage = |error: BackupError| Finding::damage(path, error.fault);
         let index = match BackupReader::open(path) {
             Ok(mut reader) => reader.index(|offset| self.printer.bar.set_position(offset)),
@@ -320,7 +322,7 @@ impl Verifier {
     }
 }
 
-/// What a start does with `dirs`. If the server's settings lead to no state, the files alone may.
+/// Predicts a start on `dirs`. If the server's settings recover no state, tries without them.
 fn forecast_of(dirs: &DataDirs, server: Option<&ServerSettings>) -> StartForecast {
     let Some(Ok((cfg, used))) = server else { return StartForecast::of_files(dirs, &tree_config(), None) };
     let mut start = StartForecast::of_server(cfg, used);
@@ -336,7 +338,7 @@ fn lost_log(dirs: &DataDirs) -> Option<Finding> {
     Some(Finding::damage(&log, "this log is missing or empty, and no snapshot has its acknowledged writes"))
 }
 
-/// The server has had logs, and they may lie in a directory that was not named.
+/// A warning if the server's logs seem to be in a directory that the user did not name.
 fn unread_logs(dirs: &DataDirs) -> Option<Finding> {
     let is_elsewhere = needed_log::find_lost(dirs).is_some() || place::has_outlived_logs(dirs);
     (is_elsewhere && lost_log(dirs).is_none())
@@ -352,10 +354,11 @@ fn earlier_fault(dirs: &DataDirs) -> Option<Finding> {
         .then(|| Finding::warning(&dirs.snapshots.join(member_state::NAME), message))
 }
 
-/// On a member, only `committedZxid`, which is `committed`, shows that the newest log is gone. A follower may
-/// have been killed before it had logged all that it knew to be committed, so this is no proof of damage.
+/// A warning if the logs end before `committed`, which comes from the file `committedZxid`. On a member,
+/// nothing else shows that the newest log is gone. It is no proof of damage: a follower may have been killed
+/// before it had logged all that it knew to be committed.
 fn missing_end(dirs: &DataDirs, committed: Zxid, last: Zxid) -> Option<Finding> {
-    // Counter 0 is the start of an epoch, not a transaction.
+    // A zxid with counter 0 is the start of an epoch and no transaction, so `is_beyond` ignores it.
     proven::is_beyond(committed, last).then(|| {
         let message = format!(
             "{committed} was committed, and the logs end with {last}. The newest log may be gone or cut"

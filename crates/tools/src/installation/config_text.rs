@@ -24,7 +24,7 @@ impl ConfigText {
             .filter(|value| !value.is_empty())
     }
 
-    /// Its `server`, `group` and `weight` lines. One that cannot be read is left out, for `zkfast check` to name.
+    /// Parses the `server`, `group` and `weight` lines. It skips invalid ones, which `zkfast check` reports.
     pub(crate) fn members(&self) -> Ensemble {
         let mut ensemble = Ensemble::default();
         for line in self.lines() {
@@ -33,13 +33,13 @@ impl ConfigText {
         ensemble
     }
 
-    /// The same for a dynamic file, whose name ends with their version.
+    /// As [`Self::members`], for a dynamic configuration file. Its `path` ends with the version in hex.
     pub(crate) fn dynamic_members(&self, path: &str) -> Ensemble {
         let suffix = path.rsplit_once('.').map_or("", |(_, suffix)| suffix);
         self.members().with_version(i64::from_str_radix(suffix, 16).unwrap_or(0))
     }
 
-    /// Gives `key` this value. If it has it already, no byte changes.
+    /// Sets `key` to `value`. If the key has that value already, no byte changes.
     pub(crate) fn set(&mut self, key: &str, value: &str) {
         if self.get(key).unwrap_or_default() != value {
             self.remove(|other| other == key);
@@ -72,32 +72,34 @@ impl ConfigText {
         }
     }
 
-    /// Removes the lines of these keys with their continuation lines. The text then ends so that a line can be added.
-    fn remove(&mut self, is_meant: impl Fn(&str) -> bool) {
+    /// Removes the lines of the matching keys, with their continuation lines. Afterwards the text ends with a
+    /// line break and no open continuation, so that a line can be appended.
+    fn remove(&mut self, matches_key: impl Fn(&str) -> bool) {
         let starts: Vec<usize> =
-            self.lines().iter().filter(|line| is_meant(&line.key)).map(|line| line.line).collect();
+            self.lines().iter().filter(|line| matches_key(&line.key)).map(|line| line.line).collect();
         let bytes = encoding::latin_1(&self.0).into_owned();
         let lines = bytes.split_inclusive(|byte| *byte == b'\n').flat_map(|line| {
             let line = line.strip_suffix(b"\n").unwrap_or(line);
             line.strip_suffix(b"\r").unwrap_or(line).split(|byte| *byte == b'\r')
         });
-        let goes_on = |line: &[u8]| line.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
-        let (mut is_removed, mut is_open) = (false, false);
+        let is_continued =
+            |line: &[u8]| line.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
+        let (mut is_removed, mut continues) = (false, false);
         self.0.clear();
         for (number, line) in (1..).zip(lines) {
-            is_removed = starts.contains(&number) || is_removed && is_open;
-            is_open = goes_on(line);
+            is_removed = starts.contains(&number) || is_removed && continues;
+            continues = is_continued(line);
             if !is_removed {
                 self.0.extend(line.iter().chain(b"\n"));
             }
         }
-        if is_open && !is_removed {
+        if continues && !is_removed {
             self.0.push(b'\n');
         }
     }
 }
 
-/// The newest of the configurations that several servers have; the first if there was no reconfiguration.
+/// The configuration with the highest version, or the first among equals. Empty ones are ignored.
 pub(crate) fn newest<'a>(found: impl Iterator<Item = &'a Ensemble>) -> Option<&'a Ensemble> {
     found.filter(|found| !found.members.is_empty()).min_by_key(|found| std::cmp::Reverse(found.version))
 }
@@ -106,7 +108,7 @@ pub(crate) fn newest<'a>(found: impl Iterator<Item = &'a Ensemble>) -> Option<&'
 mod tests {
     use super::*;
 
-    /// Danger: one `--set` takes an operator's other lines with it, or becomes a part of the line before.
+    /// Danger: `--set` could delete an operator's other lines, or be appended to the previous line.
     #[test]
     fn a_change_leaves_the_other_lines() {
         let check = |before: &str, value: &str, after: &str| {

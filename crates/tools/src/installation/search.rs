@@ -15,6 +15,12 @@ pub(crate) fn find_config(arguments: &Arguments) -> Result<PathBuf, StartError> 
     locate_config(arguments).inspect(|config| eprintln!("Using config: {}", config.display()))
 }
 
+/// As [`find_config`], for a command that has only `--config` and the positional argument ZOO_CFG.
+pub(crate) fn find_named_config(option: Option<&Path>, file: Option<&Path>) -> Result<PathBuf, StartError> {
+    let (config, config_file) = (option.map(Path::to_owned), file.map(Path::to_owned));
+    find_config(&Arguments { config, config_file, ..Arguments::default() })
+}
+
 /// As [`find_config`], but prints nothing.
 pub(crate) fn locate_config(arguments: &Arguments) -> Result<PathBuf, StartError> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
@@ -37,16 +43,15 @@ struct Search {
 impl Search {
     fn find(&self, arguments: &Arguments, exists: impl Fn(&Path) -> bool) -> Result<PathBuf, StartError> {
         let named = arguments.config_file.as_deref();
-        let (config_dir, named) = match (&arguments.config, named) {
-            // `--config FILE` alone, as without a verb.
-            (Some(config), None) if exists(config) => return Ok(config.clone()),
-            (Some(config), named) => (Some(config.clone()), named),
-            (None, named) => (self.config_dir.as_ref().map(PathBuf::from), named),
-        };
+        // `--config` names either the file itself, or its directory.
+        if let Some(file) = arguments.config.as_ref().filter(|file| named.is_none() && exists(file)) {
+            return Ok(file.clone());
+        }
+        let config_dir = arguments.config.clone().or_else(|| self.config_dir.as_ref().map(PathBuf::from));
         let fallback = PathBuf::from(self.name.as_deref().unwrap_or("zoo.cfg".as_ref()));
         let name = named.unwrap_or(&fallback);
         let has_slash = name.components().count() > 1 || name.is_absolute();
-        let places: Vec<PathBuf> = if has_slash {
+        let candidates: Vec<PathBuf> = if has_slash {
             vec![name.to_owned()]
         } else if let Some(dir) = config_dir {
             vec![dir.join(name)]
@@ -56,10 +61,10 @@ impl Search {
                 std::iter::once(PathBuf::new()).chain(beside).chain(SYSTEM_CONFIG_DIRS.map(PathBuf::from));
             dirs.map(|dir| dir.join(name)).collect()
         };
-        if let Some(found) = places.iter().find(|place| exists(place)) {
+        if let Some(found) = candidates.iter().find(|path| exists(path)) {
             return Ok(found.clone());
         }
-        let shown: Vec<String> = places.iter().map(|place| place.display().to_string()).collect();
+        let shown: Vec<String> = candidates.iter().map(|path| path.display().to_string()).collect();
         Err(StartError::new(
             format!("there is no configuration file {}", shown.join(", ")),
             "Add the path of your zoo.cfg to the command.",

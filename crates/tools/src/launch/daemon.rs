@@ -1,8 +1,8 @@
-//! A server in the background: `start` and `stop`, the file with its process id, the file with its output.
+//! `zkfast start`, `stop` and `restart`: runs a server in the background, with a PID file and an output file.
 //!
-//! Files are where `zkServer.sh` has them: `$ZOOPIDFILE` or `dataDir/zookeeper_server.pid`, without a newline, so that
-//! either program stops what the other has started. Output goes to `zookeeper-<user>-server-<host>.out` in
-//! `$ZOO_LOG_DIR`, or in `dataDir` if that is not set.
+//! The PID file is that of `zkServer.sh`, so either program can stop what the other has started. It is
+//! `$ZOOPIDFILE` or `dataDir/zookeeper_server.pid`, and has no newline. Output goes to
+//! `zookeeper-<user>-server-<host>.out` in `$ZOO_LOG_DIR`, or in `dataDir` if that is not set.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -25,7 +25,7 @@ use zkfast_host::{
 };
 use zkfast_storage::{DataDirs, lock};
 
-/// How long `start` waits for a server that loads its data. After that it returns, and says that the server is still starting.
+/// How long `start` waits for a server to load its data. After that it prints STILL STARTING and returns.
 pub(crate) const LOAD_WAIT: Duration = Duration::from_secs(120);
 
 /// How long `start` then waits for the quorum and election ports. By default the server exits sooner if a port is in use, but it
@@ -39,7 +39,6 @@ pub(crate) const STOP_WAIT: Duration = Duration::from_secs(20);
 const START_LOG_BYTES_MAX: u64 = 1 << 20;
 const WARNINGS_SHOWN_MAX: usize = 10;
 
-/// How a start went.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Outcome {
     Started,
@@ -97,7 +96,7 @@ impl Daemon {
         if Script::of_process() == Some(Script::Server) {
             command.arg(MAIN_CLASS);
         }
-        // A copy of the program under the script's name takes nothing but verbs.
+        // A binary that is named zkServer.sh requires a verb.
         if Script::named(&program).is_some() {
             command.arg("start-foreground");
         }
@@ -108,7 +107,7 @@ impl Daemon {
         command
     }
 
-    /// Starts the server unless it runs. Exit code 1 if it runs, or ends before it has its ports.
+    /// Starts the server. Exit code 1 if it is running already, or exits before it has opened its ports.
     pub fn start(&self) -> ExitCode {
         if !self.may_create {
             let txnlog = self.log_dir.as_deref().map(|dir| ("txnlog", dir));
@@ -164,9 +163,9 @@ impl Daemon {
         }
     }
 
-    /// How the start went, and what the server has logged during it.
+    /// Spawns the server and waits for it. Returns the result, and what the server has logged meanwhile.
     fn spawn(&self) -> io::Result<(Outcome, String)> {
-        // The PID file and the output usually lie in `dataDir`.
+        // The PID file and the output are usually in `dataDir`, so Apache must not be using it.
         lock::await_vacancy(DataDirs::new(&self.data_dir, self.log_dir.as_deref()).distinct())
             .map_err(io::Error::other)?;
         let named = |path: &Path, error: io::Error| {
@@ -187,7 +186,7 @@ impl Daemon {
             .stderr(output)
             .spawn()?;
         let write = || fs::write(&self.pid_file, child.id().to_string());
-        // A file that root has left can be replaced where it cannot be written.
+        // If root has left a PID file that this user cannot write, replace it.
         if let Err(error) =
             write().or_else(|error| fs::remove_file(&self.pid_file).map_or(Err(error), |()| write()))
         {
@@ -227,7 +226,7 @@ impl Daemon {
     /// Whether this process was started by other means than `start`.
     fn is_in_foreground(&self, pid: i32) -> bool {
         let is_recorded = fs::read_to_string(&self.pid_file).is_ok_and(|text| text.trim().parse() == Ok(pid));
-        !is_recorded && !words_of(pid).contains(&"--detached".into())
+        !is_recorded && !command_line_of(pid).contains(&"--detached".into())
     }
 
     /// Stops and starts the server. A server in the foreground is left running, with exit code 1: its replacement would run outside
@@ -292,7 +291,7 @@ impl Daemon {
     /// Whether process `pid` was started to serve this configuration. This identifies a server without its directory lock: an
     /// Apache server, one that is still starting, or another user's.
     fn is_command_of(&self, pid: i32) -> bool {
-        let words = words_of(pid);
+        let words = command_line_of(pid);
         let words: Vec<_> = words.iter().map(PathBuf::as_path).collect();
         // Exclude this command itself and its wrappers: a container reuses the same PIDs at each start.
         if ["start", "stop", "restart", "status", "check"].iter().any(|verb| words.contains(&Path::new(verb)))
@@ -306,33 +305,33 @@ impl Daemon {
             is_own || word.to_string_lossy().starts_with("org.apache.zookeeper.server.")
         });
         // Paths are relative to that process's working directory, if it is readable.
-        let place = fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
+        let cwd = fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
         let config = self.config.canonicalize().ok();
         is_server
             && config.is_some()
-            && words.iter().any(|word| place.join(word).canonicalize().ok() == config)
-            && self.is_data_dir_of(&words, &place)
+            && words.iter().any(|word| cwd.join(word).canonicalize().ok() == config)
+            && self.is_data_dir_of(&words, &cwd)
     }
 
     /// Whether the process with these arguments and this working directory uses this server's data directory. Servers that share
     /// a configuration file can have different directories if `dataDir` is relative.
-    fn is_data_dir_of(&self, words: &[&Path], place: &Path) -> bool {
-        let given = |words: &[&Path]| {
-            let behind = |(at, word): (usize, &&Path)| match word.to_str()?.strip_prefix("--data-dir")? {
+    fn is_data_dir_of(&self, words: &[&Path], cwd: &Path) -> bool {
+        let data_dir_option = |words: &[&Path]| {
+            let value_at = |(at, word): (usize, &&Path)| match word.to_str()?.strip_prefix("--data-dir")? {
                 "" => words.get(at + 1).map(|dir| dir.to_path_buf()),
                 dir => dir.strip_prefix('=').map(PathBuf::from),
             };
-            words.iter().enumerate().find_map(behind)
+            words.iter().enumerate().find_map(value_at)
         };
         let own: Vec<&Path> = self.options.iter().map(Path::new).collect();
-        let theirs = match (given(&own), given(words)) {
+        let theirs = match (data_dir_option(&own), data_dir_option(words)) {
             (None, None) => self.data_dir.clone(),
             (Some(_), Some(theirs)) => theirs,
             _ => return false,
         };
-        let is_known = theirs.is_absolute() || place.is_absolute();
+        let is_known = theirs.is_absolute() || cwd.is_absolute();
         let own = self.data_dir.canonicalize().ok();
-        is_known && own.is_some() && place.join(theirs).canonicalize().ok() == own
+        is_known && own.is_some() && cwd.join(theirs).canonicalize().ok() == own
     }
 }
 
@@ -347,20 +346,20 @@ fn read_end(mut file: &File, offset: u64) -> io::Result<String> {
 }
 
 /// Sends SIGTERM and waits for the process to exit. Fails if it has not exited in time.
-fn terminate(shown: i32) -> io::Result<()> {
+fn terminate(raw_pid: i32) -> io::Result<()> {
     // PIDs of 0 and below address process groups.
-    let Some(pid) = Pid::from_raw(shown).filter(|_| shown > 0) else { return Ok(()) };
+    let Some(pid) = Pid::from_raw(raw_pid).filter(|_| raw_pid > 0) else { return Ok(()) };
     match kill_process(pid, Signal::TERM) {
         Err(rustix::io::Errno::SRCH) => return Ok(()),
         sent => sent?,
     }
     // Polls, because some containers deny `pidfd_open`.
     let deadline = Instant::now() + STOP_WAIT;
-    while !has_exited(shown) {
+    while !has_exited(raw_pid) {
         if Instant::now() > deadline {
             return Err(io::Error::other(format!(
                 "it has not ended {} s after SIGTERM, and may still be writing a snapshot. To end it without \
-                 losing an acknowledged write, run: kill -9 {shown}",
+                 losing an acknowledged write, run: kill -9 {raw_pid}",
                 STOP_WAIT.as_secs()
             )));
         }
@@ -376,15 +375,15 @@ fn has_exited(pid: i32) -> bool {
 }
 
 /// The command line of a process; empty if there is none.
-fn words_of(pid: i32) -> Vec<PathBuf> {
+fn command_line_of(pid: i32) -> Vec<PathBuf> {
     zkfast_procfs::words(pid, "cmdline").into_iter().flatten().map(PathBuf::from).collect()
 }
 
-/// Waits until the child says that it has all its ports, or ends.
+/// Waits until the child prints that it has opened all its ports, or exits.
 fn wait_until_up(child: &mut Child) -> io::Result<Outcome> {
     let stdout = child.stdout.take().expect("its standard output is a pipe");
     let (sender, lines) = mpsc::channel();
-    // Ends with the child, or with this process, which is about to end.
+    // The thread needs no join. It ends with the child's output, or with this short-lived process.
     std::thread::spawn(move || {
         BufReader::new(stdout).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
     });
@@ -392,6 +391,7 @@ fn wait_until_up(child: &mut Child) -> io::Result<Outcome> {
     loop {
         match lines.recv_timeout(limit) {
             Ok(line) if line == STARTED => return Ok(Outcome::Started),
+            // Any other line reports that the data is loaded.
             Ok(_) => (limit, goal) = (PORTS_WAIT, "open its ports for the other servers"),
             Err(RecvTimeoutError::Disconnected) => return child.wait().map(Outcome::Ended),
             Err(RecvTimeoutError::Timeout) => {
@@ -401,7 +401,7 @@ fn wait_until_up(child: &mut Child) -> io::Result<Outcome> {
     }
 }
 
-/// The text of a log line of this level.
+/// The message of a log line, if the line has this `level`.
 fn message<'a>(line: &'a str, level: &str) -> Option<&'a str> {
     let (_, rest) = line.split_once("] - ")?;
     Some(rest.strip_prefix(level)?.split_once("] - ")?.1)
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_line_is_printed_as_a_shell_reads_it() {
+    fn printed_command_line_is_quoted_for_a_shell() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let daemon = daemon("/etc/zoo.cfg".into(), dir.path());
         let text = daemon.command_line();

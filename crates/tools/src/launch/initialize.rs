@@ -1,19 +1,20 @@
 //! `zkServer-initialize.sh`: creates the data directories of a new server.
 
 use super::daemon::Daemon;
-use crate::{arguments::InitializeArguments, installation::search::find_config};
+use crate::{arguments::InitializeArguments, installation::search::find_named_config};
 use std::{fs, io, path::Path, process::ExitCode};
 use zkfast_config::StartError;
 use zkfast_host::{
     installation::{lines::Lines, scripts},
-    launch::{arguments::Arguments, directories::refuse_occupied},
+    launch::directories::refuse_occupied,
 };
 use zkfast_storage::{DataDirs, lock::DirectoryLock, private};
 
-/// Exit code 1 if a directory exists and `--force` is not given. Unlike Apache's script, it never deletes the data of a running server,
-/// keeps `myid` unless it gets a new one, and puts the file `initialize` into `dataLogDir`, where servers look for it.
+/// Fails if a directory exists and `--force` is not given. It differs from Apache's script in three ways. It
+/// never deletes the data of a running server. It keeps `myid` unless `--myid` is given. It puts the file
+/// `initialize` into `dataLogDir`, where servers look for it.
 pub(crate) fn run(arguments: &InitializeArguments) -> Result<ExitCode, StartError> {
-    let config = find_config(&Arguments { config: arguments.configfile.clone(), ..Arguments::default() })?;
+    let config = find_named_config(arguments.configfile.as_deref(), None)?;
     let lines = Lines::read(&config)?;
     let data_dir = lines.get("dataDir").map(Path::new).ok_or_else(|| {
         StartError::new(
@@ -31,7 +32,8 @@ pub(crate) fn run(arguments: &InitializeArguments) -> Result<ExitCode, StartErro
         ));
     }
     let in_use = |reason: String| StartError::new(reason, "Nothing was deleted. Stop the server first.");
-    // A server that is starting has no lock yet, and one in another container has no process id here.
+    // Check both the PID and the locks: a starting server has no lock yet, and a server in another container
+    // has no PID here.
     let daemon =
         Daemon::new(config.clone(), Vec::new(), data_dir.to_owned(), None, &scripts::environment(&config));
     if let Some(pid) = daemon.running() {

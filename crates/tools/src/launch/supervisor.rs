@@ -16,7 +16,8 @@ pub(super) fn advice(pid: i32, action: &str) -> String {
     }
 }
 
-/// The command for a child of systemd. Any other process may be in an unrelated unit, such as `ssh.service`.
+/// The `systemctl` command for the process's unit. `None` unless its parent is systemd, because any other
+/// process may be in an unrelated unit, such as `ssh.service`.
 fn systemctl(parent_name: &str, cgroups: &str, action: &str) -> Option<String> {
     let mut hierarchies =
         Cgroup::parse_all(cgroups).filter(|group| group.is_version_2() || group.has("name=systemd"));

@@ -1,7 +1,8 @@
 //! `zkfast members accept-loss`: lets a server continue without writes that may have been acknowledged.
 //!
-//! A member finds the consent in its file `memberState`. If a server without other voters has lost data,
-//! this command begins the new history itself.
+//! For an ensemble member, the command records the operator's consent in the file `memberState`, which the
+//! server reads. For a server without other voters, it writes the remaining data as a snapshot in a new
+//! epoch.
 
 use super::{
     arguments::LocalMember,
@@ -39,7 +40,8 @@ pub(super) fn run(member: &LocalMember) -> Result<ExitCode, StartError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A standalone server may have no configuration file. The search may then find another server's.
+/// With only `--data-dir`, the directory of a server without other voters needs no zoo.cfg. Such a server may
+/// have none, and the search could find another server's.
 fn load_configuration(member: &LocalMember) -> Result<Config, StartError> {
     let is_alone = |dirs: DataDirs| {
         let has_id = dirs.snapshots.with_file_name("myid").exists();
@@ -57,7 +59,7 @@ fn load_configuration(member: &LocalMember) -> Result<Config, StartError> {
     }
 }
 
-/// Begins a new epoch without sessions, for the reasons that `recover` gives.
+/// Stores the remaining data in a new epoch and without sessions. Step 2 in `recover.rs` has the reasons.
 fn continue_with_remaining(cfg: &Config, dirs: DataDirs) -> Result<(), StartError> {
     let directory = dirs.snapshots.clone();
     let failed = |error: io::Error| {
@@ -97,7 +99,8 @@ fn store_consent(cfg: &Config) -> Result<(), StartError> {
         return Err(StartError::new(problem, UNCHANGED));
     }
     let accept = || {
-        // A stopped voter has not examined its files yet. The consent lasts until it has joined a leader.
+        // A stopped voter may have no `memberState` yet, because it examines its files only when it starts.
+        // Create the file, so that it can hold the consent until the voter has joined a leader.
         if cfg.ensemble.voters().any(|voter| Some(voter.id) == cfg.server_id)
             && member_state::read(directory).is_none()
             && let Ok(_locked) = RestoreTarget::open(dirs.clone())

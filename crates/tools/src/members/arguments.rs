@@ -8,15 +8,8 @@ use zkfast_wire::{
     ensemble::{Member, split_secure_port},
 };
 
-/// The arguments of `zkfast members`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct MembersArguments {
-    #[command(subcommand)]
-    pub(super) command: MembersCommand,
-}
-
 #[derive(Clone, Debug, Subcommand)]
-pub(super) enum MembersCommand {
+pub(crate) enum MembersCommand {
     /// Print the committed configuration, and each member's state. Exit code 1 unless all serve.
     List {
         #[command(flatten)]
@@ -57,7 +50,7 @@ pub(super) enum MembersCommand {
 
 /// Where the ensemble is, and how to prove an identity to it.
 #[derive(Clone, Debug, Args)]
-pub(super) struct ClientAccess {
+pub(crate) struct ClientAccess {
     #[command(flatten)]
     pub(super) connection: ConnectionOptions,
     /// Where zookeeper-env.sh and java.env are, which may set CLIENT_JVMFLAGS.
@@ -66,7 +59,7 @@ pub(super) struct ClientAccess {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct ChangeOptions {
+pub(crate) struct ChangeOptions {
     #[command(flatten)]
     pub(super) access: ClientAccess,
     #[command(flatten)]
@@ -83,7 +76,7 @@ pub(super) struct ChangeOptions {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct LocalMember {
+pub(crate) struct LocalMember {
     /// The configuration of this server.
     #[arg(value_name = "ZOO_CFG")]
     pub(super) config_file: Option<PathBuf>,
@@ -96,7 +89,7 @@ pub(super) struct LocalMember {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct RecoverArguments {
+pub(crate) struct RecoverArguments {
     #[command(flatten)]
     pub(super) member: LocalMember,
     /// Print this server's last zxid and what would be lost, and stop there.
@@ -112,7 +105,7 @@ pub(super) struct RecoverArguments {
 
 /// A `server` line as the operator wrote it.
 #[derive(Clone, Debug)]
-pub(super) struct ServerLine {
+pub(crate) struct ServerLine {
     pub(super) member: Member,
     /// The text after the `=`, which may name a TLS port.
     pub(super) value: String,

@@ -24,24 +24,24 @@ use zkfast_host::{
 };
 use zkfast_wire::{Ensemble, ErrorCode, ServerId};
 
-/// Why a request did not lead to its configuration.
+/// Why a reconfig has failed.
 enum ChangeError {
-    /// The leader has refused it.
+    /// The leader has refused the reconfig.
     Refused(ErrorCode),
-    /// Its outcome is not known.
+    /// The reconfig may or may not have been committed.
     Unknown(ToolError),
 }
 
 impl ChangeError {
-    fn explained(self, after: &Ensemble) -> ToolError {
+    fn explain(self, after: &Ensemble) -> ToolError {
         match self {
-            Self::Refused(code) => unchanged(&plan::explain(code, after)),
+            Self::Refused(code) => nothing_changed(&plan::explain(code, after)),
             Self::Unknown(error) => error,
         }
     }
 }
 
-fn unchanged(reason: &str) -> ToolError {
+fn nothing_changed(reason: &str) -> ToolError {
     ToolError::Failed(format!("{reason}. Nothing was changed"))
 }
 
@@ -87,7 +87,7 @@ fn carry_out(
 ) -> Result<(&'static str, Ensemble), ToolError> {
     let (session, before) =
         EnsembleSession::open(&options.access, options.access.connection.admin_digest()?)?;
-    let wanted = request.applied_to(&before).map_err(|reason| unchanged(&reason))?;
+    let wanted = request.applied_to(&before).map_err(|reason| nothing_changed(&reason))?;
     let mut change = MemberChange { before: session.probe(&before), session, options };
     let after = change.decide(request, wanted)?;
     if plan::has_same_members(&before, &after.ensemble) {
@@ -97,7 +97,7 @@ fn carry_out(
     report(options, &plan::describe(&change.before, &after));
     // The ensemble has a quorum now. If the probes cannot confirm that, leave the check to the leader.
     if !options.force && plan::may_have_quorum(&change.before) && !plan::may_have_quorum(&after) {
-        return Err(unchanged(
+        return Err(nothing_changed(
             "the voters that are up would be no quorum. Start those that are down, or remove them first",
         ));
     }
@@ -105,7 +105,7 @@ fn carry_out(
     if let Some((id, version)) =
         plan::voter_of_other_build(&change.before, &after, own_version).filter(|_| !options.force)
     {
-        return Err(unchanged(&format!(
+        return Err(nothing_changed(&format!(
             "server {id} runs another build of zkfast, {}. One without reconfig would stop voting. Finish the upgrade first, or add --force",
             printable(version)
         )));
@@ -135,7 +135,7 @@ impl MemberChange<'_> {
     }
 
     /// The current state of the members of `wanted`. A server whose ports will change is probed at its old ports.
-    fn probe_ahead(&self, wanted: &Ensemble) -> Cluster {
+    fn probe_wanted(&self, wanted: &Ensemble) -> Cluster {
         let mut probed = wanted.clone();
         for line in &mut probed.members {
             if let Some(old) = plan::same_server(&self.before.ensemble, line) {
@@ -145,22 +145,23 @@ impl MemberChange<'_> {
         Cluster { ensemble: wanted.clone(), ..self.session.probe(&probed) }
     }
 
-    /// Settles the roles, and makes sure that new voters have caught up. Returns the new members with their present states.
+    /// Checks the change, makes new servers that are not running observers, and waits until new voters have
+    /// caught up. Returns the new membership with the current state of each member.
     fn decide(&mut self, request: MemberRequest<'_>, mut wanted: Ensemble) -> Result<Cluster, ToolError> {
-        let mut after = self.probe_ahead(&wanted);
+        let mut after = self.probe_wanted(&wanted);
         if self.options.force {
             return Ok(after);
         }
         let before = &self.before.ensemble;
         if let Some(id) = plan::lacks_client_port(before, &wanted) {
-            return Err(unchanged(&format!(
+            return Err(nothing_changed(&format!(
                 "the line of server {id} has no client port. Add ;PORT, and put the line in quotes, or the shell cuts it off \
                  there. --force takes it as it is"
             )));
         }
         let moved = wanted.members.iter().filter(|new| plan::same_server(before, new).is_none());
         if let Some(id) = moved.map(|new| new.id).find(|id| self.before.serves(*id) && !after.serves(*id)) {
-            return Err(unchanged(&format!(
+            return Err(nothing_changed(&format!(
                 "server {id} still runs on its old host. Stop it first, or give the new server another id"
             )));
         }
@@ -168,7 +169,7 @@ impl MemberChange<'_> {
             after.members.iter().filter(|new| before.member(new.target.id).is_none() && new.is_in_ensemble())
         {
             if let Some(leader) = self.session.other_leader(&new.target, before) {
-                return Err(unchanged(&format!(
+                return Err(nothing_changed(&format!(
                     "server {} belongs to a second ensemble, which server {leader} leads and which has other data. New servers form \
                      one if they start while the members are unreachable. Stop them all, move their version-2 directories aside, \
                      and start them again",
@@ -197,16 +198,16 @@ impl MemberChange<'_> {
         loop {
             self.session.committed(deadline)?;
             let zxid = self.session.last_zxid();
-            // A learner under load is always a little behind.
+            // Give the learners time to reach `zxid`. Under load they always lag a little.
             thread::sleep(POLL_INTERVAL);
-            let after = self.probe_ahead(wanted);
+            let after = self.probe_wanted(wanted);
             let mut new = after.members.iter().filter(|member| voters.contains(&member.target.id));
             let late =
                 new.find_map(|member| Some((member, plan::not_caught_up(member, zxid.0.cast_unsigned())?)));
             let Some((member, reason)) = late else { return Ok(after) };
             let id = member.target.id;
             if member.problem().is_some() || self.options.dry_run || Instant::now() >= deadline {
-                return Err(unchanged(&format!(
+                return Err(nothing_changed(&format!(
                     "server {id} has not caught up: {reason}. As a voter it would count as a failed one. Repeat the command when \
                      it serves, or add --force"
                 )));
@@ -217,6 +218,8 @@ impl MemberChange<'_> {
         }
     }
 
+    /// Commits the reconfig. If the leader refuses it because the new quorum needs a promoted observer,
+    /// promotes that in several steps.
     fn commit(&mut self, after: &Cluster, deadline: Instant) -> Result<Ensemble, ToolError> {
         let (before, wanted) = (self.before.ensemble.clone(), &after.ensemble);
         let mut promoted = plan::new_voters(&before, wanted);
@@ -226,24 +229,26 @@ impl MemberChange<'_> {
             Err(ChangeError::Refused(ErrorCode::NEW_CONFIG_NO_QUORUM))
                 if !promoted.is_empty() && plan::may_have_quorum(after) =>
             {
-                // A server may observe without being a member. Only a member can be removed.
+                // A server may observe without being a member. Add it as an observer first, because only a
+                // member can be removed.
                 let mut observing = before.clone();
-                let strangers =
+                let non_members =
                     wanted.members.iter().filter(|new| promoted.contains(&new.id) && !is_member(&new.id));
-                strangers.for_each(|line| observing.insert(line.clone()));
+                non_members.for_each(|line| observing.insert(line.clone()));
                 observing.set_observers(&promoted, true);
                 if !plan::has_same_members(&before, &observing) {
                     observing =
-                        self.send(&before, &observing, deadline).map_err(|error| error.explained(wanted))?;
+                        self.send(&before, &observing, deadline).map_err(|error| error.explain(wanted))?;
                 }
                 self.promote_by_removal(&observing, wanted, &promoted, deadline)
             }
-            outcome => outcome.map_err(|error| error.explained(wanted)),
+            outcome => outcome.map_err(|error| error.explain(wanted)),
         }
     }
 
-    /// The leader does not count observers towards the new quorum, because they acknowledge nothing. A removed server continues
-    /// as a non-voting follower, which does acknowledge.
+    /// Promotes observers by removing them, and then adding them as voters. The leader does not count an
+    /// observer towards the new quorum, because it acknowledges nothing. A removed server continues as a
+    /// non-voting follower, which does acknowledge.
     fn promote_by_removal(
         &mut self,
         before: &Ensemble,
@@ -257,7 +262,7 @@ impl MemberChange<'_> {
         );
         let mut without = before.clone();
         without.retain(|id| !promoted.contains(&id));
-        let without = self.send(before, &without, deadline).map_err(|error| error.explained(wanted))?;
+        let without = self.send(before, &without, deadline).map_err(|error| error.explain(wanted))?;
         let reason = loop {
             match self.send(&without, wanted, deadline) {
                 Ok(committed) => return Ok(committed),
@@ -300,7 +305,7 @@ impl MemberChange<'_> {
                 ) => {}
                 Some(code) => return Err(ChangeError::Refused(code)),
             }
-            self.session.learn(after);
+            self.session.add_servers(after);
             let now = self.session.committed(deadline).map_err(ChangeError::Unknown)?;
             if plan::has_same_members(&now, after) && now.version != before.version {
                 return Ok(now);
@@ -325,10 +330,10 @@ impl MemberChange<'_> {
         // Servers that were down are not probed: each could cost a timeout.
         let mut awaited = after.ensemble.clone();
         awaited.retain(|id| after.serves(id));
-        // Otherwise the leader may be a server that cannot be probed.
+        // Require a visible leader only if every member can be probed.
         let is_unknown = |member: &MemberStatus| matches!(member.state, State::Unknown(_));
         let sees_all = self.before.leader().is_some() && !after.members.iter().any(is_unknown);
-        self.session.learn(&after.ensemble);
+        self.session.add_servers(&after.ensemble);
         loop {
             let now = self.session.probe(&awaited);
             let has_role = |member: &&MemberStatus| {

@@ -1,7 +1,7 @@
 //! `zkfast members`: lists and changes the members of a running ensemble, as a client of any ZooKeeper server; and [`recover`]s
 //! one that has lost its quorum.
 //!
-//! [`plan`] decides and explains, [`session`] talks to the servers, [`change`] takes the steps.
+//! [`plan`] validates and describes a change, [`session`] reaches the servers, and [`change`] runs the steps.
 
 mod accept_loss;
 pub(crate) mod arguments;
@@ -16,19 +16,15 @@ use crate::{
     status::cluster_status,
     text::table::print,
 };
-use arguments::{ClientAccess, MembersArguments, MembersCommand};
+use arguments::{ClientAccess, MembersCommand};
 use plan::MemberRequest;
 use session::EnsembleSession;
 use std::process::ExitCode;
 use zkfast_config::StartError;
 use zkfast_host::status::{cluster::Cluster, obstacles::Obstacle};
 
-/// Runs a subcommand.
-///
-/// # Errors
-/// The change was refused, or its outcome is unknown.
-pub(crate) fn run(arguments: &MembersArguments) -> Result<ExitCode, StartError> {
-    let (request, options) = match &arguments.command {
+pub(crate) fn run(command: &MembersCommand) -> Result<ExitCode, StartError> {
+    let (request, options) = match command {
         MembersCommand::Recover(arguments) => return recover::run(arguments),
         MembersCommand::AcceptLoss(member) => return accept_loss::run(member),
         MembersCommand::List { access, format } => return error::finish(list(access, format.is_json())),

@@ -1,4 +1,5 @@
-//! Pure functions that apply a request to a configuration, check that the result is safe, and describe the change.
+//! Pure functions for `zkfast members`: they apply a request to a membership, check that the result is safe,
+//! and describe the change.
 
 use super::arguments::ServerLine;
 use std::collections::BTreeSet;
@@ -13,10 +14,6 @@ use zkfast_host::{
 use zkfast_wire::{Ensemble, ErrorCode, ServerId, ensemble::Member, request::ReconfigRequest};
 use zkfast_zab::counts_alike;
 
-pub(super) const STANDALONE: &str = "It is standalone. To grow from one server, restart it with its own server line, a myid, \
-                                     standaloneEnabled=false and reconfigEnabled=true";
-
-/// The change that the operator requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum MemberRequest<'a> {
     Add(&'a [ServerLine]),
@@ -107,7 +104,7 @@ fn shared_port(before: &Ensemble, after: &Ensemble) -> Option<String> {
     None
 }
 
-/// Apache writes addresses of IPv6 in full.
+/// A form in which hosts can be compared. Apache writes IPv6 addresses in full, and users abbreviate them.
 fn canonical_host(host: &str) -> String {
     literal(host).map_or_else(|| host.to_ascii_lowercase(), |address| address.to_string())
 }
@@ -135,7 +132,7 @@ pub(super) fn has_same_members(one: &Ensemble, other: &Ensemble) -> bool {
     changed(one, other).chain(removed(one, other)).next().is_none()
 }
 
-/// The line that `new` had before, if it was on the same host: only then is it known to be the same process.
+/// The old line of server `new`, if it names the same host. Only then is it known to be the same process.
 pub(super) fn same_server<'a>(before: &'a Ensemble, new: &Member) -> Option<&'a Member> {
     let hosts = |member: &Member| -> BTreeSet<_> {
         member.addresses.iter().map(|address| canonical_host(&address.host)).collect()
@@ -205,10 +202,10 @@ pub(super) fn voter_of_other_build<'a>(
     if counts_alike(&before.ensemble, &after.ensemble) {
         return None;
     }
-    let leaders = before.leader().and_then(MemberStatus::serving).map(|serving| &*serving.version);
+    let leader_version = before.leader().and_then(MemberStatus::serving).map(|serving| &*serving.version);
     let voters = after.members.iter().filter(|member| !member.target.is_observer);
     voters.filter_map(|member| Some((member.target.id, &*member.serving()?.version))).find(|(_, version)| {
-        version.contains("-zkfast-") && *version != own_version && Some(*version) != leaders
+        version.contains("-zkfast-") && *version != own_version && Some(*version) != leader_version
     })
 }
 
@@ -255,14 +252,14 @@ pub(super) fn describe(before: &Cluster, after: &Cluster) -> String {
         None if may_have_quorum(cluster) => "unknown".to_owned(),
         None => "no quorum".to_owned(),
     };
-    let (now, then) = (before.failure_tolerance(), after.failure_tolerance());
+    let (now, later) = (before.failure_tolerance(), after.failure_tolerance());
     let (voters, at_best) = (new.voters().count(), cluster::failure_tolerance(new, |_| true));
     text += &format!("Voters: {} now, {voters} afterwards.\n", old.voters().count());
-    text += &format!("Failure tolerance: {} now, {} afterwards", shown(now, before), shown(then, after));
-    if then != at_best {
+    text += &format!("Failure tolerance: {} now, {} afterwards", shown(now, before), shown(later, after));
+    if later != at_best {
         text += &format!(" ({} once all voters are up)", shown(at_best, after));
     }
-    text += if then == Some(0) { ". One more failure can stop the ensemble.\n" } else { ".\n" };
+    text += if later == Some(0) { ". One more failure can stop the ensemble.\n" } else { ".\n" };
     if voters % 2 == 0 && voters != old.voters().count() {
         text += &format!(
             "Prefer an odd number of voters: {voters} voters survive only as many failures as {}.\n",
@@ -323,9 +320,9 @@ mod tests {
         MemberRequest::Add(&lines).applied_to(&Ensemble::parse(THREE).unwrap())
     }
 
-    /// Danger: a change of ports gives an observer a vote, or a request overwrites a change that came between.
+    /// Danger: a change of ports gives an observer a vote, or a request overwrites a concurrent change.
     #[test]
-    fn a_request_has_only_what_changes_and_the_version_that_was_read() {
+    fn request_has_only_the_changed_lines_and_the_old_version() {
         let before = Ensemble::parse(THREE).unwrap();
         let check = |line: &str, joining: Option<&str>, voters: &[i64]| {
             let after = added(&[line]).unwrap();
@@ -393,7 +390,7 @@ mod tests {
     /// Danger: voters of a release without reconfig stop voting after the change, and the failure tolerance is less than it seems.
     #[test]
     fn a_voter_of_another_build_is_found() {
-        let (apache, own, leaders, old) =
+        let (apache, own, leader_version, old) =
             ("3.8.0-x", "3.9.5-zkfast-own", "3.9.5-zkfast-new", "3.9.5-zkfast-old");
         let cluster = |ensemble: Ensemble, versions: [&str; 3]| {
             let status = |(member, version): (&Member, &str)| {
@@ -423,10 +420,10 @@ mod tests {
         };
         let (promoted, moved) = ("3=[::1]:1:2:participant;3", "2=b:5:6;3");
         for (line, versions, expected) in [
-            (promoted, [leaders, old, leaders], Some(2)),
+            (promoted, [leader_version, old, leader_version], Some(2)),
             (promoted, [apache, own, old], Some(3)),
-            (promoted, [leaders, apache, leaders], None),
-            (moved, [leaders, old, old], None),
+            (promoted, [leader_version, apache, leader_version], None),
+            (moved, [leader_version, old, old], None),
         ] {
             let (before, after) = (
                 cluster(Ensemble::parse(THREE).unwrap(), versions),

@@ -2,12 +2,13 @@
 //!
 //! Each write is atomic, and the command can be repeated after any of them:
 //!
-//! 1. A copy of `zoo.cfg`, then `standaloneEnabled=false` in it. That changes nothing for an ensemble of several.
-//! 2. The epoch files and a snapshot in an epoch far above any that the lost members can have used. No zxid gets a second meaning,
-//!    and clients that have seen lost writes can connect. The snapshot has no sessions: a lock's znode may be among the lost writes,
-//!    and its holder must learn that.
-//! 3. `memberLines`. With `reconfigEnabled` it wins over the configuration files, so the recovery holds from here on.
-//! 4. The configuration files.
+//! 1. Back up `zoo.cfg`, and set `standaloneEnabled=false` in it. That does not affect several members.
+//! 2. Write the epoch files and a snapshot, in an epoch far above any that the lost members can have used. So
+//!    no zxid is reused, and clients that have seen lost writes can connect. The snapshot has no sessions: a
+//!    lock's znode may be among the lost writes, and its holder must learn that.
+//! 3. Write the new membership to the file `memberLines` in the data directory. With `reconfigEnabled` it
+//!    overrides the configuration files, so the recovery is effective from here on.
+//! 4. Write the new membership to the configuration files.
 
 use super::arguments::{LocalMember, RecoverArguments};
 use crate::{
@@ -27,7 +28,7 @@ use std::{
 use zkfast_config::{Config, JavaFlags, StartError, ensemble::files::MemberFiles};
 use zkfast_host::{
     installation::{known_members, scripts},
-    launch::{arguments::Arguments, directories, lost_data},
+    launch::{directories, lost_data},
     status::cluster::{self, Cluster, MemberStatus, State},
     text::printable,
 };
@@ -50,9 +51,9 @@ pub(super) const UNCHANGED: &str = "Nothing was changed.";
 /// The state of the stopped server, read from its files.
 struct Survivor {
     me: ServerId,
-    /// Every server that any of its configurations names.
+    /// Every server that any of the survivor's configurations names.
     known: Ensemble,
-    /// The configuration that it would start with.
+    /// The configuration that the survivor would start with.
     members: Ensemble,
     last: Zxid,
     committed: Zxid,
@@ -61,9 +62,9 @@ struct Survivor {
     epoch: Epoch,
 }
 
+/// Finds and reads the zoo.cfg of a stopped server.
 pub(super) fn load(arguments: &LocalMember) -> Result<(PathBuf, Config), StartError> {
-    let (config, config_file) = (arguments.config.clone(), arguments.config_file.clone());
-    let file = search::find_config(&Arguments { config, config_file, ..Arguments::default() })?;
+    let file = search::find_named_config(arguments.config.as_deref(), arguments.config_file.as_deref())?;
     let flags = scripts::server_flags(&file);
     let mut cfg = Config::load(&file, &flags, arguments.data_dir.as_deref())?;
     cfg.storage.create_data_dir = false;
@@ -88,13 +89,11 @@ pub(super) fn load_data(cfg: &Config, dirs: &DataDirs) -> Result<Recovered, Star
 
 /// The highest of `known` and the epochs in the epoch files.
 pub(super) fn highest_epoch(dirs: &DataDirs, known: Epoch) -> Result<Epoch, StartError> {
-    [EpochFile::Accepted, EpochFile::Current].into_iter().try_fold(known, |highest, file| match epochs::read(
-        &dirs.snapshots,
-        file,
-    ) {
-        Ok(stored) => Ok(highest.max(stored.unwrap_or(highest))),
+    let read = |file| match epochs::read(&dirs.snapshots, file) {
+        Ok(stored) => Ok(stored.unwrap_or(known)),
         Err(error) => Err(StartError::new(error.to_string(), UNCHANGED)),
-    })
+    };
+    Ok(known.max(read(EpochFile::Accepted)?).max(read(EpochFile::Current)?))
 }
 
 /// Step 2: stores `tree`, without its sessions, as the start of the epoch of `first`.
@@ -137,7 +136,7 @@ pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> 
     {
         return Err(StartError::new(objection, format!("{UNCHANGED} --force goes on all the same.")));
     }
-    let alone = survivor.alone()?;
+    let alone = survivor.single_member_config()?;
     if arguments.dry_run {
         print("Dry run: nothing was changed.\n");
         return Ok(ExitCode::SUCCESS);
@@ -145,7 +144,7 @@ pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> 
     if !arguments.yes {
         confirm()?;
     }
-    write(&cfg, &file, &dirs, &mut survivor.tree, &alone)?;
+    write_files(&cfg, &file, &dirs, &mut survivor.tree, &alone)?;
     let enable = if cfg.member.reconfig_enabled { "" } else { " (it needs reconfigEnabled=true)" };
     print(&format!(
         "{}Start this server. Then grow the ensemble with zkfast members add{enable}, from servers with empty data \
@@ -226,8 +225,8 @@ impl Survivor {
 
     /// Why this server should not be recovered now.
     fn objection(&self, others: &Cluster) -> Option<String> {
-        let find = |is_meant: &dyn Fn(&MemberStatus) -> bool| {
-            others.members.iter().find(|other| is_meant(other)).map(|other| other.target.id)
+        let find = |predicate: &dyn Fn(&MemberStatus) -> bool| {
+            others.members.iter().find(|other| predicate(other)).map(|other| other.target.id)
         };
         let runs = |other: &MemberStatus| other.problem().is_none();
         if let Some(id) = find(&MemberStatus::is_in_ensemble) {
@@ -255,9 +254,9 @@ impl Survivor {
         })
     }
 
-    /// The configuration in which it is the only member. A version at the very start of an epoch would not
-    /// count as a reconfig.
-    fn alone(&self) -> Result<Ensemble, StartError> {
+    /// The configuration in which the survivor is the only member. Its version has counter 1, because a
+    /// version with counter 0 would not count as a reconfig.
+    fn single_member_config(&self) -> Result<Ensemble, StartError> {
         let epoch = new_history_epoch(self.epoch).ok_or_else(|| {
             StartError::new(
                 format!("epoch {} leaves no epoch for a recovery", self.epoch.0),
@@ -307,8 +306,8 @@ fn confirm() -> Result<(), StartError> {
     }
 }
 
-/// Takes the steps that the module's comment lists.
-fn write(
+/// Runs steps 1 to 4 of this file's header.
+fn write_files(
     cfg: &Config,
     file: &Path,
     dirs: &DataDirs,

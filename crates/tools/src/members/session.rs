@@ -24,34 +24,32 @@ use zkfast_wire::{Ensemble, ServerId, Zxid, request::ReconfigRequest};
 /// How long a server has to reply to a probe, and to accept a connection.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The poll interval while waiting for a state change.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct EnsembleSession {
-    /// Those of `--server`, then the members that were seen since.
+    /// The addresses of `--server`, then those of the members that were seen since.
     servers: Vec<ServerAddress>,
     settings: ClientSettings,
     digest: Option<String>,
     client: Option<Client>,
-    /// Has the port of `--server` as its client port, for members whose line names none.
+    /// Has the port of `--server` as its client port. A member whose line has none is probed there.
     defaults: Config,
 }
 
 impl EnsembleSession {
     /// Connects, and reads the committed configuration.
     pub(super) fn open(access: &ClientAccess, digest: Option<String>) -> Result<(Self, Ensemble), ToolError> {
-        let usage = |error: &dyn std::fmt::Display| ToolError::Usage(error.to_string());
         let mut settings = access.connection.client_settings(access.config.as_deref())?;
         settings.options.session.connect_timeout = REPLY_TIMEOUT;
         let servers = access.connection.servers()?.servers;
         let port = servers[0].port;
-        let mut defaults =
-            Config::standalone(Path::new("/"), port, &JavaFlags::default()).map_err(|error| usage(&error))?;
+        let mut defaults = Config::standalone(Path::new("/"), port, &JavaFlags::default())
+            .map_err(|error| ToolError::Usage(error.to_string()))?;
         if settings.options.tls.is_some() {
             (defaults.listen.port, defaults.tls.port) = (None, Some(port));
         }
         let mut session = Self { servers, settings, digest, client: None, defaults };
-        let text = session.read().map_err(|error| {
+        let text = session.read_config().map_err(|error| {
             ToolError::Failed(format!(
                 "{}. --server must name the client port of a server that has a quorum; zkfast status --cluster shows which do. \
                  For TLS and logins see --ca, --cert, --client-configuration and --digest-file",
@@ -59,7 +57,7 @@ impl EnsembleSession {
             ))
         })?;
         let ensemble = session.with_real_hosts(parse(&text)?);
-        session.learn(&ensemble);
+        session.add_servers(&ensemble);
         Ok((session, ensemble))
     }
 
@@ -79,8 +77,8 @@ impl EnsembleSession {
         ensemble
     }
 
-    /// From now on the members of `ensemble` are tried too, when the connection is lost.
-    pub(super) fn learn(&mut self, ensemble: &Ensemble) {
+    /// Adds the members of `ensemble` to the addresses that a reconnect tries.
+    pub(super) fn add_servers(&mut self, ensemble: &Ensemble) {
         let targets = cluster::targets_of(&self.defaults, ensemble).into_iter();
         let usable = targets.filter(|target| target.is_tls == self.settings.options.tls.is_some());
         for address in usable.filter_map(|target| target.address) {
@@ -113,7 +111,7 @@ impl EnsembleSession {
         outcome
     }
 
-    fn read(&mut self) -> Result<Vec<u8>, ClientError> {
+    fn read_config(&mut self) -> Result<Vec<u8>, ClientError> {
         self.with_client(|client| {
             client.sync("/")?;
             Ok(client.config(false)?.0.unwrap_or_default())
@@ -123,7 +121,7 @@ impl EnsembleSession {
     /// The committed configuration. Tries until `deadline`, because a change may be followed by an election.
     pub(super) fn committed(&mut self, deadline: Instant) -> Result<Ensemble, ToolError> {
         loop {
-            match self.read() {
+            match self.read_config() {
                 Ok(text) => return parse(&text),
                 Err(error) if Instant::now() >= deadline => {
                     return Err(ToolError::Failed(format!(
@@ -141,7 +139,7 @@ impl EnsembleSession {
         self.client.as_ref().map_or(Zxid::ZERO, Client::last_zxid)
     }
 
-    /// Sends one request.
+    /// Sends one reconfig, without a retry. Returns the new configuration, or `None` if it cannot be parsed.
     pub(super) fn reconfig(&mut self, request: ReconfigRequest<'_>) -> Result<Option<Ensemble>, ClientError> {
         let (text, _) = self.with_client(|client| client.reconfig(request))?;
         Ok(parse(&text.unwrap_or_default()).ok())
@@ -152,7 +150,7 @@ impl EnsembleSession {
         self.survey(ensemble).0
     }
 
-    /// The same, with the reasons why members could not lead.
+    /// As [`Self::probe`], with the reasons why members could not lead.
     pub(super) fn survey(&self, ensemble: &Ensemble) -> (Cluster, Vec<Obstacle>) {
         let targets = cluster::targets_of(&self.defaults, ensemble);
         let (cluster, obstacles) =
@@ -192,7 +190,11 @@ impl Drop for EnsembleSession {
 fn parse(text: &[u8]) -> Result<Ensemble, ToolError> {
     match Ensemble::parse(&String::from_utf8_lossy(text)) {
         Ok(ensemble) if !ensemble.members.is_empty() => Ok(ensemble),
-        _ if text.is_empty() => Err(ToolError::Failed(format!("the server has no members. {}", super::plan::STANDALONE))),
+        _ if text.is_empty() => Err(ToolError::Failed(
+            "the server has no members. It is standalone. To grow from one server, restart it with its own \
+             server line, a myid, standaloneEnabled=false and reconfigEnabled=true"
+                .to_owned(),
+        )),
         _ => Err(ToolError::Failed(
             "/zookeeper/config names no servers: a client has overwritten it. The four-letter command conf shows the members, \
              and the next zkfast cli reconfig repairs the znode"

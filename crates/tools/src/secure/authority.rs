@@ -22,7 +22,7 @@ use zkfast_config::StartError;
 /// 20 years, because a new CA must be distributed to every client, while a new certificate affects only one host.
 const AUTHORITY_DAYS: u16 = 7305;
 
-/// Where the files go.
+/// The directory of the keys and certificates.
 pub(super) struct Folder(PathBuf);
 
 impl Folder {
@@ -30,7 +30,7 @@ impl Folder {
         fs::create_dir_all(path)
             .and_then(|()| std::path::absolute(path))
             .map(Self)
-            .map_err(|error| unusable(path, &error))
+            .map_err(|error| file_error(path, &error))
     }
 
     pub(super) fn path(&self, name: &str) -> String {
@@ -38,7 +38,7 @@ impl Folder {
     }
 
     /// Returns the text of a file, creating it with `make` if it is missing. A secret file is readable only by its owner.
-    pub(super) fn provide(
+    pub(super) fn read_or_create(
         &self,
         name: &str,
         is_secret: bool,
@@ -47,7 +47,7 @@ impl Folder {
         let path = self.0.join(name);
         if path.exists() {
             eprintln!("kept {}", path.display());
-            return fs::read_to_string(&path).map_err(|error| unusable(&path, &error));
+            return fs::read_to_string(&path).map_err(|error| file_error(&path, &error));
         }
         let text = make()?;
         create(&path, is_secret, &text)?;
@@ -57,7 +57,7 @@ impl Folder {
 
     /// Replaces a secret file atomically, since a running server may read it. The file keeps its owner.
     fn replace(&self, name: &str, text: &str) -> Result<(), StartError> {
-        // `NAME.new` may be the user's own next certificate.
+        // Use a hidden name, because `NAME.new` may be the user's own next certificate.
         let hidden = format!(".zkfast-{name}");
         let (path, new) = (self.0.join(name), self.0.join(format!("{hidden}.new")));
         // Remove a temporary file left by an interrupted run.
@@ -66,14 +66,14 @@ impl Folder {
         let replace = || {
             let old = fs::metadata(&path)?;
             let file = fs::File::open(&new)?;
-            // A file system that decides the owners may refuse even a call that changes nothing.
+            // A file system with fixed owners may refuse even a chown that changes nothing.
             if file.metadata().map(|new| (new.uid(), new.gid()))? != (old.uid(), old.gid()) {
                 chown(&new, Some(old.uid()), Some(old.gid()))?;
             }
             zkfast_config::file_system::set_mode(&file, old.permissions())?;
             fs::rename(&new, &path)
         };
-        replace().map_err(|error| unusable(&path, &error))
+        replace().map_err(|error| file_error(&path, &error))
     }
 }
 
@@ -83,25 +83,25 @@ fn create(path: &Path, is_secret: bool, text: &str) -> Result<(), StartError> {
         .create_new(true)
         .mode(if is_secret { 0o600 } else { 0o644 })
         .open(path);
-    let mut file = file.map_err(|error| unusable(path, &error))?;
+    let mut file = file.map_err(|error| file_error(path, &error))?;
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(|error| {
         // Remove the partial file, or the next run would keep it.
         let _ = fs::remove_file(path);
-        unusable(path, &error)
+        file_error(path, &error)
     })
 }
 
-fn unusable(path: &Path, error: &io::Error) -> StartError {
+fn file_error(path: &Path, error: &io::Error) -> StartError {
     StartError::new(format!("cannot use {}: {error}", path.display()), "--out names another directory.")
 }
 
-fn unmade(error: rcgen::Error) -> StartError {
+fn certificate_error(error: rcgen::Error) -> StartError {
     StartError::new(format!("cannot make a certificate: {error}"), "What was made so far stays.")
 }
 
 /// rcgen's default is P-384, which costs a handshake three times as much.
 fn new_key() -> Result<KeyPair, StartError> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(unmade)
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_error)
 }
 
 /// A certificate authority (CA).
@@ -115,40 +115,42 @@ pub(super) struct Authority {
 impl Authority {
     /// Loads the CA from `NAME.key` and `NAME.pem`, or creates it if neither file exists.
     pub(super) fn open(folder: &Folder, name: &str) -> Result<Self, StartError> {
-        let [key_file, own_file] = ["key", "pem"].map(|ending| format!("{name}.{ending}"));
-        let foreign = || {
+        let [key_file, certificate_file] = ["key", "pem"].map(|ending| format!("{name}.{ending}"));
+        let mismatch = || {
             StartError::new(
                 format!(
                     "{} and {key_file} beside it are no pair that this command has made",
-                    folder.path(&own_file)
+                    folder.path(&certificate_file)
                 ),
                 "Put both back, or name an empty directory with --out for new authorities.",
             )
         };
         // A new CA would match neither the trust store nor the existing certificates.
-        let is_in_use = [&own_file, "trusted.pem"].iter().any(|file| folder.0.join(file).exists());
-        let key = folder.provide(&key_file, true, || match is_in_use {
-            true => Err(foreign()),
+        let is_in_use = [&certificate_file, "trusted.pem"].iter().any(|file| folder.0.join(file).exists());
+        let key = folder.read_or_create(&key_file, true, || match is_in_use {
+            true => Err(mismatch()),
             false => Ok(new_key()?.serialize_pem()),
         })?;
-        let key = KeyPair::from_pem(&key).map_err(|_| foreign())?;
-        // The name follows from the key: a later run finds it again, and two ensembles have different ones.
+        let key = KeyPair::from_pem(&key).map_err(|_| mismatch())?;
+        // Derive the subject from the key, so that it is the same in a later run, and unique to the ensemble.
         let digest = Sha256::digest(key.public_key_raw());
         let fingerprint: String = digest[..8].iter().map(|byte| format!("{byte:02x}")).collect();
         let subject = format!("zkfast {name} {fingerprint}");
-        let mut own = described(&subject, &[], AUTHORITY_DAYS)?;
-        own.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        own.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate =
-            folder.provide(&own_file, false, || Ok(own.self_signed(&key).map_err(unmade)?.pem()))?;
-        let bytes = CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| foreign())?;
+        let mut params = certificate_params(&subject, &[], AUTHORITY_DAYS)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let certificate = folder.read_or_create(&certificate_file, false, || {
+            Ok(params.self_signed(&key).map_err(certificate_error)?.pem())
+        })?;
+        let bytes = CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|_| mismatch())?;
         if memchr::memmem::find(&bytes, subject.as_bytes()).is_none() {
-            return Err(foreign());
+            return Err(mismatch());
         }
-        Ok(Self { issuer: Issuer::new(own, key), subject, certificate })
+        Ok(Self { issuer: Issuer::new(params, key), subject, certificate })
     }
 
-    /// Gives the server `name` a file whose certificate names all `hosts`. One that lacks some is replaced, and keeps its other names.
+    /// Ensures that server `name` has a certificate for all `hosts`. A certificate that lacks some is
+    /// reissued, with its old names and the new ones.
     pub(super) fn certify(
         &self,
         folder: &Folder,
@@ -162,7 +164,7 @@ impl Authority {
         let named = old.as_deref().and_then(alternative_names).unwrap_or_default();
         let added: Vec<String> = hosts.iter().filter(|host| !named.contains(host)).cloned().collect();
         let Some(old) = old.filter(|_| !added.is_empty()) else {
-            return folder.provide(&file, true, || self.issue(name, hosts, days)).map(drop);
+            return folder.read_or_create(&file, true, || self.issue(name, hosts, days)).map(drop);
         };
         let (path, list) = (folder.path(&file), added.join(", "));
         if memchr::memmem::find(&old, self.subject.as_bytes()).is_none() {
@@ -176,35 +178,39 @@ impl Authority {
         Ok(())
     }
 
-    /// A key store in PEM for `CN=name`. With `hosts` it is a server's, which connects to others too.
+    /// A new key and its certificate for `CN=name`, in PEM. With `hosts` it is a server's certificate, which
+    /// is valid for client authentication too, because servers connect to each other.
     pub(super) fn issue(&self, name: &str, hosts: &[String], days: u16) -> Result<String, StartError> {
-        let mut holder = described(name, hosts, days)?;
-        holder.is_ca = IsCa::ExplicitNoCa;
-        holder.use_authority_key_identifier_extension = true;
-        holder.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        holder.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        holder.extended_key_usages.extend(hosts.first().map(|_| ExtendedKeyUsagePurpose::ServerAuth));
+        let mut params = certificate_params(name, hosts, days)?;
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        params.extended_key_usages.extend(hosts.first().map(|_| ExtendedKeyUsagePurpose::ServerAuth));
         let key = new_key()?;
-        Ok(key.serialize_pem() + &holder.signed_by(&key, &self.issuer).map_err(unmade)?.pem())
+        Ok(key.serialize_pem() + &params.signed_by(&key, &self.issuer).map_err(certificate_error)?.pem())
     }
 }
 
 /// The host names and addresses of a certificate (RFC 5280, 4.2.1.6).
 fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
-    const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
-    let whole =
+    const SUBJECT_ALT_NAME_OID: &[u8] = &[0x55, 0x1d, 0x11];
+    const DNS_NAME_TAG: u64 = 2;
+    const IP_ADDRESS_TAG: u64 = 7;
+    let elements =
         |der: &[u8]| yasna::parse_der(der, |reader| reader.collect_sequence_of(|part| part.read_der())).ok();
-    let parts = |der: &[u8]| {
+    let tagged_elements = |der: &[u8]| {
         yasna::parse_der(der, |reader| reader.collect_sequence_of(|part| part.read_tagged_der())).ok()
     };
-    let fields = parts(whole(certificate)?.first()?)?;
-    let extensions = whole(fields.last()?.value())?;
-    let mut extensions = extensions.iter().filter_map(|extension| parts(extension));
+    // The first element is the signed part, and its last field holds the extensions.
+    let fields = tagged_elements(elements(certificate)?.first()?)?;
+    let extensions = elements(fields.last()?.value())?;
+    let mut extensions = extensions.iter().filter_map(|extension| tagged_elements(extension));
     let names = extensions
-        .find(|extension| extension.first().is_some_and(|name| name.value() == SUBJECT_ALT_NAME))?;
+        .find(|extension| extension.first().is_some_and(|name| name.value() == SUBJECT_ALT_NAME_OID))?;
     let text = |name: &TaggedDerValue| match (name.tag().tag_number, name.value()) {
-        (2, host) => String::from_utf8(host.to_vec()).ok(),
-        (7, bytes) => {
+        (DNS_NAME_TAG, host) => String::from_utf8(host.to_vec()).ok(),
+        (IP_ADDRESS_TAG, bytes) => {
             let address = <[u8; 4]>::try_from(bytes)
                 .map(IpAddr::from)
                 .or(<[u8; 16]>::try_from(bytes).map(IpAddr::from));
@@ -212,21 +218,21 @@ fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
         }
         _ => None,
     };
-    Some(parts(names.last()?.value())?.iter().filter_map(text).collect())
+    Some(tagged_elements(names.last()?.value())?.iter().filter_map(text).collect())
 }
 
-fn described(name: &str, hosts: &[String], days: u16) -> Result<CertificateParams, StartError> {
+fn certificate_params(name: &str, hosts: &[String], days: u16) -> Result<CertificateParams, StartError> {
     if let Some(host) = hosts.iter().find(|host| ServerName::try_from(host.trim_start_matches("*.")).is_err())
     {
         let fix = "Write a host's name in ASCII, or an address, without a port.";
         return Err(StartError::configuration(format!("a certificate cannot name {host:?}"), fix));
     }
-    let mut described = CertificateParams::new(hosts).map_err(unmade)?;
-    described.distinguished_name = DistinguishedName::new();
-    described.distinguished_name.push(DnType::CommonName, name);
+    let mut params = CertificateParams::new(hosts).map_err(certificate_error)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
     let now = OffsetDateTime::from(SystemTime::now());
     // For hosts whose clocks are behind.
-    described.not_before = now - Duration::DAY;
-    described.not_after = now + Duration::days(days.into());
-    Ok(described)
+    params.not_before = now - Duration::DAY;
+    params.not_after = now + Duration::days(days.into());
+    Ok(params)
 }

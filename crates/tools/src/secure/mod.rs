@@ -7,6 +7,7 @@ mod authority;
 
 use crate::{
     arguments::SecureArguments,
+    installation::search::find_named_config,
     text::{json, table},
 };
 use authority::{Authority, Folder};
@@ -15,7 +16,7 @@ use serde::Serialize;
 use std::{
     collections::BTreeSet,
     net::{IpAddr, ToSocketAddrs},
-    path::Path,
+    process::ExitCode,
 };
 use zkfast_config::{Config, StartError, ensemble::HostPort, zoo_cfg::is_any};
 use zkfast_host::{installation::scripts, text::shell_word};
@@ -23,8 +24,10 @@ use zkfast_host::{installation::scripts, text::shell_word};
 /// TLS is offered this far above the plain port, as 2281 is above 2181.
 const PORT_DISTANCE: u16 = 100;
 
+const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
 /// A server that gets a certificate.
-struct Holder {
+struct TlsServer {
     /// The name of the certificate and of its file.
     name: String,
     /// The server's host names and addresses; the instructions for clients use the first.
@@ -49,11 +52,9 @@ struct ServerJson<'a> {
     config: String,
 }
 
-/// Makes the files for the servers of `config`, and prints what to do with them.
-///
-/// # Errors
-/// If a file cannot be written, a name fits no certificate, or the directory has an authority that was not made here.
-pub(crate) fn run(arguments: &SecureArguments, config: &Path) -> Result<(), StartError> {
+/// Creates the files for the servers of a zoo.cfg, and prints how to use them.
+pub(crate) fn run(arguments: &SecureArguments) -> Result<ExitCode, StartError> {
+    let config = &find_named_config(arguments.config.as_deref(), arguments.config_file.as_deref())?;
     // The configuration may already enable TLS, and lack only the files that this command creates.
     let mut flags = scripts::server_flags(config);
     for store in ["keyStore", "trustStore", "quorum.keyStore", "quorum.trustStore"] {
@@ -61,46 +62,48 @@ pub(crate) fn run(arguments: &SecureArguments, config: &Path) -> Result<(), Star
     }
     let cfg = &Config::read(config, &flags, None)?;
     let folder = Folder::open(&arguments.out.clone().unwrap_or_else(|| config.with_file_name("tls")))?;
-    let (servers, clients) = (Authority::open(&folder, "ca")?, Authority::open(&folder, "ca-clients")?);
-    // A server shows its own certificate when `status` asks it.
-    folder.provide("trusted.pem", false, || Ok(servers.certificate.clone() + &clients.certificate))?;
-    let holders = holders(cfg, &arguments.name);
-    for Holder { name, hosts, .. } in &holders {
-        servers.certify(&folder, name, hosts, arguments.days)?;
+    let (server_ca, client_ca) = (Authority::open(&folder, "ca")?, Authority::open(&folder, "ca-clients")?);
+    // The client port trusts both CAs, because `zkfast status` logs in with the server's own certificate.
+    folder.read_or_create("trusted.pem", false, || {
+        Ok(server_ca.certificate.clone() + &client_ca.certificate)
+    })?;
+    let tls_servers = tls_servers(cfg, &arguments.name);
+    for TlsServer { name, hosts, .. } in &tls_servers {
+        server_ca.certify(&folder, name, hosts, arguments.days)?;
     }
     let client = format!("{}.pem", arguments.client);
-    folder.provide(&client, true, || clients.issue(&arguments.client, &[], arguments.days))?;
+    folder.read_or_create(&client, true, || client_ca.issue(&arguments.client, &[], arguments.days))?;
     let (ca, cert) = (folder.path("ca.pem"), folder.path(&client));
-    let lines = |holder: &Holder| server_lines(holder, cfg, &folder);
+    let lines = |server: &TlsServer| server_lines(server, cfg, &folder);
     let text = if arguments.format.is_json() {
-        let servers = holders.iter().map(|holder| ServerJson {
-            name: &holder.name,
-            hosts: &holder.hosts,
-            port: holder.secure_port,
-            config: lines(holder),
+        let servers = tls_servers.iter().map(|server| ServerJson {
+            name: &server.name,
+            hosts: &server.hosts,
+            port: server.secure_port,
+            config: lines(server),
         });
         json::compact(&SecureJson { servers: servers.collect(), ca: &ca, cert: &cert }) + "\n"
     } else {
-        holders.iter().map(lines).collect::<String>() + &client_lines(&holders, cfg, &ca, &cert)
+        tls_servers.iter().map(lines).collect::<String>() + &client_lines(&tls_servers, cfg, &ca, &cert)
     };
     // Ignore a closed pipe: running the command again prints the instructions again.
     table::print(&text);
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
-fn holders(cfg: &Config, more_names: &[String]) -> Vec<Holder> {
-    let holder = |name: String, own: Vec<String>, address: Option<&String>, port: Option<u16>| {
+fn tls_servers(cfg: &Config, more_names: &[String]) -> Vec<TlsServer> {
+    let new_server = |name: String, own: Vec<String>, address: Option<&String>, port: Option<u16>| {
         let address = address.filter(|host| !is_any(host)).cloned();
-        let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+        let local = LOOPBACK_NAMES.map(str::to_owned);
         let all = address.iter().chain(&own).chain(more_names).chain(&local).filter(|host| !is_any(host));
         let mut seen = BTreeSet::new();
-        let hosts = all.map(|host| bare(host)).filter(|host| seen.insert(host.clone())).collect();
-        let beside = port.filter(|port| *port != 0).and_then(|port| port.checked_add(PORT_DISTANCE));
-        Holder { name, hosts, address, secure_port: cfg.tls.port.or(beside).unwrap_or(2281) }
+        let hosts = all.map(|host| normalized_host(host)).filter(|host| seen.insert(host.clone())).collect();
+        let derived_port = port.filter(|port| *port != 0).and_then(|port| port.checked_add(PORT_DISTANCE));
+        TlsServer { name, hosts, address, secure_port: cfg.tls.port.or(derived_port).unwrap_or(2281) }
     };
     let this_host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
     if cfg.ensemble.members.is_empty() {
-        return vec![holder(
+        return vec![new_server(
             "server".to_owned(),
             vec![this_host()],
             cfg.listen.host.as_ref(),
@@ -112,25 +115,25 @@ fn holders(cfg: &Config, more_names: &[String]) -> Vec<Holder> {
         let own =
             member.addresses.iter().map(|at| if is_any(&at.host) { this_host() } else { at.host.clone() });
         let client = member.client.as_ref();
-        // `clientPortAddress` applies only to this server, unless it is an address that every machine has.
+        // The `clientPortAddress` of this zoo.cfg holds for all members only if it is a loopback address.
         let common =
-            cfg.listen.host.as_ref().filter(|host| ["localhost", "127.0.0.1", "::1"].contains(&&*bare(host)));
+            cfg.listen.host.as_ref().filter(|host| LOOPBACK_NAMES.contains(&&*normalized_host(host)));
         let (address, port) =
             (client.map(|at| &at.host).or(common), client.map(|at| at.port).or(cfg.listen.port));
         let own: Vec<String> = own.collect();
-        let as_caller = own.iter().flat_map(|host| names_as_caller(host)).collect();
+        let peer_names = own.iter().flat_map(|host| addresses_and_reverse_names(host)).collect();
         let secure = member.secure.as_ref();
         let address = secure.map(|at| &at.host).or(address);
-        let holder = holder(format!("server-{}", member.id), [own, as_caller].concat(), address, port);
-        Holder { secure_port: secure.map_or(holder.secure_port, |at| at.port), ..holder }
+        let server = new_server(format!("server-{}", member.id), [own, peer_names].concat(), address, port);
+        TlsServer { secure_port: secure.map_or(server.secure_port, |at| at.port), ..server }
     });
     members.collect()
 }
 
-/// A server that accepts a connection has only the peer's IP address. It looks for that address, or its reverse DNS name, in the
-/// certificate.
-fn names_as_caller(host: &str) -> Vec<String> {
-    let Ok(addresses) = (bare(host), 0).to_socket_addrs() else {
+/// The further names that the certificate of `host` needs. A server that accepts a connection knows only the
+/// peer's IP address, and looks for that address or its reverse DNS name in the certificate.
+fn addresses_and_reverse_names(host: &str) -> Vec<String> {
+    let Ok(addresses) = (normalized_host(host), 0).to_socket_addrs() else {
         eprintln!(
             "{host} does not resolve here. Its peers refuse it unless its certificate names its address, or the reverse DNS name of \
              that: run this again when it resolves, or add them with --name"
@@ -147,13 +150,13 @@ fn names_as_caller(host: &str) -> Vec<String> {
 }
 
 /// A host without brackets, zone and the root's dot; an address in its shortest form.
-fn bare(host: &str) -> String {
+fn normalized_host(host: &str) -> String {
     let host = host.split('%').next().unwrap_or_default().trim_matches(['[', ']', '.']);
     host.parse::<IpAddr>().map_or_else(|_| host.to_ascii_lowercase(), |address| address.to_string())
 }
 
-fn server_lines(holder: &Holder, cfg: &Config, folder: &Folder) -> String {
-    let Holder { name, hosts, address, secure_port } = holder;
+fn server_lines(server: &TlsServer, cfg: &Config, folder: &Folder) -> String {
+    let TlsServer { name, hosts, address, secure_port } = server;
     let [own, trusted, ca] =
         [&format!("{name}.pem"), "trusted.pem", "ca.pem"].map(|file| property(&folder.path(file)));
     let address =
@@ -162,7 +165,7 @@ fn server_lines(holder: &Holder, cfg: &Config, folder: &Folder) -> String {
         (None, Some(host)) if !is_any(host) => "# On all addresses, unless you set secureClientPortAddress as its clientPortAddress; --name puts that into certificates.\n".to_owned(),
         (None, _) => String::new(),
     };
-    let between = if cfg.is_distributed() { "sslQuorum=true\nfips-mode=false\n" } else { "" };
+    let quorum_tls = if cfg.is_distributed() { "sslQuorum=true\nfips-mode=false\n" } else { "" };
     format!(
         "# {name} ({}): copy {name}.pem, trusted.pem and ca.pem to it, and add to its zoo.cfg:\n\
          secureClientPort={secure_port}\n{address}\
@@ -170,17 +173,17 @@ fn server_lines(holder: &Holder, cfg: &Config, folder: &Folder) -> String {
          ssl.keyStore.location={own}\n\
          ssl.trustStore.location={trusted}\n\
          ssl.quorum.keyStore.location={own}\n\
-         ssl.quorum.trustStore.location={ca}\n{between}\
+         ssl.quorum.trustStore.location={ca}\n{quorum_tls}\
          admin.forceHttps=true\n\n",
         hosts[0]
     )
 }
 
-fn client_lines(holders: &[Holder], cfg: &Config, ca: &str, own: &str) -> String {
-    let at = |Holder { hosts, secure_port, .. }: &Holder| {
+fn client_lines(tls_servers: &[TlsServer], cfg: &Config, ca: &str, own: &str) -> String {
+    let at = |TlsServer { hosts, secure_port, .. }: &TlsServer| {
         HostPort { host: hosts[0].clone(), port: *secure_port }.to_string()
     };
-    let hosts = holders.iter().map(at).collect::<Vec<_>>().join(",");
+    let hosts = tls_servers.iter().map(at).collect::<Vec<_>>().join(",");
     let [ca_text, own_text] = [ca, own].map(serde_json::Value::from);
     let [ca_word, own_word, hosts_word] = [ca, own, &hosts].map(shell_word);
     let admin_port = cfg.admin.server.as_ref().map_or(8080, |address| address.port);
@@ -200,7 +203,7 @@ fn client_lines(holders: &[Holder], cfg: &Config, ca: &str, own: &str) -> String
     )
 }
 
-/// Text as a value of `zoo.cfg`.
+/// Escapes `text` for use as a value in `zoo.cfg`, which is a Java properties file.
 pub(crate) fn property(text: &str) -> String {
     let escaped = text.encode_utf16().map(|unit| match u8::try_from(unit) {
         Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),
